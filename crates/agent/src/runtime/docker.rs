@@ -44,7 +44,6 @@ use futures_util::stream::BoxStream;
 use temps_core::containers::needs_permission;
 use temps_core::history::Usage;
 use temps_core::model::{Artifact, ContainerOptions, Exit, InstanceId, NodeId, RuntimeKind};
-use tokio::time::sleep;
 
 use self::container::{CLUSTER, Container, DIGEST, NODE, Owner, State};
 use self::engine::{PING, QUICK};
@@ -247,9 +246,8 @@ impl DockerRuntime {
     /// Returns once an instance does not run any more.
     async fn end(&self, instance: InstanceId) -> End {
         let marks = self.marks(instance);
-        let mut news = self.watch.news();
         loop {
-            news.borrow_and_update();
+            let events = self.watch.events();
             if let Ok(Some(exit)) = marks.exit() {
                 return End::Known(exit);
             }
@@ -269,10 +267,7 @@ impl DockerRuntime {
                     }
                 }
             }
-            tokio::select! {
-                _ = news.changed() => {}
-                () = sleep(LOOK_AGAIN) => {}
-            }
+            events.wait(started, LOOK_AGAIN).await;
         }
     }
 

@@ -136,8 +136,8 @@ fn with_hint(error: EngineError) -> EngineError {
     }
 }
 
-/// Removes an environment's network unless containers of the environment are left.
-pub(super) async fn leave(engine: &Engine, owner: &Owner, of: Of<'_>) {
+/// The containers that hold the names of an environment, where it is known to have no others.
+async fn only_holders(engine: &Engine, owner: &Owner, of: Of<'_>) -> Option<Vec<ContainerSummary>> {
     let (project, environment) = of;
     let wanted = [
         format!("{CLUSTER}={}", owner.cluster),
@@ -148,14 +148,22 @@ pub(super) async fn leave(engine: &Engine, owner: &Owner, of: Of<'_>) {
     let filters = HashMap::from([("label", wanted.to_vec())]);
     let options = ListContainersOptionsBuilder::new().all(true).filters(&filters).build();
     let left = engine.ask(QUICK, |docker| async move { docker.list_containers(Some(options)).await }).await;
-    let Ok(left) = left else { return };
-    // Names are held for instances.
     let holds = |container: &ContainerSummary| {
         container.labels.as_ref().is_some_and(|labels| labels.contains_key(NAME))
     };
-    if !left.iter().all(holds) {
+    left.ok().filter(|left| left.iter().all(holds))
+}
+
+/// Removes an environment's network unless containers of the environment are left.
+pub(super) async fn leave(runtime: &DockerRuntime, of: Of<'_>) {
+    let (engine, owner, (project, _)) = (&*runtime.engine, &runtime.owner, of);
+    // Mostly some are left. Then this need not wait for all starts, nor the next starts for this.
+    if only_holders(engine, owner, of).await.is_none() {
         return;
     }
+    // Where something is being started, its network stays, and is looked at again with the next removal.
+    let Ok(_alone) = tokio::time::timeout(QUICK, runtime.places.write()).await else { return };
+    let Some(left) = only_holders(engine, owner, of).await else { return };
     for id in left.iter().filter_map(|container| container.id.as_deref()) {
         if let Err(error) = holders::remove(engine, id).await {
             tracing::debug!(container = id, %error, "a container that held a name stays");

@@ -131,6 +131,7 @@ async fn make(runtime: &DockerRuntime, job: &Job, marks: &Marks, name: &str) -> 
             tracing::warn!(instance = %work.instance.id, %error, user, "its new volumes stay root's")
         }
     }
+    runtime.watch.expect(container, &["connect", "start"]);
     let starting =
         runtime.engine.ask(WORK, |docker| async move { docker.start_container(container, None).await });
     match starting.await {

@@ -30,6 +30,7 @@ pub(super) async fn stop(runtime: &DockerRuntime, instance: InstanceId, grace: D
     let spent = match marks.signalled() {
         Some(ago) => ago,
         None => {
+            runtime.watch.expect(&container.id, &["die", "disconnect"]);
             if !kill(runtime, &container.id, &container.stop_signal).await? {
                 return Ok(());
             }
@@ -37,7 +38,7 @@ pub(super) async fn stop(runtime: &DockerRuntime, instance: InstanceId, grace: D
             Duration::ZERO
         }
     };
-    if ends_within(runtime, instance, grace.saturating_sub(spent)).await {
+    if ends_within(runtime, instance, &container.id, grace.saturating_sub(spent)).await {
         return Ok(());
     }
     marks.note_kill()?;
@@ -45,7 +46,7 @@ pub(super) async fn stop(runtime: &DockerRuntime, instance: InstanceId, grace: D
         marks.unnote_kill();
         return Ok(());
     }
-    if ends_within(runtime, instance, KILL_WAIT).await {
+    if ends_within(runtime, instance, &container.id, KILL_WAIT).await {
         return Ok(());
     }
     Err(io::Error::new(io::ErrorKind::TimedOut, "it does not end although it was killed"))
@@ -71,11 +72,10 @@ async fn kill(runtime: &DockerRuntime, id: &str, signal: &str) -> Result<bool, E
 }
 
 /// An engine that does not answer is waited for: the application goes on, and so does its grace.
-async fn ends_within(runtime: &DockerRuntime, instance: InstanceId, limit: Duration) -> bool {
+async fn ends_within(runtime: &DockerRuntime, instance: InstanceId, id: &str, limit: Duration) -> bool {
     let until = Instant::now() + limit;
-    let mut news = runtime.watch.news();
     loop {
-        news.borrow_and_update();
+        let events = runtime.watch.events();
         if matches!(running(runtime, instance).await, Ok(None)) {
             return true;
         }
@@ -83,10 +83,7 @@ async fn ends_within(runtime: &DockerRuntime, instance: InstanceId, limit: Durat
         if now >= until {
             return false;
         }
-        tokio::select! {
-            _ = news.changed() => {}
-            () = sleep(LOOK_AGAIN.min(until - now)) => {}
-        }
+        events.wait(Some(id), LOOK_AGAIN.min(until - now)).await;
     }
 }
 
@@ -105,6 +102,7 @@ pub(super) async fn remove(runtime: &DockerRuntime, instance: InstanceId) -> io:
     }
     lines::keep(runtime, instance, &container).await;
     let id = container.id.as_str();
+    runtime.watch.expect(id, &["destroy"]);
     // Volumes without a name belong to this container alone; those with a name stay.
     let options = RemoveContainerOptionsBuilder::new().v(true).force(true).build();
     let removing =
@@ -117,11 +115,7 @@ pub(super) async fn remove(runtime: &DockerRuntime, instance: InstanceId) -> io:
     }
     runtime.secrets.remove(&name)?;
     marks.remove()?;
-    // Where something is being started, its network stays, and is looked at again with the next removal.
-    if let Ok(_alone) = tokio::time::timeout(QUICK, runtime.places.write()).await {
-        let of = (container.label(PROJECT), container.label(ENVIRONMENT));
-        place::leave(&runtime.engine, &runtime.owner, of).await;
-    }
+    place::leave(runtime, (container.label(PROJECT), container.label(ENVIRONMENT))).await;
     Ok(())
 }
 
