@@ -13,7 +13,10 @@ pub(crate) fn write(path: &Path, bytes: &[u8]) -> io::Result<()> {
     let dir = path.parent().ok_or(io::ErrorKind::InvalidInput)?;
     let mut file = tempfile::Builder::new().prefix(".tmp-").tempfile_in(dir)?;
     file.write_all(bytes)?;
-    file.as_file().sync_data()?;
+    // An empty file cannot be half written.
+    if !bytes.is_empty() {
+        file.as_file().sync_data()?;
+    }
     file.persist(path)?;
     Ok(())
 }

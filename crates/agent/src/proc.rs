@@ -150,7 +150,18 @@ fn parse(pid: i32, line: &[u8]) -> Option<Stat> {
 
 /// The children of a process, ended ones included.
 pub(crate) fn children(of: i32) -> Vec<Stat> {
-    all().into_iter().filter(|s| s.parent == of).collect()
+    listed_children(of).unwrap_or_else(|_| all()).into_iter().filter(|s| s.parent == of).collect()
+}
+
+/// The children that the kernel lists for each thread, which spares a look at all processes. Not every kernel has such lists,
+/// and that of a thread that has just ended is gone.
+fn listed_children(of: i32) -> io::Result<Vec<Stat>> {
+    let mut children = Vec::new();
+    for thread in std::fs::read_dir(format!("/proc/{of}/task"))? {
+        let numbers = std::fs::read_to_string(thread?.path().join("children"))?;
+        children.extend(numbers.split_ascii_whitespace().filter_map(|pid| stat(pid.parse().ok()?)));
+    }
+    Ok(children)
 }
 
 /// The numbers of all that came of a process and still has it among its parents.

@@ -4,8 +4,10 @@
 //! the last, never the lowest that is free. What listens on a port is not known here.
 
 use std::collections::BTreeSet;
+use std::fs::File;
 use std::net::{Ipv4Addr, TcpListener};
 use std::ops::RangeInclusive;
+use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::PathBuf;
 
 use crate::files;
@@ -34,7 +36,9 @@ impl Ports {
             .chain(*self.range.start()..from)
             .find(|port| !held.contains(port) && is_free(*port))?;
         self.last = Some(port);
-        let _ = files::write_json(&self.file, &port);
+        // In place and without waiting for the disk: all other starts wait for this, and no process outlives a power failure.
+        let file = File::options().write(true).create(true).truncate(false).mode(0o600).open(&self.file);
+        let _ = file.and_then(|file| file.write_all_at(format!("{port:<5}").as_bytes(), 0));
         Some(port)
     }
 
