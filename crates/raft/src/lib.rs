@@ -5,6 +5,7 @@
 
 mod anew;
 mod clock;
+mod commits;
 mod grpc;
 mod heartbeats;
 mod ledger;

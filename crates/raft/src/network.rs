@@ -21,6 +21,7 @@ use sha2::{Digest, Sha256};
 use temps_core::model::NodeId;
 
 use crate::clock::Clock;
+use crate::commits::{SOON, piggybacked};
 use crate::heartbeats::Heartbeats;
 use crate::message::{self, Chunk, ChunkAnswer, kind};
 use crate::pipeline::{self, Outcome, Recipient};
@@ -251,7 +252,7 @@ impl RaftNetworkV2<TypeConfig> for Client {
                 .map_err(|_| recipient.timeout(RPCTypes::AppendEntries))?
                 .map_err(|error| Unreachable::new(&error))?
             {
-                Some(pipeline) => Ok(pipeline::send(pipeline, input, recipient).boxed()),
+                Some(pipeline) => Ok(pipeline::send(pipeline, piggybacked(input, SOON), recipient).boxed()),
                 None => stream_append_sequential(self, input, option).await,
             }
         })

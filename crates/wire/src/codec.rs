@@ -9,6 +9,9 @@ use serde::de::DeserializeOwned;
 /// How deep values may be nested; our own types stay far below.
 const DEPTH_MAX: usize = 64;
 
+/// Room for most values, in bytes, so that it need not grow several times for each.
+const USUAL: usize = 768;
+
 /// The bytes are not what was expected.
 #[derive(Debug, thiserror::Error)]
 pub enum DecodeError {
@@ -23,7 +26,9 @@ pub enum DecodeError {
 /// The bytes of a value.
 #[must_use]
 pub fn encode<T: Serialize + ?Sized>(value: &T) -> Vec<u8> {
-    rmp_serde::to_vec_named(value).expect("values of the derived types always encode")
+    let mut bytes = Vec::with_capacity(USUAL);
+    rmp_serde::encode::write_named(&mut bytes, value).expect("values of the derived types always encode");
+    bytes
 }
 
 /// Writes the bytes of a value to what takes every byte, such as memory.

@@ -248,6 +248,9 @@ impl Inner {
     /// Returns once this node's state is of `index` or newer.
     async fn wait_applied(&self, index: Index, until: Instant) -> Result<(), LedgerError> {
         let mut changes = self.published.changes();
+        if *changes.borrow() >= index {
+            return Ok(());
+        }
         let mut closing = self.closing.subscribe();
         let mut fatal = self.fatal.subscribe();
         tokio::select! {
