@@ -4,13 +4,14 @@ mod forward;
 mod named;
 
 use std::cell::{Cell, Ref, RefCell};
-use std::collections::{HashMap, VecDeque};
+use std::collections::VecDeque;
 use std::net::IpAddr;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
+use foldhash::HashMap;
 use http::HeaderMap;
 use hyper::server::conn::http2;
 use hyper_util::rt::TokioTimer;

@@ -1,9 +1,10 @@
 //! From a table as the server sends it to the form that workers read, reusing what stays.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use foldhash::HashMap;
 use temps_core::host;
 use temps_core::model::{EnvironmentId, InstanceId, Measured, NodeId, ReleaseId};
 use temps_core::table::{self, Table, Target, inner_host};
@@ -58,8 +59,8 @@ impl Compiler {
             next_uid: 0,
             routes: BTreeMap::new(),
             instances: BTreeMap::new(),
-            awaiting: HashMap::new(),
-            peers: HashMap::new(),
+            awaiting: HashMap::default(),
+            peers: HashMap::default(),
             meters: BTreeMap::new(),
             gauges: BTreeMap::new(),
         }
@@ -165,7 +166,7 @@ impl Compiler {
     }
 
     fn note_peers(&mut self, table: &Table) {
-        let mut peers = HashMap::new();
+        let mut peers = HashMap::default();
         for (node, peer) in table.peers.iter().filter(|(node, _)| **node != table.node) {
             let kept = self
                 .peers

@@ -3,12 +3,13 @@
 //! Parts that did not change are the same objects from one table to the next, so what they count
 //! lives on and old tables cost little.
 
-use std::collections::HashMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Instant;
 
+// Clients only look keys up and add none, so a quick hash is safe here.
+use foldhash::HashMap;
 use http::StatusCode;
 use temps_core::model::{EnvironmentId, InstanceId, Maintenance, NodeId, ReleaseId};
 use temps_core::table::{Challenge, Name, Protocol, Service, Sticky};

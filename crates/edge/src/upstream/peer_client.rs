@@ -50,6 +50,8 @@ const SILENT: Duration = Duration::from_secs(2);
 pub(crate) const HEAD: u32 = 1024 * 1024;
 /// The largest part of a body that goes at once, in bytes: each is written and read for itself, and others wait.
 pub(crate) const FRAME: u32 = 64 * 1024;
+/// What TLS takes at once, in bytes. Its default is a little less than a frame with its head, which then takes two writes.
+pub(crate) const ENCRYPTED: usize = 2 * FRAME as usize;
 /// What all streams of a connection may hold together. Each holds little; a slow client must not stop others.
 pub(crate) const ALL_STREAMS: u32 = i32::MAX as u32;
 
@@ -257,7 +259,8 @@ impl PeerLink {
             let stream = TcpStream::connect(&self.peer.address).await?;
             stream.set_nodelay(true)?;
             let stream = Gathered::new(stream, Bytes::new());
-            let stream = connector.connect(self.server.clone(), stream).await?;
+            let mut stream = connector.connect(self.server.clone(), stream).await?;
+            stream.get_mut().1.set_buffer_limit(Some(ENCRYPTED));
             let holder = stream.get_ref().1.peer_certificates().and_then(<[_]>::first).and_then(holder);
             if !self.peer.key.is_empty() && holder.is_none_or(|holder| holder.key != self.peer.key) {
                 let why = format!("it has another key than {}", self.peer.node);

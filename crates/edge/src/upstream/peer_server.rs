@@ -37,6 +37,7 @@ use crate::routing::pick::{Ask, Tried};
 use crate::upstream::call::Call;
 use crate::upstream::gathered::Gathered;
 use crate::upstream::instance::{self, Lease, Sent};
+use crate::upstream::peer_client::ENCRYPTED;
 
 /// How long another edge's handshake may take.
 const HANDSHAKE: Duration = Duration::from_secs(5);
@@ -49,12 +50,13 @@ pub(crate) async fn serve(worker: Rc<Worker>, stream: TcpStream) {
     let connection = Arc::new(Connection::new(Whose::Edge, worker.ticks.clone()));
     let _known = worker.know(&connection);
     let accepting = worker.shared.tls.accept.accept(Gathered::new(stream, Bytes::new()));
-    let stream = match tokio::time::timeout(HANDSHAKE, accepting).await {
+    let mut stream = match tokio::time::timeout(HANDSHAKE, accepting).await {
         Ok(Ok(stream)) => stream,
         Ok(Err(error)) => return debug!(%error, "a connection from another edge failed"),
         Err(_) => return debug!("a connection from another edge took too long"),
     };
-    let session = stream.get_ref().1;
+    let session = stream.get_mut().1;
+    session.set_buffer_limit(Some(ENCRYPTED));
     let Some(holder) = session.peer_certificates().and_then(<[_]>::first).and_then(holder) else {
         return warn!("a certificate of the cluster that names no node was refused");
     };
