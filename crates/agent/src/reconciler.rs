@@ -17,7 +17,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use temps_core::assignment::{Assignment, assignment};
+use temps_core::assignment::{Assignment, Assignments};
 use temps_core::command::{Outcome, Receipt};
 use temps_core::model::{Artifact, DeploymentId, Exit, InstanceId, Want};
 use temps_core::table::EdgeReport;
@@ -90,6 +90,7 @@ pub(crate) struct Reconciler {
     question: u64,
     asking: Option<AbortHandle>,
     assigned: Assignment,
+    assignments: Assignments,
     known_stored: Arc<BTreeSet<String>>,
     known_boot: u64,
     locals: BTreeMap<InstanceId, Local>,
@@ -116,6 +117,7 @@ impl Reconciler {
                 &options.data,
             ),
             outbox: Outbox::new(options.ledger.node(), options.boot),
+            assignments: Assignments::new(options.ledger.node()),
             ledger: options.ledger,
             runtime: options.runtime,
             builder: options.builder,
@@ -262,7 +264,7 @@ impl Reconciler {
             return;
         }
         let node = self.ledger.node();
-        self.assigned = assignment(&state, node);
+        self.assignments.update(&mut self.assigned, &state);
         if let Some(known) = state.nodes.get(&node) {
             self.known_stored = Arc::clone(&known.artifacts);
             self.known_boot = known.boot;

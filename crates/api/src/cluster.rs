@@ -1,6 +1,7 @@
 //! The cluster as a whole, and the tokens with which machines join it.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use temps_core::command::{CaRotation, Command, ENTRY_VERSION};
@@ -36,13 +37,16 @@ pub(crate) async fn cluster_status(
     let state = at_hand.state;
     let leadership = *context.ledger.leadership().borrow();
     let leader = leadership.leader;
+    // This reads the whole history, and heartbeats must not wait for it.
+    let whole = Arc::clone(&state);
+    let hashed = tokio::task::spawn_blocking(move || whole.hash()).await;
     Ok(ClusterStatusResponse {
         node: context.name(&state),
         leader: leader.map(|node| node.0),
         term: leadership.term,
         index: state.index,
         nodes: state.nodes.values().map(|n| views::node(&state, n, leader)).collect(),
-        state_hash: state.hash(),
+        state_hash: hashed.map_err(|why| Status::internal(why.to_string()))?,
         quorum: at_hand.fresh,
         recovery_key: state.recovery_key.as_ref().map(|key| RecoveryKey {
             recipient: key.recipient.clone(),

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 
 use temps_core::acknowledged::served_everywhere;
 use temps_core::command::{Certify, Command, Receipt};
-use temps_core::domains::{Due, due, is_by_dns};
+use temps_core::domains::{Due, is_by_dns, schedule};
 use temps_core::model::{
     Acme, AcmeDns, Certificate, CertificateFrom, CertificateId, ClusterState, Index, Millis, Opaque,
 };
@@ -40,6 +40,8 @@ pub struct Certifier {
     desk: Desk,
     /// The account in use, and for which settings.
     account: Option<(Acme, Account)>,
+    /// When which certificate is due, by the state of this log index.
+    schedule: (Index, Vec<(Millis, Due)>),
     under_way: BTreeSet<String>,
     orders: JoinSet<String>,
     /// When certificates are to be asked about next.
@@ -65,6 +67,7 @@ impl Certifier {
         Self {
             desk: Desk { ledger, seal, data, records: Arc::default() },
             account: None,
+            schedule: (0, Vec::new()),
             under_way: BTreeSet::new(),
             orders: JoinSet::new(),
             asks: BTreeMap::new(),
@@ -100,11 +103,15 @@ impl Certifier {
 
     async fn lead(&mut self) {
         let state = self.desk.ledger.state();
-        let room = AT_ONCE.saturating_sub(self.under_way.len());
-        let mut due = due(&state, wall());
-        due.retain(|due| !self.under_way.contains(&due.name));
-        due.truncate(room);
         let Some(acme) = state.tls.acme.clone() else { return };
+        if self.schedule.0 != state.index {
+            let of = Arc::clone(&state);
+            self.schedule = (state.index, crate::aside(move || schedule(&of)).await);
+        }
+        let (now, room) = (wall(), AT_ONCE.saturating_sub(self.under_way.len()));
+        let due = self.schedule.1.iter().take_while(|(at, _)| *at <= now).map(|(_, due)| due);
+        let due: Vec<Due> =
+            due.filter(|due| !self.under_way.contains(&due.name)).take(room).cloned().collect();
         if due.is_empty() && !self.is_time_to_ask(&state) {
             return;
         }

@@ -116,7 +116,8 @@ impl Control {
             return Next::Write("upgrade", Box::new(Command::Upgrade));
         }
         let (seen, now) = (state.revision, self.ledger.now());
-        let plan = aside(self.planner, state, now).await;
+        let planner = self.planner;
+        let plan = aside(move || planner(&state, now)).await;
         if !plan.actions.is_empty() {
             debug!(actions = ?plan.actions, "planned");
             return Next::Write("plan", Box::new(Command::Plan { seen, actions: plan.actions }));
@@ -156,14 +157,14 @@ impl Control {
     }
 }
 
-/// Plans on a thread for what takes long, so that heartbeats and elections never wait for a large plan.
-async fn aside(planner: Planner, state: Arc<ClusterState>, now: Millis) -> Plan {
-    match tokio::task::spawn_blocking(move || planner(&state, now)).await {
-        Ok(plan) => plan,
+/// Works on a thread for what takes long, so that heartbeats and elections never wait for it.
+async fn aside<T: Default + Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
+    match tokio::task::spawn_blocking(work).await {
+        Ok(done) => done,
         Err(why) => match why.try_into_panic() {
             Ok(panic) => std::panic::resume_unwind(panic),
             // The process ends.
-            Err(_) => Plan::default(),
+            Err(_) => T::default(),
         },
     }
 }

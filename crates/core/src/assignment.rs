@@ -1,9 +1,12 @@
 //! What one node has to make true.
 
+mod artifacts;
+
 use std::collections::{BTreeMap, BTreeSet};
 
+use self::artifacts::Storing;
 use crate::acknowledged::{awaited, withdrawn_everywhere};
-use crate::kept::artifact;
+use crate::changes::Changes;
 use crate::links;
 use crate::model::{
     Artifact, ClusterState, DeployRules, Deployment, DeploymentId, Environment, EnvironmentId, GivenFiles,
@@ -11,7 +14,6 @@ use crate::model::{
     Records, Release, ReleaseId, Source, Spec, Standing, Variables,
 };
 use crate::previews;
-use crate::retention::is_keeper;
 use crate::version;
 
 /// What one node has to make true. Whatever runs under the cluster's name and is not in it, is to be removed.
@@ -124,30 +126,68 @@ pub struct Work {
 /// What `node` has to make true.
 #[must_use]
 pub fn assignment(state: &ClusterState, node: NodeId) -> Assignment {
-    let instances = state.instances_on(node).filter_map(|i| Some((i.id, work(state, i)?))).collect();
-    Assignment {
-        index: state.index,
-        instances,
-        artifacts: artifacts(state, node),
-        awaited: state.nodes.get(&node).and_then(|n| awaited(state).filter(|index| n.applied < *index)),
-        observed: observed(state),
-        unmeasured: unmeasured(state, node),
-        builds: builds(state, node),
-        facts: state.nodes.get(&node).map(|n| n.facts.clone()).unwrap_or_default(),
-        previews: previews(state),
-        remembered: state.deployments.clone(),
-        tells_processors: version::known_by_all(state) >= version::NETWORK,
+    let mut assignment = Assignment::default();
+    Assignments::new(node).update(&mut assignment, state);
+    assignment
+}
+
+/// Keeps the assignment of one node up to date, and looks only at the environments and artifacts that have changed.
+#[derive(Clone, Debug, Default)]
+pub struct Assignments {
+    node: NodeId,
+    changes: Changes,
+    storing: Storing,
+}
+
+impl Assignments {
+    /// Of this node.
+    #[must_use]
+    pub fn new(node: NodeId) -> Self {
+        Self { node, ..Self::default() }
+    }
+
+    /// Makes `assigned` the assignment that follows from a state. It has to be as the last call left it.
+    pub fn update(&mut self, assigned: &mut Assignment, state: &ClusterState) {
+        let node = self.node;
+        let Assignment { mut instances, mut artifacts, mut previews, .. } = std::mem::take(assigned);
+        let changed = self.changes.environments(state);
+        self.storing.update(&mut artifacts, (state, node), changed.as_ref());
+        let with_work = |i: &Instance| Some((i.id, work(state, i)?));
+        if let Some(changed) = changed {
+            instances.retain(|_, work| {
+                work.withdrawn_everywhere = withdrawn_everywhere(state, &work.instance);
+                !changed.contains(&work.instance.environment)
+            });
+            for id in changed {
+                instances.extend(state.instances_in(id).filter(|i| i.node == node).filter_map(with_work));
+                previews.remove(&id);
+                previews.extend(state.environments.get(&id).and_then(|e| previewed(state, e)));
+            }
+        } else {
+            instances = state.instances_on(node).filter_map(with_work).collect();
+            previews = state.environments.values().filter_map(|e| previewed(state, e)).collect();
+        }
+        *assigned = Assignment {
+            index: state.index,
+            instances,
+            artifacts,
+            awaited: state.nodes.get(&node).and_then(|n| awaited(state).filter(|index| n.applied < *index)),
+            observed: observed(state),
+            unmeasured: unmeasured(state, node),
+            builds: builds(state, node),
+            facts: state.nodes.get(&node).map(|n| n.facts.clone()).unwrap_or_default(),
+            previews,
+            remembered: state.deployments.clone(),
+            tells_processors: version::known_by_all(state) >= version::NETWORK,
+        };
     }
 }
 
-fn previews(state: &ClusterState) -> BTreeMap<EnvironmentId, Previewed> {
-    let previews = state.environments.values().filter(|e| e.preview.is_some());
-    previews
-        .map(|e| {
-            let project = state.project_of_environment(e.id).unwrap_or_default().to_owned();
-            (e.id, Previewed { asleep: e.standing == Standing::Asleep, project, environment: e.name.clone() })
-        })
-        .collect()
+fn previewed(state: &ClusterState, environment: &Environment) -> Option<(EnvironmentId, Previewed)> {
+    environment.preview.as_ref()?;
+    let project = state.project_of_environment(environment.id).unwrap_or_default().to_owned();
+    let asleep = environment.standing == Standing::Asleep;
+    Some((environment.id, Previewed { asleep, project, environment: environment.name.clone() }))
 }
 
 /// The two releases of each deployment, others of which something runs, and what was reported before.
@@ -271,54 +311,4 @@ pub fn grace(spec: &Spec, process: &ProcessSpec) -> Millis {
 #[must_use]
 pub fn drain_timeout(spec: &Spec, process: &ProcessSpec) -> Millis {
     process.drain_timeout.unwrap_or(spec.deploy.drain_timeout)
-}
-
-/// What is about to run on a node: releases that take the place of what runs there, by what they need. Who has that already
-/// when its turn comes starts at once.
-fn next(state: &ClusterState, node: NodeId) -> BTreeMap<&str, ReleaseId> {
-    let runs_here = |i: &Instance| i.node == node && i.occupies() && i.process != RELEASE_PROCESS;
-    state
-        .live_deployments()
-        .filter(|d| matches!(d.phase, Phase::Releasing | Phase::Stepping))
-        .filter(|d| state.instances_in(d.environment).any(runs_here))
-        .filter_map(|d| state.releases.get(&d.to))
-        .filter_map(|release| Some((&*release.artifact.as_ref()?.digest, release.id)))
-        .collect()
-}
-
-fn artifacts(state: &ClusterState, node: NodeId) -> BTreeMap<String, ArtifactWork> {
-    let kept = state.kept();
-    let running = state.instances_on(node).filter(|i| i.occupies()).map(|i| i.release);
-    let built = state.live_deployments().filter(|d| d.builder == Some(node)).map(|d| d.to);
-    let built = built.filter_map(|id| state.releases.get(&id)).filter(|release| release.artifact.is_none());
-    let running = running.filter_map(|id| state.releases.get(&id));
-    let next = next(state, node);
-    let used = running.chain(built).filter_map(artifact).map(|a| &*a.digest);
-    let used: BTreeSet<&str> = used.chain(next.keys().copied()).collect();
-    let own = state.nodes.get(&node).map(|n| n.artifacts.iter().map(|digest| &**digest));
-
-    // Others copy it where it is missing, and nobody but its holders does where it is not.
-    let candidates = own.into_iter().flatten().chain(kept.few()).chain(used.iter().copied());
-    let mut wanted = BTreeMap::new();
-    for digest in candidates {
-        if wanted.contains_key(digest) {
-            continue;
-        }
-        let release = kept.needs(digest).and_then(|id| state.releases.get(&id));
-        let Some(artifact) = release.and_then(artifact) else { continue };
-        let holders = kept.holders(digest);
-        if !used.contains(digest) && !is_keeper(state, &holders, node) {
-            continue;
-        }
-        let reported = holders.contains(&node);
-        let mut holders: Vec<NodeId> = holders.into_iter().filter(|id| *id != node).collect();
-        // Nodes that need it at the same time begin with different ones.
-        let first = usize::try_from(node.0).unwrap_or_default() % holders.len().max(1);
-        holders.rotate_left(first);
-        wanted.insert(
-            digest.to_owned(),
-            ArtifactWork { artifact: artifact.clone(), holders, reported, next: next.get(digest).copied() },
-        );
-    }
-    wanted
 }

@@ -26,7 +26,7 @@ pub type Names = BTreeMap<String, BTreeMap<EnvironmentId, Origin>>;
 #[must_use]
 pub fn names(state: &ClusterState) -> Names {
     let mut names = Names::new();
-    for (name, environment) in &state.domains {
+    for (name, environment) in state.domains.iter() {
         names.entry(name.clone()).or_default().insert(*environment, Origin::Added);
     }
     let added = Added::of(state);
@@ -97,28 +97,29 @@ pub struct Due {
     pub attempts: u32,
 }
 
-/// What is to be ordered at this moment of wall time, in Unix milliseconds; the longest overdue first.
+/// What is to be ordered, and from which moment of wall time on, in Unix milliseconds; the earliest first.
 #[must_use]
-pub fn due(state: &ClusterState, wall: Millis) -> Vec<Due> {
+pub fn schedule(state: &ClusterState) -> Vec<(Millis, Due)> {
     let Some(acme) = &state.tls.acme else { return Vec::new() };
     let is_own = |of: &BTreeMap<_, _>| of.values().all(|origin| *origin == Origin::Default);
     let all: BTreeSet<String> =
         names(state).iter().filter_map(|(name, of)| wanted(state, acme, name, is_own(of))).collect();
+    let certificate_for = state.tls.certificates_by_name();
     let mut due = Vec::new();
     for name in all {
         let order = state.tls.orders.get(&name);
         let retry_at = order.map_or(0, |order| order.retry_at);
-        let (at, replaces) = match state.tls.certificate_for(&name) {
+        let (at, replaces) = match certificate_for(&name) {
             // A person renews what a person gave; until it has ended, nobody takes its place.
             Some((_, c)) if c.from == CertificateFrom::Uploaded => (c.not_after, None),
             Some((id, c)) => (c.renew_at, Some(id)),
             None => (0, None),
         };
-        let at = at.max(retry_at);
-        if at <= wall {
-            due.push((at, Due { name, replaces, attempts: order.map_or(0, |order| order.attempts) }));
-        }
+        due.push((
+            at.max(retry_at),
+            Due { name, replaces, attempts: order.map_or(0, |order| order.attempts) },
+        ));
     }
     due.sort_by_key(|(at, _)| *at);
-    due.into_iter().map(|(_, due)| due).collect()
+    due
 }

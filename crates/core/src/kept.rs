@@ -150,6 +150,19 @@ impl Kept {
         stored.map(|((_, node), ())| *node).collect()
     }
 
+    /// The artifacts that the releases of an environment need.
+    pub(crate) fn needed_by(&self, environment: EnvironmentId) -> impl Iterator<Item = &str> {
+        let releases = self.releases.get(&environment).into_iter().flat_map(|releases| releases.iter());
+        releases.filter_map(|(_, digest)| digest.as_deref())
+    }
+
+    /// The artifacts that other releases need, or other nodes store, than at another time.
+    pub(crate) fn unlike<'a>(&'a self, other: &'a Self) -> impl Iterator<Item = &'a str> {
+        let needed = self.needed.unlike(&other.needed, PartialEq::eq).into_iter();
+        let stored = self.stored.unlike(&other.stored, PartialEq::eq).into_iter();
+        needed.map(|((digest, _), ())| &**digest).chain(stored.map(|((digest, _), ())| &**digest))
+    }
+
     /// Needed artifacts of which there are too few copies.
     pub(crate) fn few(&self) -> impl Iterator<Item = &str> {
         self.few.iter().map(|(digest, ())| &**digest)

@@ -11,6 +11,7 @@ pub mod apply;
 pub mod assignment;
 pub mod audit;
 pub mod back;
+mod changes;
 pub mod clients;
 pub mod command;
 pub mod containers;

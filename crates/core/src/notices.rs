@@ -3,6 +3,8 @@
 //! A notice is written when its event happens, on every node alike. It names instances, machines, exits and answers to
 //! health checks, and never what an application printed: that may hold secrets, and a notice leaves the cluster.
 
+use std::collections::BTreeMap;
+
 use crate::model::{
     Cause, CertificateFrom, CertificateId, ClusterState, Deployment, Event, EventGroup, InstanceId, Kind,
     Millis, Notice, Outcome, Phase, Topic, What,
@@ -249,7 +251,7 @@ fn last_crashed(state: &ClusterState, d: &Deployment) -> Option<InstanceId> {
 #[must_use]
 pub fn expiring(state: &ClusterState, wall: Millis) -> Vec<(CertificateId, u32)> {
     let mut soon = Vec::new();
-    for (id, certificate) in &state.tls.certificates {
+    for (id, certificate) in state.tls.certificates.iter() {
         let left = certificate.not_after.saturating_sub(wall);
         let within = WARNED.into_iter().find(|days| left <= u64::from(*days) * DAY);
         let told = state.notifications.warned.get(id).copied();
@@ -262,9 +264,15 @@ pub fn expiring(state: &ClusterState, wall: Millis) -> Vec<(CertificateId, u32)>
         return soon;
     }
     let names = domains::names(state);
+    let certificate_for = state.tls.certificates_by_name();
+    let mut names_of = BTreeMap::<CertificateId, Vec<&String>>::new();
+    for name in names.keys() {
+        if let Some((id, _)) = certificate_for(name) {
+            names_of.entry(id).or_default().push(name);
+        }
+    }
     soon.retain(|(id, _)| {
-        let mut shown =
-            names.keys().filter(|name| state.tls.certificate_for(name).is_some_and(|(best, _)| best == *id));
+        let mut shown = names_of.get(id).into_iter().flatten().copied();
         let Some(certificate) = state.tls.certificates.get(id) else { return false };
         match certificate.from {
             CertificateFrom::Uploaded => shown.next().is_some(),

@@ -129,7 +129,7 @@ pub(crate) struct Added<'a>(BTreeMap<EnvironmentId, Vec<&'a String>>);
 impl<'a> Added<'a> {
     pub(crate) fn of(state: &'a ClusterState) -> Self {
         let mut all = BTreeMap::<_, Vec<_>>::new();
-        for (name, environment) in &state.domains {
+        for (name, environment) in state.domains.iter() {
             all.entry(*environment).or_default().push(name);
         }
         Self(all)

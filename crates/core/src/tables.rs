@@ -6,11 +6,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use crate::changes::Changes;
 use crate::links;
-use crate::model::{
-    Certificate, ClusterState, Deployment, Environment, EnvironmentId, Instance, InstanceGroup, NodeId,
-    Project, Records, Release,
-};
+use crate::model::{Certificate, ClusterState, Environment, EnvironmentId, InstanceGroup, NodeId, Release};
 use crate::routes::{Naming, routes_of};
 use crate::table::{Challenge, Name, Peer, Route, Service, Table};
 
@@ -19,7 +17,10 @@ use crate::table::{Challenge, Name, Peer, Route, Service, Table};
 pub struct Tables {
     node: NodeId,
     made: BTreeMap<EnvironmentId, Made>,
-    from: Basis,
+    /// Environments on whose names others decide, too.
+    linked: BTreeSet<EnvironmentId>,
+    changes: Changes,
+    certificates: Vec<Certified>,
 }
 
 /// What follows from one environment.
@@ -29,23 +30,10 @@ struct Made {
     routes: Vec<Arc<Route>>,
     names: Vec<Name>,
     services: Vec<Service>,
-    /// Other environments decide on its names, too.
-    is_linked: bool,
 }
 
-/// What all that is kept was made of.
-#[derive(Clone, Debug, Default)]
-struct Basis {
-    environments: Records<Environment>,
-    projects: Records<Project>,
-    releases: Records<Release>,
-    deployments: Records<Deployment>,
-    instances: Records<Instance>,
-    domain: String,
-    domains: BTreeMap<String, EnvironmentId>,
-    /// The names of all certificates, where some were given for one environment.
-    certificates: Vec<(Option<EnvironmentId>, BTreeSet<String>)>,
-}
+/// The names of a certificate, and the environment for which it was given.
+type Certified = (Option<EnvironmentId>, BTreeSet<String>);
 
 impl Tables {
     /// Of this node's edge.
@@ -58,7 +46,10 @@ impl Tables {
     pub fn table(&mut self, state: &ClusterState) -> Table {
         let naming = Naming::of(state);
         for id in self.concerned(state) {
-            match state.environments.get(&id) {
+            let environment = state.environments.get(&id);
+            self.linked.remove(&id);
+            self.linked.extend(environment.filter(|e| is_linked(state, e)).map(|e| e.id));
+            match environment {
                 Some(environment) => _ = self.made.insert(id, made(state, self.node, &naming, environment)),
                 None => _ = self.made.remove(&id),
             }
@@ -68,24 +59,15 @@ impl Tables {
 
     /// The environments of which something has changed since the last table.
     fn concerned(&mut self, state: &ClusterState) -> BTreeSet<EnvironmentId> {
-        let now = Basis::of(state);
-        let before = std::mem::replace(&mut self.from, now);
-        let now = &self.from;
-        if (&before.domain, &before.domains, &before.certificates)
-            != (&now.domain, &now.domains, &now.certificates)
-        {
+        let before = std::mem::replace(&mut self.certificates, certificates(state));
+        let Some(mut changed) = self.changes.environments(state).filter(|_| before == self.certificates)
+        else {
             return self.made.keys().chain(state.environments.keys()).copied().collect();
-        }
-        let projects = before.projects.unlike(&now.projects);
-        let of_projects = projects.flat_map(|project| state.environments.of(project.id)).map(|e| e.id);
-        let linked = self.made.iter().filter(|(_, made)| made.is_linked).map(|(id, _)| *id);
+        };
+        changed.extend(&self.linked);
         // What the edges of other nodes serve decides on what an instance that drains is told.
-        let draining = state.instances.of(InstanceGroup::Draining).map(|i| i.environment);
-        let own = before.environments.unlike(&now.environments).map(|e| e.id);
-        let own = own.chain(before.releases.unlike(&now.releases).map(|r| r.environment));
-        let own = own.chain(before.deployments.unlike(&now.deployments).map(|d| d.environment));
-        let own = own.chain(before.instances.unlike(&now.instances).map(|i| i.environment));
-        own.chain(of_projects).chain(linked).chain(draining).collect()
+        changed.extend(state.instances.of(InstanceGroup::Draining).map(|i| i.environment));
+        changed
     }
 
     fn assemble(&self, state: &ClusterState) -> Table {
@@ -120,31 +102,23 @@ impl Tables {
     }
 }
 
-impl Basis {
-    fn of(state: &ClusterState) -> Self {
-        let all = || state.tls.certificates.values();
-        let names = |c: &Certificate| (c.environment, c.names.clone());
-        let is_any_given = all().any(|c| c.environment.is_some());
-        Self {
-            environments: state.environments.clone(),
-            projects: state.projects.clone(),
-            releases: state.releases.clone(),
-            deployments: state.deployments.clone(),
-            instances: state.instances.clone(),
-            domain: state.domain.clone(),
-            domains: state.domains.clone(),
-            certificates: all().filter(|_| is_any_given).map(names).collect(),
-        }
-    }
+/// The names of all certificates, where some were given for one environment.
+fn certificates(state: &ClusterState) -> Vec<Certified> {
+    let all = || state.tls.certificates.values();
+    let is_any_given = all().any(|c| c.environment.is_some());
+    all().filter(|_| is_any_given).map(|c: &Certificate| (c.environment, c.names.clone())).collect()
+}
+
+fn is_linked(state: &ClusterState, environment: &Environment) -> bool {
+    let releases = [environment.current, state.live(environment.id).map(|live| live.to)];
+    let has_links = |release: &Release| !release.spec.network.links.is_empty();
+    releases.into_iter().filter_map(|id| state.release(id)).any(has_links)
 }
 
 fn made(state: &ClusterState, node: NodeId, naming: &Naming<'_>, environment: &Environment) -> Made {
-    let releases = [environment.current, state.live(environment.id).map(|live| live.to)];
-    let is_linked = |release: &Release| !release.spec.network.links.is_empty();
     Made {
         routes: routes_of(state, node, naming, environment).into_iter().map(Arc::new).collect(),
         names: links::known(state, environment),
         services: links::services(state, node, environment.id),
-        is_linked: releases.into_iter().filter_map(|id| state.release(id)).any(is_linked),
     }
 }

@@ -6,16 +6,21 @@
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use temps_core::model::{ClusterState, ReleaseId, What};
+use temps_core::model::{ClusterState, Event, EventGroup, ReleaseId, What};
 
 /// When a release was last put in place; `None` where that was forgotten.
 pub(crate) fn dated(state: &ClusterState, release: ReleaseId) -> Option<SystemTime> {
+    let deployments = state.deployments_of(state.releases.get(&release)?.environment);
+    last_put(deployments.flat_map(|d| state.events.of(EventGroup::Of(d.id))), release)
+}
+
+fn last_put<'a>(events: impl Iterator<Item = &'a Event>, release: ReleaseId) -> Option<SystemTime> {
     let puts = |what: &What| match what {
         What::Accepted { release: to, .. } => *to == release,
         What::Reverting { to, .. } => *to == Some(release),
         _ => false,
     };
-    let last = state.events.values().rev().find(|event| puts(&event.what))?;
+    let last = events.filter(|event| puts(&event.what)).max_by_key(|event| event.id)?;
     UNIX_EPOCH.checked_add(Duration::from_millis(last.wall))
 }
 
@@ -25,7 +30,7 @@ mod tests {
 
     use temps_core::model::{Cause, ClusterState, Event, EventId, ReleaseId, What};
 
-    use super::dated;
+    use super::last_put;
 
     #[test]
     fn what_comes_back_is_newer_than_what_it_takes_the_place_of() {
@@ -46,8 +51,8 @@ mod tests {
             state.events.insert(id, event);
         }
         let at = |seconds| Some(UNIX_EPOCH + Duration::from_secs(seconds));
-        assert_eq!(dated(&state, ReleaseId(1)), at(3));
-        assert_eq!(dated(&state, ReleaseId(2)), at(2));
-        assert_eq!(dated(&state, ReleaseId(3)), None);
+        assert_eq!(last_put(state.events.values(), ReleaseId(1)), at(3));
+        assert_eq!(last_put(state.events.values(), ReleaseId(2)), at(2));
+        assert_eq!(last_put(state.events.values(), ReleaseId(3)), None);
     }
 }

@@ -40,7 +40,7 @@ async fn a_command_runs_on_the_node_of_its_instance_whichever_node_is_asked() {
         assert_eq!(answer, ("n2 beside i1 ./manage.py shell --password=x: yes".to_owned(), Some(7)));
     }
     let state = cluster.log.state();
-    let (_, last) = state.audit.entries.last_key_value().unwrap();
+    let last = state.audit.entries.values().next_back().unwrap();
     assert_eq!(
         (last.operation.as_str(), last.object.as_str()),
         ("command run", "shop (production), i1: ./manage.py shell")

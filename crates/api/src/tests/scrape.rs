@@ -1,4 +1,6 @@
 use http_body_util::BodyExt;
+use std::sync::Arc;
+
 use temps_core::model::{
     Certificate, CertificateFrom, CertificateId, ClusterState, EnvironmentId, Opaque, ReleaseId, Role,
 };
@@ -59,7 +61,7 @@ async fn the_ends_of_certificates_are_told_by_name() {
             from: CertificateFrom::Uploaded,
             environment: None,
         };
-        state.tls.certificates.insert(CertificateId(id), certificate);
+        Arc::make_mut(&mut state.tls.certificates).insert(CertificateId(id), certificate);
     }
     let cluster = Cluster::start_from(1, state).await;
     let (_, text) = scrape(&cluster, Some(&cluster.admin.reveal())).await;

@@ -94,7 +94,8 @@ impl Cluster {
     /// Applies one entry as every node does.
     pub(crate) fn write(&mut self, command: Command) {
         let (clock, wall) = (self.now, self.now);
-        let entry = Entry { version: ENTRY_VERSION, clock, wall, key: None, by: "bench".to_owned(), command };
+        let key = (!command.is_repeatable()).then(|| format!("{:032x}", self.state.index));
+        let entry = Entry { version: ENTRY_VERSION, clock, wall, key, by: "bench".to_owned(), command };
         let index = self.state.index + 1;
         apply(&mut self.state, index, &entry);
     }

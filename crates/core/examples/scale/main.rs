@@ -15,8 +15,7 @@ use cap::Cap;
 use cluster::{Cluster, Size};
 use mimalloc::MiMalloc;
 use serde_json::{Value, json};
-use temps_core::assignment::assignment;
-use temps_core::command::Command;
+use temps_core::assignment::{Assignment, Assignments};
 use temps_core::model::{ClusterState, Maintenance, NodeId};
 use temps_core::plan::plan;
 use temps_core::tables::Tables;
@@ -102,35 +101,37 @@ fn measure(size: Size) -> Value {
     let snapshot = zstd::encode_all(&*bytes, 1).map_or(0, |snapshot| snapshot.len());
     let bytes = bytes.len();
     let planned = median(|| time(|| plan(&cluster.state, cluster.now)));
-    let assigned = median(|| time(|| assignment(&cluster.state, HERE)));
+    let mut server = Server::new();
+    let (first_assignment, first_table) = (server.assign(&cluster), server.route(&cluster));
     // Most changes concern one environment.
-    let mut tables = Tables::new(HERE);
-    let first_table = time(|| tables.table(&cluster.state));
     let mut is_closed = false;
-    let routed = median(|| {
+    let mut change = |cluster: &mut Cluster| {
         is_closed = !is_closed;
-        cluster.close(
-            size.environments / 2,
-            is_closed.then_some(Maintenance { message: None, retry_after: 60 }),
-        );
-        time(|| tables.table(&cluster.state))
+        let maintenance = is_closed.then_some(Maintenance { message: None, retry_after: 60 });
+        // Somebody still reads the state before, as in a real node.
+        time(|| {
+            let _held = cluster.state.clone();
+            cluster.close(size.environments / 2, maintenance);
+        })
+    };
+    let applied = median(|| change(&mut cluster));
+    let assigned = median(|| {
+        change(&mut cluster);
+        server.assign(&cluster)
     });
-    // Somebody still reads the state before, as in a real node.
-    let applied = median(|| {
-        let held = cluster.state.clone();
-        let took = time(|| cluster.write(Command::UncordonNode { node: HERE }));
-        drop(held);
-        took
+    let routed = median(|| {
+        change(&mut cluster);
+        server.route(&cluster)
     });
-    let rollout = lead(&mut cluster, &mut tables, |cluster| {
+    let rollout = lead(&mut cluster, &mut server, |cluster| {
         cluster.deploy(size.environments / 2, size.deployments);
     });
     // The machine with the highest number is lost, and the others take its place.
-    let replaced = lead(&mut cluster, &mut tables, |cluster| cluster.lose(NodeId(size.nodes)));
+    let replaced = lead(&mut cluster, &mut server, |cluster| cluster.lose(NodeId(size.nodes)));
     // The one before it is emptied.
-    let emptied = lead(&mut cluster, &mut tables, |cluster| cluster.drain(NodeId(size.nodes - 1)));
+    let emptied = lead(&mut cluster, &mut server, |cluster| cluster.drain(NodeId(size.nodes - 1)));
     cluster.check();
-    drop(tables);
+    drop(server);
     json!({
         "nodes": size.nodes,
         "environments": size.environments,
@@ -140,6 +141,7 @@ fn measure(size: Size) -> Value {
         "apply_ms": millis(applied),
         "assignment_ms": millis(assigned),
         "routes_ms": millis(routed),
+        "first_assignment_ms": millis(first_assignment),
         "first_routes_ms": millis(first_table),
         "rollout_ms": millis(rollout),
         "lost_machine_ms": millis(replaced),
@@ -152,15 +154,41 @@ fn measure(size: Size) -> Value {
     })
 }
 
+/// What a server keeps from one change to the next.
+struct Server {
+    assignments: Assignments,
+    assigned: Assignment,
+    tables: Tables,
+}
+
+impl Server {
+    fn new() -> Self {
+        Self {
+            assignments: Assignments::new(HERE),
+            assigned: Assignment::default(),
+            tables: Tables::new(HERE),
+        }
+    }
+
+    fn assign(&mut self, cluster: &Cluster) -> Duration {
+        time(|| self.assignments.update(&mut self.assigned, &cluster.state))
+    }
+
+    fn route(&mut self, cluster: &Cluster) -> Duration {
+        time(|| self.tables.table(&cluster.state))
+    }
+}
+
 /// What the leader does after something has happened, until all has settled: it applies what the nodes tell, plans, and looks
 /// what it has to run and to serve itself.
-fn lead(cluster: &mut Cluster, tables: &mut Tables, happens: impl FnOnce(&mut Cluster)) -> Duration {
+fn lead(cluster: &mut Cluster, server: &mut Server, happens: impl FnOnce(&mut Cluster)) -> Duration {
     let (begun, told) = (Instant::now(), cluster.told);
     happens(cluster);
     // Somebody still reads the state before.
     let mut held = cluster.state.clone();
     cluster.settle(|cluster| {
-        std::hint::black_box((assignment(&cluster.state, HERE), tables.table(&cluster.state)));
+        server.assign(cluster);
+        server.route(cluster);
         held = cluster.state.clone();
     });
     begun.elapsed().saturating_sub(cluster.told - told)
@@ -188,7 +216,7 @@ fn millis(time: Duration) -> f64 {
 
 fn time<T>(work: impl FnOnce() -> T) -> Duration {
     let begun = Instant::now();
-    let made = work();
+    let made = std::hint::black_box(work());
     let took = begun.elapsed();
     drop(made);
     took

@@ -84,10 +84,10 @@ pub(super) fn note(
         hash: String::new(),
     };
     let audit = &mut state.audit;
-    entry.hash = hash(audit.entries.last_key_value().map_or(&audit.before, |(_, last)| &last.hash), &entry);
+    entry.hash = hash(audit.entries.values().next_back().map_or(&audit.before, |last| &last.hash), &entry);
     audit.entries.insert(index, Arc::new(entry));
     while audit.entries.len() > ENTRIES_KEPT {
-        if let Some((_, oldest)) = audit.entries.pop_first() {
+        if let Some(oldest) = audit.entries.pop_first() {
             audit.before.clone_from(&oldest.hash);
             audit.forgotten += 1;
         }

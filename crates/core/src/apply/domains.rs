@@ -1,5 +1,7 @@
 //! Names that are given to environments, and certificates for names.
 
+use std::sync::Arc;
+
 use super::{Answer, Change, done, invalid, not_found, unchanged, validate};
 use crate::command::{Certify, Rejection};
 use crate::domains;
@@ -39,7 +41,7 @@ impl Change<'_> {
             return Err(invalid(format!("the cluster has {MOST} added domains already; remove some first")));
         }
         let id = self.environment_named(project, environment);
-        self.state.domains.insert(name.to_owned(), id);
+        Arc::make_mut(&mut self.state.domains).insert(name.to_owned(), id);
         self.emit(None, Some(id), What::DomainAdded { name: name.to_owned(), by: self.by.to_owned() });
         done()
     }
@@ -62,7 +64,7 @@ impl Change<'_> {
     }
 
     pub(super) fn remove_domain(&mut self, name: &str) -> Answer {
-        let Some(environment) = self.state.domains.remove(name) else {
+        let Some(environment) = Arc::make_mut(&mut self.state.domains).remove(name) else {
             return match domains::names(self.state).contains_key(name) {
                 true => Err(invalid(format!(
                     "the domain {name:?} was not added by hand; take it out of [routes] in temps.toml and deploy"
@@ -72,7 +74,8 @@ impl Change<'_> {
         };
         self.state.tls.orders.remove(name);
         let names = domains::names(self.state);
-        self.state.tls.certificates.retain(|_, c| !c.covers(name) || domains::is_used(&names, c));
+        Arc::make_mut(&mut self.state.tls.certificates)
+            .retain(|_, c| !c.covers(name) || domains::is_used(&names, c));
         let what = What::DomainRemoved { name: name.to_owned(), by: self.by.to_owned() };
         self.emit(None, Some(environment), what);
         done()
@@ -86,7 +89,7 @@ impl Change<'_> {
 
     /// Names that it was for are answered with another one that covers them, or not by HTTPS.
     pub(super) fn remove_certificate(&mut self, id: CertificateId) -> Answer {
-        let found = self.state.tls.certificates.remove(&id);
+        let found = Arc::make_mut(&mut self.state.tls.certificates).remove(&id);
         let found = found.ok_or_else(|| not_found(format!("certificate {id}")))?;
         let environment = found.environment.or_else(|| found.names.iter().find_map(|name| self.owner(name)));
         let what =
@@ -204,7 +207,7 @@ impl Change<'_> {
     }
 
     fn renew_at(&mut self, id: CertificateId, at: Millis) -> Answer {
-        let found = self.state.tls.certificates.get_mut(&id);
+        let found = Arc::make_mut(&mut self.state.tls.certificates).get_mut(&id);
         let found = found.ok_or_else(|| not_found(format!("certificate {id}")))?;
         if found.renew_at == at {
             return unchanged();
@@ -221,7 +224,7 @@ impl Change<'_> {
         if tls.certificates.values().any(|known| *known == certificate) {
             return unchanged();
         }
-        tls.certificates.retain(|_, known| {
+        Arc::make_mut(&mut tls.certificates).retain(|_, known| {
             let replaced = known.from == certificate.from && known.names == certificate.names;
             !replaced && known.not_after > wall
         });
@@ -236,7 +239,7 @@ impl Change<'_> {
         let names: Vec<_> = certificate.names.iter().cloned().collect();
         let environment = names.iter().find_map(|name| self.owner(name));
         let what = What::CertificateIssued { names, issuer: certificate.issuer.clone(), by };
-        self.state.tls.certificates.insert(id, certificate);
+        Arc::make_mut(&mut self.state.tls.certificates).insert(id, certificate);
         self.emit(None, environment, what);
         done()
     }

@@ -1,6 +1,7 @@
 //! Environments that are stopped, started again, or removed.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use super::{Answer, Change, done, invalid, not_found, unchanged};
 use crate::command::{Lifecycle, Rejection};
@@ -121,7 +122,7 @@ impl Change<'_> {
         state.deployments.retain(|_, d| d.environment != id);
         state.releases.retain(|_, r| r.environment != id);
         state.events.retain(|_, e| e.environment != Some(id));
-        state.domains.retain(|_, of| *of != id);
+        Arc::make_mut(&mut state.domains).retain(|_, of| *of != id);
         if with_project && state.environments.of(project).next().is_none() {
             state.projects.remove(&project);
         }
@@ -133,7 +134,8 @@ impl Change<'_> {
         };
         let wildcard = format!("*.{}", state.domain);
         state.tls.orders.retain(|name, _| left.contains_key(name) || *name == wildcard);
-        state.tls.certificates.retain(|_, c| domains::is_used(&left, c) || is_anothers(c));
+        Arc::make_mut(&mut state.tls.certificates)
+            .retain(|_, c| domains::is_used(&left, c) || is_anothers(c));
     }
 
     pub(super) fn stand(&mut self, id: EnvironmentId, standing: Standing) {

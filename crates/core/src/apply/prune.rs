@@ -19,7 +19,7 @@ const LOOSE_KEPT: usize = 1_000;
 
 pub(super) fn prune(state: &mut ClusterState) {
     while state.answered_order.len() > KEYS_KEPT {
-        if let Some((_, key)) = state.answered_order.pop_first() {
+        if let Some(key) = state.answered_order.pop_first() {
             state.answered.remove(&key);
         }
     }

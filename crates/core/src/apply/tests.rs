@@ -1,6 +1,7 @@
 use std::collections::BTreeMap;
 
 use super::{KEYS_KEPT, apply};
+use crate::assignment::{Assignment, Assignments, assignment};
 use crate::command::{
     Action, Command, ENTRY_VERSION, Entry, Made, NewNode, Observation, Outcome, Receipt, Rejection,
 };
@@ -24,17 +25,20 @@ mod prune;
 mod secrets;
 mod settings;
 
+#[derive(Clone, Default)]
 struct Cluster {
     state: ClusterState,
     clock: u64,
     /// Of the first node.
     tables: Tables,
+    assignments: Assignments,
+    assigned: Assignment,
 }
 
 impl Cluster {
     fn new() -> Self {
-        let tables = Tables::new(NodeId(1));
-        let mut cluster = Self { state: ClusterState::default(), clock: 1_000, tables };
+        let (tables, assignments) = (Tables::new(NodeId(1)), Assignments::new(NodeId(1)));
+        let mut cluster = Self { clock: 1_000, tables, assignments, ..Self::default() };
         cluster.ok(Command::Found { domain: "localhost".to_owned(), token_hash: "aa".to_owned() });
         cluster.ok(Command::AddNode(node("n1", None)));
         cluster.see(1, Observation::Artifact { digest: "a".repeat(64), stored: true });
@@ -52,7 +56,10 @@ impl Cluster {
             command,
         };
         let index = self.state.index + 1;
-        apply(&mut self.state, index, &entry)
+        let receipt = apply(&mut self.state, index, &entry);
+        self.assignments.update(&mut self.assigned, &self.state);
+        assert_eq!(self.assigned, assignment(&self.state, NodeId(1)), "after {:?}", entry.command);
+        receipt
     }
 
     fn write(&mut self, command: Command) -> Receipt {

@@ -1,11 +1,11 @@
 //! Who changed what: one entry for each change that somebody asked for.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
 use super::id::{Index, Millis};
+use super::shared_map::SharedMap;
 
 /// What kind of somebody asked.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -78,7 +78,7 @@ pub struct AuditEntry {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Audit {
     /// By log index. Shared between copies of the state, which are made often.
-    pub entries: BTreeMap<Index, Arc<AuditEntry>>,
+    pub entries: SharedMap<Index, Arc<AuditEntry>>,
     /// The hash of the entry before the oldest one that is kept; empty where that is the first ever.
     pub before: String,
     /// How many older ones were forgotten.

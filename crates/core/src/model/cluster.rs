@@ -22,6 +22,7 @@ use super::recovery::{Era, RecoveryKey};
 use super::repository::Repository;
 use super::secret::{RegistryLogin, Secret};
 use super::settings::{Covered, Settings};
+use super::shared_map::SharedMap;
 use super::spec::{Spec, Variables};
 use super::tls::Tls;
 use crate::command::Receipt;
@@ -293,7 +294,7 @@ pub struct ClusterState {
     pub instances: Records<Instance>,
     /// Names that were given to environments beside those of their releases, normalised.
     #[serde(default)]
-    pub domains: BTreeMap<String, EnvironmentId>,
+    pub domains: Arc<BTreeMap<String, EnvironmentId>>,
     /// Certificates for names of applications.
     #[serde(default)]
     pub tls: Tls,
@@ -331,9 +332,9 @@ pub struct ClusterState {
     #[serde(default, skip_serializing_if = "Era::is_first")]
     pub era: Era,
     /// Answers by idempotency key, the newest [`crate::apply::KEYS_KEPT`].
-    pub answered: BTreeMap<String, Receipt>,
+    pub answered: SharedMap<String, Receipt>,
     /// Idempotency keys by log index, oldest first.
-    pub answered_order: BTreeMap<Index, String>,
+    pub answered_order: SharedMap<Index, String>,
     /// What follows from all the rest.
     #[serde(skip)]
     pub noted: Noted,

@@ -10,8 +10,6 @@ use std::fmt;
 use std::ops::{Bound, Index, RangeBounds, RangeInclusive};
 use std::sync::Arc;
 
-use serde::de::{MapAccess, Visitor};
-use serde::ser::SerializeMap;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::shared_map::SharedMap;
@@ -185,7 +183,11 @@ impl<R: Record> Records<R> {
     /// How many records are in a group.
     #[must_use]
     pub fn count(&self, group: R::Group) -> usize {
-        self.numbers_of(group).count()
+        let noted = self.groups.range(|(other, _)| *other < group, |(other, _)| *other > group).len();
+        // What was changed last may have come or gone.
+        let Some((open, before)) = self.open else { return noted };
+        let is_in = self.get(&open).is_some_and(|record| record.groups().contains(&Some(group)));
+        noted + usize::from(is_in) - usize::from(before.contains(&Some(group)))
     }
 
     fn numbers_of(&self, group: R::Group) -> impl DoubleEndedIterator<Item = R::Id> + Clone {
@@ -202,11 +204,7 @@ impl<R: Record> Records<R> {
 
     /// The records that are not the same in both, as they are in each. What the two share is not looked at.
     pub(crate) fn unlike<'a>(&'a self, other: &'a Self) -> impl Iterator<Item = &'a R> {
-        let only_in = |one: &'a Self, other: &'a Self| {
-            let is_same = |id: &R::Id, record| other.all.get(id).is_some_and(|own| Arc::ptr_eq(own, record));
-            one.all.unshared(&other.all).filter(move |(id, record)| !is_same(id, record))
-        };
-        only_in(self, other).chain(only_in(other, self)).map(|(_, record)| &**record)
+        self.all.unlike(&other.all, Arc::ptr_eq).into_iter().map(|(_, record)| &**record)
     }
 
     /// The last group of a range, of those that have a record.
@@ -222,6 +220,16 @@ impl<R: Record> Records<R> {
     /// The numbers of those that were added, changed or removed since [`Records::settle`].
     pub(crate) fn changed(&self) -> impl Iterator<Item = &R::Id> {
         self.changed.iter()
+    }
+
+    fn grouped(all: SharedMap<R::Id, Arc<R>>) -> Self {
+        let mut groups: Vec<(R::Group, R::Id)> = all
+            .iter()
+            .flat_map(|(id, record)| record.groups().into_iter().flatten().map(|group| (group, *id)))
+            .collect();
+        groups.sort_unstable();
+        let groups = groups.into_iter().map(|member| (member, ())).collect();
+        Self { all, groups, open: None, changed: BTreeSet::new() }
     }
 
     /// From here on nothing counts as changed.
@@ -240,9 +248,7 @@ impl<R: Record> Default for Records<R> {
 impl<R: Record + PartialEq> PartialEq for Records<R> {
     fn eq(&self, other: &Self) -> bool {
         // What two copies share is alike.
-        let is_same = |(a, b): (&Arc<R>, &Arc<R>)| Arc::ptr_eq(a, b) || a == b;
-        let (own, others) = (self.all.iter().map(|(_, r)| r), other.all.iter().map(|(_, r)| r));
-        self.keys().eq(other.keys()) && own.zip(others).all(is_same)
+        self.all.unlike(&other.all, |a, b| Arc::ptr_eq(a, b) || a == b).is_empty()
     }
 }
 
@@ -267,14 +273,7 @@ impl<R: Record> Index<&R::Id> for Records<R> {
 
 impl<R: Record> FromIterator<(R::Id, R)> for Records<R> {
     fn from_iter<I: IntoIterator<Item = (R::Id, R)>>(records: I) -> Self {
-        let all: SharedMap<_, _> = records.into_iter().map(|(id, record)| (id, Arc::new(record))).collect();
-        let mut groups: Vec<(R::Group, R::Id)> = all
-            .iter()
-            .flat_map(|(id, record)| record.groups().into_iter().flatten().map(|group| (group, *id)))
-            .collect();
-        groups.sort_unstable();
-        let groups = groups.into_iter().map(|member| (member, ())).collect();
-        Self { all, groups, open: None, changed: BTreeSet::new() }
+        Self::grouped(records.into_iter().map(|(id, record)| (id, Arc::new(record))).collect())
     }
 }
 
@@ -289,11 +288,7 @@ where
     R::Id: Serialize,
 {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        let mut map = serializer.serialize_map(Some(self.len()))?;
-        for (id, record) in self.iter() {
-            map.serialize_entry(id, record)?;
-        }
-        map.end()
+        self.all.serialize(serializer)
     }
 }
 
@@ -302,28 +297,7 @@ where
     R::Id: Deserialize<'de>,
 {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        struct Stored<R>(std::marker::PhantomData<R>);
-
-        impl<'de, R: Record + Deserialize<'de>> Visitor<'de> for Stored<R>
-        where
-            R::Id: Deserialize<'de>,
-        {
-            type Value = Records<R>;
-
-            fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-                f.write_str("records by number")
-            }
-
-            fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Self::Value, A::Error> {
-                let mut all = Vec::new();
-                while let Some(entry) = map.next_entry()? {
-                    all.push(entry);
-                }
-                Ok(all.into_iter().collect())
-            }
-        }
-
-        deserializer.deserialize_map(Stored(std::marker::PhantomData))
+        SharedMap::deserialize(deserializer).map(Self::grouped)
     }
 }
 
@@ -407,8 +381,8 @@ mod tests {
         after.remove(&3);
         after.insert(2_000, sheep(2).1);
         let meadows = |records: Vec<&Sheep>| records.iter().map(|sheep| sheep.meadow).collect::<Vec<_>>();
-        assert_eq!(meadows(before.unlike(&after).collect()), [0, 0, 1, 0], "3 and 700, then 700 and 2000");
-        assert_eq!(meadows(after.unlike(&before).collect()), [1, 0, 0, 0]);
+        assert_eq!(meadows(before.unlike(&after).collect()), [0, 0, 1, 0], "3, 700 twice, and 2000");
+        assert_eq!(meadows(after.unlike(&before).collect()), [0, 1, 0, 0]);
     }
 
     #[test]

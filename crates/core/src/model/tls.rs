@@ -1,6 +1,7 @@
 //! Names that people add to environments, and the certificates with which edges answer for names.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
@@ -12,8 +13,8 @@ use super::spec::Opaque;
 pub struct Tls {
     /// The last number given to a certificate.
     pub last: u64,
-    /// Certificates.
-    pub certificates: BTreeMap<CertificateId, Certificate>,
+    /// Certificates. Shared between copies of the state, which are made often.
+    pub certificates: Arc<BTreeMap<CertificateId, Certificate>>,
     /// Where certificates are ordered; nowhere where `None`.
     pub acme: Option<Acme>,
     /// Names for which a certificate is being ordered, or could not be.
@@ -26,6 +27,25 @@ impl Tls {
     pub fn certificate_for(&self, name: &str) -> Option<(CertificateId, &Certificate)> {
         let covering = self.certificates.iter().filter(|(_, certificate)| certificate.covers(name));
         covering.max_by_key(|(id, c)| (c.not_after, **id)).map(|(id, certificate)| (*id, certificate))
+    }
+
+    /// [`Tls::certificate_for`] for many names: all certificates are looked at once, and not for each name.
+    pub(crate) fn certificates_by_name<'a>(
+        &'a self,
+    ) -> impl Fn(&str) -> Option<(CertificateId, &'a Certificate)> {
+        let mut longest = BTreeMap::<&str, (Millis, CertificateId)>::new();
+        for (id, certificate) in self.certificates.iter() {
+            let own = (certificate.not_after, *id);
+            for name in &certificate.names {
+                longest.entry(name).and_modify(|known| *known = own.max(*known)).or_insert(own);
+            }
+        }
+        move |name| {
+            let wildcard =
+                name.split_once('.').and_then(|(_, rest)| longest.get(&*format!("*.{rest}")).copied());
+            let (_, id) = longest.get(name).copied().max(wildcard)?;
+            Some((id, self.certificates.get(&id)?))
+        }
     }
 
     /// Challenges that edges must be able to answer.

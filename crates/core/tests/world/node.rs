@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use rand::Rng;
 use rand::rngs::StdRng;
-use temps_core::assignment::{Assignment, Work, assignment};
+use temps_core::assignment::{Assignment, Assignments, Work, assignment};
 use temps_core::command::{Command, Observation};
 use temps_core::model::{
     ClusterState, DeploymentId, Endpoint, Exit, Index, InstanceId, Measured, Millis, NodeFacts, NodeId, Past,
@@ -57,6 +57,8 @@ pub(crate) struct VirtualNode {
     boot: u64,
     seq: u64,
     edge: Index,
+    assignments: Assignments,
+    assigned: Assignment,
     running: BTreeMap<InstanceId, Running>,
     gone: BTreeSet<InstanceId>,
     stored: BTreeSet<String>,
@@ -79,6 +81,8 @@ impl VirtualNode {
             boot: 1,
             seq: 0,
             edge: 0,
+            assignments: Assignments::new(id),
+            assigned: Assignment::default(),
             running,
             gone,
             stored,
@@ -136,7 +140,15 @@ impl VirtualNode {
         now: Millis,
         rng: &mut StdRng,
     ) -> Vec<Command> {
-        let todo = assignment(state, self.id);
+        let mut todo = std::mem::take(&mut self.assigned);
+        if todo.index != state.index {
+            self.assignments.update(&mut todo, state);
+            assert_eq!(
+                todo,
+                assignment(state, self.id),
+                "what was kept of the last assignment is out of date"
+            );
+        }
         let mut seen = Vec::new();
         self.edge = state.index;
         if todo.awaited.is_some() {
@@ -176,6 +188,7 @@ impl VirtualNode {
         self.count(&todo, now, rng, &mut seen);
         // What is not assigned is an orphan.
         self.running.retain(|id, _| todo.instances.contains_key(id));
+        self.assigned = todo;
         if seen.is_empty() {
             return Vec::new();
         }

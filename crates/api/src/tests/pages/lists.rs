@@ -1,5 +1,6 @@
 //! Names, notifications, people, tokens and the audit log, as somebody with a browser sees and changes them.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use sha2::{Digest, Sha256};
@@ -187,7 +188,7 @@ async fn names_are_told_with_their_origin_and_a_failed_renewal() {
         from: CertificateFrom::Acme,
         environment: None,
     };
-    state.tls.certificates.insert(CertificateId(1), certificate);
+    Arc::make_mut(&mut state.tls.certificates).insert(CertificateId(1), certificate);
     let cluster = Cluster::start_from(1, state).await;
     deploy(&cluster.client(), "v1").await;
     let hand = Hand::of(&cluster).await;

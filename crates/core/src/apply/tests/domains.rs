@@ -4,7 +4,7 @@ use super::{Cluster, deploy, spec};
 use crate::acknowledged::served_everywhere;
 use crate::assignment::assignment;
 use crate::command::{Certify, Command, Observation, Outcome, Receipt};
-use crate::domains::{Due, Origin, due, names};
+use crate::domains::{Due, Origin, names, schedule};
 use crate::model::{
     Acme, Certificate, CertificateFrom, CertificateId, EnvironmentId, NodeId, Opaque, Spec, What,
 };
@@ -64,11 +64,13 @@ impl Cluster {
     }
 
     fn due_at(&self, wall: u64) -> Vec<String> {
-        due(&self.state, wall).into_iter().map(|due| due.name).collect()
+        schedule(&self.state).into_iter().filter(|(at, _)| *at <= wall).map(|(_, due)| due.name).collect()
     }
 
     fn certificate_of(&self, name: &str) -> Option<CertificateId> {
-        self.state.tls.certificate_for(name).map(|(id, _)| id)
+        let found = self.state.tls.certificate_for(name);
+        assert_eq!(self.state.tls.certificates_by_name()(name), found);
+        found.map(|(id, _)| id)
     }
 }
 
@@ -130,7 +132,7 @@ fn certificates_are_ordered_for_names_that_can_have_one() {
     assert!(!cluster.state.tls.orders.contains_key("shop.example"));
     assert_eq!(cluster.due_at(5_999), ["www.shop.example"]);
     let renewal = Due { name: "shop.example".to_owned(), replaces: Some(CertificateId(1)), attempts: 0 };
-    assert!(due(&cluster.state, 6_000).contains(&renewal));
+    assert!(schedule(&cluster.state).iter().any(|(at, due)| *at <= 6_000 && *due == renewal));
     cluster.certify(Certify::Renewal { certificate: CertificateId(1), at: 7_000 }).made().unwrap();
     assert_eq!(cluster.due_at(6_999), ["www.shop.example"]);
     cluster.certify(Certify::Issued(certificate(&["shop.example"], 90_000))).made().unwrap();

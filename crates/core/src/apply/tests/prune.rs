@@ -9,13 +9,12 @@ use crate::command::{Action, Command, Made, Observation};
 use crate::model::{DeploymentId, EventGroup, Exit, Instance, NodeId, Phase, Seen, Spec, Want};
 use crate::retention::Noted;
 use crate::routes::routes;
-use crate::tables::Tables;
 
 impl Cluster {
     /// Writes a command, and checks that looking at what it changed forgets the same as looking at everything, and tells
     /// each node to store and to serve the same.
     fn forgets(&mut self, command: Command) -> Option<Made> {
-        let mut all = Cluster { state: self.state.clone(), clock: self.clock, tables: Tables::default() };
+        let mut all = self.clone();
         all.state.noted = Noted::default();
         all.write(command.clone());
         let made = self.write(command).made().ok();
