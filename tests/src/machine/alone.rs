@@ -1,13 +1,11 @@
 //! A network that nothing else on this machine changes.
 
 use std::ffi::OsStr;
-use std::fs::File;
 use std::io;
 use std::net::SocketAddr;
 use std::process::Command;
 use std::thread;
 
-use nix::sched::{CloneFlags, setns};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::runtime::{Builder, Runtime};
 
@@ -46,8 +44,7 @@ impl Alone {
     /// # Errors
     /// When it is gone.
     pub fn door(&self) -> Result<impl Fn() -> io::Result<()> + Send + Sync + 'static> {
-        let namespace = File::open(format!("/var/run/netns/{}", self.namespace))?;
-        Ok(move || Ok(setns(&namespace, CloneFlags::CLONE_NEWNET)?))
+        net::door(&self.namespace)
     }
 
     /// Whoever connects to this address there reaches who listens at it here.

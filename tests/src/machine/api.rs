@@ -2,6 +2,7 @@
 
 use std::path::Path;
 
+use bollard::models::NetworkCreateRequest;
 use bollard::query_parameters::{
     BuildImageOptionsBuilder, InspectContainerOptionsBuilder, InspectNetworkOptionsBuilder,
     ListImagesOptionsBuilder, ListVolumesOptionsBuilder, RemoveContainerOptionsBuilder,
@@ -91,6 +92,15 @@ impl Engine {
         let told =
             self.ask("inspect", async |docker| docker.inspect_network(network, Some(options)).await)?;
         Ok(serde_json::to_value(told)?)
+    }
+
+    /// Creates a network as `docker network create` does.
+    ///
+    /// # Errors
+    /// When it cannot be created.
+    pub fn create_network(&self, name: &str) -> Result {
+        let request = NetworkCreateRequest { name: name.to_owned(), ..NetworkCreateRequest::default() };
+        self.ask("network create", async |docker| docker.create_network(request).await.map(drop))
     }
 
     /// Builds an image of a directory with a Dockerfile and returns its id.

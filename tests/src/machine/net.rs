@@ -1,9 +1,13 @@
 //! The switch and the cables between machines: a bridge, and a pair of interfaces for each namespace.
 
 use std::ffi::OsStr;
-use std::net::Ipv4Addr;
+use std::fs::File;
+use std::io;
+use std::net::{Ipv4Addr, SocketAddr, TcpStream};
 use std::process::{Command, id};
 use std::sync::atomic::{AtomicU8, AtomicU32, Ordering};
+
+use nix::sched::{CloneFlags, setns};
 
 use super::{find, output, run};
 use crate::trouble::{Result, Trouble};
@@ -51,6 +55,12 @@ pub(crate) fn inside(namespace: &str, program: impl AsRef<OsStr>) -> Command {
     let mut command = Command::new(find("nsenter").unwrap_or_else(|| "nsenter".into()));
     command.arg(format!("--net=/var/run/netns/{namespace}")).arg("--").arg(program);
     command
+}
+
+/// What takes a thread into a network namespace: its sockets from then on are of that network.
+pub(super) fn door(namespace: &str) -> Result<impl Fn() -> io::Result<()> + Send + Sync + use<>> {
+    let namespace = File::open(format!("/var/run/netns/{namespace}"))?;
+    Ok(move || Ok(setns(&namespace, CloneFlags::CLONE_NEWNET)?))
 }
 
 impl Switch {
@@ -132,6 +142,16 @@ impl Place {
     #[must_use]
     pub fn command(&self, program: impl AsRef<OsStr>) -> Command {
         inside(&self.namespace, program)
+    }
+
+    /// Connects from there, such as to one of its containers.
+    ///
+    /// # Errors
+    /// When nobody takes the connection.
+    pub fn connect(&self, address: SocketAddr) -> Result<TcpStream> {
+        let enter = door(&self.namespace)?;
+        let connecting = std::thread::spawn(move || enter().and_then(|()| TcpStream::connect(address)));
+        Ok(connecting.join().map_err(|_| Trouble::new("it panicked"))??)
     }
 
     /// Drops every packet from and to other places, silently, as a broken cable would.

@@ -11,12 +11,13 @@ mod usage;
 use std::process::ExitCode;
 use std::str::FromStr;
 
+use temps_tests::ground::Ground;
 use temps_tests::stage;
 use temps_tests::trouble::{Result, Trouble};
 
 const USAGE: &str = "usage: scripts/bench judge [--deployments N] [--json], back [--deployments N] [--json], \
      edge [--rounds N] [--seconds S] [--workload small|large|close|tls|http2] [--json], \
-     raft [--rounds N] [--kills N] [--seconds S] [--json], rollout [--rounds N] [--json], or scale [--json]";
+     raft [--rounds N] [--kills N] [--seconds S] [--json], rollout [--docker] [--rounds N] [--json], or scale [--json]";
 
 fn main() -> ExitCode {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
@@ -30,8 +31,14 @@ fn main() -> ExitCode {
             ["back"] => back::run(stage, 100),
             ["back", "--deployments", number] => back::run(stage, read(number)?),
             ["raft", words @ ..] => raft::run(stage, &raft::Wish::read(words)?),
-            ["rollout"] => rollout::run(stage, 3),
-            ["rollout", "--rounds", number] => rollout::run(stage, read(number)?),
+            ["rollout", words @ ..] => {
+                let ground = if words.contains(&"--docker") { Ground::Docker } else { Ground::Processes };
+                match words.iter().copied().filter(|word| *word != "--docker").collect::<Vec<_>>()[..] {
+                    [] => rollout::run(stage, ground, 3),
+                    ["--rounds", number] => rollout::run(stage, ground, read(number)?),
+                    _ => Err(Trouble::new(USAGE)),
+                }
+            }
             ["edge", words @ ..] => edge::run(stage, &edge::Wish::read(words)?),
             _ => Err(Trouble::new(USAGE)),
         }

@@ -185,6 +185,13 @@ fn tell(stage: Stage, wish: &Wish, medians: &BTreeMap<(Workload, Proxy), Sample>
             }
         }
     }
+    for work in Workload::ALL {
+        if let Some((near, far)) = medians.get(&(work, Proxy::Ours)).zip(medians.get(&(work, Proxy::OursFar)))
+        {
+            let costs = ratios.entry("cost_via_another_node".to_owned()).or_default();
+            costs.insert(work.word(), near.per_core() / far.per_core());
+        }
+    }
     for (name, of) in &ratios {
         let told: Vec<_> = of.iter().map(|(work, ratio)| format!("{work} {ratio:.2}")).collect();
         stage.say(&format!("{name}: {}", told.join(", ")));

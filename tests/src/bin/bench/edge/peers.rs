@@ -159,7 +159,7 @@ fn application_conf(at: &Path, port: u16) -> String {
     )
 }
 
-/// What its manual says a proxy needs to reuse connections, and the lines that ours writes.
+/// What its manual says a proxy needs to reuse connections, and three of the six lines that ours writes.
 fn proxy_conf(at: &Path, ports: Ports, application: u16) -> String {
     let (Ports { http, https }, at) = (ports, at.display());
     format!(

@@ -2,16 +2,13 @@
 //! else.
 
 use std::io::{Read, Write};
-use std::net::{TcpListener, TcpStream};
-use std::process::{Child, Command, Stdio};
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-use nix::sys::signal::{Signal, kill};
-use nix::unistd::Pid;
+use temps_tests::together;
 use temps_tests::trouble::{Result, Trouble};
-use temps_tests::{paths, together};
 
+use super::instance::{Hosts, Instance};
 use super::{CHECKS, Case, INTERVAL};
 
 /// The pause between two looks at an application that does not listen yet.
@@ -20,16 +17,16 @@ const LOOK: Duration = Duration::from_millis(2);
 const PATIENCE: Duration = Duration::from_secs(30);
 
 /// Replaces all instances, as many at once as the limits allow, and answers how long that takes.
-pub(super) fn update(case: Case) -> Result<Duration> {
-    let old = (0..case.instances).map(|_| Instance::start()).collect::<Result<Vec<_>>>()?;
-    old.iter().try_for_each(Instance::await_health)?;
+pub(super) fn update(hosts: &Hosts<'_>, case: Case) -> Result<Duration> {
+    let old = (0..case.instances).map(|_| hosts.start()).collect::<Result<Vec<_>>>()?;
+    together::all(old.len(), |n| old[n].await_health())?;
     let (old, new) = (Mutex::new(old), Mutex::new(Vec::new()));
     let next = || old.lock().unwrap_or_else(PoisonError::into_inner).pop();
     let began = Instant::now();
     // An instance is taken away once its successor is healthy, and only then is there room for another one.
     together::all(case.surge, |_| {
         while let Some(before) = next() {
-            let instance = Instance::start()?;
+            let instance = hosts.start()?;
             instance.await_health()?;
             new.lock().unwrap_or_else(PoisonError::into_inner).push(instance);
             before.stop()?;
@@ -39,20 +36,7 @@ pub(super) fn update(case: Case) -> Result<Duration> {
     Ok(began.elapsed())
 }
 
-struct Instance {
-    port: u16,
-    process: Child,
-}
-
-impl Instance {
-    fn start() -> Result<Self> {
-        let port = TcpListener::bind("127.0.0.1:0")?.local_addr()?.port();
-        let mut command = Command::new(paths::hello()?);
-        command.env("PORT", port.to_string());
-        command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
-        Ok(Self { port, process: command.spawn()? })
-    }
-
+impl Instance<'_> {
     /// Waits until it answers, and then as long as the checks have to last.
     fn await_health(&self) -> Result {
         let until = Instant::now() + PATIENCE;
@@ -73,26 +57,12 @@ impl Instance {
 
     fn is_healthy(&self) -> bool {
         let ask = || {
-            let mut stream = TcpStream::connect(("127.0.0.1", self.port))?;
+            let mut stream = self.connect()?;
             stream.write_all(b"GET /up HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n")?;
             let mut answer = String::new();
             stream.read_to_string(&mut answer)?;
-            std::io::Result::Ok(answer)
+            Result::Ok(answer)
         };
         ask().is_ok_and(|answer| answer.starts_with("HTTP/1.1 200"))
-    }
-
-    fn stop(mut self) -> Result {
-        kill(Pid::from_raw(i32::try_from(self.process.id())?), Signal::SIGTERM)?;
-        self.process.wait()?;
-        Ok(())
-    }
-}
-
-impl Drop for Instance {
-    fn drop(&mut self) {
-        // It may have ended by itself.
-        let _ = self.process.kill();
-        let _ = self.process.wait();
     }
 }

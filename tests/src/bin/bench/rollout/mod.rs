@@ -1,6 +1,7 @@
 //! How long a rolling update takes beside the least that its limits allow.
 
 mod by_hand;
+mod instance;
 
 use std::collections::BTreeMap;
 use std::time::{Duration, SystemTime};
@@ -45,8 +46,12 @@ const PARTS: [(&str, &str); 5] = [
 ];
 
 /// Updates each case so many times.
-pub(super) fn run(stage: Stage, rounds: usize) -> Result<Verdict> {
-    let cluster = Cluster::start(Ground::Processes)?;
+pub(super) fn run(stage: Stage, ground: Ground, rounds: usize) -> Result<Verdict> {
+    ground.possible()?;
+    let cluster = Cluster::start(ground)?;
+    let hosts = instance::Hosts::of(&cluster)?;
+    // Building an image is no part of the update.
+    let first = if ground == Ground::Docker { "starting" } else { "accepted" };
     let mut rows = Vec::new();
     for case in CASES {
         let Case { instances, surge } = case;
@@ -59,13 +64,13 @@ pub(super) fn run(stage: Stage, rounds: usize) -> Result<Verdict> {
         let (mut ours, mut least) = (Vec::new(), Vec::new());
         let mut parts = BTreeMap::<_, Vec<f64>>::new();
         for round in 1..=rounds {
-            least.push(by_hand::update(case)?.as_secs_f64());
+            least.push(by_hand::update(&hosts, case)?.as_secs_f64());
             let number = cluster.deploy_detached(&app(round)?)?;
             let ended = cluster.await_end(number, DEPLOYMENT)?;
             if ended.phase != "succeeded" {
                 return Err(Trouble::new(ended.story()));
             }
-            ours.push(between(&ended, "accepted", "watching")?);
+            ours.push(between(&ended, first, "watching")?);
             for part in PARTS {
                 parts.entry(part).or_default().extend(of_instances(&ended, part)?);
             }
@@ -88,7 +93,8 @@ pub(super) fn run(stage: Stage, rounds: usize) -> Result<Verdict> {
     }
     let idle = idle(&cluster)?;
     cluster.close()?;
-    let object = json!({ "rounds": rounds, "rows": rows, "idle_percent_of_a_core": idle });
+    let object =
+        json!({ "runtime": ground.word(), "rounds": rounds, "rows": rows, "idle_percent_of_a_core": idle });
     stage.say(&format!("{object:#}"));
     Ok(Verdict { object, complaints: Vec::new() })
 }
