@@ -1,6 +1,7 @@
 //! The whole replicated state.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
@@ -387,12 +388,20 @@ impl Record for Node {
     }
 }
 
+impl Project {
+    /// The group in which the project of this name is found. Others may be in it, too.
+    pub(super) fn group(name: &str) -> u64 {
+        BuildHasherDefault::<DefaultHasher>::new().hash_one(name)
+    }
+}
+
+/// Found by their name.
 impl Record for Project {
     type Id = ProjectId;
-    type Group = ();
+    type Group = u64;
 
-    fn groups(&self) -> [Option<()>; GROUPS] {
-        [None; GROUPS]
+    fn groups(&self) -> [Option<u64>; GROUPS] {
+        [Some(Self::group(&self.name)), None, None, None, None, None]
     }
 }
 

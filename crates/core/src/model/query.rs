@@ -57,7 +57,7 @@ impl ClusterState {
     /// The project of that name.
     #[must_use]
     pub fn project(&self, name: &str) -> Option<&Project> {
-        self.projects.values().find(|p| p.name == name)
+        self.projects.of(Project::group(name)).find(|p| p.name == name)
     }
 
     /// The environment of that name in the project of that name.
