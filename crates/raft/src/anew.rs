@@ -10,8 +10,8 @@ use openraft::{EntryPayload, Membership};
 use temps_core::apply::apply;
 use temps_core::model::{ClusterState, NodeId};
 
-use crate::machine::{pack, unpack};
 use crate::options::OpenError;
+use crate::snapshot::{pack, unpack};
 use crate::store::{self, LogEntry, Snapshots, StoreKey};
 use crate::types::{LogId, Member, SnapshotMeta, StoredMembership, TypeConfig, Vote};
 
@@ -26,7 +26,7 @@ pub fn read_state(data: &Path, node: NodeId, key: &StoreKey) -> Result<Option<Cl
     let (disk, _) = store::open(&path, node.0, key).map_err(failed)?;
     let snapshot = Snapshots::new(Arc::clone(&disk)).load().map_err(failed)?;
     let mut state = match &snapshot {
-        Some(snapshot) => unpack(&snapshot.meta, &snapshot.snapshot).map_err(failed)?,
+        Some(snapshot) => unpack(&snapshot.meta, &snapshot.snapshot.bytes).map_err(failed)?,
         None => ClusterState::default(),
     };
     store::read_log(&disk, |entry: LogEntry| {

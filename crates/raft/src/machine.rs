@@ -3,23 +3,23 @@
 //! The state lives in memory; on disk are snapshots of it and the entries since. What a command
 //! means is known to `temps_core::apply` alone.
 
-use std::borrow::Cow;
 use std::io;
 use std::sync::{Arc, Mutex, PoisonError};
 
-use bytes::Bytes;
 use futures_util::{Stream, StreamExt};
 use openraft::storage::{EntryResponder, RaftStateMachine};
 use openraft::{EntryPayload, OptionalSend, RaftSnapshotBuilder, Snapshot as RaftSnapshot};
 use temps_core::apply::apply;
 use temps_core::command::{ENTRY_VERSION, Entry, Made, Outcome, Receipt};
 use temps_core::model::{ClusterState, Index};
-use temps_core::version;
-use temps_wire::codec;
 use tokio::sync::watch;
 
+use crate::snapshot::{Packed, pack, unpack};
 use crate::store::{RecordError, Snapshots};
 use crate::types::{LogId, Snapshot, SnapshotMeta, StoredMembership, TypeConfig};
+
+/// To write so many records into a snapshot takes about as long as to apply one entry.
+const RECORDS_AN_ENTRY: u64 = 20;
 
 /// The newest applied state, for everybody in this process.
 #[derive(Debug)]
@@ -78,29 +78,40 @@ pub(crate) struct StateMachine {
     snapshots: Snapshots,
     applied: Option<LogId>,
     membership: StoredMembership,
+    /// The index of the newest snapshot.
+    saved: Index,
 }
 
 impl StateMachine {
     /// Starts from the newest snapshot, or empty.
     pub(crate) fn load(snapshots: Snapshots, published: Arc<Published>) -> io::Result<Self> {
         let mut machine =
-            Self { published, snapshots, applied: None, membership: StoredMembership::default() };
+            Self { published, snapshots, applied: None, membership: StoredMembership::default(), saved: 0 };
         if let Some(snapshot) = machine.snapshots.load()? {
-            let state = unpack(&snapshot.meta, &snapshot.snapshot)?;
-            machine.adopt(&snapshot.meta, state);
+            machine.published.replace(unpack(&snapshot.meta, &snapshot.snapshot.bytes)?);
+            machine.adopt(&snapshot.meta);
         }
         Ok(machine)
     }
 
-    fn adopt(&mut self, meta: &SnapshotMeta, state: ClusterState) {
+    fn adopt(&mut self, meta: &SnapshotMeta) {
         self.applied = meta.last_log_id;
         self.membership = meta.last_membership.clone();
-        self.published.replace(state);
+        self.saved = meta.last_log_id.map_or(0, |id| id.index);
+    }
+
+    /// The longer the history, the more entries lie between two snapshots. So an entry's share of them does not grow with it.
+    fn is_worth_a_snapshot(&self) -> bool {
+        self.published.look(|state| {
+            let records =
+                state.releases.len() + state.deployments.len() + state.instances.len() + state.events.len();
+            state.index.saturating_sub(self.saved) >= records as u64 / RECORDS_AN_ENTRY
+        })
     }
 
     fn apply_entry(&self, index: Index, entry: &Entry) -> io::Result<Receipt> {
         if entry.version > ENTRY_VERSION {
-            return Err(newer(format!("log entry {index}"), entry.version));
+            return Err(RecordError::newer_entry(format!("log entry {index}"), entry.version).into());
         }
         Ok(self.published.change(|state| apply(state, index, entry)))
     }
@@ -113,7 +124,7 @@ impl StateMachine {
 }
 
 impl RaftStateMachine<TypeConfig> for StateMachine {
-    type SnapshotData = Bytes;
+    type SnapshotData = Packed;
     type SnapshotBuilder = Builder;
 
     async fn applied_state(&mut self) -> io::Result<(Option<LogId>, StoredMembership)> {
@@ -143,21 +154,30 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         Ok(())
     }
 
+    async fn try_create_snapshot_builder(&mut self, force: bool) -> Option<Builder> {
+        if force || self.is_worth_a_snapshot() { Some(self.get_snapshot_builder().await) } else { None }
+    }
+
     async fn get_snapshot_builder(&mut self) -> Builder {
+        self.saved = self.applied.map_or(0, |id| id.index);
         let meta = SnapshotMeta { last_log_id: self.applied, last_membership: self.membership.clone() };
         Builder { meta, state: self.published.state(), snapshots: self.snapshots.clone() }
     }
 
-    async fn install_snapshot(&mut self, meta: &SnapshotMeta, data: Bytes) -> io::Result<()> {
-        let (meta, snapshots) = (meta.clone(), self.snapshots.clone());
-        let (meta, state) = blocking(move || {
-            let state = unpack(&meta, &data)?;
+    async fn install_snapshot(&mut self, meta: &SnapshotMeta, data: Packed) -> io::Result<()> {
+        let (of, snapshots, published) = (meta.clone(), self.snapshots.clone(), Arc::clone(&self.published));
+        blocking(move || {
+            let state = match data.state {
+                Some(state) => *state,
+                None => unpack(&of, &data.bytes)?,
+            };
             snapshots.note_version(state.version)?;
-            snapshots.save(&meta, &data)?;
-            Ok((meta, state))
+            snapshots.save(&of, &data.bytes)?;
+            published.replace(state);
+            Ok(())
         })
         .await?;
-        self.adopt(&meta, state);
+        self.adopt(meta);
         Ok(())
     }
 
@@ -175,100 +195,23 @@ pub(crate) struct Builder {
 }
 
 impl RaftSnapshotBuilder<TypeConfig> for Builder {
-    type SnapshotData = Bytes;
+    type SnapshotData = Packed;
 
     async fn build_snapshot(&mut self) -> io::Result<Snapshot> {
         let (meta, state) = (self.meta.clone(), Arc::clone(&self.state));
         let snapshots = self.snapshots.clone();
         blocking(move || {
-            let snapshot = Bytes::from(pack(&state));
-            snapshots.save(&meta, &snapshot)?;
+            let snapshot = Packed::from(pack(&state));
+            snapshots.save(&meta, &snapshot.bytes)?;
             Ok(RaftSnapshot { meta, snapshot })
         })
         .await
     }
 }
 
-fn newer(what: String, found: u16) -> io::Error {
-    RecordError::newer_entry(what, found).into()
-}
-
-/// A byte with which nothing that is encoded begins.
-const MARKED: u8 = 0xc1;
-
-/// With what a compressed state begins; one that is not begins with the head of a map.
-const COMPRESSED: [u8; 4] = 0xfd2f_b528_u32.to_le_bytes();
-/// Beyond this, compressing takes longer than writing what it saves.
-const LEVEL: i32 = 1;
-
-/// The bytes of a snapshot. With anything in it that the first release does not know, it begins with a mark and the version
-/// of the newest entry, so that an older program refuses it in place of losing some of it. The state behind them is compressed
-/// where all programs know that: most of it are names of fields.
-pub(crate) fn pack(state: &ClusterState) -> Vec<u8> {
-    if state.version == 0 {
-        return codec::encode(state);
-    }
-    let mut marked = vec![MARKED];
-    marked.extend_from_slice(&state.version.to_be_bytes());
-    if state.version < version::CONDENSED {
-        marked.extend_from_slice(&codec::encode(state));
-        return marked;
-    }
-    let mut packed = zstd::Encoder::new(marked, LEVEL).expect("the level is known");
-    codec::encode_into(state, &mut packed);
-    packed.finish().expect("memory takes every byte")
-}
-
-/// The state in a snapshot.
-pub(crate) fn unpack(meta: &SnapshotMeta, data: &[u8]) -> io::Result<ClusterState> {
-    let refused = |why: String| io::Error::new(io::ErrorKind::InvalidData, why);
-    let data = match data {
-        [MARKED, high, low, rest @ ..] => match u16::from_be_bytes([*high, *low]) {
-            version if version > ENTRY_VERSION => return Err(newer("the snapshot".to_owned(), version)),
-            _ => rest,
-        },
-        _ => data,
-    };
-    let opened = if data.starts_with(&COMPRESSED) {
-        let opened = zstd::decode_all(data);
-        Cow::Owned(opened.map_err(|error| refused(format!("the snapshot does not unpack: {error}")))?)
-    } else {
-        Cow::Borrowed(data)
-    };
-    let mut state: ClusterState =
-        codec::decode(&opened).map_err(|error| refused(format!("the snapshot does not decode: {error}")))?;
-    let index = meta.last_log_id.map_or(0, |id| id.index);
-    if state.index != index {
-        return Err(refused(format!("the snapshot is of index {}, and not of {index}", state.index)));
-    }
-    state.share();
-    Ok(state)
-}
-
-async fn blocking<T: Send + 'static>(work: impl FnOnce() -> io::Result<T> + Send + 'static) -> io::Result<T> {
+/// Does what takes long on another thread than those that answer heartbeats.
+pub(crate) async fn blocking<T: Send + 'static>(
+    work: impl FnOnce() -> io::Result<T> + Send + 'static,
+) -> io::Result<T> {
     tokio::task::spawn_blocking(work).await.map_err(io::Error::other)?
-}
-
-#[cfg(test)]
-mod tests {
-    use openraft::alias::LeaderIdOf;
-    use temps_core::model::ClusterState;
-    use temps_core::version;
-
-    use super::{pack, unpack};
-    use crate::types::{LogId, SnapshotMeta, TypeConfig};
-
-    #[test]
-    fn snapshots_open_whatever_version_the_cluster_has() {
-        let log_id = LogId::new(LeaderIdOf::<TypeConfig> { term: 1, node_id: 1 }, 7);
-        let meta = SnapshotMeta { last_log_id: Some(log_id), ..SnapshotMeta::default() };
-        let domain = "a.example ".repeat(1_000);
-        for version in [0, version::NETWORK, version::CONDENSED] {
-            let state = ClusterState { index: 7, version, domain: domain.clone(), ..ClusterState::default() };
-            let packed = pack(&state);
-            assert_eq!(unpack(&meta, &packed).unwrap(), state);
-            assert_eq!(packed.len() < domain.len() / 2, version == version::CONDENSED, "compressed");
-            assert!(unpack(&meta, &packed[..packed.len() - 1]).is_err());
-        }
-    }
 }

@@ -23,15 +23,18 @@ use temps_core::model::NodeId;
 use crate::clock::Clock;
 use crate::commits::{SOON, piggybacked};
 use crate::heartbeats::Heartbeats;
+use crate::machine::blocking;
 use crate::message::{self, Chunk, ChunkAnswer, kind};
 use crate::pipeline::{self, Outcome, Recipient};
+use crate::snapshot::Packed;
 use crate::transport::{Peer, Pipeline, Transport, TransportError};
 use crate::types::{Member, Snapshot, StoredMembership, TypeConfig, Vote};
 
 /// How long the answer to entries may take. openraft offers the heartbeat interval, which a batch on a
 /// busy disk misses again and again without anything being wrong.
 const ENTRIES_TIMEOUT: Duration = Duration::from_secs(1);
-/// How long the answer to one part of a snapshot may take; the last one includes the installation.
+/// How long the answer to one part of a snapshot may take. The last one includes the installation, which goes on where it
+/// takes longer: a later try finds it done.
 const CHUNK_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The newest known address of each member. A running stream of openraft keeps the address it began with.
@@ -185,8 +188,10 @@ impl Client {
         snapshot: Snapshot,
         chunk: usize,
     ) -> Result<SnapshotResponse<TypeConfig>, RPCError<TypeConfig>> {
-        let Snapshot { meta, snapshot: data } = snapshot;
-        let digest = Sha256::digest(&data).into();
+        let Snapshot { meta, snapshot: Packed { bytes: data, .. } } = snapshot;
+        let whole = data.clone();
+        let digest = blocking(move || Ok(Sha256::digest(&whole).into())).await;
+        let digest = digest.map_err(|error| RPCError::Unreachable(Unreachable::new(&error)))?;
         let mut offset = 0;
         loop {
             let part = Chunk {
@@ -220,7 +225,7 @@ fn part_of(data: &Bytes, offset: usize, chunk: usize) -> Bytes {
 type Answers<'s> = BoxStream<'s, Outcome>;
 
 impl RaftNetworkV2<TypeConfig> for Client {
-    type SnapshotData = Bytes;
+    type SnapshotData = Packed;
 
     async fn append_entries(
         &mut self,

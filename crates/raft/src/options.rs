@@ -40,7 +40,7 @@ impl Default for Timings {
 /// When the log is folded into a snapshot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SnapshotRules {
-    /// After this many entries.
+    /// After this many entries, or a multiple of it where the state has a long history.
     pub every: u64,
     /// This many entries before it stay, so that a node that was away for a moment needs no snapshot.
     pub keep: u64,

@@ -6,22 +6,17 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use openraft::Snapshot as RaftSnapshot;
-use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse};
+use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use sha2::{Digest, Sha256};
 use temps_core::model::Millis;
 
 use crate::clock::Clock;
-use crate::machine;
-use crate::message::{self, Chunk, ChunkAnswer, Envelope, MalformedError, kind};
+use crate::install::Installer;
+use crate::message::{self, Envelope, MalformedError, kind};
 use crate::room::{self, Room};
 use crate::store::Owner;
-use crate::types::{Raft, SnapshotMeta, TypeConfig};
-
-/// The largest snapshot that is accepted, in bytes.
-const SNAPSHOT_MAX: u64 = 1024 * 1024 * 1024;
+use crate::types::{Raft, TypeConfig};
 
 /// Why a message was not answered.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -54,22 +49,13 @@ impl From<MalformedError> for MessageError {
     }
 }
 
-/// A snapshot that is being received.
-#[derive(Debug)]
-pub(crate) struct Incoming {
-    digest: [u8; 32],
-    total: u64,
-    data: Vec<u8>,
-}
-
 /// What answers for this node.
 pub(crate) struct Receiver {
     /// Who this is.
     pub(crate) owner: Owner,
     /// The group.
     pub(crate) raft: Raft,
-    /// The snapshot that is being received; one at a time.
-    pub(crate) incoming: tokio::sync::Mutex<Option<Incoming>>,
+    installer: Installer,
     /// When a leader was last heard, or this node was opened.
     heard: Mutex<Instant>,
     clock: Arc<Clock>,
@@ -80,8 +66,8 @@ impl Receiver {
     pub(crate) fn new(owner: Owner, raft: Raft, clock: Arc<Clock>, room: Arc<Room>) -> Self {
         Self {
             owner,
+            installer: Installer::new(raft.clone()),
             raft,
-            incoming: tokio::sync::Mutex::default(),
             heard: Mutex::new(Instant::now()),
             clock,
             room,
@@ -113,7 +99,11 @@ impl Receiver {
             kind::VOTE => reply(self.raft.vote(self.open(body)?).await),
             kind::PRE_VOTE => reply(self.raft.pre_vote(self.open(body)?).await),
             kind::TRANSFER => reply(self.raft.handle_transfer_leader(self.open(body)?).await),
-            kind::SNAPSHOT => Ok(message::encode(&self.take(self.open(body)?).await?)),
+            kind::SNAPSHOT => {
+                let chunk = self.open(body)?;
+                self.has_room()?;
+                Ok(message::encode(&self.installer.take(chunk).await?))
+            }
             kind::HELLO => {
                 self.open::<()>(body)?;
                 Ok(message::encode(&self.owner))
@@ -148,95 +138,6 @@ impl Receiver {
     fn has_room(&self) -> Result<(), MessageError> {
         self.room.lack().map_or(Ok(()), |why| Err(MessageError::Unavailable(why)))
     }
-
-    async fn take(&self, chunk: Chunk) -> Result<ChunkAnswer, MessageError> {
-        self.has_room()?;
-        let mut incoming = self.incoming.lock().await;
-        let Some(data) = collect(&mut incoming, &chunk)? else {
-            let next = incoming.as_ref().map_or(0, |incoming| incoming.data.len() as u64);
-            return Ok(ChunkAnswer::Next(next));
-        };
-        self.install(chunk, data).await
-    }
-
-    /// openraft panics on a snapshot that no leader can have sent, so it does not get to see one.
-    async fn install(&self, chunk: Chunk, data: Bytes) -> Result<ChunkAnswer, MessageError> {
-        let Chunk { vote, meta, .. } = chunk;
-        let plausible = meta.last_log_id.is_some_and(|id| id.leader_id <= vote.leader_id) && vote.committed;
-        if !plausible {
-            return Err(MessageError::Malformed(
-                "the snapshot is not of the leader that sends it".to_owned(),
-            ));
-        }
-        if let Some(answer) = self.has(&meta).await? {
-            return Ok(answer);
-        }
-        // It takes long, and heartbeats are answered meanwhile.
-        let (of, bytes) = (meta.clone(), data.clone());
-        let opened = tokio::task::spawn_blocking(move || machine::unpack(&of, &bytes).map(drop)).await;
-        let opened = opened.map_err(|error| MessageError::Unavailable(error.to_string()))?;
-        opened.map_err(|error| MessageError::Malformed(error.to_string()))?;
-        let snapshot = RaftSnapshot { meta, snapshot: data };
-        match self.raft.install_full_snapshot(vote, snapshot).await {
-            Ok(response) => Ok(ChunkAnswer::Installed(response)),
-            Err(fatal) => Err(MessageError::Unavailable(fatal.to_string())),
-        }
-    }
-
-    /// Refuses a snapshot that contradicts what this node knows to be committed.
-    async fn has(&self, meta: &SnapshotMeta) -> Result<Option<ChunkAnswer>, MessageError> {
-        let offered = meta.last_log_id;
-        let known = self
-            .raft
-            .with_raft_state(move |state| {
-                let committed = state.local_committed().copied();
-                (committed, *state.vote_ref())
-            })
-            .await
-            .map_err(|fatal| MessageError::Unavailable(fatal.to_string()))?;
-        let (committed, vote) = known;
-        if offered <= committed {
-            return Ok(Some(ChunkAnswer::Installed(SnapshotResponse::<TypeConfig>::new(vote))));
-        }
-        if offered.map(|id| id.index) <= committed.map(|id| id.index) {
-            return Err(MessageError::Malformed("the snapshot contradicts committed entries".to_owned()));
-        }
-        Ok(None)
-    }
-}
-
-/// Adds a part; answers the whole once it is complete and undamaged.
-fn collect(incoming: &mut Option<Incoming>, chunk: &Chunk) -> Result<Option<Bytes>, MessageError> {
-    let wrong = |why: &str| MessageError::Malformed(why.to_owned());
-    if chunk.total > SNAPSHOT_MAX || chunk.data.len() > temps_wire::MESSAGE_MAX {
-        return Err(wrong("the snapshot is too large"));
-    }
-    let current = incoming.take().filter(|i| i.digest == chunk.digest && i.total == chunk.total);
-    let mut current = match current {
-        Some(current) => current,
-        None => Incoming { digest: chunk.digest, total: chunk.total, data: Vec::new() },
-    };
-    let have = current.data.len() as u64;
-    if chunk.offset == 0 {
-        current.data.clear();
-    } else if chunk.offset != have {
-        *incoming = Some(current);
-        return Ok(None);
-    }
-    current.data.extend_from_slice(&chunk.data);
-    let have = current.data.len() as u64;
-    if have > chunk.total || (chunk.data.is_empty() && have < chunk.total) {
-        return Err(wrong("the parts of the snapshot do not add up"));
-    }
-    if have < chunk.total {
-        *incoming = Some(current);
-        return Ok(None);
-    }
-    let digest: [u8; 32] = Sha256::digest(&current.data).into();
-    if digest != current.digest {
-        return Err(wrong("the snapshot was damaged on its way"));
-    }
-    Ok(Some(Bytes::from(current.data)))
 }
 
 fn reply<T: Serialize, E: std::error::Error>(answer: Result<T, E>) -> Result<Bytes, MessageError> {

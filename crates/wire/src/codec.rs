@@ -1,7 +1,7 @@
 //! One encoding for everything that is opaque to protobuf: MessagePack with field names, so that
 //! a reader of another version can still make sense of it.
 
-use std::io::{BufWriter, Write};
+use std::io::{self, BufReader, BufWriter, Read, Write};
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -20,7 +20,7 @@ pub enum DecodeError {
     Malformed(#[from] rmp_serde::decode::Error),
     /// Something follows the value.
     #[error("{0} bytes follow the value")]
-    Trailing(usize),
+    Trailing(u64),
 }
 
 /// The bytes of a value.
@@ -46,13 +46,29 @@ pub fn encode_into<T: Serialize + ?Sized>(value: &T, to: impl Write) {
 /// # Errors
 /// [`DecodeError`] where the bytes are not exactly one such value.
 pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, DecodeError> {
-    let mut deserializer = rmp_serde::Deserializer::new(bytes);
-    deserializer.set_max_depth(DEPTH_MAX);
-    let value = T::deserialize(&mut deserializer)?;
-    match deserializer.get_ref().len() {
+    match first(bytes)? {
+        (value, []) => Ok(value),
+        (_, rest) => Err(DecodeError::Trailing(rest.len() as u64)),
+    }
+}
+
+/// The value of bytes that need not all be in memory at once.
+///
+/// # Errors
+/// [`DecodeError`] where they cannot be read to their end, or are not exactly one such value.
+pub fn decode_from<T: DeserializeOwned>(from: impl Read) -> Result<T, DecodeError> {
+    let (value, mut rest) = first(BufReader::new(from))?;
+    match io::copy(&mut rest, &mut io::sink()).map_err(rmp_serde::decode::Error::InvalidDataRead)? {
         0 => Ok(value),
         rest => Err(DecodeError::Trailing(rest)),
     }
+}
+
+/// The first value, and what follows it.
+fn first<T: DeserializeOwned, R: Read>(from: R) -> Result<(T, R), DecodeError> {
+    let mut deserializer = rmp_serde::Deserializer::new(from);
+    deserializer.set_max_depth(DEPTH_MAX);
+    Ok((T::deserialize(&mut deserializer)?, deserializer.into_inner()))
 }
 
 #[cfg(test)]
@@ -60,7 +76,7 @@ mod tests {
     use temps_core::command::{Command, Made, Outcome, Receipt};
     use temps_core::model::{DeploymentId, Spec};
 
-    use super::{DecodeError, decode, encode};
+    use super::{DecodeError, decode, decode_from, encode};
 
     #[test]
     fn values_survive() {
@@ -95,5 +111,6 @@ mod tests {
         let mut long = good;
         long.push(0xc0);
         assert!(matches!(decode::<Command>(&long), Err(DecodeError::Trailing(1))));
+        assert!(matches!(decode_from::<Command>(&*long), Err(DecodeError::Trailing(1))));
     }
 }

@@ -9,7 +9,7 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use openraft::Membership;
 use temps_core::command::{Command, ENTRY_VERSION, Entry};
-use temps_core::model::NodeId;
+use temps_core::model::{ClusterState, DeploymentId, Event, EventId, NodeId, What};
 use temps_ledger::{Ledger, LedgerError, Proposal};
 use temps_wire::proto::{ProposeRequest, ProposeResponse, ReadIndexResponse};
 
@@ -37,13 +37,17 @@ impl Transport for Nowhere {
 }
 
 async fn open(data: &Path) -> Result<RaftLedger, OpenError> {
+    open_with(data, SnapshotRules::default()).await
+}
+
+async fn open_with(data: &Path, snapshots: SnapshotRules) -> Result<RaftLedger, OpenError> {
     let options = OpenOptions {
         key: StoreKey::of("test"),
         node: NodeId(1),
         address: "n1.test:7000".to_owned(),
         data: data.to_owned(),
         timings: Timings::default(),
-        snapshots: SnapshotRules::default(),
+        snapshots,
         transport: Arc::new(Nowhere),
     };
     RaftLedger::open(options).await
@@ -65,6 +69,30 @@ async fn fatal(node: &RaftLedger) -> String {
     let mut fatal = node.fatal();
     let why = tokio::time::timeout(Duration::from_secs(10), fatal.wait_for(Option::is_some)).await;
     why.expect("the node stops").unwrap().clone().unwrap()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_long_history_is_written_down_less_often() {
+    let event = |place| {
+        let (id, what) = (EventId { index: 1, place }, What::Watching { millis: 1 });
+        (id, Event { id, wall: 0, deployment: Some(DeploymentId(1)), environment: None, what })
+    };
+    let state =
+        ClusterState { index: 10, events: (0..1_000).map(event).collect(), ..ClusterState::default() };
+    let directory = tempfile::tempdir().unwrap();
+    crate::begin(directory.path(), (NodeId(1), &StoreKey::of("test")), "n1.test:7000", &state).unwrap();
+    let node = open_with(directory.path(), SnapshotRules { every: 5, keep: 0 }).await.unwrap();
+    let mut snapshots = vec![state.index];
+    for n in 0..2_000 {
+        put(&node, &format!("shop-{n}")).await.unwrap();
+        snapshots.push(node.status().snapshot.max(state.index));
+        snapshots.dedup();
+        if snapshots.len() == 3 {
+            break;
+        }
+    }
+    assert!(matches!(snapshots[..], [a, b, c] if b - a >= 50 && c - b >= 50), "{snapshots:?}");
+    node.shutdown().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -3,7 +3,6 @@
 use std::io;
 use std::sync::{Arc, Mutex, PoisonError};
 
-use bytes::Bytes;
 use openraft::Snapshot as RaftSnapshot;
 use rocksdb::WriteBatch;
 
@@ -34,7 +33,7 @@ impl Snapshots {
         let Some(meta) = self.disk.get::<SnapshotMeta>(SNAPSHOT, ABOUT)? else { return Ok(None) };
         match self.disk.get_bytes(SNAPSHOT, DATA)? {
             None => Err(damaged("the data of the snapshot is missing")),
-            Some(data) => Ok(Some(RaftSnapshot { meta, snapshot: Bytes::from(data) })),
+            Some(data) => Ok(Some(RaftSnapshot { meta, snapshot: data.into() })),
         }
     }
 

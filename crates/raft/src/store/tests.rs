@@ -167,7 +167,7 @@ async fn an_older_snapshot_never_replaces_a_newer_one() {
     let meta = |index| SnapshotMeta { last_log_id: Some(id(1, index)), ..SnapshotMeta::default() };
     snapshots.save(&meta(20), b"new").unwrap();
     snapshots.save(&meta(10), b"old").unwrap();
-    assert_eq!(&snapshots.load().unwrap().unwrap().snapshot[..], b"new");
+    assert_eq!(&snapshots.load().unwrap().unwrap().snapshot.bytes[..], b"new");
 }
 
 #[tokio::test]

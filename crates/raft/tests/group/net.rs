@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use futures_util::StreamExt;
+use futures_util::{FutureExt, StreamExt};
 use temps_core::model::NodeId;
 use temps_ledger::Ledger;
 use temps_raft::{Peer, Pipeline, RaftLedger, Transport, TransportError};
@@ -23,6 +23,8 @@ struct Inner {
     listening: BTreeMap<String, RaftLedger>,
     cut: BTreeSet<(u64, u64)>,
     weather: Weather,
+    /// Calls of this kind end unless they are answered at once.
+    impatient: Option<&'static str>,
     random: u64,
     /// Messages of a kind that were sent, and streams that were asked for.
     sent: BTreeMap<String, u64>,
@@ -67,10 +69,16 @@ impl Net {
 
     pub(crate) fn heal(&self) {
         self.inner().cut.clear();
+        self.inner().impatient = None;
     }
 
     pub(crate) fn weather(&self, weather: Weather) {
         self.inner().weather = weather;
+    }
+
+    /// Until it is healed, whoever sends this kind of message gives up before an answer that takes any time.
+    pub(crate) fn give_up_on(&self, kind: &'static str) {
+        self.inner().impatient = Some(kind);
     }
 
     pub(crate) fn sent(&self, kind: &str) -> u64 {
@@ -174,7 +182,11 @@ impl AsyncFnOnceSend<ReadIndexResponse, temps_raft::MessageError> for ReadIndexC
 impl Transport for Link {
     async fn raft(&self, to: Peer<'_>, kind: &'static str, body: Bytes) -> Result<Bytes, TransportError> {
         *self.net.inner().sent.entry(kind.to_owned()).or_default() += 1;
-        self.carry(to, RaftCall(kind, body)).await
+        let call = self.carry(to, RaftCall(kind, body));
+        if self.net.inner().impatient == Some(kind) {
+            return call.now_or_never().unwrap_or(Err(TransportError::Unreachable("too late".to_owned())));
+        }
+        call.await
     }
 
     async fn pipeline(&self, to: Peer<'_>) -> Result<Option<Pipeline>, TransportError> {

@@ -6,13 +6,13 @@ use tokio::time::{Duration, Instant};
 
 use crate::cluster::{Cluster, OFTEN, eventually, has, put};
 
-#[tokio::test(flavor = "multi_thread")]
-async fn a_node_that_was_away_is_caught_up_by_a_snapshot_without_new_writes() {
+/// A cluster, and a stopped node that needs a snapshot.
+async fn left_behind() -> (Cluster, u64) {
     let mut cluster = Cluster::with(3, OFTEN).await;
     let away = cluster.follower().await;
     cluster.stop(away).await;
     for n in 0..500 {
-        put(cluster.any(), &format!("shop-{n}")).await.unwrap();
+        put(cluster.any(), &format!("shop-{n}")).await.expect("a majority is left");
     }
     let leader = cluster.leader().await;
     eventually("the leader has nothing left but snapshots", || {
@@ -20,6 +20,24 @@ async fn a_node_that_was_away_is_caught_up_by_a_snapshot_without_new_writes() {
         status.purged + 60 > status.last
     })
     .await;
+    (cluster, away)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_snapshot_is_installed_although_that_takes_longer_than_the_leader_waits() {
+    let (mut cluster, away) = left_behind().await;
+    cluster.net.give_up_on("snapshot");
+    cluster.start(away).await.unwrap();
+    eventually("it has installed the snapshot", || has(cluster.node(away), "shop-0")).await;
+    cluster.net.heal();
+    cluster.converge().await;
+    assert!(has(cluster.node(away), "shop-499"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_that_was_away_is_caught_up_by_a_snapshot_without_new_writes() {
+    let (mut cluster, away) = left_behind().await;
+    let leader = cluster.leader().await;
     let last = cluster.node(leader).status().last;
     let began = Instant::now();
     cluster.start(away).await.unwrap();

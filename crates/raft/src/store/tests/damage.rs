@@ -112,7 +112,7 @@ async fn end(files: &Files, what: &str) -> End {
         }
     };
     let snapshot = Snapshots::new(Arc::clone(&disk)).load().unwrap();
-    assert_eq!(snapshot.map(|found| found.snapshot.to_vec()).as_deref(), Some(SNAPSHOT_OF), "{what}");
+    assert_eq!(snapshot.map(|found| found.snapshot.bytes.to_vec()).as_deref(), Some(SNAPSHOT_OF), "{what}");
     let mut log = LogStore::load(disk).unwrap();
     assert_eq!(log.read_vote().await.unwrap(), Some(Vote::new_committed(TERM, 1)), "{what}");
     let found: Vec<LogId> = log.try_get_log_entries(..).await.unwrap().iter().map(|e| e.log_id).collect();
