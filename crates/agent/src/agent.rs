@@ -102,7 +102,7 @@ impl Agent {
         loop {
             // A sender that is gone tells nothing any more; the ticks go on.
             tokio::select! {
-                () = shutdown.cancelled() => return,
+                () = shutdown.cancelled() => return reconciler.end().await,
                 Ok(()) = changes.changed() => {}
                 Ok(()) = leadership.changed() => {
                     let leads = *leadership.borrow_and_update();

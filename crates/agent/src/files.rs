@@ -7,6 +7,16 @@ use std::path::Path;
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use tokio::runtime::{Handle, RuntimeFlavor};
+
+/// Hands the other tasks of this thread to another one meanwhile. Heartbeats are among them, and a busy disk takes longer than
+/// other nodes wait for one.
+fn wait_for_disk<T>(work: impl FnOnce() -> T) -> T {
+    match Handle::try_current().map(|runtime| runtime.runtime_flavor()) {
+        Ok(RuntimeFlavor::MultiThread) => tokio::task::block_in_place(work),
+        _ => work(),
+    }
+}
 
 /// Replaces a file. Nobody sees half of it, also after a crash of this process.
 pub(crate) fn write(path: &Path, bytes: &[u8]) -> io::Result<()> {
@@ -15,7 +25,7 @@ pub(crate) fn write(path: &Path, bytes: &[u8]) -> io::Result<()> {
     file.write_all(bytes)?;
     // An empty file cannot be half written.
     if !bytes.is_empty() {
-        file.as_file().sync_data()?;
+        wait_for_disk(|| file.as_file().sync_data())?;
     }
     file.persist(path)?;
     Ok(())
@@ -71,14 +81,14 @@ pub(crate) fn sync_dir(path: &Path) -> io::Result<()> {
 
 /// Removes a directory tree, write-protected directories included. Nothing to remove is no error.
 pub(crate) fn remove_tree(path: &Path) -> io::Result<()> {
-    match fs::remove_dir_all(path) {
+    wait_for_disk(|| match fs::remove_dir_all(path) {
         Err(error) if error.kind() == io::ErrorKind::PermissionDenied => {
             unlock_tree(path)?;
             fs::remove_dir_all(path)
         }
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
         other => other,
-    }
+    })
 }
 
 fn unlock_tree(path: &Path) -> io::Result<()> {
@@ -90,4 +100,20 @@ fn unlock_tree(path: &Path) -> io::Result<()> {
         }
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::mpsc;
+    use std::time::Duration;
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+    async fn other_tasks_go_on_while_one_waits_for_the_disk() {
+        let waiting = tokio::spawn(async {
+            let (beat, heard) = mpsc::channel();
+            tokio::spawn(async move { beat.send(()) });
+            super::wait_for_disk(|| heard.recv_timeout(Duration::from_secs(20)))
+        });
+        assert_eq!(waiting.await.expect("no panic"), Ok(()));
+    }
 }

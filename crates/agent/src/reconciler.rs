@@ -149,6 +149,11 @@ impl Reconciler {
         self.reconcile();
     }
 
+    /// Ends all tasks. One that is waiting for the disk must not go on after its runtime.
+    pub(crate) async fn end(mut self) {
+        self.tasks.shutdown().await;
+    }
+
     /// Until everything decided elsewhere is known here, nothing is started or ended.
     pub(crate) fn ask_whether_current(&mut self) {
         self.standing = Standing::MaybeOld;

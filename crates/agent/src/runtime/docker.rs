@@ -5,6 +5,7 @@
 //! twice: one that is started again, stopped or removed by somebody else is over, and the application is
 //! not to blame. What an image is made from, and how it came here, is not known here.
 
+mod alive;
 mod check;
 mod container;
 mod create;
@@ -45,6 +46,7 @@ use temps_core::containers::needs_permission;
 use temps_core::history::Usage;
 use temps_core::model::{Artifact, ContainerOptions, Exit, InstanceId, NodeId, RuntimeKind};
 
+use self::alive::Alive;
 use self::container::{CLUSTER, Container, DIGEST, NODE, Owner, State};
 use self::engine::{PING, QUICK};
 use self::marks::{Marks, Record};
@@ -112,6 +114,7 @@ pub struct DockerRuntime {
     capabilities: BTreeSet<String>,
     holders: Option<Holders>,
     watch: Watch,
+    alive: Alive,
     /// The last news that were told.
     told: AtomicU64,
     /// Held for reading by who uses a project's network, for writing by who may remove it.
@@ -156,6 +159,7 @@ impl DockerRuntime {
         secrets.clear_commands(&start);
         Ok(Self {
             watch: Watch::start(Arc::clone(&options.engine), owner.clone()),
+            alive: Alive::default(),
             engine: options.engine,
             owner,
             marks: fs::canonicalize(marks)?,
@@ -205,6 +209,7 @@ impl DockerRuntime {
                 record
             }
         };
+        self.alive.note(container);
         Ok(Running { incarnation, endpoint: container.endpoint(), age: record.age() })
     }
 
@@ -247,7 +252,7 @@ impl DockerRuntime {
     async fn end(&self, instance: InstanceId) -> End {
         let marks = self.marks(instance);
         loop {
-            let events = self.watch.events();
+            let mut events = self.watch.events();
             if let Ok(Some(exit)) = marks.exit() {
                 return End::Known(exit);
             }
@@ -267,7 +272,8 @@ impl DockerRuntime {
                     }
                 }
             }
-            events.wait(started, LOOK_AGAIN).await;
+            let incarnation = record.as_ref().and_then(|r| r.incarnation.as_deref()).unwrap_or_default();
+            while !events.wait(started, LOOK_AGAIN).await && self.alive.has(instance, incarnation) {}
         }
     }
 
@@ -378,6 +384,9 @@ impl Runtime for DockerRuntime {
     }
 
     async fn is(&self, instance: InstanceId, incarnation: &str) -> bool {
+        if self.alive.has(instance, incarnation) {
+            return true;
+        }
         let name = self.owner.container(instance);
         match Container::find(&self.engine, &self.owner, &name, PING).await {
             Ok(Some(container)) => {
@@ -395,6 +404,7 @@ impl Runtime for DockerRuntime {
     }
 
     async fn remove(&self, instance: InstanceId) -> io::Result<()> {
+        self.alive.forget(instance);
         stop::remove(self, instance).await
     }
 

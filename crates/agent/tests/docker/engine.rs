@@ -6,6 +6,7 @@ use std::process::{Child, Command, Stdio};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use futures_util::FutureExt;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use temps_agent::runtime::docker::Engine;
@@ -189,7 +190,12 @@ async fn an_engine_that_hangs_is_nobody_s_fault() {
             tokio::spawn(async move { runtime.wait(I7).await })
         };
         let began = Instant::now();
-        assert!(runtime.is(I7, &running.incarnation).await, "what is not known is no change");
+        assert_eq!(
+            runtime.is(I7, &running.incarnation).now_or_never(),
+            Some(true),
+            "no health check waits for it"
+        );
+        assert!(place.runtime().is(I7, &running.incarnation).await, "what is not known is no change");
         let trouble = runtime.trouble().await.expect("it hangs");
         assert!(trouble.contains(&*hung.path("sock").to_string_lossy()), "{trouble}");
         assert!(began.elapsed() < Duration::from_secs(8), "{:?}", began.elapsed());

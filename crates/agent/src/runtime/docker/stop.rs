@@ -75,7 +75,7 @@ async fn kill(runtime: &DockerRuntime, id: &str, signal: &str) -> Result<bool, E
 async fn ends_within(runtime: &DockerRuntime, instance: InstanceId, id: &str, limit: Duration) -> bool {
     let until = Instant::now() + limit;
     loop {
-        let events = runtime.watch.events();
+        let mut events = runtime.watch.events();
         if matches!(running(runtime, instance).await, Ok(None)) {
             return true;
         }

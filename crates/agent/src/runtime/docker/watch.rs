@@ -86,9 +86,9 @@ impl Drop for Watch {
 pub(super) struct Events(broadcast::Receiver<Option<Arc<str>>>);
 
 impl Events {
-    /// Returns once something may have happened to the container with this id, or to any where that is not known; or after
-    /// `limit`.
-    pub(super) async fn wait(mut self, container: Option<&str>, limit: Duration) {
+    /// Answers true once something may have happened to the container with this id, or to any where that is not known;
+    /// false after `limit`.
+    pub(super) async fn wait(&mut self, container: Option<&str>, limit: Duration) -> bool {
         let concerned = async {
             while let Ok(Some(heard)) = self.0.recv().await {
                 if container.is_none_or(|id| *id == *heard) {
@@ -96,7 +96,7 @@ impl Events {
                 }
             }
         };
-        let _ = tokio::time::timeout(limit, concerned).await;
+        tokio::time::timeout(limit, concerned).await.is_ok()
     }
 }
 
@@ -208,7 +208,7 @@ mod tests {
     async fn an_event_wakes_those_whom_it_may_concern() {
         let watch = watch();
         let wakes = |container, happens: fn(&Heard)| {
-            let events = watch.events();
+            let mut events = watch.events();
             happens(&watch.heard);
             events.wait(container, Duration::from_secs(60)).now_or_never().is_some()
         };
