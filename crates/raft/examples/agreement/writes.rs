@@ -12,7 +12,7 @@ const WARM_UP: Duration = Duration::from_millis(500);
 
 /// Lets clients write to the leader for some seconds, each one value after another. They share a connection, as the threads of
 /// a program do. Tells how many writes were acknowledged in
-/// a second, after how many microseconds half of them and 99 of 100 were, and how many microseconds of processor time all
+/// a second, after how many microseconds half of them, 99 of 100 and all were, and how many microseconds of processor time all
 /// nodes together took for one.
 pub(crate) async fn measure(group: &[Member], clients: usize, seconds: f64) -> Result<String> {
     let leader = leader(group).await?.connect()?;
@@ -50,7 +50,10 @@ pub(crate) async fn measure(group: &[Member], clients: usize, seconds: f64) -> R
     let writes = times.len() as f64;
     let processor = used.as_secs_f64() * 1e6 / writes;
     let (p50, p99, writes) = (at(50), at(99), writes / seconds);
-    Ok(format!(r#"{{"writes":{writes},"p50_us":{p50},"p99_us":{p99},"processor_us":{processor}}}"#))
+    let worst = times.last().map_or(0, Duration::as_micros);
+    Ok(format!(
+        r#"{{"writes":{writes},"p50_us":{p50},"p99_us":{p99},"worst_us":{worst},"processor_us":{processor}}}"#
+    ))
 }
 
 /// The processor time of all nodes since they were started.

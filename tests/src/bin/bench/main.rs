@@ -3,6 +3,7 @@
 mod back;
 mod edge;
 mod judge;
+mod ports;
 mod raft;
 mod rollout;
 mod scene;
@@ -16,7 +17,7 @@ use temps_tests::stage;
 use temps_tests::trouble::{Result, Trouble};
 
 const USAGE: &str = "usage: scripts/bench judge [--deployments N] [--json], back [--deployments N] [--json], \
-     edge [--rounds N] [--seconds S] [--workload small|large|close|tls|http2] [--json], \
+     edge [--rounds N] [--seconds S] [--workload small|large|close|tls|http2] [--headers all] [--json], \
      raft [--rounds N] [--kills N] [--seconds S] [--json], rollout [--docker] [--rounds N] [--json], or scale [--json]";
 
 fn main() -> ExitCode {

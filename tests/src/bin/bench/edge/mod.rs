@@ -14,7 +14,7 @@ use temps_tests::trouble::{Context, Result, Trouble};
 
 use self::load::{Sample, Workload};
 use self::ours::Edges;
-use self::peers::Peers;
+use self::peers::{Headers, Peers};
 use crate::usage;
 
 /// The core of the proxy that is measured.
@@ -30,16 +30,23 @@ pub(super) struct Wish {
     rounds: usize,
     time: Duration,
     works: Vec<Workload>,
+    headers: Headers,
 }
 
 impl Wish {
     /// From the words of the command line.
     pub(super) fn read(words: &[&str]) -> Result<Self> {
-        let mut wish = Self { rounds: 5, time: Duration::from_secs(3), works: Workload::ALL.to_vec() };
+        let mut wish = Self {
+            rounds: 5,
+            time: Duration::from_secs(3),
+            works: Workload::ALL.to_vec(),
+            headers: Headers::Usual,
+        };
         for pair in words.chunks(2) {
             match pair {
                 ["--rounds", n] => wish.rounds = n.parse().context("--rounds")?,
                 ["--workload", word] => wish.works.retain(|work| work.word() == *word),
+                ["--headers", "all"] => wish.headers = Headers::All,
                 ["--seconds", n] => wish.time = Duration::from_secs(n.parse().context("--seconds")?),
                 _ => return Err(Trouble::new(super::USAGE)),
             }
@@ -105,7 +112,7 @@ pub(super) fn run(stage: Stage, wish: &Wish) -> Result<Verdict> {
         stage.say("HTTP/2 is left out: there is no h2load (Debian's nghttp2-client)");
         works.retain(|work| *work != Workload::Http2);
     }
-    let peers = Peers::start()?;
+    let peers = Peers::start(wish.headers)?;
     let few = Edges::start(&peers, 1)?;
     let many = Edges::start(&peers, MANY)?;
     let mut samples: BTreeMap<(Workload, Proxy), Vec<Sample>> = BTreeMap::new();

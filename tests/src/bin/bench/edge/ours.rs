@@ -15,7 +15,7 @@ use tokio::runtime::Runtime;
 
 use super::certificates::Authority;
 use super::load::Ports;
-use super::peers::{Peers, free_port};
+use super::peers::Peers;
 use super::{OTHER_CORE, PROXY_CORE};
 use crate::usage;
 
@@ -144,7 +144,7 @@ pub(super) const FAR: &str = "far.test";
 
 impl Edge {
     fn start(node: NodeId, at: &Path, core: &str) -> Result<Self> {
-        let (ports, peer) = (Ports { http: free_port()?, https: free_port()? }, free_port()?);
+        let (ports, peer) = (Ports::free()?, crate::ports::free()?.port());
         let program = program()?;
         let words = ["-c", core].map(Into::into).into_iter().chain([
             program.into_os_string(),

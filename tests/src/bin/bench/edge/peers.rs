@@ -1,7 +1,7 @@
 //! The application, and the proxies that others made.
 
 use std::fs;
-use std::net::{TcpListener, TcpStream};
+use std::net::TcpStream;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
@@ -38,6 +38,15 @@ impl Drop for Program {
     }
 }
 
+/// Which headers the other proxies add. The edge always adds all.
+#[derive(Clone, Copy)]
+pub(super) enum Headers {
+    /// `X-Forwarded-For`, `-Proto` and `-Host`.
+    Usual,
+    /// Also `X-Forwarded-Port`, `X-Real-IP`, and `X-Request-Id` in both directions.
+    All,
+}
+
 /// An application that nginx plays, and the other proxies in front of it.
 pub(super) struct Peers {
     directory: TempDir,
@@ -50,11 +59,11 @@ pub(super) struct Peers {
 }
 
 impl Peers {
-    pub(super) fn start() -> Result<Self> {
+    pub(super) fn start(headers: Headers) -> Result<Self> {
         let directory = tempfile::Builder::new().prefix("temps-bench-").tempdir()?;
         let at = directory.path().to_owned();
         let [nginx, haproxy] = [Ports::free()?, Ports::free()?];
-        let application = free_port()?;
+        let application = crate::ports::free()?.port();
         let certified = certificates::of_host("app0.test")?;
         fs::write(at.join("chain.pem"), &certified.chain)?;
         fs::write(at.join("key.pem"), &certified.key)?;
@@ -63,8 +72,8 @@ impl Peers {
         fs::write(at.join("files/large"), vec![b'x'; 100 * 1024])?;
         let files = [
             ("application.conf", nginx_conf(&at, "application", &application_conf(&at, application))),
-            ("nginx.conf", nginx_conf(&at, "nginx", &proxy_conf(&at, nginx, application))),
-            ("haproxy.cfg", haproxy_conf(&at, haproxy, application)),
+            ("nginx.conf", nginx_conf(&at, "nginx", &proxy_conf(&at, nginx, application, headers))),
+            ("haproxy.cfg", haproxy_conf(&at, haproxy, application, headers)),
         ];
         for (name, text) in &files {
             fs::write(at.join(name), text)?;
@@ -124,14 +133,9 @@ impl WithLog for Result {
 }
 
 impl Ports {
-    fn free() -> Result<Self> {
-        Ok(Self { http: free_port()?, https: free_port()? })
+    pub(super) fn free() -> Result<Self> {
+        Ok(Self { http: crate::ports::free()?.port(), https: crate::ports::free()?.port() })
     }
-}
-
-/// A port that nobody listens on; that stays so for as long as nobody else looks for one.
-pub(super) fn free_port() -> Result<u16> {
-    Ok(TcpListener::bind("127.0.0.1:0")?.local_addr()?.port())
 }
 
 /// One process that serves until it is killed, without logs, on connections that stay open for as long as clients
@@ -159,8 +163,15 @@ fn application_conf(at: &Path, port: u16) -> String {
     )
 }
 
-/// What its manual says a proxy needs to reuse connections, and three of the six lines that ours writes.
-fn proxy_conf(at: &Path, ports: Ports, application: u16) -> String {
+/// What its manual says a proxy needs to reuse connections.
+fn proxy_conf(at: &Path, ports: Ports, application: u16, headers: Headers) -> String {
+    let more = match headers {
+        Headers::Usual => "",
+        Headers::All => {
+            "proxy_set_header X-Forwarded-Port $server_port; proxy_set_header X-Real-IP $remote_addr;\n\
+             proxy_set_header X-Request-Id $request_id; add_header X-Request-Id $request_id;"
+        }
+    };
     let (Ports { http, https }, at) = (ports, at.display());
     format!(
         "upstream app {{ server 127.0.0.1:{application}; keepalive 256; keepalive_requests 1000000000; }}\n\
@@ -169,11 +180,19 @@ fn proxy_conf(at: &Path, ports: Ports, application: u16) -> String {
          server {{ listen 127.0.0.1:{http} backlog=4096; listen 127.0.0.1:{https} ssl http2 backlog=4096;\n\
          location / {{ proxy_pass http://app; proxy_http_version 1.1; proxy_set_header Connection \"\";\n\
          proxy_set_header Host $host; proxy_set_header X-Forwarded-For $remote_addr;\n\
-         proxy_set_header X-Forwarded-Proto $scheme; proxy_set_header X-Forwarded-Host $host; }} }}"
+         proxy_set_header X-Forwarded-Proto $scheme; proxy_set_header X-Forwarded-Host $host; {more} }} }}"
     )
 }
 
-fn haproxy_conf(at: &Path, ports: Ports, application: u16) -> String {
+fn haproxy_conf(at: &Path, ports: Ports, application: u16, headers: Headers) -> String {
+    let more = match headers {
+        Headers::Usual => "",
+        Headers::All => {
+            "http-request set-header X-Forwarded-Port %[dst_port]\nhttp-request set-header X-Real-IP %[src]\n\
+             unique-id-format %[uuid()]\nunique-id-header X-Request-Id\n\
+             http-response set-header X-Request-Id %[unique-id]\n"
+        }
+    };
     let (Ports { http, https }, at) = (ports, at.display());
     format!(
         "global\n    nbthread 1\n    maxconn 8192\n\
@@ -181,7 +200,7 @@ fn haproxy_conf(at: &Path, ports: Ports, application: u16) -> String {
          \x20   option forwardfor\n    http-reuse always\n\
          frontend front\n    bind 127.0.0.1:{http} backlog 4096\n\
          \x20   bind 127.0.0.1:{https} backlog 4096 ssl crt {at}/both.pem alpn h2,http/1.1\n    http-request set-header X-Forwarded-Proto http\n\
-         \x20   http-request set-header X-Forwarded-Host %[req.hdr(host)]\n    default_backend app\n\
+         \x20   http-request set-header X-Forwarded-Host %[req.hdr(host)]\n{more}    default_backend app\n\
          backend app\n    server app 127.0.0.1:{application}\n"
     )
 }

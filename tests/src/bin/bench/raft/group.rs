@@ -1,7 +1,6 @@
 //! Three nodes of one store, each a process of its own.
 
 use std::fs;
-use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
@@ -12,8 +11,8 @@ use temps_tests::trouble::{Context, Result, Trouble};
 use temps_tests::wait;
 
 const NODES: usize = 3;
-/// How long nodes may take until they take writes.
-const PATIENCE: Duration = Duration::from_secs(60);
+/// How long nodes may take until they take writes, also with a large state.
+const PATIENCE: Duration = Duration::from_secs(240);
 
 /// Whose nodes they are.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -59,7 +58,8 @@ impl Group {
     /// Starts the nodes and waits until they take writes.
     pub(super) fn start(store: Store, directory: &Path) -> Result<Self> {
         let program = program()?;
-        let addresses = || (0..NODES).map(|_| free_address()).collect::<Result<Vec<_>>>();
+        let addresses =
+            || (0..NODES).map(|_| Ok(crate::ports::free()?.to_string())).collect::<Result<Vec<_>>>();
         let (clients, peers) = (addresses()?, addresses()?);
         let mut group = Self { store, program, nodes: Vec::new() };
         for (n, clients) in clients.into_iter().enumerate() {
@@ -161,11 +161,6 @@ fn spawn(command: &[String], log: &Path) -> Result<Child> {
     let mut command = Command::new(program);
     command.args(words).stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log);
     command.spawn().context(program)
-}
-
-/// An address that nobody listens on; that stays so for as long as nobody else looks for one.
-fn free_address() -> Result<String> {
-    Ok(TcpListener::bind("127.0.0.1:0")?.local_addr()?.to_string())
 }
 
 /// Where `scripts/bench` has built the nodes of the ledger, and what measures all.

@@ -1,6 +1,6 @@
 //! The sample application, started and stopped without a cluster.
 
-use std::net::{SocketAddr, TcpListener, TcpStream};
+use std::net::{SocketAddr, TcpStream};
 use std::process::{Child, Command, Stdio};
 use std::sync::atomic::{AtomicUsize, Ordering};
 
@@ -17,10 +17,14 @@ const IMAGE: &str = "by-hand";
 /// As in a cluster, containers have a network of their own, in which they start more slowly than in the default one.
 const NETWORK: &str = "by-hand";
 const PORT: &str = "8080";
+/// More than there are processes in one update.
+const ADDRESSES: usize = 256;
 
 /// Where instances are started: on the engines of a cluster's machines in turns, or as processes where it has none.
 pub(super) struct Hosts<'a> {
     machines: Vec<&'a Machine>,
+    /// Of processes. They are chosen beforehand: one that starts while a port is tried holds that port for a moment.
+    addresses: Vec<SocketAddr>,
     started: AtomicUsize,
 }
 
@@ -35,14 +39,15 @@ impl<'a> Hosts<'a> {
                 machines.push(node.machine()?);
             }
         }
-        Ok(Self { machines, started: AtomicUsize::new(0) })
+        let addresses = (0..ADDRESSES).map(|_| crate::ports::free()).collect::<Result<_>>()?;
+        Ok(Self { machines, addresses, started: AtomicUsize::new(0) })
     }
 
     pub(super) fn start(&self) -> Result<Instance<'a>> {
         let number = self.started.fetch_add(1, Ordering::Relaxed);
         match number.checked_rem(self.machines.len()) {
             Some(turn) => Instance::container(self.machines[turn], &format!("{IMAGE}-{number}")),
-            None => Instance::process(),
+            None => Instance::process(self.addresses[number % ADDRESSES]),
         }
     }
 }
@@ -59,8 +64,7 @@ enum Runs<'a> {
 }
 
 impl<'a> Instance<'a> {
-    fn process() -> Result<Self> {
-        let address = TcpListener::bind("127.0.0.1:0")?.local_addr()?;
+    fn process(address: SocketAddr) -> Result<Self> {
         let mut command = Command::new(paths::hello()?);
         command.env("PORT", address.port().to_string());
         command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
