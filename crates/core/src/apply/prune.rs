@@ -88,27 +88,31 @@ fn forget(state: &mut ClusterState, known: Option<Arc<BTreeSet<InstanceId>>>) ->
 
 /// The deployments of an environment that are forgotten now.
 fn forgotten(state: &ClusterState, environment: EnvironmentId) -> Vec<DeploymentId> {
-    let ended = state.deployments_of(environment).filter(|d| d.phase.is_terminal());
-    let mut old = ended.skip(DEPLOYMENTS_KEPT).peekable();
-    if old.peek().is_none() {
+    let count = |group| state.deployments.count(group);
+    if count(DeploymentGroup::Of(environment)) - count(DeploymentGroup::OpenOf(environment))
+        <= DEPLOYMENTS_KEPT
+    {
         return Vec::new();
     }
     let kept = state.kept_releases_of(environment);
+    let old = state.deployments_of(environment).filter(|d| d.phase.is_terminal()).skip(DEPLOYMENTS_KEPT);
     old.filter(|d| !kept.contains(&d.to)).map(|d| d.id).collect()
 }
 
 /// The releases of an environment that nothing needs any more.
 fn unused(state: &ClusterState, environment: EnvironmentId) -> Vec<ReleaseId> {
-    let deployed = state.deployments_of(environment).flat_map(|d| d.from.into_iter().chain([d.to]));
-    let mut used: BTreeSet<ReleaseId> = deployed.collect();
-    used.extend(state.instances.of(InstanceGroup::Of(environment)).map(|i| i.release));
-    let rest = |used: &BTreeSet<ReleaseId>| {
-        let all = state.releases.of(environment).map(|r| r.id);
-        all.filter(|id| !used.contains(id)).collect::<Vec<_>>()
-    };
-    if rest(&used).is_empty() {
-        return Vec::new();
+    let deployed = state.deployments_of(environment).flat_map(|d| [d.to].into_iter().chain(d.from));
+    let run = state.instances.of(InstanceGroup::Of(environment)).map(|i| i.release);
+    let kept = std::iter::once_with(|| state.kept_releases_of(environment)).flatten();
+    let mut used = deployed.chain(run).chain(kept);
+    let mut unused: Vec<ReleaseId> = state.releases.numbers_of(environment).collect();
+    // Mostly deployments need all of them, and nothing else is looked at.
+    while !unused.is_empty()
+        && let Some(release) = used.next()
+    {
+        if let Ok(at) = unused.binary_search(&release) {
+            unused.remove(at);
+        }
     }
-    used.extend(state.kept_releases_of(environment));
-    rest(&used)
+    unused
 }

@@ -190,7 +190,8 @@ impl<R: Record> Records<R> {
         noted + usize::from(is_in) - usize::from(before.contains(&Some(group)))
     }
 
-    fn numbers_of(&self, group: R::Group) -> impl DoubleEndedIterator<Item = R::Id> + Clone {
+    /// The numbers of the records of one group, in their order.
+    pub(crate) fn numbers_of(&self, group: R::Group) -> impl DoubleEndedIterator<Item = R::Id> + Clone {
         let noted = self.groups.range(move |(other, _)| *other < group, move |(other, _)| *other > group);
         let noted = noted.map(|((_, id), ())| *id);
         // What was changed last may have come or gone.
