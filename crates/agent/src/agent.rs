@@ -88,7 +88,7 @@ impl Agent {
         Commands { runtime: Arc::clone(runtime), store: Arc::clone(store), ledger: Arc::clone(ledger) }
     }
 
-    /// Makes the node match its assignment until `shutdown`; then returns at once and stops nothing.
+    /// Makes the node match its assignment until `shutdown`; then ends its own tasks, and stops no instance.
     pub async fn run(self, shutdown: CancellationToken) {
         let mut changes = self.options.ledger.changes();
         let mut leadership = self.options.ledger.leadership();

@@ -105,16 +105,14 @@ fn collect(incoming: &mut Option<Incoming>, chunk: &Chunk) -> Result<Option<Byte
     if chunk.total > SNAPSHOT_MAX || chunk.data.len() > temps_wire::MESSAGE_MAX {
         return Err(wrong("the snapshot is too large"));
     }
-    let current = incoming.take().filter(|i| i.digest == chunk.digest && i.total == chunk.total);
+    let current =
+        incoming.take().filter(|i| chunk.offset > 0 && i.digest == chunk.digest && i.total == chunk.total);
     let mut current = match current {
         Some(current) => current,
         None => Incoming { digest: chunk.digest, total: chunk.total, data: Vec::new(), hash: Sha256::new() },
     };
     let have = current.data.len() as u64;
-    if chunk.offset == 0 {
-        current.data.clear();
-        current.hash = Sha256::new();
-    } else if chunk.offset != have {
+    if chunk.offset != have {
         *incoming = Some(current);
         return Ok(None);
     }

@@ -240,6 +240,10 @@ async fn containers_outlive_an_engine_with_live_restore() {
             let mut own = restarted.lock().await;
             own.down(how);
             assert!(runtime.is(I7, &running.incarnation).await, "what is not known is no change");
+            assert!(
+                place.runtime().is(I7, &running.incarnation).await,
+                "nor where only the engine could tell"
+            );
             assert!(runtime.trouble().await.is_some());
             own.up(2).await;
             // It is news that the engine is back.

@@ -27,7 +27,7 @@ use temps_ledger::{Leadership, Ledger, LedgerError, Proposal};
 use tokio::sync::watch;
 
 use crate::clock::Clock;
-use crate::machine::{Published, StateMachine};
+use crate::machine::{Published, StateMachine, blocking};
 use crate::message::kind;
 use crate::network::{AddressBook, Network};
 use crate::options::{OpenError, OpenOptions, config};
@@ -105,8 +105,7 @@ impl RaftLedger {
         let failed = |error: std::io::Error| OpenError::of_store(&path, &error);
 
         let (open_path, node, key) = (path.clone(), options.node.0, options.key.clone());
-        let opened = tokio::task::spawn_blocking(move || store::open(&open_path, node, &key)).await;
-        let (disk, owner) = opened.map_err(std::io::Error::other).flatten().map_err(failed)?;
+        let (disk, owner) = blocking(move || store::open(&open_path, node, &key)).await.map_err(failed)?;
         if owner.node != node {
             let (found, wanted) = (NodeId(owner.node), options.node);
             return Err(OpenError::OtherNode { path: path.clone(), found, wanted });

@@ -40,9 +40,10 @@ impl Alive {
 
 /// The process of this number, if it is in the container. Where the server runs in a container itself, or the engine in a virtual
 /// machine, the engine's numbers mean other processes here.
-fn process_in(container: &str, pid: i32) -> Option<Process> {
+pub(super) fn process_in(container: &str, pid: i32) -> Option<Process> {
     let process = Process::now(pid)?;
-    std::fs::read_to_string(format!("/proc/{pid}/cgroup")).ok()?.contains(container).then_some(process)
+    let groups = std::fs::read_to_string(format!("/proc/{pid}/cgroup")).ok()?;
+    (!container.is_empty() && groups.contains(container)).then_some(process)
 }
 
 #[cfg(test)]
@@ -50,5 +51,6 @@ mod tests {
     #[test]
     fn a_process_outside_of_the_container_does_not_stand_for_it() {
         assert_eq!(super::process_in(&"c5e1".repeat(16), nix::unistd::getpid().as_raw()), None);
+        assert_eq!(super::process_in("", nix::unistd::getpid().as_raw()), None);
     }
 }

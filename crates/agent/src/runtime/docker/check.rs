@@ -12,6 +12,7 @@ use temps_core::model::{InstanceId, Millis};
 use temps_core::text;
 
 use super::DockerRuntime;
+use super::alive::process_in;
 use super::engine::{Engine, EngineError, QUICK};
 use super::words::words;
 use crate::logs::printable;
@@ -114,8 +115,7 @@ pub(super) async fn end(engine: &Engine, id: &str, signal: Signal) {
     let Some(told) = told.ok().filter(|told| told.running == Some(true)) else { return };
     let Some(pid) = told.pid.and_then(|pid| i32::try_from(pid).ok()).filter(|pid| *pid > 1) else { return };
     let container = told.container_id.unwrap_or_default();
-    let groups = std::fs::read_to_string(format!("/proc/{pid}/cgroup")).unwrap_or_default();
-    if !container.is_empty() && groups.contains(&container) {
+    if process_in(&container, pid).is_some() {
         // Where this is not allowed, it goes on until it ends by itself.
         let _ = kill(Pid::from_raw(pid), signal);
     }
