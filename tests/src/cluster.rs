@@ -61,22 +61,26 @@ impl Cluster {
     /// # Errors
     /// When they do not become one cluster.
     pub fn start_with(ground: Ground, n: usize, lease: &str) -> Result<Self> {
-        let mut cluster = Self::bare(ground)?;
-        match ground {
-            Ground::Processes => {
-                for i in 1..=n {
-                    let name = format!("n{i}");
-                    let shape = node::shape(lease)?;
-                    let node = Node::prepare(&cluster.root, &name, &cluster.binary, shape, Stand::Loopback);
-                    cluster.nodes.push(node?);
-                }
-            }
-            // All engines start together, as each takes seconds.
-            Ground::Docker => {
-                cluster.nodes = at_once(1..=n, |i| cluster.another(&format!("n{i}"), lease))?;
-            }
-        }
+        let mut cluster = Self::prepared(ground, n, lease)?;
         cluster.grow()?;
+        Ok(cluster)
+    }
+
+    /// Starts `n` nodes whose heartbeats and elections are those of real clusters, for measurements.
+    ///
+    /// # Errors
+    /// When they do not become one cluster.
+    pub fn start_with_default_timings(ground: Ground, n: usize) -> Result<Self> {
+        let mut cluster = Self::prepared(ground, n, LEASE)?;
+        cluster.nodes.iter().try_for_each(Node::use_default_timings)?;
+        cluster.grow()?;
+        Ok(cluster)
+    }
+
+    fn prepared(ground: Ground, n: usize, lease: &str) -> Result<Self> {
+        let mut cluster = Self::bare(ground)?;
+        // All engines start together, as each takes seconds.
+        cluster.nodes = at_once(1..=n, |i| cluster.another(&format!("n{i}"), lease))?;
         Ok(cluster)
     }
 

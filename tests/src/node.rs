@@ -17,6 +17,9 @@ use crate::trouble::{Context, Result, Trouble};
 /// Ports that one node may give to instances.
 const PORTS_A_NODE: u16 = 100;
 
+/// Twice as patient as the defaults, as tests share their processors.
+const TIMINGS: &str = "heartbeat = \"100ms\"\nelection = \"500ms-900ms\"";
+
 /// Where a node listens, and how patient it is.
 #[derive(Clone, Debug)]
 pub struct Shape {
@@ -155,8 +158,7 @@ peer = "{peer}"
 workers = 1
 
 [raft]
-heartbeat = "100ms"
-election = "500ms-900ms"
+{TIMINGS}
 
 [cluster]
 lease = "{lease}"
@@ -180,6 +182,11 @@ lease = "{lease}"
         }
         fs::write(self.config(), text.replacen(&head, &format!("{head}{lines}\n"), 1))?;
         Ok(())
+    }
+
+    /// Leaves heartbeats and elections to the program's defaults, from its next start on.
+    pub(crate) fn use_default_timings(&self) -> Result {
+        Ok(fs::write(self.config(), fs::read_to_string(self.config())?.replace(TIMINGS, ""))?)
     }
 
     /// Its data directory.

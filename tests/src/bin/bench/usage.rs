@@ -7,11 +7,15 @@ use std::path::Path;
 use std::time::Duration;
 
 use nix::unistd::{SysconfVar, sysconf};
+use serde_json::{Value, json};
+use temps_tests::cluster::Cluster;
 use temps_tests::trouble::{Context, Result, Trouble};
 use temps_tests::{faults, wait};
 
 /// Connections among which memory is divided.
 const IDLE: u64 = 800;
+/// For so long it is measured what a cluster takes while nothing changes.
+const QUIET: Duration = Duration::from_secs(30);
 
 /// Processor time of processes until now.
 pub(super) fn cpu(pids: &[u32]) -> Result<Duration> {
@@ -25,6 +29,28 @@ pub(super) fn cpu(pids: &[u32]) -> Result<Duration> {
         }
     }
     Ok(Duration::from_secs_f64(ticks / per_second as f64))
+}
+
+/// What the server and the edge of the leader, and the server of another node, take of a core while nothing changes, in percent.
+pub(super) fn of_idle_cluster(cluster: &Cluster) -> Result<Value> {
+    let leader = cluster.leader()?;
+    let other = (leader + 1) % cluster.nodes.len();
+    let pids = |node: usize| {
+        let node = &cluster.nodes[node];
+        node.server_pid().zip(node.edge_pid()).ok_or_else(|| Trouble::new("a node has ended"))
+    };
+    let ((server, edge), (other, _)) = (pids(leader)?, pids(other)?);
+    let used = || -> Result<_> { Ok([cpu(&[server])?, cpu(&[edge])?, cpu(&[other])?]) };
+    // What the last update left to do ends first.
+    wait::nap(QUIET / 6)?;
+    let before = used()?;
+    wait::nap(QUIET)?;
+    let after = used()?;
+    if cluster.leader()? != leader {
+        return Err(Trouble::new("the leader of an idle cluster has changed"));
+    }
+    let percent = |n: usize| (after[n] - before[n]).as_secs_f64() / QUIET.as_secs_f64() * 100.0;
+    Ok(json!({ "leader": percent(0), "its_edge": percent(1), "follower": percent(2) }))
 }
 
 /// The memory of a process in bytes, its share of what it shares with others included.

@@ -7,14 +7,13 @@ use std::collections::BTreeMap;
 use std::time::{Duration, SystemTime};
 
 use jiff::Timestamp;
-use serde_json::{Value, json};
+use serde_json::json;
 use temps_tests::app::App;
 use temps_tests::cluster::{Cluster, DEPLOYMENT};
 use temps_tests::deployment::{Deployment, Event};
 use temps_tests::ground::Ground;
 use temps_tests::stage::{Stage, Verdict};
 use temps_tests::trouble::{Result, Trouble};
-use temps_tests::wait;
 
 use crate::usage;
 
@@ -33,9 +32,6 @@ const CASES: [Case; 2] = [Case { instances: 3, surge: 1 }, Case { instances: 50,
 pub(super) const INTERVAL: Duration = Duration::from_millis(500);
 pub(super) const CHECKS: usize = 2;
 
-/// For so long it is measured what a cluster takes while nothing changes.
-const IDLE: Duration = Duration::from_secs(30);
-
 /// From one event of an instance to the next: what is waited for meanwhile.
 const PARTS: [(&str, &str); 5] = [
     ("starting", "healthy"),
@@ -48,7 +44,7 @@ const PARTS: [(&str, &str); 5] = [
 /// Updates each case so many times.
 pub(super) fn run(stage: Stage, ground: Ground, rounds: usize) -> Result<Verdict> {
     ground.possible()?;
-    let cluster = Cluster::start(ground)?;
+    let cluster = Cluster::start_with_default_timings(ground, 3)?;
     let hosts = instance::Hosts::of(&cluster)?;
     // Building an image is no part of the update.
     let first = if ground == Ground::Docker { "starting" } else { "accepted" };
@@ -91,7 +87,11 @@ pub(super) fn run(stage: Stage, ground: Ground, rounds: usize) -> Result<Verdict
             "median_seconds_of_an_instance": parts.collect::<BTreeMap<_, _>>(),
         }));
     }
-    let idle = idle(&cluster)?;
+    for case in CASES {
+        // Health is checked as often as it is unless somebody says otherwise.
+        cluster.deploy_well(&app(case, 0)?.without("health"))?;
+    }
+    let idle = usage::of_idle_cluster(&cluster)?;
     cluster.close()?;
     let object =
         json!({ "runtime": ground.word(), "rounds": rounds, "rows": rows, "idle_percent_of_a_core": idle });
@@ -105,29 +105,6 @@ fn app(Case { instances, surge }: Case, version: usize) -> Result<App> {
         .set("processes.web.instances", i64::try_from(instances)?)?
         .set("deploy.max_surge", i64::try_from(surge)?)?
         .set("deploy.deadline", "5m")
-}
-
-/// What the server and the edge of the leader, and of another node, take of a core while nothing changes.
-fn idle(cluster: &Cluster) -> Result<Value> {
-    for case in CASES {
-        // Health is checked as often as it is unless somebody says otherwise.
-        cluster.deploy_well(&app(case, 0)?.without("health"))?;
-    }
-    let leader = cluster.leader()?;
-    let other = (leader + 1) % cluster.nodes.len();
-    let pids = |node: usize| {
-        let node = &cluster.nodes[node];
-        node.server_pid().zip(node.edge_pid()).ok_or_else(|| Trouble::new("a node has ended"))
-    };
-    let ((server, edge), (other, _)) = (pids(leader)?, pids(other)?);
-    let used = || -> Result<_> { Ok([usage::cpu(&[server])?, usage::cpu(&[edge])?, usage::cpu(&[other])?]) };
-    // What the last update left to do ends first.
-    wait::nap(IDLE / 6)?;
-    let before = used()?;
-    wait::nap(IDLE)?;
-    let after = used()?;
-    let percent = |n: usize| (after[n] - before[n]).as_secs_f64() / IDLE.as_secs_f64() * 100.0;
-    Ok(json!({ "leader": percent(0), "its_edge": percent(1), "follower": percent(2) }))
 }
 
 fn median(mut times: Vec<f64>) -> f64 {
