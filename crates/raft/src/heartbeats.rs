@@ -1,5 +1,5 @@
-//! A stream that stays open for the heartbeats to one member. There are twenty a second, also where nothing else happens,
-//! and a call for each costs more than a message in a stream.
+//! A stream that stays open for the heartbeats to one member. There are up to twenty a second, also where nothing else
+//! happens, and a call for each costs more than a message in a stream.
 //!
 //! A heartbeat whose answer nobody waits for any more stays in the stream: a member that is busy hears it late, and not
 //! never.

@@ -14,6 +14,7 @@ mod machine;
 mod message;
 mod network;
 mod options;
+mod pace;
 mod pipeline;
 mod receive;
 mod room;

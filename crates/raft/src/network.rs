@@ -46,12 +46,6 @@ pub(crate) struct AddressBook {
 impl AddressBook {
     /// Takes over the members of a membership.
     pub(crate) fn update(&self, membership: &StoredMembership) {
-        // This is asked after every entry and every heartbeat.
-        let known = self.members.read().unwrap_or_else(PoisonError::into_inner);
-        if membership.nodes().eq(known.iter()) {
-            return;
-        }
-        drop(known);
         let members = membership.nodes().map(|(id, member)| (*id, member.clone())).collect();
         *self.members.write().unwrap_or_else(PoisonError::into_inner) = members;
     }

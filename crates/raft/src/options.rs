@@ -18,7 +18,7 @@ const SNAPSHOT_CHUNK: u64 = 1024 * 1024;
 /// How fast the group notices and acts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Timings {
-    /// The leader tells the others this often that it leads.
+    /// The leader tells the others this often that it leads; less often in a group of more than seven.
     pub heartbeat: Duration,
     /// A node that has not heard a leader for some time between this ...
     pub election_min: Duration,
@@ -157,7 +157,9 @@ pub(crate) fn config(options: &OpenOptions) -> Result<Config, OpenError> {
     let millis = |duration: Duration| u64::try_from(duration.as_millis()).unwrap_or(u64::MAX);
     let config = Config {
         cluster_name: "temps".to_owned(),
-        heartbeat_interval: millis(options.timings.heartbeat),
+        // Heartbeats have a timer of their own. This is how long the answer to one counts, and openraft wakes a follower
+        // five times in it.
+        heartbeat_interval: millis(options.timings.heartbeat.max(options.timings.election_min / 2)),
         election_timeout_min: millis(options.timings.election_min),
         election_timeout_max: millis(options.timings.election_max),
         install_snapshot_timeout: millis(SNAPSHOT_TIMEOUT),

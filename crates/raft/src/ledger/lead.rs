@@ -37,10 +37,18 @@ impl Leading {
 
 /// Follows openraft's metrics until the node is closed.
 pub(super) async fn watch(inner: Weak<Inner>, mut metrics: WatchReceiverOf<TypeConfig, Metrics>) {
+    let mut seen = None;
     loop {
-        let now = metrics.borrow_watched().clone();
         let Some(inner) = inner.upgrade() else { return };
-        if inner.observe(&now) == Office::Began && is_joint(&now.membership_config) {
+        // The metrics change with every message, and grow with the group. Few changes matter here.
+        let news = {
+            let now = metrics.borrow_watched();
+            let running = (now.running_state.is_ok(), inner.aside().is_none());
+            let office = (now.state, now.current_term, now.current_leader, applied_own_term(&now));
+            let gist = (running, office, *now.membership_config.log_id());
+            (seen.replace(gist) != Some(gist)).then(|| now.clone())
+        };
+        if news.is_some_and(|now| inner.observe(&now) == Office::Began && is_joint(&now.membership_config)) {
             tokio::spawn(inner.finish_what_was_begun());
         }
         if metrics.changed().await.is_err() {

@@ -12,6 +12,7 @@ mod propose;
 mod status;
 #[cfg(test)]
 mod tests;
+mod timer;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, OnceLock};
@@ -162,6 +163,7 @@ impl RaftLedger {
             inner.stand_aside(why);
         }
         tokio::spawn(lead::watch(Arc::downgrade(&inner), inner.raft.metrics()));
+        tokio::spawn(timer::run(Arc::downgrade(&inner), options.timings));
         tokio::spawn(era::call_former(Arc::downgrade(&inner)));
         Ok(Self { inner })
     }

@@ -161,13 +161,16 @@ impl Cluster {
     pub(crate) async fn converge(&self) {
         let states = || self.nodes.values().map(|node| node.ledger.state());
         let most = states().map(|state| state.index).max().expect("some node runs");
+        // These very states are compared: a new leader may add an entry at any time.
+        let mut same = Vec::new();
         eventually("all nodes have applied the same", || {
-            let mut indexes = states().map(|state| state.index);
+            same = states().collect();
+            let mut indexes = same.iter().map(|state| state.index);
             let first = indexes.next();
             first >= Some(most) && indexes.all(|index| Some(index) == first)
         })
         .await;
-        let hashes: Vec<String> = states().map(|state| state.hash()).collect();
+        let hashes: Vec<String> = same.iter().map(|state| state.hash()).collect();
         assert!(hashes.windows(2).all(|pair| pair[0] == pair[1]), "the states differ: {hashes:?}");
     }
 

@@ -7,6 +7,7 @@ mod failover;
 mod faults;
 mod full;
 mod grpc;
+mod large;
 mod members;
 mod net;
 mod recovery;

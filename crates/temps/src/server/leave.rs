@@ -23,6 +23,8 @@ use crate::config::Config;
 const LOOK: Duration = Duration::from_secs(1);
 /// How long it may take to find that out, and how long one node is asked.
 const ASK: Duration = Duration::from_secs(2);
+/// So many nodes are asked at a time. Without a leader all nodes ask, and must not crowd out the election.
+const AT_ONCE: usize = 3;
 /// How long a node that was removed goes on as a member of the log, until the others can do without it, and
 /// answers whoever asked it for that.
 const LINGER: Duration = Duration::from_secs(10);
@@ -58,14 +60,17 @@ impl std::error::Error for Removed {}
 pub(super) async fn removed(ledger: RaftLedger, peers: Peers) {
     let node = ledger.node();
     let mut changes = ledger.changes();
+    let mut asked = node;
     loop {
         changes.mark_unchanged();
         let state = ledger.state();
         if state.removed.contains_key(&node) {
             return;
         }
-        let led = tokio::time::timeout(ASK, ledger.barrier()).await;
-        if !matches!(led, Ok(Ok(_))) && others_refuse(&peers, &state, node).await {
+        // A barrier costs the leader a message to every node, so it is only for who hears no heartbeats.
+        let led = ledger.cut_off().is_zero()
+            || matches!(tokio::time::timeout(ASK, ledger.barrier()).await, Ok(Ok(_)));
+        if !led && others_refuse(&peers, &state, node, &mut asked).await {
             return;
         }
         drop(state);
@@ -86,10 +91,13 @@ pub(super) async fn removed(ledger: RaftLedger, peers: Peers) {
     }
 }
 
-/// Whether a node that knows says that this one was removed.
-async fn others_refuse(peers: &Peers, state: &ClusterState, node: NodeId) -> bool {
-    let others = state.nodes.values().filter(|other| other.id != node);
-    let asks = others.map(|other| async move {
+/// Whether one of the next few nodes after the one that was `asked` last says that this one was removed.
+async fn others_refuse(peers: &Peers, state: &ClusterState, node: NodeId, asked: &mut NodeId) -> bool {
+    let mut others: Vec<_> = state.nodes.values().filter(|other| other.id != node).collect();
+    others.sort_by_key(|other| (other.id <= *asked, other.id));
+    others.truncate(AT_ONCE);
+    *asked = others.last().map_or(node, |other| other.id);
+    let asks = others.into_iter().map(|other| async move {
         let mut peer = peers.consensus(other.id, &other.control, false);
         let asked = tokio::time::timeout(ASK, peer.read_index(ReadIndexRequest {})).await;
         let refusal = asked.ok().and_then(Result::err);
