@@ -71,15 +71,16 @@ pub(super) async fn feed(
     mut tables: mpsc::UnboundedReceiver<Table>,
     events: mpsc::UnboundedSender<Event>,
 ) {
+    let hear = |report| drop(events.send(Event::Predecessor(Some(report))));
     loop {
         tokio::select! {
             report = frames::receive::<EdgeReport>(&mut wire) => match report {
-                Ok(Some(report)) => drop(events.send(Event::Predecessor(Some(report)))),
+                Ok(Some(report)) => hear(report),
                 Ok(None) | Err(_) => break,
             },
             table = tables.recv() => {
                 let Some(table) = table else { break };
-                if frames::send(&mut wire, &ToEdge::Table(Box::new(table))).await.is_err() {
+                if frames::tell(&mut wire, &ToEdge::Table(Box::new(table)), hear).await.is_err() {
                     break;
                 }
             }

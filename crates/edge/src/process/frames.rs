@@ -1,12 +1,14 @@
 //! What is said on an edge's unix socket: frames of JSON, each after its length.
 
+use std::future::poll_fn;
 use std::io;
+use std::task::{Poll, ready};
 
 use bytes::Bytes;
 use futures_util::{SinkExt, StreamExt};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-use temps_core::table::{Certificates, Table};
+use temps_core::table::{Certificates, EdgeReport, Table};
 use tokio::net::UnixStream;
 use tokio_util::codec::{Framed, LengthDelimitedCodec};
 
@@ -46,6 +48,27 @@ pub(crate) fn wire(stream: UnixStream) -> Wire {
 /// Where the other side is gone.
 pub(crate) async fn send<T: Serialize>(wire: &mut Wire, message: &T) -> io::Result<()> {
     wire.send(Bytes::from(serde_json::to_vec(message)?)).await
+}
+
+/// Sends something to an edge, and hears its reports meanwhile. An edge reads nothing while it sends, so a large table and a large
+/// report would otherwise wait for each other forever.
+///
+/// # Errors
+/// Where the edge is gone, or says what nobody understands.
+pub(crate) async fn tell(
+    wire: &mut Wire,
+    message: &ToEdge,
+    mut hear: impl FnMut(EdgeReport),
+) -> io::Result<()> {
+    wire.feed(Bytes::from(serde_json::to_vec(message)?)).await?;
+    poll_fn(|context| {
+        while SinkExt::<Bytes>::poll_flush_unpin(wire, context)?.is_pending() {
+            let frame = ready!(wire.poll_next_unpin(context)).ok_or(io::ErrorKind::BrokenPipe)??;
+            hear(serde_json::from_slice(&frame)?);
+        }
+        Poll::Ready(Ok(()))
+    })
+    .await
 }
 
 /// `None` at the end. Can be given up at any moment without losing a frame.

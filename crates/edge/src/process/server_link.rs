@@ -278,42 +278,44 @@ impl Upkeep {
         self.certificates.mark_changed();
         let (mut stopping, mut heard) = (false, false);
         let mut sent = Sent::default();
+        let reported = self.reported.clone();
+        let mut hear = |news, sent: &Sent| {
+            reported.send_modify(|report| {
+                if !std::mem::replace(&mut heard, true) {
+                    // It may be of another edge.
+                    *report = EdgeReport::default();
+                }
+                take_in(report, news);
+                sent.renumber(report);
+            });
+        };
         loop {
-            tokio::select! {
+            let message = tokio::select! {
                 // First the certificates: a table may send clients to where they are needed.
                 biased;
                 changed = self.certificates.changed() => {
                     if changed.is_err() {
                         return Ok(End::Stopped);
                     }
-                    let certificates = self.certificates.borrow_and_update().clone();
-                    if let Some(certificates) = certificates {
-                        frames::send(&mut wire, &ToEdge::Certificates(certificates)).await?;
-                    }
+                    let Some(certificates) = self.certificates.borrow_and_update().clone() else { continue };
+                    ToEdge::Certificates(certificates)
                 }
                 changed = self.tables.changed() => {
                     if changed.is_err() {
                         return Ok(End::Stopped);
                     }
-                    let table = self.tables.borrow_and_update().clone();
-                    let Some(table) = table else { continue };
+                    let Some(table) = self.tables.borrow_and_update().clone() else { continue };
                     if sent.covers(&table) {
                         self.reported.send_if_modified(|report| sent.renumber(report));
-                    } else {
-                        frames::send(&mut wire, &ToEdge::Table(Box::new((*table).clone()))).await?;
-                        sent = Sent { newest: numbers(&table), table: Some(table) };
+                        continue;
                     }
+                    sent = Sent { newest: numbers(&table), table: Some(Arc::clone(&table)) };
+                    ToEdge::Table(Box::new((*table).clone()))
                 }
                 report = frames::receive::<EdgeReport>(&mut wire) => match report {
                     Ok(Some(news)) => {
-                        self.reported.send_modify(|report| {
-                            if !std::mem::replace(&mut heard, true) {
-                                // It may be of another edge.
-                                *report = EdgeReport::default();
-                            }
-                            take_in(report, news);
-                            sent.renumber(report);
-                        });
+                        hear(news, &sent);
+                        continue;
                     }
                     Ok(None) | Err(_) if stopping => {
                         self.bury().await;
@@ -326,10 +328,10 @@ impl Upkeep {
                     stopping = true;
                     // Where the link was merely dropped, the edge lives on.
                     let Ok(grace) = grace else { return Ok(End::Stopped) };
-                    let grace_ms = u64::try_from(grace.as_millis()).unwrap_or(u64::MAX);
-                    frames::send(&mut wire, &ToEdge::Shutdown { grace_ms }).await?;
+                    ToEdge::Shutdown { grace_ms: u64::try_from(grace.as_millis()).unwrap_or(u64::MAX) }
                 }
-            }
+            };
+            frames::tell(&mut wire, &message, |news| hear(news, &sent)).await?;
         }
     }
 

@@ -2,9 +2,12 @@
 
 use std::path::Path;
 use std::process::Command;
+use std::sync::Arc;
 use std::time::Duration;
 
+use temps_core::model::EnvironmentId;
 use temps_core::model::NodeId;
+use temps_core::table::{Route, Table};
 use temps_edge::{Link, LinkOptions, Listen};
 
 use crate::support::{
@@ -119,4 +122,17 @@ async fn an_edge_is_started_outlives_its_server_and_is_started_again_when_it_die
     assert_eq!(get(at, HOST, "/").await.text(), "app");
     link.stop(Duration::from_secs(10)).await;
     until("it has ended", || std::net::TcpStream::connect(at).is_err()).await;
+}
+
+/// Neither such a table nor the first report about it fits into the buffer of a socket.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_new_server_is_heard_by_an_edge_with_thousands_of_environments() {
+    let route =
+        |n| Route { environment: EnvironmentId(n), hosts: vec![format!("app{n}.test")], ..Route::default() };
+    let large = Table { routes: (1..=5_000).map(route).map(Arc::new).collect(), ..Table::default() };
+    let mut edge = Edge::single().await;
+    for index in 1..=3 {
+        edge.serve(index, large.clone()).await;
+        edge.connect();
+    }
 }
