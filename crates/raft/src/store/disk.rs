@@ -11,7 +11,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use rocksdb::{
     BottommostLevelCompaction, ColumnFamily, ColumnFamilyDescriptor, CompactOptions, DB, DBCompressionType,
-    DBRecoveryMode, IteratorMode, LogLevel, Options, ReadOptions, WriteBatch,
+    DBRecoveryMode, IngestExternalFileOptions, IteratorMode, LogLevel, Options, ReadOptions, SstFileWriter,
+    WriteBatch,
 };
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -32,6 +33,9 @@ pub(crate) const META: &str = "meta";
 pub(crate) const SNAPSHOT: &str = "snapshot";
 
 const FAMILIES: [&str; 3] = [LOG, META, SNAPSHOT];
+
+/// A table that is being written, and is no part of the database yet.
+pub(super) const UNFINISHED: &str = "unfinished";
 
 const MIB: usize = 1024 * 1024;
 
@@ -79,6 +83,7 @@ impl Disk {
                 (records, checked)
             }
         };
+        remove_unfinished(path)?;
         let mark = Mark::open(path, records.written())?;
         let open = watch::Sender::new(());
         Ok((Self { records, mark, path: path.to_owned(), _held: held, open }, checked))
@@ -98,6 +103,28 @@ impl Disk {
     pub(crate) fn write_durable(&self, batch: WriteBatch) -> io::Result<()> {
         self.write(batch)?;
         self.sync()
+    }
+
+    /// Writes large records durably, all or none. They go into a table of their own: in the write-ahead log, every other write
+    /// would wait for them. The keys have to be in order.
+    pub(crate) fn write_table(&self, family: &'static str, records: &[(&[u8], &[u8])]) -> io::Result<()> {
+        // A power failure must not leave the table without what was written before it.
+        self.sync()?;
+        remove_unfinished(&self.path)?;
+        let path = self.path.join(UNFINISHED);
+        let write = || {
+            let options = family_options();
+            let mut table = SstFileWriter::create(&options);
+            table.open(&path)?;
+            for (key, bytes) in records {
+                table.put(key, self.sealed(family, key, bytes))?;
+            }
+            table.finish()?;
+            let mut moved = IngestExternalFileOptions::default();
+            moved.set_move_files(true);
+            self.db.ingest_external_file_cf_opts(self.family(family), &moved, vec![&path])
+        };
+        write().map_err(io::Error::other)
     }
 
     /// Waits until everything written before is durable.
@@ -192,6 +219,10 @@ impl Records {
         Ok(())
     }
 
+    fn sealed(&self, family: &str, key: &[u8], bytes: &[u8]) -> Vec<u8> {
+        record::seal(family, key, bytes, self.encrypts().then_some(&self.key))
+    }
+
     fn opened<'a>(&self, family: &str, key: &[u8], stored: &'a [u8]) -> Result<Cow<'a, [u8]>, RecordError> {
         record::open(family, key, stored, Some(&self.key))
     }
@@ -275,8 +306,7 @@ impl Records {
 
     /// Adds bytes to a batch.
     pub(crate) fn put_bytes(&self, batch: &mut WriteBatch, family: &'static str, key: &[u8], bytes: &[u8]) {
-        let cipher = self.encrypts().then_some(&self.key);
-        batch.put_cf(self.family(family), key, record::seal(family, key, bytes, cipher));
+        batch.put_cf(self.family(family), key, self.sealed(family, key, bytes));
     }
 
     /// Adds the removal of the keys from `from` up to and without `to` to a batch.
@@ -343,6 +373,14 @@ fn create_private(path: &Path) -> io::Result<()> {
     use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
     std::fs::DirBuilder::new().recursive(true).mode(0o700).create(path)?;
     std::fs::set_permissions(path, std::fs::Permissions::from_mode(0o700))
+}
+
+/// What a crash left may be a second name of a table in use, so it is never written over.
+fn remove_unfinished(path: &Path) -> io::Result<()> {
+    match std::fs::remove_file(path.join(UNFINISHED)) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        removed => removed,
+    }
 }
 
 /// Keeps other processes out until the file is closed.

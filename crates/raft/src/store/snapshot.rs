@@ -5,6 +5,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use openraft::Snapshot as RaftSnapshot;
 use rocksdb::WriteBatch;
+use temps_wire::codec;
 
 use super::damaged;
 use super::disk::{Disk, SNAPSHOT};
@@ -12,6 +13,8 @@ use crate::types::{Snapshot, SnapshotMeta};
 
 const ABOUT: &[u8] = b"about";
 const DATA: &[u8] = b"data";
+/// Entries of the log wait for a snapshot of at most so many bytes.
+pub(super) const SMALL: usize = 1024 * 1024;
 
 /// The place of the newest snapshot. Clones are the same place.
 #[derive(Clone)]
@@ -48,6 +51,9 @@ impl Snapshots {
         let newest: Option<SnapshotMeta> = self.disk.get(SNAPSHOT, ABOUT)?;
         if newest.is_some_and(|newest| newest.last_log_id > meta.last_log_id) {
             return Ok(());
+        }
+        if data.len() > SMALL {
+            return self.disk.write_table(SNAPSHOT, &[(ABOUT, &codec::encode(meta)), (DATA, data)]);
         }
         let mut batch = WriteBatch::default();
         put(&self.disk, &mut batch, meta, data);

@@ -3,6 +3,7 @@
 mod damage;
 mod encrypted;
 mod full;
+mod large;
 #[path = "../../tests/group/small_disk.rs"]
 mod small_disk;
 

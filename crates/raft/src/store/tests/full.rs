@@ -7,6 +7,7 @@ use std::sync::Arc;
 use openraft::RaftLogReader;
 use openraft::storage::{RaftLogStorage, RaftLogStorageExt};
 
+use super::super::snapshot::SMALL;
 use super::super::{LogStore, Snapshots};
 use super::small_disk::SmallDisk;
 use super::{blanks, id, open};
@@ -33,7 +34,8 @@ async fn write(path: &Path, told: &mut Told) -> io::Result<()> {
         let last_log_id = Some(id(1, told.entries - 1));
         let meta = SnapshotMeta { last_log_id, ..SnapshotMeta::default() };
         // Noise, as it is packed before it is written.
-        let noise: Vec<u8> = (0..300_000).map(|_| rand::random()).collect();
+        let length = if told.term.is_multiple_of(2) { SMALL + 1 } else { 300_000 };
+        let noise: Vec<u8> = (0..length).map(|_| rand::random()).collect();
         snapshots.save(&meta, &noise)?;
         told.snapshot = told.entries;
     }
