@@ -19,7 +19,7 @@ use temps_tests::trouble::{Result, Trouble};
 
 const USAGE: &str = "usage: scripts/bench judge [--deployments N] [--json], back [--deployments N] [--json], \
      edge [--rounds N] [--seconds S] [--workload small|large|close|tls|http2] [--headers all] [--json], \
-     nodes [3 TO 100] [--json], raft [--rounds N] [--kills N] [--seconds S] [--json], rollout [--docker] [--rounds N] [--json], or scale [--json]";
+     nodes NODES [ENVIRONMENTS] [--json], raft [--rounds N] [--kills N] [--seconds S] [--json], rollout [--docker] [--rounds N] [--json], or scale [--json]";
 
 fn main() -> ExitCode {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
@@ -32,10 +32,8 @@ fn main() -> ExitCode {
             ["judge", "--deployments", number] => judge::run(stage, read(number)?),
             ["back"] => back::run(stage, 100),
             ["back", "--deployments", number] => back::run(stage, read(number)?),
-            ["nodes"] => nodes::run(stage, 100),
-            ["nodes", number] if (3..=100).contains(&read::<usize>(number)?) => {
-                nodes::run(stage, read(number)?)
-            }
+            ["nodes", nodes] => nodes::run(stage, read(nodes)?, 0),
+            ["nodes", nodes, others] => nodes::run(stage, read(nodes)?, read(others)?),
             ["raft", words @ ..] => raft::run(stage, &raft::Wish::read(words)?),
             ["rollout", words @ ..] => {
                 let ground = if words.contains(&"--docker") { Ground::Docker } else { Ground::Processes };
