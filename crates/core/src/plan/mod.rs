@@ -19,6 +19,7 @@ use crate::strategy::{limits, peak};
 pub(crate) use converge::UNHEARD_STOP;
 use converge::{Course, Goal, converge};
 use leave::leaves;
+use rest::Outlook;
 
 /// What to do now, and when to look again although nothing happened.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -53,15 +54,24 @@ pub fn plan(state: &ClusterState, now: Millis) -> Plan {
     let now = now.max(state.clock);
     let mut plan = Plan::default();
     let busy = state.busy();
-    for environment in busy.environments().iter().filter_map(|id| state.environments.get(id)) {
+    for (id, outlook) in busy.environments() {
+        let Some(environment) = state.environments.get(id) else { continue };
         plan.own = plan.actions.len();
-        look(state, environment, now, &mut plan);
+        match outlook {
+            Outlook::Anything => look(state, environment, now, &mut plan),
+            Outlook::Ageing => previews::look(state, environment, now, &mut plan),
+        }
     }
     if cfg!(debug_assertions) {
-        for environment in state.environments.values().filter(|e| !busy.environments().contains(&e.id)) {
-            let mut nothing = Plan::default();
-            look(state, environment, now, &mut nothing);
-            assert_eq!(nothing, Plan::default(), "{} is not at rest", environment.id);
+        for environment in state.environments.values() {
+            let (mut whole, mut planned) = (Plan::default(), Plan::default());
+            match busy.environments().get(&environment.id) {
+                Some(Outlook::Anything) => continue,
+                Some(Outlook::Ageing) => previews::look(state, environment, now, &mut planned),
+                None => {}
+            }
+            look(state, environment, now, &mut whole);
+            assert_eq!(whole, planned, "{} is not at rest", environment.id);
         }
     }
     Plan { actions: plan.actions, wake_at: plan.wake_at, ..Plan::default() }

@@ -1,10 +1,10 @@
 //! Environments at rest: nearly all of them, nearly always. Nothing follows for them, so a plan looks at the others alone.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use crate::acknowledged::served;
-use crate::model::{ClusterState, Environment, EnvironmentId, Index, Instance, NodeId};
+use crate::model::{ClusterState, Environment, EnvironmentId, Index, Instance, NodeId, Standing};
 
 /// What concerns all environments.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -15,11 +15,19 @@ struct Nodes {
     draining: BTreeSet<NodeId>,
 }
 
+/// What may follow for an environment.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Outlook {
+    Anything,
+    /// It is a preview at rest, which may fall asleep or expire.
+    Ageing,
+}
+
 /// The environments for which something may follow: noted with each entry.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Busy {
     nodes: Nodes,
-    environments: Arc<BTreeSet<EnvironmentId>>,
+    environments: Arc<BTreeMap<EnvironmentId, Outlook>>,
 }
 
 impl Busy {
@@ -34,7 +42,9 @@ impl Busy {
                 let mut changed = state.changed_environments();
                 // Of the others, what is busy can only come to rest when edges serve a newer table.
                 if before.nodes != nodes {
-                    changed.extend(before.environments.iter().copied());
+                    let busy =
+                        before.environments.iter().filter(|(_, outlook)| **outlook == Outlook::Anything);
+                    changed.extend(busy.map(|(id, _)| *id));
                 }
                 changed
             }
@@ -42,18 +52,21 @@ impl Busy {
         };
         let mut environments = before.map(|before| before.environments).unwrap_or_default();
         for id in looked_at {
-            let is_busy = state.environments.get(&id).is_some_and(|e| !is_at_rest(state, e, &nodes));
-            match (is_busy, environments.contains(&id)) {
-                (true, false) => _ = Arc::make_mut(&mut environments).insert(id),
-                (false, true) => _ = Arc::make_mut(&mut environments).remove(&id),
-                (true, true) | (false, false) => {}
+            let outlook = state.environments.get(&id).and_then(|e| match is_at_rest(state, e, &nodes) {
+                true => e.preview.as_ref().map(|_| Outlook::Ageing),
+                false => Some(Outlook::Anything),
+            });
+            match outlook {
+                same if same.as_ref() == environments.get(&id) => {}
+                Some(outlook) => _ = Arc::make_mut(&mut environments).insert(id, outlook),
+                None => _ = Arc::make_mut(&mut environments).remove(&id),
             }
         }
         Self { nodes, environments }
     }
 
     /// In the order of their numbers.
-    pub(super) fn environments(&self) -> &BTreeSet<EnvironmentId> {
+    pub(super) fn environments(&self) -> &BTreeMap<EnvironmentId, Outlook> {
         &self.environments
     }
 }
@@ -74,14 +87,15 @@ impl Nodes {
 /// Whether exactly the wanted instances of the current release serve everywhere, and nothing else is under way. Where that
 /// is false, something may still follow or not.
 fn is_at_rest(state: &ClusterState, environment: &Environment, nodes: &Nodes) -> bool {
-    if !environment.standing.is_open()
-        || environment.preview.is_some()
+    if matches!(environment.standing, Standing::Leaving { .. })
         || state.open_deployments_of(environment.id).next().is_some()
     {
         return false;
     }
     let mut instances = state.instances_in(environment.id);
-    let Some(release) = state.release(environment.current) else { return instances.next().is_none() };
+    let Some(release) = state.release(environment.current).filter(|_| environment.standing.is_open()) else {
+        return instances.next().is_none();
+    };
     let mut serving = 0;
     for instance in instances.clone() {
         if instance.release != release.id || !nodes.serve(instance) {

@@ -50,6 +50,7 @@ fn a_stopped_environment_is_drained_and_runs_nothing_until_it_is_started() {
     assert_eq!(cluster.answer_of_edges().as_deref(), Some("This application is stopped."));
     cluster.leave(1..=3);
     cluster.now += 3_600_000;
+    assert!(cluster.state.busy().environments().is_empty(), "plans do not spend time on it");
     assert_eq!(cluster.plan(), [""; 0]);
     cluster.write(start());
     assert_eq!(cluster.plan().len(), 3);
