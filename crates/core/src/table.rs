@@ -250,4 +250,7 @@ pub struct EdgeReport {
     /// one that starts anew has another. 0 of edges that do not tell.
     #[serde(default)]
     pub counting: u64,
+    /// Whether it can be sent what has changed in place of a whole table. Older edges cannot.
+    #[serde(default)]
+    pub takes_patches: bool,
 }

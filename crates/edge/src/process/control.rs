@@ -233,7 +233,8 @@ impl Control {
                         self.stop(Duration::from_millis(grace_ms), Waiting::Served);
                     }
                     Some(ToEdge::Taken) => self.retire(),
-                    Some(ToEdge::Hello | ToEdge::Takeover) => {}
+                    // A patch has become a table before it comes here.
+                    Some(ToEdge::Hello | ToEdge::Takeover | ToEdge::Patch(_)) => {}
                     None => {
                         info!("the server is gone, serving goes on");
                         self.heard = None;
@@ -332,6 +333,7 @@ impl Control {
             pid: std::process::id(),
             mark: self.mark,
             counting: self.counting,
+            takes_patches: true,
         };
         let before = self.before.as_ref().map(|before| &before.report);
         heard.reports.send_replace(add_up(mine, before, &self.base));

@@ -40,10 +40,22 @@ pub(super) async fn converse(
     events: mpsc::UnboundedSender<Event>,
 ) {
     let mut told = EdgeReport::default();
+    // Those of the last table on this connection, whether it was served or not.
+    let mut routes = Vec::new();
     loop {
         tokio::select! {
             said = frames::receive::<ToEdge>(&mut wire) => match said {
-                Ok(Some(said)) => drop(events.send(Event::Said(session, Some(said)))),
+                Ok(Some(mut said)) => {
+                    if let ToEdge::Patch(patch) = said {
+                        // The next connection begins with a whole table.
+                        let Some(table) = patch.apply(&routes) else { break };
+                        said = ToEdge::Table(Box::new(table));
+                    }
+                    if let ToEdge::Table(table) = &said {
+                        routes.clone_from(&table.routes);
+                    }
+                    let _ = events.send(Event::Said(session, Some(said)));
+                }
                 Ok(None) => break,
                 Err(error) => {
                     warn!(%error, "what the server says is not understood");

@@ -12,6 +12,8 @@ use temps_core::table::{Certificates, EdgeReport, Table};
 use tokio::net::UnixStream;
 use tokio_util::codec::{Framed, LengthDelimitedCodec};
 
+use crate::process::patch::Patch;
+
 /// Larger than the table of any cluster that one machine can hold.
 pub(crate) const LONGEST: usize = 512 * 1024 * 1024;
 
@@ -25,6 +27,8 @@ pub(crate) enum ToEdge {
     Certificates(Certificates),
     /// Serve this.
     Table(Box<Table>),
+    /// The same, for an edge that has reported that it takes patches.
+    Patch(Box<Patch>),
     /// Finish what is under way, and end.
     Shutdown {
         /// How long that may take.

@@ -7,6 +7,7 @@ pub(crate) mod conversations;
 pub(crate) mod counters;
 pub(crate) mod frames;
 pub(crate) mod handover;
+pub(crate) mod patch;
 pub(crate) mod report;
 pub(crate) mod run;
 pub(crate) mod server_link;

@@ -117,11 +117,11 @@ fn changes<T: Clone + Default + PartialEq>(
 
 /// Takes news in: what was not told again is as it was.
 pub(crate) fn take_in(told: &mut EdgeReport, news: EdgeReport) {
-    let EdgeReport { index, version, in_flight, by_release, traffic, waiting, pid, mark, counting } = news;
-    (told.index, told.version, told.in_flight, told.waiting) = (index, version, in_flight, waiting);
-    (told.pid, told.mark, told.counting) = (pid, mark, counting);
-    change(&mut told.traffic, traffic);
-    change(&mut told.by_release, by_release);
+    let (mut traffic, mut by_release) =
+        (std::mem::take(&mut told.traffic), std::mem::take(&mut told.by_release));
+    change(&mut traffic, news.traffic);
+    change(&mut by_release, news.by_release);
+    *told = EdgeReport { traffic, by_release, ..news };
 }
 
 fn change<T: Default + PartialEq>(

@@ -22,6 +22,7 @@ use tracing::{info, warn};
 
 use crate::process::config::EdgeConfig;
 use crate::process::frames::{self, ToEdge, Wire};
+use crate::process::patch::Patch;
 use crate::process::report::take_in;
 
 /// How long a started edge may take until it listens.
@@ -166,6 +167,8 @@ struct Sent {
     table: Option<Arc<Table>>,
     /// Index and version of the newest table that says the same.
     newest: (Index, u64),
+    /// Whether the edge has said on this connection that it takes patches.
+    takes_patches: bool,
 }
 
 fn numbers(table: &Table) -> (Index, u64) {
@@ -180,6 +183,16 @@ impl Sent {
             self.newest = numbers(table);
         }
         is_same
+    }
+
+    /// The message that tells the edge of a table, which counts as sent from now on.
+    fn message(&mut self, table: Arc<Table>) -> ToEdge {
+        let whole = Table::clone(&table);
+        self.newest = numbers(&table);
+        match self.table.replace(table).filter(|_| self.takes_patches) {
+            Some(before) => ToEdge::Patch(Box::new(Patch::between(&before.routes, whole))),
+            None => ToEdge::Table(Box::new(whole)),
+        }
     }
 
     /// Gives a report the numbers of the newest table that says the same as the one that the edge serves; answers whether
@@ -279,7 +292,8 @@ impl Upkeep {
         let (mut stopping, mut heard) = (false, false);
         let mut sent = Sent::default();
         let reported = self.reported.clone();
-        let mut hear = |news, sent: &Sent| {
+        let mut hear = |news: EdgeReport, sent: &mut Sent| {
+            sent.takes_patches = news.takes_patches;
             reported.send_modify(|report| {
                 if !std::mem::replace(&mut heard, true) {
                     // It may be of another edge.
@@ -309,12 +323,11 @@ impl Upkeep {
                         self.reported.send_if_modified(|report| sent.renumber(report));
                         continue;
                     }
-                    sent = Sent { newest: numbers(&table), table: Some(Arc::clone(&table)) };
-                    ToEdge::Table(Box::new((*table).clone()))
+                    sent.message(table)
                 }
                 report = frames::receive::<EdgeReport>(&mut wire) => match report {
                     Ok(Some(news)) => {
-                        hear(news, &sent);
+                        hear(news, &mut sent);
                         continue;
                     }
                     Ok(None) | Err(_) if stopping => {
@@ -331,7 +344,7 @@ impl Upkeep {
                     ToEdge::Shutdown { grace_ms: u64::try_from(grace.as_millis()).unwrap_or(u64::MAX) }
                 }
             };
-            frames::tell(&mut wire, &message, |news| hear(news, &sent)).await?;
+            frames::tell(&mut wire, &message, |news| hear(news, &mut sent)).await?;
         }
     }
 
