@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, Instant};
 
-use temps_core::model::{DeploymentId, EnvironmentId, Measured, Past};
+use temps_core::model::{DeploymentId, EnvironmentId, Measured, Past, SharedMap};
 use temps_core::table::EdgeReport;
 
 /// So far back what was counted is remembered.
@@ -14,7 +14,7 @@ const EVERY: Duration = Duration::from_secs(10);
 /// What this node's edge counted in the last minutes.
 #[derive(Debug, Default)]
 pub(crate) struct Memory {
-    samples: VecDeque<(Instant, BTreeMap<EnvironmentId, Measured>)>,
+    samples: VecDeque<(Instant, SharedMap<EnvironmentId, Measured>)>,
     pasts: BTreeMap<DeploymentId, Past>,
 }
 

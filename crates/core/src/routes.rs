@@ -28,9 +28,10 @@ pub(crate) struct Naming<'a> {
 }
 
 impl<'a> Naming<'a> {
-    pub(crate) fn of(state: &'a ClusterState) -> Self {
+    /// For the routes of these environments.
+    pub(crate) fn of(state: &'a ClusterState, environments: &BTreeSet<EnvironmentId>) -> Self {
         let given = state.tls.certificates.values().filter(|c| c.environment.is_some());
-        Self { added: Added::of(state), given: given.collect() }
+        Self { added: Added::to(state, |id| environments.contains(id)), given: given.collect() }
     }
 }
 
@@ -128,16 +129,15 @@ pub(crate) struct Added<'a>(BTreeMap<EnvironmentId, Vec<&'a String>>);
 
 impl<'a> Added<'a> {
     pub(crate) fn of(state: &'a ClusterState) -> Self {
+        Self::to(state, |_| true)
+    }
+
+    fn to(state: &'a ClusterState, is_asked: impl Fn(&EnvironmentId) -> bool) -> Self {
         let mut all = BTreeMap::<_, Vec<_>>::new();
-        for (name, environment) in state.domains.iter() {
+        for (name, environment) in state.domains.iter().filter(|(_, of)| is_asked(of)) {
             all.entry(*environment).or_default().push(name);
         }
         Self(all)
-    }
-
-    fn to_one(state: &'a ClusterState, environment: EnvironmentId) -> Self {
-        let own = state.domains.iter().filter(|(_, of)| **of == environment).map(|(name, _)| name);
-        Self([(environment, own.collect())].into())
     }
 }
 
@@ -145,7 +145,7 @@ impl<'a> Added<'a> {
 /// one every environment has.
 #[must_use]
 pub fn hosts(state: &ClusterState, environment: &Environment, spec: &Spec) -> Vec<String> {
-    hosts_with(state, environment, spec, &Added::to_one(state, environment.id))
+    hosts_with(state, environment, spec, &Added::to(state, |id| *id == environment.id))
 }
 
 fn hosts_with(

@@ -1,12 +1,16 @@
 //! What an edge serves, and what it tells about that. An edge knows nothing else.
 
+mod by_environment;
+
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
+pub use self::by_environment::{ByEnvironment, OfEnvironment};
 pub use crate::model::Protocol;
-use crate::model::{Endpoint, EnvironmentId, Index, InstanceId, Maintenance, NodeId, ReleaseId};
+use crate::model::{
+    Endpoint, EnvironmentId, Index, InstanceId, Maintenance, Measured, NodeId, ReleaseId, SharedMap,
+};
 
 /// Everything one node's edge needs.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -18,7 +22,7 @@ pub struct Table {
     /// Whose edge this is for.
     pub node: NodeId,
     /// Routes, by environment.
-    pub routes: Vec<Arc<Route>>,
+    pub routes: ByEnvironment<Route>,
     /// Edges of the other nodes.
     pub peers: BTreeMap<NodeId, Peer>,
     /// Whether `peers` has every other node with its key, so that nobody else is one. Older servers do not say.
@@ -29,10 +33,10 @@ pub struct Table {
     pub challenges: Vec<Challenge>,
     /// Host names by which containers reach others.
     #[serde(default)]
-    pub names: Vec<Name>,
+    pub names: ByEnvironment<Name>,
     /// Processes without HTTP that are reached so.
     #[serde(default)]
-    pub services: Vec<Service>,
+    pub services: ByEnvironment<Service>,
 }
 
 impl Table {
@@ -235,9 +239,9 @@ pub struct EdgeReport {
     /// The same by environment and release, 0 included: those that have an instance here, and those of which
     /// something is in flight although theirs are gone. Empty of edges that do not tell.
     #[serde(default)]
-    pub by_release: BTreeMap<EnvironmentId, BTreeMap<ReleaseId, u64>>,
+    pub by_release: SharedMap<EnvironmentId, BTreeMap<ReleaseId, u64>>,
     /// Cumulative counters by environment since the edge started.
-    pub traffic: BTreeMap<EnvironmentId, crate::model::Measured>,
+    pub traffic: SharedMap<EnvironmentId, Measured>,
     /// Requests that wait for an instance, by environment; absent means none.
     #[serde(default)]
     pub waiting: BTreeMap<EnvironmentId, u64>,

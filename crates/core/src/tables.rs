@@ -4,32 +4,35 @@
 //! something changes of which it was made.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
 
 use crate::changes::Changes;
 use crate::links;
-use crate::model::{Certificate, ClusterState, Environment, EnvironmentId, InstanceGroup, NodeId, Release};
+use crate::model::{Certificate, ClusterState, Environment, EnvironmentId, InstanceGroup, NodeId};
 use crate::routes::{Naming, routes_of};
-use crate::table::{Challenge, Name, Peer, Route, Service, Table};
+use crate::table::{ByEnvironment, Challenge, Name, Peer, Route, Service, Table};
 
 /// Makes the tables of one node's edge.
 #[derive(Clone, Debug, Default)]
 pub struct Tables {
     node: NodeId,
-    made: BTreeMap<EnvironmentId, Made>,
-    /// Environments on whose names others decide, too.
-    linked: BTreeSet<EnvironmentId>,
+    routes: ByEnvironment<Route>,
+    names: ByEnvironment<Name>,
+    services: ByEnvironment<Service>,
+    projects: BTreeMap<EnvironmentId, Projects>,
+    /// Projects, each with an environment that links to it.
+    linked: BTreeSet<(String, EnvironmentId)>,
+    /// Environments, each with one whose containers reach it by name over HTTP.
+    reached: BTreeSet<(EnvironmentId, EnvironmentId)>,
+    renewed: BTreeSet<EnvironmentId>,
     changes: Changes,
     certificates: Vec<Certified>,
 }
 
-/// What follows from one environment.
+/// The names of the projects that an environment had to do with in the last table.
 #[derive(Clone, Debug)]
-struct Made {
-    /// The first is for containers that reach it by name.
-    routes: Vec<Arc<Route>>,
-    names: Vec<Name>,
-    services: Vec<Service>,
+struct Projects {
+    own: String,
+    linked: Vec<String>,
 }
 
 /// The names of a certificate, and the environment for which it was given.
@@ -44,17 +47,28 @@ impl Tables {
 
     /// The table that follows from a state.
     pub fn table(&mut self, state: &ClusterState) -> Table {
-        let naming = Naming::of(state);
-        for id in self.concerned(state) {
-            let environment = state.environments.get(&id);
-            self.linked.remove(&id);
-            self.linked.extend(environment.filter(|e| is_linked(state, e)).map(|e| e.id));
-            match environment {
-                Some(environment) => _ = self.made.insert(id, made(state, self.node, &naming, environment)),
-                None => _ = self.made.remove(&id),
-            }
+        let mut renewed = self.concerned(state);
+        for id in renewed.clone() {
+            self.note_projects(state, id);
+            renewed.extend(self.renew_names(state, id));
         }
+        let naming = Naming::of(state, &renewed);
+        for id in renewed.iter().copied() {
+            let routes = state.environments.get(&id).map(|e| routes_of(state, self.node, &naming, e));
+            // The first is for containers that reach it by name.
+            let unneeded = usize::from(paired(&self.reached, id).next().is_none());
+            let services = routes.is_some().then(|| links::services(state, self.node, id));
+            self.routes.set(id, routes.into_iter().flatten().skip(unneeded).collect());
+            self.services.set(id, services.unwrap_or_default());
+        }
+        self.renewed = renewed;
         self.assemble(state)
+    }
+
+    /// The environments whose part of the last table was made anew. No other has changed, and neither has its project.
+    #[must_use]
+    pub fn renewed(&self) -> &BTreeSet<EnvironmentId> {
+        &self.renewed
     }
 
     /// The environments of which something has changed since the last table.
@@ -62,21 +76,45 @@ impl Tables {
         let before = std::mem::replace(&mut self.certificates, certificates(state));
         let Some(mut changed) = self.changes.environments(state).filter(|_| before == self.certificates)
         else {
-            return self.made.keys().chain(state.environments.keys()).copied().collect();
+            return self.projects.keys().chain(state.environments.keys()).copied().collect();
         };
-        changed.extend(&self.linked);
+        for id in changed.clone() {
+            let before = self.projects.get(&id).map(|projects| projects.own.as_str());
+            for project in before.into_iter().chain(state.project_of_environment(id)) {
+                changed.extend(paired(&self.linked, project.to_owned()));
+            }
+        }
         // What the edges of other nodes serve decides on what an instance that drains is told.
         changed.extend(state.instances.of(InstanceGroup::Draining).map(|i| i.environment));
         changed
     }
 
-    fn assemble(&self, state: &ClusterState) -> Table {
-        let names: Vec<Name> = self.made.values().flat_map(|made| made.names.iter().cloned()).collect();
-        let by_name: BTreeSet<_> =
-            names.iter().filter(|name| name.process.is_none()).map(|name| name.of).collect();
-        let routes = self.made.iter().flat_map(|(id, made)| {
-            made.routes.iter().skip(usize::from(!by_name.contains(id))).map(Arc::clone)
+    fn note_projects(&mut self, state: &ClusterState, id: EnvironmentId) {
+        for project in self.projects.remove(&id).into_iter().flat_map(|projects| projects.linked) {
+            self.linked.remove(&(project, id));
+        }
+        let Some(environment) = state.environments.get(&id) else { return };
+        let own = state.project_of_environment(id).unwrap_or_default().to_owned();
+        let linked = linked(state, environment);
+        self.linked.extend(linked.iter().map(|project| (project.clone(), id)));
+        self.projects.insert(id, Projects { own, linked });
+    }
+
+    /// Answers the environments that this one begins or ceases to reach over HTTP.
+    fn renew_names(&mut self, state: &ClusterState, id: EnvironmentId) -> BTreeSet<EnvironmentId> {
+        let names = state.environments.get(&id).map(|e| links::known(state, e)).unwrap_or_default();
+        let [before, now] = [self.names.of(id), &names].map(|names| {
+            names.iter().filter(|name| name.process.is_none()).map(|name| name.of).collect::<BTreeSet<_>>()
         });
+        for of in &before {
+            self.reached.remove(&(*of, id));
+        }
+        self.reached.extend(now.iter().map(|of| (*of, id)));
+        self.names.set(id, names);
+        &before ^ &now
+    }
+
+    fn assemble(&self, state: &ClusterState) -> Table {
         let peers = state
             .nodes
             .values()
@@ -92,12 +130,12 @@ impl Tables {
             index: state.index,
             version: 0,
             node: self.node,
-            routes: routes.collect(),
+            routes: self.routes.clone(),
             peers,
             names_all_peers: true,
             challenges: challenges.collect(),
-            services: self.made.values().flat_map(|made| made.services.iter().cloned()).collect(),
-            names,
+            services: self.services.clone(),
+            names: self.names.clone(),
         }
     }
 }
@@ -109,16 +147,17 @@ fn certificates(state: &ClusterState) -> Vec<Certified> {
     all().filter(|_| is_any_given).map(|c: &Certificate| (c.environment, c.names.clone())).collect()
 }
 
-fn is_linked(state: &ClusterState, environment: &Environment) -> bool {
+/// The projects to which an environment links.
+fn linked(state: &ClusterState, environment: &Environment) -> Vec<String> {
     let releases = [environment.current, state.live(environment.id).map(|live| live.to)];
-    let has_links = |release: &Release| !release.spec.network.links.is_empty();
-    releases.into_iter().filter_map(|id| state.release(id)).any(has_links)
+    let releases = releases.into_iter().filter_map(|id| state.release(id));
+    releases.flat_map(|release| release.spec.network.links.values().cloned()).collect()
 }
 
-fn made(state: &ClusterState, node: NodeId, naming: &Naming<'_>, environment: &Environment) -> Made {
-    Made {
-        routes: routes_of(state, node, naming, environment).into_iter().map(Arc::new).collect(),
-        names: links::known(state, environment),
-        services: links::services(state, node, environment.id),
-    }
+/// The environments that are paired with a key.
+fn paired<K: Ord + Clone>(
+    pairs: &BTreeSet<(K, EnvironmentId)>,
+    key: K,
+) -> impl Iterator<Item = EnvironmentId> {
+    pairs.range((key.clone(), EnvironmentId(0))..=(key, EnvironmentId(u64::MAX))).map(|(_, id)| *id)
 }

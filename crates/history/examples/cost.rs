@@ -26,7 +26,9 @@ fn main() -> Result<(), Box<dyn Error>> {
     let (begun, processor) = (Instant::now(), processor()?);
     for second in 1..=SECONDS {
         for id in 1..=environments {
-            report.traffic.entry(EnvironmentId(id)).or_default().add(&counted(id, second));
+            let mut sum = report.traffic.remove(&EnvironmentId(id)).unwrap_or_default();
+            sum.add(&counted(id, second));
+            report.traffic.insert(EnvironmentId(id), sum);
             let in_flight = [(ReleaseId(2 * id), second % 9 + 1), (ReleaseId(2 * id + 1), second % 7 + 1)];
             report.by_release.insert(EnvironmentId(id), in_flight.into());
         }

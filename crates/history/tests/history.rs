@@ -49,11 +49,11 @@ impl Node {
 
     /// The next second, in which clients ask so often.
     fn second(&mut self, requests: u64) {
-        let measured = self.report.traffic.entry(E1).or_default();
+        let mut measured = self.report.traffic.remove(&E1).unwrap_or_default();
         measured.add(&one(requests));
-        if *measured == Measured::default() {
-            // An edge tells only of those for which it counted something.
-            self.report.traffic.clear();
+        // An edge tells only of those for which it counted something.
+        if measured != Measured::default() {
+            self.report.traffic.insert(E1, measured);
         }
         *self.truth.entry(self.now).or_default() += requests;
         self.now += 1;

@@ -7,7 +7,7 @@ use crate::model::{
     ProcessSpec, Project, ProjectId, Release, ReleaseId, Seen, Source, Spec, Variables,
 };
 use crate::routes::routes;
-use crate::table::Name;
+use crate::table::{Name, inner_host};
 use crate::tables::Tables;
 
 /// A project with a release that runs in `production`, all with the same number.
@@ -130,8 +130,8 @@ fn a_table_knows_what_changed_in_the_environment_that_a_link_leads_to() {
     let ports = |tables: &mut Tables, state: &ClusterState| {
         let table = tables.table(state);
         assert_eq!(table, routes(state, NodeId(1)));
-        let names = table.names.into_iter().filter(|name| name.name == "db");
-        names.flat_map(|name| name.ports).collect::<Vec<_>>()
+        let names = table.names.iter().filter(|name| name.name == "db");
+        names.flat_map(|name| name.ports.clone()).collect::<Vec<_>>()
     };
     assert_eq!(ports(&mut tables, &state), [5432]);
     state.instances.change_where(
@@ -148,4 +148,42 @@ fn a_table_knows_what_changed_in_the_environment_that_a_link_leads_to() {
     ports(&mut tables, &state);
     state.environments.remove(&EnvironmentId(1));
     ports(&mut tables, &state);
+}
+
+#[test]
+fn an_application_has_a_route_by_name_while_anybody_links_to_it() {
+    let (mut state, mut tables) = (ClusterState::default(), Tables::new(NodeId(1)));
+    let mut has_route = |state: &ClusterState| {
+        let table = tables.table(state);
+        assert_eq!(table, routes(state, NodeId(1)));
+        table.routes.iter().any(|route| route.hosts == [inner_host(EnvironmentId(2))])
+    };
+    let web = [("web", process(true, None))];
+    let (api, client) = (spec(&web, &[], &["shop", "blog"]), spec(&web, &[("api", "api")], &[]));
+    deploy(&mut state, 1, "shop", client.clone());
+    assert!(!has_route(&state));
+    for name in ["api", "renamed", "api"] {
+        deploy(&mut state, 2, name, api.clone());
+        assert_eq!(has_route(&state), name == "api");
+    }
+    deploy(&mut state, 3, "blog", client.clone());
+    assert!(has_route(&state));
+    state.environments.remove(&EnvironmentId(1));
+    assert!(has_route(&state));
+    deploy(&mut state, 3, "blog", spec(&web, &[], &[]));
+    assert!(!has_route(&state));
+    deploy(&mut state, 3, "blog", client);
+    assert!(has_route(&state));
+    state.environments.remove(&EnvironmentId(2));
+    assert!(!has_route(&state));
+}
+
+#[test]
+fn a_change_renews_only_its_environment_and_those_that_link_to_it() {
+    let (mut state, mut tables) = (town(&["shop"]), Tables::new(NodeId(1)));
+    deploy(&mut state, 3, "blog", spec(&[("web", process(true, None))], &[("db", "blog-db")], &[]));
+    tables.table(&state);
+    state.instances.remove(&InstanceId(1));
+    tables.table(&state);
+    assert_eq!(*tables.renewed(), [1, 2].map(EnvironmentId).into());
 }

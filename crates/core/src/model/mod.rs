@@ -66,7 +66,7 @@ pub use recovery::{Era, RecoveryKey};
 pub use repository::{CommitOutcome, Forge, PullRequest, Repository, SeenCommit};
 pub use secret::{RegistryLogin, Secret, SecretForm};
 pub use settings::{Covered, Instead, Kind as SettingKind, Setting, Settings, SettingsChanged, Value};
-pub use shared_map::SharedMap;
+pub use shared_map::{Entries, SharedMap};
 pub use small_map::SmallMap;
 pub use spec::{
     CanaryStep, DEFAULT_PORT, DeployRules, Health, Https, Opaque, Order, Placement, ProcessSpec, Protocol,

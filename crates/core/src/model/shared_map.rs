@@ -10,13 +10,14 @@ mod tree;
 
 use std::borrow::Borrow;
 use std::cmp::Ordering;
+use std::collections::BTreeSet;
 use std::fmt;
 use std::marker::PhantomData;
 
 use serde::de::{MapAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-pub(crate) use self::entries::Entries;
+pub use self::entries::Entries;
 use self::tree::Tree;
 
 /// A sorted map that is cheap to copy. It is stored as any other map is.
@@ -53,7 +54,9 @@ impl<K, V> SharedMap<K, V> {
         self.iter().map(|(_, value)| value)
     }
 
-    pub(crate) fn iter(&self) -> Entries<'_, K, V> {
+    /// All entries in the order of their keys.
+    #[must_use]
+    pub fn iter(&self) -> Entries<'_, K, V> {
         Entries::new(&self.root, &[], 0..self.len())
     }
 
@@ -76,16 +79,18 @@ impl<K, V> SharedMap<K, V> {
 }
 
 impl<K: Ord + Clone, V: Clone> SharedMap<K, V> {
-    pub(crate) fn get_mut(&mut self, key: &K) -> Option<&mut V> {
+    /// The value of a key, to change it in this copy only.
+    pub fn get_mut(&mut self, key: &K) -> Option<&mut V> {
         self.root.get_mut(key)
     }
 
     /// Answers what was there before.
-    pub(crate) fn insert(&mut self, key: K, value: V) -> Option<V> {
+    pub fn insert(&mut self, key: K, value: V) -> Option<V> {
         self.root.insert(key, value)
     }
 
-    pub(crate) fn remove(&mut self, key: &K) -> Option<V> {
+    /// Answers what was there.
+    pub fn remove(&mut self, key: &K) -> Option<V> {
         // Nothing is copied for a key that is not there.
         self.get(key)?;
         self.root.remove(key)
@@ -95,6 +100,15 @@ impl<K: Ord + Clone, V: Clone> SharedMap<K, V> {
     pub(crate) fn pop_first(&mut self) -> Option<V> {
         let first = self.iter().next()?.0.clone();
         self.root.remove(&first)
+    }
+
+    /// The keys whose values are not the same in both maps, or that only one has.
+    #[must_use]
+    pub fn differences(&self, other: &Self) -> BTreeSet<K>
+    where
+        V: PartialEq,
+    {
+        self.unlike(other, V::eq).into_iter().map(|(key, _)| key.clone()).collect()
     }
 
     /// The entries that are not the same in both maps, as they are in each. What the two share is not looked at.
@@ -117,6 +131,21 @@ impl<K: Ord + Clone, V: Clone> SharedMap<K, V> {
         }
         unlike.extend(own.chain(others));
         unlike
+    }
+}
+
+impl<'a, K, V> IntoIterator for &'a SharedMap<K, V> {
+    type Item = &'a (K, V);
+    type IntoIter = Entries<'a, K, V>;
+
+    fn into_iter(self) -> Self::IntoIter {
+        self.iter()
+    }
+}
+
+impl<K: Ord + Clone, V: Clone, const N: usize> From<[(K, V); N]> for SharedMap<K, V> {
+    fn from(entries: [(K, V); N]) -> Self {
+        entries.into_iter().collect()
     }
 }
 

@@ -6,6 +6,7 @@ use crate::model::{
 };
 use crate::plan::plan;
 use crate::routes::routes;
+use crate::table::Route;
 
 mod drains;
 mod lifecycle;
@@ -26,6 +27,11 @@ pub(crate) struct Cluster {
 }
 
 impl Cluster {
+    /// The first route in the table of the first node.
+    fn route(&self) -> Route {
+        routes(&self.state, NodeId(1)).routes.iter().next().unwrap().clone()
+    }
+
     pub(crate) fn into_state(self) -> ClusterState {
         self.state
     }
@@ -308,17 +314,17 @@ fn a_returning_node_gets_the_whole_drain_timeout() {
 fn tables_hold_what_serves_and_keep_an_unhealthy_last_one() {
     let mut cluster = first_release();
     let choices = |cluster: &Cluster| {
-        let table = routes(&cluster.state, NodeId(1));
-        table.routes[0].choices.iter().map(|c| (c.node.0, c.weight)).collect::<Vec<_>>()
+        let route = cluster.route();
+        route.choices.iter().map(|c| (c.node.0, c.weight)).collect::<Vec<_>>()
     };
-    assert_eq!(routes(&cluster.state, NodeId(1)).routes[0].hosts, ["shop.localhost"]);
+    assert_eq!(cluster.route().hosts, ["shop.localhost"]);
     assert_eq!(choices(&cluster), [(1, 1), (2, 1), (3, 1)]);
     cluster.sight(2, Seen::Unready);
     assert_eq!(choices(&cluster), [(1, 1), (3, 1)]);
     cluster.sight(1, Seen::Unready);
     cluster.sight(3, Seen::Unready);
     assert_eq!(choices(&cluster), [(1, 1), (2, 1), (3, 1)], "unhealthy is better than none");
-    let local = &routes(&cluster.state, NodeId(1)).routes[0].local;
+    let local = cluster.route().local;
     assert_eq!(local.iter().map(|t| t.draining).collect::<Vec<_>>(), [false]);
 }
 
@@ -326,13 +332,13 @@ fn tables_hold_what_serves_and_keep_an_unhealthy_last_one() {
 fn a_withdrawn_instance_still_serves_what_is_forwarded() {
     let mut cluster = first_drain();
     assert_eq!(cluster.state.instances[&InstanceId(1)].want, Want::Drain);
-    let table = routes(&cluster.state, NodeId(1));
-    assert!(table.routes[0].choices.iter().all(|c| c.node != NodeId(1) || c.release.0 == 2));
-    let draining: Vec<_> = table.routes[0].local.iter().map(|t| (t.instance.0, t.draining)).collect();
+    let route = cluster.route();
+    assert!(route.choices.iter().all(|c| c.node != NodeId(1) || c.release.0 == 2));
+    let draining: Vec<_> = route.local.iter().map(|t| (t.instance.0, t.draining)).collect();
     assert_eq!(draining, [(1, true), (4, false)]);
     cluster.serve();
-    let table = routes(&cluster.state, NodeId(1));
-    let left: Vec<_> = table.routes[0].local.iter().map(|t| t.instance.0).collect();
+    let route = cluster.route();
+    let left: Vec<_> = route.local.iter().map(|t| t.instance.0).collect();
     assert_eq!(left, [4], "once every live edge knows, whoever still asks for it is to choose again");
     assert_eq!(cluster.state.deployments.values().next_back().unwrap().phase, Phase::Stepping);
 }

@@ -23,8 +23,7 @@ fn bad_gets_nothing(state: &ClusterState, environment: &Environment) -> Result<(
     let live = live.filter(|d| was_found_bad(state, d.to) && environment.current != Some(d.to));
     let Some(live) = live else { return Ok(()) };
     let Some(before) = state.release(live.from) else { return Ok(()) };
-    let Some(route) = routes(state, NodeId(1)).routes.into_iter().find(|r| r.environment == environment.id)
-    else {
+    let Some(route) = routes(state, NodeId(1)).routes.of(environment.id).first().cloned() else {
         return Ok(());
     };
     let good: u32 =

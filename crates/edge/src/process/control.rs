@@ -2,7 +2,6 @@
 //!
 //! It carries no request. When it has no server it changes nothing.
 
-use std::collections::BTreeMap;
 use std::io;
 use std::os::unix::net::UnixStream as StdUnixStream;
 use std::path::PathBuf;
@@ -10,7 +9,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, SystemTime};
 
-use temps_core::model::{EnvironmentId, Measured};
 use temps_core::table::{Certificates, EdgeReport, Table};
 use tokio::net::{UnixListener, UnixStream};
 use tokio::signal::unix::{SignalKind, signal};
@@ -25,7 +23,7 @@ use crate::process::config::{EdgeError, Limits};
 use crate::process::conversations::{converse, feed, greet};
 use crate::process::frames::{self, ToEdge, Wire};
 use crate::process::handover::Listeners;
-use crate::process::report::{Ledger, Session, add_traffic, add_up, take_in};
+use crate::process::report::{Ledger, Session, add_up, take_in};
 use crate::process::run::{Order, Waiting, Worked};
 use crate::process::store::{self, Numbered};
 use crate::process::worker::Shared;
@@ -35,7 +33,7 @@ use crate::routing::table::Swap;
 /// How often a report is sent at least.
 const REPORT: Duration = Duration::from_millis(250);
 
-/// Adding up what thousands of environments count takes its time: that is one of so many parts of all, at most.
+/// Adding up what thousands of busy environments count takes its time: that is one of so many parts of all, at most.
 const RARELY: u32 = 100;
 
 /// How long whoever connects may take to say what it is.
@@ -105,8 +103,6 @@ pub(crate) struct Control {
     heard: Option<Heard>,
     sessions: Session,
     before: Option<Before>,
-    /// What edges counted that have ended.
-    base: BTreeMap<EnvironmentId, Measured>,
     to_save: watch::Sender<Numbered>,
     saved: Arc<AtomicU64>,
     stopping: bool,
@@ -144,7 +140,6 @@ impl Control {
             heard: None,
             sessions: 0,
             before: None,
-            base: BTreeMap::new(),
             to_save: watch::Sender::new(None),
             saved: Arc::default(),
             stopping: false,
@@ -178,7 +173,7 @@ impl Control {
             self.ledger.add(swap.seq, &table, 0, swap.table);
             if predecessor.is_some() {
                 self.saved.store(0, Ordering::Release);
-                self.to_save.send_replace(Some((swap.seq, Arc::new(table.clone()))));
+                self.to_save.send_replace(Some((swap.seq, table.clone())));
             }
             self.table = Some(table);
         }
@@ -246,12 +241,12 @@ impl Control {
             Event::Predecessor(Some(news)) => {
                 if let Some(before) = &mut self.before {
                     take_in(&mut before.report, news);
+                    self.compiler.tally.inherit(&before.report.traffic);
                 }
             }
             Event::Predecessor(None) => {
-                if let Some(before) = self.before.take() {
+                if self.before.take().is_some() {
                     info!("the edge before has ended");
-                    add_traffic(&mut self.base, &before.report.traffic);
                 }
             }
             Event::WorkerEnded(index) => {
@@ -301,13 +296,16 @@ impl Control {
             let _ = before.tables.send(Table { version: swap.seq, ..table.clone() });
         }
         if self.listeners.is_some() {
-            self.to_save.send_replace(Some((swap.seq, Arc::new(table.clone()))));
+            self.to_save.send_replace(Some((swap.seq, table.clone())));
         } else {
             // The edge that took over saves it.
             self.saved.store(swap.seq, Ordering::Release);
         }
+        let has_other_names = self.table.as_ref().is_none_or(|before| before.names != table.names);
         self.table = Some(table);
-        self.tell_names();
+        if has_other_names {
+            self.tell_names();
+        }
     }
 
     fn report(&mut self) {
@@ -323,20 +321,23 @@ impl Control {
         }
         let Some(heard) = &self.heard else { return };
         let (index, version) = self.ledger.served(heard.session);
+        // Read first, so that a report has the counts of all requests that it shows as ended.
+        let in_flight = self.compiler.in_flight(workers);
+        let (traffic, waiting) = self.compiler.tally.add_up();
         let mine = EdgeReport {
             index,
             version,
-            in_flight: self.compiler.in_flight(workers),
-            by_release: self.compiler.by_release(),
-            traffic: self.compiler.traffic(),
-            waiting: self.compiler.waiting(),
+            in_flight,
+            by_release: self.compiler.by_release().into_iter().collect(),
+            traffic,
+            waiting,
             pid: std::process::id(),
             mark: self.mark,
             counting: self.counting,
             takes_patches: true,
         };
         let before = self.before.as_ref().map(|before| &before.report);
-        heard.reports.send_replace(add_up(mine, before, &self.base));
+        heard.reports.send_replace(add_up(mine, before));
         self.next_report = begun + begun.elapsed() * RARELY;
     }
 
@@ -423,6 +424,7 @@ impl Control {
         if report.counting > 0 {
             self.counting = report.counting;
         }
+        self.compiler.tally.inherit(&report.traffic);
         self.before = Some(Before { tables, report });
         Ok(())
     }

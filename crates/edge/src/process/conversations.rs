@@ -40,19 +40,19 @@ pub(super) async fn converse(
     events: mpsc::UnboundedSender<Event>,
 ) {
     let mut told = EdgeReport::default();
-    // Those of the last table on this connection, whether it was served or not.
-    let mut routes = Vec::new();
+    // The last table on this connection, whether it was served or not.
+    let mut last = None;
     loop {
         tokio::select! {
             said = frames::receive::<ToEdge>(&mut wire) => match said {
                 Ok(Some(mut said)) => {
                     if let ToEdge::Patch(patch) = said {
                         // The next connection begins with a whole table.
-                        let Some(table) = patch.apply(&routes) else { break };
-                        said = ToEdge::Table(Box::new(table));
+                        let Some(before) = last.take() else { break };
+                        said = ToEdge::Table(Box::new(patch.apply(before)));
                     }
                     if let ToEdge::Table(table) = &said {
-                        routes.clone_from(&table.routes);
+                        last = Some(Table::clone(table));
                     }
                     let _ = events.send(Event::Said(session, Some(said)));
                 }

@@ -8,6 +8,8 @@ use std::time::Duration;
 
 use temps_core::model::{CLASSES, EnvironmentId, Traffic, class_of};
 
+use crate::process::activity::Activity;
+
 /// One number on a cache line of its own.
 #[repr(align(64))]
 #[derive(Debug, Default)]
@@ -71,21 +73,25 @@ struct Counts {
 
 /// What clients of one environment got.
 #[derive(Debug)]
-pub(crate) struct Meter(Box<[Counts]>);
+pub(crate) struct Meter {
+    parts: Box<[Counts]>,
+    activity: Arc<Activity>,
+}
 
 impl Meter {
-    pub(crate) fn new(workers: usize) -> Self {
-        Self((0..workers).map(|_| Counts::default()).collect())
+    pub(crate) fn new(workers: usize, activity: Arc<Activity>) -> Self {
+        Self { parts: (0..workers).map(|_| Counts::default()).collect(), activity }
     }
 
     /// Requests that wait for an instance, at all workers.
     pub(crate) fn waiting(&self) -> u64 {
-        self.0.iter().map(|part| part.waiting.load(Ordering::Relaxed)).sum()
+        self.parts.iter().map(|part| part.waiting.load(Ordering::Relaxed)).sum()
     }
 
     pub(crate) fn traffic(&self) -> Traffic {
-        let sum =
-            |of: fn(&Counts) -> &AtomicU64| self.0.iter().map(|part| of(part).load(Ordering::Relaxed)).sum();
+        let sum = |of: fn(&Counts) -> &AtomicU64| {
+            self.parts.iter().map(|part| of(part).load(Ordering::Relaxed)).sum()
+        };
         Traffic {
             requests: sum(|counts| &counts.requests),
             app_errors: sum(|counts| &counts.app_errors),
@@ -116,28 +122,29 @@ impl Account {
     }
 
     pub(crate) fn begin_waiting(&self) {
-        self.counts().waiting.fetch_add(1, Ordering::Relaxed);
+        self.meter.activity.count(&self.counts().waiting);
     }
 
     pub(crate) fn end_waiting(&self) {
-        self.counts().waiting.fetch_sub(1, Ordering::Relaxed);
+        self.counts().waiting.fetch_sub(1, Ordering::SeqCst);
+        self.meter.activity.note();
     }
 
     fn counts(&self) -> &Counts {
-        &self.meter.0[self.worker]
+        &self.meter.parts[self.worker]
     }
 
     /// The application answered.
     pub(crate) fn answered(&self, status: http::StatusCode) {
-        self.counts().requests.fetch_add(1, Ordering::Relaxed);
+        self.meter.activity.count(&self.counts().requests);
         if status.is_server_error() {
-            self.counts().app_errors.fetch_add(1, Ordering::Relaxed);
+            self.meter.activity.count(&self.counts().app_errors);
         }
     }
 
     /// We answered in its place, because it could not.
     pub(crate) fn failed(&self, fault: Fault) {
-        self.counts().requests.fetch_add(1, Ordering::Relaxed);
+        self.meter.activity.count(&self.counts().requests);
         self.broke(fault);
     }
 
@@ -150,7 +157,7 @@ impl Account {
             Fault::Cut => &counts.cut,
             Fault::Shed => &counts.shed,
         };
-        counter.fetch_add(1, Ordering::Relaxed);
+        self.meter.activity.count(counter);
     }
 }
 
@@ -168,50 +175,53 @@ struct Attempts {
 
 /// What the instances of a release on this node do with requests.
 #[derive(Debug)]
-pub(crate) struct Gauge(Box<[Attempts]>);
+pub(crate) struct Gauge {
+    parts: Box<[Attempts]>,
+    activity: Arc<Activity>,
+}
 
 impl Gauge {
-    pub(crate) fn new(workers: usize) -> Self {
-        Self((0..workers).map(|_| Attempts::default()).collect())
+    pub(crate) fn new(workers: usize, activity: Arc<Activity>) -> Self {
+        Self { parts: (0..workers).map(|_| Attempts::default()).collect(), activity }
     }
 
     /// An answer began.
     pub(crate) fn answered(&self, worker: usize, status: http::StatusCode, time: Duration) {
-        let part = &self.0[worker];
-        part.requests.fetch_add(1, Ordering::Relaxed);
+        let part = &self.parts[worker];
+        self.activity.count(&part.requests);
         if status.is_server_error() {
-            part.errors.fetch_add(1, Ordering::Relaxed);
+            self.activity.count(&part.errors);
         }
-        part.time(time);
+        self.activity.count(part.class(time));
     }
 
     /// The instance did not take the connection.
     pub(crate) fn refused(&self, worker: usize) {
-        self.0[worker].requests.fetch_add(1, Ordering::Relaxed);
-        self.0[worker].refused.fetch_add(1, Ordering::Relaxed);
+        self.activity.count(&self.parts[worker].requests);
+        self.activity.count(&self.parts[worker].refused);
     }
 
     /// The instance broke off before it answered.
     pub(crate) fn lost(&self, worker: usize) {
-        self.0[worker].requests.fetch_add(1, Ordering::Relaxed);
+        self.activity.count(&self.parts[worker].requests);
         self.broke(worker);
     }
 
     /// The instance broke off within its answer.
     pub(crate) fn broke(&self, worker: usize) {
-        self.0[worker].reset.fetch_add(1, Ordering::Relaxed);
+        self.activity.count(&self.parts[worker].reset);
     }
 
     /// The client left before an answer began.
     pub(crate) fn aborted(&self, worker: usize, time: Duration) {
-        self.0[worker].aborted.fetch_add(1, Ordering::Relaxed);
-        self.0[worker].time(time);
+        self.activity.count(&self.parts[worker].aborted);
+        self.activity.count(self.parts[worker].class(time));
     }
 
     pub(crate) fn counts(&self) -> temps_core::model::Counts {
         let mut sum = temps_core::model::Counts::default();
         let read = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
-        for part in &self.0 {
+        for part in &self.parts {
             // What belongs to a request is read before the requests: never more failures than requests.
             sum.errors += read(&part.errors);
             sum.refused += read(&part.refused);
@@ -227,9 +237,10 @@ impl Gauge {
 }
 
 impl Attempts {
-    fn time(&self, time: Duration) {
+    /// The counter of requests that took so long.
+    fn class(&self, time: Duration) -> &AtomicU64 {
         let class = class_of(u64::try_from(time.as_micros().div_ceil(1_000)).unwrap_or(u64::MAX));
-        self.times[usize::from(class)].fetch_add(1, Ordering::Relaxed);
+        &self.times[usize::from(class)]
     }
 }
 

@@ -1,5 +1,6 @@
 //! The edge as a process: its start and hand-over, its workers, and what it tells the server.
 
+pub(crate) mod activity;
 pub(crate) mod buffers;
 pub(crate) mod config;
 pub(crate) mod control;
@@ -12,4 +13,6 @@ pub(crate) mod report;
 pub(crate) mod run;
 pub(crate) mod server_link;
 pub(crate) mod store;
+pub(crate) mod table_file;
+pub(crate) mod tally;
 pub(crate) mod worker;

@@ -1,9 +1,9 @@
 //! What an edge has acknowledged, and the report made of it.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::sync::Arc;
 
-use temps_core::model::{EnvironmentId, Measured};
+use temps_core::model::{EnvironmentId, SharedMap};
 use temps_core::table::{EdgeReport, Table};
 
 use crate::routing::table::Compiled;
@@ -64,36 +64,21 @@ impl Ledger {
     }
 }
 
-/// Adds up what an edge and the one before it count.
-pub(crate) fn add_up(
-    mine: EdgeReport,
-    before: Option<&EdgeReport>,
-    base: &BTreeMap<EnvironmentId, Measured>,
-) -> EdgeReport {
+/// Adds up the requests that an edge and the one before it have under way.
+pub(crate) fn add_up(mine: EdgeReport, before: Option<&EdgeReport>) -> EdgeReport {
     let mut sum = mine;
     if let Some(before) = before {
         for (instance, n) in &before.in_flight {
             *sum.in_flight.entry(*instance).or_insert(0) += n;
         }
         for (environment, releases) in &before.by_release {
-            let of = sum.by_release.entry(*environment).or_default();
+            let mut of = sum.by_release.remove(environment).unwrap_or_default();
             releases.iter().for_each(|(release, n)| *of.entry(*release).or_default() += n);
+            sum.by_release.insert(*environment, of);
         }
         before.waiting.iter().for_each(|(id, n)| *sum.waiting.entry(*id).or_default() += n);
-        add_traffic(&mut sum.traffic, &before.traffic);
     }
-    add_traffic(&mut sum.traffic, base);
     sum
-}
-
-/// Adds counters to counters.
-pub(crate) fn add_traffic(
-    sum: &mut BTreeMap<EnvironmentId, Measured>,
-    more: &BTreeMap<EnvironmentId, Measured>,
-) {
-    for (environment, measured) in more {
-        sum.entry(*environment).or_default().add(measured);
-    }
 }
 
 /// What of a report is news to whoever was told another: of thousands of environments few have requests just now.
@@ -106,29 +91,26 @@ pub(crate) fn news(report: &EdgeReport, told: &EdgeReport) -> EdgeReport {
 
 /// What is another than before; of what is gone, that nothing is there.
 fn changes<T: Clone + Default + PartialEq>(
-    now: &BTreeMap<EnvironmentId, T>,
-    before: &BTreeMap<EnvironmentId, T>,
-) -> BTreeMap<EnvironmentId, T> {
-    let changed = now.iter().filter(|(id, of)| before.get(id) != Some(of));
-    let mut changes: BTreeMap<_, _> = changed.map(|(id, of)| (*id, of.clone())).collect();
-    changes.extend(before.keys().filter(|id| !now.contains_key(id)).map(|id| (*id, T::default())));
-    changes
+    now: &SharedMap<EnvironmentId, T>,
+    before: &SharedMap<EnvironmentId, T>,
+) -> SharedMap<EnvironmentId, T> {
+    now.differences(before).into_iter().map(|id| (id, now.get(&id).cloned().unwrap_or_default())).collect()
 }
 
 /// Takes news in: what was not told again is as it was.
 pub(crate) fn take_in(told: &mut EdgeReport, news: EdgeReport) {
     let (mut traffic, mut by_release) =
         (std::mem::take(&mut told.traffic), std::mem::take(&mut told.by_release));
-    change(&mut traffic, news.traffic);
-    change(&mut by_release, news.by_release);
+    change(&mut traffic, &news.traffic);
+    change(&mut by_release, &news.by_release);
     *told = EdgeReport { traffic, by_release, ..news };
 }
 
-fn change<T: Default + PartialEq>(
-    told: &mut BTreeMap<EnvironmentId, T>,
-    changes: BTreeMap<EnvironmentId, T>,
+fn change<T: Clone + Default + PartialEq>(
+    told: &mut SharedMap<EnvironmentId, T>,
+    changes: &SharedMap<EnvironmentId, T>,
 ) {
-    for (id, of) in changes {
+    for (id, of) in changes.iter().cloned() {
         if of == T::default() {
             told.remove(&id);
         } else {

@@ -190,7 +190,7 @@ impl Sent {
         let whole = Table::clone(&table);
         self.newest = numbers(&table);
         match self.table.replace(table).filter(|_| self.takes_patches) {
-            Some(before) => ToEdge::Patch(Box::new(Patch::between(&before.routes, whole))),
+            Some(before) => ToEdge::Patch(Box::new(Patch::between(&before, whole))),
             None => ToEdge::Table(Box::new(whole)),
         }
     }

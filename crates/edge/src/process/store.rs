@@ -6,14 +6,13 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use serde::Serialize;
-use serde::de::DeserializeOwned;
 use temps_core::table::{Certificates, Table};
 use temps_identity::files::{self, Readers};
 use tokio::sync::{Notify, watch};
 use tracing::{error, warn};
 
 use crate::process::config::EdgeError;
+use crate::process::table_file;
 
 const TABLE: &str = "table.json";
 const CERTIFICATES: &str = "certificates.json";
@@ -33,10 +32,10 @@ pub(crate) fn lock(data_dir: &Path) -> Result<File, EdgeError> {
 
 /// The last table. One that cannot be read is worth as much as none: the server sends another.
 pub(crate) fn load(data_dir: &Path) -> Option<Table> {
-    read(data_dir, TABLE)
+    read(data_dir, TABLE, table_file::parse)
 }
 
-fn read<T: DeserializeOwned>(data_dir: &Path, name: &str) -> Option<T> {
+fn read<T>(data_dir: &Path, name: &str, parse: fn(&[u8]) -> serde_json::Result<T>) -> Option<T> {
     let path = data_dir.join(name);
     let bytes = match fs::read(&path) {
         Ok(bytes) => bytes,
@@ -46,30 +45,26 @@ fn read<T: DeserializeOwned>(data_dir: &Path, name: &str) -> Option<T> {
             return None;
         }
     };
-    serde_json::from_slice(&bytes)
-        .map_err(|error| warn!(path = %path.display(), %error, "what was kept is damaged"))
-        .ok()
-}
-
-fn save<T: Serialize>(data_dir: &Path, name: &str, value: &T) -> io::Result<()> {
-    // Keys of certificates are nobody else's business.
-    files::replace(&data_dir.join(name), &serde_json::to_vec(value)?, Readers::Owner)
+    parse(&bytes).map_err(|error| warn!(path = %path.display(), %error, "what was kept is damaged")).ok()
 }
 
 /// The last certificates.
 pub(crate) fn load_certificates(data_dir: &Path) -> Certificates {
-    read(data_dir, CERTIFICATES).unwrap_or_default()
+    read(data_dir, CERTIFICATES, |bytes| serde_json::from_slice(bytes)).unwrap_or_default()
 }
 
 /// Keeps them for an edge that starts alone.
 pub(crate) fn save_certificates(data_dir: &Path, certificates: &Certificates) {
-    if let Err(error) = save(data_dir, CERTIFICATES, certificates) {
+    // Their keys are nobody else's business.
+    let save =
+        || files::replace(&data_dir.join(CERTIFICATES), &serde_json::to_vec(certificates)?, Readers::Owner);
+    if let Err(error) = save() {
         error!(%error, "the certificates cannot be saved");
     }
 }
 
 /// A table and its number.
-pub(crate) type Numbered = Option<(u64, Arc<Table>)>;
+pub(crate) type Numbered = Option<(u64, Table)>;
 
 /// Saves the newest table whenever there is one, and notes its number. No table is acknowledged before it is
 /// saved: after a crash an edge must not serve an instance again that it said it had withdrawn.
@@ -79,21 +74,23 @@ pub(crate) async fn keep(
     saved: Arc<AtomicU64>,
     news: Arc<Notify>,
 ) {
+    let mut written = None;
     while tables.changed().await.is_ok() {
         let Some((seq, table)) = tables.borrow_and_update().clone() else { continue };
-        let directory = data_dir.clone();
+        let (path, before) = (data_dir.join(TABLE), written.take());
         let saving = tokio::task::spawn_blocking(move || {
-            if let Err(error) = save(&directory, TABLE, &*table) {
+            table_file::write(&path, before, table).inspect_err(|error| {
                 // Serving goes on. Without a table an edge answers 503 after a crash, which is better than
                 // serving what is no longer true.
                 error!(%error, "the table cannot be saved");
-                if let Err(error) = fs::remove_file(directory.join(TABLE)) {
+                if let Err(error) = fs::remove_file(&path) {
                     error!(%error, "nor can the one before be removed");
                 }
-            }
+            })
         });
-        if saving.await.is_err() {
-            error!("saving the table failed");
+        match saving.await {
+            Ok(result) => written = result.ok(),
+            Err(_) => error!("saving the table failed"),
         }
         saved.store(seq, Ordering::Release);
         news.notify_one();
@@ -102,7 +99,7 @@ pub(crate) async fn keep(
 
 #[cfg(test)]
 mod tests {
-    use super::{load, lock, save};
+    use super::{load, lock, table_file};
     use crate::EdgeError;
     use temps_core::table::Table;
 
@@ -115,7 +112,7 @@ mod tests {
             temps_core::model::NodeId(2),
             temps_core::table::Peer { address: "h:1".to_owned(), ..temps_core::table::Peer::default() },
         );
-        save(directory.path(), "table.json", &table).unwrap();
+        table_file::write(&directory.path().join("table.json"), None, table.clone()).unwrap();
         assert_eq!(load(directory.path()), Some(table));
         std::fs::write(directory.path().join("table.json"), b"{\"index\": 7, \"rou").unwrap();
         assert!(load(directory.path()).is_none());

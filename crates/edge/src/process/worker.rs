@@ -197,12 +197,12 @@ impl Worker {
 
     /// Whether an environment has some path of a host.
     pub(crate) fn knows(&self, host: &str) -> bool {
-        self.table.borrow().as_ref().is_some_and(|table| table.mounts(host).is_some())
+        self.table.borrow().as_ref().is_some_and(|table| table.hosts.mounts(host).is_some())
     }
 
     /// Something of the route of a path of a host.
     pub(crate) fn route<T>(&self, host: &str, path: &str, read: impl FnOnce(&Route) -> T) -> Option<T> {
-        self.table.borrow().as_ref()?.find(host, path).map(|route| read(route))
+        self.table.borrow().as_ref()?.find(host, path).map(read)
     }
 
     /// The path prefix of a route for which something holds.
@@ -213,8 +213,9 @@ impl Worker {
         holds: impl FnOnce(&Route) -> bool,
     ) -> Option<Box<str>> {
         let table = self.table.borrow();
-        let mount = table.as_ref()?.mounts(host)?.iter().find(|mount| mount.covers(path))?;
-        holds(&mount.route).then(|| mount.prefix.clone())
+        let table = table.as_ref()?;
+        table.find(host, path).filter(|route| holds(route))?;
+        table.hosts.find(host, path).map(|mount| mount.prefix.clone())
     }
 
     /// Who answers a request for a path of a host. Choosing and counting happen without a pause. `client`: one that keeps
@@ -262,7 +263,7 @@ impl Worker {
         tried: &Tried,
     ) -> Option<Lease> {
         let table = self.table.borrow();
-        let routes = table.as_ref()?.environments.get(&environment)?;
+        let routes = table.as_ref()?.routes(environment);
         routes.iter().find_map(|route| {
             let kept = match (client, ask) {
                 (Some(client), Ask::Release(release)) => affinity::here(route, release, client, tried),

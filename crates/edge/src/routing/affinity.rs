@@ -97,8 +97,7 @@ fn rank(client: u64, choice: &Choice) -> f64 {
 
 #[cfg(test)]
 mod tests {
-    use std::sync::Arc;
-
+    use temps_core::model::EnvironmentId;
     use temps_core::table::Options;
 
     use super::{here, pick};
@@ -113,7 +112,7 @@ mod tests {
             peers: vec![2],
         };
         let mut table = sketch.table();
-        Arc::make_mut(&mut table.routes[0]).options = Options { affinity: true, ..Options::default() };
+        table.routes.of_mut(EnvironmentId(1))[0].options = Options { affinity: true, ..Options::default() };
         compiler().compile(&table).table
     }
 

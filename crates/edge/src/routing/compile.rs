@@ -5,24 +5,20 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use foldhash::HashMap;
-use temps_core::host;
-use temps_core::model::{EnvironmentId, InstanceId, Measured, NodeId, ReleaseId};
-use temps_core::table::{self, Table, Target, inner_host};
+use temps_core::model::{EnvironmentId, InstanceId, NodeId, ReleaseId, SharedMap};
+use temps_core::table::{self, ByEnvironment, Table, Target};
 use tokio::sync::Notify;
 use tracing::warn;
 
 use crate::client::admission::Entry;
-use crate::process::counters::{Gauge, Meter, Sharded, Turns};
+use crate::process::counters::{Sharded, Turns};
+use crate::process::tally::Tally;
+use crate::routing::hosts::Hosts;
 use crate::routing::outlier::Standing;
 use crate::routing::table::{
-    Awaiting, Choice, Compiled, Down, Instance, Left, Local, Mount, Peer, Route, Swap, Uptime,
+    Awaiting, Choice, Compiled, Down, Instance, Left, Local, Peer, Route, Swap, Uptime,
 };
 
-/// Counts of so many releases without an instance are kept for each environment.
-const RELEASES_KEPT: usize = 50;
-
-/// Environment, path prefix, whether clients are sent to HTTPS, and whether containers reach it by name.
-type RouteKey = (EnvironmentId, String, bool, bool);
 type ChoiceKey = (EnvironmentId, ReleaseId, NodeId);
 
 /// An instance, and since which table it is in none.
@@ -41,12 +37,17 @@ pub(crate) struct Compiler {
     news: Arc<Notify>,
     seq: u64,
     next_uid: u64,
-    routes: BTreeMap<RouteKey, (Arc<table::Route>, Arc<Route>)>,
+    /// The node and the routes of the last table, and what was made of them.
+    node: NodeId,
+    routes: ByEnvironment<table::Route>,
+    environments: SharedMap<EnvironmentId, Arc<[Route]>>,
+    hosts: Arc<Hosts>,
+    /// Environments with instances on this node.
+    here: BTreeSet<EnvironmentId>,
     instances: BTreeMap<Target, Known>,
     awaiting: HashMap<ChoiceKey, Arc<Awaiting>>,
     peers: HashMap<NodeId, Arc<Peer>>,
-    meters: BTreeMap<EnvironmentId, Arc<Meter>>,
-    gauges: BTreeMap<(EnvironmentId, ReleaseId), Arc<Gauge>>,
+    pub(crate) tally: Tally,
 }
 
 impl Compiler {
@@ -57,51 +58,52 @@ impl Compiler {
             news,
             seq: 0,
             next_uid: 0,
-            routes: BTreeMap::new(),
+            node: NodeId::default(),
+            routes: ByEnvironment::default(),
+            environments: SharedMap::default(),
+            hosts: Arc::default(),
+            here: BTreeSet::new(),
             instances: BTreeMap::new(),
             awaiting: HashMap::default(),
             peers: HashMap::default(),
-            meters: BTreeMap::new(),
-            gauges: BTreeMap::new(),
+            tally: Tally::new(workers),
         }
     }
 
     pub(crate) fn compile(&mut self, table: &Table) -> Swap {
         self.seq += 1;
         self.note_peers(table);
+        let before = std::mem::replace(&mut self.routes, table.routes.clone());
+        let mut changed = table.routes.differences(&before);
+        if std::mem::replace(&mut self.node, table.node) != table.node {
+            changed.extend(table.routes.iter().map(|route| route.environment));
+        }
+        self.here.extend(&changed);
+        self.here.retain(|id| table.routes.of(*id).iter().any(|route| !route.local.is_empty()));
         let offered = self.note_instances(table);
-        let vanished = self.note_choices(table);
-
-        let mut compiled = Compiled {
+        let mut vanished = Vec::new();
+        for id in changed.iter().copied() {
+            vanished.extend(self.note_choices(before.of(id), table.routes.of(id)));
+            let routes: Arc<[_]> = table.routes.of(id).iter().map(|spec| self.route(spec)).collect();
+            if routes.is_empty() {
+                self.environments.remove(&id);
+            } else {
+                self.environments.insert(id, routes);
+            }
+        }
+        if !changed.iter().all(|id| Hosts::stay(before.of(*id), table.routes.of(*id))) {
+            self.hosts = Arc::new(Hosts::of(self.environments.iter().map(|(id, _)| table.routes.of(*id))));
+        }
+        let compiled = Compiled {
             node: table.node,
+            hosts: Arc::clone(&self.hosts),
+            environments: self.environments.clone(),
             names_all_peers: table.names_all_peers,
             peers: self.peers.clone(),
             challenges: table.challenges.clone(),
-            names: table.names.iter().map(|n| ((n.environment, n.name.clone()), n.clone())).collect(),
-            services: table
-                .services
-                .iter()
-                .map(|s| ((s.environment, s.process.clone()), s.clone()))
-                .collect(),
-            ..Compiled::default()
+            names: table.names.clone(),
+            services: table.services.clone(),
         };
-        let mut routes = BTreeMap::new();
-        for spec in &table.routes {
-            let is_inner = spec.hosts.first() == Some(&inner_host(spec.environment));
-            let key = (spec.environment, spec.path_prefix.clone(), spec.redirect, is_inner);
-            let route = match self.routes.remove(&key) {
-                Some((before, route)) if before == *spec => route,
-                Some(_) | None => Arc::new(self.route(spec, table.node)),
-            };
-            mount(&mut compiled, spec, &route);
-            compiled.environments.entry(spec.environment).or_default().push(Arc::clone(&route));
-            routes.insert(key, (Arc::clone(spec), route));
-        }
-        for mounts in compiled.hosts.values_mut().chain(compiled.below.values_mut()) {
-            mounts.sort_by_key(|mount| std::cmp::Reverse(mount.prefix.len()));
-        }
-        self.routes = routes;
-        self.forget_gauges();
         Swap { seq: self.seq, table: Arc::new(compiled), vanished, withdrawn: self.withdraw(&offered) }
     }
 
@@ -134,37 +136,6 @@ impl Compiler {
         counts
     }
 
-    /// Requests that wait for an instance, where any do.
-    pub(crate) fn waiting(&self) -> BTreeMap<EnvironmentId, u64> {
-        let all = self.meters.iter().map(|(environment, meter)| (*environment, meter.waiting()));
-        all.filter(|(_, waiting)| *waiting > 0).collect()
-    }
-
-    pub(crate) fn traffic(&self) -> BTreeMap<EnvironmentId, Measured> {
-        let mut all = BTreeMap::<_, Measured>::new();
-        for ((environment, release), gauge) in &self.gauges {
-            all.entry(*environment).or_default().releases.insert(*release, gauge.counts());
-        }
-        for (environment, meter) in &self.meters {
-            all.entry(*environment).or_default().traffic = meter.traffic();
-        }
-        all
-    }
-
-    /// Of the releases without an instance the newest are remembered.
-    fn forget_gauges(&mut self) {
-        let idle = |gauge: &Arc<Gauge>| Arc::strong_count(gauge) == 1;
-        let mut left = BTreeMap::<EnvironmentId, usize>::new();
-        let old = self.gauges.iter().rev().filter(|(_, gauge)| idle(gauge)).filter_map(|(key, _)| {
-            let left = left.entry(key.0).or_default();
-            *left += 1;
-            (*left > RELEASES_KEPT).then_some(*key)
-        });
-        for key in old.collect::<Vec<_>>() {
-            self.gauges.remove(&key);
-        }
-    }
-
     fn note_peers(&mut self, table: &Table) {
         let mut peers = HashMap::default();
         for (node, peer) in table.peers.iter().filter(|(node, _)| **node != table.node) {
@@ -185,10 +156,9 @@ impl Compiler {
     /// Makes an [`Instance`] of each new target; answers the targets that may be chosen, and all.
     fn note_instances(&mut self, table: &Table) -> Offered {
         let mut offered = Offered::default();
-        offered.environments.extend(table.routes.iter().map(|route| route.environment));
         let newest = self.next_uid;
-        let targets =
-            table.routes.iter().flat_map(|route| route.local.iter().map(|t| (route.environment, t)));
+        let routes = self.here.iter().flat_map(|id| table.routes.of(*id));
+        let targets = routes.flat_map(|route| route.local.iter().map(|t| (route.environment, t)));
         for (environment, target) in targets {
             let Ok(address) = target.endpoint.address.parse() else {
                 warn!(instance = %target.instance, address = target.endpoint.address, "not an address, left out");
@@ -200,8 +170,7 @@ impl Compiler {
             } else {
                 offered.serving.insert(key.clone());
             }
-            let gauge = self.gauges.entry((environment, target.release));
-            let gauge = gauge.or_insert_with(|| Arc::new(Gauge::new(self.workers)));
+            let gauge = self.tally.gauge(environment, target.release);
             if self.instances.contains_key(&key) {
                 continue;
             }
@@ -210,7 +179,7 @@ impl Compiler {
             let serves = |known: &Known| {
                 let instance = &known.instance;
                 instance.uid <= newest
-                    && Arc::ptr_eq(&instance.gauge, gauge)
+                    && Arc::ptr_eq(&instance.gauge, &gauge)
                     && !instance.withdrawn.load(Ordering::Relaxed)
             };
             let standing = match newest > 0 && self.instances.values().any(serves) {
@@ -224,7 +193,7 @@ impl Compiler {
                 address,
                 protocol: target.protocol,
                 in_flight: Sharded::new(self.workers),
-                gauge: Arc::clone(gauge),
+                gauge,
                 withdrawn: AtomicBool::new(target.draining),
                 down: Down::new(self.uptime),
                 standing,
@@ -250,7 +219,7 @@ impl Compiler {
             if !serving {
                 let left = match gone {
                     false => Left::Draining,
-                    true if served && offered.environments.contains(&known.environment) => Left::Ended,
+                    true if served && !self.routes.of(known.environment).is_empty() => Left::Ended,
                     true => Left::Drained,
                 };
                 withdrawn.push((known.instance.uid, left));
@@ -259,23 +228,19 @@ impl Compiler {
         withdrawn
     }
 
-    fn note_choices(&mut self, table: &Table) -> Vec<Arc<Awaiting>> {
-        let mut before = std::mem::take(&mut self.awaiting);
-        for route in &table.routes {
-            let remote = route.choices.iter().filter(|c| c.weight > 0 && c.node != table.node);
-            for choice in remote {
-                let key = (route.environment, choice.release, choice.node);
-                let kept = before.remove(&key);
-                let fresh = || Arc::new(Awaiting(Sharded::new(self.workers)));
-                self.awaiting.entry(key).or_insert_with(|| kept.unwrap_or_else(fresh));
-            }
+    /// Answers the choices on other nodes that an environment has no longer.
+    fn note_choices(&mut self, before: &[table::Route], now: &[table::Route]) -> Vec<Arc<Awaiting>> {
+        let [before, mut now] = [before, now].map(chosen);
+        now.retain(|(_, _, node)| *node != self.node);
+        for key in &now {
+            self.awaiting.entry(*key).or_insert_with(|| Arc::new(Awaiting(Sharded::new(self.workers))));
         }
-        before.into_values().collect()
+        before.difference(&now).filter_map(|key| self.awaiting.remove(key)).collect()
     }
 
-    fn route(&mut self, spec: &table::Route, node: NodeId) -> Route {
-        let workers = self.workers;
-        let meter = self.meters.entry(spec.environment).or_insert_with(|| Arc::new(Meter::new(workers)));
+    fn route(&mut self, spec: &table::Route) -> Route {
+        let (workers, node) = (self.workers, self.node);
+        let meter = self.tally.meter(spec.environment);
         let choices = spec.choices.iter().map(|choice| {
             let key = (spec.environment, choice.release, choice.node);
             Choice {
@@ -311,7 +276,7 @@ impl Compiler {
             sticky: spec.sticky.clone(),
             maintenance: spec.maintenance.clone().map(Arc::new),
             local,
-            meter: Arc::clone(meter),
+            meter,
             turns: Turns::new(workers),
         }
     }
@@ -322,7 +287,6 @@ impl Compiler {
 struct Offered {
     serving: BTreeSet<Target>,
     draining: BTreeSet<Target>,
-    environments: BTreeSet<EnvironmentId>,
 }
 
 /// What makes a target itself: neither its release nor whether it is draining, but its start and its address.
@@ -330,21 +294,10 @@ fn identity(target: &Target) -> Target {
     Target { release: ReleaseId::default(), draining: false, ..target.clone() }
 }
 
-fn mount(compiled: &mut Compiled, spec: &table::Route, route: &Arc<Route>) {
-    let prefix = spec.path_prefix.trim_end_matches('/');
-    for name in &spec.hosts {
-        let (names, name) = match name.strip_prefix("*.") {
-            Some(base) => (&mut compiled.below, base),
-            None => (&mut compiled.hosts, name.as_str()),
-        };
-        let name = host::normalise(name).unwrap_or_else(|_| name.to_owned());
-        let mounts = names.entry(name.into_boxed_str()).or_default();
-        if mounts.iter().any(|mount| &*mount.prefix == prefix) {
-            warn!(environment = %spec.environment, prefix, "another environment has this host and path, left out");
-        } else {
-            mounts.push(Mount { prefix: prefix.into(), route: Arc::clone(route) });
-        }
-    }
+/// The choices that get requests.
+fn chosen(routes: &[table::Route]) -> BTreeSet<ChoiceKey> {
+    let all = routes.iter().flat_map(|route| route.choices.iter().map(|choice| (route.environment, choice)));
+    all.filter(|(_, c)| c.weight > 0).map(|(environment, c)| (environment, c.release, c.node)).collect()
 }
 
 #[cfg(test)]

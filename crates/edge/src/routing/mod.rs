@@ -2,6 +2,7 @@
 
 pub(crate) mod affinity;
 pub(crate) mod compile;
+pub(crate) mod hosts;
 pub(crate) mod outlier;
 pub(crate) mod pick;
 pub(crate) mod sticky;

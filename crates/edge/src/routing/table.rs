@@ -1,4 +1,4 @@
-//! A table in the form that workers read: immutable, shared, with a constant cost per lookup.
+//! A table in the form that workers read: immutable, shared, and quick to search.
 //!
 //! Parts that did not change are the same objects from one table to the next, so what they count
 //! lives on and old tables cost little.
@@ -8,17 +8,17 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Instant;
 
-// Clients only look keys up and add none, so a quick hash is safe here.
 use foldhash::HashMap;
 use http::StatusCode;
-use temps_core::model::{EnvironmentId, InstanceId, Maintenance, NodeId, ReleaseId};
-use temps_core::table::{Challenge, Name, Protocol, Service, Sticky};
+use temps_core::model::{EnvironmentId, InstanceId, Maintenance, NodeId, ReleaseId, SharedMap};
+use temps_core::table::{ByEnvironment, Challenge, Name, Protocol, Service, Sticky};
 use temps_identity::Holder;
 use tokio::sync::Notify;
 use tracing::info;
 
 use crate::client::admission::Entry;
 use crate::process::counters::{Gauge, Meter, Sharded, Turns};
+use crate::routing::hosts::Hosts;
 use crate::routing::outlier::{Failure, Standing};
 
 /// How long a target that refused a connection is passed over while there are others.
@@ -179,40 +179,20 @@ pub(crate) struct Route {
     pub(crate) turns: Turns,
 }
 
-/// A route below a path prefix of a host.
-#[derive(Debug)]
-pub(crate) struct Mount {
-    /// Without a trailing `/`; empty for all paths.
-    pub(crate) prefix: Box<str>,
-    pub(crate) route: Arc<Route>,
-}
-
-impl Mount {
-    pub(crate) fn covers(&self, path: &str) -> bool {
-        match path.strip_prefix(&*self.prefix) {
-            Some(rest) => self.prefix.is_empty() || rest.is_empty() || rest.starts_with('/'),
-            None => false,
-        }
-    }
-}
-
 /// A table, ready to be read.
 #[derive(Debug, Default)]
 pub(crate) struct Compiled {
     pub(crate) node: NodeId,
-    /// By host; the longest prefix first.
-    pub(crate) hosts: HashMap<Box<str>, Vec<Mount>>,
-    /// The same for all names right below a host that are not there themselves.
-    pub(crate) below: HashMap<Box<str>, Vec<Mount>>,
-    pub(crate) environments: HashMap<EnvironmentId, Vec<Arc<Route>>>,
+    pub(crate) hosts: Arc<Hosts>,
+    pub(crate) environments: SharedMap<EnvironmentId, Arc<[Route]>>,
     pub(crate) peers: HashMap<NodeId, Arc<Peer>>,
     /// Whether nobody else is a node.
     pub(crate) names_all_peers: bool,
     pub(crate) challenges: Vec<Challenge>,
     /// Host names of containers, by the environment that knows them.
-    pub(crate) names: HashMap<(EnvironmentId, String), Name>,
+    pub(crate) names: ByEnvironment<Name>,
     /// Processes without HTTP that are reached by them.
-    pub(crate) services: HashMap<(EnvironmentId, String), Service>,
+    pub(crate) services: ByEnvironment<Service>,
 }
 
 impl Compiled {
@@ -225,14 +205,17 @@ impl Compiled {
     }
 
     /// The route of a path of a host.
-    pub(crate) fn find(&self, host: &str, path: &str) -> Option<&Arc<Route>> {
-        self.mounts(host)?.iter().find(|mount| mount.covers(path)).map(|mount| &mount.route)
+    pub(crate) fn find(&self, host: &str, path: &str) -> Option<&Route> {
+        let mount = self.hosts.find(host, path)?;
+        self.routes(mount.environment).get(mount.place)
     }
 
-    /// What is there at a host.
-    pub(crate) fn mounts(&self, host: &str) -> Option<&Vec<Mount>> {
-        let below = || if self.below.is_empty() { None } else { self.below.get(host.split_once('.')?.1) };
-        self.hosts.get(host).or_else(below)
+    pub(crate) fn routes(&self, environment: EnvironmentId) -> &[Route] {
+        self.environments.get(&environment).map_or(&[], |routes| routes)
+    }
+
+    pub(crate) fn service(&self, (environment, process): &(EnvironmentId, String)) -> Option<&Service> {
+        self.services.of(*environment).iter().find(|service| service.process == *process)
     }
 }
 

@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use temps_core::model::EnvironmentId;
-use temps_core::table::{Route, Table};
+use temps_core::table::{ByEnvironment, Route, Table};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use crate::support::{App, Authority, Client, Edge, Plan, choice, table, target};
@@ -78,17 +78,17 @@ fn host(n: usize) -> String {
 }
 
 /// One application for each case, all on this node.
-fn routes(witnesses: &[Witness], on: u64, own: u64) -> Vec<Arc<Route>> {
+fn routes(witnesses: &[Witness], on: u64, own: u64) -> ByEnvironment<Route> {
     let route = |(n, witness): (usize, &Witness)| {
         let number = n as u64 + 1;
-        Arc::new(Route {
+        Route {
             environment: EnvironmentId(number),
             hosts: vec![host(n)],
             path_prefix: "/".to_owned(),
             choices: vec![choice(number, on, 1)],
             local: if on == own { vec![target(number, number, &witness.app)] } else { Vec::new() },
             ..Route::default()
-        })
+        }
     };
     witnesses.iter().enumerate().map(route).collect()
 }

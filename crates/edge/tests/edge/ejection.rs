@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicU16, Ordering};
 use temps_core::model::ReleaseId;
 use temps_core::table::Sticky;
 
-use crate::support::{App, Authority, Client, Edge, HOST, Plan, choice, get, table, target, until};
+use crate::support::{App, Authority, Client, Edge, HOST, Plan, choice, get, route_of, table, target, until};
 
 /// Answers with a status that can be changed; 0 is a reset.
 async fn moody(name: &str, status: u16) -> (App, Arc<AtomicU16>) {
@@ -128,7 +128,7 @@ async fn a_client_that_belongs_to_a_release_stays_there_when_an_instance_is_pass
     let local = vec![target(1, 1, &old), target(2, 2, &bad), target(3, 2, &new)];
     let mut table = table(vec![choice(1, 1, 50), choice(2, 1, 50)], local, &[]);
     // All clients with the cookie go to the new release.
-    Arc::make_mut(&mut table.routes[0]).sticky =
+    route_of(&mut table).sticky =
         Some(Sticky { cookie: "id".to_owned(), release: ReleaseId(2), share: temps_core::table::SHARES });
     edge.serve(1, table).await;
     let mut client = Client::connect(edge.http).await;

@@ -8,7 +8,7 @@ use temps_core::table::{Route, Table, Target};
 use tokio::task::JoinHandle;
 
 use crate::support::{
-    App, Authority, Client, Edge, HOST, Load, Plan, choice, get, table, target, until, within,
+    App, Authority, Client, Edge, HOST, Load, Plan, choice, get, route_of, table, target, until, within,
 };
 
 /// Longer than a request may wait once its instance is known to have ended, on a busy machine, and shorter than an
@@ -216,12 +216,12 @@ async fn an_address_that_changes_hands_answers_for_nobody_else() {
         let mut local = vec![target(2, 1, &lives)];
         local.extend(first.then_some(one));
         let mut made = table(vec![choice(1, 1, 1)], local, &[]);
-        let mut other = Route::clone(&made.routes[0]);
+        let mut other = Route::clone(route_of(&mut made));
         other.environment.0 = 2;
         other.hosts = vec![OTHER.to_owned()];
         other.choices = if first { Vec::new() } else { vec![choice(3, 1, 1)] };
         other.local = if first { Vec::new() } else { vec![three] };
-        made.routes.push(Arc::new(other));
+        made.routes.extend([other]);
         made
     };
     for round in 0..10_u64 {

@@ -1,10 +1,8 @@
 //! Clients that are sent to another name, let in or not, and those that keep their instance.
 
-use std::sync::Arc;
-
 use temps_core::table::{Options, Table};
 
-use crate::support::{Answer, App, Client, Edge, choice, get, table, target};
+use crate::support::{Answer, App, Client, Edge, choice, get, route_of, table, target};
 
 /// SHA-256 of `ann:secret`.
 const LOGIN: &str = "816f9bf0766e9b74f04ecb467e9977d9b3c0ac5af8b6373246d575de00d2c8ad";
@@ -13,7 +11,7 @@ async fn with(options: Options, change: impl FnOnce(&mut Table)) -> (Edge, App) 
     let edge = Edge::single().await;
     let app = App::start("a").await;
     let mut table = table(vec![choice(1, 1, 1)], vec![target(1, 1, &app)], &[]);
-    Arc::make_mut(&mut table.routes[0]).options = options;
+    route_of(&mut table).options = options;
     change(&mut table);
     edge.serve(1, table).await;
     (edge, app)
@@ -28,7 +26,7 @@ async fn ask(edge: &Edge, path: &str, lines: &str) -> Answer {
 #[tokio::test(flavor = "multi_thread")]
 async fn another_name_leads_to_the_first_one_with_path_and_port() {
     let redirect = Some(("a.test".to_owned(), vec!["www.a.test".to_owned()]));
-    let name = |table: &mut Table| Arc::make_mut(&mut table.routes[0]).hosts.push("www.a.test".to_owned());
+    let name = |table: &mut Table| route_of(table).hosts.push("www.a.test".to_owned());
     let (edge, app) = with(Options { redirect, ..Options::default() }, name).await;
     let answer = get(edge.http, "www.a.test:8080", "/x?y=1").await;
     assert_eq!((answer.status, answer.header("location")), (308, Some("http://a.test:8080/x?y=1")));
@@ -59,7 +57,7 @@ async fn only_some_networks_are_let_in() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_prefix_is_told_and_not_asked_for() {
-    let under = |table: &mut Table| Arc::make_mut(&mut table.routes[0]).path_prefix = "/api".to_owned();
+    let under = |table: &mut Table| route_of(table).path_prefix = "/api".to_owned();
     let (edge, app) = with(Options { strip_prefix: true, ..Options::default() }, under).await;
     for (asked, seen) in [("/api/v1?x=/api", "/v1?x=/api"), ("/api", "/"), ("/api?x", "/?x")] {
         assert_eq!(get(edge.http, "a.test", asked).await.status, 200, "{asked}");
@@ -77,7 +75,7 @@ async fn a_client_keeps_its_instance() {
     let edge = Edge::single().await;
     let (a, b) = (App::start("a").await, App::start("b").await);
     let mut table = table(vec![choice(1, 1, 2)], vec![target(1, 1, &a), target(2, 1, &b)], &[]);
-    Arc::make_mut(&mut table.routes[0]).options.affinity = true;
+    route_of(&mut table).options.affinity = true;
     edge.serve(1, table).await;
     let mut seen = std::collections::BTreeSet::new();
     for _ in 0..12 {
@@ -111,7 +109,7 @@ async fn text_is_compressed_for_who_takes_it_and_arrives_part_by_part() {
     })
     .await;
     let mut table = table(vec![choice(1, 1, 1)], vec![target(1, 1, &app)], &[]);
-    Arc::make_mut(&mut table.routes[0]).options.compress = true;
+    route_of(&mut table).options.compress = true;
     edge.serve(1, table).await;
 
     let answer = ask(&edge, "/", "Accept-Encoding: gzip\r\n").await;

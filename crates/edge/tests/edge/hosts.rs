@@ -1,7 +1,5 @@
 //! Which application a request is for.
 
-use std::sync::Arc;
-
 use temps_core::model::EnvironmentId;
 use temps_core::table::Route;
 
@@ -11,14 +9,14 @@ async fn two_applications() -> (Edge, App, App) {
     let edge = Edge::single().await;
     let (a, b) = (App::start("a").await, App::start("b").await);
     let mut both = table(vec![choice(1, 1, 1)], vec![target(1, 1, &a)], &[]);
-    both.routes.push(Arc::new(Route {
+    both.routes.extend([Route {
         environment: EnvironmentId(2),
         hosts: vec!["b.test".to_owned()],
         path_prefix: "/".to_owned(),
         choices: vec![choice(2, 1, 1)],
         local: vec![target(2, 2, &b)],
         ..Route::default()
-    }));
+    }]);
     edge.serve(1, both).await;
     (edge, a, b)
 }

@@ -2,7 +2,6 @@
 
 use std::path::Path;
 use std::process::Command;
-use std::sync::Arc;
 use std::time::Duration;
 
 use temps_core::model::EnvironmentId;
@@ -129,7 +128,7 @@ async fn an_edge_is_started_outlives_its_server_and_is_started_again_when_it_die
 async fn a_new_server_is_heard_by_an_edge_with_thousands_of_environments() {
     let route =
         |n| Route { environment: EnvironmentId(n), hosts: vec![format!("app{n}.test")], ..Route::default() };
-    let large = Table { routes: (1..=5_000).map(route).map(Arc::new).collect(), ..Table::default() };
+    let large = Table { routes: (1..=5_000).map(route).collect(), ..Table::default() };
     let mut edge = Edge::single().await;
     for index in 1..=3 {
         edge.serve(index, large.clone()).await;

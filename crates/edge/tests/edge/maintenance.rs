@@ -1,18 +1,16 @@
 //! Environments in maintenance.
 
-use std::sync::Arc;
-
 use temps_core::model::Maintenance;
 use temps_core::table::Table;
 use tokio::io::AsyncWriteExt;
 
-use crate::support::{App, Authority, Client, HOST, Plan, choice, get, table, target, until, within};
+use crate::support::{
+    App, Authority, Client, HOST, Plan, choice, get, route_of, table, target, until, within,
+};
 
 fn closed(mut table: Table, message: Option<&str>) -> Table {
-    for route in &mut table.routes {
-        let message = message.map(str::to_owned);
-        Arc::make_mut(route).maintenance = Some(Maintenance { message, retry_after: 120 });
-    }
+    let message = message.map(str::to_owned);
+    route_of(&mut table).maintenance = Some(Maintenance { message, retry_after: 120 });
     table
 }
 

@@ -11,8 +11,8 @@ use tokio::net::TcpStream;
 use x509_parser::prelude::{FromDer, X509Certificate};
 
 use crate::support::{
-    App, Authority, Client, Edge, HOST, Plan, Secure, choice, config_in, get, shake, shake_silently, shown,
-    table, target, until, within,
+    App, Authority, Client, Edge, HOST, Plan, Secure, choice, config_in, get, route_of, shake,
+    shake_silently, shown, table, target, until, within,
 };
 
 impl Edge {
@@ -44,13 +44,13 @@ fn is_of(der: &[u8], certified: &Certified) -> bool {
 /// certificates that were sent before it.
 fn another(app: &App, hsts: u64) -> Table {
     let mut table = one(app);
-    Arc::make_mut(&mut table.routes[0]).hsts = Some(hsts);
+    route_of(&mut table).hsts = Some(hsts);
     table
 }
 
 fn one(app: &App) -> Table {
     let mut table = table(vec![choice(1, 1, 1)], vec![target(1, 1, app)], &[]);
-    Arc::make_mut(&mut table.routes[0]).hosts.push("b.test".to_owned());
+    route_of(&mut table).hosts.push("b.test".to_owned());
     table
 }
 
@@ -89,7 +89,7 @@ async fn an_application_on_another_node_hears_that_there_was_tls() {
     let (far, near) = (Plan::node(1).start(&authority).await, Plan::node(2).start(&authority).await);
     near.serve(1, table(vec![choice(1, 2, 1)], vec![target(1, 1, &app)], &[&far])).await;
     let mut there = table(vec![choice(1, 2, 1)], vec![], &[&near]);
-    Arc::make_mut(&mut there.routes[0]).hsts = Some(3_600);
+    route_of(&mut there).hsts = Some(3_600);
     far.serve(1, there).await;
     far.show(&[&authority.certify(&[HOST], 1)], &authority).await;
     let mut client = Secure::connect(far.https, &authority, HOST, "h2").await;
@@ -109,7 +109,7 @@ async fn without_tls_a_host_with_a_certificate_is_sent_on() {
     let (authority, app) = (Authority::new(), App::start("app").await);
     let edge = Plan::node(1).start(&authority).await;
     let mut routes = one(&app);
-    Arc::make_mut(&mut routes.routes[0]).redirect = true;
+    route_of(&mut routes).redirect = true;
     edge.serve(1, routes).await;
     assert_eq!(get(edge.http, HOST, "/").await.status, 200, "there is no certificate yet");
     edge.show(&[&authority.certify(&[HOST], 1)], &authority).await;
@@ -207,7 +207,7 @@ async fn what_a_server_of_acme_asks_is_answered_by_http_and_by_tls() {
         authorization: "tok-en_1.print".to_owned(),
     };
     let mut routes = one(&app);
-    Arc::make_mut(&mut routes.routes[0]).redirect = true;
+    route_of(&mut routes).redirect = true;
     routes.challenges = vec![challenge(HOST), challenge("nobody.test")];
     edge.serve(1, routes).await;
     edge.show(&[&authority.certify(&[HOST], 1)], &authority).await;
@@ -287,7 +287,7 @@ async fn clients_are_sent_to_the_port_that_they_can_reach() {
     for (port, there) in [(443, "https://a.test/a?b=1"), (8441, "https://a.test:8441/a?b=1")] {
         let edge = Plan { https_public_port: Some(port), ..Plan::node(1) }.start(&authority).await;
         let mut routes = one(&app);
-        Arc::make_mut(&mut routes.routes[0]).redirect = true;
+        route_of(&mut routes).redirect = true;
         edge.serve(1, routes).await;
         edge.show(&[&authority.certify(&[HOST], 1)], &authority).await;
         let answer = get(edge.http, HOST, "/a?b=1").await;

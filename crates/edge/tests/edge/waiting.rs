@@ -1,6 +1,5 @@
 //! Requests for which nobody is ready.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use temps_core::model::EnvironmentId;
@@ -106,10 +105,10 @@ async fn each_environment_has_room_of_its_own() {
     let app = App::start("a").await;
     let both = |of_other: Table| {
         let mut both = table(vec![], vec![], &[]);
-        let own = of_other.routes.into_iter();
+        let own = of_other.routes.iter();
         both.routes.extend(own.map(|route| {
             let hosts = vec!["other.test".to_owned()];
-            Arc::new(Route { environment: EnvironmentId(2), hosts, ..Route::clone(&route) })
+            Route { environment: EnvironmentId(2), hosts, ..route.clone() }
         }));
         both
     };

@@ -16,6 +16,7 @@ mod publish;
 mod ready;
 mod repositories;
 mod runtime;
+mod tables;
 mod usage;
 
 use std::ffi::OsString;

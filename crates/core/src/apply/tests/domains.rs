@@ -92,7 +92,8 @@ fn a_name_belongs_to_one_environment() {
         assert!(cluster.refused(add("shop", name)).contains(why), "{name}");
     }
 
-    let hosts = |cluster: &Cluster| routes(&cluster.state, NodeId(1)).routes[0].hosts.clone();
+    let hosts =
+        |cluster: &Cluster| routes(&cluster.state, NodeId(1)).routes.of(EnvironmentId(1))[0].hosts.clone();
     assert_eq!(hosts(&cluster), ["shop.example", "shop.localhost", "www.shop.example"]);
     let why = cluster.refused(remove("shop.example"));
     assert!(why.contains("take it out of [routes] in temps.toml"), "{why}");

@@ -6,7 +6,8 @@ use std::slice::Iter;
 use super::tree::Tree;
 
 /// Entries in the order of their keys.
-pub(crate) struct Entries<'a, K, V> {
+#[expect(missing_debug_implementations, reason = "its map can be printed")]
+pub struct Entries<'a, K, V> {
     tree: &'a Tree<K, V>,
     front: Iter<'a, (K, V)>,
     /// The ranks of the entries whose leaves were not looked up yet. They begin with a leaf.

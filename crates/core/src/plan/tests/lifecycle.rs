@@ -37,8 +37,7 @@ impl Cluster {
     }
 
     fn answer_of_edges(&self) -> Option<String> {
-        let table = routes(&self.state, NodeId(1));
-        table.routes[0].maintenance.as_ref().and_then(|m| m.message.clone())
+        self.route().maintenance.and_then(|m| m.message)
     }
 }
 

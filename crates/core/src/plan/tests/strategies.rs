@@ -2,8 +2,7 @@
 
 use super::{Cluster, bundle, first_release, web};
 use crate::command::{Command, Observation, Rejection};
-use crate::model::{CanaryStep, DeploymentId, InstanceId, NodeId, Phase, ReleaseId, Spec, Strategy, Want};
-use crate::routes::routes;
+use crate::model::{CanaryStep, DeploymentId, InstanceId, Phase, ReleaseId, Spec, Strategy, Want};
 use crate::table::Sticky;
 
 const SECOND: DeploymentId = DeploymentId(2);
@@ -25,8 +24,8 @@ fn canary() -> Spec {
 impl Cluster {
     /// What each release gets, in percent.
     pub(super) fn shares(&self) -> Vec<(u64, u32)> {
-        let table = routes(&self.state, NodeId(1));
-        let choices = &table.routes[0].choices;
+        let route = self.route();
+        let choices = &route.choices;
         let all: u32 = choices.iter().map(|c| c.weight).sum();
         let mut releases: Vec<ReleaseId> = choices.iter().map(|c| c.release).collect();
         releases.dedup();
@@ -35,7 +34,7 @@ impl Cluster {
     }
 
     fn sticky(&self) -> Option<Sticky> {
-        routes(&self.state, NodeId(1)).routes[0].sticky.clone()
+        self.route().sticky
     }
 
     pub(super) fn phase_of(&self, deployment: DeploymentId) -> Phase {

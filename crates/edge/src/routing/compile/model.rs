@@ -6,7 +6,7 @@ use std::time::{Duration, Instant, SystemTime};
 
 use http::Request;
 use temps_core::model::EnvironmentId;
-use temps_core::table::Table;
+use temps_core::table::{Route, Table};
 
 use super::tests::{compiler, route};
 use crate::client::requested_host::Asked;
@@ -46,17 +46,17 @@ fn normal(host: &str) -> Option<String> {
 }
 
 /// The first of those with the longest prefix.
-fn obvious(table: &Table, host: &str, path: &str) -> Option<EnvironmentId> {
-    let mut best: Option<(usize, EnvironmentId)> = None;
-    for route in &table.routes {
+fn obvious(table: &Table, host: &str, path: &str) -> Option<(EnvironmentId, Option<u64>)> {
+    let mut best: Option<(usize, &Route)> = None;
+    for route in table.routes.iter() {
         let prefix = route.path_prefix.trim_end_matches('/');
         let below = path == prefix || path.starts_with(&format!("{prefix}/")) || prefix.is_empty();
         let named = route.hosts.iter().any(|name| normal(name).as_deref() == Some(host));
         if named && below && best.is_none_or(|(length, _)| prefix.len() > length) {
-            best = Some((prefix.len(), route.environment));
+            best = Some((prefix.len(), route));
         }
     }
-    best.map(|(_, environment)| environment)
+    best.map(|(_, route)| (route.environment, route.hsts))
 }
 
 // Who looks for long wants to know how many were tried.
@@ -69,13 +69,21 @@ fn a_request_goes_where_the_table_says() {
     let end = Instant::now() + Duration::from_secs(setting("TEMPS_FUZZ_SECONDS").unwrap_or(1));
     let mut dice = Dice(seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1);
     let (mut asked, mut found, mut refused) = (0_u64, 0_u64, 0_u64);
+    let (mut compiler, mut table) = (compiler(), Table::default());
     while Instant::now() < end || asked == 0 {
-        let routes = (1..=1 + dice.below(6) as u64).map(|n| {
-            let hosts: Vec<&str> = (0..=dice.below(2)).map(|_| NAMES[dice.below(NAMES.len())]).collect();
-            route(n, &hosts, PREFIXES[dice.below(PREFIXES.len())])
-        });
-        let table = Table { routes: routes.collect(), ..Table::default() };
-        let compiled = compiler().compile(&table).table;
+        // One environment changes at a time, and often keeps its hosts. `hsts` tells routes apart.
+        let id = EnvironmentId(1 + dice.below(6) as u64);
+        if dice.below(2) == 0 {
+            let routes = (0..dice.below(4)).map(|_| {
+                let hosts: Vec<&str> = (0..=dice.below(2)).map(|_| NAMES[dice.below(NAMES.len())]).collect();
+                route(id.0, &hosts, PREFIXES[dice.below(PREFIXES.len())])
+            });
+            table.routes.set(id, routes.collect());
+        }
+        for (route, mark) in table.routes.of_mut(id).iter_mut().zip(asked..) {
+            route.hsts = Some(mark);
+        }
+        let compiled = compiler.compile(&table).table;
         for _ in 0..50 {
             let host = match dice.below(3) {
                 0 => dice.join(HOSTS, 3),
@@ -95,7 +103,7 @@ fn a_request_goes_where_the_table_says() {
                 refused += 1;
                 continue;
             };
-            let got = compiled.find(&name, request.uri().path()).map(|route| route.environment);
+            let got = compiled.find(&name, request.uri().path()).map(|route| (route.environment, route.hsts));
             assert_eq!(got, obvious(&table, &name, request.uri().path()), "{}", context());
             found += u64::from(got.is_some());
         }

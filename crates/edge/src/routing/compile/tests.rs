@@ -7,7 +7,7 @@ use temps_core::table::{Choice, Peer, Route, Table, Target};
 use tokio::sync::Notify;
 
 use super::Compiler;
-use crate::routing::table::{Left, Uptime};
+use crate::routing::table::{Left, Swap, Uptime};
 
 /// One environment on node 1.
 #[derive(Clone, Default)]
@@ -36,7 +36,7 @@ impl Sketch {
             index: 1,
             version: 1,
             node: NodeId(1),
-            routes: vec![Arc::new(route)],
+            routes: [route].into_iter().collect(),
             peers,
             ..Table::default()
         }
@@ -60,18 +60,18 @@ pub(crate) fn compiler() -> Compiler {
     Compiler::new(2, Uptime::start(), Arc::new(Notify::new()))
 }
 
-pub(super) fn route(environment: u64, hosts: &[&str], prefix: &str) -> Arc<Route> {
-    Arc::new(Route {
+pub(super) fn route(environment: u64, hosts: &[&str], prefix: &str) -> Route {
+    Route {
         environment: EnvironmentId(environment),
         hosts: hosts.iter().map(|h| (*h).to_owned()).collect(),
         path_prefix: prefix.to_owned(),
         ..Route::default()
-    })
+    }
 }
 
 #[test]
 fn a_wildcard_is_for_names_right_below_it_that_are_not_there_themselves() {
-    let routes = vec![route(1, &["*.wild.test"], "/"), route(2, &["own.wild.test"], "/")];
+    let routes = [route(1, &["*.wild.test"], "/"), route(2, &["own.wild.test"], "/")].into_iter().collect();
     let compiled = compiler().compile(&Table { routes, ..Table::default() }).table;
     let found = |host: &str| compiled.find(host, "/").map(|r| r.environment.0);
     let hosts = ["a.wild.test", "own.wild.test", "wild.test", "a.b.wild.test"];
@@ -81,12 +81,14 @@ fn a_wildcard_is_for_names_right_below_it_that_are_not_there_themselves() {
 #[test]
 fn the_longest_prefix_wins_at_segment_borders() {
     let table = Table {
-        routes: vec![
+        routes: [
             route(1, &["a.test", "B.test."], "/"),
             route(2, &["a.test"], "/api"),
             route(3, &["a.test"], "/api/v2/"),
             route(4, &["a.test"], "/api"),
-        ],
+        ]
+        .into_iter()
+        .collect(),
         ..Table::default()
     };
     let compiled = compiler().compile(&table).table;
@@ -108,6 +110,10 @@ fn the_longest_prefix_wins_at_segment_borders() {
     assert_eq!(found("c.test", "/"), None);
 }
 
+fn of(swap: &Swap) -> &crate::routing::table::Route {
+    &swap.table.routes(EnvironmentId(1))[0]
+}
+
 #[test]
 fn what_did_not_change_stays_the_same_object() {
     let mut compiler = compiler();
@@ -115,8 +121,7 @@ fn what_did_not_change_stays_the_same_object() {
         Sketch { choices: vec![choice(1, 1, 1), choice(1, 2, 1)], local: vec![target(1, 1)], peers: vec![2] };
     let first = compiler.compile(&sketch.clone().table());
     let again = compiler.compile(&sketch.clone().table());
-    let of = |swap: &crate::routing::table::Swap| Arc::clone(&swap.table.environments[&EnvironmentId(1)][0]);
-    assert!(Arc::ptr_eq(&of(&first), &of(&again)));
+    assert!(std::ptr::eq(of(&first), of(&again)));
     assert!(Arc::ptr_eq(&first.table.peers[&NodeId(2)], &again.table.peers[&NodeId(2)]));
     assert!(again.vanished.is_empty() && again.withdrawn.is_empty());
 
@@ -124,6 +129,7 @@ fn what_did_not_change_stays_the_same_object() {
     let moved = Sketch { choices: vec![choice(1, 1, 1), choice(1, 2, 3)], ..sketch.clone() };
     let moved = compiler.compile(&moved.table());
     assert!(moved.vanished.is_empty());
+    assert!(Arc::ptr_eq(&first.table.hosts, &moved.table.hosts));
     assert!(Arc::ptr_eq(&of(&first).local[0].instance, &of(&moved).local[0].instance));
     assert!(Arc::ptr_eq(&of(&first).choices[1].awaiting, &of(&moved).choices[1].awaiting));
     assert!(Arc::ptr_eq(&of(&first).meter, &of(&moved).meter));
@@ -140,7 +146,7 @@ fn an_instance_is_withdrawn_then_forgotten_but_counted_while_busy() {
     let mut compiler = compiler();
     let sketch = Sketch { choices: vec![choice(1, 1, 1)], local: vec![target(1, 1)], peers: vec![] };
     let first = compiler.compile(&sketch.clone().table());
-    let instance = Arc::clone(&first.table.environments[&EnvironmentId(1)][0].local[0].instance);
+    let instance = Arc::clone(&first.table.routes(EnvironmentId(1))[0].local[0].instance);
     assert!(!instance.withdrawn.load(Ordering::Relaxed));
     instance.in_flight.add(1, 2);
 
@@ -162,14 +168,14 @@ fn an_instance_is_withdrawn_then_forgotten_but_counted_while_busy() {
 
     // Admitted again as it is: the same object.
     let swap = compiler.compile(&sketch.clone().table());
-    assert!(Arc::ptr_eq(&swap.table.environments[&EnvironmentId(1)][0].local[0].instance, &instance));
+    assert!(Arc::ptr_eq(&swap.table.routes(EnvironmentId(1))[0].local[0].instance, &instance));
     assert!(!instance.withdrawn.load(Ordering::Relaxed));
 
     // Another start of it, or another address, is another target.
     let mut restarted = sketch;
     restarted.local[0].endpoint.incarnation = "2".to_owned();
     let swap = compiler.compile(&restarted.table());
-    assert!(!Arc::ptr_eq(&swap.table.environments[&EnvironmentId(1)][0].local[0].instance, &instance));
+    assert!(!Arc::ptr_eq(&swap.table.routes(EnvironmentId(1))[0].local[0].instance, &instance));
     instance.in_flight.take(1);
     instance.in_flight.take(1);
     assert!(compiler.in_flight(swap.seq - 1).is_empty());
@@ -189,7 +195,7 @@ fn an_instance_that_joins_others_of_its_release_gets_its_share_little_by_little(
         Sketch { choices: vec![choice(1, 1, 1)], local: vec![target(1, 1), target(2, 1)], peers: vec![] };
     let mut growing = |sketch: &Sketch| {
         let table = compiler.compile(&sketch.clone().table()).table;
-        let local = table.environments[&EnvironmentId(1)][0].local.iter();
+        let local = table.routes(EnvironmentId(1))[0].local.iter();
         let growing = local.filter(|local| !local.instance.standing.is_full());
         growing.map(|local| local.instance.id.0).collect::<Vec<_>>()
     };
@@ -212,7 +218,7 @@ fn an_instance_that_served_and_is_missing_has_ended_and_a_draining_one_has_not()
         local: vec![target(1, 1), target(2, 1), target(3, 1)],
         peers: vec![],
     };
-    let uids: Vec<_> = compiler.compile(&sketch.clone().table()).table.environments[&EnvironmentId(1)][0]
+    let uids: Vec<_> = compiler.compile(&sketch.clone().table()).table.routes(EnvironmentId(1))[0]
         .local
         .iter()
         .map(|local| local.instance.uid)

@@ -18,7 +18,6 @@ const HERE: u64 = 1;
 
 struct World {
     table: Arc<Compiled>,
-    route: Arc<Route>,
 }
 
 fn world(sketch: Sketch) -> World {
@@ -28,13 +27,16 @@ fn world(sketch: Sketch) -> World {
 fn world_of(node: u64, sketch: Sketch) -> World {
     let mut compiler = Compiler::new(1, Uptime::of_an_hour(), Arc::new(Notify::new()));
     let table = compiler.compile(&Table { node: NodeId(node), ..sketch.table() }).table;
-    let route = Arc::clone(&table.environments[&EnvironmentId(1)][0]);
-    World { table, route }
+    World { table }
 }
 
 impl World {
+    fn route(&self) -> &Route {
+        &self.table.routes(EnvironmentId(1))[0]
+    }
+
     fn instance(&self, id: u64) -> &Arc<Instance> {
-        &self.route.local.iter().find(|l| l.instance.id.0 == id).unwrap().instance
+        &self.route().local.iter().find(|l| l.instance.id.0 == id).unwrap().instance
     }
 
     fn pick(&self, tried: &Tried) -> Option<String> {
@@ -46,7 +48,7 @@ impl World {
     }
 
     fn pick_leaning(&self, lean: Option<Lean>, tried: &Tried, trust: Trust) -> Option<String> {
-        match pick(&self.table, &self.route, lean, tried, trust, 0) {
+        match pick(&self.table, self.route(), lean, tried, trust, 0) {
             Pick::Local(instance) => Some(instance.id.to_string()),
             Pick::Remote(peer, Ask::Release(release), _) => Some(format!("{release} on {}", peer.node)),
             Pick::Remote(peer, Ask::Any, _) => Some(format!("any on {}", peer.node)),
@@ -110,9 +112,9 @@ fn the_less_busy_instance_is_preferred() {
         local: vec![target(1, 1), target(2, 1)],
         peers: vec![],
     });
-    world.route.local[0].instance.in_flight.add(0, 3);
+    world.route().local[0].instance.in_flight.add(0, 3);
     assert_eq!(world.counts(10), BTreeMap::from([("i2".to_owned(), 10)]));
-    world.route.local[1].instance.in_flight.add(0, 3);
+    world.route().local[1].instance.in_flight.add(0, 3);
     assert_eq!(world.counts(10).len(), 2, "as busy as each other: in turn");
 }
 
@@ -159,9 +161,9 @@ fn what_refused_a_moment_ago_is_picked_last() {
         local: vec![target(1, 1), target(2, 1)],
         peers: vec![2],
     });
-    world.route.local[0].instance.down.mark();
+    world.route().local[0].instance.down.mark();
     assert!(!world.counts(50).contains_key("i1"));
-    world.route.local[1].instance.down.mark();
+    world.route().local[1].instance.down.mark();
     assert_eq!(world.counts(50).len(), 1);
     world.table.peers[&NodeId(2)].down.mark();
     assert_eq!(world.counts(50).len(), 3, "better than nobody");
@@ -176,12 +178,12 @@ fn a_withdrawn_instance_serves_only_who_asks_for_its_release() {
         local: vec![draining, target(2, 2)],
         peers: vec![],
     });
-    let local = |ask| pick_for_peer(&world.route, ask, &Tried::default(), 0).map(|i| i.id.0);
+    let local = |ask| pick_for_peer(world.route(), ask, &Tried::default(), 0).map(|i| i.id.0);
     assert_eq!(local(Ask::Release(ReleaseId(1))), Some(1), "a lame duck");
     assert_eq!(local(Ask::Release(ReleaseId(2))), Some(2));
     assert_eq!(local(Ask::Release(ReleaseId(3))), None);
     assert_eq!(local(Ask::Any), Some(2));
     assert_eq!(world.counts(20), BTreeMap::from([("i2".to_owned(), 20)]), "clients never get it");
     let tried = world.tried(&[2], &[]);
-    assert!(pick_for_peer(&world.route, Ask::Any, &tried, 0).is_none());
+    assert!(pick_for_peer(world.route(), Ask::Any, &tried, 0).is_none());
 }

@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant, SystemTime};
 
 use temps_core::model::EnvironmentId;
-use temps_core::table::{Route, Table};
+use temps_core::table::{ByEnvironment, Route, Table};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use self::mutate::{Dice, mutated, shrunk};
@@ -150,17 +150,17 @@ async fn lanes() -> (Vec<Lane>, Edge, Edge) {
     for n in 0..LANES {
         lanes.push(Lane::start(n).await);
     }
-    let routes = |own: u64| -> Vec<Arc<Route>> {
+    let routes = |own: u64| -> ByEnvironment<Route> {
         let route = |(n, lane): (usize, &Lane)| {
             let number = n as u64 + 1;
-            Arc::new(Route {
+            Route {
                 environment: EnvironmentId(number),
                 hosts: vec![lane.host.clone()],
                 path_prefix: "/".to_owned(),
                 choices: vec![choice(number, 2, 1)],
                 local: if own == 2 { vec![target(number, number, &lane.app)] } else { Vec::new() },
                 ..Route::default()
-            })
+            }
         };
         lanes.iter().enumerate().map(route).collect()
     };

@@ -220,5 +220,10 @@ pub(crate) fn table(choices: Vec<Choice>, local: Vec<Target>, peers: &[&Edge]) -
         .iter()
         .map(|edge| (NodeId(edge.node), Peer { address: edge.peer.to_string(), ..Peer::default() }))
         .collect();
-    Table { routes: vec![Arc::new(route)], peers, ..Table::default() }
+    Table { routes: [route].into_iter().collect(), peers, ..Table::default() }
+}
+
+/// The route of such a table.
+pub(crate) fn route_of(table: &mut Table) -> &mut Route {
+    &mut table.routes.of_mut(EnvironmentId(1))[0]
 }

@@ -13,7 +13,7 @@ use std::time::Duration;
 
 pub(crate) use app::{App, Head};
 pub(crate) use client::{Answer, Client, get};
-pub(crate) use edges::{Edge, HOST, Plan, choice, config_in, table, target};
+pub(crate) use edges::{Edge, HOST, Plan, choice, config_in, route_of, table, target};
 pub(crate) use identity::Authority;
 pub(crate) use load::Load;
 pub(crate) use tls::{Secure, shake, shake_for_proof, shake_silently, shown};

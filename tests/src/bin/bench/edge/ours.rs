@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
@@ -84,7 +83,7 @@ impl Edges {
             let mut table = self.near_table();
             while !done.load(Ordering::SeqCst) {
                 // What changes is the application asked for.
-                if let Some(route) = table.routes.first_mut().map(Arc::make_mut) {
+                if let Some(route) = table.routes.of_mut(EnvironmentId(1)).first_mut() {
                     route.path_prefix =
                         if route.path_prefix == "/" { "/small".to_owned() } else { "/".to_owned() };
                 }
@@ -114,7 +113,7 @@ impl Edges {
             other.node,
             Peer { address: format!("127.0.0.1:{}", other.peer), ..Peer::default() },
         )]);
-        Table { routes: applications.chain([far]).map(Arc::new).collect(), peers, ..Table::default() }
+        Table { routes: applications.chain([far]).collect(), peers, ..Table::default() }
     }
 
     fn route(&self, n: usize, host: &str, on: NodeId, own: NodeId) -> Route {

@@ -88,7 +88,7 @@ impl Cluster {
         let near = &self.0[node];
         let tried = Tried::default();
         let (instance, awaiting, release) =
-            match pick(&near.table, &near.route, None, &tried, Trust::Fresh, 0) {
+            match pick(&near.table, near.route(), None, &tried, Trust::Fresh, 0) {
                 Pick::Local(instance) => {
                     run.stayed += 1;
                     (instance, None, instance.id.0 / 10 % 10)
@@ -96,7 +96,7 @@ impl Cluster {
                 Pick::Remote(peer, Ask::Release(release), awaiting) => {
                     let far = &self.0[usize::try_from(peer.node.0).unwrap() - 1];
                     let ask = Ask::Release(ReleaseId(release.0));
-                    (pick_for_peer(&far.route, ask, &tried, 0).unwrap(), awaiting, release.0)
+                    (pick_for_peer(far.route(), ask, &tried, 0).unwrap(), awaiting, release.0)
                 }
                 Pick::Remote(..) | Pick::Nobody => panic!("all serve"),
             };

@@ -44,7 +44,7 @@ fn half_of_the_instances_are_passed_over_at_most_and_none_where_all_failed() {
         assert_eq!(clients, expected, "{failed} of {n} failed");
         let ask = |_| {
             let ask = Ask::Release(ReleaseId(1));
-            pick_for_peer(&world.route, ask, &Tried::default(), 0).unwrap().id.to_string()
+            pick_for_peer(world.route(), ask, &Tried::default(), 0).unwrap().id.to_string()
         };
         let peers: BTreeMap<_, _> = (0..40).map(|n| (ask(n), ())).collect();
         assert_eq!(peers.into_keys().collect::<Vec<_>>(), expected, "{failed} of {n} failed");
