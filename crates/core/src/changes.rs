@@ -42,7 +42,7 @@ impl Changes {
         }
         let before = before?;
         let projects = before.projects.unlike(&state.projects);
-        let changed = projects.flat_map(|project| state.environments.of(project.id)).map(|e| e.id);
+        let changed = projects.flat_map(|project| state.environments_of(project.id)).map(|e| e.id);
         let changed = changed.chain(before.environments.unlike(&state.environments).map(|e| e.id));
         let changed = changed.chain(before.releases.unlike(&state.releases).map(|r| r.environment));
         let changed = changed.chain(before.deployments.unlike(&state.deployments).map(|d| d.environment));

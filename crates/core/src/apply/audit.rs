@@ -96,6 +96,9 @@ pub(super) fn note(
 
 /// A text that fits and does nothing to a terminal.
 fn plain(text: &str) -> String {
+    if !text.contains(char::is_control) {
+        return cut(text, TEXT_MAX);
+    }
     cut(&text.chars().filter(|c| !c.is_control()).collect::<String>(), TEXT_MAX)
 }
 

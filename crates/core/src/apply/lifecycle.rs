@@ -59,7 +59,7 @@ impl Change<'_> {
     /// What runs is drained first; the planner says when nothing does any more.
     fn remove(&mut self, project: &str, environment: Option<&str>) -> Answer {
         let known = self.state.project(project).ok_or_else(|| not_found(format!("project {project:?}")))?.id;
-        let all = self.state.environments.of(known);
+        let all = self.state.environments_of(known);
         let asked: Vec<_> = all.filter(|e| environment.is_none_or(|name| e.name == name)).collect();
         let leaving = Standing::Leaving { with_project: environment.is_none() };
         let ids: Vec<_> = asked.iter().filter(|e| e.standing != leaving).map(|e| e.id).collect();
@@ -123,7 +123,7 @@ impl Change<'_> {
         state.releases.retain(|_, r| r.environment != id);
         state.events.retain(|_, e| e.environment != Some(id));
         Arc::make_mut(&mut state.domains).retain(|_, of| *of != id);
-        if with_project && state.environments.of(project).next().is_none() {
+        if with_project && state.environments_of(project).next().is_none() {
             state.projects.remove(&project);
         }
         let left = domains::names(state);

@@ -388,11 +388,9 @@ impl Record for Node {
     }
 }
 
-impl Project {
-    /// The group in which the project of this name is found. Others may be in it, too.
-    pub(super) fn group(name: &str) -> u64 {
-        BuildHasherDefault::<DefaultHasher>::new().hash_one(name)
-    }
+/// The number under which what has this name is found. Other names may have it, too.
+pub(super) fn name_hash(name: &str) -> u64 {
+    BuildHasherDefault::<DefaultHasher>::new().hash_one(name)
 }
 
 /// Found by their name.
@@ -401,17 +399,26 @@ impl Record for Project {
     type Group = u64;
 
     fn groups(&self) -> [Option<u64>; GROUPS] {
-        [Some(Self::group(&self.name)), None, None, None, None, None]
+        [Some(name_hash(&self.name)), None, None, None, None, None]
     }
 }
 
-/// Found by their project.
+/// By what environments are found.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum EnvironmentGroup {
+    /// Those of a project.
+    Of(ProjectId),
+    /// Those of a project whose name has this hash.
+    Named(ProjectId, u64),
+}
+
 impl Record for Environment {
     type Id = EnvironmentId;
-    type Group = ProjectId;
+    type Group = EnvironmentGroup;
 
-    fn groups(&self) -> [Option<ProjectId>; GROUPS] {
-        [Some(self.project), None, None, None, None, None]
+    fn groups(&self) -> [Option<EnvironmentGroup>; GROUPS] {
+        let named = EnvironmentGroup::Named(self.project, name_hash(&self.name));
+        [Some(EnvironmentGroup::Of(self.project)), Some(named), None, None, None, None]
     }
 }
 

@@ -37,8 +37,8 @@ pub use audit::{Audit, AuditEntry, AuditKind, AuditOutcome};
 pub use authority::{Authorities, Authority};
 pub use backup::{BackupFailure, BackupPlace, BackupTarget, SavedBackup};
 pub use cluster::{
-    ClusterState, Environment, JoinToken, Node, NodeFacts, NodeStatus, Project, Release, Role, Standing,
-    Token, USUAL_PROCESSORS,
+    ClusterState, Environment, EnvironmentGroup, JoinToken, Node, NodeFacts, NodeStatus, Project, Release,
+    Role, Standing, Token, USUAL_PROCESSORS,
 };
 pub use commit::{Commit, short_hash};
 pub use container::{BuildOptions, ContainerOptions, GivenFiles, HARMLESS_CAPABILITIES, USUAL_CAPABILITIES};

@@ -5,10 +5,11 @@ use std::io::BufWriter;
 
 use sha2::{Digest, Sha256};
 
+use super::cluster::name_hash;
 use super::{
-    Artifact, ClusterState, Deployment, DeploymentGroup, DeploymentId, Environment, EnvironmentId, Instance,
-    InstanceGroup, Node, NodeId, NodeStatus, Phase, ProcessSpec, Project, Release, ReleaseId, RuntimeKind,
-    Spec,
+    Artifact, ClusterState, Deployment, DeploymentGroup, DeploymentId, Environment, EnvironmentGroup,
+    EnvironmentId, Instance, InstanceGroup, Node, NodeId, NodeStatus, Phase, ProcessSpec, Project, ProjectId,
+    Release, ReleaseId, RuntimeKind, Spec,
 };
 
 impl Node {
@@ -57,14 +58,20 @@ impl ClusterState {
     /// The project of that name.
     #[must_use]
     pub fn project(&self, name: &str) -> Option<&Project> {
-        self.projects.of(Project::group(name)).find(|p| p.name == name)
+        self.projects.of(name_hash(name)).find(|p| p.name == name)
     }
 
     /// The environment of that name in the project of that name.
     #[must_use]
     pub fn environment(&self, project: &str, environment: &str) -> Option<&Environment> {
         let project = self.project(project)?.id;
-        self.environments.of(project).find(|e| e.name == environment)
+        let named = EnvironmentGroup::Named(project, name_hash(environment));
+        self.environments.of(named).find(|e| e.name == environment)
+    }
+
+    /// The environments of a project, in the order of their numbers.
+    pub fn environments_of(&self, project: ProjectId) -> impl Iterator<Item = &Environment> + Clone {
+        self.environments.of(EnvironmentGroup::Of(project))
     }
 
     /// The name of the project that a deployment belongs to.

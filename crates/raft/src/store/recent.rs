@@ -4,8 +4,9 @@ use std::collections::VecDeque;
 
 use crate::types::LogEntry;
 
-/// So many bytes of entries, as they are stored, are kept; who needs older ones reads them from disk.
-const ROOM: usize = 4 * 1024 * 1024;
+/// So many bytes of entries, as they are stored, are kept; who needs older ones reads them from disk. It is room for some
+/// hundred usual entries, far more than are on their way at once.
+const ROOM: usize = 256 * 1024;
 
 /// The last entries of the log, without a gap. Empty where nothing was appended yet.
 #[derive(Default)]
