@@ -89,9 +89,17 @@ impl Cluster {
     /// # Errors
     /// When they do not become one cluster.
     pub fn start_from(ground: Ground, program: &Path) -> Result<Self> {
+        Self::start_of(ground, 3, program)
+    }
+
+    /// Starts `n` nodes of a program.
+    ///
+    /// # Errors
+    /// When they do not become one cluster.
+    pub fn start_of(ground: Ground, n: usize, program: &Path) -> Result<Self> {
         let mut cluster = Self::bare(ground)?;
         program.clone_into(&mut cluster.binary);
-        for i in 1..=3 {
+        for i in 1..=n {
             let node = cluster.another(&format!("n{i}"), LEASE)?;
             cluster.nodes.push(node);
         }

@@ -4,6 +4,7 @@
 //! waits for it any more the engine ends it and removes its container. The log is kept as instances'
 //! logs are, until the cluster forgets the deployment. What the image is for is not known here.
 
+mod cache;
 mod context;
 mod kit;
 mod log;
@@ -32,6 +33,7 @@ use crate::build::{Build, BuildError};
 use crate::images::{CLUSTER, ExportError, Images, NODE, attended, is_away, meaning, patient};
 use crate::runtime::docker::{Engine, EngineError};
 use crate::store::Store;
+use cache::Cache;
 use context::Context;
 use kit::{Answers, Session, Wanted};
 use log::BuildLog;
@@ -63,7 +65,7 @@ enum Stop {
 
 impl DockerBuilder {
     /// Builds with an engine, from contexts in `store` into `images`. Logs are below `dir`, usually
-    /// `<data>/builds`. `cluster` and `node` are as for [`Images::new`].
+    /// `<data>/builds`. `cluster` and `node` are as for [`Images::open`].
     ///
     /// # Errors
     /// The directory cannot be used.
@@ -144,7 +146,7 @@ impl DockerBuilder {
             dockerfile,
             labels: &labels,
             options: told,
-            cache: &work.cache,
+            cache: Cache::of(self.images.key(), work),
             fetches: self.images.by_containerd().await,
         };
         let building = async {
@@ -316,6 +318,9 @@ impl Build for DockerBuilder {
     }
 
     async fn forget(&self, keep: &BTreeSet<DeploymentId>) {
+        if let Err(error) = self.images.remove_pulled().await {
+            tracing::warn!(%error, "pulled images are not removed");
+        }
         let made = match self.logs.forget(keep) {
             Ok(made) => made,
             Err(error) => {

@@ -2,30 +2,36 @@
 //!
 //! An image leaves the engine as an archive, is cut into chunks and stored; it comes back, on any node,
 //! from its chunks, and is the same image. What this node keeps in its engine has a tag of its own,
-//! `temps-<cluster>:<node>-<digest>`; tags, images and volumes of others are never touched. When an
-//! image is needed, and what runs from it, is not known here.
+//! `temps-<cluster>:<node>-<digest>-<keyed digest>`, which a Dockerfile cannot guess; tags,
+//! images and volumes of others are never touched. When an image is needed, and what runs from it, is not known here.
 
 mod archive;
 mod attend;
 mod export;
 mod find;
 mod import;
+mod key;
 mod logins;
+mod pulled;
 mod tags;
 
-use std::path::PathBuf;
+use std::io;
+use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 
 use async_trait::async_trait;
 use bollard::models::SystemInfo;
 use temps_core::model::{Artifact, NodeId};
+use temps_ledger::Ledger;
 
 pub(crate) use attend::{attended, is_away, meaning, patient};
 pub use export::ExportError;
-pub use find::FindError;
-pub use logins::Logins;
-pub(crate) use tags::{CLUSTER, NODE};
+pub use find::{FindError, FoundImage};
+pub(crate) use key::Key;
+pub(crate) use tags::{CLUSTER, NODE, is_internal};
 
+use self::logins::Logins;
+use self::pulled::Pulled;
 use crate::runtime::StartError;
 use crate::runtime::docker::{Engine, ImageSource};
 use crate::store::{NoRoom, Store, free_space, room_on};
@@ -55,7 +61,6 @@ impl Keeping {
 }
 
 /// The container images of this node.
-#[derive(Debug)]
 pub struct Images {
     engine: Arc<Engine>,
     store: Arc<Store>,
@@ -63,7 +68,10 @@ pub struct Images {
     repository: String,
     cluster: String,
     node: NodeId,
-    logins: Logins,
+    key: Key,
+    /// Without it there are no registry logins, and pulled images stay.
+    ledger: Option<Arc<dyn Ledger>>,
+    pulled: Pulled,
     /// How the engine keeps images, once it has said so.
     keeping: OnceLock<Keeping>,
     /// One image is brought at a time.
@@ -72,33 +80,57 @@ pub struct Images {
     making: tokio::sync::RwLock<()>,
 }
 
+impl std::fmt::Debug for Images {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Images")
+            .field("engine", &self.engine)
+            .field("node", &self.node)
+            .finish_non_exhaustive()
+    }
+}
+
 impl Images {
     /// The images of an engine that are stored in `store`. `cluster` are the 12 digits that tell this
     /// cluster from others which use the same engine, and `node` tells this node from others that do.
-    #[must_use]
-    pub fn new(engine: Arc<Engine>, store: Arc<Store>, cluster: &str, node: NodeId) -> Self {
-        Self {
+    /// `data` is the data directory of the node.
+    ///
+    /// # Errors
+    /// The data directory cannot be used.
+    pub fn open(
+        engine: Arc<Engine>,
+        store: Arc<Store>,
+        data: &Path,
+        cluster: &str,
+        node: NodeId,
+    ) -> io::Result<Self> {
+        Ok(Self {
             engine,
             store,
             repository: format!("temps-{cluster}"),
             cluster: cluster.to_owned(),
             node,
-            logins: Logins::default(),
+            key: Key::open(&data.join("engine-key.json"))?,
+            ledger: None,
+            pulled: Pulled::open(data.join("pulled-images.json"))?,
             keeping: OnceLock::new(),
             bringing: tokio::sync::Mutex::default(),
             making: tokio::sync::RwLock::default(),
-        }
+        })
     }
 
-    /// The same, with logins at registries.
+    /// The same with the cluster's state, which has the registry logins and the releases that need pulled images.
     #[must_use]
-    pub fn with_logins(self, logins: Logins) -> Self {
-        Self { logins, ..self }
+    pub fn with_ledger(self, ledger: Option<Arc<dyn Ledger>>) -> Self {
+        Self { ledger, ..self }
     }
 
     /// With what this node logs in at registries.
-    pub(crate) fn logins(&self) -> &Logins {
-        &self.logins
+    pub(crate) fn logins(&self) -> Logins {
+        Logins::of(self.ledger.clone())
+    }
+
+    pub(crate) fn key(&self) -> &Key {
+        &self.key
     }
 
     /// The tag that keeps the image of a stored artifact in this node's engine.
@@ -145,7 +177,8 @@ impl Images {
     }
 
     fn short_tag(&self, digest: &str) -> String {
-        format!("{}-{}", self.node, digest.get(..12).unwrap_or(digest))
+        let digest = digest.get(..12).unwrap_or(digest);
+        format!("{}-{digest}-{}", self.node, self.key.digest(["tag", digest]))
     }
 }
 
@@ -158,7 +191,8 @@ impl ImageSource for Images {
     }
 
     /// What is in use stays.
-    async fn discard(&self, digest: &str) -> std::io::Result<()> {
-        Ok(self.untag(&self.tag_of(digest)).await?)
+    async fn discard(&self, digest: &str) -> io::Result<()> {
+        self.untag(&self.tag_of(digest)).await?;
+        Ok(self.remove_pulled().await?)
     }
 }

@@ -18,7 +18,7 @@ use async_trait::async_trait;
 use futures_util::stream::BoxStream;
 use temps_core::assignment::Work;
 use temps_core::history::Usage;
-use temps_core::model::{Artifact, Endpoint, Exit, InstanceId, RuntimeKind};
+use temps_core::model::{Artifact, ClusterState, Endpoint, Exit, InstanceId, RuntimeKind};
 
 use crate::logs::{LogLine, Until};
 
@@ -202,11 +202,11 @@ pub trait Runtime: Send + Sync + 'static {
     /// Something cannot be removed.
     async fn discard(&self, digest: &str) -> io::Result<()>;
 
-    /// Removes what previews have left that are not among these, by project and environment.
+    /// Removes what removed previews have left. `state` has to be current.
     ///
     /// # Errors
     /// Something cannot be removed now.
-    async fn forget_previews(&self, _kept: &BTreeSet<(String, String)>) -> io::Result<()> {
+    async fn tidy(&self, _state: &ClusterState) -> io::Result<()> {
         Ok(())
     }
 

@@ -4,7 +4,9 @@ use std::fmt;
 use std::net::IpAddr;
 
 use temps_core::audit;
-use temps_core::model::{ClusterState, Grant, Millis, PersonId, ProjectId, Role, SessionId, TokenId};
+use temps_core::model::{
+    ClusterState, Grant, Millis, PersonId, ProjectId, Release, Role, SessionId, TokenId,
+};
 use temps_identity::token::{ApiToken, SessionSecret, same_hash};
 use temps_wire::client::KEY;
 use temps_wire::serve::PeerAddress;
@@ -135,6 +137,13 @@ impl Caller {
     /// Whether they see anything of a project.
     pub(crate) fn sees(&self, project: &str) -> bool {
         self.grant.within(project).is_some()
+    }
+
+    /// The releases of the projects that they see.
+    pub(crate) fn releases<'a>(&'a self, state: &'a ClusterState) -> impl Iterator<Item = &'a Release> {
+        let projects = state.projects.values().filter(|project| self.sees(&project.name));
+        let environments = projects.flat_map(|project| state.environments_of(project.id));
+        environments.flat_map(|environment| state.releases.of(environment.id))
     }
 }
 

@@ -18,10 +18,13 @@ use tokio::sync::watch;
 use tonic::{Code, Response, Status};
 
 use crate::caller::Caller;
-use crate::parts::{Artifacts, BuildLogs, Commands, Images, LogSource, Membership, Past, Repositories};
+use crate::parts::{
+    Artifacts, BuildLogs, Commands, Images, LogSource, Membership, Past, Repositories, Volumes,
+};
 use crate::pushes::PushTokens;
 use crate::refusal::{refused, unanswered};
 use crate::sign_in_limiter::SignInLimiter;
+use crate::uploads::Uploads;
 
 /// What a request leads to.
 pub(crate) type Answer<T> = Result<T, Status>;
@@ -85,6 +88,10 @@ pub struct ApiContext {
     pub builds: Arc<dyn BuildLogs>,
     /// Container images of this node.
     pub images: Arc<dyn Images>,
+    /// Volumes of this node.
+    pub volumes: Arc<dyn Volumes>,
+    /// Who has uploaded which bundle.
+    pub uploads: Arc<Uploads>,
     /// What this node's edge counted over time.
     pub past: Arc<dyn Past>,
     /// Where people show passwords.

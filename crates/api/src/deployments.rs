@@ -16,6 +16,7 @@ use crate::caller::Caller;
 use crate::context::{Answer, ApiContext};
 use crate::environments::choose;
 use crate::given;
+use crate::images;
 use crate::limits;
 use crate::refusal::refused;
 use crate::settings;
@@ -74,7 +75,7 @@ pub(crate) async fn deploy(context: &ApiContext, caller: Caller, request: Deploy
         spec.commit = None;
     }
     if let Some(file) = source.stored()
-        && !bundles::is_anywhere(context, &file.digest).await
+        && !bundles::is_available(context, &caller, &file.digest).await
     {
         return Err(Status::not_found(format!(
             "no reachable node stores bundle {}; send it again",
@@ -82,6 +83,7 @@ pub(crate) async fn deploy(context: &ApiContext, caller: Caller, request: Deploy
         )));
     }
     given::known_node(context, &source).await?;
+    images::permit(context, &caller, &source, &spec).await?;
     let command = Command::Deploy {
         project: request.project,
         environment: request.environment,

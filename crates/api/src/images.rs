@@ -2,10 +2,13 @@
 //!
 //! A name is resolved once, before a deployment; from then on the image's identity is what counts. What a
 //! registry is, and how images are stored, is not known here.
+//!
+//! An image with a name from a registry or from the operator is open to every deployer. Any other, such as one that was built for
+//! a release, needs a role in a project that has a release of it, or in the whole cluster.
 
 use std::time::Duration;
 
-use temps_core::model::{ClusterState, Node, NodeId, RuntimeKind, Source};
+use temps_core::model::{ClusterState, Form, Node, NodeId, Release, RuntimeKind, Source, Spec};
 use temps_wire::proto::{FindImageRequest, ResolveImageRequest, ResolveImageResponse};
 use tonic::{Code, Status};
 use tracing::info;
@@ -24,7 +27,7 @@ const PULL_WITHIN: Duration = Duration::from_secs(20 * 60);
 
 pub(crate) async fn resolve_image(
     context: &ApiContext,
-    _: Caller,
+    caller: Caller,
     request: ResolveImageRequest,
 ) -> Answer<ResolveImageResponse> {
     let reference = request.reference;
@@ -33,12 +36,20 @@ pub(crate) async fn resolve_image(
     let mut said = Vec::new();
     // Once a node has answered, what the registry has is known, and asking it again from elsewhere is in vain.
     let mut pull = true;
-    let here = limited(pull, context.images.find(&reference, pull)).await;
+    let visible = |found: Found| {
+        let is_own = || caller.releases(&state).any(|release| has_image(release, &found.id));
+        if caller.grant.everywhere().is_some() || is_open(&state, &found) || is_own() {
+            return Ok(found);
+        }
+        // The words of a node that lacks it: the answer does not reveal that the image exists.
+        Err(FindFailed::NotFound(format!("there is no image {reference}: this node does not have it")))
+    };
+    let here = limited(pull, context.images.find(&reference, pull)).await.and_then(visible);
     if let Some(found) = heard(here, &context.name(&state), &mut pull, &mut said) {
         return Ok(answer(&state, context.ledger.node(), &reference, found));
     }
     for node in context.others(&state).filter(|node| node.facts.runtime == Some(RuntimeKind::Docker)) {
-        let there = limited(pull, ask(context, node, &reference, pull)).await;
+        let there = limited(pull, ask(context, node, &reference, pull)).await.and_then(visible);
         if let Some(found) = heard(there, &node.name, &mut pull, &mut said) {
             return Ok(answer(&state, node.id, &reference, found));
         }
@@ -52,6 +63,57 @@ pub(crate) async fn resolve_image(
             said.join("; ")
         )
     })))
+}
+
+/// Refuses an image that the caller may not run. The id in a request is the client's word: it need not come from
+/// [`resolve_image`].
+pub(crate) async fn permit(
+    context: &ApiContext,
+    caller: &Caller,
+    source: &Source,
+    spec: &Spec,
+) -> Answer<()> {
+    let Source::Image { reference, id, node } = source else { return Ok(()) };
+    if caller.grant.everywhere().is_some() {
+        return Ok(());
+    }
+    let state = context.ledger.state();
+    // A branch chooses the image of its preview, and must not get what was built with the secrets of production.
+    let is_in_reach = |release: &&Release| spec.preview.is_none() || release.spec.preview.is_some();
+    if caller.releases(&state).filter(is_in_reach).any(|release| has_image(release, id)) {
+        return Ok(());
+    }
+    let found = match state.nodes.get(node) {
+        Some(node) if node.id == context.ledger.node() => {
+            limited(false, context.images.find(id, false)).await
+        }
+        Some(node) => limited(false, ask(context, node, id, false)).await,
+        None => Err(FindFailed::NoContainers),
+    };
+    let node = state.node_name(*node);
+    match found {
+        Ok(found) if found.id == *id && is_open(&state, &found) => Ok(()),
+        Err(FindFailed::Unavailable(why)) => {
+            Err(Status::unavailable(bounded(format!("{node} cannot check the image {reference} now: {why}"))))
+        }
+        Ok(_) | Err(FindFailed::NotFound(_) | FindFailed::NoContainers) => {
+            Err(Status::not_found(bounded(format!(
+                "{node} has no image {reference} that may be deployed here; name one from a registry, or one that an operator has tagged"
+            ))))
+        }
+    }
+}
+
+/// Whether every deployer may run an image. Where its node is too old to say, it must not have been built for a release.
+fn is_open(state: &ClusterState, found: &Found) -> bool {
+    let built_it = |r: &Release| matches!(r.source, Source::Build { .. }) && has_image(r, &found.id);
+    found.named.unwrap_or_else(|| !state.releases.values().any(built_it))
+}
+
+fn has_image(release: &Release, image: &str) -> bool {
+    let form = release.artifact.as_ref().map(|artifact| &artifact.form);
+    matches!(form, Some(Form::Image { id, .. }) if id == image)
+        || matches!(&release.source, Source::Image { id, .. } if id == image)
 }
 
 /// What is deployed of a name that means this image.
@@ -104,7 +166,11 @@ async fn ask(context: &ApiContext, node: &Node, reference: &str, pull: bool) -> 
     match context.peers.bulk(node.id, &node.control).find_image(request).await {
         Ok(found) => {
             let found = found.into_inner();
-            Ok(Found { id: found.id, warning: Some(found.warning).filter(|warning| !warning.is_empty()) })
+            Ok(Found {
+                id: found.id,
+                named: found.named,
+                warning: Some(found.warning).filter(|warning| !warning.is_empty()),
+            })
         }
         Err(status) => Err(match status.code() {
             Code::NotFound => FindFailed::NotFound(status.message().to_owned()),

@@ -48,14 +48,17 @@ mod sign_in_limiter;
 mod story;
 mod traffic;
 mod transfer;
+mod uploads;
 mod usage;
 mod views;
+mod volumes;
 mod watch;
 
 pub use caller::Caller;
 pub use context::ApiContext;
 pub use pushes::{Lent, PushTokens};
 pub use routes::routes;
+pub use uploads::Uploads;
 
 #[cfg(test)]
 mod tests;

@@ -8,7 +8,7 @@ use temps_wire::proto::{
 
 use crate::caller::Caller;
 use crate::context::{Answer, ApiContext};
-use crate::limits;
+use crate::{limits, volumes};
 
 pub(crate) async fn stop(
     context: &ApiContext,
@@ -37,7 +37,7 @@ pub(crate) async fn remove_environment(
 ) -> Answer<LifecycleChanged> {
     let RemoveEnvironmentRequest { project, environment } = request;
     limits::environment(&project, &environment)?;
-    change(context, &caller, Lifecycle::Remove { project, environment: Some(environment) }).await
+    remove(context, &caller, project, Some(environment)).await
 }
 
 pub(crate) async fn remove_project(
@@ -46,7 +46,7 @@ pub(crate) async fn remove_project(
     request: RemoveProjectRequest,
 ) -> Answer<LifecycleChanged> {
     limits::text("the project name", &request.project)?;
-    change(context, &caller, Lifecycle::Remove { project: request.project, environment: None }).await
+    remove(context, &caller, request.project, None).await
 }
 
 pub(crate) async fn reset_scale(
@@ -61,6 +61,19 @@ pub(crate) async fn reset_scale(
     change(context, &caller, Lifecycle::Unscale { project, environment, processes }).await
 }
 
+async fn remove(
+    context: &ApiContext,
+    caller: &Caller,
+    project: String,
+    environment: Option<String>,
+) -> Answer<LifecycleChanged> {
+    // First, as the state may forget the environments at once.
+    let volumes = volumes::remaining(context, &project, environment.as_deref()).await;
+    let changed = change(context, caller, Lifecycle::Remove { project, environment }).await?;
+    Ok(LifecycleChanged { volumes, ..changed })
+}
+
 async fn change(context: &ApiContext, caller: &Caller, asked: Lifecycle) -> Answer<LifecycleChanged> {
-    Ok(LifecycleChanged { no_change: context.change(caller, Command::Lifecycle(asked)).await? })
+    let no_change = context.change(caller, Command::Lifecycle(asked)).await?;
+    Ok(LifecycleChanged { no_change, volumes: Vec::new() })
 }

@@ -149,6 +149,8 @@ pub trait Past: Send + Sync + 'static {
 pub struct Found {
     /// The image's identity for Docker, `sha256:` and 64 hexadecimal digits.
     pub id: String,
+    /// Whether it has a name from a registry or from the operator; `None` where the node is too old to say.
+    pub named: Option<bool>,
     /// What a person should know, such as that the name's registry did not answer.
     pub warning: Option<String>,
 }
@@ -172,6 +174,13 @@ pub trait Images: Send + Sync + 'static {
     /// # Errors
     /// [`FindFailed`].
     async fn find(&self, reference: &str, pull: bool) -> Result<Found, FindFailed>;
+}
+
+/// The volumes in this node's engine.
+#[async_trait]
+pub trait Volumes: Send + Sync + 'static {
+    /// The names of an environment's volumes; `None` where they cannot be listed now.
+    async fn of(&self, environment: EnvironmentId) -> Option<Vec<String>>;
 }
 
 /// The logs of builds on this node.

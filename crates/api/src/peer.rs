@@ -58,8 +58,14 @@ impl Peer for Colleagues {
         request: Request<FetchArtifactRequest>,
     ) -> Result<Response<Self::FetchArtifactStream>, Status> {
         let node = self.node_of(&request)?;
-        let FetchArtifactRequest { digest, offset } = request.into_inner();
+        let FetchArtifactRequest { digest, offset, record_uploader, require_uploader } = request.into_inner();
         limits::digest_form(&digest)?;
+        if !record_uploader.is_empty() {
+            self.context.uploads.record(&digest, &record_uploader);
+        }
+        if !require_uploader.is_empty() && !self.context.uploads.has(&digest, &require_uploader) {
+            return Err(Status::not_found(format!("{require_uploader} has not uploaded {digest} here")));
+        }
         let stored = self.context.artifacts.open(&digest, offset).await.map_err(|e| unstored(&e))?;
         Ok(Response::new(transfer::chunks_in_turn(&digest, stored, self.reading(node))))
     }
@@ -148,6 +154,10 @@ impl Peer for Colleagues {
             FindFailed::NoContainers => Status::failed_precondition("this node runs no containers"),
             FindFailed::Unavailable(why) => Status::unavailable(bounded(why)),
         })?;
-        Ok(Response::new(FindImageResponse { id: found.id, warning: found.warning.unwrap_or_default() }))
+        Ok(Response::new(FindImageResponse {
+            id: found.id,
+            named: found.named,
+            warning: found.warning.unwrap_or_default(),
+        }))
     }
 }

@@ -13,6 +13,7 @@ mod memory;
 mod nodes;
 mod notifications;
 mod operator;
+mod ownership;
 mod pages;
 mod peer;
 mod people;

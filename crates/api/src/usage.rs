@@ -125,6 +125,7 @@ async fn part(
         from_s: span.from,
         to_s: span.to,
         step_s: span.step.seconds(),
+        with_volumes: false,
     };
     let mut client = context.peers.bulk(node.id, &node.control);
     let answer = heard_from(node, client.node_usage(request)).await?;
@@ -134,7 +135,7 @@ async fn part(
 
 /// What this node recorded, for another.
 pub(crate) async fn own(context: &ApiContext, asked: NodeUsageRequest) -> Answer<NodeUsageResponse> {
-    let NodeUsageRequest { environment, from_s, to_s, step_s } = asked;
+    let NodeUsageRequest { environment, from_s, to_s, step_s, with_volumes } = asked;
     let step = Step::of_seconds(step_s)
         .ok_or_else(|| Status::invalid_argument(format!("nothing is kept in steps of {step_s} s")))?;
     let used = context.past.usage(EnvironmentId(environment), Span { from: from_s, to: to_s, step }).await;
@@ -142,7 +143,12 @@ pub(crate) async fn own(context: &ApiContext, asked: NodeUsageRequest) -> Answer
         instance: instance.0,
         points: points.iter().map(history::told).collect(),
     };
-    Ok(NodeUsageResponse { instances: used.iter().map(of).collect() })
+    let volumes = if with_volumes { context.volumes.of(EnvironmentId(environment)).await } else { None };
+    Ok(NodeUsageResponse {
+        instances: used.iter().map(of).collect(),
+        volumes_listed: volumes.is_some(),
+        volumes: volumes.unwrap_or_default(),
+    })
 }
 
 #[cfg(test)]

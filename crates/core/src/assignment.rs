@@ -48,10 +48,6 @@ pub struct Assignment {
 pub struct Previewed {
     /// Nothing of it runs until somebody asks for it.
     pub asleep: bool,
-    /// Name of its project.
-    pub project: String,
-    /// Its own name.
-    pub environment: String,
 }
 
 /// An image to make.
@@ -65,7 +61,7 @@ pub struct BuildWork {
     pub environment: String,
     /// What it may read and nothing keeps, by name.
     pub secrets: Variables,
-    /// Only builds with the same name share what steps put into caches.
+    /// The cache scope: only builds with the same one share cache mounts and the results of `RUN` steps.
     pub cache: String,
     /// From what. The file of [`Source::Build`] is among the artifacts to store here.
     pub source: Source,
@@ -161,11 +157,11 @@ impl Assignments {
             for id in changed {
                 instances.extend(state.instances_in(id).filter(|i| i.node == node).filter_map(with_work));
                 previews.remove(&id);
-                previews.extend(state.environments.get(&id).and_then(|e| previewed(state, e)));
+                previews.extend(state.environments.get(&id).and_then(previewed));
             }
         } else {
             instances = state.instances_on(node).filter_map(with_work).collect();
-            previews = state.environments.values().filter_map(|e| previewed(state, e)).collect();
+            previews = state.environments.values().filter_map(previewed).collect();
         }
         *assigned = Assignment {
             index: state.index,
@@ -183,11 +179,9 @@ impl Assignments {
     }
 }
 
-fn previewed(state: &ClusterState, environment: &Environment) -> Option<(EnvironmentId, Previewed)> {
+fn previewed(environment: &Environment) -> Option<(EnvironmentId, Previewed)> {
     environment.preview.as_ref()?;
-    let project = state.project_of_environment(environment.id).unwrap_or_default().to_owned();
-    let asleep = environment.standing == Standing::Asleep;
-    Some((environment.id, Previewed { asleep, project, environment: environment.name.clone() }))
+    Some((environment.id, Previewed { asleep: environment.standing == Standing::Asleep }))
 }
 
 /// The two releases of each deployment, others of which something runs, and what was reported before.
@@ -216,7 +210,7 @@ fn builds(state: &ClusterState, node: NodeId) -> BTreeMap<DeploymentId, BuildWor
             project: state.projects.get(&environment.project)?.name.clone(),
             environment: environment.name.clone(),
             secrets: build_secrets(release),
-            cache: cache(state, environment),
+            cache: cache(environment),
             source: release.source.clone(),
         };
         Some((d.id, work))
@@ -224,11 +218,13 @@ fn builds(state: &ClusterState, node: NodeId) -> BTreeMap<DeploymentId, BuildWor
     .collect()
 }
 
-/// Whoever can push a branch must not reach the next release of production by a cache.
-fn cache(state: &ClusterState, environment: &Environment) -> String {
-    let project = state.projects.get(&environment.project).map_or("", |project| &project.name);
-    let name = if environment.preview.is_some() { PREVIEWS } else { &environment.name };
-    format!("{project}/{name}")
+/// One scope for each environment, and one for all previews of a project: whoever can push a branch must not reach production
+/// through a cache. Ids keep a new project or environment away from the cache of a removed one with the same name.
+fn cache(environment: &Environment) -> String {
+    match environment.preview {
+        Some(_) => format!("{}/{PREVIEWS}", environment.project),
+        None => format!("{}/{}", environment.project, environment.id),
+    }
 }
 
 /// The secrets that a build asks for, of those that its release gets.

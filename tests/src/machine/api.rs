@@ -1,12 +1,14 @@
 //! Questions to an engine, one at a time, waited for.
 
-use std::path::Path;
+use std::collections::HashMap;
+use std::path::{Path, PathBuf};
 
-use bollard::models::NetworkCreateRequest;
+use bollard::models::{NetworkCreateRequest, VolumeCreateRequest};
 use bollard::query_parameters::{
     BuildImageOptionsBuilder, InspectContainerOptionsBuilder, InspectNetworkOptionsBuilder,
-    ListImagesOptionsBuilder, ListVolumesOptionsBuilder, RemoveContainerOptionsBuilder,
-    RemoveImageOptionsBuilder, StopContainerOptionsBuilder, TagImageOptionsBuilder,
+    ListImagesOptionsBuilder, ListVolumesOptionsBuilder, PushImageOptionsBuilder,
+    RemoveContainerOptionsBuilder, RemoveImageOptionsBuilder, StopContainerOptionsBuilder,
+    TagImageOptionsBuilder,
 };
 use bollard::{ClientVersion, Docker};
 use bytes::Bytes;
@@ -162,6 +164,42 @@ impl Engine {
         let options = ListImagesOptionsBuilder::new().build();
         let images = self.ask("images", async |docker| docker.list_images(Some(options)).await)?;
         Ok(images.into_iter().map(|image| image.id).collect())
+    }
+
+    /// Everything that the engine reports of an image, with its history.
+    ///
+    /// # Errors
+    /// When there is no such image.
+    pub fn describe_image(&self, image: &str) -> Result<Value> {
+        let both = self.ask("image", async |docker| {
+            Ok((docker.inspect_image(image).await?, docker.image_history(image).await?))
+        })?;
+        Ok(serde_json::json!({ "image": both.0, "history": both.1 }))
+    }
+
+    /// Pushes an image to the registry in its name.
+    ///
+    /// # Errors
+    /// When the registry does not take it.
+    pub fn push(&self, repository: &str, tag: &str) -> Result {
+        let options = PushImageOptionsBuilder::new().tag(tag).build();
+        self.ask("push", async |docker| {
+            let mut progress = docker.push_image(repository, Some(options), None);
+            while let Some(line) = progress.next().await {
+                line?;
+            }
+            Ok(())
+        })
+    }
+
+    /// Creates a volume and returns its directory.
+    ///
+    /// # Errors
+    /// When it cannot be created.
+    pub fn create_volume(&self, name: &str, labels: HashMap<String, String>) -> Result<PathBuf> {
+        let request =
+            VolumeCreateRequest { name: Some(name.to_owned()), labels: Some(labels), ..Default::default() };
+        Ok(self.ask("volume create", async |docker| docker.create_volume(request).await)?.mountpoint.into())
     }
 
     /// Names of all volumes.

@@ -9,6 +9,7 @@ mod contained;
 mod detected;
 mod disk;
 mod images;
+mod isolation;
 mod lost;
 mod names;
 mod orphans;
@@ -53,6 +54,12 @@ const CASES: &[(&str, Check)] = &[
     ("a_volume_stays_with_its_node", volumes::kept),
     ("an_application_reads_its_secret_from_a_file", secrets::read),
     ("instances_run_where_labels_allow", volumes::placed),
+    ("isolation_of_volumes_with_similar_names", isolation::volumes::similar_names),
+    ("isolation_of_volumes_from_a_removed_project", isolation::volumes::removed_project),
+    ("isolation_of_volumes_of_an_earlier_release", isolation::volumes::upgraded),
+    ("isolation_of_build_caches", isolation::builds::caches),
+    ("isolation_of_images", isolation::images::private),
+    ("isolation_of_pulled_tags_from_those_of_the_operator", isolation::images::pulled),
     ("a_freed_address_brings_no_strangers_answers", addresses::swapped),
     ("a_reboot_brings_no_strangers_answers", addresses::rebooted),
     ("a_flood_of_log_lines_is_capped", disk::flood),

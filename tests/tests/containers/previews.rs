@@ -30,7 +30,7 @@ fn belongings(cluster: &Cluster) -> Result<Vec<String>> {
         let containers = engine.containers_of("shown")?;
         let own = containers.iter().filter(|one| one.label("environment") == "feature-x");
         found.extend(own.map(|one| one.name.clone()));
-        found.extend(engine.volumes()?.into_iter().filter(|name| name.contains("-shown-feature-x-")));
+        found.extend(engine.volumes()?.into_iter().filter(|name| name.contains("-shown.feature-x.")));
     }
     Ok(found)
 }

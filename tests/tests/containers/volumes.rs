@@ -37,7 +37,7 @@ pub(crate) fn kept(cluster: &mut Cluster) -> Result {
     check_eq!(homes.len(), 1, "nodes of what shares a volume");
     let volumes = cluster.engine(homes[0])?.volumes()?;
     let named =
-        volumes.iter().filter(|name| name.starts_with("temps-") && name.ends_with("-stored-production-data"));
+        volumes.iter().filter(|name| name.starts_with("temps-") && name.contains("-stored.production.data."));
     check_eq!(named.count(), 1, "{volumes:?}");
     Ok(())
 }

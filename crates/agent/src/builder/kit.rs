@@ -22,6 +22,7 @@ use temps_core::model::BuildOptions;
 use tokio::net::UnixStream;
 
 use self::progress::Progress;
+use super::cache::Cache;
 use super::context::Context;
 use super::log::BuildLog;
 
@@ -51,8 +52,7 @@ pub(super) struct Wanted<'a> {
     pub(super) dockerfile: &'a str,
     pub(super) labels: &'a HashMap<String, String>,
     pub(super) options: &'a BuildOptions,
-    /// See [`temps_core::assignment::BuildWork::cache`].
-    pub(super) cache: &'a str,
+    pub(super) cache: Cache,
     /// The engine fetches the source, and does not read it from the request.
     pub(super) fetches: bool,
 }
@@ -65,9 +65,10 @@ impl Wanted<'_> {
             ("dockerfile", self.dockerfile.to_owned()),
             ("labels", serde_json::to_string(self.labels)?),
             ("rm", "1".to_owned()),
+            ("extrahosts", self.cache.host.clone()),
         ];
         let mut args = self.options.args.clone();
-        args.insert(CACHES.to_owned(), self.cache.to_owned());
+        args.insert(CACHES.to_owned(), self.cache.mounts.clone());
         query.push(("buildargs", serde_json::to_string(&args)?));
         if let Some(source) = source {
             query.push(("remote", source.url.clone()));
@@ -163,7 +164,9 @@ fn take(line: &[u8], progress: &mut Progress, log: &mut BuildLog) -> Result<(), 
         return Err(Error::DockerStreamError { error });
     }
     match line.id.as_str() {
-        "moby.buildkit.trace" => progress.take(line.aux.as_str().unwrap_or_default(), log),
+        "moby.buildkit.trace" => progress
+            .take(line.aux.as_str().unwrap_or_default(), log)
+            .map_err(|error| Error::DockerStreamError { error })?,
         "moby.image.id" => log.steps.built_whole(line.aux["ID"].as_str().unwrap_or_default()),
         _ => {}
     }

@@ -2,11 +2,12 @@
 
 use std::time::Duration;
 
+use bollard::models::ImageInspect;
 use bollard::query_parameters::CreateImageOptions;
 use futures_util::StreamExt;
 use tokio::time::timeout;
 
-use super::{Images, is_away, meaning, patient};
+use super::{Images, is_away, is_internal, meaning, patient};
 use crate::runtime::docker::EngineError;
 use crate::store::{is_digest, is_image_id};
 
@@ -14,6 +15,28 @@ use crate::store::{is_digest, is_image_id};
 const NO_PROGRESS: Duration = Duration::from_secs(20);
 /// A longer name is refused, in bytes.
 const NAME: usize = 512;
+/// The name under which containerd keeps images that have none.
+const DANGLING: &str = "moby-dangling@";
+
+/// What a name means here.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct FoundImage {
+    /// The engine's id of the image.
+    pub id: String,
+    /// It has a name from a registry or from the operator. Otherwise only releases refer to it, if anything does.
+    pub named: bool,
+    /// What a person should know.
+    pub warning: Option<String>,
+}
+
+impl FoundImage {
+    fn of(image: &ImageInspect) -> Option<Self> {
+        let mut names = image.repo_tags.iter().chain(&image.repo_digests).flatten();
+        let named =
+            names.any(|name| !is_internal(name) && !name.starts_with('<') && !name.starts_with(DANGLING));
+        Some(Self { id: image.id.clone().filter(|id| is_image_id(id))?, named, warning: None })
+    }
+}
 
 /// Why a name means nothing here.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -54,54 +77,65 @@ enum Name<'a> {
 }
 
 impl Images {
-    /// What a name means here: the image's identity for the engine, and what a person should know, if
-    /// anything. With `pull` the registry is asked first, and where that does not help, what this node has
+    /// What a name means here. With `pull` the registry is asked first, and where that does not help, what this node has
     /// is meant. What is named by its content is never asked for while it is here.
     ///
     /// # Errors
     /// [`FindError`].
-    pub async fn find(&self, reference: &str, pull: bool) -> Result<(String, Option<String>), FindError> {
+    pub async fn find(&self, reference: &str, pull: bool) -> Result<FoundImage, FindError> {
         let name = parse(reference).ok_or_else(|| FindError::NotAName(reference.to_owned()))?;
-        let (repository, tag, is_fixed) = match &name {
-            Name::Id(id) => {
-                let found = self.local(id).await?.map(|id| (id, None));
-                return found.ok_or_else(|| not_found(reference, "this node does not have it"));
-            }
-            Name::Digest { repository, digest } => (*repository, *digest, true),
-            Name::Tag { repository, tag } => (*repository, *tag, false),
+        let absent = || not_found(reference, "this node does not have it");
+        let (repository, tag, full, is_fixed) = match name {
+            Name::Id(id) => return self.local(&id).await?.ok_or_else(absent),
+            Name::Digest { repository, digest } => (repository, digest, reference.to_owned(), true),
+            // Without a tag, the engine would take a name such as `6e2` for the beginning of an id.
+            Name::Tag { repository, tag } => (repository, tag, format!("{repository}:{tag}"), false),
         };
-        let local = self.local(reference).await?;
-        match (local, pull) {
-            (Some(id), pull) if is_fixed || !pull => Ok((id, None)),
-            (None, false) => Err(not_found(
+        if is_internal(repository) {
+            // No registry may decide what such a tag means.
+            return self.local(&full).await?.ok_or_else(absent);
+        }
+        if pull {
+            // What is not needed any more makes room first.
+            if let Err(error) = self.sweep(&self.store.known()).await {
+                tracing::warn!(%error, "old images are not removed");
+            }
+        }
+        let local = match (self.local(&full).await?, pull) {
+            (Some(found), pull) if is_fixed || !pull => return Ok(found),
+            (None, false) => {
+                return Err(not_found(
+                    reference,
+                    "this node does not have it, and its registry was not asked: pull it, or allow it to be pulled",
+                ));
+            }
+            (local, _) => local,
+        };
+        let before = self.names().await?;
+        match (self.pull(repository, tag).await?, local) {
+            (Ok(()), _) => {
+                let gone = || not_found(reference, "it was pulled and is not here any more");
+                let image = self.inspect(&full).await?.ok_or_else(gone)?;
+                self.record_pull(repository, &image, &before).await;
+                FoundImage::of(&image).ok_or_else(gone)
+            }
+            (Err(why), Some(found)) => {
+                let warning = format!(
+                    "{reference} could not be pulled ({why}): the image that this node has under \
+                     that name is used, {}",
+                    found.id
+                );
+                Ok(FoundImage { warning: Some(warning), ..found })
+            }
+            (Err(why), None) => Err(not_found(
                 reference,
-                "this node does not have it, and its registry was not asked: pull it, or allow it to be pulled",
+                &format!("this node does not have it, and it could not be pulled ({why})"),
             )),
-            (local, _) => match self.pull(repository, tag).await? {
-                Ok(()) => match self.local(reference).await? {
-                    Some(id) => Ok((id, None)),
-                    None => Err(not_found(reference, "it was pulled and is not here any more")),
-                },
-                Err(why) => match local {
-                    Some(id) => {
-                        let warning = format!(
-                            "{reference} could not be pulled ({why}): the image that this node has under \
-                             that name is used, {id}"
-                        );
-                        Ok((id, Some(warning)))
-                    }
-                    None => Err(not_found(
-                        reference,
-                        &format!("this node does not have it, and it could not be pulled ({why})"),
-                    )),
-                },
-            },
         }
     }
 
-    /// The identity of an image that is here.
-    async fn local(&self, name: &str) -> Result<Option<String>, EngineError> {
-        Ok(self.inspect(name).await?.and_then(|found| found.id).filter(|id| is_image_id(id)))
+    async fn local(&self, name: &str) -> Result<Option<FoundImage>, EngineError> {
+        Ok(self.inspect(name).await?.as_ref().and_then(FoundImage::of))
     }
 
     /// Asks the registry; the inner error says why that did not help.
@@ -111,12 +145,8 @@ impl Images {
             tag: Some(tag.to_owned()),
             ..CreateImageOptions::default()
         };
-        // What is not needed any more makes room first.
-        if let Err(error) = self.sweep(&self.store.known()).await {
-            tracing::warn!(%error, "old images are not removed");
-        }
         let docker = patient(&self.engine).await?;
-        let mut progress = docker.create_image(Some(options), None, self.logins.at(repository));
+        let mut progress = docker.create_image(Some(options), None, self.logins().at(repository));
         loop {
             match timeout(NO_PROGRESS, progress.next()).await {
                 Ok(None) => return Ok(Ok(())),

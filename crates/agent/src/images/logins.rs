@@ -1,7 +1,6 @@
 //! With what this node logs in at registries: always what the cluster has now.
 
 use std::collections::HashMap;
-use std::fmt;
 use std::sync::Arc;
 
 use bollard::auth::DockerCredentials;
@@ -12,21 +11,13 @@ use temps_ledger::Ledger;
 const HUB: &str = "docker.io";
 const HUB_ADDRESS: &str = "https://index.docker.io/v1/";
 
-/// The logins of the cluster; none by default.
-#[derive(Clone, Default)]
-pub struct Logins(Option<Arc<dyn Ledger>>);
-
-impl fmt::Debug for Logins {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Logins")
-    }
-}
+/// The logins of the cluster.
+pub(crate) struct Logins(Option<Arc<dyn Ledger>>);
 
 impl Logins {
-    /// Those in the state of a log.
-    #[must_use]
-    pub fn of(ledger: Arc<dyn Ledger>) -> Self {
-        Self(Some(ledger))
+    /// Those in the state of a log; none without one.
+    pub(super) fn of(ledger: Option<Arc<dyn Ledger>>) -> Self {
+        Self(ledger)
     }
 
     /// For images of a repository.

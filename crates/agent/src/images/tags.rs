@@ -14,6 +14,14 @@ pub(crate) const CLUSTER: &str = "dev.temps.cluster";
 /// The node that built it.
 pub(crate) const NODE: &str = "dev.temps.node";
 
+/// Whether a reference is in the repository in which a cluster keeps the images of its releases, `temps-<cluster>`.
+pub(crate) fn is_internal(reference: &str) -> bool {
+    let defaults = ["docker.io/", "index.docker.io/", "localhost/", "library/"];
+    let name = defaults.iter().fold(reference, |name, prefix| name.strip_prefix(prefix).unwrap_or(name));
+    let cluster = name.split([':', '@']).next().and_then(|repository| repository.strip_prefix("temps-"));
+    cluster.is_some_and(|digits| digits.len() == 12 && digits.bytes().all(|b| b.is_ascii_hexdigit()))
+}
+
 impl Images {
     /// What the engine knows of an image; `None` where it does not have it.
     pub(super) async fn inspect(&self, name: &str) -> Result<Option<ImageInspect>, EngineError> {
@@ -40,20 +48,26 @@ impl Images {
         }
     }
 
-    /// Takes away this node's tags of artifacts that are not in `keep`, and what its builds have left
-    /// without a tag. Images in use stay, as does everything that is not this node's.
+    /// Takes away this node's tags of artifacts that are not in `keep`, what it pulled and no release needs, and
+    /// what its builds have left without a tag. Images in use stay, as does everything that is not this node's.
     ///
     /// # Errors
     /// The engine does not answer.
     pub async fn sweep(&self, keep: &BTreeSet<String>) -> Result<(), EngineError> {
-        let keep: BTreeSet<_> = keep.iter().map(|digest| self.tag_of(digest)).collect();
+        self.remove_pulled().await?;
         let ours = format!("{}:{}-", self.repository, self.node);
         let found = self.list([("reference", vec![format!("{ours}*")])]).await?;
         for tag in found.iter().flat_map(|image| &image.repo_tags) {
-            if tag.starts_with(&ours) && !keep.contains(tag) {
-                tracing::info!(tag, "an image is not needed any more");
-                self.untag(tag).await?;
+            let Some(short) = tag.strip_prefix(&ours).and_then(|rest| rest.split('-').next()) else {
+                continue;
+            };
+            match keep.range(short.to_owned()..).next().filter(|digest| digest.starts_with(short)) {
+                Some(digest) if self.tag_of(digest) == *tag => continue,
+                // Versions before 0.8 made tags that can be guessed.
+                Some(digest) => self.tag(tag, digest).await?,
+                None => tracing::info!(digest = short, "an image is not needed any more"),
             }
+            self.untag(tag).await?;
         }
         // What is being made has no tag yet.
         let Ok(_alone) = self.making.try_write() else { return Ok(()) };
@@ -103,7 +117,7 @@ impl Images {
         Ok(left)
     }
 
-    async fn list<const N: usize>(
+    pub(super) async fn list<const N: usize>(
         &self,
         filters: [(&str, Vec<String>); N],
     ) -> Result<Vec<ImageSummary>, EngineError> {
@@ -114,12 +128,31 @@ impl Images {
     }
 
     /// Removes one tag or one image, and nothing below it.
-    async fn remove(&self, name: &str) -> Result<(), EngineError> {
+    pub(super) async fn remove(&self, name: &str) -> Result<(), EngineError> {
         let options = RemoveImageOptions { force: false, noprune: true, ..RemoveImageOptions::default() };
         self.meant(quick(&self.engine).await?.remove_image(name, Some(options), None).await).map(drop)
     }
 
     fn meant<T>(&self, answer: Result<T, bollard::errors::Error>) -> Result<T, EngineError> {
         answer.map_err(|error| meaning(&self.engine, error))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::is_internal;
+
+    #[test]
+    fn only_the_repositories_of_clusters_are_internal() {
+        for name in
+            ["temps-0123456789ab", "temps-0123456789ab:n1-0", "docker.io/library/temps-0123456789ab@sha256:0"]
+        {
+            assert!(is_internal(name), "{name}");
+        }
+        for name in
+            ["temps-names:1", "temps-0123456789ab-test", "team/temps-0123456789ab", "app:temps-0123456789ab"]
+        {
+            assert!(!is_internal(name), "{name}");
+        }
     }
 }

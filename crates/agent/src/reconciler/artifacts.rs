@@ -136,11 +136,10 @@ impl Reconciler {
         self.fetches.tidied = Some(now);
         let keep = self.assigned.artifacts.keys().cloned().collect();
         let store = Arc::clone(&self.store);
-        let previews = self.assigned.previews.values();
-        let previews = previews.map(|p| (p.project.clone(), p.environment.clone())).collect();
+        let state = self.ledger.state();
         let runtime = Arc::clone(&self.runtime);
         self.tasks.spawn(async move {
-            if let Err(error) = runtime.forget_previews(&previews).await {
+            if let Err(error) = runtime.tidy(&state).await {
                 tracing::warn!(%error, "what previews have left cannot be removed now");
             }
         });

@@ -24,6 +24,7 @@ mod start;
 mod stop;
 mod subnet;
 mod usage;
+mod volume_user;
 mod volumes;
 mod watch;
 mod words;
@@ -44,13 +45,16 @@ use futures_util::StreamExt;
 use futures_util::stream::BoxStream;
 use temps_core::containers::needs_permission;
 use temps_core::history::Usage;
-use temps_core::model::{Artifact, ContainerOptions, Exit, InstanceId, NodeId, RuntimeKind};
+use temps_core::model::{
+    Artifact, ClusterState, ContainerOptions, EnvironmentId, Exit, InstanceId, NodeId, RuntimeKind,
+};
 
 use self::alive::Alive;
 use self::container::{CLUSTER, Container, DIGEST, NODE, Owner, State};
 use self::engine::{PING, QUICK};
 use self::marks::{Marks, Record};
 use self::secrets::SecretFiles;
+use self::volumes::Volumes;
 use self::watch::Watch;
 use super::exec::{Exec, Place};
 use super::{Condition, Found, Job, Running, Runtime, StartError};
@@ -128,6 +132,7 @@ pub struct DockerRuntime {
     /// Counts these commands.
     commands: AtomicU64,
     secrets: SecretFiles,
+    volumes: Volumes,
 }
 
 impl std::fmt::Debug for DockerRuntime {
@@ -142,7 +147,15 @@ impl DockerRuntime {
     /// # Errors
     /// The engine does not answer, or one of them is in use.
     pub async fn delete_volumes(&self) -> Result<(), EngineError> {
-        place::remove_volumes(&self.engine, &self.owner, &[], &BTreeSet::new()).await
+        self.volumes.delete_all().await
+    }
+
+    /// The names of an environment's volumes in this engine.
+    ///
+    /// # Errors
+    /// The engine does not answer.
+    pub async fn volumes_of(&self, environment: EnvironmentId) -> Result<Vec<String>, EngineError> {
+        self.volumes.of(environment).await
     }
 
     /// Opens or creates the directory, and listens to the engine until this is dropped. Must be called
@@ -159,6 +172,7 @@ impl DockerRuntime {
         secrets.clear_commands(&start);
         Ok(Self {
             watch: Watch::start(Arc::clone(&options.engine), owner.clone()),
+            volumes: Volumes::open(Arc::clone(&options.engine), owner.clone(), &options.data)?,
             alive: Alive::default(),
             engine: options.engine,
             owner,
@@ -412,8 +426,8 @@ impl Runtime for DockerRuntime {
         self.images.discard(digest).await
     }
 
-    async fn forget_previews(&self, kept: &BTreeSet<(String, String)>) -> io::Result<()> {
-        place::forget_previews(&self.engine, &self.owner, kept).await.map_err(io::Error::other)
+    async fn tidy(&self, state: &ClusterState) -> io::Result<()> {
+        Ok(self.volumes.tidy(state).await?)
     }
 
     fn lines(

@@ -111,7 +111,7 @@ async fn a_container_is_contained() {
         let options = log.config.expect("options");
         assert_eq!((options["max-size"].as_str(), options["max-file"].as_str()), ("10m", "3"));
 
-        let volume = format!("temps-{}-shop-production-files", place.cluster);
+        let volume = format!("temps-{}-shop.production.files.e1", place.cluster);
         let mounts = told.mounts.unwrap_or_default();
         let mounted: Vec<_> = mounts.iter().map(|m| (m.name.clone(), m.destination.clone())).collect();
         assert_eq!(mounted, [(Some(volume.clone()), Some("/data".to_owned()))]);

@@ -1,11 +1,14 @@
 //! What names mean, and what clean-up leaves alone.
 
 use std::collections::BTreeSet;
+use std::net::{SocketAddr, TcpListener};
 
 use bollard::models::ContainerCreateBody;
-use bollard::query_parameters::{CreateContainerOptions, RemoveContainerOptions, TagImageOptions};
+use bollard::query_parameters::{
+    CreateContainerOptions, RemoveContainerOptions, RemoveImageOptions, TagImageOptions,
+};
 use temps_agent::build::Build;
-use temps_agent::images::FindError;
+use temps_agent::images::{FindError, FoundImage};
 use temps_agent::runtime::docker::ImageSource;
 use temps_core::model::Artifact;
 
@@ -16,8 +19,16 @@ async fn image(place: &Place, name: &str) -> Artifact {
     place.build(1, &[("Dockerfile", dockerfile.as_bytes()), ("text", name.as_bytes())]).await.expect("built")
 }
 
+/// The address of a registry that closes every connection.
+fn broken_registry() -> SocketAddr {
+    let listener = TcpListener::bind("127.0.0.1:0").expect("bound");
+    let address = listener.local_addr().expect("an address");
+    std::thread::spawn(move || listener.incoming().for_each(drop));
+    address
+}
+
 async fn tag(place: &mut Place, id: &str, tag: &str) -> String {
-    let repository = format!("stranger-{}", place.cluster);
+    let repository = format!("{}/stranger-{}", broken_registry(), place.cluster);
     let options = TagImageOptions { repo: Some(repository.clone()), tag: Some(tag.to_owned()) };
     place.docker.tag_image(id, Some(options)).await.expect("tagged");
     let name = format!("{repository}:{tag}");
@@ -36,7 +47,7 @@ async fn a_name_means_one_content_and_a_moved_name_another() {
         let images = place.images.clone();
         async move { images.find(&reference, pull).await }
     };
-    let meant = |image: &Artifact| Ok((id_of(image).to_owned(), None));
+    let meant = |image: &Artifact| Ok(FoundImage { id: id_of(image).to_owned(), named: true, warning: None });
     assert_eq!(found(name.clone(), false).await, meant(&old));
     let short = name.strip_suffix(":latest").expect("a tag").to_owned();
     assert_eq!(found(short, false).await, meant(&old));
@@ -45,13 +56,13 @@ async fn a_name_means_one_content_and_a_moved_name_another() {
     assert_eq!(found(bare, false).await, meant(&old));
 
     // No registry answers here: what this node has is meant, and that is said.
-    let (id, warning) = found(name.clone(), true).await.expect("found here");
+    let FoundImage { id, warning, .. } = found(name.clone(), true).await.expect("found here");
     let warning = warning.expect("a warning");
     assert_eq!(id, id_of(&old));
     assert!(warning.contains(&name) && warning.contains(&id), "{warning}");
 
     let options =
-        TagImageOptions { repo: name.split(':').next().map(str::to_owned), tag: Some("latest".into()) };
+        TagImageOptions { repo: name.strip_suffix(":latest").map(str::to_owned), tag: Some("latest".into()) };
     place.docker.tag_image(id_of(&new), Some(options)).await.expect("tagged");
     assert_eq!(place.images.find(&name, false).await, meant(&new));
     // What was stored by its content stays what it was.
@@ -104,4 +115,29 @@ async fn clean_up_takes_only_what_is_ours_and_not_needed() {
     assert!(!place.has(id_of(&used)).await && !place.has(id_of(&kept)).await);
     place.reopened().forget(&BTreeSet::new()).await;
     assert_eq!(place.labelled("dev.temps.cluster", &place.cluster).await, [id_of(&named)]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_image_of_a_release_has_no_name_that_can_be_guessed() {
+    let Some(place) = Place::new("the_image_of_a_release_has_no_name_that_can_be_guessed").await else {
+        return;
+    };
+    let built = image(&place, "private").await;
+    let (id, tag) = (id_of(&built), place.images.tag_of(&built.digest));
+    for length in [4, 12, 63] {
+        let prefix = &id["sha256:".len()..][..length];
+        assert!(place.images.find(prefix, false).await.is_err(), "{prefix} is the beginning of an id");
+    }
+    for reference in [id, &tag] {
+        assert!(!place.images.find(reference, false).await.expect("found").named, "{reference}");
+    }
+
+    // The tag of versions before 0.8 is replaced, and the image stays.
+    let (repository, old) = (format!("temps-{}", place.cluster), format!("n1-{}", &built.digest[..12]));
+    let options = TagImageOptions { repo: Some(repository.clone()), tag: Some(old.clone()) };
+    place.docker.tag_image(id, Some(options)).await.expect("tagged");
+    place.docker.remove_image(&tag, None::<RemoveImageOptions>, None).await.expect("untagged");
+    place.images.sweep(&BTreeSet::from([built.digest.clone()])).await.expect("swept");
+    assert!(place.has(id).await && place.has(&tag).await);
+    assert!(!place.has(&format!("{repository}:{old}")).await);
 }

@@ -121,7 +121,9 @@ impl Place {
         let dir = tempfile::tempdir().expect("a directory");
         let store = Arc::new(Store::open(dir.path().join("artifacts")).expect("opened"));
         let node = NodeId(1);
-        let images = Arc::new(Images::new(engine.clone(), store.clone(), &cluster, node));
+        let images = Arc::new(
+            Images::open(engine.clone(), store.clone(), dir.path(), &cluster, node).expect("opened"),
+        );
         let logs = dir.path().join("builds");
         let builder =
             DockerBuilder::new(engine, images.clone(), store.clone(), logs, &cluster, node).expect("opened");

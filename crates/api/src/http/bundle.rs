@@ -45,5 +45,5 @@ async fn store(
     limits::bundle(&digest, bytes)?;
     let content = body.into_data_stream().map_err(io::Error::other).boxed();
     let incoming = transfer::announced(&digest, bytes, content);
-    Ok(json(&bundles::take(&context, incoming).await?))
+    Ok(json(&bundles::take(&context, &caller, incoming).await?))
 }

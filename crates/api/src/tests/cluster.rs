@@ -163,6 +163,8 @@ impl Running {
             pushes: Arc::default(),
             builds: workshop.clone(),
             images: engine.clone(),
+            volumes: engine.clone(),
+            uploads: Arc::default(),
             sign_ins: Arc::default(),
             past: diary.clone(),
             edge: edge.subscribe(),

@@ -351,7 +351,7 @@ pub(super) struct Engine {
 impl Engine {
     pub(super) fn has(&self, id: &str, warning: &str) {
         let warning = Some(warning.to_owned()).filter(|warning| !warning.is_empty());
-        *self.says.lock().unwrap() = Some(Ok(Found { id: id.to_owned(), warning }));
+        *self.says.lock().unwrap() = Some(Ok(Found { id: id.to_owned(), named: Some(true), warning }));
     }
 
     pub(super) fn fails(&self, how: FindFailed) {
@@ -364,5 +364,12 @@ impl Images for Engine {
     async fn find(&self, reference: &str, pull: bool) -> Result<Found, FindFailed> {
         self.asked.lock().unwrap().push((reference.to_owned(), pull));
         self.says.lock().unwrap().clone().unwrap_or(Err(FindFailed::NoContainers))
+    }
+}
+
+#[async_trait]
+impl crate::parts::Volumes for Engine {
+    async fn of(&self, _: EnvironmentId) -> Option<Vec<String>> {
+        None
     }
 }

@@ -87,7 +87,7 @@ async fn only_nodes_with_the_keys_that_the_cluster_knows_are_answered() {
 async fn a_path_is_no_digest() {
     let cluster = Cluster::start(2).await;
     let mut client = Peers::new(&cluster.nodes[1].identity).bulk(NodeId(1), &cluster.nodes[0].address);
-    let request = FetchArtifactRequest { digest: "../../../../etc/passwd".to_owned(), offset: 0 };
+    let request = FetchArtifactRequest { digest: "../../../../etc/passwd".to_owned(), ..Default::default() };
     assert_eq!(client.fetch_artifact(request).await.unwrap_err().code(), Code::InvalidArgument);
 }
 
@@ -101,7 +101,7 @@ async fn a_node_reads_two_artifacts_at_a_time_and_the_third_waits_its_turn() {
     cluster.nodes[0].shelf.store(&name, large.len() as u64, content).await.unwrap();
     let address = &cluster.nodes[0].address;
     let open = async |node: usize| {
-        let request = FetchArtifactRequest { digest: name.clone(), offset: 0 };
+        let request = FetchArtifactRequest { digest: name.clone(), ..Default::default() };
         let mut client = Peers::new(&cluster.nodes[node].identity).bulk(NodeId(1), address);
         let mut chunks = client.fetch_artifact(request).await.unwrap().into_inner();
         // The announcement never waits.

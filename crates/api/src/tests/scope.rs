@@ -385,6 +385,7 @@ async fn a_refusal_says_where_one_may_do_what() {
 async fn a_project_that_is_not_there_yet_can_be_granted() {
     let stage = Stage::new().await;
     let client = stage.client("ci", within("new", Role::Deployer)).await;
+    super::cluster::put(&client, &super::cluster::digest("v1"), "v1").await.unwrap();
     let request = DeployRequest { project: "new".to_owned(), ..deploy_request("v1") };
     super::cluster::send(&client, request).await.unwrap();
 }

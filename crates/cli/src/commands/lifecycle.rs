@@ -5,8 +5,9 @@ use std::time::Duration;
 use serde_json::json;
 use temps_wire::client::Api;
 use temps_wire::proto::{
-    EnvironmentStatus, GetSettingsRequest, ListProjectsRequest, RedeployRequest, RemoveEnvironmentRequest,
-    RemoveProjectRequest, StartEnvironmentRequest, StatusRequest, StopEnvironmentRequest,
+    EnvironmentStatus, GetSettingsRequest, LifecycleChanged, ListProjectsRequest, RedeployRequest,
+    RemainingVolume, RemoveEnvironmentRequest, RemoveProjectRequest, StartEnvironmentRequest, StatusRequest,
+    StopEnvironmentRequest,
 };
 
 use super::Console;
@@ -60,7 +61,7 @@ pub struct Restart {
 #[command(
     after_help = "Running instances finish their requests first. Then releases, history, variables, settings and certificates\n\
     are deleted for good.\n\
-    Volumes stay on their machine: `docker volume ls` shows them there.\n\n\
+    Volumes stay on their node, and the command lists them. A new project of the same name gets empty ones.\n\n\
     Examples:\n  temps projects rm shop\n  temps projects rm shop -e staging"
 )]
 pub struct Remove {
@@ -154,7 +155,7 @@ pub(super) async fn remove(console: &mut Console, args: Remove) -> Result<Code, 
         false => console.screen.confirm(&question, agreed)?,
     }
     let client = console.client()?;
-    let no_change = match &environment {
+    let LifecycleChanged { no_change, volumes } = match &environment {
         Some(environment) => {
             let request =
                 RemoveEnvironmentRequest { project: project.clone(), environment: environment.clone() };
@@ -162,7 +163,7 @@ pub(super) async fn remove(console: &mut Console, args: Remove) -> Result<Code, 
                 let request = request.clone();
                 async move { api.remove_environment(request).await }
             };
-            client.call(call).await?.no_change
+            client.call(call).await?
         }
         None => {
             let request = RemoveProjectRequest { project: project.clone() };
@@ -170,7 +171,7 @@ pub(super) async fn remove(console: &mut Console, args: Remove) -> Result<Code, 
                 let request = request.clone();
                 async move { api.remove_project(request).await }
             };
-            client.call(call).await?.no_change
+            client.call(call).await?
         }
     };
     if going.iter().any(|e| !e.instances.is_empty()) {
@@ -180,12 +181,37 @@ pub(super) async fn remove(console: &mut Console, args: Remove) -> Result<Code, 
         tokio::time::sleep(LOOK).await;
     }
     if console.screen.is_json() {
-        let value = json!({ "project": project, "environment": environment, "removed": true, "no_change": no_change });
+        let volume =
+            |v: &RemainingVolume| json!({ "environment": v.environment, "node": v.node, "name": v.name });
+        let volumes: Vec<_> = volumes.iter().map(volume).collect();
+        let value = json!({
+            "project": project, "environment": environment, "removed": true, "no_change": no_change, "volumes": volumes,
+        });
         console.screen.object(&value)?;
     } else {
         console.screen.say(&format!("Removed {what}."))?;
+        if !volumes.is_empty() {
+            console
+                .screen
+                .say("These volumes keep their data until you run `docker volume rm NAME` on their node:")?;
+        }
+        for volume in &volumes {
+            console.screen.say(&escape(&remaining(&project, volume)))?;
+        }
     }
     Ok(Code::Live)
+}
+
+/// One line for a volume that stays.
+fn remaining(project: &str, volume: &RemainingVolume) -> String {
+    let RemainingVolume { environment, node, name } = volume;
+    match name {
+        Some(name) => format!("  {name} on {node}"),
+        None => format!(
+            "  those of {environment} on {node}, which cannot list them now; run there: docker volume ls \
+             -f label=dev.temps.project={project} -f label=dev.temps.environment={environment}"
+        ),
+    }
 }
 
 /// The question before something is removed, with all that would go.

@@ -205,7 +205,7 @@ impl NodeFetch {
     async fn fetch_from(&self, node: NodeId, digest: &str, offset: u64) -> io::Result<Chunks> {
         let address = self.ledger.state().nodes.get(&node).map(|n| n.control.clone());
         let address = address.ok_or_else(|| io::Error::other(format!("{node} is not in the cluster")))?;
-        let request = FetchArtifactRequest { digest: digest.to_owned(), offset };
+        let request = FetchArtifactRequest { digest: digest.to_owned(), offset, ..Default::default() };
         let mut client = self.peers.bulk(node, &address);
         let chunks = client.fetch_artifact(request).await.map_err(io::Error::other)?.into_inner();
         Ok(Box::pin(chunks.map_ok(|chunk| chunk.data).map_err(io::Error::other)))

@@ -1,4 +1,4 @@
-//! Images and build logs of this node, for the API.
+//! Images, volumes and build logs of this node, for the API.
 
 use std::sync::Arc;
 
@@ -6,10 +6,11 @@ use async_trait::async_trait;
 use futures_util::StreamExt;
 use futures_util::stream::BoxStream;
 use temps_agent::builder::BuildLogs;
-use temps_agent::images::{FindError, Images};
+use temps_agent::images::{FindError, FoundImage, Images};
 use temps_agent::logs::{LogLine, Source, Until};
+use temps_agent::runtime::docker::DockerRuntime;
 use temps_api::parts::{self, FindFailed, Found};
-use temps_core::model::DeploymentId;
+use temps_core::model::{DeploymentId, EnvironmentId};
 use temps_wire::proto::InstanceLogLine;
 
 /// The images of this node's engine.
@@ -27,7 +28,7 @@ impl ImageShelf {
 impl parts::Images for ImageShelf {
     async fn find(&self, reference: &str, pull: bool) -> Result<Found, FindFailed> {
         match self.images.find(reference, pull).await {
-            Ok((id, warning)) => Ok(Found { id, warning }),
+            Ok(FoundImage { id, named, warning }) => Ok(Found { id, named: Some(named), warning }),
             Err(why @ (FindError::NotFound(_) | FindError::NotAName(_))) => {
                 Err(FindFailed::NotFound(why.to_string()))
             }
@@ -43,6 +44,16 @@ pub(super) struct NoImages;
 impl parts::Images for NoImages {
     async fn find(&self, _: &str, _: bool) -> Result<Found, FindFailed> {
         Err(FindFailed::NoContainers)
+    }
+}
+
+/// The volumes of this node's engine. A node that runs local processes cannot list any.
+pub(super) struct EngineVolumes(pub(super) Option<Arc<DockerRuntime>>);
+
+#[async_trait]
+impl parts::Volumes for EngineVolumes {
+    async fn of(&self, environment: EnvironmentId) -> Option<Vec<String>> {
+        self.0.as_ref()?.volumes_of(environment).await.ok()
     }
 }
 

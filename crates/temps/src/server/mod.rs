@@ -26,7 +26,6 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
 use clap::Args;
-use temps_agent::images::Logins;
 use temps_agent::store::Store;
 use temps_agent::{Agent, AgentOptions};
 use temps_api::ApiContext;
@@ -273,8 +272,7 @@ impl Node {
         let pid_file = self.config.data_dir.join("edge.pid");
         let store = Arc::new(Store::open(self.config.data_dir.join("artifacts"))?);
         let running = {
-            let logins = Logins::of(Arc::clone(&ledger));
-            runtime::open(&self.config, &self.identity, &self.runtime, &store, logins).await?
+            runtime::open(&self.config, &self.identity, &self.runtime, &store, Arc::clone(&ledger)).await?
         };
         let hands = Arc::clone(&running.runtime);
         let agent = Agent::new(AgentOptions {
@@ -306,6 +304,8 @@ impl Node {
             pushes: Arc::default(),
             builds: running.builds,
             images: running.images,
+            volumes: running.volumes,
+            uploads: Arc::default(),
             past: Arc::new(PastShelf::new(Arc::clone(&history))),
             sign_ins: Arc::default(),
             edge: link.reports(),

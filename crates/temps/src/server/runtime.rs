@@ -13,7 +13,7 @@ use std::sync::Arc;
 use anyhow::{Context, Result, bail};
 use temps_agent::build::Build;
 use temps_agent::builder::DockerBuilder;
-use temps_agent::images::{Images, Logins};
+use temps_agent::images::Images;
 use temps_agent::runtime::docker::{DockerOptions, DockerRuntime, Engine, Holders};
 use temps_agent::runtime::process::{ProcessOptions, ProcessRuntime};
 use temps_agent::runtime::{Condition, Runtime};
@@ -22,9 +22,10 @@ use temps_api::parts;
 use temps_core::model::{NodeId, RuntimeKind};
 use temps_edge::EdgeConfig;
 use temps_identity::NodeIdentity;
+use temps_ledger::Ledger;
 use tracing::{info, warn};
 
-use super::containers::{BuildShelf, ImageShelf, NoBuilds, NoImages};
+use super::containers::{BuildShelf, EngineVolumes, ImageShelf, NoBuilds, NoImages};
 use super::{files, supervisor};
 use crate::config::{self, Config, RuntimeChoice};
 
@@ -33,6 +34,7 @@ pub(super) struct Running {
     pub(super) runtime: Arc<dyn Runtime>,
     pub(super) builder: Option<Arc<dyn Build>>,
     pub(super) images: Arc<dyn parts::Images>,
+    pub(super) volumes: Arc<dyn parts::Volumes>,
     pub(super) builds: Arc<dyn parts::BuildLogs>,
     /// Places whose disks deployments fill.
     pub(super) disks: Vec<PathBuf>,
@@ -60,10 +62,17 @@ pub(super) async fn open(
     identity: &NodeIdentity,
     choice: &Choice,
     store: &Arc<Store>,
-    logins: Logins,
+    ledger: Arc<dyn Ledger>,
 ) -> Result<Running> {
     let (kind, engine) = (choice.kind, Arc::clone(&choice.engine));
-    let opening = Opening { config, engine, cluster: cluster(identity)?, node: identity.node, store, logins };
+    let opening = Opening {
+        config,
+        engine,
+        cluster: cluster(identity)?,
+        node: identity.node,
+        store,
+        ledger: Some(ledger),
+    };
     if let Some(before) = choice.before.filter(|before| *before != kind) {
         opening.clear(before).await.with_context(|| {
             format!(
@@ -96,8 +105,8 @@ pub(super) async fn end_all(
     store: &Arc<Store>,
 ) -> Result<()> {
     let (kind, engine) = (choice.kind, Arc::clone(&choice.engine));
-    let (cluster, logins) = (cluster(identity)?, Logins::default());
-    let opening = Opening { config, engine, cluster, node: identity.node, store, logins };
+    let cluster = cluster(identity)?;
+    let opening = Opening { config, engine, cluster, node: identity.node, store, ledger: None };
     opening.clear(kind).await
 }
 
@@ -109,12 +118,12 @@ pub(crate) async fn clean_up(path: &Path, is_trial: bool) -> Result<()> {
     let choice = choose(&config).await?;
     let store = Arc::new(Store::open(config.data_dir.join("artifacts"))?);
     end_all(&config, &identity, &choice, &store).await?;
-    let (kind, engine, logins) = (choice.kind, Arc::clone(&choice.engine), Logins::default());
+    let (kind, engine) = (choice.kind, Arc::clone(&choice.engine));
     if kind == RuntimeKind::Docker && is_trial {
         let cluster = cluster(&identity)?;
         let opening =
-            Opening { config: &config, engine, cluster, node: identity.node, store: &store, logins };
-        let images = opening.images();
+            Opening { config: &config, engine, cluster, node: identity.node, store: &store, ledger: None };
+        let images = opening.images()?;
         images.sweep(&BTreeSet::new()).await?;
         opening.containers(&images)?.delete_volumes().await?;
     }
@@ -198,7 +207,7 @@ struct Opening<'a> {
     cluster: String,
     node: NodeId,
     store: &'a Arc<Store>,
-    logins: Logins,
+    ledger: Option<Arc<dyn Ledger>>,
 }
 
 impl Opening<'_> {
@@ -209,11 +218,12 @@ impl Opening<'_> {
                 runtime: Arc::new(self.processes()?),
                 builder: None,
                 images: Arc::new(NoImages),
+                volumes: Arc::new(EngineVolumes(None)),
                 builds: Arc::new(NoBuilds),
                 disks: vec![data],
             }),
             RuntimeKind::Docker => {
-                let images = self.images();
+                let images = self.images()?;
                 let builder = DockerBuilder::new(
                     Arc::clone(&self.engine),
                     Arc::clone(&images),
@@ -224,8 +234,10 @@ impl Opening<'_> {
                 )?;
                 let builds = Arc::new(BuildShelf::new(builder.logs()));
                 let disks = std::iter::once(data).chain(images.places().await.iter().cloned()).collect();
+                let runtime = Arc::new(self.containers(&images)?);
                 Ok(Running {
-                    runtime: Arc::new(self.containers(&images)?),
+                    volumes: Arc::new(EngineVolumes(Some(Arc::clone(&runtime)))),
+                    runtime,
                     builder: Some(Arc::new(builder)),
                     images: Arc::new(ImageShelf::new(images)),
                     builds,
@@ -243,9 +255,10 @@ impl Opening<'_> {
         })?)
     }
 
-    fn images(&self) -> Arc<Images> {
-        let images = Images::new(Arc::clone(&self.engine), Arc::clone(self.store), &self.cluster, self.node);
-        Arc::new(images.with_logins(self.logins.clone()))
+    fn images(&self) -> Result<Arc<Images>> {
+        let (engine, store) = (Arc::clone(&self.engine), Arc::clone(self.store));
+        let images = Images::open(engine, store, &self.config.data_dir, &self.cluster, self.node)?;
+        Ok(Arc::new(images.with_ledger(self.ledger.clone())))
     }
 
     fn containers(&self, images: &Arc<Images>) -> Result<DockerRuntime> {
@@ -265,7 +278,7 @@ impl Opening<'_> {
     async fn clear(&self, kind: RuntimeKind) -> Result<()> {
         let runtime: Arc<dyn Runtime> = match kind {
             RuntimeKind::Process => Arc::new(self.processes()?),
-            RuntimeKind::Docker => Arc::new(self.containers(&self.images())?),
+            RuntimeKind::Docker => Arc::new(self.containers(&self.images()?)?),
         };
         let found = runtime.list().await?;
         if !found.is_empty() {

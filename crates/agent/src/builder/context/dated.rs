@@ -13,6 +13,8 @@ const BLOCK: usize = 512;
 /// Where a head says that more of a sparse file's map follows, and where that says it.
 const MORE: (usize, usize) = (482, 504);
 
+/// The most that is held in memory for one entry, in bytes.
+const HEAD_MAX: usize = 4 << 20;
 /// The largest Dockerfile that is changed, in bytes.
 const DOCKERFILE_MAX: u64 = 1 << 20;
 
@@ -55,7 +57,11 @@ impl<R: Read> Dated<R> {
         header.set_cksum();
         self.head.splice(..BLOCK, header.as_bytes().iter().copied());
         let kind = header.entry_type();
-        self.content = if has_content(kind) { size.next_multiple_of(BLOCK as u64) } else { 0 };
+        self.content = if has_content(kind) {
+            size.checked_next_multiple_of(BLOCK as u64).unwrap_or(u64::MAX)
+        } else {
+            0
+        };
         let path = header.path().ok().map(|path| path.to_string_lossy().trim_start_matches("./").to_owned());
         if self.plain.is_some() && path == self.plain && self.content <= DOCKERFILE_MAX {
             let before = self.head.len();
@@ -65,6 +71,9 @@ impl<R: Read> Dated<R> {
         }
         let mut more = kind == EntryType::GNUSparse && block[MORE.0] != 0;
         while more {
+            if self.head.len() > HEAD_MAX {
+                return Err(io::Error::other("the map of a sparse file is too long"));
+            }
             more = self.fill(&mut block)? && block[MORE.1] != 0;
         }
         Ok(())

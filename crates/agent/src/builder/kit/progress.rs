@@ -8,6 +8,7 @@ use base64::engine::general_purpose::STANDARD;
 use prost::Message;
 
 use super::super::log::BuildLog;
+use crate::images::is_internal;
 
 /// How the name of what the engine does for itself begins.
 const INTERNAL: &str = "[internal] ";
@@ -61,10 +62,16 @@ pub(super) struct Progress {
 }
 
 impl Progress {
-    /// Takes one message, as base64.
-    pub(super) fn take(&mut self, text: &str, log: &mut BuildLog) {
+    /// Takes one message, as base64. Fails if a step uses the image of a release: that may be any project's. BuildKit announces
+    /// such a step, with all arguments expanded, before anything reads from the image.
+    pub(super) fn take(&mut self, text: &str, log: &mut BuildLog) -> Result<(), String> {
         let message = STANDARD.decode(text).ok().and_then(|bytes| Status::decode(&*bytes).ok());
-        let Some(message) = message else { return };
+        let Some(message) = message else { return Ok(()) };
+        if message.steps.iter().filter_map(|step| image_in(&step.name)).any(is_internal) {
+            return Err("the Dockerfile uses an image that Temps keeps for a release; use an image from a registry, or one \
+                        that an operator has tagged"
+                .to_owned());
+        }
         for step in message.steps {
             self.step(step, log);
         }
@@ -77,6 +84,7 @@ impl Progress {
             }
             log.pass(&output.text);
         }
+        Ok(())
     }
 
     fn step(&mut self, step: Step, log: &mut BuildLog) {
@@ -106,6 +114,11 @@ impl Progress {
 fn instruction(name: &str) -> &str {
     let behind = name.strip_prefix('[').and_then(|rest| rest.split_once("] "));
     behind.map_or(name, |(_, instruction)| instruction)
+}
+
+/// The image that a step resolves or reads, also for `COPY --from` and `RUN --mount`.
+fn image_in(name: &str) -> Option<&str> {
+    ["FROM ", "load metadata for ", FRONTEND].iter().find_map(|words| instruction(name).strip_prefix(words))
 }
 
 #[cfg(test)]

@@ -63,11 +63,6 @@ impl Owner {
         format!("temps-{}-{}-{environment}-{name}", self.cluster, self.node)
     }
 
-    /// The name of a volume.
-    pub(super) fn volume(&self, project: &str, environment: &str, name: &str) -> String {
-        format!("temps-{}-{project}-{environment}-{name}", self.cluster)
-    }
-
     /// The instance that labels name, where they are ours. An image that was made from one of our
     /// containers has its labels too, so the name of the container must fit.
     pub(super) fn instance(&self, name: &str, labels: &HashMap<String, String>) -> Option<InstanceId> {

@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use bollard::models::{
-    ContainerCreateBody, HostConfig, HostConfigLogConfig, ImageConfig, Mount, MountType, ResourcesUlimits,
+    ContainerCreateBody, HostConfig, HostConfigLogConfig, ImageConfig, Mount, ResourcesUlimits,
     RestartPolicy, RestartPolicyNameEnum,
 };
 use temps_core::model::{ContainerOptions, DEFAULT_PORT, USUAL_CAPABILITIES};
@@ -15,6 +15,7 @@ use super::container::{
     CLUSTER, DIGEST, ENVIRONMENT, GRACE, INSTANCE, NODE, Owner, PORT, PREVIEW, PROCESS, PROJECT, RELEASE,
 };
 use super::entry::{entry, has_init};
+use super::place::Shared;
 use super::words::{stays, words};
 use crate::runtime::{Job, UNBUFFERED};
 
@@ -66,7 +67,7 @@ pub(super) fn container(
     owner: &Owner,
     job: &Job,
     image: &str,
-    network: &str,
+    shared: Shared,
     config: &ImageConfig,
     secrets: Option<Mount>,
 ) -> ContainerCreateBody {
@@ -89,8 +90,8 @@ pub(super) fn container(
         // For an engine that stops, and for people who use its own stop.
         stop_timeout: Some(i64::try_from(stop_seconds).unwrap_or(i64::MAX)),
         host_config: Some(HostConfig {
-            network_mode: Some(network.to_owned()),
-            mounts: Some(mounts(owner, job).chain(secrets).collect()),
+            network_mode: Some(shared.network),
+            mounts: Some(shared.volumes.into_iter().chain(secrets).collect()),
             memory: work.process.memory.map(signed),
             // The same number: no swap beyond the memory.
             memory_swap: work.process.memory.map(signed),
@@ -154,16 +155,6 @@ fn ulimits(options: &ContainerOptions) -> Vec<ResourcesUlimits> {
         hard: Some(signed(*value)),
     };
     options.ulimits.iter().map(limit).collect()
-}
-
-fn mounts(owner: &Owner, job: &Job) -> impl Iterator<Item = Mount> {
-    let work = &job.work;
-    work.volumes.iter().map(|(name, target)| Mount {
-        typ: Some(MountType::VOLUME),
-        source: Some(owner.volume(&work.project, &work.environment, name)),
-        target: Some(target.clone()),
-        ..Mount::default()
-    })
 }
 
 /// What is set beside the image's own variables.

@@ -141,9 +141,9 @@ async fn make(
     let config = start::image_config(runtime, image).await.map_err(|why| why.to_string())?;
     // A network that is about to be used must not be removed as the last container leaves it.
     let _places = runtime.places.read().await;
-    let network = place::prepare(runtime, job).await.map_err(told)?;
+    let shared = place::prepare(runtime, job).await.map_err(told)?;
     let secrets = runtime.secrets.write(files, &job.work.files).map_err(|why| why.to_string())?;
-    let instance = create::container(&runtime.owner, job, image, &network, &config, secrets);
+    let instance = create::container(&runtime.owner, job, image, shared, &config, secrets);
     let mut labels = instance.labels.unwrap_or_default();
     labels.remove(INSTANCE);
     labels.insert(COMMAND.to_owned(), runtime.start.clone());

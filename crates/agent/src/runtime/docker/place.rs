@@ -1,21 +1,24 @@
 //! What containers of an environment share: their network and their volumes.
 //!
-//! A network is removed with the last container that was in it. Volumes stay, but for those of previews.
+//! A network is removed with the last container that was in it.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::HashMap;
 
-use bollard::models::{
-    ContainerSummary, Ipam, IpamConfig, Network, NetworkCreateRequest, VolumeCreateRequest,
-};
-use bollard::query_parameters::{
-    ListContainersOptionsBuilder, ListNetworksOptionsBuilder, ListVolumesOptionsBuilder, RemoveVolumeOptions,
-};
+use bollard::models::{ContainerSummary, Ipam, IpamConfig, Mount, Network, NetworkCreateRequest};
+use bollard::query_parameters::{ListContainersOptionsBuilder, ListNetworksOptionsBuilder};
 
-use super::container::{CLUSTER, ENVIRONMENT, NAME, NODE, Owner, PREVIEW, PROJECT};
-use super::create::{labels, volume_labels};
+use super::container::{CLUSTER, ENVIRONMENT, NAME, NODE, Owner, PROJECT};
+use super::create::labels;
 use super::engine::{Engine, EngineError, QUICK, WORK};
 use super::{DockerRuntime, holders, subnet};
 use crate::runtime::Job;
+
+/// What a container shares with the others of its environment.
+pub(super) struct Shared {
+    /// The id of the network.
+    pub(super) network: String,
+    pub(super) volumes: Vec<Mount>,
+}
 
 /// Names of a project and of its environment.
 type Of<'a> = (&'a str, &'a str);
@@ -47,8 +50,8 @@ async fn network(engine: &Engine, owner: &Owner, of: Of<'_>) -> Result<String, E
     })
 }
 
-/// Makes what an instance shares with others of its environment, and answers the id of its network.
-pub(super) async fn prepare(runtime: &DockerRuntime, job: &Job) -> Result<String, EngineError> {
+/// Makes what an instance shares with others of its environment.
+pub(super) async fn prepare(runtime: &DockerRuntime, job: &Job) -> Result<Shared, EngineError> {
     let work = &job.work;
     let network = {
         // One at a time, because the engine lets two networks have one name.
@@ -57,8 +60,7 @@ pub(super) async fn prepare(runtime: &DockerRuntime, job: &Job) -> Result<String
         holders::hold(runtime, &network, work).await?;
         network
     };
-    volumes(&runtime.engine, &runtime.owner, job).await?;
-    Ok(network)
+    Ok(Shared { network, volumes: runtime.volumes.mounts(job).await? })
 }
 
 /// Creates the network, with addresses of this subnet or of the engine's choice.
@@ -183,52 +185,4 @@ async fn remove(engine: &Engine, id: &str) {
     if let Err(error) = engine.ask(WORK, |docker| async move { docker.remove_network(id).await }).await {
         tracing::debug!(network = id, %error, "network not removed");
     }
-}
-
-/// Removes the volumes of previews that are not among these, by project and environment.
-pub(super) async fn forget_previews(
-    engine: &Engine,
-    owner: &Owner,
-    kept: &BTreeSet<(String, String)>,
-) -> Result<(), EngineError> {
-    remove_volumes(engine, owner, &[format!("{PREVIEW}=1")], kept).await
-}
-
-/// Removes the volumes of a cluster with these labels, but for those of these projects and environments.
-pub(super) async fn remove_volumes(
-    engine: &Engine,
-    owner: &Owner,
-    labels: &[String],
-    kept: &BTreeSet<(String, String)>,
-) -> Result<(), EngineError> {
-    let wanted = [&[format!("{CLUSTER}={}", owner.cluster)], labels].concat();
-    let filters = HashMap::from([("label", wanted)]);
-    let options = ListVolumesOptionsBuilder::new().filters(&filters).build();
-    let found = engine.ask(QUICK, |docker| async move { docker.list_volumes(Some(options)).await }).await?;
-    for volume in found.volumes.unwrap_or_default() {
-        let of = |label: &str| volume.labels.get(label).cloned().unwrap_or_default();
-        if kept.contains(&(of(PROJECT), of(ENVIRONMENT))) {
-            continue;
-        }
-        let name = volume.name.as_str();
-        tracing::info!(volume = name, "a volume that nothing needs any more is deleted");
-        engine
-            .ask(WORK, |docker| async move { docker.remove_volume(name, None::<RemoveVolumeOptions>).await })
-            .await?;
-    }
-    Ok(())
-}
-
-/// Creates the volumes that do not exist yet.
-async fn volumes(engine: &Engine, owner: &Owner, job: &Job) -> Result<(), EngineError> {
-    let work = &job.work;
-    for name in work.volumes.keys() {
-        let request = VolumeCreateRequest {
-            name: Some(owner.volume(&work.project, &work.environment, name)),
-            labels: Some(volume_labels(owner, job)),
-            ..VolumeCreateRequest::default()
-        };
-        engine.ask(WORK, |docker| async move { docker.create_volume(request).await }).await?;
-    }
-    Ok(())
 }

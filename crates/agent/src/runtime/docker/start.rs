@@ -13,7 +13,7 @@ use super::container::{Container, State};
 use super::create;
 use super::engine::{EngineError, QUICK, WORK};
 use super::marks::{Marks, Record};
-use super::{given_files, place, volumes};
+use super::{given_files, place, volume_user};
 use crate::runtime::{Job, Running, StartError};
 
 /// How often what is in the way is cleared before it counts as a failure.
@@ -110,9 +110,9 @@ async fn make(runtime: &DockerRuntime, job: &Job, marks: &Marks, name: &str) -> 
 
     // A network that is about to be used must not be removed as the last container leaves it.
     let _places = runtime.places.read().await;
-    let network = place::prepare(runtime, job).await?;
+    let shared = place::prepare(runtime, job).await?;
     let secrets = runtime.secrets.write(name, &work.files)?;
-    let body = create::container(&runtime.owner, job, image, &network, &config, secrets);
+    let body = create::container(&runtime.owner, job, image, shared, &config, secrets);
     let options = CreateContainerOptionsBuilder::new().name(name).build();
     let creating =
         runtime.engine.ask(WORK, |docker| async move { docker.create_container(Some(options), body).await });
@@ -123,7 +123,7 @@ async fn make(runtime: &DockerRuntime, job: &Job, marks: &Marks, name: &str) -> 
     let container = id.as_str();
     given_files::put(&runtime.engine, container, &work.given).await?;
     let user = work.process.container.user.as_deref().or(config.user.as_deref()).unwrap_or_default();
-    match volumes::hand_over(&runtime.engine, container, user, work.volumes.values()).await {
+    match volume_user::hand_over(&runtime.engine, container, user, work.volumes.values()).await {
         Ok(()) => {}
         Err(error @ EngineError::Away { .. }) => return Err(error.into()),
         // It can do without, unless it wants to write there.

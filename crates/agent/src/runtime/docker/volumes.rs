@@ -1,152 +1,211 @@
-//! Whose a new volume is.
+//! The volumes of environments: their names, their owners, and their removal with a preview.
 //!
-//! The engine gives a volume to root unless the image has that directory, and an application that runs as a user
-//! of its own could not write to it. So a volume without any content is given to the image's user before the
-//! application starts. What somebody has written stays as it is.
+//! A volume is named `temps-<cluster>-<project>.<environment>.<volume>.<environment id>`. Names cannot contain a dot and ids are
+//! never reused, so no other environment can arrive at that name, not even a later one with the same names. Volumes that were
+//! created before version 0.8 keep their ambiguous names: see [`legacy`].
 
-use std::io::Read;
+mod legacy;
 
-use bollard::query_parameters::{DownloadFromContainerOptionsBuilder, UploadToContainerOptionsBuilder};
-use bytes::Bytes;
-use futures_util::TryStreamExt;
-use tar::{Archive, Builder, EntryType, Header};
+use std::collections::HashMap;
+use std::io;
+use std::path::Path;
+use std::sync::Arc;
 
-use super::engine::{Engine, EngineError, WORK};
+use bollard::models::{Mount, MountType, Volume, VolumeCreateRequest};
+use bollard::query_parameters::{ListVolumesOptionsBuilder, RemoveVolumeOptions};
+use temps_core::model::{ClusterState, EnvironmentId};
 
-/// So much of an archive tells whether a directory has content, in bytes.
-const BEGINNING: usize = 16 * 1024;
-/// Longer lists of users are not looked through, in bytes.
-const USERS_MAX: usize = 4 * 1024 * 1024;
-/// Everybody of root's group may write, too: an application of an earlier release may run as root, and without
-/// capabilities root has no other right.
-const MODE: u32 = 0o775;
+use self::legacy::Claims;
+use super::container::{CLUSTER, ENVIRONMENT, Owner, PREVIEW, PROJECT};
+use super::create::volume_labels;
+use super::engine::{Engine, EngineError, QUICK, WORK};
+use crate::runtime::Job;
 
-/// Gives the volumes of a container that was not started yet to the user that it runs as, by name or number.
-pub(super) async fn hand_over(
-    engine: &Engine,
-    container: &str,
-    user: &str,
-    targets: impl Iterator<Item = &String>,
-) -> Result<(), EngineError> {
-    let name = user.split(':').next().unwrap_or_default();
-    if matches!(name, "" | "0" | "root") {
-        return Ok(());
-    }
-    let mut number = name.parse::<u64>().ok();
-    for target in targets {
-        let beginning = read(engine, container, target, BEGINNING).await?;
-        if !is_new(&beginning) {
-            continue;
-        }
-        if number.is_none() {
-            number = user_number(&read(engine, container, "/etc/passwd", USERS_MAX).await?, name);
-        }
-        // The engine says itself that there is no such user.
-        let Some(number) = number else { return Ok(()) };
-        give(engine, container, target, number).await?;
-    }
-    Ok(())
+/// This cluster's volumes in the engine.
+pub(super) struct Volumes {
+    engine: Arc<Engine>,
+    owner: Owner,
+    claims: Claims,
 }
 
-/// What is at a path of a container, as the beginning of an archive.
-async fn read(engine: &Engine, container: &str, path: &str, most: usize) -> Result<Vec<u8>, EngineError> {
-    let options = DownloadFromContainerOptionsBuilder::new().path(path).build();
-    let reading = engine.ask(WORK, |docker| async move {
-        let mut all = Vec::new();
-        let mut parts = docker.download_from_container(container, Some(options));
-        while let Some(part) = parts.try_next().await? {
-            all.extend_from_slice(&part);
-            if all.len() >= most {
-                break;
+/// An environment that may own a volume.
+#[derive(Clone, Copy, Debug)]
+struct Tenant<'a> {
+    id: EnvironmentId,
+    project: &'a str,
+    environment: &'a str,
+    preview: bool,
+}
+
+impl Volumes {
+    /// `data` is the data directory of the node.
+    pub(super) fn open(engine: Arc<Engine>, owner: Owner, data: &Path) -> io::Result<Self> {
+        Ok(Self { engine, owner, claims: Claims::open(data.join("volume-owners.json"))? })
+    }
+
+    /// The mounts of a job's volumes. Creates those that do not exist yet.
+    pub(super) async fn mounts(&self, job: &Job) -> Result<Vec<Mount>, EngineError> {
+        let mut mounts = Vec::new();
+        for (volume, target) in &job.work.volumes {
+            mounts.push(Mount {
+                typ: Some(MountType::VOLUME),
+                source: Some(self.ensure(job, volume).await?),
+                target: Some(target.clone()),
+                ..Mount::default()
+            });
+        }
+        Ok(mounts)
+    }
+
+    /// The names of an environment's volumes, including those that its current release does not mount.
+    pub(super) async fn of(&self, environment: EnvironmentId) -> Result<Vec<String>, EngineError> {
+        let mut names: Vec<_> = self.list().await?.into_iter().map(|volume| volume.name).collect();
+        names.retain(|name| environment_in(name).or_else(|| self.claims.owner(name)) == Some(environment));
+        names.sort();
+        Ok(names)
+    }
+
+    /// Records the owners of legacy volumes, and deletes the volumes of removed previews.
+    pub(super) async fn tidy(&self, state: &ClusterState) -> Result<(), EngineError> {
+        let volumes = self.list().await?;
+        let legacy: Vec<_> = volumes.iter().filter(|volume| environment_in(&volume.name).is_none()).collect();
+        self.claims.update(&legacy, state, &self.owner).map_err(unrecorded)?;
+        // An environment with a higher id was created after this state.
+        let is_removed =
+            |id: EnvironmentId| id.0 <= state.last.environment && !state.environments.contains_key(&id);
+        let mut outcome = Ok(());
+        for volume in volumes.iter().filter(|volume| self.is_ours(volume) && is_preview(volume)) {
+            let is_unused = match environment_in(&volume.name) {
+                Some(id) => is_removed(id),
+                None => self.claims.is_disposable(&volume.name, is_removed),
+            };
+            if is_unused {
+                // One that is still in use must not keep the others.
+                outcome = outcome.and(self.delete(&volume.name).await);
             }
         }
-        Ok(all)
-    });
-    match reading.await {
-        Err(EngineError::Missing(_)) => Ok(Vec::new()),
-        other => other,
-    }
-}
-
-/// Whether that is a directory of root with nothing in it.
-fn is_new(archive: &[u8]) -> bool {
-    let mut archive = Archive::new(archive);
-    let Ok(mut entries) = archive.entries() else { return false };
-    let is_roots = |header: &Header| header.entry_type().is_dir() && header.uid().is_ok_and(|uid| uid == 0);
-    let root = entries.next().is_some_and(|root| root.is_ok_and(|root| is_roots(root.header())));
-    root && entries.next().is_none()
-}
-
-/// The number of a user in an archive that has the list of users.
-fn user_number(archive: &[u8], name: &str) -> Option<u64> {
-    let mut archive = Archive::new(archive);
-    let mut users = String::new();
-    archive.entries().ok()?.next()?.ok()?.read_to_string(&mut users).ok()?;
-    let mut lines = users.lines().map(|line| line.split(':'));
-    lines.find_map(|mut fields| (fields.next()? == name).then(|| fields.nth(1)?.parse().ok()).flatten())
-}
-
-async fn give(engine: &Engine, container: &str, target: &str, user: u64) -> Result<(), EngineError> {
-    let Some((parent, name)) = target.trim_end_matches('/').rsplit_once('/') else { return Ok(()) };
-    let refused = |error: std::io::Error| EngineError::Refused(error.to_string());
-    let archive = directory(name, user).map_err(refused)?;
-    let parent = if parent.is_empty() { "/" } else { parent };
-    let options = UploadToContainerOptionsBuilder::new().path(parent).build();
-    let giving = engine.ask(WORK, |docker| async move {
-        docker.upload_to_container(container, Some(options), bollard::body_full(archive)).await
-    });
-    giving.await
-}
-
-/// An archive of one empty directory.
-fn directory(name: &str, user: u64) -> std::io::Result<Bytes> {
-    let mut header = Header::new_gnu();
-    header.set_entry_type(EntryType::Directory);
-    header.set_mode(MODE);
-    header.set_uid(user);
-    header.set_gid(0);
-    header.set_mtime(temps_ledger::wall() / 1000);
-    header.set_size(0);
-    let mut archive = Builder::new(Vec::new());
-    archive.append_data(&mut header, format!("{name}/"), std::io::empty())?;
-    Ok(archive.into_inner()?.into())
-}
-
-#[cfg(test)]
-mod tests {
-    use tar::{Builder, Header};
-
-    use super::{directory, is_new, user_number};
-
-    fn file(name: &str, content: &str) -> Vec<u8> {
-        let mut header = Header::new_gnu();
-        header.set_size(content.len() as u64);
-        header.set_mode(0o644);
-        let mut archive = Builder::new(Vec::new());
-        archive.append_data(&mut header, name, content.as_bytes()).expect("appended");
-        archive.into_inner().expect("finished")
+        outcome
     }
 
-    #[test]
-    fn only_what_is_empty_and_of_root_is_new() {
-        assert!(is_new(&directory("data", 0).expect("packed")));
-        assert!(!is_new(&directory("data", 1000).expect("packed")));
-        assert!(!is_new(&file("data", "x")) && !is_new(b"") && !is_new(&[7; 600]));
-        // The end of the one archive is cut off, so that the other belongs to it.
-        let mut full = directory("data", 0).expect("packed")[..512].to_vec();
-        full.extend(file("data/page", "x"));
-        assert!(!is_new(&full));
-    }
-
-    #[test]
-    fn a_user_has_the_number_of_the_list() {
-        let users =
-            file("passwd", "root:x:0:0:root:/root:/bin/sh\nweb:x:1000:1001::/:/bin/sh\nodd\nbad:x:y:1\n");
-        for (name, number) in
-            [("web", Some(1000)), ("root", Some(0)), ("odd", None), ("bad", None), ("we", None)]
-        {
-            assert_eq!(user_number(&users, name), number, "{name}");
+    /// Deletes all volumes that this cluster created.
+    pub(super) async fn delete_all(&self) -> Result<(), EngineError> {
+        for volume in self.list().await?.iter().filter(|volume| self.is_ours(volume)) {
+            self.delete(&volume.name).await?;
         }
-        assert_eq!(user_number(b"", "web"), None);
+        Ok(())
     }
+
+    /// The engine's name for one of a job's volumes, which exists afterwards.
+    async fn ensure(&self, job: &Job, volume: &str) -> Result<String, EngineError> {
+        let work = &job.work;
+        let tenant = Tenant {
+            id: work.instance.environment,
+            project: &work.project,
+            environment: &work.environment,
+            preview: work.preview,
+        };
+        let name = tenant.volume(&self.owner, volume);
+        if let Some(found) = self.inspect(&name).await? {
+            if is_labelled(&found) && !tenant.is_named_by(&found) {
+                return Err(EngineError::Refused(format!(
+                    "the volume {name} exists and its labels name another owner: remove it"
+                )));
+            }
+            return Ok(name);
+        }
+        if let Some(found) = self.inspect(&legacy::name(&self.owner, tenant, volume)).await? {
+            if self.claims.claim(&found, tenant).map_err(unrecorded)? {
+                return Ok(found.name);
+            }
+            tracing::warn!(
+                project = tenant.project,
+                environment = tenant.environment,
+                existing = found.name,
+                created = name,
+                "the existing volume belongs to another or a removed environment; this one gets an empty volume"
+            );
+        }
+        let request = VolumeCreateRequest {
+            name: Some(name.clone()),
+            labels: Some(volume_labels(&self.owner, job)),
+            ..VolumeCreateRequest::default()
+        };
+        self.engine.ask(WORK, |docker| async move { docker.create_volume(request).await }).await?;
+        Ok(name)
+    }
+
+    async fn inspect(&self, name: &str) -> Result<Option<Volume>, EngineError> {
+        match self.engine.ask(QUICK, |docker| async move { docker.inspect_volume(name).await }).await {
+            Ok(volume) => Ok(Some(volume)),
+            Err(EngineError::Missing(_)) => Ok(None),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Volumes with a name of this cluster, whoever created them.
+    async fn list(&self) -> Result<Vec<Volume>, EngineError> {
+        let prefix = prefix(&self.owner);
+        let filters = HashMap::from([("name", vec![prefix.as_str()])]);
+        let options = ListVolumesOptionsBuilder::new().filters(&filters).build();
+        let found = self.engine.ask(QUICK, |docker| async move { docker.list_volumes(Some(options)).await });
+        let mut volumes = found.await?.volumes.unwrap_or_default();
+        // The filter also matches in the middle of a name.
+        volumes.retain(|volume| volume.name.starts_with(&prefix));
+        Ok(volumes)
+    }
+
+    async fn delete(&self, name: &str) -> Result<(), EngineError> {
+        tracing::info!(volume = name, "a volume that nothing needs any more is deleted");
+        let removing = self
+            .engine
+            .ask(WORK, |docker| async move { docker.remove_volume(name, None::<RemoveVolumeOptions>).await });
+        match removing.await {
+            Ok(()) | Err(EngineError::Missing(_)) => Ok(()),
+            Err(error) => Err(error),
+        }
+    }
+
+    fn is_ours(&self, volume: &Volume) -> bool {
+        label(volume, CLUSTER) == self.owner.cluster
+    }
+}
+
+impl Tenant<'_> {
+    /// The name of a new volume.
+    fn volume(self, owner: &Owner, volume: &str) -> String {
+        format!("{}{}.{}.{volume}.{}", prefix(owner), self.project, self.environment, self.id)
+    }
+
+    /// Whether a volume's labels name this environment. A preview never owns what a regular environment created.
+    fn is_named_by(self, volume: &Volume) -> bool {
+        label(volume, PROJECT) == self.project
+            && label(volume, ENVIRONMENT) == self.environment
+            && (is_preview(volume) || !self.preview)
+    }
+}
+
+fn prefix(owner: &Owner) -> String {
+    format!("temps-{}-", owner.cluster)
+}
+
+/// The environment id at the end of a volume's name; `None` for a legacy name.
+fn environment_in(name: &str) -> Option<EnvironmentId> {
+    name.rsplit_once(".e")?.1.parse().ok().map(EnvironmentId)
+}
+
+fn label<'a>(volume: &'a Volume, name: &str) -> &'a str {
+    volume.labels.get(name).map_or("", String::as_str)
+}
+
+/// A volume without labels was created by an operator, for example to restore data.
+fn is_labelled(volume: &Volume) -> bool {
+    volume.labels.contains_key(PROJECT)
+}
+
+fn is_preview(volume: &Volume) -> bool {
+    label(volume, PREVIEW) == "1"
+}
+
+fn unrecorded(error: io::Error) -> EngineError {
+    EngineError::Refused(format!("cannot record the owners of volumes: {error}"))
 }

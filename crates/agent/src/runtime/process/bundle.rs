@@ -3,6 +3,7 @@
 //! A bundle comes from a user and is not trusted: an entry that would be written, or that points,
 //! outside of the bundle refuses the whole of it. What is in a bundle is not known here.
 
+use std::cell::Cell;
 use std::fs::{self, File, OpenOptions, Permissions};
 use std::io::{self, BufReader, Read};
 use std::os::unix::fs::{OpenOptionsExt, PermissionsExt};
@@ -22,6 +23,8 @@ const ZSTD: [u8; 4] = [0x28, 0xb5, 0x2f, 0xfd];
 const MAX_ENTRIES: u64 = 1_000_000;
 /// A larger content is refused, in bytes.
 const MAX_BYTES: u64 = 16 * 1024 * 1024 * 1024;
+/// The most that may precede the content of an entry, in bytes. Long names and extended headers are read into memory.
+const MAX_HEADERS: u64 = 4 * 1024 * 1024;
 
 /// Unpacked bundles, one directory for each digest, shared by instances and never changed.
 #[derive(Debug)]
@@ -142,6 +145,21 @@ impl<R: Read> Read for Hashed<R> {
     }
 }
 
+/// A reader that fails once it has used up what it is allowed.
+struct Limited<'a, R> {
+    from: R,
+    left: &'a Cell<u64>,
+}
+
+impl<R: Read> Read for Limited<'_, R> {
+    fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
+        let n = self.from.read(into)?;
+        let left = self.left.get().checked_sub(n as u64);
+        self.left.set(left.ok_or_else(|| io::Error::other("the headers of an entry are too long"))?);
+        Ok(n)
+    }
+}
+
 fn unpack(artifact: &Path, digest: &str, into: &Path) -> Result<(), StartError> {
     let mut file = File::open(artifact)?;
     let mut magic = [0; 4];
@@ -162,20 +180,23 @@ fn unpack(artifact: &Path, digest: &str, into: &Path) -> Result<(), StartError> 
 }
 
 fn extract(plain: impl Read, into: &Path) -> Result<(), StartError> {
-    let mut archive = Archive::new(plain);
-    let (mut entries, mut bytes, mut dirs) = (0, 0, Vec::new());
+    let left = Cell::new(MAX_HEADERS);
+    let mut archive = Archive::new(Limited { from: plain, left: &left });
+    let (mut entries, mut bytes, mut dirs) = (0, 0_u64, Vec::new());
     let unreadable =
         |error: io::Error| StartError::Refused(format!("the bundle is not a tar archive ({error})"));
     for entry in archive.entries().map_err(unreadable)? {
         let mut entry = entry.map_err(unreadable)?;
         entries += 1;
-        bytes += entry.size();
+        bytes = bytes.saturating_add(entry.size());
         if entries > MAX_ENTRIES || bytes > MAX_BYTES {
             return Err(StartError::Refused(format!(
                 "the bundle has more than {MAX_ENTRIES} entries or {MAX_BYTES} bytes"
             )));
         }
+        left.set(entry.size() + MAX_HEADERS);
         place(&mut entry, into, &mut dirs)?;
+        left.set(MAX_HEADERS);
     }
     // Instances share it: nobody may write to it. Directories last, or nothing could be put into them.
     for dir in dirs.iter().rev().chain([&into.to_owned()]) {

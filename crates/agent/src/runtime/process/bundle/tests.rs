@@ -172,3 +172,19 @@ async fn a_restart_of_the_machine_throws_away_what_may_be_torn() {
     Bundles::open(dir, "another boot").expect("opened");
     assert_eq!(place.leftovers(), 0);
 }
+
+#[tokio::test]
+async fn a_header_of_any_length_is_not_read_into_memory() {
+    let name = "a".repeat(5 << 20);
+    let bytes = archive(&[(EntryType::GNULongName, "././@LongLink", &name), (EntryType::Regular, "a", "")]);
+    let place = Place::new();
+    let refused = place.unpack(&bytes).await;
+    assert!(
+        matches!(refused, Err(StartError::Refused(why)) if why.contains("headers of an entry are too long"))
+    );
+    // The content of a file does not count.
+    place
+        .unpack(&archive(&[(EntryType::Regular, "a", &name), (EntryType::Regular, "b", &name)]))
+        .await
+        .expect("unpacked");
+}

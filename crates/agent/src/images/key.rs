@@ -1,0 +1,56 @@
+//! A random key of this node, from which it derives names that a build cannot guess.
+
+use std::fmt;
+use std::fs::File;
+use std::io::{self, Read};
+use std::path::Path;
+
+use sha2::{Digest, Sha256};
+
+use crate::files;
+
+/// The key. Losing it costs the build cache and nothing else.
+pub(crate) struct Key([u8; 32]);
+
+impl Key {
+    /// Reads the key in a file, or creates it.
+    pub(super) fn open(file: &Path) -> io::Result<Self> {
+        if let Some(key) = files::read_json(file)?.value() {
+            return Ok(Self(key));
+        }
+        let mut key = [0; 32];
+        File::open("/dev/urandom")?.read_exact(&mut key)?;
+        files::write_json(file, &key)?;
+        Ok(Self(key))
+    }
+
+    /// A keyed digest of a list of strings, as 32 hexadecimal digits. Truncation rules out length extension.
+    pub(crate) fn digest<'a>(&self, parts: impl IntoIterator<Item = &'a str>) -> String {
+        let mut hash = Sha256::new_with_prefix(self.0);
+        for part in parts {
+            hash.update((part.len() as u64).to_be_bytes());
+            hash.update(part);
+        }
+        hex::encode(&hash.finalize()[..16])
+    }
+}
+
+impl fmt::Debug for Key {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Key")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Key;
+
+    #[test]
+    fn a_digest_depends_on_the_key_and_on_each_part() {
+        let dir = tempfile::tempdir().unwrap();
+        let digest = |file: &str, parts: [&str; 2]| Key::open(&dir.path().join(file)).unwrap().digest(parts);
+        assert_eq!(digest("one", ["a", "bc"]), digest("one", ["a", "bc"]));
+        assert_ne!(digest("one", ["a", "bc"]), digest("one", ["ab", "c"]));
+        assert_ne!(digest("one", ["a", "bc"]), digest("two", ["a", "bc"]));
+    }
+}
