@@ -251,7 +251,9 @@ impl RaftNetworkV2<TypeConfig> for Client {
                 .map_err(|_| recipient.timeout(RPCTypes::AppendEntries))?
                 .map_err(|error| Unreachable::new(&error))?
             {
-                Some(pipeline) => Ok(pipeline::send(pipeline, piggybacked(input, SOON), recipient).boxed()),
+                Some(pipeline) => {
+                    Ok(pipeline::send_in_turn(pipeline, piggybacked(input, SOON), recipient).boxed())
+                }
                 None => stream_append_sequential(self, input, option).await,
             }
         })

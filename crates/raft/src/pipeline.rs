@@ -1,4 +1,4 @@
-//! Entries for one member, each message sent without waiting for the answers to those before.
+//! Messages to one member over a stream, which costs less than a call for each.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -11,7 +11,7 @@ use openraft::errors::{RPCError, Timeout, Unreachable};
 use openraft::network::RPCTypes;
 use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, StreamAppendResult};
 use serde::Serialize;
-use tokio::sync::oneshot;
+use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
 
 use crate::clock::Clock;
@@ -46,6 +46,33 @@ impl Recipient {
 
 /// What became of a message.
 pub(crate) type Outcome = Result<StreamAppendResult<TypeConfig>, RPCError<TypeConfig>>;
+
+/// Like [`send`], but takes a request from openraft only after openraft has handled the response to the previous one.
+///
+/// openraft credits a response to all requests it has handed out that end at the same entry, including a later commit notice,
+/// and confirms reads by the time of the newest. An old response could thus confirm a read at a deposed leader.
+pub(crate) fn send_in_turn(
+    pipeline: Pipeline,
+    requests: impl Stream<Item = AppendEntriesRequest<TypeConfig>> + Send + 'static,
+    recipient: Recipient,
+) -> impl Stream<Item = Outcome> + Send + 'static {
+    let (queue, mut queued) = mpsc::unbounded_channel();
+    let queued = futures_util::stream::poll_fn(move |context| queued.poll_recv(context));
+    let state = (requests.boxed(), queue, send(pipeline, queued, recipient).boxed());
+    futures_util::stream::unfold(state, |(mut requests, queue, mut outcomes)| async move {
+        let outcome = tokio::select! {
+            biased;
+            // The stream has failed or ended while it was idle.
+            outcome = outcomes.next() => outcome?,
+            request = requests.next() => {
+                // If the stream is closed, the outcome reports it.
+                let _ = queue.send(request?);
+                outcomes.next().await?
+            }
+        };
+        Some((outcome, (requests, queue, outcomes)))
+    })
+}
 
 /// Sends requests as they come, and tells what became of each. Ends after the first that was not taken in.
 pub(crate) fn send(

@@ -10,6 +10,7 @@ mod grpc;
 mod large;
 mod members;
 mod net;
+mod reads;
 mod recovery;
 mod small_disk;
 mod writes;

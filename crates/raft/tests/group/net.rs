@@ -11,6 +11,7 @@ use temps_core::model::NodeId;
 use temps_ledger::Ledger;
 use temps_raft::{Peer, Pipeline, RaftLedger, Transport, TransportError};
 use temps_wire::proto::{ProposeRequest, ProposeResponse, ReadIndexResponse};
+use tokio::sync::{mpsc, oneshot};
 
 /// All connections between the nodes.
 #[derive(Default)]
@@ -28,6 +29,10 @@ struct Inner {
     random: u64,
     /// Messages of a kind that were sent, and streams that were asked for.
     sent: BTreeMap<String, u64>,
+    /// Responses to messages that contain this text are held back.
+    holding: Option<&'static str>,
+    /// The held response of each node. Dropping the sender releases it.
+    held: BTreeMap<u64, oneshot::Sender<()>>,
 }
 
 /// How bad the network is.
@@ -79,6 +84,28 @@ impl Net {
     /// Until it is healed, whoever sends this kind of message gives up before an answer that takes any time.
     pub(crate) fn give_up_on(&self, kind: &'static str) {
         self.inner().impatient = Some(kind);
+    }
+
+    /// Holds back the responses to messages that contain a text, until they are released.
+    pub(crate) fn hold_responses_to(&self, text: &'static str) {
+        self.inner().holding = Some(text);
+    }
+
+    pub(crate) fn held(&self) -> usize {
+        self.inner().held.len()
+    }
+
+    pub(crate) fn release(&self, node: u64) {
+        self.inner().held.remove(&node);
+    }
+
+    async fn hold(&self, node: u64, message: &[u8]) {
+        let holding = self.inner().holding;
+        if holding.is_some_and(|text| message.windows(text.len()).any(|part| part == text.as_bytes())) {
+            let (release, released) = oneshot::channel();
+            self.inner().held.insert(node, release);
+            let _ = released.await;
+        }
     }
 
     pub(crate) fn sent(&self, kind: &str) -> u64 {
@@ -182,11 +209,13 @@ impl AsyncFnOnceSend<ReadIndexResponse, temps_raft::MessageError> for ReadIndexC
 impl Transport for Link {
     async fn raft(&self, to: Peer<'_>, kind: &'static str, body: Bytes) -> Result<Bytes, TransportError> {
         *self.net.inner().sent.entry(kind.to_owned()).or_default() += 1;
-        let call = self.carry(to, RaftCall(kind, body));
+        let call = self.carry(to, RaftCall(kind, body.clone()));
         if self.net.inner().impatient == Some(kind) {
             return call.now_or_never().unwrap_or(Err(TransportError::Unreachable("too late".to_owned())));
         }
-        call.await
+        let response = call.await;
+        self.net.hold(to.node.0, &body).await;
+        response
     }
 
     async fn pipeline(&self, to: Peer<'_>) -> Result<Option<Pipeline>, TransportError> {
@@ -194,6 +223,13 @@ impl Transport for Link {
         self.find(to.address)?;
         let (messages, given) = Pipeline::entrance();
         let (link, node, address) = (self.clone(), to.node, to.address.to_owned());
+        // Like a socket, this takes messages without waiting for responses.
+        let (buffer, mut buffered) = mpsc::unbounded_channel();
+        tokio::spawn(given.for_each(move |body| {
+            let _ = buffer.send(body);
+            std::future::ready(())
+        }));
+        let given = futures_util::stream::poll_fn(move |context| buffered.poll_recv(context));
         let answers = given.then(move |body| {
             let (link, address) = (link.clone(), address.clone());
             async move { link.raft(Peer { node, address: &address }, "append", body).await }
