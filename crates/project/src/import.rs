@@ -5,6 +5,7 @@ mod draft;
 mod fly;
 mod heroku;
 mod kamal;
+mod limits;
 #[cfg(test)]
 mod tests;
 mod values;
@@ -149,7 +150,12 @@ fn written(draft: &mut Draft, from: &Path) -> Result<String, Unclear> {
     draft.tell_secrets();
     let mut text =
         format!("# From {}.\n{}", from.file_name().unwrap_or_default().to_string_lossy(), draft.text());
+    let mut attempts = 0..limits::DROPPED_MAX;
     while let Err(problems) = file::parse(&text, "production") {
+        if attempts.next().is_none() {
+            let most = limits::DROPPED_MAX;
+            return Err(Unclear::new(format!("{} has more than {most} invalid settings", from.display())));
+        }
         let Some(dropped) = problems.first().and_then(|problem| draft.drop_at(&text, problem)) else {
             let why = problems.into_iter().next().map(|problem| problem.message).unwrap_or_default();
             return Err(Unclear::new(format!("what {} says does not fit: {why}", from.display())));

@@ -11,6 +11,7 @@ use serde_json::{Value, json};
 
 use self::service::Role;
 use super::draft::{Draft, plain};
+use super::limits::{NAME_MAX, SERVICES_MAX, check_depth};
 use super::values::{command, defaults, pairs, text};
 
 /// Images of servers that applications use, and that are seldom the application, with their ports.
@@ -69,6 +70,14 @@ pub(super) fn read(written: &str, directory: &Path) -> Result<Vec<Draft>, String
     if file.services.is_empty() {
         return Err("it has no services".to_owned());
     }
+    if file.services.len() > SERVICES_MAX {
+        return Err(format!("it has more than {SERVICES_MAX} services"));
+    }
+    if file.services.keys().any(|name| name.len() > NAME_MAX) {
+        return Err(format!("the name of a service is longer than {NAME_MAX} bytes"));
+    }
+    check_depth(&json!(file.name))?;
+    file.services.values().flat_map(Service::values).try_for_each(check_depth)?;
     let mut draft = Draft::default();
     if let Some(name) = &file.name {
         draft.project.insert("name", defaults(name).0);
@@ -94,11 +103,8 @@ pub(super) fn read(written: &str, directory: &Path) -> Result<Vec<Draft>, String
     // Whoever is needed by others comes before them, as far as that is possible.
     let mut ordered: Vec<Draft> = drafts.drain(..1).collect();
     while !drafts.is_empty() {
-        let waits = |draft: &Draft| {
-            let needed =
-                |other: &Draft| draft.network.links.values().any(|to| Some(to) == other.project.get("name"));
-            drafts.iter().any(needed)
-        };
+        let pending: BTreeSet<_> = drafts.iter().filter_map(|draft| draft.project.get("name")).collect();
+        let waits = |draft: &Draft| draft.network.links.values().any(|to| pending.contains(to));
         let next = drafts.iter().position(|draft| !waits(draft)).unwrap_or(0);
         ordered.push(drafts.remove(next));
     }

@@ -46,12 +46,15 @@ pub(super) struct Draft {
     /// What is missing, as sentences.
     #[serde(skip)]
     pub(super) left_out: Vec<String>,
+    /// The same sentences, to find duplicates.
+    #[serde(skip)]
+    pub(super) noted: BTreeSet<String>,
 }
 
 impl Draft {
     pub(super) fn note(&mut self, sentence: impl Into<String>) {
         let sentence = sentence.into();
-        if !self.left_out.contains(&sentence) {
+        if self.noted.insert(sentence.clone()) {
             self.left_out.push(sentence);
         }
     }

@@ -3,10 +3,12 @@
 use serde_json::{Value, json};
 
 use super::draft::{Draft, plain};
+use super::limits::check_depth;
 use super::values::{memory, number, pairs, text, texts, time};
 
 pub(super) fn read(written: &str) -> Result<Draft, String> {
     let file: Value = toml::from_str(written).map_err(|why| why.message().to_owned())?;
+    check_depth(&file["env"])?;
     let mut draft = Draft::default();
     if let Some(name) = text(&file["app"]) {
         draft.project.insert("name", name);
@@ -21,7 +23,15 @@ pub(super) fn read(written: &str) -> Result<Draft, String> {
         }
     }
     if build["args"].is_object() {
-        draft.build.insert("args", build["args"].clone());
+        // Nested tables are no arguments, and each would repeat the keys above it in `temps.toml`.
+        let mut args = serde_json::Map::new();
+        for (name, value) in pairs(&build["args"]) {
+            match value {
+                Some(value) => drop(args.insert(name, value.into())),
+                None => draft.note(format!("The build argument {name} is left out: it is not text.")),
+            }
+        }
+        draft.build.insert("args", args.into());
     }
     for (name, value) in pairs(&file["env"]) {
         draft.variable(&name, value.as_deref());

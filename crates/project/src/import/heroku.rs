@@ -5,6 +5,7 @@ use std::path::Path;
 use serde_json::{Value, json};
 
 use super::draft::{Draft, plain};
+use super::limits::check_depth;
 use super::values::{number, text};
 use crate::text_file;
 
@@ -27,6 +28,7 @@ pub(super) fn read(written: &str, path: &Path, directory: &Path) -> Result<Draft
             name => draft.process(&plain(name), "command", json!(command)),
         }
     }
+    check_depth(&manifest)?;
     manifest_of(&mut draft, &manifest);
     if draft.processes.is_empty() && draft.env.is_empty() && draft.secrets.is_empty() {
         return Err("it has no processes".to_owned());

@@ -6,6 +6,7 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::draft::{Draft, plain};
+use super::limits::check_depth;
 use super::values::{command, memory, number, pairs, text, texts, time};
 
 #[derive(Debug, Default, Deserialize)]
@@ -27,6 +28,7 @@ struct File {
 pub(super) fn read(written: &str) -> Result<Draft, String> {
     // Ruby in it is read by Kamal alone.
     let file: File = super::yaml(written)?;
+    check_depth(&file.env)?;
     let mut draft = Draft::default();
     if let Some(name) = file.service {
         draft.project.insert("name", name);

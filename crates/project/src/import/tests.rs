@@ -188,3 +188,26 @@ fn what_cannot_be_read_says_why() {
         assert!(why.contains(says), "{name}: {why}");
     }
 }
+
+#[test]
+fn files_beyond_the_limits_are_refused() {
+    let nested = |depth| format!("{}x{}", "${A:-".repeat(depth), "}".repeat(depth));
+    let compose =
+        |value: &str| format!("services:\n  web:\n    image: a\n    environment:\n      A: '{value}'\n");
+    assert!(imported(&[("compose.yaml", &compose(&nested(32)))]).text.contains("A = \"x\""));
+    let services: String = (0..257).map(|n| format!("  s{n}: {{ image: i{n} }}\n")).collect();
+    let deep = nested(100_000);
+    for (name, text, reason) in [
+        ("compose.yaml", compose(&nested(33)), "32 levels"),
+        ("compose.yaml", compose(&deep), "32 levels"),
+        ("deploy.yml", format!("env:\n  A: '{deep}'\n"), "32 levels"),
+        ("fly.toml", format!("[env]\nA = '{deep}'\n"), "32 levels"),
+        ("app.json", format!(r#"{{"env": {{"A": "{deep}"}}}}"#), "32 levels"),
+        ("compose.yaml", format!("services:\n{services}"), "256 services"),
+    ] {
+        let directory = tempfile::tempdir().unwrap();
+        fs::write(directory.path().join(name), text).unwrap();
+        let error = import(&directory.path().join(name)).unwrap_err().to_string();
+        assert!(error.contains(reason), "{name}: {error}");
+    }
+}

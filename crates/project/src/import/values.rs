@@ -3,6 +3,8 @@
 use serde_json::Value;
 use temps_core::written::duration;
 
+use super::limits::DEPTH_MAX;
+
 /// A text, a number or a boolean as text.
 pub(super) fn text(value: &Value) -> Option<String> {
     match value {
@@ -101,6 +103,11 @@ pub(super) fn is_secret(name: &str, value: &str) -> bool {
 
 /// Puts defaults in place of variables, as Compose does: `${PORT:-80}` is `80`. Names without one are given back.
 pub(super) fn defaults(text: &str) -> (String, Vec<String>) {
+    defaults_within(text, DEPTH_MAX)
+}
+
+/// Deeper values are refused before. If joining the words of a command makes one, its innermost variables count as missing.
+fn defaults_within(text: &str, depth: usize) -> (String, Vec<String>) {
     let (mut out, mut missing) = (String::new(), Vec::new());
     let mut rest = text;
     while let Some(at) = rest.find('$') {
@@ -125,8 +132,9 @@ pub(super) fn defaults(text: &str) -> (String, Vec<String>) {
         let end = inner.find(|c: char| !(c.is_ascii_alphanumeric() || c == '_')).unwrap_or(inner.len());
         let (name, behind) = inner.split_at(end);
         match behind.strip_prefix(":-").or_else(|| behind.strip_prefix('-')) {
+            Some(_) if depth == 0 => missing.push(name.to_owned()),
             Some(default) => {
-                let (text, more) = defaults(default);
+                let (text, more) = defaults_within(default, depth - 1);
                 out.push_str(&text);
                 missing.extend(more);
             }
