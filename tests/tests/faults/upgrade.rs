@@ -1,6 +1,6 @@
 //! A cluster whose programs are replaced one by one.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use temps_tests::app::App;
@@ -12,17 +12,25 @@ use temps_tests::{check, check_eq, paths, wait};
 /// How long a node may take to be back, on a busy machine.
 const SOON: Duration = Duration::from_secs(60);
 
-/// The program of an earlier release, which this repository does not have.
-fn released() -> Result<PathBuf> {
-    let named = std::env::var_os("TEMPS_RELEASED").map(PathBuf::from);
-    named.ok_or_else(|| Trouble::skip("TEMPS_RELEASED names no program of an earlier release"))
+/// The programs of earlier releases, which this repository does not have. `TEMPS_RELEASED` lists them like `PATH`.
+fn released() -> Result<Vec<PathBuf>> {
+    let list = std::env::var_os("TEMPS_RELEASED").filter(|list| !list.is_empty());
+    let list = list.ok_or_else(|| Trouble::skip("TEMPS_RELEASED names no program of an earlier release"))?;
+    Ok(std::env::split_paths(&list).collect())
+}
+
+/// Upgrades a cluster of each earlier release.
+pub(crate) fn one_by_one(shared: &mut Cluster) -> Result {
+    released()?.iter().try_for_each(|old| {
+        upgrade(shared, old).map_err(|error| Trouble::new(format!("from {}: {error}", old.display())))
+    })
 }
 
 /// Three nodes of an earlier release get today's program, the leader in the middle, with a deployment under way. No request
 /// fails, no node ends by itself, and all have the same state. One that gets the old program back goes on, too.
-pub(crate) fn one_by_one(shared: &mut Cluster) -> Result {
-    let (old, new) = (released()?, paths::temps()?);
-    let mut cluster = Cluster::start_from(shared.ground(), &old)?;
+fn upgrade(shared: &Cluster, old: &Path) -> Result {
+    let new = paths::temps()?;
+    let mut cluster = Cluster::start_from(shared.ground(), old)?;
     cluster.deploy_well(&App::quick("v1")?)?;
     let load = Load::start(cluster.edges(), Mix::everything("hello.localhost"));
     let app = App::quick("v2")?.set("rollback.watch", "20s")?;
@@ -34,7 +42,7 @@ pub(crate) fn one_by_one(shared: &mut Cluster) -> Result {
     }
     let deployment = cluster.await_end(number, DEPLOYMENT)?;
     check_eq!(deployment.phase, "succeeded", "{}", deployment.story());
-    replace(&mut cluster, leader, &old)?;
+    replace(&mut cluster, leader, old)?;
     cluster.deploy_well(&App::quick("v3")?)?;
     replace(&mut cluster, leader, &new)?;
     cluster.settled("hello", 3, "v3")?;
@@ -50,7 +58,7 @@ pub(crate) fn one_by_one(shared: &mut Cluster) -> Result {
     cluster.close()
 }
 
-fn replace(cluster: &mut Cluster, node: usize, program: &std::path::Path) -> Result {
+fn replace(cluster: &mut Cluster, node: usize, program: &Path) -> Result {
     check!(cluster.nodes[node].is_up(), "it ended by itself: {}", cluster.nodes[node].log_tail(20));
     cluster.nodes[node].kill()?;
     cluster.nodes[node].use_program(program);
