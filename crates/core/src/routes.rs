@@ -1,16 +1,17 @@
 //! What one node's edge serves.
 
+mod guards;
+
 use std::collections::{BTreeMap, BTreeSet};
 
-use sha2::{Digest, Sha256};
-
+use self::guards::Guards;
 use crate::acknowledged::withdrawn_everywhere;
 use crate::address;
 use crate::model::{
     Certificate, ClusterState, Deployment, Environment, EnvironmentId, Https, Instance, Maintenance, NodeId,
     Phase, ProcessSpec, Release, ReleaseId, RouteOptions, RouteRules, Seen, Spec, Standing, Strategy, Want,
 };
-use crate::table::{Choice, Options, Protocol, Route, SHARES, Sticky, Table, Target, inner_host};
+use crate::table::{Choice, Guard, Options, Protocol, Route, SHARES, Sticky, Table, Target, inner_host};
 use crate::tables::Tables;
 use crate::taken_back;
 
@@ -47,13 +48,17 @@ pub(crate) fn routes_of(
     let rules = release.map_or(&usual, |release| &release.spec.routes);
     let is_anothers_certificate = |c: &&&Certificate| c.environment != Some(environment.id);
     let anothers: Vec<_> = naming.given.iter().filter(is_anothers_certificate).copied().collect();
-    let mut alike = BTreeMap::<(String, bool), BTreeSet<String>>::new();
+    let reached = reached(state, environment);
+    let guards = Guards::of(state, environment, reached.iter().map(|(i, _)| i.release).collect());
+    let mut alike = BTreeMap::<(String, bool, Vec<Guard>), BTreeSet<String>>::new();
     for (host, prefix) in claims(state, environment, &naming.added) {
         let redirect = rules.https == Https::Redirect && !is_anothers(state, &anothers, &host);
-        alike.entry((prefix, redirect)).or_default().insert(host);
+        let own = guards.at(state, environment, &naming.added, (&host, &prefix));
+        alike.entry((prefix, redirect, own)).or_default().insert(host);
     }
-    let options = release.map_or_else(Options::default, |release| options(environment, release));
-    let reached = reached(state, environment);
+    let mut options = release.map_or_else(Options::default, options);
+    options.preview = environment.preview.is_some();
+    options.affinity |= guards.any_has_affinity();
     let (choices, sticky) = choices(state, environment, &reached);
     let local = local(state, node, &reached, &choices);
     let maintenance = environment.maintenance.clone();
@@ -67,7 +72,7 @@ pub(crate) fn routes_of(
         local: local.clone(),
         ..Route::default()
     };
-    let by_host = alike.into_iter().map(|((path_prefix, redirect), hosts)| Route {
+    let by_host = alike.into_iter().map(|((path_prefix, redirect, own), hosts)| Route {
         environment: environment.id,
         hosts: hosts.into_iter().collect(),
         path_prefix,
@@ -77,7 +82,8 @@ pub(crate) fn routes_of(
         local: local.clone(),
         redirect,
         hsts: rules.hsts,
-        options: options.clone(),
+        options: guards.restrict(options.clone(), &own),
+        guards: own,
     });
     [by_name].into_iter().chain(by_host).collect()
 }
@@ -104,23 +110,17 @@ pub(crate) fn ruling<'a>(state: &'a ClusterState, environment: &Environment) -> 
     state.release(environment.current.or_else(|| state.live(environment.id).map(|d| d.to)))
 }
 
-/// What its edges do before they ask an instance.
-fn options(environment: &Environment, release: &Release) -> Options {
-    let RouteOptions { redirect_from, strip_prefix, allow, basic_auth, affinity, compress } =
+/// The options that all releases of an environment share. [`Guards`] adds passwords and allowlists.
+fn options(release: &Release) -> Options {
+    let RouteOptions { redirect_from, strip_prefix, allow: _, basic_auth: _, affinity, compress } =
         release.spec.routes.options.clone();
     let to = release.spec.routes.domains.first().cloned().filter(|_| !redirect_from.is_empty());
-    // Without its variable there is no hash, and nobody is let in.
-    let login = |name: &String| {
-        release.variables.get(name).map(|login| hex::encode(Sha256::digest(&login.0))).unwrap_or_default()
-    };
     Options {
         redirect: to.map(|to| (to, redirect_from)),
         strip_prefix,
-        allow,
-        login: basic_auth.as_ref().map(login),
         affinity,
         compress,
-        preview: environment.preview.is_some(),
+        ..Options::default()
     }
 }
 

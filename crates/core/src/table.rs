@@ -124,7 +124,28 @@ pub struct Route {
     /// What else is done before an instance is asked.
     #[serde(default)]
     pub options: Options,
+    /// The access rules of each release while they differ. They replace [`Options::allow`] and [`Options::login`], which then
+    /// hold the strictest combination, for edges that do not know this field.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub guards: Vec<Guard>,
 }
+
+/// The password and allowlist of one release on a route.
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Guard {
+    /// The release that they protect.
+    pub release: ReleaseId,
+    /// See [`Options::allow`].
+    pub allow: Vec<String>,
+    /// See [`Options::login`].
+    pub login: Option<String>,
+    /// The release's own domains and path prefix cover the route. A request must pass at least one such guard.
+    pub owns_route: bool,
+}
+
+/// Placeholder for the hash of a project's preview password, which is not part of the state. The server replaces it before an
+/// edge gets the table. It matches no password.
+pub const PREVIEW_LOGIN: &str = "preview";
 
 /// What is done for an application before an instance is asked.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

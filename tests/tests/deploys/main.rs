@@ -8,6 +8,7 @@ mod fidelity;
 mod health;
 mod judged;
 mod order;
+mod passwords;
 mod reasons;
 mod rollback;
 mod rollout;
@@ -58,6 +59,7 @@ fn main() -> ExitCode {
         (Containers, "forwarding_headers_are_ours_through_every_node", fidelity::forwarded),
         (Processes, "host_names_are_compared_normalised", fidelity::hosts),
         // These leave many projects behind, which no other case has to share the machine with.
+        (Processes, "a_release_never_serves_without_its_own_password", passwords::per_release),
         (Processes, "errors_as_rare_as_before_are_no_reason", judged::noise),
         (Both, "the_later_of_two_deployments_wins", order::later_wins),
     ])

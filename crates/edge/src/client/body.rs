@@ -112,6 +112,13 @@ impl Answer {
         Self::new(Kind::Stream(incoming), owed)
     }
 
+    /// Reads and discards the rest of the request's body when this response is complete.
+    pub(crate) fn discard_afterwards(&mut self, upload: Rc<Upload>) {
+        if let Some(owed) = &mut self.owed {
+            owed.upload = Some(upload);
+        }
+    }
+
     /// Is told in the log.
     pub(crate) fn recorded(mut self, record: Rc<Record>) -> Self {
         self.record = Some(record);

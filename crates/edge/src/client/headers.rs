@@ -15,6 +15,8 @@ pub(crate) const ENVIRONMENT: HeaderName = HeaderName::from_static("temps-enviro
 /// Of a process that is reached by name: its name.
 pub(crate) const PROCESS: HeaderName = HeaderName::from_static("temps-process");
 pub(crate) const RELEASE: HeaderName = HeaderName::from_static("temps-release");
+/// In [`RELEASE`], before a list of releases. Edges up to 0.7.0, which would pick any release, refuse such a request.
+pub(crate) const ONE_OF: &str = "one-of=";
 pub(crate) const CLIENT_HOST: HeaderName = HeaderName::from_static("temps-host");
 pub(crate) const NOT_HERE: HeaderName = HeaderName::from_static("temps-not-here");
 pub(crate) const FAILED: HeaderName = HeaderName::from_static("temps-failed");

@@ -22,3 +22,4 @@ pub(crate) mod requested_host;
 pub(crate) mod service;
 pub(crate) mod socket;
 pub(crate) mod tls;
+pub(crate) mod unread_body;

@@ -27,9 +27,11 @@ use crate::client::maintenance;
 use crate::client::request_id::Ticket;
 use crate::client::requested_host::{Asked, Refusal};
 use crate::client::tls;
+use crate::client::unread_body::{discard, discard_request};
 use crate::http1::body::Incoming;
 use crate::process::counters::{Account, Fault};
 use crate::process::worker::{Chosen, Worker};
+use crate::routing::access::Visitor;
 use crate::routing::affinity::Place;
 use crate::routing::pick::{Ask, Tried};
 use crate::routing::table::Route;
@@ -55,18 +57,20 @@ pub(crate) async fn serve(
     let ticket = Ticket::of(&worker, &client, &request);
     let asked = Asked::of(&request).map(|asked| asked.within(client.inner.as_ref()));
     let packs = asked.as_ref().ok().and_then(|asked| compression::wanted(&worker, asked.name(), &request));
+    let visitor = Visitor::of(&client);
     let mut response = match (health::asked(&worker, &request, &asked), asked) {
-        (Some(why), _) => ticket.answer(&why, "", active),
+        (Some(why), _) => discard_request(request, ticket.answer(&why, "", active)),
         (None, Ok(asked)) => match tls::instead(&worker, &client, &asked, &request)
-            .or_else(|| admission::instead(&worker, &client, &asked, &request))
+            .or_else(|| admission::instead(&worker, &client, &visitor, &asked, &request))
         {
-            Some(why) => ticket.answer(&why, asked.title(), active),
+            Some(why) => discard_request(request, ticket.answer(&why, asked.title(), active)),
             None => {
                 let hsts = tls::hsts(&worker, &client, &asked, request.uri());
                 let place = Place::of(&worker, asked.name(), request.uri().path(), request.headers());
                 let known = place.map(|place| place.client);
-                let previewed = admission::Previewed::of(&worker, &client, asked.name(), &request);
-                let mut response = respond(&worker, &client, &asked, (&ticket, known), active, request).await;
+                let previewed = admission::Previewed::of(&worker, &client, &visitor, asked.name(), &request);
+                let mut response =
+                    respond(&worker, &client, &asked, (&ticket, &visitor, known), active, request).await;
                 if let Some(place) = place {
                     place.tell(response.headers_mut());
                 }
@@ -79,7 +83,7 @@ pub(crate) async fn serve(
                 response
             }
         },
-        (None, Err(refusal)) => ticket.answer(&Why::Refused(refusal), "", active),
+        (None, Err(refusal)) => discard_request(request, ticket.answer(&Why::Refused(refusal), "", active)),
     };
     if worker.closing.get().is_some() && version < Version::HTTP_2 && response.status().as_u16() != 101 {
         response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
@@ -105,7 +109,7 @@ async fn respond(
     worker: &Rc<Worker>,
     client: &Client,
     asked: &Asked,
-    (ticket, known): (&Ticket, Option<u64>),
+    (ticket, visitor, known): (&Ticket, &Visitor<'_>, Option<u64>),
     active: Active,
     mut request: Request<Incoming>,
 ) -> Response<Answer> {
@@ -114,7 +118,7 @@ async fn respond(
     let mut headers = parts.headers;
     let wishes = clean_request(&mut headers, client);
     tell(&mut headers, client, &asked.host, &ticket.id);
-    let uri = admission::inner(worker, asked.name(), &parts.uri, &mut headers);
+    let uri = admission::inner(worker, visitor, asked.name(), &parts.uri, &mut headers);
     let mut call = Call::new(parts.method, &uri, headers, incoming, &wishes, upgrade);
     call.client = known;
     if let Some(record) = &ticket.record {
@@ -126,9 +130,11 @@ async fn respond(
     }
 
     let mut search = Search::default();
-    loop {
-        let found = match worker.choose(asked.name(), parts.uri.path(), (&call.headers, known), &search.tried)
-        {
+    let upload = call.upload.clone();
+    let own_response = loop {
+        let who = (&call.headers, visitor, known);
+        let found = match worker.choose(asked.name(), parts.uri.path(), who, &mut search.tried) {
+            Chosen::Denied(denial) => break ticket.answer(&denial.into(), asked.title(), active),
             Chosen::NotReady => break search.give_up(Why::NotReady, asked, &call, ticket, active),
             Chosen::Unknown => break search.give_up(Why::Unknown, asked, &call, ticket, active),
             Chosen::Maintenance(notice) => break maintenance::answer(&notice, &call.headers, active),
@@ -178,7 +184,7 @@ async fn respond(
         let record = ticket.record.clone();
         let delivery = Delivery { response, carrier, lease, account, record, active };
         break match deliver(worker, call, delivery) {
-            Ok(response) => response,
+            Ok(response) => return response,
             Err(active) => {
                 if let Some(account) = &search.account {
                     account.broke(Fault::Reset);
@@ -186,7 +192,8 @@ async fn respond(
                 ticket.answer(&Why::BadUpgrade, asked.title(), active)
             }
         };
-    }
+    };
+    discard(parts.version, upload, own_response)
 }
 
 /// The head of an application's answer.

@@ -1,5 +1,6 @@
 //! One worker: a thread with its own runtime, listeners, connections and current table.
 
+mod choose;
 mod forward;
 mod named;
 
@@ -12,30 +13,26 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use foldhash::HashMap;
-use http::HeaderMap;
 use hyper::server::conn::http2;
 use hyper_util::rt::TokioTimer;
-use temps_core::model::{EnvironmentId, Maintenance, NodeId};
+use temps_core::model::{EnvironmentId, NodeId};
 use temps_core::table::Challenge;
 use temps_identity::Holder;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 use tracing::warn;
 
+pub(crate) use self::choose::Chosen;
 pub(crate) use self::forward::Forward;
 
 use crate::client::access_log::Log;
 use crate::client::callers::Callers;
 use crate::client::certificates::Keyring;
 use crate::client::connections::{Connection, Ticks};
-use crate::client::maintenance;
 use crate::client::network::Network;
 use crate::client::request_id::Ids;
 use crate::process::config::Limits;
 use crate::process::counters::{Account, Sharded};
-use crate::routing::affinity;
-use crate::routing::pick::{self, Ask, Pick, Tried, Trust};
-use crate::routing::sticky::Lean;
 use crate::routing::table::{Awaiting, Compiled, Instance, Left, Peer, Route, Swap};
 use crate::upstream::instance::Lease;
 use crate::upstream::peer_client::{self, PeerLink};
@@ -125,17 +122,6 @@ pub(crate) struct Worker {
     pub(crate) https: Option<u16>,
 }
 
-/// Who answers a request.
-#[derive(Debug)]
-pub(crate) enum Chosen {
-    NotReady,
-    Unknown,
-    Maintenance(Arc<Maintenance>),
-    Nobody(Rc<Account>),
-    Local(Rc<Account>, Lease),
-    Remote(Rc<Account>, Forward),
-}
-
 impl Worker {
     pub(crate) fn new(
         index: usize,
@@ -216,62 +202,6 @@ impl Worker {
         let table = table.as_ref()?;
         table.find(host, path).filter(|route| holds(route))?;
         table.hosts.find(host, path).map(|mount| mount.prefix.clone())
-    }
-
-    /// Who answers a request for a path of a host. Choosing and counting happen without a pause. `client`: one that keeps
-    /// its instance.
-    pub(crate) fn choose(
-        self: &Rc<Self>,
-        name: &str,
-        path: &str,
-        (headers, client): (&HeaderMap, Option<u64>),
-        tried: &Tried,
-    ) -> Chosen {
-        let table = self.table.borrow();
-        let Some(table) = table.as_ref() else { return Chosen::NotReady };
-        let Some(route) = table.find(name, path) else { return Chosen::Unknown };
-        if let Some(maintenance) = route.maintenance.as_ref().filter(|_| !maintenance::passes(path)) {
-            return Chosen::Maintenance(Arc::clone(maintenance));
-        }
-        let account = self.account(route);
-        let trust = if self.shared.heard.load(Ordering::Relaxed) { Trust::Fresh } else { Trust::Stale };
-        let lean = route.sticky.as_ref().and_then(|sticky| Lean::of(sticky, headers));
-        let leans = |release| lean.is_none_or(|lean: Lean| lean.takes(release)) && tried.stays(release);
-        let kept = client.and_then(|client| affinity::pick(table, route, client, leans, tried));
-        match kept.unwrap_or_else(|| pick::pick(table, route, lean, tried, trust, self.index)) {
-            Pick::Local(instance) => Chosen::Local(account, self.lease(route, instance)),
-            Pick::Remote(peer, ask, awaiting) => {
-                let waiting = awaiting.map(|awaiting| {
-                    awaiting.0.add(self.index, 1);
-                    (Rc::clone(self), Arc::clone(awaiting))
-                });
-                let (link, environment) = (self.link(peer), route.environment);
-                Chosen::Remote(
-                    account,
-                    Forward { link, environment, ask, waiting, arrived: Cell::new(false) },
-                )
-            }
-            Pick::Nobody => Chosen::Nobody(account),
-        }
-    }
-
-    /// Which instance answers what another edge forwards.
-    pub(crate) fn choose_for_peer(
-        &self,
-        environment: EnvironmentId,
-        (ask, client): (Ask, Option<u64>),
-        tried: &Tried,
-    ) -> Option<Lease> {
-        let table = self.table.borrow();
-        let routes = table.as_ref()?.routes(environment);
-        routes.iter().find_map(|route| {
-            let kept = match (client, ask) {
-                (Some(client), Ask::Release(release)) => affinity::here(route, release, client, tried),
-                (_, _) => None,
-            };
-            let instance = kept.or_else(|| pick::pick_for_peer(route, ask, tried, self.index))?;
-            Some(self.lease(route, instance))
-        })
     }
 
     /// See [`Compiled::is_peer`].

@@ -55,7 +55,7 @@ pub(crate) fn pick<'t>(
     tried: &Tried,
 ) -> Option<Pick<'t>> {
     let usable = |choice: &&Choice| {
-        choice.weight > 0
+        tried.permit.weight(choice) > 0
             && is_wanted(choice.release)
             && if choice.node == table.node {
                 here(route, choice.release, client, tried).is_some()
@@ -64,7 +64,7 @@ pub(crate) fn pick<'t>(
                     && table.peers.get(&choice.node).is_some_and(|peer| !peer.down.is_down())
             }
     };
-    let rank = |choice: &&Choice| rank(client, choice);
+    let rank = |choice: &&Choice| rank(client, choice, tried.permit.weight(choice));
     let choice =
         route.choices.iter().filter(usable).max_by(|one, other| rank(one).total_cmp(&rank(other)))?;
     if choice.node == table.node {
@@ -87,11 +87,11 @@ pub(crate) fn here<'t>(
 
 /// Ranks among which each choice is the greatest for its share of all clients: a point of the exponential distribution
 /// of that rate.
-fn rank(client: u64, choice: &Choice) -> f64 {
+fn rank(client: u64, choice: &Choice, weight: u64) -> f64 {
     let point = mixed(client ^ mixed(choice.node.0 ^ choice.release.0.rotate_left(32)));
     // 53 bits are what such a number holds; it is never 0 or 1.
     #[expect(clippy::cast_precision_loss, reason = "no more bits are there")]
-    let (point, weight) = (((point >> 11) as f64 + 0.5) / (1_u64 << 53) as f64, choice.weight as f64);
+    let (point, weight) = (((point >> 11) as f64 + 0.5) / (1_u64 << 53) as f64, weight as f64);
     -weight / point.ln()
 }
 

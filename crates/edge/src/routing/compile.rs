@@ -13,6 +13,7 @@ use tracing::warn;
 use crate::client::admission::Entry;
 use crate::process::counters::{Sharded, Turns};
 use crate::process::tally::Tally;
+use crate::routing::access::Access;
 use crate::routing::hosts::Hosts;
 use crate::routing::outlier::Standing;
 use crate::routing::table::{
@@ -272,6 +273,7 @@ impl Compiler {
             redirect: spec.redirect,
             hsts: spec.hsts,
             entry: Entry::of(&spec.options),
+            access: Access::of(spec),
             choices: choices.collect(),
             sticky: spec.sticky.clone(),
             maintenance: spec.maintenance.clone().map(Arc::new),
@@ -294,10 +296,11 @@ fn identity(target: &Target) -> Target {
     Target { release: ReleaseId::default(), draining: false, ..target.clone() }
 }
 
-/// The choices that get requests.
+/// The choices that get requests. Where releases have different access rules, those without a weight can, too.
 fn chosen(routes: &[table::Route]) -> BTreeSet<ChoiceKey> {
-    let all = routes.iter().flat_map(|route| route.choices.iter().map(|choice| (route.environment, choice)));
-    all.filter(|(_, c)| c.weight > 0).map(|(environment, c)| (environment, c.release, c.node)).collect()
+    let all = routes.iter().flat_map(|route| route.choices.iter().map(move |choice| (route, choice)));
+    let chosen = all.filter(|(route, choice)| choice.weight > 0 || !route.guards.is_empty());
+    chosen.map(|(route, choice)| (route.environment, choice.release, choice.node)).collect()
 }
 
 #[cfg(test)]

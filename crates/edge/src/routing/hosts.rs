@@ -64,6 +64,11 @@ impl Hosts {
         self.exact.get(host).or_else(below)
     }
 
+    /// Whether an environment has some path of a host.
+    pub(super) fn belongs_to(&self, host: &str, environment: EnvironmentId) -> bool {
+        self.mounts(host).is_some_and(|mounts| mounts.iter().any(|mount| mount.environment == environment))
+    }
+
     fn mount(&mut self, route: &Route, place: usize) {
         let (environment, prefix) = (route.environment, route.path_prefix.trim_end_matches('/'));
         for name in &route.hosts {

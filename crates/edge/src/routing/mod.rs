@@ -1,5 +1,6 @@
 //! Which release, node and instance answers a request: the compiled table and the choice over it.
 
+pub(crate) mod access;
 pub(crate) mod affinity;
 pub(crate) mod compile;
 pub(crate) mod hosts;

@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use temps_core::model::{NodeId, ReleaseId};
 
+use crate::routing::access::Permit;
 use crate::routing::outlier::Use;
 use crate::routing::sticky::Lean;
 use crate::routing::table::{Awaiting, Choice, Compiled, Down, Instance, Local, Peer, Route};
@@ -22,13 +23,15 @@ pub(crate) enum Ask {
     Any,
 }
 
-/// Where one request was already sent in vain.
+/// Where one request must not go: where it was already sent in vain, and where it is not admitted.
 #[derive(Debug, Default)]
 pub(crate) struct Tried {
     pub(crate) instances: Vec<u64>,
     pub(crate) asked: Vec<(NodeId, Ask)>,
     /// Releases of which an instance was stopped before it answered: others of them may be stopped next.
     pub(crate) leaving: Vec<ReleaseId>,
+    /// Set from the current table before each pick.
+    pub(crate) permit: Permit,
 }
 
 impl Tried {
@@ -132,7 +135,7 @@ pub(crate) fn pick_for_peer<'t>(
         Ask::Any => None,
     };
     // An instance was stopped with this request. Whoever asked knows who serves another release, if anybody does.
-    let stay = |choice: &Choice| choice.weight > 0 && tried.stays(choice.release);
+    let stay = |choice: &Choice| tried.permit.weight(choice) > 0 && tried.stays(choice.release);
     if !tried.leaving.is_empty() && route.choices.iter().any(stay) {
         return None;
     }
@@ -144,6 +147,7 @@ pub(crate) fn pick_for_peer<'t>(
     let lame_duck = || match ask {
         Ask::Release(release) => among(route, worker, |l| {
             l.release == release
+                && tried.permit.allows(release)
                 && l.draining
                 && tried.leaving.is_empty()
                 && !tried.instances.contains(&l.instance.uid)
@@ -169,7 +173,7 @@ fn by_weight<'t>(
     worker: usize,
     tier: Tier,
 ) -> Option<Pick<'t>> {
-    let wanted = |choice: &Choice| choice.weight > 0 && is_wanted(choice.release);
+    let wanted = |choice: &Choice| tried.permit.weight(choice) > 0 && is_wanted(choice.release);
     let has = |choice: &Choice, fits: fn(&Local, &Tried) -> bool| {
         let takes = |local: &Local| takes_new(local, Some(choice.release), tried, tier) && fits(local, tried);
         wanted(choice)
@@ -185,13 +189,13 @@ fn by_weight<'t>(
     let fit = |choice: &Choice| has(choice, is_in);
     let of = |release| route.choices.iter().filter(move |choice| choice.release == release);
     let weight = |choice: &Choice| {
-        if usable(choice) || of(choice.release).any(usable) { choice.weight } else { 0 }
+        if usable(choice) || of(choice.release).any(usable) { tried.permit.weight(choice) } else { 0 }
     };
     let turn = route.turns.choice(worker);
     let mut choice = at(turn, route.choices.iter(), weight)?;
     if !fit(choice) {
         let turn = turn.rotate_left(32);
-        let weight = |choice: &Choice, yes: bool| if yes { choice.weight } else { 0 };
+        let weight = |choice: &Choice, yes: bool| if yes { tried.permit.weight(choice) } else { 0 };
         choice = at(turn, of(choice.release), |choice| weight(choice, fit(choice)))
             .or_else(|| at(turn, of(choice.release), |choice| weight(choice, usable(choice))))?;
     }
@@ -231,6 +235,7 @@ fn at<'t>(
 /// Whether an instance here takes new requests, of `release` where one is named.
 pub(crate) fn takes_new(local: &Local, release: Option<ReleaseId>, tried: &Tried, tier: Tier) -> bool {
     !local.draining
+        && tried.permit.allows(local.release)
         && release.is_none_or(|release| release == local.release)
         && !tried.instances.contains(&local.instance.uid)
         && tier.takes(&local.instance.down)

@@ -18,6 +18,7 @@ use tracing::info;
 
 use crate::client::admission::Entry;
 use crate::process::counters::{Gauge, Meter, Sharded, Turns};
+use crate::routing::access::Access;
 use crate::routing::hosts::Hosts;
 use crate::routing::outlier::{Failure, Standing};
 
@@ -175,6 +176,7 @@ pub(crate) struct Route {
     pub(crate) hsts: Option<u64>,
     /// What is done before an instance is asked, where anything is.
     pub(crate) entry: Option<Entry>,
+    pub(crate) access: Access,
     pub(crate) meter: Arc<Meter>,
     pub(crate) turns: Turns,
 }

@@ -9,11 +9,13 @@ use http::{Method, Request, Uri, Version};
 use http_body::Body;
 use hyper::upgrade::OnUpgrade;
 use temps_core::host;
-use temps_core::model::{EnvironmentId, NodeId};
+use temps_core::model::NodeId;
 
-use crate::client::headers::{ANSWERED_BY, CLIENT_HOST, ENVIRONMENT, RELEASE, Wishes};
+use crate::client::headers::{ANSWERED_BY, CLIENT_HOST, ENVIRONMENT, ONE_OF, RELEASE, Wishes};
 use crate::client::requested_host::Refusal;
 use crate::http1::body::Incoming;
+use crate::process::worker::Forward;
+use crate::routing::access::PASSED;
 use crate::routing::affinity;
 use crate::routing::pick::Ask;
 use crate::upstream::upload::{Gate, RequestBody, Upload};
@@ -151,12 +153,7 @@ impl Call {
     }
 
     /// For the edge of another node.
-    pub(crate) fn to_peer(
-        &self,
-        name: &Authority,
-        environment: EnvironmentId,
-        ask: Ask,
-    ) -> Request<RequestBody> {
+    pub(crate) fn to_peer(&self, name: &Authority, forward: &Forward) -> Request<RequestBody> {
         self.send_at_once();
         let mut request = self.request(absolute(&self.path, Scheme::HTTPS, name));
         let headers = request.headers_mut();
@@ -164,12 +161,20 @@ impl Call {
         if let Some(host) = headers.remove(HOST) {
             headers.insert(CLIENT_HOST, host);
         }
-        headers.insert(ENVIRONMENT, HeaderValue::from(environment.0));
-        let release = match ask {
-            Ask::Release(release) => HeaderValue::from(release.0),
-            Ask::Any => HeaderValue::from_static("any"),
+        headers.insert(ENVIRONMENT, HeaderValue::from(forward.environment.0));
+        let release = match (forward.ask, &forward.releases) {
+            (Ask::Release(release), _) => HeaderValue::from(release.0),
+            (Ask::Any, None) => HeaderValue::from_static("any"),
+            (Ask::Any, Some(releases)) => {
+                let numbers: Vec<_> = releases.iter().map(|release| release.0.to_string()).collect();
+                HeaderValue::try_from(format!("{ONE_OF}{}", numbers.join(",")))
+                    .expect("numbers are visible ASCII")
+            }
         };
         headers.insert(RELEASE, release);
+        if let Some(passed) = &forward.passed {
+            headers.insert(PASSED, passed.clone());
+        }
         if let Some(client) = self.client {
             headers.insert(affinity::CLIENT, HeaderValue::from(client));
         }
@@ -180,13 +185,8 @@ impl Call {
     }
 
     /// For the edge of another node, on a connection of HTTP/1 that changes its protocol.
-    pub(crate) fn to_peer_tunnel(
-        &self,
-        name: &Authority,
-        environment: EnvironmentId,
-        ask: Ask,
-    ) -> Request<RequestBody> {
-        let mut request = self.to_peer(name, environment, ask);
+    pub(crate) fn to_peer_tunnel(&self, name: &Authority, forward: &Forward) -> Request<RequestBody> {
+        let mut request = self.to_peer(name, forward);
         *request.uri_mut() = self.path.clone();
         if let Ok(host) = HeaderValue::from_str(name.as_str()) {
             request.headers_mut().insert(HOST, host);

@@ -17,7 +17,6 @@ use hyper::client::conn::http2;
 use hyper::upgrade::Upgraded;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use rustls::pki_types::ServerName;
-use temps_core::model::EnvironmentId;
 use temps_identity::holder;
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
@@ -28,7 +27,6 @@ use crate::client::headers::{ENVIRONMENT, NOT_HERE, PROCESS};
 use crate::names::relay::{Of, PROTOCOL};
 use crate::process::counters::Fault;
 use crate::process::worker::{Forward, Spawn};
-use crate::routing::pick::Ask;
 use crate::routing::table::Peer;
 use crate::upstream::call::{Call, name_of};
 use crate::upstream::changing::handshake;
@@ -94,7 +92,7 @@ impl PeerLink {
     /// Asks the other edge. What it has certainly not processed comes back as unsent.
     pub(crate) async fn send(&self, call: &Call, forward: &Forward) -> Reply {
         let sent = if call.upgrade.is_some() {
-            Box::pin(self.send_tunnel(call, forward.environment, forward.ask)).await
+            Box::pin(self.send_tunnel(call, forward)).await
         } else {
             self.send_request(call, forward).await
         };
@@ -119,7 +117,7 @@ impl PeerLink {
                 Ok(sender) => sender,
                 Err(error) => return Sent::Unsent(format!("cannot connect to {}: {error}", self.peer.node)),
             };
-            let request = call.to_peer(&self.authority, forward.environment, forward.ask);
+            let request = call.to_peer(&self.authority, forward);
             let answering = sender.try_send_request(request);
             let arriving = async {
                 forward.holds_up().await;
@@ -165,7 +163,7 @@ impl PeerLink {
         sender.send_request(question).await.is_ok()
     }
 
-    async fn send_tunnel(&self, call: &Call, environment: EnvironmentId, ask: Ask) -> Sent {
+    async fn send_tunnel(&self, call: &Call, forward: &Forward) -> Sent {
         let connecting = async {
             let stream = self.connect(&self.tls.connect_tunnel).await?;
             handshake(TokioIo::new(stream)).await
@@ -174,7 +172,7 @@ impl PeerLink {
             Ok(carrier) => carrier,
             Err(error) => return Sent::Unsent(format!("cannot connect to {}: {error}", self.peer.node)),
         };
-        let request = call.to_peer_tunnel(&self.authority, environment, ask);
+        let request = call.to_peer_tunnel(&self.authority, forward);
         match carrier.sender.try_send_request(request).await {
             Ok(response) => Sent::Answered(response.map(Into::into), Some(Carrier::Changing(carrier))),
             Err(error) if error.message().is_some() => Sent::Unsent(describe(&error.into_error())),

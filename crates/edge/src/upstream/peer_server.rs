@@ -26,12 +26,13 @@ use crate::client::answer::{Why, answer as said, failed, lost as lost_once, not_
 use crate::client::body::Answer;
 use crate::client::connections::{Active, Connection, Whose, drive, http1};
 use crate::client::deliver::{Delivery, deliver};
-use crate::client::headers::{ANSWERED_BY, CLIENT_HOST, ENVIRONMENT, RELEASE, clean_forwarded};
+use crate::client::headers::{ANSWERED_BY, CLIENT_HOST, ENVIRONMENT, ONE_OF, RELEASE, clean_forwarded};
 use crate::client::request_id::REQUEST_ID;
 use crate::client::socket::Socket;
 use crate::names::relay;
 use crate::process::counters::Fault;
 use crate::process::worker::Worker;
+use crate::routing::access::{Forwarded, PASSED, Visitor};
 use crate::routing::affinity;
 use crate::routing::pick::{Ask, Tried};
 use crate::upstream::call::Call;
@@ -108,7 +109,7 @@ async fn answer(
     if let Some(of) = relay::asked(request.headers()) {
         return Ok(relay::for_peer(&worker, active, of, request).await);
     }
-    let Some((environment, ask)) = asked(request.headers()) else { return Ok(not_here(active)) };
+    let Some((environment, ask, releases)) = asked(request.headers()) else { return Ok(not_here(active)) };
     let upgrade = request.extensions_mut().remove::<hyper::upgrade::OnUpgrade>();
     let version = request.version();
     let (parts, incoming) = request.into_parts();
@@ -116,6 +117,7 @@ async fn answer(
     let host = headers.remove(CLIENT_HOST).unwrap_or_else(|| HeaderValue::from_static(""));
     let name = String::from_utf8_lossy(host.as_bytes()).into_owned();
     let client = affinity::told(&headers);
+    let forwarded = Forwarded { passed: headers.remove(PASSED), releases, visitor: Visitor::forwarded() };
     let is_logged = headers.contains_key(ANSWERED_BY);
     let wishes = clean_forwarded(&mut headers);
     headers.insert(HOST, host);
@@ -125,7 +127,9 @@ async fn answer(
     let mut tried = Tried::default();
     let mut lost = None;
     let mut response = loop {
-        let Some(lease) = worker.choose_for_peer(environment, (ask, client), &tried) else {
+        let chosen =
+            worker.choose_for_peer(environment, (ask, client), (&call.headers, &forwarded), &mut tried);
+        let Some(lease) = chosen else {
             break match lost {
                 // The first loss is the only one that leads here: what is lost again ends the search.
                 Some((why, fault)) => lost_once(why, fault, &name, id.as_ref(), active),
@@ -176,11 +180,14 @@ fn answered_by(lease: &Lease, call: &Call) -> String {
     format!("{} {} {}", instance.release.0, instance.id.0, call.retries)
 }
 
-fn asked(headers: &HeaderMap) -> Option<(EnvironmentId, Ask)> {
-    let environment = headers.get(ENVIRONMENT)?.to_str().ok()?.parse().ok()?;
-    let ask = match headers.get(RELEASE)?.to_str().ok()? {
-        "any" => Ask::Any,
-        number => Ask::Release(ReleaseId(number.parse().ok()?)),
-    };
-    Some((EnvironmentId(environment), ask))
+/// What another edge asks for, and the releases to which it limits [`Ask::Any`].
+fn asked(headers: &HeaderMap) -> Option<(EnvironmentId, Ask, Option<Vec<ReleaseId>>)> {
+    let environment = EnvironmentId(headers.get(ENVIRONMENT)?.to_str().ok()?.parse().ok()?);
+    let release = |number: &str| number.parse().ok().map(ReleaseId);
+    let text = headers.get(RELEASE)?.to_str().ok()?;
+    Some(match text.strip_prefix(ONE_OF) {
+        Some(list) => (environment, Ask::Any, Some(list.split(',').map(release).collect::<Option<_>>()?)),
+        None if text == "any" => (environment, Ask::Any, None),
+        None => (environment, Ask::Release(release(text)?), None),
+    })
 }

@@ -183,6 +183,11 @@ impl Upload {
         !self.begun.get() && self.gate.as_ref().is_some_and(|gate| !gate.open.load(Ordering::Acquire))
     }
 
+    /// Whether the client has sent `Expect: 100-continue` and has not received `100 Continue`, which the first read sends.
+    pub(crate) fn awaits_continue(&self) -> bool {
+        !self.begun.get() && self.gate.is_some()
+    }
+
     /// The application gets no more of it.
     pub(crate) fn cancel(&self) -> Option<Incoming> {
         self.reader.set(self.reader.get() + 1);

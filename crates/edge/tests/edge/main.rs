@@ -30,6 +30,8 @@ mod fuzz;
 #[cfg(test)]
 mod grpc;
 #[cfg(test)]
+mod guards;
+#[cfg(test)]
 mod health;
 #[cfg(test)]
 mod hosts;
@@ -73,6 +75,8 @@ mod support;
 mod swap;
 #[cfg(test)]
 mod takeover;
+#[cfg(test)]
+mod unread;
 #[cfg(test)]
 mod waiting;
 #[cfg(test)]

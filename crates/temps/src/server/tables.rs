@@ -2,7 +2,7 @@
 
 use temps_agent::LocalView;
 use temps_core::model::{ClusterState, InstanceId, NodeId};
-use temps_core::table::{ByEnvironment, Route, Service, Table, Target};
+use temps_core::table::{ByEnvironment, PREVIEW_LOGIN, Route, Service, Table, Target};
 use temps_core::tables::Tables;
 use temps_identity::preview_password;
 use temps_identity::seal::Seal;
@@ -60,15 +60,13 @@ fn news<'a>(one: &'a LocalView, other: &'a LocalView) -> impl Iterator<Item = &'
     moved.chain(down.difference(&other.down)).chain(unready.difference(&other.unready))
 }
 
-/// Only who knows the password of its project sees a preview, unless that is public.
+/// Puts the hash of the project's preview password in the place of [`PREVIEW_LOGIN`].
 fn guard(route: &mut Route, state: &ClusterState, seal: &Seal) {
-    if route.options.preview
-        && route.options.login.is_none()
-        && let Some(environment) = state.environments.get(&route.environment)
-        && !environment.preview.as_ref().is_some_and(|preview| preview.rules.public)
-        && let Some(project) = state.projects.get(&environment.project)
-    {
-        route.options.login = Some(preview_password::login(seal, project));
+    let logins = route.guards.iter_mut().map(|guard| &mut guard.login).chain([&mut route.options.login]);
+    for login in logins.flatten().filter(|login| *login == PREVIEW_LOGIN) {
+        let environment = state.environments.get(&route.environment);
+        let project = environment.and_then(|environment| state.projects.get(&environment.project));
+        *login = project.map(|project| preview_password::login(seal, project)).unwrap_or_default();
     }
 }
 

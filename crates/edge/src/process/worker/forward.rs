@@ -4,7 +4,8 @@ use std::cell::Cell;
 use std::rc::Rc;
 use std::sync::Arc;
 
-use temps_core::model::EnvironmentId;
+use http::HeaderValue;
+use temps_core::model::{EnvironmentId, ReleaseId};
 
 use super::{Hold, Worker};
 use crate::routing::pick::Ask;
@@ -18,6 +19,10 @@ pub(crate) struct Forward {
     pub(crate) link: Rc<PeerLink>,
     pub(crate) environment: EnvironmentId,
     pub(crate) ask: Ask,
+    /// Limits [`Ask::Any`] to these releases.
+    pub(crate) releases: Option<Vec<ReleaseId>>,
+    /// See [`crate::routing::access::PASSED`].
+    pub(crate) passed: Option<HeaderValue>,
     pub(super) waiting: Option<(Rc<Worker>, Arc<Awaiting>)>,
     pub(super) arrived: Cell<bool>,
 }

@@ -1,0 +1,141 @@
+//! One password and allowlist, and the credentials that a request has for them.
+
+use std::cell::OnceCell;
+use std::net::IpAddr;
+
+use aws_lc_rs::constant_time::verify_slices_are_equal;
+use aws_lc_rs::digest::{Digest, SHA256, digest};
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use http::header::{AUTHORIZATION, COOKIE, HeaderMap, HeaderValue};
+use tracing::warn;
+
+use crate::client::connections::Client;
+use crate::client::network::Network;
+use crate::upstream::forwarded_headers::{REAL_IP, address};
+
+/// The cookie of a browser that has sent the password of a preview. It leaves `Authorization` to the application.
+const PREVIEW_COOKIE: &str = "temps-preview";
+
+/// A password and an allowlist. A value that cannot be parsed admits nobody.
+#[derive(Debug)]
+pub(crate) struct Rules {
+    /// `None`: every address is admitted.
+    networks: Option<Vec<Network>>,
+    /// SHA-256 of `user:password`.
+    login: Option<Vec<u8>>,
+    /// The value of [`PREVIEW_COOKIE`], in a preview with a password.
+    cookie: Option<String>,
+    pub(super) is_preview: bool,
+    /// The same on every edge for the same rules.
+    pub(super) fingerprint: HeaderValue,
+}
+
+/// Why a request is not admitted. The one that a client can do something about comes first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Denial {
+    Login,
+    Network,
+}
+
+/// The address and login of one request. Each is parsed at most once, and only if a rule needs it.
+#[derive(Debug)]
+pub(crate) struct Visitor<'a> {
+    /// `None`: another edge has forwarded the request.
+    client: Option<&'a Client>,
+    address: OnceCell<Option<IpAddr>>,
+    login: OnceCell<Option<Digest>>,
+}
+
+impl Rules {
+    pub(super) fn new(allow: &[String], login: Option<&str>, is_preview: bool) -> Self {
+        let network = |text: &String| {
+            text.parse().inspect_err(|why| warn!(%why, "invalid network in an allowlist")).ok()
+        };
+        let hash = login.map(|text| from_hex(text).unwrap_or_default());
+        let cookie = hash.as_ref().filter(|hash| is_preview && !hash.is_empty());
+        let text =
+            format!("{}|{}", allow.join(","), login.map(|login| format!("={login}")).unwrap_or_default());
+        Self {
+            networks: (!allow.is_empty()).then(|| allow.iter().filter_map(network).collect()),
+            cookie: cookie.map(|hash| sha256_hex(&[&hash[..], b" was shown"].concat())),
+            login: hash,
+            is_preview,
+            fingerprint: HeaderValue::try_from(&sha256_hex(text.as_bytes())[..32])
+                .expect("hex is visible ASCII"),
+        }
+    }
+
+    pub(super) fn check(&self, visitor: &Visitor<'_>, headers: &HeaderMap) -> Result<(), Denial> {
+        if !self.admits_address(visitor, headers) {
+            return Err(Denial::Network);
+        }
+        let has_login =
+            self.login.is_none() || self.matches_login(visitor, headers) || self.has_cookie(headers);
+        if has_login { Ok(()) } else { Err(Denial::Login) }
+    }
+
+    pub(super) fn admits_address(&self, visitor: &Visitor<'_>, headers: &HeaderMap) -> bool {
+        let Some(networks) = &self.networks else { return true };
+        visitor
+            .address(headers)
+            .is_some_and(|address| networks.iter().any(|network| network.contains(address)))
+    }
+
+    /// Whether there is a password, and the request has it.
+    pub(crate) fn matches_login(&self, visitor: &Visitor<'_>, headers: &HeaderMap) -> bool {
+        let Some(login) = &self.login else { return false };
+        visitor.login(headers).is_some_and(|sent| verify_slices_are_equal(sent.as_ref(), login).is_ok())
+    }
+
+    /// `name=value` of the cookie for a browser that sends the password of a preview and lacks the cookie.
+    pub(crate) fn new_cookie(&self, visitor: &Visitor<'_>, headers: &HeaderMap) -> Option<String> {
+        let cookie = self.cookie.as_ref()?;
+        (self.matches_login(visitor, headers) && !self.has_cookie(headers))
+            .then(|| format!("{PREVIEW_COOKIE}={cookie}"))
+    }
+
+    fn has_cookie(&self, headers: &HeaderMap) -> bool {
+        let Some(cookie) = &self.cookie else { return false };
+        let lines = headers.get_all(COOKIE).iter().filter_map(|line| line.to_str().ok());
+        let mut pairs = lines.flat_map(|line| line.split(';')).filter_map(|pair| pair.trim().split_once('='));
+        pairs.any(|(name, value)| {
+            name == PREVIEW_COOKIE && verify_slices_are_equal(value.as_bytes(), cookie.as_bytes()).is_ok()
+        })
+    }
+}
+
+impl<'a> Visitor<'a> {
+    pub(crate) fn of(client: &'a Client) -> Self {
+        Self { client: Some(client), ..Self::forwarded() }
+    }
+
+    pub(crate) fn forwarded() -> Self {
+        Self { client: None, address: OnceCell::new(), login: OnceCell::new() }
+    }
+
+    fn address(&self, headers: &HeaderMap) -> Option<IpAddr> {
+        *self.address.get_or_init(|| match self.client {
+            Some(client) => Some(address(headers, client)),
+            // The edge that accepted the request has set this header.
+            None => headers.get(REAL_IP)?.to_str().ok()?.parse().ok(),
+        })
+    }
+
+    fn login(&self, headers: &HeaderMap) -> Option<&Digest> {
+        let hash = || {
+            let (scheme, encoded) = headers.get(AUTHORIZATION)?.to_str().ok()?.split_once(' ')?;
+            let login = scheme.eq_ignore_ascii_case("basic").then(|| STANDARD.decode(encoded.trim()))?;
+            Some(digest(&SHA256, &login.ok()?))
+        };
+        self.login.get_or_init(hash).as_ref()
+    }
+}
+
+fn from_hex(text: &str) -> Option<Vec<u8>> {
+    (0..text.len() / 2).map(|at| u8::from_str_radix(text.get(at * 2..at * 2 + 2)?, 16).ok()).collect()
+}
+
+fn sha256_hex(bytes: &[u8]) -> String {
+    digest(&SHA256, bytes).as_ref().iter().map(|byte| format!("{byte:02x}")).collect()
+}
