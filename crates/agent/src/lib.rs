@@ -37,5 +37,4 @@ mod view;
 
 pub use agent::{Agent, AgentOptions, Commands, Logs};
 pub use supervise::supervise;
-pub use turns::Turns;
 pub use view::LocalView;

@@ -7,18 +7,12 @@ use tokio::sync::OwnedMutexGuard;
 
 /// Turns by name. A name that nobody uses takes no room.
 #[derive(Debug, Default)]
-pub struct Turns(Mutex<BTreeMap<String, Weak<tokio::sync::Mutex<()>>>>);
+pub(crate) struct Turns(Mutex<BTreeMap<String, Weak<tokio::sync::Mutex<()>>>>);
 
 impl Turns {
     /// Waits until nobody else has this name.
-    pub async fn take(&self, name: &str) -> OwnedMutexGuard<()> {
+    pub(crate) async fn take(&self, name: &str) -> OwnedMutexGuard<()> {
         self.of(name).lock_owned().await
-    }
-
-    /// Takes the turn for a name, unless somebody else has it.
-    #[must_use]
-    pub fn try_take(&self, name: &str) -> Option<OwnedMutexGuard<()>> {
-        self.of(name).try_lock_owned().ok()
     }
 
     fn of(&self, name: &str) -> Arc<tokio::sync::Mutex<()>> {

@@ -39,7 +39,7 @@ pub(crate) async fn cluster_status(
     let leader = leadership.leader;
     // This reads the whole history, and heartbeats must not wait for it.
     let whole = Arc::clone(&state);
-    let hashed = tokio::task::spawn_blocking(move || whole.hash()).await;
+    let hashed = tokio::task::spawn_blocking(move || whole.comparable_hash()).await;
     Ok(ClusterStatusResponse {
         node: context.name(&state),
         leader: leader.map(|node| node.0),

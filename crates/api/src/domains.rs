@@ -22,7 +22,6 @@ use tonic::Status;
 
 use crate::caller::Caller;
 use crate::context::{Answer, ApiContext};
-use crate::permit::Scope;
 use crate::refusal::{refused, unanswered};
 use crate::{acme_dns, limits, reach, views};
 
@@ -80,9 +79,16 @@ pub(crate) async fn remove(
     };
     // It may be for names of others, too.
     let owner = found.environment.and_then(|id| state.project_of_environment(id));
-    for (covered, _) in domains::names(&state).iter().filter(|(name, _)| found.covers(name)) {
-        let scope = owner.map_or(Scope::Domain(covered), Scope::Project);
-        context.permit(&caller, Role::Deployer, scope, "removing the certificate")?;
+    let names = domains::names(&state);
+    let covered = names.keys().filter(|name| found.covers(name));
+    let is_allowed = match owner {
+        Some(project) => caller.grant.within(project) >= Some(Role::Deployer),
+        None => covered.into_iter().all(|name| owns(&state, &names, &caller, name)),
+    };
+    if !is_allowed {
+        return Err(Status::permission_denied(format!(
+            "the certificate of {name} serves other projects, too; removing it needs a deployer of all of them"
+        )));
     }
     change(context, &caller, Command::RemoveCertificate { certificate }).await
 }
@@ -137,7 +143,10 @@ pub(crate) async fn verify(
     };
     let state = context.at_hand().await.state;
     let names = domains::names(&state);
-    let Some((environment, origin)) = names.get(&name).and_then(|of| of.iter().next()) else {
+    let is_visible = |(id, _): &(&EnvironmentId, _)| {
+        state.project_of_environment(**id).is_some_and(|name| caller.sees(name))
+    };
+    let Some((environment, origin)) = names.get(&name).and_then(|of| of.iter().find(is_visible)) else {
         return Err(Status::not_found(format!("there is no domain {name:?}; add it first")));
     };
     let mut answer = VerifyDomainResponse {
@@ -246,10 +255,9 @@ fn normal(text: &str) -> Answer<String> {
 
 /// A certificate is shown for every name in it, at the dashboard, too: whoever gives one must have a say in all.
 fn covers_nothing_else(context: &ApiContext, caller: &Caller, name: &str, given: &Certificate) -> Answer<()> {
-    let is_strange = |other: &str| {
-        other != name
-            && context.permit(caller, Role::Deployer, Scope::Domain(other), "giving a certificate").is_err()
-    };
+    let state = context.ledger.state();
+    let names = domains::names(&state);
+    let is_strange = |other: &str| other != name && !owns(&state, &names, caller, other);
     match given.names.iter().find(|other| is_strange(other)) {
         None => Ok(()),
         Some(other) => Err(Status::permission_denied(format!(
@@ -257,6 +265,13 @@ fn covers_nothing_else(context: &ApiContext, caller: &Caller, name: &str, given:
              certificate for {name} alone, or have somebody do it whose role is for everything"
         ))),
     }
+}
+
+/// Whether the caller is a deployer of every project that has a name, or of the whole cluster.
+fn owns(state: &ClusterState, names: &domains::Names, caller: &Caller, name: &str) -> bool {
+    let role = |id: &EnvironmentId| caller.grant.within(state.project_of_environment(*id)?);
+    let least = names.get(name).and_then(|of| of.keys().map(role).min()).flatten();
+    least.or_else(|| caller.grant.everywhere()) >= Some(Role::Deployer)
 }
 
 fn certified(context: &ApiContext, name: &str, chain: &str, key: &str) -> Answer<Certificate> {

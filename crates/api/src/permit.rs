@@ -55,7 +55,7 @@ impl Scope<'_> {
             }
             Self::Domain(name) => {
                 let names = temps_core::domains::names(state);
-                let of = host::normalise(name).ok().and_then(|name| names.get(&name));
+                let of = host::normalise_pattern(name).ok().and_then(|name| names.get(&name));
                 let projects = of.iter().flat_map(|of| of.keys());
                 let projects = projects.filter_map(|id| state.project_of_environment(*id));
                 let role = projects.filter_map(|project| grant.within(project)).max();

@@ -92,7 +92,9 @@ pub(crate) fn receive(
     if !is_name(project) {
         return Err(Status::invalid_argument(format!("{project:?} is not the name of a project")));
     }
-    let is_inside = |part: &str| !part.is_empty() && part != "." && part != ".." && part != ".git";
+    let is_inside = |part: &str| {
+        !part.is_empty() && part != "." && part != ".." && part != ".git" && !part.contains(char::is_control)
+    };
     if directory.len() > DIRECTORY_MAX || !directory.is_empty() && !directory.split('/').all(is_inside) {
         return Err(Status::invalid_argument(format!("{directory:?} is no directory of a repository")));
     }

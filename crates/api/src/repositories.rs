@@ -60,7 +60,9 @@ pub(crate) async fn connect(
             forge.word()
         )));
     }
-    let plain = |part: &str| !part.is_empty() && part != "." && part != ".." && part != ".git";
+    let plain = |part: &str| {
+        !part.is_empty() && part != "." && part != ".." && part != ".git" && !part.contains(char::is_control)
+    };
     let directory = directory.trim_matches('/').to_owned();
     if !directory.is_empty() && !directory.split('/').all(plain) {
         return Err(Status::invalid_argument(format!("{directory:?} is no directory of a repository")));

@@ -92,15 +92,19 @@ impl Failure {
         Self { code, message: message.into(), help: Vec::new() }
     }
 
-    pub(crate) fn other(message: impl fmt::Display) -> Self {
+    /// An error that has no exit code of its own.
+    pub fn other(message: impl fmt::Display) -> Self {
         Self::new(Code::Other, message.to_string())
     }
 
-    pub(crate) fn usage(message: impl fmt::Display) -> Self {
+    /// The command line or a file is wrong.
+    pub fn usage(message: impl fmt::Display) -> Self {
         Self::new(Code::Usage, message.to_string())
     }
 
-    pub(crate) fn help(mut self, line: impl Into<String>) -> Self {
+    /// Adds a line of advice.
+    #[must_use]
+    pub fn help(mut self, line: impl Into<String>) -> Self {
         self.help.push(line.into());
         self
     }

@@ -13,7 +13,7 @@ mod summary;
 mod timeline;
 mod watch;
 
-pub use commands::{Commands, run};
+pub use commands::{Commands, Deployer, Pushed, Submitted, run};
 pub use exit::{Code, Failure};
 pub use screen::{ColourChoice, escape, escape_bytes};
 pub use settings::Globals;

@@ -28,6 +28,9 @@ const EVERY: Duration = Duration::from_secs(60);
 /// How often it is looked which ones are due.
 const LOOK: Duration = Duration::from_millis(500);
 
+/// How long a forge may take to show a new commit of a branch in its pull request.
+const FORGE_LAG: Duration = Duration::from_secs(2);
+
 /// Where a repository is, and with what it may be read.
 #[derive(Clone, Debug)]
 pub struct Origin {
@@ -54,6 +57,20 @@ pub struct Heads {
     pub first: Option<String>,
 }
 
+impl Heads {
+    /// The default branch; `main` or `master` where the server names none that exists.
+    fn default_branch(&self) -> Option<&str> {
+        let candidates = self.first.as_deref().into_iter().chain(["refs/heads/main", "refs/heads/master"]);
+        candidates.into_iter().find(|name| self.commits.contains_key(*name))
+    }
+
+    /// Whether the branch of a pull request is at its commit; `None` if there is no such branch. Bitbucket shortens hashes.
+    fn is_at(&self, pull: &PullRequest) -> Option<bool> {
+        let commit = self.commits.get(&format!("refs/heads/{}", pull.branch))?;
+        Some(!pull.commit.is_empty() && commit.starts_with(&pull.commit))
+    }
+}
+
 /// A commit that is to be deployed.
 #[derive(Clone, Debug)]
 pub struct Due {
@@ -67,6 +84,8 @@ pub struct Due {
     pub branch: Option<String>,
     /// Only pull requests of this repository have previews.
     pub by_pull_requests: bool,
+    /// The full name of the branch whose `temps.toml` decides where it is deployed.
+    pub default_branch: Option<String>,
 }
 
 /// What this node does with git.
@@ -190,10 +209,15 @@ impl Looker {
         }
         let state = self.ledger.state();
         let Some(known) = repository(&state, project) else { return };
-        for (number, pull) in known.pull_requests.iter().filter(|(_, pull)| !pull.may_run()) {
+        let was_deployed = |number: &u64, pull: &PullRequest| {
+            known.seen.get(&format!("refs/pull/{number}")).is_some_and(|seen| seen.commit == pull.commit)
+        };
+        for (number, pull) in
+            known.pull_requests.iter().filter(|(n, pull)| !pull.may_run() && !was_deployed(n, pull))
+        {
             let short = short_hash(&pull.commit);
             let text = format!(
-                "This comes from a fork. Somebody who may deploy has to read commit {short} first, then: `temps previews approve {number} {short} -p {project}`"
+                "This does not come from a branch of this repository. Somebody who may deploy has to read commit {short} first, then: `temps previews approve {number} {short} -p {project}`"
             );
             self.comment(known, &secret, project, *number, &text).await;
         }
@@ -207,7 +231,8 @@ impl Looker {
                         why,
                         "a commit is not deployed yet, and is tried again"
                     );
-                    return;
+                    // One branch must not hold up the others.
+                    continue;
                 }
             };
             info!(
@@ -252,8 +277,19 @@ impl Looker {
             root: known.root.clone(),
             addresses,
         };
-        let heads = self.clones.heads(&origin).await?;
-        let pull_requests = desk(known, &secret).pull_requests().await.map_err(|why| why.why)?;
+        let list = async || {
+            let heads = self.clones.heads(&origin).await?;
+            Ok::<_, String>((heads, desk(known, &secret).pull_requests().await.map_err(|why| why.why)?))
+        };
+        let (mut heads, mut pull_requests) = list().await?;
+        if pull_requests.values().any(|pull| !pull.fork && heads.is_at(pull) == Some(false)) {
+            tokio::time::sleep(FORGE_LAG).await;
+            (heads, pull_requests) = list().await?;
+        }
+        // On Gitea and Forgejo, anybody who may read can open a pull request that names the repository itself as its source.
+        for pull in pull_requests.values_mut() {
+            pull.fork |= heads.is_at(pull) != Some(true);
+        }
         Ok((origin, secret, heads, pull_requests))
     }
 
@@ -319,17 +355,19 @@ fn is_news(known: &Repository, heads: &Heads, pull_requests: &BTreeMap<u64, Pull
         || known.seen.keys().any(is_gone)
 }
 
-/// Commits that nobody has dealt with: branches and tags first, then pull requests.
+/// Commits that nobody has dealt with: the default branch first, then other branches and tags, then pull requests.
 fn due(known: &Repository, heads: &Heads) -> Vec<Due> {
     let is_new =
         |reference: &str, commit: &str| known.seen.get(reference).is_none_or(|seen| seen.commit != commit);
     let by_pull_requests = known.forge.has_pull_requests();
+    let default_branch = heads.default_branch();
     let of_branch = heads.commits.iter().map(|(reference, commit)| Due {
         reference: reference.clone(),
         fetched: reference.clone(),
         commit: commit.clone(),
         branch: None,
         by_pull_requests,
+        default_branch: default_branch.map(str::to_owned),
     });
     let runs = known.pull_requests.iter().filter(|(_, pull)| pull.may_run());
     let of_pull = runs.map(|(number, pull)| Due {
@@ -338,6 +376,10 @@ fn due(known: &Repository, heads: &Heads) -> Vec<Due> {
         commit: pull.commit.clone(),
         branch: Some(pull.branch.clone()),
         by_pull_requests,
+        default_branch: default_branch.map(str::to_owned),
     });
-    of_branch.chain(of_pull).filter(|due| is_new(&due.reference, &due.commit)).collect()
+    let mut all: Vec<_> =
+        of_branch.chain(of_pull).filter(|due| is_new(&due.reference, &due.commit)).collect();
+    all.sort_by_key(|due| Some(due.reference.as_str()) != default_branch);
+    all
 }

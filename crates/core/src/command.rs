@@ -36,7 +36,7 @@ pub use secrets::{NewLogin, NewSecret, RegistryChange, SecretsChange};
 pub use settings::SettingsChange;
 
 /// The newest format version of [`Entry`]; a node refuses entries of a newer one. See [`crate::version`].
-pub const ENTRY_VERSION: u16 = 12;
+pub const ENTRY_VERSION: u16 = 13;
 
 /// One entry of the log.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

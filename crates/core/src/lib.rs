@@ -37,6 +37,8 @@ pub mod removal;
 pub mod retention;
 pub mod routes;
 pub mod schema;
+mod shared_hosts;
+mod state_hash;
 pub mod strategy;
 pub mod summary;
 pub mod table;

@@ -71,10 +71,14 @@ pub fn find<'a>(
             .ok_or_else(|| format!("there is no process {name}"));
     };
     let own = state.project_of_environment(environment.id).unwrap_or_default();
-    let preview = || environment.preview.as_ref().and_then(|_| state.environment(project, PREVIEWS));
-    let found = state.environment(project, &environment.name).or_else(preview);
+    // Whoever names a branch names its preview, so that name must not lead to a lasting environment, nor the reverse.
+    let is_preview = environment.preview.is_some();
+    let namesake =
+        state.environment(project, &environment.name).filter(|e| e.preview.is_some() == is_preview);
+    let found = namesake.or_else(|| state.environment(project, PREVIEWS).filter(|_| is_preview));
     let Some((found, release)) = found.and_then(|found| Some((found, ruling(state, found)?))) else {
-        return Err(format!("{project} is not deployed in the environment {}", environment.name));
+        let name = if is_preview { PREVIEWS } else { &environment.name };
+        return Err(format!("{project} is not deployed in the environment {name}"));
     };
     if !release.spec.network.allow.contains(own) {
         return Err(format!("{project} does not allow it; write allow = [\"{own}\"] to [network] there"));

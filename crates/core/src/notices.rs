@@ -11,7 +11,7 @@ use crate::model::{
 };
 use crate::summary::{Stage, Subject, traffic};
 use crate::text;
-use crate::{address, domains};
+use crate::{address, domains, version};
 
 /// The longest title and the longest other line, in characters.
 const TITLE_MAX: usize = 300;
@@ -179,13 +179,15 @@ fn of_deployment(state: &ClusterState, d: &Deployment, what: &What, notice: &mut
     notice.lines = lines;
     let reason = bounded(&reason.unwrap_or_default(), LINE_MAX);
     let environment = state.environments.get(&d.environment);
+    // Older programs do not store it, and would report another state hash.
+    let has_url = version::known_by_all(state) >= version::PREVIEWS;
     notice.deployment = Some(Outcome {
         number: d.id,
         phase: d.phase,
         reason,
         commit: commit.map(|commit| commit.hash.clone()).unwrap_or_default(),
         pull_request: environment.and_then(|e| e.preview.as_ref()?.rules.pull_request),
-        url: environment.and_then(|e| address::url(state, e)).unwrap_or_default(),
+        url: environment.filter(|_| has_url).and_then(|e| address::url(state, e)).unwrap_or_default(),
     });
 }
 

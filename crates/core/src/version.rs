@@ -3,10 +3,12 @@
 //! A cluster begins with the newest version. One that an older program founded goes on in that one's version, so it can go
 //! back to it, until all programs were replaced and somebody uses what the older one does not know.
 
-use crate::address;
-use crate::command::{Action, Command, ENTRY_VERSION, Observation, Rejection};
-use crate::model::{Acme, ClusterState, Source, Spec, Topic};
-use crate::moved;
+mod since;
+
+use crate::apply::{former_in_previews, is_built_with_other_secrets};
+use crate::command::{Command, ENTRY_VERSION, Lifecycle, Rejection};
+use crate::model::ClusterState;
+use crate::{address, moved, shared_hosts};
 
 /// Entries of the first release of the program.
 pub(crate) const FIRST: u16 = 6;
@@ -27,19 +29,32 @@ pub const NETWORK: u16 = 11;
 /// Of an ended deployment the cluster keeps sums in place of what each node counted. Snapshots are compressed.
 pub const CONDENSED: u16 = 12;
 
-/// The newest entries that a program of this version understands, as far as this one knows.
+/// Projects cannot take each other's hosts, nor branches a prepared environment. A removed project's repository is
+/// disconnected, retired secrets leave previews, and a restart rebuilds an image whose build secrets have changed.
+pub const ISOLATION: u16 = 13;
+
+/// The newest log format of each program, by major and minor version. A test requires a row for this program.
+const PROGRAMS: [((u32, u32), u16); 8] = [
+    ((0, 1), FIRST),
+    ((0, 2), LIFECYCLE),
+    ((0, 3), RECOVERY),
+    ((0, 4), SECRETS),
+    ((0, 5), PREVIEWS),
+    ((0, 6), NETWORK),
+    ((0, 7), CONDENSED),
+    ((0, 8), ISOLATION),
+];
+
+/// The newest log format that a program of this version understands, as far as this one knows.
 #[must_use]
 pub fn known_by(program: &str) -> u16 {
-    let mut numbers = program.split(['.', '-', '+']).map(str::parse::<u32>);
-    match (numbers.next(), numbers.next()) {
-        (Some(Ok(0)), Some(Ok(0 | 1))) => FIRST,
-        (Some(Ok(0)), Some(Ok(2))) => LIFECYCLE,
-        (Some(Ok(0)), Some(Ok(3))) => RECOVERY,
-        (Some(Ok(0)), Some(Ok(4))) => SECRETS,
-        (Some(Ok(0)), Some(Ok(5))) => PREVIEWS,
-        (Some(Ok(0)), Some(Ok(6))) => NETWORK,
-        _ => ENTRY_VERSION,
-    }
+    let row = major_minor(program).and_then(|version| PROGRAMS.iter().find(|(row, _)| version <= *row));
+    row.map_or(ENTRY_VERSION, |(_, format)| *format)
+}
+
+fn major_minor(program: &str) -> Option<(u32, u32)> {
+    let mut numbers = program.split(['.', '-', '+']).map(|number| number.parse().ok());
+    Some((numbers.next()??, numbers.next()??))
 }
 
 /// Which entries the log of a cluster has.
@@ -62,8 +77,17 @@ pub fn of_entry(state: &ClusterState, command: &Command) -> Result<u16, Rejectio
     if matches!(command, Command::Found { .. }) {
         return Ok(ENTRY_VERSION);
     }
-    let (needed, now) = (since(command), current(state));
+    let (mut needed, now) = (since::command(command), current(state));
     let older = |than| state.nodes.values().filter(move |n| known_by(&n.version) < than);
+    if now < ISOLATION {
+        // An older format would report success, and leave the value in the previews.
+        if matches!(command, Command::SetSecrets(change) if former_in_previews(state, change)) {
+            needed = ISOLATION;
+        }
+        if older(ISOLATION).next().is_none() && differs_in_isolation(state, command) {
+            return Ok(ISOLATION);
+        }
+    }
     if needed <= now {
         let better = now < LIFECYCLE && older(LIFECYCLE).next().is_none() && differs(state, command);
         return Ok(if better { LIFECYCLE } else { now });
@@ -80,58 +104,32 @@ pub fn of_entry(state: &ClusterState, command: &Command) -> Result<u16, Rejectio
     })
 }
 
-/// From which version on a command is understood, with all that is in it.
-fn since(command: &Command) -> u16 {
-    let is_new = match command {
-        Command::SetRecoveryKey { .. } => return RECOVERY,
-        Command::Upgrade => return ENTRY_VERSION,
-        Command::SetSecrets(_) | Command::SetRegistry(_) | Command::Backups(_) | Command::RotateCa(_) => {
-            return SECRETS;
-        }
-        Command::Deploy { spec, .. } if is_reached(spec) => return NETWORK,
-        Command::Report { observations, .. } if observations.iter().any(tells_processors) => return NETWORK,
-        Command::Repositories(_) => return PREVIEWS,
-        Command::Deploy { spec, source, .. } if is_new_to_containers(spec, source) => return PREVIEWS,
-        Command::SetAcme { acme: Some(Acme { dns: Some(_), .. }) } => return PREVIEWS,
-        Command::Deploy { spec, .. } if !spec.secrets.is_empty() || spec.commit.is_some() => return SECRETS,
-        Command::AddChannel(channel) if channel.topics.contains(&Topic::BackupFailed) => return SECRETS,
-        Command::Lifecycle(_) | Command::RemoveCertificate { .. } => true,
-        Command::Scale { instances, .. } => instances.values().any(|n| *n == 0),
-        Command::AddDomain { name, .. } => name.starts_with("*."),
-        Command::Deploy { spec, .. } => {
-            !spec.routes.options.is_none() || spec.routes.domains.iter().any(|name| name.starts_with("*."))
-        }
-        Command::SetAcme { acme } => {
-            acme.as_ref().is_some_and(|acme| acme.binding.is_some() || acme.profile.is_some())
-        }
-        Command::PutCertificate(certificate) => certificate.environment.is_some(),
-        Command::Plan { actions, .. } => actions.iter().any(|a| matches!(a, Action::Forget { .. })),
-        _ => false,
-    };
-    if is_new { LIFECYCLE } else { FIRST }
-}
-
-/// Links, and ports of processes without HTTP.
-fn is_reached(spec: &Spec) -> bool {
-    !spec.network.is_none() || spec.processes.values().any(|process| !process.http && process.port.is_some())
-}
-
-fn tells_processors(observation: &Observation) -> bool {
-    match observation {
-        Observation::Facts(facts) => facts.processors.is_some(),
-        Observation::Built { image, .. } => image.processors().is_some(),
-        _ => false,
+/// Whether a command has another effect from [`ISOLATION`] on. The cluster then moves to that format at once, so that the
+/// holes it closes do not stay open for the days in which a downgrade is possible.
+fn differs_in_isolation(state: &ClusterState, command: &Command) -> bool {
+    let is_contested = |project: &str, spec| shared_hosts::contested(state, project, spec).next().is_some();
+    if let Command::Deploy { project, environment, spec, .. } = command {
+        let known = state.environment(project, environment);
+        let takes_over = spec.preview.is_some() && known.is_some_and(|known| known.preview.is_none());
+        takes_over || is_contested(project, spec)
+    } else if let Command::AddDomain { project, name, .. } = command {
+        !shared_hosts::affected(state, project, name, "/").is_empty()
+    } else if let Command::Rollback { project, environment, .. } = command {
+        let known = state.environment(project, environment);
+        known.is_some_and(|e| state.releases.of(e.id).any(|release| is_contested(project, &release.spec)))
+    } else if let Command::Redeploy { deployment } = command {
+        let release = state.release(state.deployments.get(deployment).map(|d| d.to));
+        release.zip(state.project_of(*deployment)).is_some_and(|(release, project)| {
+            is_contested(project, &release.spec) || is_built_with_other_secrets(state, release)
+        })
+    } else if let Command::Lifecycle(Lifecycle::Remove { project, environment: None }) = command {
+        state.project(project).is_some_and(|project| state.repositories.contains_key(&project.id))
+    } else {
+        false
     }
 }
 
-/// Previews, and what containers and builds could not be told before.
-fn is_new_to_containers(spec: &Spec, source: &Source) -> bool {
-    let is_told = matches!(source, Source::Build { options, .. } if !options.is_none());
-    let is_usual = spec.processes.values().all(|process| process.container.is_usual());
-    spec.preview.is_some() || is_told || !is_usual || !spec.files.is_empty()
-}
-
-/// Whether a command that any version understands does better in the newest one.
+/// Whether a command that any version understands does better from [`LIFECYCLE`] on.
 fn differs(state: &ClusterState, command: &Command) -> bool {
     let settled = |project: &str, environment: &str| address::is_settled(state, project, environment);
     match command {
@@ -149,7 +147,7 @@ fn differs(state: &ClusterState, command: &Command) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use super::known_by;
+    use super::{PROGRAMS, known_by, major_minor};
     use crate::command::ENTRY_VERSION;
 
     #[test]
@@ -162,6 +160,14 @@ mod tests {
         assert_eq!(known_by("0.4.2"), 9);
         assert_eq!(known_by("0.5.0"), 10);
         assert_eq!(known_by("0.6.0"), 11);
+        assert_eq!(known_by("0.7.0"), 12);
         assert_eq!(known_by("1.4.0"), ENTRY_VERSION);
+    }
+
+    #[test]
+    fn a_new_log_format_needs_a_new_program_version_and_a_row() {
+        let this = major_minor(env!("CARGO_PKG_VERSION")).unwrap();
+        assert_eq!(PROGRAMS.last(), Some(&(this, ENTRY_VERSION)));
+        assert!(PROGRAMS.is_sorted_by(|a, b| a.0 < b.0 && a.1 <= b.1));
     }
 }

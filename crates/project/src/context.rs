@@ -1,9 +1,7 @@
 //! `[build] context`: the directory that is sent, if it is not the one with `temps.toml`.
 
-use std::path::{Path, PathBuf};
-
-use crate::Unclear;
 use crate::file::{BuildRules, DOCKERFILE};
+use crate::{Directory, Unclear};
 
 /// In how many parent directories to look for a Dockerfile that is not where temps.toml says.
 const LEVELS: usize = 8;
@@ -13,21 +11,18 @@ const LEVELS: usize = 8;
 ///
 /// # Errors
 /// [`Unclear`] if the context that the file names is not a directory.
-pub fn of(beside: &Path, build: &mut BuildRules) -> Result<PathBuf, Unclear> {
-    let Some(context) = &build.context else { return Ok(beside.to_owned()) };
-    let refused = |why: &str| {
-        let shown = beside.display();
+pub fn of(beside: &Directory, build: &mut BuildRules) -> Result<Directory, Unclear> {
+    let Some(context) = &build.context else { return Ok(beside.clone()) };
+    let refused = |why: std::io::Error| {
+        let shown = beside.path().display();
         Unclear::new(format!("the build context \"{context}\" cannot be used: {why}"))
             .help(format!("it is the path from {shown} to the directory that is sent, such as \"../..\""))
     };
-    let top = beside.join(context).canonicalize().map_err(|e| refused(&e.to_string()))?;
-    if !top.is_dir() {
-        return Err(refused("it is not a directory"));
-    }
-    let beside = beside.canonicalize().map_err(|e| refused(&e.to_string()))?;
+    let top = beside.join(context).canonical().map_err(refused)?;
+    let beside = beside.canonical().map_err(refused)?;
     if build.dockerfile.is_none()
-        && let Ok(below) = beside.strip_prefix(&top)
-        && beside.join(DOCKERFILE).is_file()
+        && let Ok(below) = beside.path().strip_prefix(top.path())
+        && beside.has_file(DOCKERFILE)
     {
         build.dockerfile = below.join(DOCKERFILE).to_str().map(str::to_owned);
     }
@@ -35,9 +30,7 @@ pub fn of(beside: &Path, build: &mut BuildRules) -> Result<PathBuf, Unclear> {
 }
 
 /// The context with which a Dockerfile in a parent directory would be found.
-pub(crate) fn found_above(directory: &Path, dockerfile: &str) -> Option<String> {
-    let directory = directory.canonicalize().ok()?;
-    let above = directory.ancestors().skip(1).take(LEVELS);
-    let levels = 1 + above.into_iter().position(|above| above.join(dockerfile).is_file())?;
-    Some(vec![".."; levels].join("/"))
+pub(crate) fn found_above(directory: &Directory, dockerfile: &str) -> Option<String> {
+    let mut contexts = (1..=LEVELS).map(|levels| vec![".."; levels].join("/"));
+    contexts.find(|context| directory.join(context).has_file(dockerfile))
 }

@@ -2,13 +2,17 @@
 
 mod whole;
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::{Command, Stdio};
 
 use temps_core::model::Commit;
 
 pub use whole::{Shelves, Whole, whole};
 
+/// Beside a pushed branch comes a commit with the files of its submodules and of Git LFS, under a name with this prefix.
+pub const FILES_PREFIX: &str = "refs/temps/files/";
+/// The push option with the idempotency key of a push.
+pub const KEY_OPTION: &str = "temps-key=";
 /// The longest text of a commit that is kept, in characters.
 const TEXT_MAX: usize = 200;
 
@@ -34,20 +38,6 @@ pub fn commit(directory: &Path, name: &str) -> Option<Commit> {
         author: plain(author),
         ..Commit::default()
     })
-}
-
-/// Writes the files of a commit, of the repository of this directory, into a new directory below `place`. Nothing is left out, as
-/// `git archive` does with what is marked `export-ignore`.
-#[must_use]
-pub fn export(commit: &str, place: &Path) -> Option<PathBuf> {
-    let (tree, index) = (place.join("tree"), place.join("index"));
-    std::fs::create_dir(&tree).ok()?;
-    let git = |arguments: &[&str]| {
-        let mut git = Command::new("git");
-        git.arg("--work-tree").arg(&tree).args(arguments).env("GIT_INDEX_FILE", &index);
-        git.stdin(Stdio::null()).stdout(Stdio::null()).status().is_ok_and(|status| status.success())
-    };
-    (git(&["read-tree", commit]) && git(&["checkout-index", "--all", "--force"])).then_some(tree)
 }
 
 /// A text as a commit can have it: without control characters, and not too long.

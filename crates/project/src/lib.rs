@@ -6,13 +6,16 @@
 pub mod bundle;
 pub mod context;
 mod detect;
+mod directory;
 pub mod file;
 pub mod git;
 pub mod import;
 pub mod making;
 pub mod names;
+pub mod push;
 pub mod text_file;
 mod unclear;
 
 pub use detect::Detected;
+pub use directory::Directory;
 pub use unclear::Unclear;

@@ -7,7 +7,7 @@ use temps_core::model::{Artifact, Form, RuntimeKind, Source};
 use crate::bundle::{Bundle, BundleError, Plan};
 use crate::detect::{self, Detected, Wanted};
 use crate::file::{BuildRules, Builder, DOCKERFILE, FileError, Language, ProjectFile};
-use crate::{Unclear, context};
+use crate::{Directory, Unclear, context};
 
 /// What the nodes of the cluster can run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -53,7 +53,7 @@ impl Making {
     ///
     /// # Errors
     /// [`BundleError`] if `.dockerignore` cannot be read.
-    pub fn plan(&self, directory: &Path) -> Result<Plan, BundleError> {
+    pub fn plan(&self, directory: &Directory) -> Result<Plan, BundleError> {
         match self {
             Making::Bundle => Ok(Plan::bundle()),
             Making::Image { dockerfile, written: None } => Ok(Plan::source(dockerfile)),
@@ -81,7 +81,7 @@ impl Making {
 #[derive(Clone, Copy, Debug)]
 pub struct Given<'a> {
     /// The directory that is sent.
-    pub directory: &'a Path,
+    pub directory: &'a Directory,
     /// The content of the file, or that of an empty one if there is none.
     pub file: &'a ProjectFile,
     /// Where the file was looked for, if there is none.
@@ -95,7 +95,7 @@ pub struct Given<'a> {
 pub fn choose(given: Given<'_>, runs: Runs) -> Result<Making, Unclear> {
     let build = &given.file.build;
     let path = build.dockerfile.as_deref().unwrap_or(DOCKERFILE);
-    let is_there = given.directory.join(path).is_file();
+    let is_there = given.directory.has_file(path);
     let facts = Facts {
         builder: build.builder,
         dockerfile: match (is_there, &build.dockerfile) {
@@ -116,7 +116,7 @@ pub fn choose(given: Given<'_>, runs: Runs) -> Result<Making, Unclear> {
 }
 
 fn no_dockerfile(given: Given<'_>, path: &str) -> Unclear {
-    let unclear = Unclear::new(format!("there is no {path} in {}", given.directory.display()));
+    let unclear = Unclear::new(format!("there is no {path} in {}", given.directory.path().display()));
     if given.file.build.dockerfile.is_none() {
         return unclear;
     }

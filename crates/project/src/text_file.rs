@@ -5,6 +5,8 @@
 use std::io::{Error, ErrorKind, Result};
 use std::path::Path;
 
+use crate::Directory;
+
 /// Why a file cannot be read as text.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum NotText {
@@ -25,6 +27,14 @@ pub enum NotText {
 /// Those of reading, and [`ErrorKind::InvalidData`] with [`NotText`] where it is no text.
 pub fn read(path: &Path) -> Result<String> {
     decode(std::fs::read(path)?).map_err(|why| Error::new(ErrorKind::InvalidData, why))
+}
+
+/// Reads a text file of a project, of at most `limit` bytes.
+///
+/// # Errors
+/// Those of [`Directory::read`], and [`ErrorKind::InvalidData`] with [`NotText`] where it is no text.
+pub fn read_in(directory: &Directory, path: &str, limit: u64) -> Result<String> {
+    decode(directory.read(path, limit)?).map_err(|why| Error::new(ErrorKind::InvalidData, why))
 }
 
 /// The text of a file's bytes.

@@ -47,6 +47,9 @@ enum Word {
         /// Directory of the instance.
         directory: PathBuf,
     },
+    /// Deploys received commits; started by git on a node.
+    #[command(hide = true)]
+    Receive,
     #[command(flatten)]
     Cli(temps_cli::Commands),
 }
@@ -74,7 +77,11 @@ fn main() -> ExitCode {
         Word::Edge(arguments) => server::edge::run(arguments),
         Word::Server(arguments) => server::main(arguments),
         Word::Dev(arguments) => dev::main(&arguments),
-        Word::Cli(words) => return cli(words, globals),
+        Word::Receive => return block_on(temps_git::hook::run()),
+        Word::Cli(words) => {
+            let command = <Arguments as clap::CommandFactory>::command();
+            return block_on(temps_cli::run(words, globals, command));
+        }
     };
     match done {
         Ok(()) => ExitCode::SUCCESS,
@@ -96,7 +103,7 @@ fn words() -> Vec<OsString> {
     words
 }
 
-fn cli(words: temps_cli::Commands, globals: temps_cli::Globals) -> ExitCode {
+fn block_on(command: impl Future<Output = ExitCode>) -> ExitCode {
     let runtime = match tokio::runtime::Builder::new_current_thread().enable_all().build() {
         Ok(runtime) => runtime,
         Err(error) => {
@@ -104,8 +111,7 @@ fn cli(words: temps_cli::Commands, globals: temps_cli::Globals) -> ExitCode {
             return ExitCode::FAILURE;
         }
     };
-    let command = <Arguments as clap::CommandFactory>::command();
-    runtime.block_on(temps_cli::run(words, globals, command))
+    runtime.block_on(command)
 }
 
 /// Structured logs on stderr; `TEMPS_LOG` chooses what, as in `info,temps_edge=debug`.

@@ -21,7 +21,7 @@ async fn without_a_quorum_what_helps_is_answered_and_the_rest_refused() {
         .unwrap();
     assert!(whole.quorum);
     assert_eq!((whole.leader, whole.nodes.len()), (Some(1), 2));
-    assert_eq!(whole.state_hash, cluster.log.state().hash());
+    assert_eq!(whole.state_hash, cluster.log.state().comparable_hash());
     for node in &cluster.nodes {
         node.seat.cut();
     }

@@ -6,7 +6,7 @@ use super::Console;
 use crate::exit::{Code, Failure};
 use crate::screen::{ColourChoice, Table};
 use crate::settings::Setting;
-use temps_project::file;
+use temps_project::{Directory, file};
 
 /// Words behind `config`.
 #[derive(Clone, Debug, clap::Subcommand)]
@@ -60,7 +60,7 @@ pub(super) fn run(console: &mut Console, word: Config) -> Result<Code, Failure> 
 fn rows(console: &Console) -> Result<Vec<Row>, Failure> {
     let settings = &console.settings;
     let path = console.here.join(file::NAME);
-    let named = file::project_name(&path).map(|name| (name, path));
+    let named = file::project_name(&Directory::local(&console.here)).map(|name| (name, path));
     let unset = |name| Row { name, value: "-".to_owned(), origin: "not set".to_owned() };
     let color = |choice| match choice {
         ColourChoice::Auto => "auto".to_owned(),

@@ -7,13 +7,12 @@ use std::io::{BufRead, Read, Write};
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 
-use temps_project::git::{self, Shelves};
+use temps_project::git::{self, FILES_PREFIX, KEY_OPTION, Shelves};
 use temps_wire::client::{Api, ClientError, new_key};
 use temps_wire::proto::{CommandOutput, ListPreviewsRequest, Preview, RemovePreviewRequest, StartCommand};
 
 use super::Console;
 use super::exec::{open, read};
-use super::receive::{FILES, KEY};
 use crate::exit::{Code, Failure};
 use crate::screen::escape;
 
@@ -189,7 +188,7 @@ fn push(args: &GitRemote, options: &[String], wanted: &[String]) -> Result<Strin
         let (from, to) = refspec.trim_start_matches('+').split_once(':').unwrap_or((refspec, ""));
         let Some(whole) = (!from.is_empty()).then(|| git::whole(&shelves, from)).flatten() else { continue };
         if let Some(commit) = whole.commit {
-            more.push(format!("+{commit}:{FILES}{}", to.strip_prefix("refs/").unwrap_or(to)));
+            more.push(format!("+{commit}:{FILES_PREFIX}{}", to.strip_prefix("refs/").unwrap_or(to)));
         }
     }
     let program = std::env::current_exe()?.display().to_string();
@@ -200,7 +199,7 @@ fn push(args: &GitRemote, options: &[String], wanted: &[String]) -> Result<Strin
     // Sent again with the same key, a commit is not deployed again, as another one may have been meanwhile. The hook reads only
     // some options, so it comes first.
     git.args(["-c", "protocol.ext.allow=always", "push", "--porcelain", "--no-verify"])
-        .arg(format!("--push-option={KEY}{}", new_key()))
+        .arg(format!("--push-option={KEY_OPTION}{}", new_key()))
         .args(options)
         .arg(&address)
         .args(wanted)

@@ -60,7 +60,7 @@ pub struct Restart {
 #[derive(Clone, Debug, clap::Args)]
 #[command(
     after_help = "Running instances finish their requests first. Then releases, history, variables, settings and certificates\n\
-    are deleted for good.\n\
+    are deleted for good, and a connected repository is disconnected.\n\
     Volumes stay on their node, and the command lists them. A new project of the same name gets empty ones.\n\n\
     Examples:\n  temps projects rm shop\n  temps projects rm shop -e staging"
 )]
@@ -155,7 +155,7 @@ pub(super) async fn remove(console: &mut Console, args: Remove) -> Result<Code, 
         false => console.screen.confirm(&question, agreed)?,
     }
     let client = console.client()?;
-    let LifecycleChanged { no_change, volumes } = match &environment {
+    let LifecycleChanged { no_change, volumes, references } = match &environment {
         Some(environment) => {
             let request =
                 RemoveEnvironmentRequest { project: project.clone(), environment: environment.clone() };
@@ -186,6 +186,7 @@ pub(super) async fn remove(console: &mut Console, args: Remove) -> Result<Code, 
         let volumes: Vec<_> = volumes.iter().map(volume).collect();
         let value = json!({
             "project": project, "environment": environment, "removed": true, "no_change": no_change, "volumes": volumes,
+            "references": references,
         });
         console.screen.object(&value)?;
     } else {
@@ -197,6 +198,14 @@ pub(super) async fn remove(console: &mut Console, args: Remove) -> Result<Code, 
         }
         for volume in &volumes {
             console.screen.say(&escape(&remaining(&project, volume)))?;
+        }
+        if !references.is_empty() {
+            console
+                .screen
+                .say(&format!("These still name {project}, and apply to a new project of that name:"))?;
+        }
+        for reference in &references {
+            console.screen.say(&format!("  {}", escape(reference)))?;
         }
     }
     Ok(Code::Live)

@@ -29,7 +29,6 @@ mod port;
 mod previews;
 mod project_argument;
 mod projects;
-mod receive;
 mod recovery_key;
 mod registries;
 mod repositories;
@@ -49,13 +48,15 @@ use std::process::ExitCode;
 
 use jiff::tz::TimeZone;
 use temps_core::written::duration;
-use temps_project::{file, names};
+use temps_project::{Directory, file, names};
 use temps_wire::client::Client;
 
 use crate::exit::{Code, Failure};
 use crate::reach;
 use crate::screen::{Form, Look, Screen, Tone};
-use crate::settings::{Globals, PRODUCTION, Settings, Target, Variables};
+use crate::settings::{Globals, Settings, Target, Variables};
+
+pub use deploy::{Deployer, Pushed, Submitted};
 
 /// What a user can ask a cluster for.
 #[derive(Clone, Debug, clap::Subcommand)]
@@ -154,9 +155,6 @@ pub enum Commands {
     /// What git starts for a push to temps://PROJECT
     #[command(hide = true)]
     GitRemote(git_remote::GitRemote),
-    /// What git runs on a node before it accepts a push
-    #[command(hide = true)]
-    Receive,
     /// What other tools call it
     #[command(flatten)]
     OtherTools(other_tools::OtherTools),
@@ -243,7 +241,6 @@ impl Console {
             Commands::Deploy(args) => deploy::run(self, args).await,
             Commands::Import(args) => import::run(self, &args),
             Commands::GitRemote(args) => git_remote::run(self, args).await,
-            Commands::Receive => receive::run(self).await,
             Commands::Deployments(args) => deployments::run(self, args).await,
             Commands::Projects(args) => projects::run(self, args).await,
             Commands::Status(args) => {
@@ -307,7 +304,7 @@ impl Console {
     /// The project that is meant, where one is.
     fn project_if_any(&self, target: &Target) -> Result<Option<String>, Failure> {
         let path = self.here.join(file::NAME);
-        let named = file::project_name(&path).map(|name| (name, path));
+        let named = file::project_name(&Directory::local(&self.here)).map(|name| (name, path));
         let project = self.settings.project(target.project.as_deref(), named).map(|project| project.value);
         if let Some(name) = &project {
             names::check("project", name).map_err(Failure::usage)?;

@@ -57,6 +57,7 @@ pub fn begin_anew(state: &mut ClusterState, anew: &Anew) {
         debug_assert!(added.is_ok(), "{added:?}");
     }
     change.time_drains();
+    change.disconnect_removed();
     if let Some(hash) = &anew.trial {
         let (name, hash) = (format!("trial-{index}"), hash.clone());
         let made = change.create_token(&NewToken { name, hash, grant: Role::Admin.into(), ttl: None });

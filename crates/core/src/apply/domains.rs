@@ -4,12 +4,11 @@ use std::sync::Arc;
 
 use super::{Answer, Change, done, invalid, not_found, unchanged, validate};
 use crate::command::{Certify, Rejection};
-use crate::domains;
 use crate::model::{
     Acme, Certificate, CertificateFrom, CertificateId, CertificateOrder, Challenge, EnvironmentId, Millis,
     Opaque, What,
 };
-use crate::version;
+use crate::{domains, shared_hosts, version};
 
 /// The most names that are added to environments, and the most certificates.
 const MOST: usize = 10_000;
@@ -37,6 +36,9 @@ impl Change<'_> {
         {
             return Err(self.taken(name, other));
         }
+        for other in shared_hosts::affected(self.state, project, name, "/") {
+            self.check_consent(name, other)?;
+        }
         if self.state.domains.len() >= MOST {
             return Err(invalid(format!("the cluster has {MOST} added domains already; remove some first")));
         }
@@ -44,6 +46,18 @@ impl Change<'_> {
         Arc::make_mut(&mut self.state.domains).insert(name.to_owned(), id);
         self.emit(None, Some(id), What::DomainAdded { name: name.to_owned(), by: self.by.to_owned() });
         done()
+    }
+
+    /// Refuses to share a host with another project's environment unless the caller is a deployer there.
+    pub(super) fn check_consent(&self, host: &str, other: EnvironmentId) -> Result<(), Rejection> {
+        if self.version < version::ISOLATION || shared_hosts::may_consent(self.state, self.by, other) {
+            return Ok(());
+        }
+        Err(Rejection::Conflict {
+            why: format!(
+                "the domain {host:?} overlaps with one of another project, which would lose requests or share its visitors' cookies; somebody who is a deployer of both projects has to deploy or add it once"
+            ),
+        })
     }
 
     /// The refusal of a name that belongs to another environment.

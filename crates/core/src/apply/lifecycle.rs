@@ -69,6 +69,7 @@ impl Change<'_> {
             }
             (None, true) => {
                 self.state.projects.remove(&known);
+                self.disconnect_removed();
                 return done();
             }
             (_, false) if ids.is_empty() => return unchanged(),
@@ -81,6 +82,7 @@ impl Change<'_> {
             self.end_deployments(id);
             self.stand(id, leaving);
         }
+        self.disconnect_removed();
         done()
     }
 
@@ -126,6 +128,8 @@ impl Change<'_> {
         if with_project && state.environments_of(project).next().is_none() {
             state.projects.remove(&project);
         }
+        self.disconnect_removed();
+        let state = &mut *self.state;
         let left = domains::names(state);
         let gone: Vec<_> = before.into_keys().filter(|name| !left.contains_key(name)).collect();
         let is_anothers = |c: &Certificate| match c.environment {

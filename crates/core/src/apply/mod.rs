@@ -31,6 +31,7 @@ use crate::model::{ClusterState, DeploymentId, EnvironmentId, Event, EventId, In
 use crate::version;
 
 pub use anew::{Anew, begin_anew, next_node};
+pub(crate) use secrets::{former_in_previews, is_built_with_other_secrets};
 
 /// How many answers are kept by idempotency key.
 pub const KEYS_KEPT: usize = 4_096;
@@ -51,10 +52,15 @@ pub fn apply(state: &mut ClusterState, index: Index, entry: &Entry) -> Receipt {
     }
     let draft = audit::draft(state, entry);
     let by = who(&entry.by).0;
+    let is_upgrade = entry.version > version::current(state);
     if entry.version > version::FIRST {
         state.version = state.version.max(entry.version);
     }
     let mut change = Change { state, version: entry.version, index, wall: entry.wall, by, place: 0 };
+    if is_upgrade {
+        // Older formats left them behind.
+        change.disconnect_removed();
+    }
     let outcome = change.run(&entry.command).unwrap_or_else(Outcome::Rejected);
     if matches!(outcome, Outcome::Done(_)) {
         change.tell_drained();

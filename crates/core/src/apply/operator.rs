@@ -10,8 +10,8 @@ use crate::model::{
     Release, ReleaseId, Settings, Source, Spec, Standing, Variables, What,
 };
 use crate::routes::{Added, claims};
-use crate::version::LIFECYCLE;
-use crate::{address, moved, schema};
+use crate::version::{ISOLATION, LIFECYCLE};
+use crate::{address, moved, schema, shared_hosts};
 
 impl Change<'_> {
     pub(super) fn create_project(&mut self, name: &str) -> Answer {
@@ -173,7 +173,7 @@ impl Change<'_> {
         release.runs(source, spec, given).then_some(newest.id)
     }
 
-    /// Two environments cannot claim one host and path.
+    /// Two environments cannot claim one host and path, and two projects share a host only by consent.
     pub(super) fn check_hosts(&self, project: &str, environment: &str, spec: &Spec) -> Result<(), Rejection> {
         let asked: Vec<_> = spec.routes.domains.iter().chain(&spec.routes.options.redirect_from).collect();
         if asked.is_empty() {
@@ -190,7 +190,8 @@ impl Change<'_> {
                 }
             }
         }
-        Ok(())
+        let mut contested = shared_hosts::contested(self.state, project, spec);
+        contested.try_for_each(|(host, other)| self.check_consent(host, other))
     }
 
     pub(super) fn rollback(&mut self, project: &str, environment: &str, to: Option<DeploymentId>) -> Answer {
@@ -250,7 +251,13 @@ impl Change<'_> {
         let Some(release) = self.state.releases.get(&id).filter(|_| self.version >= LIFECYCLE) else {
             return (id, Vec::new());
         };
-        let names = moved::names(self.state, release);
+        let mut names = moved::names(self.state, release);
+        if self.version >= ISOLATION {
+            let project = self.state.project_of_environment(release.environment).unwrap_or_default();
+            let contested = shared_hosts::contested(self.state, project, &release.spec);
+            let refused = contested.filter(|(host, other)| self.check_consent(host, *other).is_err());
+            names.extend(refused.map(|(host, _)| host.clone()));
+        }
         if names.is_empty() {
             return (id, Vec::new());
         }

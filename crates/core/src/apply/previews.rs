@@ -5,6 +5,7 @@ use crate::address;
 use crate::command::Rejection;
 use crate::model::{Environment, EnvironmentId, Preview, ReleaseCommand, Settings, Spec, Standing, What};
 use crate::previews::shared;
+use crate::version::ISOLATION;
 
 /// How long making a database may take where no release command says a time.
 const CREATE: u64 = 10 * 60 * 1_000;
@@ -43,8 +44,13 @@ impl Change<'_> {
                         "{project} has an environment {name:?} that is no preview; rename the branch"
                     ));
                 }
+                if known.is_some() && self.version >= ISOLATION {
+                    return conflict(format!(
+                        "{project} has an environment {name:?} that is no preview, and a branch must not get its variables and secrets; rename the branch, name the environment in [push], or remove it with `temps projects rm {project} -e {name}`"
+                    ));
+                }
                 let project_id = self.state.project(project).map(|project| project.id);
-                let previews = self.state.environments.values().filter(|e| Some(e.project) == project_id);
+                let previews = project_id.into_iter().flat_map(|id| self.state.environments_of(id));
                 let names: Vec<_> = previews
                     .filter(|e| e.preview.is_some() && !matches!(e.standing, Standing::Leaving { .. }))
                     .map(|e| e.name.as_str())

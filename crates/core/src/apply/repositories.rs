@@ -5,8 +5,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::{Answer, Change, done, invalid, not_found, unchanged, validate};
 use crate::command::{NewChannel, NewRepository, Rejection, Repositories};
 use crate::model::{
-    CommitOutcome, Forge, ProjectId, PullRequest, Receiver, Repository, SeenCommit, Topic, short_hash,
+    CommitOutcome, Forge, ProjectId, PullRequest, Receiver, Repository, SeenCommit, Standing, Topic,
+    short_hash,
 };
+use crate::version::ISOLATION;
 
 /// The most branches and tags of one repository that are followed, and the most open pull requests.
 const HEADS_MAX: usize = 2_000;
@@ -126,6 +128,30 @@ impl Change<'_> {
         };
         self.state.repositories.insert(id, repository);
         done()
+    }
+
+    /// Forgets the repositories of projects that are removed or being removed, with their channels and access tokens.
+    pub(super) fn disconnect_removed(&mut self) {
+        if self.version < ISOLATION {
+            return;
+        }
+        let state = &*self.state;
+        let stays = |id: &ProjectId| {
+            let is_leaving = |standing| standing == Standing::Leaving { with_project: true };
+            state.projects.contains_key(id) && !state.environments_of(*id).any(|e| is_leaving(e.standing))
+        };
+        let connected: BTreeSet<_> = state.repositories.keys().copied().filter(stays).collect();
+        let names = connected.iter().filter_map(|id| state.projects.get(id));
+        let used: BTreeSet<_> = names.map(|project| reports(&project.name)).collect();
+        let channels = state.notifications.channels.values();
+        let unused =
+            channels.filter(|c| matches!(c.receiver, Receiver::Forge { .. }) && !used.contains(&c.name));
+        let unused: Vec<_> = unused.map(|channel| channel.name.clone()).collect();
+        self.state.repositories.retain(|id, _| connected.contains(id));
+        for name in unused {
+            // It was just listed.
+            let _ = self.remove_channel(&name);
+        }
     }
 
     /// The forge is told nothing any more.

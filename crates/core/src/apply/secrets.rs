@@ -5,9 +5,11 @@ use std::collections::BTreeMap;
 use super::{Answer, Change, done, invalid, not_found, unchanged, validate};
 use crate::command::{NewLogin, RegistryChange, Rejection, SecretsChange};
 use crate::model::{
-    ClusterState, Environment, EnvironmentId, Opaque, PREVIEWS, RegistryLogin, Secret, SecretForm, Spec,
-    Variables,
+    ClusterState, Environment, EnvironmentId, Opaque, PREVIEWS, RegistryLogin, Release, Secret, SecretForm,
+    Source, Spec, Variables,
 };
+use crate::previews::shared;
+use crate::version::ISOLATION;
 
 /// The longest name of a user at a registry, and of its password, in bytes. Keys of some clouds are files of JSON.
 const USER_MAX: usize = 256;
@@ -61,8 +63,13 @@ impl Change<'_> {
         }
         let same = secrets == before && known.is_some_and(|e| e.variables == variables);
         let id = self.environment_named(project, environment);
-        let retired = retire.iter().filter_map(|name| secrets.get_key_value(name));
-        let replaced = replace_former(self.state, id, retired);
+        let mut replaced = false;
+        for (name, secret) in retire.iter().filter_map(|name| secrets.get_key_value(name)) {
+            let previews = inheriting(self.state, change, name).filter(|_| self.version >= ISOLATION);
+            for id in previews.chain([id]).collect::<Vec<_>>() {
+                replaced |= replace_former(self.state, id, name, secret);
+            }
+        }
         if same && !replaced {
             return unchanged();
         }
@@ -102,26 +109,49 @@ impl Change<'_> {
     }
 }
 
-/// Gives all releases of an environment that have a secret of these names what it is now, and whether one had another value.
-fn replace_former<'a>(
-    state: &mut ClusterState,
-    id: EnvironmentId,
-    secrets: impl Iterator<Item = (&'a String, &'a Secret)>,
-) -> bool {
+/// Gives the current value of a secret to all releases of an environment that have it. Returns whether one had another value.
+fn replace_former(state: &mut ClusterState, id: EnvironmentId, name: &str, secret: &Secret) -> bool {
     let mut replaced = false;
     let own: Vec<_> = state.releases.of(id).map(|release| release.id).collect();
-    for (name, secret) in secrets {
-        for release in &own {
-            let Some(release) = state.releases.get_mut(release) else { continue };
-            for given in [&mut release.variables, &mut release.files] {
-                if let Some(value) = given.get_mut(name).filter(|value| **value != secret.value) {
-                    *value = secret.value.clone();
-                    replaced = true;
-                }
+    for release in &own {
+        let Some(release) = state.releases.get_mut(release) else { continue };
+        for given in [&mut release.variables, &mut release.files] {
+            if let Some(value) = given.get_mut(name).filter(|value| **value != secret.value) {
+                *value = secret.value.clone();
+                replaced = true;
             }
         }
     }
     replaced
+}
+
+/// The previews that get a secret from the changed environment, because they have no value of their own.
+fn inheriting<'a>(
+    state: &'a ClusterState,
+    change: &SecretsChange,
+    name: &'a str,
+) -> impl Iterator<Item = EnvironmentId> + use<'a> {
+    let project = state.project(&change.project).filter(|_| change.environment == PREVIEWS);
+    let all = project.into_iter().flat_map(|project| state.environments_of(project.id));
+    let has_own = move |e: &Environment| e.secrets.contains_key(name) || e.variables.contains_key(name);
+    all.filter(move |e| e.preview.is_some() && !has_own(e)).map(|e| e.id)
+}
+
+/// Whether a change retires a secret that previews have inherited.
+pub(crate) fn former_in_previews(state: &ClusterState, change: &SecretsChange) -> bool {
+    change.retire.iter().any(|name| inheriting(state, change, name).next().is_some())
+}
+
+/// Whether a secret that the build of a release has read has another value by now.
+pub(crate) fn is_built_with_other_secrets(state: &ClusterState, release: &Release) -> bool {
+    let Source::Build { options, .. } = &release.source else { return false };
+    let project = state.project_of_environment(release.environment).unwrap_or_default();
+    let own = state.environments.get(&release.environment);
+    let layers: Vec<_> = shared(state, project, &release.spec).into_iter().chain(own).collect();
+    let (variables, files) = given(&release.spec, &layers);
+    options.secrets.iter().any(|name| {
+        variables.get(name).or(files.get(name)) != release.variables.get(name).or(release.files.get(name))
+    })
 }
 
 /// Refuses a release that needs secrets which nobody has set.

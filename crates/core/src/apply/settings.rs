@@ -8,6 +8,7 @@ use crate::model::{
     Artifact, CanaryStep, Covered, Deployment, DeploymentId, Environment, Kind, Millis, Phase, Release,
     ReleaseId, Setting, Settings, SettingsChanged, Source, Spec, Strategy, Value, What,
 };
+use crate::version::ISOLATION;
 
 impl Change<'_> {
     pub(super) fn set_settings(&mut self, change: &SettingsChange) -> Answer {
@@ -125,7 +126,9 @@ impl Change<'_> {
 
     /// What a release of the same would run, where it need not be made again.
     fn kept(&self, deployment: &Deployment, release: &Release) -> Result<Option<Artifact>, Rejection> {
-        if self.state.can_start(release.id) {
+        let is_outdated =
+            self.version >= ISOLATION && secrets::is_built_with_other_secrets(self.state, release);
+        if !is_outdated && self.state.can_start(release.id) {
             return Ok(release.artifact.clone());
         }
         let stored = |file: &Artifact| self.state.up().any(|n| n.artifacts.contains(&file.digest));
@@ -138,6 +141,12 @@ impl Change<'_> {
         };
         if remade {
             return Ok(None);
+        }
+        if is_outdated {
+            return Err(invalid(format!(
+                "a build secret has changed, and the source of deployment {} is no longer stored; use {again}",
+                deployment.id
+            )));
         }
         Err(invalid(format!(
             "what deployment {} brought is stored on no node any more that is up, so it cannot be deployed again; use {again}",

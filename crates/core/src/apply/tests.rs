@@ -17,6 +17,7 @@ mod audit;
 mod commits;
 mod containers;
 mod domains;
+mod isolation;
 mod lifecycle;
 mod nodes;
 mod notify;

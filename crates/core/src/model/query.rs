@@ -1,9 +1,6 @@
 //! Questions that several parts ask of the state.
 
 use std::collections::BTreeMap;
-use std::io::BufWriter;
-
-use sha2::{Digest, Sha256};
 
 use super::cluster::name_hash;
 use super::{
@@ -47,14 +44,6 @@ impl Environment {
 }
 
 impl ClusterState {
-    /// SHA-256 in hex of the whole state: equal logs give equal hashes.
-    #[must_use]
-    pub fn hash(&self) -> String {
-        let mut digest = BufWriter::new(Sha256::new());
-        rmp_serde::encode::write_named(&mut digest, self).expect("the state has only encodable types");
-        hex::encode(digest.into_inner().expect("a digest takes every byte").finalize())
-    }
-
     /// The project of that name.
     #[must_use]
     pub fn project(&self, name: &str) -> Option<&Project> {

@@ -136,7 +136,7 @@ pub struct PullRequest {
     pub commit: String,
     /// Where git fetches that commit by name, such as `refs/pull/42/head`.
     pub reference: String,
-    /// It comes from another repository, whose owner may be anybody.
+    /// Its commit is not that of a branch of the repository, so its author may be anybody.
     pub fork: bool,
     /// The commit of a fork that somebody allowed to be built.
     #[serde(default)]

@@ -347,11 +347,31 @@ impl World {
             apply(&mut replayed, i as u64 + 1, entry);
         }
         assert_eq!(replayed.hash(), self.state.hash(), "the same log gave another state");
+        self.check_hash_has_no_messages();
 
         for deployment in self.state.deployments.values() {
             let reverted = deployment.cause.is_some();
             assert!(!(reverted && deployment.phase == Phase::Succeeded), "a reverted deployment succeeded");
         }
+    }
+
+    /// Every two words in the compared state come from the log, and none from this program's messages.
+    fn check_hash_has_no_messages(&self) {
+        let words = |bytes: &[u8]| -> std::collections::BTreeSet<String> {
+            let is_pair =
+                |w: &&[u8]| w[2] == b' ' && [0, 1, 3, 4].iter().all(|at| w[*at].is_ascii_lowercase());
+            bytes.windows(5).filter(is_pair).map(|w| String::from_utf8_lossy(w).into_owned()).collect()
+        };
+        let mut hashed = Vec::new();
+        self.state.write_without_messages(&mut hashed);
+        let mut hashed = words(&hashed);
+        for entry in &self.log {
+            if hashed.is_empty() {
+                return;
+            }
+            hashed = &hashed - &words(&rmp_serde::to_vec(entry).unwrap());
+        }
+        assert!(hashed.is_empty(), "the state hash covers messages: {hashed:?}");
     }
 }
 

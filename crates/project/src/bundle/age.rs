@@ -4,7 +4,6 @@
 //! content gets another one. File servers compare sizes and times: with a fixed time, browsers would keep the
 //! old version of a changed file of the same size.
 
-use std::fs::File;
 use std::io::{self, Read};
 use std::path::Path;
 
@@ -13,6 +12,7 @@ use sha2::{Digest, Sha256};
 use super::BundleError;
 use super::pack::Counter;
 use super::walk::{Entry, What, vanished};
+use crate::Directory;
 
 /// In September 2001: late enough for every format of archives, and early enough never to be in the future.
 const EARLIEST: u64 = 1_000_000_000;
@@ -20,7 +20,11 @@ const EARLIEST: u64 = 1_000_000_000;
 const SPAN: u64 = 1 << 28;
 
 /// The time of all entries, in Unix seconds.
-pub(super) fn of(root: &Path, entries: &[Entry], counter: &mut Counter<'_, '_>) -> Result<u64, BundleError> {
+pub(super) fn of(
+    root: &Directory,
+    entries: &[Entry],
+    counter: &mut Counter<'_, '_>,
+) -> Result<u64, BundleError> {
     let mut hash = Sha256::new();
     for entry in entries {
         let path = entry.path.as_os_str().as_encoded_bytes();
@@ -50,13 +54,13 @@ pub(super) fn of(root: &Path, entries: &[Entry], counter: &mut Counter<'_, '_>) 
 
 /// Hashes the first `bytes` of a file. What was added since is not packed either.
 fn read(
-    root: &Path,
+    root: &Directory,
     path: &Path,
     bytes: u64,
     hash: &mut Sha256,
     counter: &mut Counter<'_, '_>,
 ) -> Result<(), BundleError> {
-    let mut file = match File::open(root.join(path)) {
+    let mut file = match root.open(path) {
         Ok(file) => file.take(bytes),
         Err(e) if vanished(&e) => return Ok(()),
         Err(source) => return Err(BundleError::read(root, path, source)),

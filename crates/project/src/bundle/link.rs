@@ -5,12 +5,14 @@ use std::collections::VecDeque;
 use std::ffi::OsString;
 use std::path::{Component, Path, PathBuf};
 
+use crate::Directory;
+
 /// As many links as Linux follows.
 const LINKS_MAX: usize = 40;
 
 /// The relative target of the link at `link`, if following it never leaves `root`. `link` is relative to
 /// `root`. Parts that do not exist are taken as plain names.
-pub(super) fn inside(root: &Path, link: &Path, target: &Path) -> Option<PathBuf> {
+pub(super) fn inside(root: &Directory, link: &Path, target: &Path) -> Option<PathBuf> {
     if !stays_inside(root, link, target) {
         return None;
     }
@@ -23,7 +25,7 @@ pub(super) fn inside(root: &Path, link: &Path, target: &Path) -> Option<PathBuf>
     Some(if relative.as_os_str().is_empty() { PathBuf::from(".") } else { relative })
 }
 
-fn stays_inside(root: &Path, link: &Path, target: &Path) -> bool {
+fn stays_inside(root: &Directory, link: &Path, target: &Path) -> bool {
     let mut at: Vec<OsString> =
         link.parent().into_iter().flat_map(|parent| parent.iter().map(OsString::from)).collect();
     let mut left: VecDeque<Part> = VecDeque::new();
@@ -46,8 +48,7 @@ fn stays_inside(root: &Path, link: &Path, target: &Path) -> bool {
             }
         };
         at.push(name);
-        let here: PathBuf = root.join(at.iter().collect::<PathBuf>());
-        if let Ok(next) = std::fs::read_link(&here) {
+        if let Ok(next) = root.read_link(at.iter().collect::<PathBuf>()) {
             links += 1;
             at.pop();
             if links > LINKS_MAX || !take(root, &next, &mut left) {
@@ -66,7 +67,7 @@ enum Part {
 }
 
 /// Puts the parts of a path before those that are left, unless it is absolute and leads elsewhere.
-fn take(root: &Path, path: &Path, left: &mut VecDeque<Part>) -> bool {
+fn take(root: &Directory, path: &Path, left: &mut VecDeque<Part>) -> bool {
     let inner = if path.is_absolute() { below(root, path) } else { Some(path.to_owned()) };
     let Some(inner) = inner else { return false };
     for component in inner.components().rev() {
@@ -84,8 +85,12 @@ fn take(root: &Path, path: &Path, left: &mut VecDeque<Part>) -> bool {
 }
 
 /// The part of an absolute path below `root`, whichever links lead to `root` on this machine.
-fn below(root: &Path, path: &Path) -> Option<PathBuf> {
-    let root = root.canonicalize().ok()?;
+fn below(root: &Directory, path: &Path) -> Option<PathBuf> {
+    // The author of a pushed tree does not know where it is written.
+    if root.is_confined() {
+        return None;
+    }
+    let root = root.path().canonicalize().ok()?;
     let above: Vec<&Path> = path.ancestors().collect();
     let top = above.into_iter().rev().find(|above| above.canonicalize().is_ok_and(|real| real == root))?;
     path.strip_prefix(top).ok().map(Path::to_owned)

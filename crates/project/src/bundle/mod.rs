@@ -24,6 +24,7 @@ pub use ignore::{IgnoreError, NAME as IGNORE_FILE};
 pub use pack::pack;
 pub use plan::Plan;
 
+use crate::Directory;
 use walk::{Entry, What};
 
 /// The largest bundle, in bytes as it is sent.
@@ -124,11 +125,11 @@ pub enum BundleError {
 
 impl BundleError {
     /// Why `path`, which is relative to `root`, cannot be read.
-    fn read(root: &Path, path: &Path, source: std::io::Error) -> Self {
+    fn read(root: &Directory, path: &Path, source: std::io::Error) -> Self {
         if source.kind() == std::io::ErrorKind::PermissionDenied && !path.as_os_str().is_empty() {
             let line = ignore::line_for(path);
-            return Self::Forbidden { path: path.to_owned(), line, list: root.join(IGNORE_FILE) };
+            return Self::Forbidden { path: path.to_owned(), line, list: root.path().join(IGNORE_FILE) };
         }
-        Self::Read { path: root.join(path), source }
+        Self::Read { path: root.path().join(path), source }
     }
 }

@@ -13,6 +13,7 @@ use temps_core::text;
 use super::plan::Plan;
 use super::walk::{Entry, What, vanished, walk};
 use super::{BYTES_MAX, Bundle, BundleError, age};
+use crate::Directory;
 
 /// A fixed level: another one would change the digest of every bundle.
 const LEVEL: i32 = 3;
@@ -28,7 +29,7 @@ pub(super) type Progress<'a> = dyn FnMut(u64, u64) -> ControlFlow<()> + 'a;
 /// # Errors
 /// [`BundleError`] if something in it cannot be deployed, or `progress` said to stop.
 pub fn pack(
-    root: &Path,
+    root: &Directory,
     plan: &Plan,
     mut progress: impl FnMut(u64, u64) -> ControlFlow<()>,
 ) -> Result<Bundle, BundleError> {
@@ -36,7 +37,7 @@ pub fn pack(
 }
 
 pub(super) fn pack_up_to(
-    root: &Path,
+    root: &Directory,
     plan: &Plan,
     limit: u64,
     progress: &mut Progress<'_>,
@@ -51,18 +52,18 @@ pub(super) fn pack_up_to(
 }
 
 fn pack_once(
-    root: &Path,
+    root: &Directory,
     plan: &Plan,
     limit: u64,
     progress: &mut Progress<'_>,
 ) -> Result<Bundle, BundleError> {
     if !root.is_dir() {
-        return Err(BundleError::NotADirectory { path: root.to_owned() });
+        return Err(BundleError::NotADirectory { path: root.path().to_owned() });
     }
     let entries = walk(root, plan)?;
     let mut files = entries.iter().filter(|entry| entry.what != What::Directory).count();
     if files == plan.made().len() {
-        return Err(BundleError::Empty { path: root.to_owned() });
+        return Err(BundleError::Empty { path: root.path().to_owned() });
     }
     let total = entries.iter().map(size).sum::<u64>() * 2;
     let mut counter = Counter { done: 0, total, progress };
@@ -106,7 +107,7 @@ fn size(entry: &Entry) -> u64 {
 /// Writes an entry; false if it is a file that has vanished.
 fn add(
     archive: &mut Builder<impl Write>,
-    root: &Path,
+    root: &Directory,
     entry: &Entry,
     age: u64,
     counter: &mut Counter<'_, '_>,
@@ -148,12 +149,12 @@ fn add(
 fn add_file(
     archive: &mut Builder<impl Write>,
     mut header: Header,
-    root: &Path,
+    root: &Directory,
     path: &Path,
     counter: &mut Counter<'_, '_>,
 ) -> Result<bool, BundleError> {
     let failed = |source| BundleError::read(root, path, source);
-    let file = match File::open(root.join(path)) {
+    let file = match root.open(path) {
         Ok(file) => file,
         Err(e) if vanished(&e) => return Ok(false),
         Err(source) => return Err(failed(source)),

@@ -6,7 +6,10 @@ use std::path::{Path, PathBuf};
 use super::dockerignore::{self, DockerIgnored};
 use super::ignore::{self, Ignored, Sort};
 use super::{BundleError, What};
-use crate::text_file;
+use crate::{Directory, text_file};
+
+/// The largest list of patterns, in bytes.
+const LIST_MAX: u64 = 1 << 20;
 
 /// What is packed, and how.
 #[derive(Clone, Debug, Default)]
@@ -41,7 +44,7 @@ impl Plan {
     /// # Errors
     /// [`BundleError::Read`] where `.dockerignore` cannot be read.
     pub fn written(
-        root: &Path,
+        root: &Directory,
         path: &str,
         dockerfile: &str,
         left_out: &[String],
@@ -64,7 +67,7 @@ impl Plan {
     }
 
     /// What stays out of the directory.
-    pub(super) fn rules(&self, root: &Path) -> Result<Rules, BundleError> {
+    pub(super) fn rules(&self, root: &Directory) -> Result<Rules, BundleError> {
         let ours = match patterns(root, ignore::NAME)? {
             Some(text) => Ignored::parse(&text)?,
             None => Ignored::default(),
@@ -74,7 +77,7 @@ impl Plan {
     }
 
     /// A list beside the Dockerfile, of its name, counts instead of the one at the top.
-    fn docker(&self, root: &Path) -> Result<DockerIgnored, BundleError> {
+    fn docker(&self, root: &Directory) -> Result<DockerIgnored, BundleError> {
         let mut text = None;
         if let Some(dockerfile) = self.needed.first().and_then(|path| path.to_str()) {
             text = patterns(root, &own_list(dockerfile).to_string_lossy())?;
@@ -92,18 +95,18 @@ fn own_list(dockerfile: &str) -> PathBuf {
 }
 
 /// The patterns of a list: with a byte-order mark, the first of them would match nothing.
-fn patterns(root: &Path, name: &str) -> Result<Option<Vec<u8>>, BundleError> {
+fn patterns(root: &Directory, name: &str) -> Result<Option<Vec<u8>>, BundleError> {
     let Some(text) = read(root, name)? else { return Ok(None) };
     let text = text_file::unmarked(text).map_err(|why| BundleError::Read {
-        path: root.join(name),
+        path: root.path().join(name),
         source: Error::new(ErrorKind::InvalidData, why),
     })?;
     Ok(Some(text))
 }
 
-fn read(root: &Path, name: &str) -> Result<Option<Vec<u8>>, BundleError> {
-    let path = root.join(name);
-    match std::fs::read(&path) {
+fn read(root: &Directory, name: &str) -> Result<Option<Vec<u8>>, BundleError> {
+    let path = root.path().join(name);
+    match root.read(name, LIST_MAX) {
         Ok(text) => Ok(Some(text)),
         Err(e) if e.kind() == ErrorKind::NotFound => Ok(None),
         Err(source) => Err(BundleError::Read { path, source }),

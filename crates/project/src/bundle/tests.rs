@@ -7,6 +7,7 @@ use std::time::{Duration, SystemTime};
 
 use super::pack::pack_up_to;
 use super::{Bundle, BundleError, Plan, pack};
+use crate::Directory;
 
 mod living;
 
@@ -25,11 +26,11 @@ fn packed(root: &Path) -> Bundle {
 }
 
 fn packed_as(root: &Path, plan: &Plan) -> Bundle {
-    pack(root, plan, |_, _| ControlFlow::Continue(())).unwrap()
+    pack(&Directory::local(root), plan, |_, _| ControlFlow::Continue(())).unwrap()
 }
 
 fn refused(root: &Path) -> String {
-    pack(root, &Plan::bundle(), |_, _| ControlFlow::Continue(())).unwrap_err().to_string()
+    pack(&Directory::local(root), &Plan::bundle(), |_, _| ControlFlow::Continue(())).unwrap_err().to_string()
 }
 
 /// Paths with kind, mode, link and content.
@@ -129,7 +130,9 @@ fn a_dockerfile_that_was_written_is_packed_and_wins_over_one_that_is_there() {
         (".temps/Dockerfile", "an older one"),
     ]);
     let left_out = ["node_modules".to_owned()];
-    let plan = Plan::written(root.path(), ".temps/Dockerfile", "FROM scratch\n", &left_out).unwrap();
+    let plan =
+        Plan::written(&Directory::local(root.path()), ".temps/Dockerfile", "FROM scratch\n", &left_out)
+            .unwrap();
     let first = packed_as(root.path(), &plan);
     let digest = first.digest.clone();
     assert_eq!(
@@ -147,13 +150,15 @@ fn a_dockerfile_that_was_written_is_packed_and_wins_over_one_that_is_there() {
     assert!(root.path().join("a.md").exists() && !root.path().join(".temps/.x").exists());
     assert_eq!(fs::read_to_string(root.path().join(".temps/Dockerfile")).unwrap(), "an older one");
     assert_eq!(packed_as(root.path(), &plan).digest, digest);
-    let other = Plan::written(root.path(), ".temps/Dockerfile", "FROM other\n", &left_out).unwrap();
+    let other = Plan::written(&Directory::local(root.path()), ".temps/Dockerfile", "FROM other\n", &left_out)
+        .unwrap();
     assert_ne!(packed_as(root.path(), &other).digest, digest);
 
     // A file where its directory has to be gives way, and nothing besides it is no application.
     let root = app(&[(".temps", "x")]);
-    let plan = Plan::written(root.path(), ".temps/Dockerfile", "FROM scratch\n", &[]).unwrap();
-    let error = pack(root.path(), &plan, |_, _| ControlFlow::Continue(())).unwrap_err();
+    let plan =
+        Plan::written(&Directory::local(root.path()), ".temps/Dockerfile", "FROM scratch\n", &[]).unwrap();
+    let error = pack(&Directory::local(root.path()), &plan, |_, _| ControlFlow::Continue(())).unwrap_err();
     assert!(matches!(error, BundleError::Empty { .. }), "{error}");
 }
 
@@ -282,8 +287,10 @@ fn too_much_is_refused_and_the_largest_parts_are_named() {
     let root = app(&[("small", "x")]);
     fs::create_dir(root.path().join("target")).unwrap();
     fs::write(root.path().join("target/big"), (0..300_000).map(|_| noise()).collect::<Vec<_>>()).unwrap();
-    let error =
-        pack_up_to(root.path(), &Plan::bundle(), 100_000, &mut |_, _| ControlFlow::Continue(())).unwrap_err();
+    let error = pack_up_to(&Directory::local(root.path()), &Plan::bundle(), 100_000, &mut |_, _| {
+        ControlFlow::Continue(())
+    })
+    .unwrap_err();
     assert!(matches!(error, BundleError::TooLarge { .. }));
     assert_eq!(
         error.to_string(),
@@ -295,12 +302,13 @@ fn too_much_is_refused_and_the_largest_parts_are_named() {
 fn progress_reaches_the_end() {
     let root = app(&[("a", "12345"), ("b", "678")]);
     let mut seen = BTreeMap::new();
-    pack(root.path(), &Plan::bundle(), |done, total| {
+    pack(&Directory::local(root.path()), &Plan::bundle(), |done, total| {
         seen.insert(done, total);
         ControlFlow::Continue(())
     })
     .unwrap();
-    let stopped = pack(root.path(), &Plan::bundle(), |_, _| ControlFlow::Break(())).unwrap_err();
+    let stopped =
+        pack(&Directory::local(root.path()), &Plan::bundle(), |_, _| ControlFlow::Break(())).unwrap_err();
     assert!(matches!(stopped, BundleError::Stopped));
     assert_eq!(seen.into_iter().collect::<Vec<_>>(), [(5, 16), (8, 16), (13, 16), (16, 16)]);
 }

@@ -1,13 +1,14 @@
 //! Lists the files of a directory, in the same order on every machine. Vanished files are left out.
 
-use std::fs::Metadata;
 use std::io::{Error, ErrorKind};
-use std::os::unix::fs::{FileTypeExt, PermissionsExt};
 use std::path::{Path, PathBuf};
+
+use cap_std::fs::{FileTypeExt, Metadata, PermissionsExt};
 
 use super::ignore::Sort;
 use super::plan::{Fate, Plan, add_made};
 use super::{BundleError, link};
+use crate::Directory;
 
 /// What an entry is.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -42,7 +43,7 @@ struct Open {
 
 /// Everything in `root` that is not left out, each directory before its content, sorted by name. Generated
 /// files come last.
-pub(super) fn walk(root: &Path, plan: &Plan) -> Result<Vec<Entry>, BundleError> {
+pub(super) fn walk(root: &Directory, plan: &Plan) -> Result<Vec<Entry>, BundleError> {
     let rules = plan.rules(root)?;
     let mut entries = Vec::new();
     // A stack instead of recursion: a hostile depth of directories is no problem.
@@ -52,7 +53,7 @@ pub(super) fn walk(root: &Path, plan: &Plan) -> Result<Vec<Entry>, BundleError> 
             open.pop();
             continue;
         };
-        let metadata = match std::fs::symlink_metadata(root.join(&path)) {
+        let metadata = match root.symlink_metadata(&path) {
             Ok(metadata) => metadata,
             Err(error) if vanished(&error) => continue,
             Err(error) => return Err(BundleError::read(root, &path, error)),
@@ -87,23 +88,18 @@ pub(super) fn vanished(error: &Error) -> bool {
 }
 
 /// The paths in a directory, the first by name last.
-fn listing(root: &Path, directory: &Path) -> Result<Vec<PathBuf>, BundleError> {
-    let failed = |error| BundleError::read(root, directory, error);
-    let mut paths = Vec::new();
-    let entries = match std::fs::read_dir(root.join(directory)) {
-        Ok(entries) => entries,
-        Err(error) if vanished(&error) && !directory.as_os_str().is_empty() => return Ok(paths),
-        Err(error) => return Err(failed(error)),
+fn listing(root: &Directory, directory: &Path) -> Result<Vec<PathBuf>, BundleError> {
+    let mut paths: Vec<_> = match root.names(directory) {
+        Ok(names) => names.into_iter().map(|name| directory.join(name)).collect(),
+        Err(error) if vanished(&error) && !directory.as_os_str().is_empty() => Vec::new(),
+        Err(error) => return Err(BundleError::read(root, directory, error)),
     };
-    for entry in entries {
-        paths.push(directory.join(entry.map_err(failed)?.file_name()));
-    }
     paths.sort_by(|a, b| b.as_os_str().as_encoded_bytes().cmp(a.as_os_str().as_encoded_bytes()));
     Ok(paths)
 }
 
 /// What an entry is; nothing where it is a link that has vanished.
-fn what(root: &Path, path: &Path, metadata: &Metadata) -> Result<Option<What>, BundleError> {
+fn what(root: &Directory, path: &Path, metadata: &Metadata) -> Result<Option<What>, BundleError> {
     let kind = metadata.file_type();
     let special = |kind| Err(BundleError::Special { path: path.to_owned(), kind });
     if kind.is_dir() {
@@ -114,7 +110,7 @@ fn what(root: &Path, path: &Path, metadata: &Metadata) -> Result<Option<What>, B
         return Ok(Some(What::File { bytes: metadata.len(), executable }));
     }
     if kind.is_symlink() {
-        let target = match std::fs::read_link(root.join(path)) {
+        let target = match root.read_link(path) {
             Ok(target) => target,
             Err(error) if vanished(&error) => return Ok(None),
             Err(error) => return Err(BundleError::read(root, path, error)),

@@ -3,7 +3,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::Read;
-use std::path::Path;
+
+use crate::Directory;
 
 /// How many levels of directories are read.
 const LEVELS: usize = 3;
@@ -11,6 +12,8 @@ const LEVELS: usize = 3;
 const NAMES_MAX: usize = 20_000;
 /// The most that is read of a file, in bytes.
 const TEXT_MAX: u64 = 1 << 20;
+/// The most that is read of all files together, in bytes. Links can give one large file any number of names.
+const TEXTS_MAX: usize = 64 << 20;
 /// Directories of generated or downloaded files, which say nothing about the project.
 const SKIPPED: [&str; 7] = ["node_modules", "target", "venv", "__pycache__", "dist", "build", "tmp"];
 /// Names of files whose text is read, in any directory.
@@ -95,25 +98,25 @@ impl Tree {
 }
 
 /// Reads a directory. Files that cannot be read are left out here; packing reports them.
-pub(crate) fn gather(root: &Path) -> Tree {
-    let mut tree = Tree::default();
+pub(crate) fn gather(root: &Directory) -> Tree {
+    let (mut tree, mut read) = (Tree::default(), 0);
     let mut open = vec![(String::new(), 0)];
     while let Some((directory, level)) = open.pop() {
-        let Ok(entries) = std::fs::read_dir(root.join(&directory)) else { continue };
-        for entry in entries.flatten() {
-            let Ok(name) = entry.file_name().into_string() else { continue };
+        for name in root.names(&directory).unwrap_or_default() {
+            let Ok(name) = name.into_string() else { continue };
             let path = if directory.is_empty() { name.clone() } else { format!("{directory}/{name}") };
             // Through links, as the files of many projects are.
-            let Ok(metadata) = std::fs::metadata(root.join(&path)) else { continue };
-            let is_link = entry.file_type().is_ok_and(|kind| kind.is_symlink());
+            let Ok(metadata) = root.metadata(&path) else { continue };
             if metadata.is_dir() {
                 let hidden = name.starts_with('.') || SKIPPED.contains(&name.as_str());
-                if !hidden && !is_link && level + 1 < LEVELS {
+                if !hidden && level + 1 < LEVELS && root.read_link(&path).is_err() {
                     open.push((path, level + 1));
                 }
             } else if metadata.is_file() && tree.paths.len() < NAMES_MAX {
-                if tells(&name, level) {
-                    tree.texts.insert(path.clone(), text(&root.join(&path)));
+                if tells(&name, level) && read < TEXTS_MAX {
+                    let text = text(root, &path);
+                    read += text.len();
+                    tree.texts.insert(path.clone(), text);
                 }
                 tree.paths.insert(path);
             }
@@ -127,9 +130,9 @@ fn tells(name: &str, level: usize) -> bool {
     TELLING.contains(&name) || (code && level < 2)
 }
 
-fn text(path: &Path) -> String {
+fn text(root: &Directory, path: &str) -> String {
     let mut bytes = Vec::new();
-    if let Ok(file) = std::fs::File::open(path) {
+    if let Ok(file) = root.open(path) {
         // Errors are ignored here; packing reports them.
         let _ = file.take(TEXT_MAX).read_to_end(&mut bytes);
     }
@@ -138,7 +141,7 @@ fn text(path: &Path) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::{Tree, gather};
+    use super::{Directory, Tree, gather};
 
     #[test]
     fn a_directory_is_looked_into_and_what_was_fetched_is_not() {
@@ -158,7 +161,7 @@ mod tests {
         }
         std::fs::write(root.path().join("Procfile"), b"web: \xff").unwrap();
         std::os::unix::fs::symlink("..", root.path().join("src/loop")).unwrap();
-        let tree = gather(root.path());
+        let tree = gather(&Directory::local(root.path()));
         let paths: Vec<&str> = tree.paths().collect();
         assert_eq!(paths, [".node-version", "Procfile", "app.py", "package.json", "src/app/server.js"]);
         assert_eq!((tree.text("package.json"), tree.first_line(".node-version")), ("{}", Some("20")));
@@ -166,7 +169,7 @@ mod tests {
         assert!(
             tree.has_directory("src/app") && !tree.has_directory("src/ap") && !tree.has_directory("app.py")
         );
-        assert_eq!(gather(&root.path().join("none")).paths().count(), 0);
+        assert_eq!(gather(&Directory::local(root.path().join("none"))).paths().count(), 0);
         assert_eq!(Tree::default().first_line("x"), None);
     }
 }

@@ -1,7 +1,6 @@
 //! What `[processes.NAME]` says about its containers, what `[build]` tells a build, and `[files]`.
 
 use std::collections::BTreeMap;
-use std::path::Path;
 
 use serde::Deserialize;
 use temps_core::containers;
@@ -10,7 +9,7 @@ use toml::Spanned;
 
 use super::found::Found;
 use super::{amount, raw};
-use crate::text_file;
+use crate::{Directory, text_file};
 
 /// A word, or several.
 #[derive(Clone, Debug, Deserialize)]
@@ -121,13 +120,14 @@ pub(super) fn files(raw: &raw::Texts, found: &mut Found) -> BTreeMap<String, Str
 ///
 /// # Errors
 /// Which file cannot be given, and why, for a person.
-pub fn read_files(directory: &Path, files: &BTreeMap<String, String>) -> Result<GivenFiles, String> {
+pub fn read_files(directory: &Directory, files: &BTreeMap<String, String>) -> Result<GivenFiles, String> {
     let mut given = GivenFiles::new();
     for (path, source) in files {
-        let content = text_file::read(&directory.join(source));
+        // UTF-16 and Windows line endings take up to four times the size of the text.
+        let content = text_file::read_in(directory, source, 4 * containers::FILES_MAX as u64);
         let content = content.map_err(|why| format!("{source}, which [files] of temps.toml names: {why}"))?;
         given.insert(path.clone(), Opaque(content));
+        containers::check_files(&given).map_err(|why| format!("[files] of temps.toml: {why}"))?;
     }
-    containers::check_files(&given).map_err(|why| format!("[files] of temps.toml: {why}"))?;
     Ok(given)
 }

@@ -30,7 +30,7 @@ use std::path::{Path, PathBuf};
 
 use temps_core::model::Spec;
 
-use crate::text_file;
+use crate::{Directory, text_file};
 
 pub use container::read_files;
 pub use making::{BuildRules, Builder, DOCKERFILE, Language};
@@ -44,7 +44,7 @@ pub use shown::Shown;
 pub const NAME: &str = "temps.toml";
 
 /// The largest file that is read, in bytes; a larger one cannot be a `temps.toml`.
-const BYTES_MAX: u64 = 1 << 20;
+pub const BYTES_MAX: u64 = 1 << 20;
 
 /// The smallest useful file, shown where there is none.
 pub const EXAMPLE: &str = "\
@@ -94,11 +94,23 @@ pub fn location(path: &Path) -> PathBuf {
 ///
 /// # Errors
 /// [`FileError`] where it is missing, unreadable, or has problems.
-pub fn load(path: &Path, environment: &str) -> Result<ProjectFile, FileError> {
-    let text = read(path)?;
-    parse(&text, environment).map_err(|problems| FileError::Problems {
+pub fn load(directory: &Directory, environment: &str) -> Result<ProjectFile, FileError> {
+    let path = directory.path().join(NAME);
+    let text = text_file::read_in(directory, NAME, BYTES_MAX).map_err(|source| match source.kind() {
+        ErrorKind::NotFound => FileError::Missing { path: path.clone() },
+        _ => FileError::Unreadable { path: path.clone(), source },
+    })?;
+    from_text(&path, &text, environment)
+}
+
+/// Resolves the text of the file at `path` for one environment.
+///
+/// # Errors
+/// [`FileError::Problems`] with their lines.
+pub fn from_text(path: &Path, text: &str, environment: &str) -> Result<ProjectFile, FileError> {
+    parse(text, environment).map_err(|problems| FileError::Problems {
         path: path.to_owned(),
-        text: problem::render(&path.display().to_string(), &text, &problems),
+        text: problem::render(&path.display().to_string(), text, &problems),
     })
 }
 
@@ -125,27 +137,10 @@ pub fn parse(text: &str, environment: &str) -> Result<ProjectFile, Vec<Problem>>
 
 /// Only the project's name, without checking the rest, for commands that need nothing else of the file.
 #[must_use]
-pub fn project_name(path: &Path) -> Option<String> {
-    let text = read(path).ok()?;
+pub fn project_name(directory: &Directory) -> Option<String> {
+    let text = text_file::read_in(directory, NAME, BYTES_MAX).ok()?;
     let table: toml::Table = text.parse().ok()?;
     Some(table.get("project")?.get("name")?.as_str()?.to_owned())
-}
-
-fn read(path: &Path) -> Result<String, FileError> {
-    let failed = |source| FileError::Unreadable { path: path.to_owned(), source };
-    match std::fs::metadata(path) {
-        Err(e) if e.kind() == ErrorKind::NotFound => {
-            return Err(FileError::Missing { path: path.to_owned() });
-        }
-        Err(e) => return Err(failed(e)),
-        Ok(metadata) if metadata.len() > BYTES_MAX => {
-            let why = format!("it is larger than {BYTES_MAX} bytes");
-            return Err(failed(std::io::Error::new(ErrorKind::InvalidData, why)));
-        }
-        Ok(_) => {}
-    }
-    let bytes = std::fs::read(path).map_err(failed)?;
-    text_file::decode(bytes).map_err(|why| failed(std::io::Error::new(ErrorKind::InvalidData, why)))
 }
 
 /// The problem if the parser failed at an invisible character, as text from web pages has them.

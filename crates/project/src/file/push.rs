@@ -17,12 +17,14 @@ pub struct PushRules {
     pub tags: BTreeMap<String, String>,
     /// Files and directories, from the top of the repository; without a change in one of them, nothing is deployed. All where empty.
     pub paths: Vec<String>,
+    /// The file names no branches, so `branches` has the defaults.
+    pub implicit: bool,
 }
 
 impl Default for PushRules {
     fn default() -> Self {
         let branches = ["main", "master"].map(|name| (name.to_owned(), PRODUCTION.to_owned()));
-        Self { branches: branches.into(), tags: BTreeMap::new(), paths: Vec::new() }
+        Self { branches: branches.into(), tags: BTreeMap::new(), paths: Vec::new(), implicit: true }
     }
 }
 
@@ -30,8 +32,8 @@ impl PushRules {
     /// The environment to which a branch or tag is deployed, which has its full name, such as `refs/heads/main`.
     #[must_use]
     pub fn environment(&self, reference: &str) -> Option<&str> {
-        let (rules, name) = match reference.split_once("refs/heads/") {
-            Some((_, branch)) => (&self.branches, branch),
+        let (rules, name) = match reference.strip_prefix("refs/heads/") {
+            Some(branch) => (&self.branches, branch),
             None => (&self.tags, reference.strip_prefix("refs/tags/")?),
         };
         // An exact name goes before a pattern.
@@ -90,6 +92,7 @@ pub(super) fn rules(raw: &raw::Push, found: &mut Found) -> PushRules {
         branches: environments(&raw.branches, usual.branches),
         tags: environments(&raw.tags, usual.tags),
         paths: paths.collect(),
+        implicit: raw.branches.is_none(),
     }
 }
 
@@ -106,6 +109,7 @@ mod tests {
             branches: of(&[("main", "staging"), ("release/*", "production")]),
             tags: of(&[("v*", "production")]),
             paths: vec!["apps/shop/".to_owned(), "Cargo.lock".to_owned()],
+            implicit: false,
         };
         for (reference, environment) in [
             ("refs/heads/main", Some("staging")),
@@ -113,6 +117,7 @@ mod tests {
             ("refs/heads/mainline", None),
             ("refs/tags/v1", Some("production")),
             ("refs/tags/main", None),
+            ("refs/tags/refs/heads/main", None),
             ("refs/notes/x", None),
         ] {
             assert_eq!(rules.environment(reference), environment, "{reference}");

@@ -362,8 +362,9 @@ fn a_missing_file_and_one_that_is_no_text_are_told_apart() {
     let path = location(directory.path());
     assert_eq!(path, directory.path().join("temps.toml"));
     assert_eq!(location(&path), path);
-    assert!(matches!(load(&path, "production"), Err(FileError::Missing { .. })));
+    let directory = crate::Directory::local(directory.path());
+    assert!(matches!(load(&directory, "production"), Err(FileError::Missing { .. })));
     std::fs::write(&path, b"\xff\xfe").unwrap();
-    let error = load(&path, "production").unwrap_err().to_string();
+    let error = load(&directory, "production").unwrap_err().to_string();
     assert_eq!(error, format!("cannot read {}: it is not text in UTF-8", path.display()));
 }

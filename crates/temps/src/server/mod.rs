@@ -8,13 +8,11 @@ mod containers;
 pub(crate) mod edge;
 mod enter;
 mod files;
-mod follow;
 mod inherited;
 mod leave;
 mod members;
 mod publish;
 mod ready;
-mod repositories;
 mod runtime;
 mod tables;
 mod usage;
@@ -31,6 +29,7 @@ use temps_agent::{Agent, AgentOptions};
 use temps_api::ApiContext;
 use temps_control::{BackupSaver, Certifier, Control, DailyBackups, Follower, Notifier};
 use temps_core::model::{ClusterState, NodeId};
+use temps_git::{Caches, GitClones};
 use temps_history::History;
 use temps_identity::resolver::NamedCertificates;
 use temps_identity::seal::Seal;
@@ -50,9 +49,7 @@ use crate::config::{self, Config};
 use adapters::{ArtifactShelf, LogMembers, LogShelf, NodeFetch, PastShelf};
 use commands::CommandShelf;
 pub(crate) use enter::{admin_token_file, identity_dir};
-use follow::GitClones;
 pub(crate) use leave::{REMOVED_CODE, Removed};
-use repositories::RepositoryShelf;
 pub(crate) use runtime::clean_up;
 
 /// The exit code of a server whose data was written by a newer program: starting it again changes nothing.
@@ -290,8 +287,8 @@ impl Node {
         })?;
         let local = agent.local_view();
         let history = Arc::new(History::open(self.config.data_dir.join("history"))?);
-        let repositories = self.config.data_dir.join("repositories");
-        let repositories = RepositoryShelf::new(repositories, self.config.advertise.clone());
+        let repositories =
+            Caches::new(&self.config.data_dir, self.config.advertise.clone(), Arc::clone(&ledger))?;
         let context = ApiContext {
             ledger: Arc::clone(&ledger),
             identity: Arc::clone(&self.identity),
@@ -354,7 +351,11 @@ impl Node {
             agent.run(token).await;
             Ok(())
         });
-        parts.spawn(repositories.tidy(Arc::clone(&ledger), shutdown.clone()));
+        let token = shutdown.clone();
+        parts.spawn(async move {
+            repositories.run(token).await;
+            Ok(())
+        });
         parts.spawn(members::expel(self.ledger.clone(), shutdown.clone()));
         parts.spawn(members::admit(self.ledger.clone(), shutdown.clone()));
         if !anew::is_trial(&self.config.data_dir) {

@@ -36,7 +36,7 @@ pub(super) async fn agree(
 }
 
 fn question(job: &Job) -> String {
-    let what = escape(&job.image.clone().unwrap_or_else(|| job.directory.display().to_string()));
+    let what = escape(&job.image.clone().unwrap_or_else(|| job.directory.path().display().to_string()));
     let other = other_name(job).map(|other| format!(" (its temps.toml names project {})", escape(other)));
     format!("Deploy {what}{} to {} (production)?", other.unwrap_or_default(), job.project)
 }
@@ -44,7 +44,7 @@ fn question(job: &Job) -> String {
 /// Warns if temps.toml names another project than the command line, or if a file
 /// with a similar name is not read.
 pub(super) fn warn(console: &mut Console, job: &Job) {
-    let near = NEAR_NAMES.iter().find(|name| job.directory.join(name).is_file());
+    let near = NEAR_NAMES.iter().find(|name| job.directory.has_file(name));
     if let (Some(near), Some(path)) = (near, &job.missing) {
         let path = escape(&path.display().to_string());
         console.screen.warn(&format!("{near} is not read: rename it to {path}"));

@@ -5,6 +5,7 @@ mod confirmation;
 mod dry_run;
 mod image;
 mod plan;
+mod pushed;
 mod runtimes;
 mod send;
 mod target;
@@ -13,21 +14,23 @@ mod warnings;
 
 use std::path::{Path, PathBuf};
 
-use temps_core::model::{Commit, PREVIEWS, PreviewRules, Source};
-use temps_core::previews;
+use temps_core::model::{Commit, PREVIEWS, Source};
 use temps_project::file::{self, FileError, ProjectFile};
 use temps_project::making::{self, Given, Making, Runs};
-use temps_project::{context, git, names};
+use temps_project::push::PreviewPolicy;
+use temps_project::{Directory, context, git, names};
 use temps_wire::client::{Client, new_key};
 use temps_wire::codec;
-use temps_wire::proto::DeployRequest;
+use temps_wire::proto::{Accepted, DeployRequest};
 
 use super::deployments::{Waiting, no_change, wait};
 use super::{Console, no_project};
 use crate::exit::{Code, Failure};
-use crate::screen::escape;
+use crate::screen::{Agreed, escape};
 use crate::settings::{Consent, Target};
-use crate::watch::{self, interrupted};
+use crate::watch::interrupted;
+
+pub use pushed::{Deployer, Pushed, Submitted};
 
 /// Arguments of `deploy`.
 #[derive(Clone, Debug, clap::Args)]
@@ -57,42 +60,6 @@ pub struct Deploy {
     /// Deploy to the preview of the branch that is checked out
     #[arg(long, conflicts_with = "environment")]
     preview: bool,
-    /// What a push is a preview of.
-    #[arg(skip)]
-    shows: Option<PreviewRules>,
-    /// The commit that was pushed; without it, the one that is checked out.
-    #[arg(skip)]
-    commit: Option<Commit>,
-    /// With the same key it is deployed once, however often it is asked for.
-    #[arg(skip)]
-    pub(super) key: Option<String>,
-}
-
-impl Deploy {
-    /// What was pushed with git, in a directory with its `temps.toml`.
-    pub(super) fn pushed(
-        (project, environment): (String, String),
-        directory: &Path,
-        commit: Commit,
-        shows: Option<PreviewRules>,
-        waiting: Waiting,
-    ) -> Self {
-        Self {
-            // A path, as it has a slash.
-            first: Some(directory.to_string_lossy().into_owned()),
-            second: None,
-            target: Target { project: Some(project), environment: Some(environment) },
-            image: None,
-            consent: Consent { yes: true },
-            waiting,
-            supersede: false,
-            dry_run: false,
-            preview: false,
-            shows,
-            commit: Some(commit),
-            key: None,
-        }
-    }
 }
 
 const HELP: &str = "Examples:
@@ -121,7 +88,7 @@ Ctrl-C stops watching, not the deployment. Exit codes are those of `temps deploy
 /// What to deploy, and where.
 #[derive(Debug)]
 struct Job {
-    directory: PathBuf,
+    directory: Directory,
     project: String,
     environment: String,
     file: ProjectFile,
@@ -131,6 +98,21 @@ struct Job {
 }
 
 impl Job {
+    /// Reads what the file refers to. `directory` becomes the build context, and `preview` decides the environment.
+    fn resolve(mut self, preview: Option<PreviewPolicy>) -> Result<Self, Failure> {
+        let files = file::read_files(&self.directory, &self.file.files);
+        self.file.spec.files = files.map_err(|why| Failure::usage(escape(&why)))?;
+        self.image = self.image.or_else(|| self.file.build.image.clone());
+        if self.image.is_none() {
+            self.directory = context::of(&self.directory, &mut self.file.build)?;
+        }
+        if let Some(preview) = preview {
+            self.environment = preview.environment();
+            preview.apply(&mut self.file);
+        }
+        Ok(self)
+    }
+
     /// Whether the directory becomes an image or a bundle.
     fn making(&self, runs: Runs) -> Result<Making, Failure> {
         let given = Given { directory: &self.directory, file: &self.file, missing: self.missing.as_deref() };
@@ -154,38 +136,65 @@ pub(super) async fn run(console: &mut Console, args: Deploy) -> Result<Code, Fai
     if args.dry_run {
         return dry_run::run(console, &job).await;
     }
-    // Everything that can be refused is refused before anything takes time.
     let agreed = console.settings.agreed(args.consent);
+    let accepted = submit(console, &job, agreed, args.supersede, &new_key()).await?;
+    conclude(console, &job, &accepted, args.waiting).await
+}
+
+/// Sends the source, and returns once the cluster has accepted the deployment.
+async fn submit(
+    console: &mut Console,
+    job: &Job,
+    agreed: Agreed,
+    supersede: bool,
+    key: &str,
+) -> Result<Accepted, Failure> {
+    // Everything that can be refused is refused before anything takes time.
     let client = console.client()?;
-    confirmation::agree(console, &client, &job, agreed).await?;
+    confirmation::agree(console, &client, job, agreed).await?;
     let source = tokio::select! {
         biased;
         () = interrupted() => return Err(Failure::new(Code::Interrupted, "interrupted; nothing was deployed")),
-        source = source(console, &client, &job) => source?,
+        source = source(console, &client, job) => source?,
     };
-    let request = DeployRequest { supersede: args.supersede, ..job.request(&source) };
-    let key = args.key.clone().unwrap_or_else(new_key);
-    let accepted = tokio::select! {
+    let request = DeployRequest { supersede, ..job.request(&source) };
+    tokio::select! {
         biased;
-        () = interrupted() => return Err(undecided()),
-        accepted = client.call_with_key(&key, |mut api| {
+        () = interrupted() => Err(undecided()),
+        accepted = client.call_with_key(key, |mut api| {
             let request = request.clone();
             async move { api.deploy(request).await }
-        }) => accepted?,
-    };
-    // A push whose deployment is under way already joins it.
-    let joins =
-        accepted.no_change && args.commit.is_some() && is_under_way(&client, accepted.deployment).await;
-    let code = if accepted.no_change && !joins {
-        no_change(console, &accepted, &job.project, &job.environment)?
+        }) => Ok(accepted?),
+    }
+}
+
+/// Shows the deployment, and then the address of the application.
+async fn conclude(
+    console: &mut Console,
+    job: &Job,
+    accepted: &Accepted,
+    waiting: Waiting,
+) -> Result<Code, Failure> {
+    let code = if accepted.no_change {
+        no_change(console, accepted, &job.project, &job.environment)?
     } else {
-        wait(console, &accepted, args.waiting).await?
+        wait(console, accepted, waiting).await?
     };
     if code == Code::Live {
-        let answers = if args.waiting.detach { "will answer" } else { "answers" };
-        address::tell(console, &client, &job, answers).await;
+        let answers = if waiting.detach { "will answer" } else { "answers" };
+        let client = console.client()?;
+        address::tell(console, &client, job, answers).await;
     }
     Ok(code)
+}
+
+/// The `temps.toml` of a directory, or the defaults and the path at which it is missing.
+fn load(directory: &Directory, section: &str) -> Result<(ProjectFile, Option<PathBuf>), Failure> {
+    match file::load(directory, section) {
+        Ok(file) => Ok((file, None)),
+        Err(FileError::Missing { path }) => Ok((ProjectFile::default(), Some(path))),
+        Err(error) => Err(Failure::usage(error)),
+    }
 }
 
 /// The commit in a directory, with the branch as continuous integration names it: it checks out a commit and no branch.
@@ -200,11 +209,6 @@ fn checked_out(console: &Console, directory: &Path) -> Option<Commit> {
         commit.reference = git::plain(&named);
     }
     Some(commit)
-}
-
-async fn is_under_way(client: &Client, deployment: u64) -> bool {
-    let known = watch::get(client, deployment).await;
-    known.is_ok_and(|known| known.deployment.is_some_and(|deployment| !deployment.ended))
 }
 
 /// The source of the deployment, once the cluster has stored it.
@@ -227,13 +231,13 @@ fn undecided() -> Failure {
 }
 
 /// The preview of the branch that is checked out.
-fn preview(file: &ProjectFile) -> Result<PreviewRules, Failure> {
+fn preview(file: &ProjectFile) -> Result<PreviewPolicy, Failure> {
     let branch = file.spec.commit.as_ref().map(|commit| commit.reference.as_str()).unwrap_or_default();
     if branch.is_empty() {
         return Err(Failure::usage("a preview shows a branch, and none is checked out here")
             .help("run this in a repository of git, on a branch"));
     }
-    Ok(file.preview.of(branch, None))
+    Ok(PreviewPolicy::of(file, branch, None))
 }
 
 fn job(console: &Console, args: &Deploy) -> Result<Job, Failure> {
@@ -245,19 +249,11 @@ fn job(console: &Console, args: &Deploy) -> Result<Job, Failure> {
         is_directory,
     )
     .map_err(Failure::usage)?;
-    let mut environment = console.environment(&args.target)?;
+    let environment = console.environment(&args.target)?;
     let path = file::location(&console.here.join(&named.path));
     let directory =
-        path.parent().filter(|p| !p.as_os_str().is_empty()).map_or(PathBuf::from("."), PathBuf::from);
-    let is_preview = args.preview || args.shows.is_some();
-    let section = if is_preview { PREVIEWS } else { &environment };
-    let (mut file, missing) = match file::load(&path, section) {
-        Ok(file) => (file, None),
-        Err(FileError::Missing { path }) => (ProjectFile::default(), Some(path)),
-        Err(error) => return Err(Failure::usage(error)),
-    };
-    file.spec.files =
-        file::read_files(&directory, &file.files).map_err(|why| Failure::usage(escape(&why)))?;
+        Directory::local(path.parent().filter(|p| !p.as_os_str().is_empty()).unwrap_or(Path::new(".")));
+    let (mut file, missing) = load(&directory, if args.preview { PREVIEWS } else { &environment })?;
     let from_file = file.project.clone().map(|name| (name, path.clone()));
     let project = match (console.settings.project(named.project.as_deref(), from_file), &missing) {
         (Some(project), _) => project.value,
@@ -265,25 +261,13 @@ fn job(console: &Console, args: &Deploy) -> Result<Job, Failure> {
         (None, None) => return Err(no_project()),
     };
     names::check("project", &project).map_err(Failure::usage)?;
-    if missing.is_some() && !directory.is_dir() && !directory.as_os_str().is_empty() {
-        let path = escape(&directory.display().to_string());
+    if missing.is_some() && !directory.is_dir() {
+        let path = escape(&directory.path().display().to_string());
         return Err(Failure::usage(format!("there is no directory {path}")));
     }
     if args.image.is_none() {
-        file.spec.commit = args.commit.clone().or_else(|| checked_out(console, &directory));
+        file.spec.commit = checked_out(console, directory.path());
     }
-    let image = args.image.clone().or_else(|| file.build.image.clone());
-    let directory = match image {
-        Some(_) => directory,
-        None => context::of(&directory, &mut file.build)?,
-    };
-    let shows = match &args.shows {
-        None if args.preview => Some(preview(&file)?),
-        shows => shows.clone(),
-    };
-    if let Some(rules) = shows {
-        environment = previews::name(&rules.branch, rules.pull_request);
-        previews::reduce(&mut file.spec, rules);
-    }
-    Ok(Job { directory, project, environment, file, missing, image })
+    let preview = args.preview.then(|| preview(&file)).transpose()?;
+    Job { directory, project, environment, file, missing, image: args.image.clone() }.resolve(preview)
 }

@@ -16,6 +16,9 @@ use crate::screen::escape;
 const BUILT_IN: [&str; 8] =
     ["VITE_", "NEXT_PUBLIC_", "NUXT_PUBLIC_", "REACT_APP_", "VUE_APP_", "GATSBY_", "PUBLIC_", "EXPO_PUBLIC_"];
 
+/// A larger Dockerfile is not searched for arguments; in bytes.
+const DOCKERFILE_MAX: u64 = 1 << 20;
+
 /// Warns of settings that have no effect, and says what to write instead.
 pub(super) async fn tell(console: &mut Console, client: Option<&Client>, job: &Job, making: &Making) {
     let mut names: BTreeSet<String> = job.file.spec.variables.keys().cloned().collect();
@@ -37,7 +40,7 @@ pub(super) async fn tell(console: &mut Console, client: Option<&Client>, job: &J
             }
         }
         Making::Image { dockerfile, written: None } => {
-            let text = text_file::read(&job.directory.join(dockerfile)).unwrap_or_default();
+            let text = text_file::read_in(&job.directory, dockerfile, DOCKERFILE_MAX).unwrap_or_default();
             let is_told = |name: &&str| job.file.build.options.args.contains_key(*name);
             let mut wanted: Vec<&str> =
                 arguments(&text).into_iter().filter(|name| names.contains(*name)).collect();

@@ -9,7 +9,7 @@ use crate::model::{
 };
 use crate::previews::{name, reduce};
 
-fn show(branch: &str, pull_request: Option<u64>) -> Command {
+pub(super) fn show(branch: &str, pull_request: Option<u64>) -> Command {
     let rules = PreviewRules {
         branch: branch.to_owned(),
         pull_request,
@@ -68,7 +68,7 @@ fn only_so_many_previews_are_made_and_none_takes_the_place_of_another() {
     assert!(why.contains("push there instead"), "{why}");
 }
 
-fn connect() -> Command {
+pub(super) fn connect() -> Command {
     Command::Repositories(Repositories::Connect(NewRepository {
         project: "shop".to_owned(),
         forge: Forge::Github,

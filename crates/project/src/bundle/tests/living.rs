@@ -8,13 +8,14 @@ use std::os::unix::fs::{PermissionsExt, symlink};
 use nix::unistd::{Uid, setfsuid};
 
 use super::{app, listed, packed, refused};
+use crate::Directory;
 use crate::bundle::{Plan, pack};
 
 #[test]
 fn what_is_written_meanwhile_is_taken_as_it_was() {
     let root = app(&[("app.log", "one\n"), ("cache/x", "x"), ("emptied", "long ago"), ("z", "z")]);
     let at = |name: &str| root.path().join(name);
-    let bundle = pack(root.path(), &Plan::bundle(), |_, _| {
+    let bundle = pack(&Directory::local(root.path()), &Plan::bundle(), |_, _| {
         // Called for the first time when the first file was read once.
         File::options().append(true).open(at("app.log")).unwrap().write_all(b"more\n").unwrap();
         let _ = fs::remove_file(at("cache/x"));
@@ -31,7 +32,7 @@ fn a_file_that_is_shortened_while_it_is_read_is_read_again() {
     let long = "x".repeat(300_000);
     let root = app(&[("database", &long)]);
     let mut shortened = false;
-    let bundle = pack(root.path(), &Plan::bundle(), |done, _| {
+    let bundle = pack(&Directory::local(root.path()), &Plan::bundle(), |done, _| {
         // Everything is read once before it is packed.
         if done > 300_000 && !std::mem::replace(&mut shortened, true) {
             File::options().write(true).open(root.path().join("database")).unwrap().set_len(5).unwrap();

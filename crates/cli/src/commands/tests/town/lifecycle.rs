@@ -26,6 +26,6 @@ impl Node {
         if what == "remove_environment" {
             town.environments.retain(|e| e.environment != of);
         }
-        Ok(Response::new(LifecycleChanged { no_change: town.no_change, volumes: Vec::new() }))
+        Ok(Response::new(LifecycleChanged { no_change: town.no_change, ..LifecycleChanged::default() }))
     }
 }

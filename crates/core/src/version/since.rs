@@ -1,0 +1,178 @@
+//! The oldest log format that can hold a command, with everything in it.
+//!
+//! Every variant and every field of [`Spec`] is named here, so a new one does not compile until it has a format.
+
+#![deny(clippy::wildcard_enum_match_arm, clippy::match_wildcard_for_single_variants)]
+
+use super::{FIRST, LIFECYCLE, NETWORK, PREVIEWS, RECOVERY, SECRETS};
+use crate::command::{
+    Access, Action, Backups, CaRotation, Certify, Command, ENTRY_VERSION, Lifecycle, Notify, Observation,
+    Repositories,
+};
+use crate::model::{Source, Spec, Topic};
+
+pub(super) fn command(command: &Command) -> u16 {
+    match command {
+        Command::Upgrade => ENTRY_VERSION,
+        Command::Deploy { source, spec, .. } => of_source(source).max(of_spec(spec)),
+        Command::Plan { actions, .. } => actions.iter().map(action).max().unwrap_or(FIRST),
+        Command::Report { observations, .. } => observations.iter().map(observation).max().unwrap_or(FIRST),
+        Command::SetAcme { acme: Some(acme) } => newest([
+            (acme.dns.is_some(), PREVIEWS),
+            (acme.binding.is_some() || acme.profile.is_some(), LIFECYCLE),
+        ]),
+        Command::AddChannel(channel) => newest([(channel.topics.contains(&Topic::BackupFailed), SECRETS)]),
+        Command::Scale { instances, .. } => newest([(instances.values().any(|n| *n == 0), LIFECYCLE)]),
+        Command::AddDomain { name, .. } => newest([(name.starts_with("*."), LIFECYCLE)]),
+        Command::PutCertificate(certificate) => newest([(certificate.environment.is_some(), LIFECYCLE)]),
+        Command::Repositories(
+            Repositories::Connect(_)
+            | Repositories::Disconnect { .. }
+            | Repositories::Look { .. }
+            | Repositories::Approve { .. }
+            | Repositories::Looked { .. }
+            | Repositories::Handled { .. }
+            | Repositories::RenewPreviewPassword { .. },
+        ) => PREVIEWS,
+        Command::SetSecrets(_)
+        | Command::SetRegistry(_)
+        | Command::RotateCa(CaRotation::Begin { .. } | CaRotation::Finish)
+        | Command::Backups(
+            Backups::AddPlace { .. }
+            | Backups::RemovePlace { .. }
+            | Backups::SaveNow { .. }
+            | Backups::Tried { .. },
+        ) => SECRETS,
+        Command::SetRecoveryKey { .. } => RECOVERY,
+        Command::RemoveCertificate { .. }
+        | Command::Lifecycle(
+            Lifecycle::Stop { .. }
+            | Lifecycle::Start { .. }
+            | Lifecycle::Remove { .. }
+            | Lifecycle::Unscale { .. }
+            | Lifecycle::RunCommand { .. },
+        ) => LIFECYCLE,
+        Command::Access(
+            Access::RevokeToken { .. }
+            | Access::AddPerson { .. }
+            | Access::SetPerson { .. }
+            | Access::RemovePerson { .. }
+            | Access::SetupCode(_)
+            | Access::Redeem { .. }
+            | Access::SignIn { .. }
+            | Access::SignOut { .. }
+            | Access::KeepSession { .. },
+        )
+        | Command::Certify(
+            Certify::Account { .. }
+            | Certify::Challenge { .. }
+            | Certify::Failed { .. }
+            | Certify::Issued(_)
+            | Certify::Renewal { .. },
+        )
+        | Command::Notify(Notify::Tried(_) | Notify::Expiring)
+        | Command::Found { .. }
+        | Command::AddNode(_)
+        | Command::UpdateNode { .. }
+        | Command::CreateJoinToken { .. }
+        | Command::CreateToken(_)
+        | Command::CreateProject { .. }
+        | Command::Rollback { .. }
+        | Command::Redeploy { .. }
+        | Command::Cancel { .. }
+        | Command::Pause { .. }
+        | Command::Resume { .. }
+        | Command::Promote { .. }
+        | Command::SetVariables { .. }
+        | Command::SetSettings(_)
+        | Command::SetMaintenance { .. }
+        | Command::RemoveDomain { .. }
+        | Command::SetAcme { acme: None }
+        | Command::RetryCertificate { .. }
+        | Command::RemoveChannel { .. }
+        | Command::TestChannel { .. }
+        | Command::CordonNode { .. }
+        | Command::UncordonNode { .. }
+        | Command::DrainNode { .. }
+        | Command::RemoveNode { .. }
+        | Command::Liveness { .. } => FIRST,
+    }
+}
+
+/// The newest format among the features that are used.
+fn newest<const N: usize>(features: [(bool, u16); N]) -> u16 {
+    features.into_iter().filter(|(is_used, _)| *is_used).map(|(_, format)| format).max().unwrap_or(FIRST)
+}
+
+fn of_source(source: &Source) -> u16 {
+    match source {
+        Source::Build { options, .. } => newest([(!options.is_none(), PREVIEWS)]),
+        Source::Bundle { .. } | Source::Image { .. } => FIRST,
+    }
+}
+
+fn of_spec(spec: &Spec) -> u16 {
+    let Spec {
+        processes,
+        routes,
+        commit,
+        preview,
+        secrets,
+        files,
+        network,
+        health: _,
+        deploy: _,
+        rollback: _,
+        variables: _,
+        release: _,
+        schema: _,
+        volumes: _,
+        placement: _,
+    } = spec;
+    newest([
+        (!network.is_none(), NETWORK),
+        (processes.values().any(|process| !process.http && process.port.is_some()), NETWORK),
+        (preview.is_some() || !files.is_empty(), PREVIEWS),
+        (processes.values().any(|process| !process.container.is_usual()), PREVIEWS),
+        (!secrets.is_empty() || commit.is_some(), SECRETS),
+        (!routes.options.is_none() || routes.domains.iter().any(|name| name.starts_with("*.")), LIFECYCLE),
+    ])
+}
+
+fn action(action: &Action) -> u16 {
+    match action {
+        Action::Sleep { .. } | Action::Expire { .. } => PREVIEWS,
+        Action::Forget { .. } => LIFECYCLE,
+        Action::Begin { .. }
+        | Action::Build { .. }
+        | Action::RunReleaseCommand { .. }
+        | Action::Proceed { .. }
+        | Action::Start { .. }
+        | Action::Admit { .. }
+        | Action::Drain { .. }
+        | Action::Stop { .. }
+        | Action::Advance { .. }
+        | Action::Hold { .. }
+        | Action::Watch { .. }
+        | Action::Revert { .. }
+        | Action::Fail { .. }
+        | Action::End { .. } => FIRST,
+    }
+}
+
+fn observation(observation: &Observation) -> u16 {
+    match observation {
+        Observation::Facts(facts) => newest([(facts.processors.is_some(), NETWORK)]),
+        Observation::Built { image, .. } => newest([(image.processors().is_some(), NETWORK)]),
+        Observation::Used { .. } => PREVIEWS,
+        Observation::Instance { .. }
+        | Observation::Draining { .. }
+        | Observation::Drained { .. }
+        | Observation::Cut { .. }
+        | Observation::Applied { .. }
+        | Observation::Artifact { .. }
+        | Observation::NotBuilt { .. }
+        | Observation::Traffic { .. }
+        | Observation::Past { .. } => FIRST,
+    }
+}
