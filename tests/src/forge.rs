@@ -7,6 +7,7 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
 use bytes::Bytes;
 use http::request::Parts;
@@ -16,8 +17,11 @@ use hyper::Response;
 use serde_json::{Value, json};
 use tokio_util::sync::DropGuard;
 
+use crate::cluster::Cluster;
+use crate::deployment::{list, text};
 use crate::server::serve;
 use crate::trouble::{Result, Trouble};
+use crate::wait;
 
 /// What programs have to show.
 pub const TOKEN: &str = "CANARY-forge-token";
@@ -46,18 +50,18 @@ pub struct Forge {
 }
 
 impl Forge {
-    /// Starts one that keeps its repository below a directory.
+    /// Starts one that the nodes of a cluster can reach.
     ///
     /// # Errors
     /// When git is missing, or it cannot listen.
-    pub fn start(parent: &Path) -> Result<Self> {
-        let root = parent.join("forge");
+    pub fn start(cluster: &Cluster) -> Result<Self> {
+        let root = tempfile::Builder::new().prefix("forge-").tempdir_in(cluster.root())?.keep();
         let repository = root.join("ann/shop.git");
         fs::create_dir_all(&repository)?;
         Command::new("git").args(["init", "-q", "--bare", "-b", "main"]).arg(&repository).status()?;
         let known = Arc::new(Mutex::new(Known::default()));
         let all = Arc::clone(&known);
-        let (address, ends) = serve(move |head, body| {
+        let (address, ends) = serve(cluster.outside(), move |head, body| {
             let path = head.uri.path();
             // Git asks without a name first, programs show the token at once.
             let shown = head.headers.get("authorization").is_some();
@@ -75,6 +79,39 @@ impl Forge {
             answer.unwrap_or_default()
         })?;
         Ok(Self { address, repository, known, _ends: ends })
+    }
+
+    /// Has a project follow it.
+    ///
+    /// # Errors
+    /// When the cluster refuses.
+    pub fn connect(&self, cluster: &Cluster, project: &str) -> Result {
+        let (token, url) = (self.repository.join("token"), format!("http://{}/ann/shop", self.address));
+        fs::write(&token, TOKEN)?;
+        let token = token.to_string_lossy();
+        let flags = ["--forge", "forgejo", "--allow-private", "--token-file", &token, "-p", project];
+        cluster.cli().text(&[&["repositories", "connect", &url][..], &flags].concat()).map(drop)
+    }
+
+    /// Has the cluster poll it, and waits for what becomes of a commit as `branch main` or `pull request 7`: its entry in
+    /// `temps repositories list`, or null if it waits for approval.
+    ///
+    /// # Errors
+    /// When the cluster does not decide within a minute.
+    pub fn outcome(cluster: &Cluster, project: &str, of: &str, commit: &str) -> Result<Value> {
+        let cli = cluster.cli();
+        cli.text(&["repositories", "sync", "-p", project])?;
+        wait::find(&format!("the outcome of {of}"), Duration::from_secs(60), || {
+            let listed = cli.json(&["repositories", "list"]).ok()?;
+            let mut commits = list(&listed, "repositories").iter().flat_map(|one| list(one, "commits"));
+            let handled = commits.find(|one| text(one, "of") == of && text(one, "commit") == commit).cloned();
+            handled.or_else(|| {
+                let previews = cli.json(&["previews", "list", "-p", project]).ok()?;
+                let is_it =
+                    |one: &Value| format!("pull request {}", one["number"]) == of && one["commit"] == commit;
+                list(&previews, "waiting").iter().any(is_it).then_some(Value::Null)
+            })
+        })
     }
 
     /// What it knows now.

@@ -1,6 +1,6 @@
 //! A web server that writes down what it is sent, on loopback.
 
-use std::net::SocketAddr;
+use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use http_body_util::Full;
@@ -39,7 +39,7 @@ impl Hook {
     pub fn start() -> Result<Self> {
         let told = Arc::new(Mutex::new(Vec::new()));
         let all = Arc::clone(&told);
-        let (address, ends) = serve(move |head, body| {
+        let (address, ends) = serve(Ipv4Addr::LOCALHOST.into(), move |head, body| {
             let header = |name: &str| {
                 let value = head.headers.get(name).and_then(|value| value.to_str().ok());
                 value.unwrap_or_default().to_owned()

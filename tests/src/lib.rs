@@ -5,6 +5,7 @@
 //! Everything is seen from outside: through the command line, through the edges, and through the
 //! operating system. Nothing here knows the code of the product.
 
+mod access;
 pub mod acme;
 pub mod app;
 pub mod browser;
@@ -29,6 +30,7 @@ pub mod node;
 pub mod notes;
 pub mod paths;
 pub mod registers;
+pub mod repository;
 mod server;
 pub mod settled;
 pub mod stage;

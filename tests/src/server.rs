@@ -1,7 +1,7 @@
-//! A web server on loopback that answers as a test wants it.
+//! A web server that answers as a test wants it.
 
 use std::convert::Infallible;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -17,12 +17,12 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 use crate::trouble::Result;
 
 /// Answers every request with `answer` until the guard is dropped; says at which address.
-pub(crate) fn serve<A>(answer: A) -> Result<(SocketAddr, DropGuard)>
+pub(crate) fn serve<A>(ip: IpAddr, answer: A) -> Result<(SocketAddr, DropGuard)>
 where
     A: Fn(&Parts, &Bytes) -> Response<Full<Bytes>> + Send + Sync + 'static,
 {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    let listener = runtime.block_on(TcpListener::bind("127.0.0.1:0"))?;
+    let listener = runtime.block_on(TcpListener::bind((ip, 0)))?;
     let address = listener.local_addr()?;
     let end = CancellationToken::new();
     let ends = end.clone().drop_guard();

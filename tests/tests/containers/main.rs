@@ -57,6 +57,7 @@ const CASES: &[(&str, Check)] = &[
     ("isolation_of_volumes_with_similar_names", isolation::volumes::similar_names),
     ("isolation_of_volumes_from_a_removed_project", isolation::volumes::removed_project),
     ("isolation_of_volumes_of_an_earlier_release", isolation::volumes::upgraded),
+    ("isolation_of_each_resource_from_each_actor", isolation::table::all),
     ("isolation_of_build_caches", isolation::builds::caches),
     ("isolation_of_images", isolation::images::private),
     ("isolation_of_pulled_tags_from_those_of_the_operator", isolation::images::pulled),

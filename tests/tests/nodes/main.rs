@@ -13,11 +13,11 @@ mod drain;
 mod edges;
 mod ended;
 mod history;
+mod isolation;
 mod notifications;
 mod previews;
 mod push;
 mod remove;
-mod repository;
 mod trust;
 
 use std::process::ExitCode;
@@ -66,6 +66,24 @@ fn main() -> ExitCode {
         (Processes, "a_push_has_submodules_and_large_files", push::whole),
         (Processes, "a_preview_is_locked_sleeps_wakes_and_leaves_nothing", previews::lived),
         (Processes, "a_followed_repository_is_deployed_and_told_so", previews::followed),
+        (Processes, "isolation_of_the_nodes_files_from_a_push", isolation::pushes::outside),
+        (
+            Processes,
+            "isolation_of_pushes_from_names_of_earlier_branches_and_a_damaged_cache",
+            isolation::pushes::cache,
+        ),
+        (Processes, "isolation_of_the_disk_from_a_large_or_interrupted_push", isolation::pushes::limits),
+        (Processes, "isolation_of_a_push_from_the_deployment_of_another", isolation::pushes::concurrent),
+        (
+            Processes,
+            "isolation_of_production_from_branches_of_a_connected_repository",
+            isolation::branches::policy,
+        ),
+        (Processes, "isolation_of_pull_requests_that_come_from_no_branch", isolation::branches::agit),
+        (Processes, "isolation_of_a_prepared_environment_from_a_branch", isolation::branches::prepared),
+        (Processes, "isolation_of_a_domain_from_another_project", isolation::projects::domain),
+        (Processes, "isolation_of_previews_from_a_retired_secret", isolation::projects::retired),
+        (Processes, "isolation_of_a_new_project_from_a_removed_one", isolation::projects::removed),
         (Processes, "the_certificate_authority_is_replaced_and_fails_no_request", trust::rotated),
         (Processes, "an_application_cannot_read_the_keys_of_its_node", trust::kept_out),
     ])

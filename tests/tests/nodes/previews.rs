@@ -14,10 +14,9 @@ use temps_tests::app::App;
 use temps_tests::browser::{Browser, Page};
 use temps_tests::cluster::Cluster;
 use temps_tests::forge::{Forge, TOKEN};
+use temps_tests::repository::Repository;
 use temps_tests::trouble::{Result, Trouble};
 use temps_tests::{check, check_eq, wait};
-
-use crate::repository::Repository;
 
 /// How long a deployment may take on a busy machine.
 const SOON: Duration = Duration::from_secs(60);
@@ -141,7 +140,7 @@ pub(crate) fn lived(cluster: &mut Cluster) -> Result {
 
 /// The cluster finds commits and pull requests, tells the forge, and builds a stranger's once somebody has read it.
 pub(crate) fn followed(cluster: &mut Cluster) -> Result {
-    let forge = Forge::start(cluster.root())?;
+    let forge = Forge::start(cluster)?;
     let repository = Repository::of(cluster, "shop")?;
     repository.git(&["remote", "add", "forge", &forge.repository.to_string_lossy()])?;
     let app = App::named("shop", "v1")?;

@@ -10,10 +10,9 @@ use temps_tests::browser::Browser;
 use temps_tests::cluster::Cluster;
 use temps_tests::load::{Load, Mix};
 use temps_tests::node::Node;
+use temps_tests::repository::Repository;
 use temps_tests::trouble::{Result, Trouble};
 use temps_tests::{check, check_eq, wait};
-
-use crate::repository::Repository;
 
 /// A lease that tests can wait for; elections take less than half of it.
 const LEASE: &str = "3s";

@@ -30,14 +30,8 @@ pub(crate) fn caches(_: &mut Cluster) -> Result {
         fs::copy("/bin/busybox", Path::new(&directory).join("busybox")).context("/bin/busybox")?;
         Ok(directory)
     };
-    let set = |project: &str, environment: &str, value: &str| -> Result {
-        let file = cluster.root().join("secret");
-        fs::write(&file, value)?;
-        let file = file.to_string_lossy();
-        cluster
-            .cli()
-            .text(&["secrets", "set", "API", "-p", project, "-e", environment, "--file", &file])
-            .map(drop)
+    let set = |project: &str, environment: &str, value: &str| {
+        cluster.set_secret(project, environment, "API", value)
     };
     let seen = |host: &str| -> Result<String> {
         Ok(read(&cluster, host)?.lines().next().unwrap_or_default().to_owned())
@@ -66,5 +60,8 @@ pub(crate) fn caches(_: &mut Cluster) -> Result {
     set("shop", "production", "CANARY-2")?;
     shop.text(&["deploy", "shop", &write("shop", "2")?, "-e", "production", "-y"])?;
     check_eq!(seen("shop")?, "CANARY-1CANARY-2", "a changed secret, with production's own cache mount");
+    set("shop", "production", "CANARY-3")?;
+    shop.text(&["restart", "-p", "shop", "-y"])?;
+    check_eq!(seen("shop")?, "CANARY-1CANARY-2CANARY-3", "a restart after a changed secret");
     cluster.close()
 }

@@ -2,6 +2,7 @@
 
 pub(crate) mod builds;
 pub(crate) mod images;
+pub(crate) mod table;
 pub(crate) mod volumes;
 
 use std::process::Command;
@@ -28,10 +29,7 @@ fn app(project: &str, version: &str, file: &str) -> Result<App> {
 
 /// The command line with a token that may deploy these projects and no others.
 fn deployer(cluster: &Cluster, projects: &[&str]) -> Result<Cli> {
-    let name = format!("ci-{}", projects.join("-and-"));
-    let mut command = vec!["tokens", "create", &name, "--role", "deployer"];
-    command.extend(projects.iter().flat_map(|project| ["--project", project]));
-    Ok(Cli { token: cluster.cli().text(&command)?.trim().to_owned(), ..cluster.cli() })
+    cluster.cli_of("deployer", projects)
 }
 
 /// Deploys a directory as the preview of a branch.

@@ -5,22 +5,25 @@ use std::os::unix::fs::symlink;
 use std::path::PathBuf;
 use std::process::{Command, Output};
 
-use temps_tests::app::App;
-use temps_tests::cluster::Cluster;
-use temps_tests::ground::Ground;
-use temps_tests::trouble::{Context, Result, Trouble};
-use temps_tests::{check, paths};
+use crate::app::App;
+use crate::cluster::Cluster;
+use crate::ground::Ground;
+use crate::trouble::{Context, Result, Trouble};
+use crate::{check, paths};
 
 /// A repository of somebody who pushes.
-pub(crate) struct Repository {
-    pub(crate) directory: PathBuf,
+#[derive(Debug)]
+pub struct Repository {
+    ground: Ground,
+    /// Its work tree.
+    pub directory: PathBuf,
     /// With git's helper for `temps://`, and nodes in the order in which they are asked.
-    pub(crate) variables: Vec<(&'static str, String)>,
+    pub variables: Vec<(&'static str, String)>,
 }
 
 impl Repository {
     /// An empty one whose remote `temps` is this project.
-    pub(crate) fn of(cluster: &Cluster, project: &str) -> Result<Self> {
+    pub fn of(cluster: &Cluster, project: &str) -> Result<Self> {
         let place = |what: &str| cluster.root().join(format!("{project}-{what}"));
         let (directory, helpers) = (place("repository"), place("helpers"));
         fs::create_dir(&directory)?;
@@ -34,24 +37,26 @@ impl Repository {
             ("TEMPS_ENDPOINTS", cli.endpoints.join(",")),
             ("TEMPS_TOKEN", cli.token),
         ];
-        let repository = Self { directory, variables };
+        let repository = Self { ground: cluster.ground(), directory, variables };
         repository.git(&["init", "-q", "-b", "main"])?;
         repository.git(&["remote", "add", "temps", &format!("temps://{project}")])?;
         Ok(repository)
     }
 
     /// Another clone, which pushes to the same project.
-    pub(crate) fn cloned(&self, name: &str) -> Result<Self> {
+    pub fn cloned(&self, name: &str) -> Result<Self> {
         let directory = self.directory.with_extension(name);
         let from = self.directory.to_string_lossy();
         self.git(&["clone", "-q", &from, &directory.to_string_lossy()])?;
-        let clone = Self { directory, variables: self.variables.clone() };
+        let clone = Self { ground: self.ground, directory, variables: self.variables.clone() };
         let url = self.git(&["remote", "get-url", "temps"])?;
         clone.git(&["remote", "add", "temps", &url])?;
         Ok(clone)
     }
 
-    pub(crate) fn command(&self, words: &[&str]) -> Command {
+    /// Git in this repository, not yet started.
+    #[must_use]
+    pub fn command(&self, words: &[&str]) -> Command {
         let mut command = Command::new("git");
         command.args([
             "-c",
@@ -65,11 +70,13 @@ impl Repository {
         command
     }
 
-    pub(crate) fn run(&self, words: &[&str]) -> Result<Output> {
+    /// Runs git, whatever its exit code.
+    pub fn run(&self, words: &[&str]) -> Result<Output> {
         self.command(words).output().context("git")
     }
 
-    pub(crate) fn git(&self, words: &[&str]) -> Result<String> {
+    /// Runs git, which has to succeed, and returns its stdout and stderr.
+    pub fn git(&self, words: &[&str]) -> Result<String> {
         let ran = self.run(words)?;
         let said = String::from_utf8_lossy(&ran.stderr).into_owned();
         if ran.status.success() {
@@ -80,18 +87,26 @@ impl Repository {
     }
 
     /// Writes a version of the application, and commits it.
-    pub(crate) fn commit(&self, app: &App, message: &str) -> Result<String> {
+    pub fn commit(&self, app: &App, message: &str) -> Result<String> {
         let apps = PathBuf::from(format!("{}.apps", self.directory.display()));
-        let written = app.write(&apps, Ground::Processes)?;
-        for file in ["temps.toml", "hello"] {
-            fs::copy(written.join(file), self.directory.join(file))?;
+        let written = app.write(&apps, self.ground)?;
+        for file in fs::read_dir(written)? {
+            let file = file?;
+            fs::copy(file.path(), self.directory.join(file.file_name()))?;
         }
         self.git(&["add", "."])?;
         self.git(&["commit", "-q", "--allow-empty", "-m", message])?;
         self.git(&["rev-parse", "HEAD"])
     }
 
-    pub(crate) fn refused(&self, words: &[&str], why: &str) -> Result {
+    /// Pushes with another token from now on.
+    pub fn use_token(&mut self, token: &str) {
+        self.variables.retain(|(name, _)| *name != "TEMPS_TOKEN");
+        self.variables.push(("TEMPS_TOKEN", token.to_owned()));
+    }
+
+    /// Runs git, which has to fail with this reason.
+    pub fn refused(&self, words: &[&str], why: &str) -> Result {
         let ran = self.run(words)?;
         let said = String::from_utf8_lossy(&ran.stderr);
         check!(!ran.status.success() && said.contains(why), "{words:?}: {said}");
