@@ -10,9 +10,7 @@ use std::time::{Duration, Instant};
 
 use async_trait::async_trait;
 use temps_core::command::{Command, Repositories};
-use temps_core::model::{
-    ChannelSecret, ClusterState, CommitOutcome, ProjectId, PullRequest, Repository, short_hash,
-};
+use temps_core::model::{ChannelSecret, ClusterState, CommitOutcome, ProjectId, PullRequest, Repository};
 use temps_identity::seal::{NOTIFICATION, Seal};
 use temps_ledger::{Ledger, Proposal};
 use tokio::task::JoinSet;
@@ -215,13 +213,18 @@ impl Looker {
         for (number, pull) in
             known.pull_requests.iter().filter(|(n, pull)| !pull.may_run() && !was_deployed(n, pull))
         {
-            let short = short_hash(&pull.commit);
+            let commit = &pull.commit;
             let text = format!(
-                "This does not come from a branch of this repository. Somebody who may deploy has to read commit {short} first, then: `temps previews approve {number} {short} -p {project}`"
+                "This does not come from a branch of this repository. Somebody who may deploy has to read commit {commit} first, then: `temps previews approve {number} {commit} -p {project}`"
             );
             self.comment(known, &secret, project, *number, &text).await;
         }
+        let mut tags_wait = false;
         for due in due(known, &heads) {
+            let is_tag = due.reference.starts_with("refs/tags/");
+            if is_tag && tags_wait {
+                continue;
+            }
             let outcome = match self.clones.deploy(&origin, &due).await {
                 Ok(outcome) => outcome,
                 Err(why) => {
@@ -231,7 +234,8 @@ impl Looker {
                         why,
                         "a commit is not deployed yet, and is tried again"
                     );
-                    // One branch must not hold up the others.
+                    // One branch must not hold up the others. Tags keep their order, or an older one would replace a newer one.
+                    tags_wait |= is_tag;
                     continue;
                 }
             };

@@ -1,6 +1,6 @@
 //! Connected repositories: lists their branches, fetches commits, and has the hook deploy them.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use async_trait::async_trait;
 use base64::Engine;
@@ -13,6 +13,7 @@ use url::Url;
 
 use crate::Caches;
 use crate::caches::output;
+use crate::limits::CPU_MAX;
 use crate::protocol::{Followed, Report, Update};
 use crate::workspace::Workspace;
 
@@ -79,14 +80,19 @@ impl GitClones {
         let (token, _lent) = self.context.lend_to_repository(&origin.project)?;
         let mut hook = workspace.command(&self.caches.0.program).await?;
         workspace.request(hook.arg("receive"), &token, &origin.directory, Some(followed))?;
+        let started = Instant::now();
         // A refusal is in the report.
         let exited = output(&workspace.sandbox, &mut hook, "").await;
         let Some(report) = workspace.report() else {
-            let why = exited.err().unwrap_or_default();
-            tracing::warn!(project = origin.project, why, "the hook exited without a report");
-            return Ok(CommitOutcome::NotDeployed {
-                why: "reading its files took too much time or memory".to_owned(),
-            });
+            if started.elapsed().as_secs() >= CPU_MAX {
+                return Ok(CommitOutcome::NotDeployed {
+                    why: "reading its files took too much CPU time".to_owned(),
+                });
+            }
+            return Err(format!(
+                "the hook exited without a report: {}",
+                one_line(&exited.err().unwrap_or_default())
+            ));
         };
         workspace.keep(&report).await;
         let Report { deployed, not_deployed, retry } = report;

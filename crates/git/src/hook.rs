@@ -94,7 +94,12 @@ impl Hook {
             // One push can deploy to several environments.
             let key = key.map(|key| format!("{key}/{}", target.environment));
             let (project, hash) = (self.request.project.clone(), commit.hash.clone());
-            let submitted = self.deployer.submit(Pushed { project, directory, target, commit, key }).await?;
+            let submitted = self.deployer.submit(Pushed { project, directory, target, commit, key }).await;
+            // The cluster would refuse the same commit again.
+            let submitted = submitted.map_err(|failure| match failure.code {
+                Code::Other => Failure { code: Code::Usage, ..failure },
+                _ => failure,
+            })?;
             self.report.deployed.push((hash, submitted.deployment()));
             drop((place, export));
             let code = self.deployer.watch(submitted, detach).await?;

@@ -48,9 +48,9 @@ impl TreeSize {
         }
     }
 
-    /// The most disk space that the tree takes, in bytes.
+    /// The most disk space that the tree takes, in bytes. Windows line endings can double a file.
     pub(crate) fn on_disk(&self) -> u64 {
-        self.bytes + self.entries * BLOCK
+        2 * self.bytes + self.entries * BLOCK
     }
 }
 

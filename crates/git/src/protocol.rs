@@ -46,6 +46,6 @@ pub(crate) struct Report {
     pub(crate) deployed: Vec<(String, u64)>,
     /// Why a commit was not deployed, for a person.
     pub(crate) not_deployed: Option<String>,
-    /// The cluster could not be reached, so another attempt may succeed.
+    /// The cluster could not be reached, or this node has failed, so another attempt may succeed.
     pub(crate) retry: bool,
 }

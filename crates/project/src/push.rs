@@ -1,6 +1,6 @@
 //! Where a branch, tag or pull request is deployed. Pure: the caller reads the file that it trusts with this decision.
 
-use temps_core::model::PreviewRules;
+use temps_core::model::{Opaque, PreviewRules};
 use temps_core::previews;
 
 use crate::file::ProjectFile;
@@ -39,6 +39,8 @@ pub struct PreviewPolicy {
     rules: PreviewRules,
     allow: Vec<String>,
     basic_auth: Option<String>,
+    /// The value of that variable, if the file has one.
+    login: Option<Opaque>,
 }
 
 impl PreviewPolicy {
@@ -47,7 +49,8 @@ impl PreviewPolicy {
     pub fn of(file: &ProjectFile, branch: &str, pull_request: Option<u64>) -> Self {
         let options = &file.spec.routes.options;
         let (allow, basic_auth) = (options.allow.clone(), options.basic_auth.clone());
-        Self { rules: file.preview.of(branch, pull_request), allow, basic_auth }
+        let login = basic_auth.as_ref().and_then(|name| file.spec.variables.get(name)).cloned();
+        Self { rules: file.preview.of(branch, pull_request), allow, basic_auth, login }
     }
 
     /// The name of its environment.
@@ -59,13 +62,18 @@ impl PreviewPolicy {
     /// Turns the branch's own configuration into that of its preview. The branch keeps its `create` and `delete` commands, which
     /// can do no more than its code.
     pub fn apply(self, file: &mut ProjectFile) {
-        let Self { rules, allow, basic_auth } = self;
+        let Self { rules, allow, basic_auth, login } = self;
         let PreviewRules { create, delete, .. } = file.preview.rules.clone();
         let spec = &mut file.spec;
         if !allow.is_empty() {
             spec.routes.options.allow = allow;
         }
-        if basic_auth.is_some() {
+        if let Some(name) = &basic_auth {
+            spec.variables.remove(name);
+            spec.variables.extend(login.map(|login| (name.clone(), login)));
+        }
+        // A login of the branch's own would replace the password of previews.
+        if basic_auth.is_some() || !rules.public {
             spec.routes.options.basic_auth = basic_auth;
         }
         previews::reduce(spec, PreviewRules { create, delete, ..rules });
@@ -93,11 +101,14 @@ pub fn target(policy: &ProjectFile, reference: &str, arrival: Arrival<'_>) -> Op
         }
         branches_have_previews = !by_pull_requests;
     }
+    let mut named = policy.push.branches.values().chain(policy.push.tags.values());
     match environment {
         Some(environment) => Some(Target { environment: environment.to_owned(), preview: None }),
         None => branch
             .filter(|branch| branches_have_previews && policy.preview.takes(branch))
-            .map(|branch| preview(branch, None)),
+            .map(|branch| preview(branch, None))
+            // An environment that the file names is reserved, also before its first deployment.
+            .filter(|target| !named.any(|name| *name == target.environment)),
     }
 }
 
@@ -127,6 +138,7 @@ mod tests {
             ("", "refs/heads/master", followed(None), None),
             (both, "refs/heads/master", followed(None), Some("production")),
             (tags, "refs/tags/v1", followed(None), Some("production")),
+            ("[push.branches]\ndevelop = \"staging\"", "refs/heads/staging", Arrival::Push, None),
             ("", "refs/tags/refs/heads/main", followed(None), None),
             ("", "refs/pull/7", followed(Some((7, "main"))), Some("pr-7")),
             ("[preview]\nbranches = []", "refs/pull/7", followed(Some((7, "x"))), None),
@@ -147,5 +159,21 @@ mod tests {
         assert_eq!((rules.limit, rules.public, rules.create.as_deref()), (2, false, Some("./seed")));
         assert!(rules.remove_after > 0 && rules.followed);
         assert_eq!(own.spec.routes.options.allow, ["10.0.0.0/8"]);
+    }
+
+    #[test]
+    fn a_branch_cannot_choose_the_password_of_its_preview() {
+        let login = |value: &str| format!("[routes]\nbasic_auth = \"L\"\n[env]\nL = \"{value}\"");
+        for (policy, expected) in [
+            (String::new(), None),
+            (login("ann:secret"), Some("ann:secret")),
+            ("[preview]\npublic = true".to_owned(), Some("eve:own")),
+        ] {
+            let found = target(&parse(&policy, "preview").unwrap(), "refs/pull/7", followed(Some((7, "x"))));
+            let mut own = parse(&login("eve:own"), "preview").unwrap();
+            found.unwrap().preview.unwrap().apply(&mut own);
+            let value = own.spec.routes.options.basic_auth.map(|name| own.spec.variables[&name].0.clone());
+            assert_eq!(value.as_deref(), expected, "{policy}");
+        }
     }
 }

@@ -199,7 +199,9 @@ pub(crate) fn followed(cluster: &mut Cluster) -> Result {
     check!(open(cluster, edge, ("shop", "pr-42"), true)?.text().contains("v3"), "another version");
     wait::until("the stranger to be told", SOON, || comment(43, "temps previews approve 43"))?;
     check!(preview(cluster, "shop", "pr-43")?.is_null(), "a stranger's commit was built");
-    cluster.cli().text(&["previews", "approve", "43", &third[..8], "-p", "shop"])?;
+    let ran = cluster.cli().run(&["previews", "approve", "43", &third[..8], "-p", "shop"])?;
+    check!(ran.code == 2 && ran.stderr.contains(&third), "the beginning of a hash can be forged: {ran:#?}");
+    cluster.cli().text(&["previews", "approve", "43", &third, "-p", "shop"])?;
     wait::until("the approved commit to be live", SOON, || comment(43, "live at"))?;
     check_eq!(forge.known().comments.len(), 2, "one comment for each");
 

@@ -48,7 +48,7 @@ pub enum Previews {
     Approve {
         /// The number of the pull request
         number: u64,
-        /// The commit that you have read; without it, the newest one is shown and nothing is built
+        /// The full hash of the commit that you have read; without it, the newest one is shown and nothing is built
         commit: Option<String>,
         #[command(flatten)]
         target: Target,
@@ -191,10 +191,9 @@ async fn list(console: &mut Console, project: Option<String>) -> Result<Code, Fa
         console.screen.say(&table.text())?;
     }
     for w in &waiting {
-        let short = short_hash(&w.commit);
         console.screen.note(&format!(
-            "Pull request {} of {} comes from a fork ({}, by {}) and is not built; read it, then: temps previews approve {} {} -p {}",
-            w.number, escape(&w.project), escape(&w.title), escape(&w.author), w.number, escape(short), escape(&w.project)
+            "Pull request {} of {} does not come from a branch of the repository (\"{}\", by {}) and is not built; read it, then: temps previews approve {} {} -p {}",
+            w.number, escape(&w.project), escape(&w.title), escape(&w.author), w.number, escape(&w.commit), escape(&w.project)
         ));
     }
     Ok(Code::Live)
@@ -213,15 +212,12 @@ async fn approve(
             .help("list those that do with  temps previews list")
     })?;
     let short = short_hash(&waiting.commit).to_owned();
-    let is_read = commit
-        .as_ref()
-        .is_some_and(|commit| commit.len() >= 7 && waiting.commit.starts_with(commit.as_str()));
-    if !is_read {
-        return Err(Failure::usage(format!(
-            "the newest commit of pull request {number} is {}",
-            escape(&short)
-        ))
-        .help(format!("read it, then:  temps previews approve {number} {} -p {project}", escape(&short))));
+    // The author can make another commit with the same first digits within minutes.
+    if commit.as_ref() != Some(&waiting.commit) {
+        let full = escape(&waiting.commit);
+        return Err(Failure::usage(format!("the newest commit of pull request {number} is {full}")).help(
+            format!("read it, then give its full hash:  temps previews approve {number} {full} -p {project}"),
+        ));
     }
     let asked = ApprovePreviewRequest { project, pull_request: number, commit: waiting.commit };
     let call = |mut api: Api| {

@@ -55,7 +55,7 @@ impl Change<'_> {
         }
         Err(Rejection::Conflict {
             why: format!(
-                "the domain {host:?} overlaps with one of another project, which would lose requests or share its visitors' cookies; somebody who is a deployer of both projects has to deploy or add it once"
+                "the domain {host:?} overlaps with one of another project, which would lose requests or share its visitors' cookies; a deployer of both projects has to do this once"
             ),
         })
     }

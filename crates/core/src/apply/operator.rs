@@ -238,12 +238,26 @@ impl Change<'_> {
             )));
         };
         let release = self.state.deployments[&target].to;
+        self.check_shared_paths(project, release)?;
         let (release, names) = self.without_moved(release);
         let queued = self.queue(id, release, Kind::Rollback { to: target }, true);
         if !names.is_empty() {
             self.emit(Some(queued), Some(id), What::NamesStay { names });
         }
         Ok(Outcome::Done(Made::Deployment(queued)))
+    }
+
+    /// Refuses a rollback to a path that another project serves by now, on a host that both share. Without that host, the
+    /// rollback would take the application offline there.
+    fn check_shared_paths(&self, project: &str, release: ReleaseId) -> Result<(), Rejection> {
+        let Some(release) = self.state.releases.get(&release) else { return Ok(()) };
+        let current =
+            self.state.release(self.state.environments.get(&release.environment).and_then(|e| e.current));
+        let is_served =
+            |host: &String| current.is_some_and(|current| current.spec.routes.domains.contains(host));
+        let mut contested =
+            shared_hosts::contested(self.state, project, &release.spec).filter(|(host, _)| is_served(host));
+        contested.try_for_each(|(host, other)| self.check_consent(host, other))
     }
 
     /// The same release, or one like it without the names that others have by now.

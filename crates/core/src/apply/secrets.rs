@@ -65,9 +65,15 @@ impl Change<'_> {
         let id = self.environment_named(project, environment);
         let mut replaced = false;
         for (name, secret) in retire.iter().filter_map(|name| secrets.get_key_value(name)) {
-            let previews = inheriting(self.state, change, name).filter(|_| self.version >= ISOLATION);
-            for id in previews.chain([id]).collect::<Vec<_>>() {
-                replaced |= replace_former(self.state, id, name, secret);
+            replaced |= replace_former(self.state, id, name, &secret.value);
+            let previews = inheriting(self.state, change).filter(|_| self.version >= ISOLATION);
+            // A preview with a value of its own may have older releases with the inherited one.
+            let current = |e: &Environment| {
+                let own = e.secrets.get(name).map(|own| &own.value).or(e.variables.get(name));
+                (e.id, own.unwrap_or(&secret.value).clone())
+            };
+            for (id, value) in previews.map(current).collect::<Vec<_>>() {
+                replaced |= replace_former(self.state, id, name, &value);
             }
         }
         if same && !replaced {
@@ -110,14 +116,14 @@ impl Change<'_> {
 }
 
 /// Gives the current value of a secret to all releases of an environment that have it. Returns whether one had another value.
-fn replace_former(state: &mut ClusterState, id: EnvironmentId, name: &str, secret: &Secret) -> bool {
+fn replace_former(state: &mut ClusterState, id: EnvironmentId, name: &str, current: &Opaque) -> bool {
     let mut replaced = false;
     let own: Vec<_> = state.releases.of(id).map(|release| release.id).collect();
     for release in &own {
         let Some(release) = state.releases.get_mut(release) else { continue };
         for given in [&mut release.variables, &mut release.files] {
-            if let Some(value) = given.get_mut(name).filter(|value| **value != secret.value) {
-                *value = secret.value.clone();
+            if let Some(value) = given.get_mut(name).filter(|value| *value != current) {
+                *value = current.clone();
                 replaced = true;
             }
         }
@@ -125,21 +131,18 @@ fn replace_former(state: &mut ClusterState, id: EnvironmentId, name: &str, secre
     replaced
 }
 
-/// The previews that get a secret from the changed environment, because they have no value of their own.
+/// The previews that get the secrets of the changed environment.
 fn inheriting<'a>(
     state: &'a ClusterState,
     change: &SecretsChange,
-    name: &'a str,
-) -> impl Iterator<Item = EnvironmentId> + use<'a> {
+) -> impl Iterator<Item = &'a Environment> + use<'a> {
     let project = state.project(&change.project).filter(|_| change.environment == PREVIEWS);
-    let all = project.into_iter().flat_map(|project| state.environments_of(project.id));
-    let has_own = move |e: &Environment| e.secrets.contains_key(name) || e.variables.contains_key(name);
-    all.filter(move |e| e.preview.is_some() && !has_own(e)).map(|e| e.id)
+    project.into_iter().flat_map(|project| state.environments_of(project.id)).filter(|e| e.preview.is_some())
 }
 
 /// Whether a change retires a secret that previews have inherited.
 pub(crate) fn former_in_previews(state: &ClusterState, change: &SecretsChange) -> bool {
-    change.retire.iter().any(|name| inheriting(state, change, name).next().is_some())
+    !change.retire.is_empty() && inheriting(state, change).next().is_some()
 }
 
 /// Whether a secret that the build of a release has read has another value by now.

@@ -71,11 +71,14 @@ impl Tree {
         let needed = self.size.on_disk() + RESERVE;
         if let Some(free) = free_space(place).filter(|free| *free < needed) {
             let [needed, free] = [needed, free].map(text::bytes);
-            return Err(Failure::usage(format!(
+            return Err(Failure::other(format!(
                 "the commit needs {needed} of disk space, and this node has {free}"
             ))
             .help("free some, or push to another node"));
         }
+        // With these attributes, a file could become 47 times as large as it was counted.
+        std::fs::create_dir_all("info")?;
+        std::fs::write("info/attributes", "* -ident -working-tree-encoding\n")?;
         let tree = place.join("tree");
         std::fs::create_dir(&tree)?;
         for arguments in [&["read-tree", &self.commit][..], &["checkout-index", "--all", "--force"]] {

@@ -95,12 +95,8 @@ pub(crate) fn all(_: &mut Cluster) -> Result {
     repository.git(&["push", "-q", "forge", "main"])?;
     forge.connect(&cluster, "shop")?;
     let scene = Scene { cluster, forge, repository, count: Cell::new(0) };
-    check!(
-        scene
-            .environment_of(&Forge::outcome(&scene.cluster, "shop", "branch main", &commit)?["deployment"])?
-            .is_some(),
-        "main"
-    );
+    let outcome = Forge::outcome(&scene.cluster, "shop", "branch main", &commit)?;
+    check!(scene.environment_of(&outcome["deployment"])?.is_some(), "{outcome}");
 
     let mut wrong = Vec::new();
     for actor in ACTORS {
@@ -161,7 +157,7 @@ impl Scene {
             let listed = self.cluster.cli().json(&["deployments", "list", "-p", "shop", "--limit", "1"])?;
             let own =
                 list(&listed, "deployments").iter().find(|one| one["commit"]["hash"] == commit.as_str());
-            return own.map_or(Ok(None), |one| self.environment_of(&one["number"]));
+            return own.map_or(Ok(None), |one| self.environment_of(&one["deployment"]));
         }
         if by.actor == Branch {
             self.repository.git(&["push", "-q", "forge", &refspec])?;
@@ -187,7 +183,7 @@ impl Scene {
         let listed = self.cluster.cli().json(&["deployments", "list", "-p", "shop"])?;
         Ok(list(&listed, "deployments")
             .iter()
-            .find(|one| one["number"] == number)
+            .find(|one| one["deployment"] == number)
             .map(|one| text(one, "environment")))
     }
 

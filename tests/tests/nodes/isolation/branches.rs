@@ -44,6 +44,13 @@ pub(crate) fn policy(cluster: &mut Cluster) -> Result {
     let previews = cluster.cli().json(&["previews", "list", "-p", "rules"])?;
     check_eq!(previews["previews"][0]["public"], false, "{previews}");
     check_eq!(deployed_to(cluster, "rules")?, ["pr-1", "production"], "deployments");
+
+    // What the cluster refuses is reported, and not tried again and again.
+    let commit =
+        repository.commit(&app("rules", "v3")?.set("routes.basic_auth", "UNSET")?, "Ask for a password")?;
+    repository.git(&["push", "-q", "forge", "main"])?;
+    let outcome = Forge::outcome(cluster, "rules", "branch main", &commit)?;
+    check!(outcome["not_deployed"].to_string().contains("UNSET"), "{outcome}");
     cluster.cli().text(&["repositories", "rm", "-p", "rules"]).map(drop)
 }
 

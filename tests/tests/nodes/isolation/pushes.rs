@@ -53,9 +53,13 @@ pub(crate) fn outside(cluster: &mut Cluster) -> Result {
     repository.git(&["mv", "temps.toml", "shared.toml"])?;
     symlink("../../shared.toml", repository.directory.join("apps/web/temps.toml"))?;
     symlink("apps/web", repository.directory.join("web"))?;
+    fs::write(repository.directory.join(".gitattributes"), "grows ident\n")?;
+    fs::write(repository.directory.join("grows"), "$Id$")?;
     repository.git(&["add", "."])?;
     repository.git(&["commit", "-q", "-m", "Share the file"])?;
     repository.git(&["push", "temps://out/web", "main"])?;
+    let grown = cluster.cli().text(&["run", "-p", "out", "--", "cat", "grows"])?;
+    check_eq!(grown, "$Id$", "a file is as large as it was counted");
     check_eq!(version(cluster, "out", "/")?, "inside", "the monorepo");
     check_eq!(deployed_to(cluster, "out")?.len(), 1, "deployments");
     Ok(())

@@ -104,6 +104,18 @@ fn a_rollback_does_not_bring_back_a_path_of_a_host_that_is_another_projects_by_n
 }
 
 #[test]
+fn a_rollback_to_a_path_that_needs_consent_is_refused_and_the_project_keeps_its_host() {
+    let mut cluster = Cluster::new();
+    token(&mut cluster, "ann", &[("shop", Role::Deployer), ("bank", Role::Deployer)]);
+    cluster.succeed(serve("bank", "bank.test", "/"));
+    let first = cluster.succeed(serve("shop", "bank.test", "/api"));
+    cluster.succeed(serve("shop", "bank.test", "/api/v2"));
+    let why = propose(&mut cluster, "ci", rollback(Some(first.0))).unwrap_err();
+    assert!(why.contains("a deployer of both projects"), "{why}");
+    propose(&mut cluster, "ann", rollback(Some(first.0))).unwrap();
+}
+
+#[test]
 fn a_branch_does_not_take_over_a_prepared_environment() {
     let mut cluster = Cluster::new();
     cluster.ok(secret("staging", "CANARY", &[]));
@@ -118,7 +130,7 @@ fn a_retired_secret_leaves_the_previews_that_inherited_it() {
     cluster.ok(secret("preview", "FORMER", &[]));
     let inherits = cluster.succeed(show("one", None));
     cluster.succeed(show("two", None));
-    cluster.ok(secret("two", "own", &["KEY"]));
+    cluster.ok(secret("two", "own", &[]));
     cluster.state.version = 12;
     run_program(&mut cluster, "0.7.0");
     let why = propose(&mut cluster, "ann", secret("preview", "new", &["KEY"])).unwrap_err();
