@@ -86,6 +86,18 @@ fn check_labels(name: &str) -> Result<(), HostError> {
     if fits { Ok(()) } else { Err(HostError::Malformed) }
 }
 
+/// Whether a normalised name or wildcard matches a host. A wildcard matches exactly one more label.
+pub(crate) fn matches(pattern: &str, host: &str) -> bool {
+    let is_below = |base| host.split_once('.').is_some_and(|(_, rest)| rest == base);
+    pattern == host || pattern.strip_prefix("*.").is_some_and(is_below)
+}
+
+/// Whether a path is at or below a route's prefix.
+pub(crate) fn covers_path(prefix: &str, path: &str) -> bool {
+    path.strip_prefix(prefix.trim_end_matches('/'))
+        .is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
+}
+
 #[cfg(test)]
 mod tests {
     use super::{HostError, normalise, normalise_pattern, shown};

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeSet;
 
+use crate::host::{covers_path, matches};
 use crate::model::{ClusterState, EnvironmentId, Grant, Role, Spec};
 use crate::routes::{Added, claims};
 
@@ -34,7 +35,7 @@ pub(crate) fn affected(
     let same = || all.iter().filter(|(_, other, _)| other == host);
     if same().any(|(id, ..)| is_own(id)) {
         let serving =
-            same().filter(|(.., other)| covers(other, prefix)).max_by_key(|(.., other)| other.len());
+            same().filter(|(.., other)| covers_path(other, prefix)).max_by_key(|(.., other)| other.len());
         return serving.map(|(id, ..)| *id).filter(|id| !is_own(id)).into_iter().collect();
     }
     all.iter().map(|(id, ..)| *id).filter(|id| !is_own(id)).collect()
@@ -58,18 +59,7 @@ pub(crate) fn may_consent(state: &ClusterState, by: &str, environment: Environme
     state.grant_of(by).and_then(role) >= Some(Role::Deployer)
 }
 
-/// Whether a request can match both names. A wildcard matches exactly one more label.
+/// Whether a request can match both names.
 fn overlap(a: &str, b: &str) -> bool {
-    let matches = |wildcard: &str, name: &str| {
-        wildcard
-            .strip_prefix("*.")
-            .is_some_and(|base| name.split_once('.').is_some_and(|(_, rest)| rest == base))
-    };
-    a == b || matches(a, b) || matches(b, a)
-}
-
-/// Whether a path is at or below a prefix, as the edge decides it.
-fn covers(prefix: &str, path: &str) -> bool {
-    path.strip_prefix(prefix.trim_end_matches('/'))
-        .is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
+    matches(a, b) || matches(b, a)
 }

@@ -51,6 +51,8 @@ fn upgrade(shared: &Cluster, old: &Path) -> Result {
         "add",
         "--type",
         "webhook",
+        "--name",
+        "down",
         "--url",
         &url,
         "--allow-private",

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use sha2::{Digest, Sha256};
 
 use super::{Added, hosts_with};
+use crate::host;
 use crate::model::{ClusterState, Environment, Release, ReleaseId};
 use crate::table::{Guard, Options, PREVIEW_LOGIN};
 
@@ -53,8 +54,8 @@ impl<'a> Guards<'a> {
         }
         let guards = self.releases.iter().map(|(release, guard)| {
             let hosts = hosts_with(state, environment, &release.spec, added);
-            let owns_route = covers_path(&release.spec.routes.path_prefix, prefix)
-                && hosts.iter().any(|own| covers_host(own, host));
+            let owns_route = host::covers_path(&release.spec.routes.path_prefix, prefix)
+                && hosts.iter().any(|own| host::matches(own, host));
             Guard { owns_route, ..guard.clone() }
         });
         guards.collect()
@@ -97,17 +98,4 @@ fn guard(environment: &Environment, release: &Release) -> Guard {
     let login =
         options.basic_auth.as_ref().map(hash).or_else(|| is_private.then(|| PREVIEW_LOGIN.to_owned()));
     Guard { release: release.id, allow: options.allow.clone(), login, owns_route: true }
-}
-
-fn covers_host(own: &str, host: &str) -> bool {
-    own == host
-        || own
-            .strip_prefix("*.")
-            .is_some_and(|base| host.split_once('.').is_some_and(|(_, rest)| rest == base))
-}
-
-fn covers_path(own: &str, prefix: &str) -> bool {
-    prefix
-        .strip_prefix(own.trim_end_matches('/'))
-        .is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
 }

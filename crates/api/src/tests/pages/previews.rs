@@ -69,7 +69,7 @@ async fn a_strangers_pull_request_waits_on_the_page_until_it_is_approved() {
     cluster.write(Command::Repositories(looked)).await;
     let hand = Hand::of(&cluster).await;
     let page = hand.page("/previews").await;
-    has(&page, &["Pull request 7 of shop comes from a fork", "commit <code>1a2b3c4</code>"]);
+    has(&page, &["Pull request 7 of shop comes from a fork", &format!("commit <code>{commit}</code>")]);
     has(&page, &["https://github.com/ann/shop"]);
     assert!(!page.contains("<script>alert"), "what strangers wrote stays text");
     let fields = [("project", "shop"), ("number", "7"), ("commit", commit.as_str())];

@@ -58,6 +58,7 @@ fn a_host_is_shared_only_with_a_role_in_its_project_and_then_stays_shared() {
     token(&mut cluster, "ci", &[("shop", Role::Deployer), ("bank", Role::Viewer)]);
     token(&mut cluster, "both", &[("shop", Role::Deployer), ("bank", Role::Deployer)]);
     cluster.succeed(serve("bank", "bank.test", "/"));
+    cluster.succeed(serve("mail", "www.mail.test", "/"));
     cluster.succeed(serve("club", "*.club.test", "/"));
     let add = |name: &str| Command::AddDomain {
         project: "shop".to_owned(),
@@ -70,9 +71,9 @@ fn a_host_is_shared_only_with_a_role_in_its_project_and_then_stays_shared() {
             serve("shop", "bank.test", "/login"),
             serve("shop", "bank.localhost", "/login"),
             serve("shop", "login.club.test", "/"),
-            serve("shop", "*.test", "/"),
+            serve("shop", "*.mail.test", "/"),
             add("login.club.test"),
-            add("*.localhost"),
+            add("*.mail.test"),
         ] {
             cluster.state.version = version;
             let why = propose(&mut cluster, "ci", command).unwrap_err();
