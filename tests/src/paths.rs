@@ -40,3 +40,13 @@ fn beside(variable: &str, name: &str) -> Result<PathBuf> {
         ))
     })
 }
+
+/// The programs of earlier releases, which this repository does not have. `TEMPS_RELEASED` lists them like `PATH`.
+///
+/// # Errors
+/// A reason to skip the test, when there are none.
+pub fn released() -> Result<Vec<PathBuf>> {
+    let list = std::env::var_os("TEMPS_RELEASED").filter(|list| !list.is_empty());
+    let list = list.ok_or_else(|| Trouble::skip("TEMPS_RELEASED names no program of an earlier release"))?;
+    Ok(std::env::split_paths(&list).collect())
+}

@@ -1,6 +1,6 @@
 //! A cluster whose programs are replaced one by one.
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::time::Duration;
 
 use temps_tests::app::App;
@@ -12,16 +12,9 @@ use temps_tests::{check, check_eq, node, paths, wait};
 /// How long a node may take to be back, on a busy machine.
 const SOON: Duration = Duration::from_secs(60);
 
-/// The programs of earlier releases, which this repository does not have. `TEMPS_RELEASED` lists them like `PATH`.
-fn released() -> Result<Vec<PathBuf>> {
-    let list = std::env::var_os("TEMPS_RELEASED").filter(|list| !list.is_empty());
-    let list = list.ok_or_else(|| Trouble::skip("TEMPS_RELEASED names no program of an earlier release"))?;
-    Ok(std::env::split_paths(&list).collect())
-}
-
 /// Upgrades a cluster of each earlier release.
 pub(crate) fn one_by_one(shared: &mut Cluster) -> Result {
-    released()?.iter().try_for_each(|old| {
+    paths::released()?.iter().try_for_each(|old| {
         upgrade(shared, old).map_err(|error| Trouble::new(format!("from {}: {error}", old.display())))
     })
 }

@@ -65,9 +65,16 @@ fn legacy(
     Ok(name)
 }
 
-/// Starts from the program in `TEMPS_RELEASED`, or else from the volumes that it would have left.
+/// Starts from each program in `TEMPS_RELEASED`, or else from the volumes that they would have left.
 pub(crate) fn upgraded(_: &mut Cluster) -> Result {
-    let (released, new) = (std::env::var_os("TEMPS_RELEASED").map(PathBuf::from), paths::temps()?);
+    match paths::released() {
+        Ok(programs) => programs.into_iter().try_for_each(|program| upgrade(Some(program))),
+        Err(_) => upgrade(None),
+    }
+}
+
+fn upgrade(released: Option<PathBuf>) -> Result {
+    let new = paths::temps()?;
     let mut cluster = Cluster::start_of(Ground::Docker, 1, released.as_ref().unwrap_or(&new))?;
     let deploy = |cluster: &Cluster, cli: &Cli, app: App, environment: &str| {
         cli.text(&["deploy", "-p", app.project(), "-e", environment, &cluster.write(&app)?, "-y"])

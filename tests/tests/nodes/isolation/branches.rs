@@ -48,7 +48,9 @@ pub(crate) fn policy(cluster: &mut Cluster) -> Result {
     // What the cluster refuses is reported, and not tried again and again.
     let commit =
         repository.commit(&app("rules", "v3")?.set("routes.basic_auth", "UNSET")?, "Ask for a password")?;
-    repository.git(&["push", "-q", "forge", "main"])?;
+    // Beside that tag, `git push` finds the name of the branch ambiguous.
+    repository.git(&["push", "-q", "forge", "HEAD:refs/incoming/main"])?;
+    repository.git(&["-C", &forge.repository.to_string_lossy(), "update-ref", "refs/heads/main", &commit])?;
     let outcome = Forge::outcome(cluster, "rules", "branch main", &commit)?;
     check!(outcome["not_deployed"].to_string().contains("UNSET"), "{outcome}");
     cluster.cli().text(&["repositories", "rm", "-p", "rules"]).map(drop)
