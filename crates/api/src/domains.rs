@@ -80,10 +80,11 @@ pub(crate) async fn remove(
     // It may be for names of others, too.
     let owner = found.environment.and_then(|id| state.project_of_environment(id));
     let names = domains::names(&state);
-    let covered = names.keys().filter(|name| found.covers(name));
     let is_allowed = match owner {
         Some(project) => caller.grant.within(project) >= Some(Role::Deployer),
-        None => covered.into_iter().all(|name| owns(&state, &names, &caller, name)),
+        None => {
+            names.keys().filter(|name| found.covers(name)).all(|name| owns(&state, &names, &caller, name))
+        }
     };
     if !is_allowed {
         return Err(Status::permission_denied(format!(

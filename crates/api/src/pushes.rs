@@ -92,10 +92,7 @@ pub(crate) fn receive(
     if !is_name(project) {
         return Err(Status::invalid_argument(format!("{project:?} is not the name of a project")));
     }
-    let is_inside = |part: &str| {
-        !part.is_empty() && part != "." && part != ".." && part != ".git" && !part.contains(char::is_control)
-    };
-    if directory.len() > DIRECTORY_MAX || !directory.is_empty() && !directory.split('/').all(is_inside) {
+    if directory.len() > DIRECTORY_MAX || !is_inside_repository(directory) {
         return Err(Status::invalid_argument(format!("{directory:?} is no directory of a repository")));
     }
     context.permit(caller, Role::Deployer, Scope::Project(project), "deploying")?;
@@ -107,4 +104,10 @@ pub(crate) fn receive(
         let _ = &lent;
     });
     Ok(context.while_permitted(caller, lines.boxed()))
+}
+
+/// Whether a path names the top of a repository (it is empty), or a directory below it.
+pub(crate) fn is_inside_repository(directory: &str) -> bool {
+    let is_name = |part: &str| !matches!(part, "" | "." | ".." | ".git") && !part.contains(char::is_control);
+    directory.is_empty() || directory.split('/').all(is_name)
 }

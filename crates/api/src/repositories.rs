@@ -15,6 +15,7 @@ use crate::context::{Answer, ApiContext};
 use crate::http::hooks;
 use crate::limits;
 use crate::permit::Scope;
+use crate::pushes::is_inside_repository;
 
 /// The longest token and address, and the longest root certificate, in bytes.
 const TEXT_MAX: usize = 1_024;
@@ -60,11 +61,8 @@ pub(crate) async fn connect(
             forge.word()
         )));
     }
-    let plain = |part: &str| {
-        !part.is_empty() && part != "." && part != ".." && part != ".git" && !part.contains(char::is_control)
-    };
     let directory = directory.trim_matches('/').to_owned();
-    if !directory.is_empty() && !directory.split('/').all(plain) {
+    if !is_inside_repository(&directory) {
         return Err(Status::invalid_argument(format!("{directory:?} is no directory of a repository")));
     }
     let signing = hooks::secret(&context.identity, &project, &url);

@@ -53,6 +53,10 @@ pub async fn run() -> ExitCode {
         hook.report.not_deployed = Some(failure.to_string());
         hook.report.retry = matches!(failure.code, Code::Unreachable | Code::Interrupted | Code::Other);
     }
+    if hook.request.followed.is_none() && result != Ok(Code::Live) {
+        // Git discards the objects of a refused push, so there is nothing to cache.
+        hook.report.deployed.clear();
+    }
     let report = serde_json::to_vec(&hook.report).unwrap_or_default();
     if let Err(why) = std::fs::write(hook.request.workspace.join(REPORT), report) {
         hook.deployer.warn(&format!("the node cannot cache this commit: {why}"));
