@@ -4,6 +4,7 @@
 //! [`parts`]. Which deployment step comes next is not known here either.
 
 mod acme_dns;
+mod assets;
 mod audit;
 mod backup_places;
 mod backups;

@@ -20,19 +20,17 @@ pub(crate) async fn get_metrics(
     let state = context.at_hand().await.state;
     let id = DeploymentId(request.number);
     let deployment = deployments::deployment(&state, id)?;
-    let shown = shown(&state, &metrics(&state, deployment));
-    let deployment = Views::new(&state, context.ledger.now()).deployment(deployment);
-    Ok(DeploymentMetrics { deployment: Some(deployment), ..shown })
+    let view = Views::new(&state, context.ledger.now()).deployment(deployment);
+    Ok(shown(&state, view, &metrics(&state, deployment)))
 }
 
-fn shown(state: &ClusterState, measured: &Metrics) -> DeploymentMetrics {
+fn shown(state: &ClusterState, deployment: proto::Deployment, measured: &Metrics) -> DeploymentMetrics {
     let served = measured.served.iter().map(|(release, node, requests)| proto::Served {
         release: release.0,
         node: state.node_name(*node),
         requests: *requests,
     });
     DeploymentMetrics {
-        deployment: None,
         build_ms: measured.build_time,
         time_to_healthy_ms: measured.time_to_healthy,
         drain_ms: measured.drain_time,
@@ -49,14 +47,25 @@ fn shown(state: &ClusterState, measured: &Metrics) -> DeploymentMetrics {
             shed: traffic.shed,
             platform_caused: traffic.by_platform(),
             served: served.collect(),
+            assets_recovered: traffic.assets_recovered,
+            assets_missed: traffic.assets_missed,
+            pages_missed: traffic.pages_missed,
+            sockets_closed: deployment.sockets_closed.unwrap_or_default(),
+            errors: traffic.errors(),
         }),
+        deployment: Some(deployment),
     }
 }
 
 fn releases(all: &ByRelease) -> Vec<proto::ReleaseMetrics> {
-    all.iter().map(|(id, counts)| release(*id, counts)).collect()
+    let view = |(id, counts): (&ReleaseId, &Counts)| proto::ReleaseMetrics {
+        client_errors: Some(counts.client_errors),
+        ..release(*id, counts)
+    };
+    all.iter().map(view).collect()
 }
 
+/// The counters that the history files have, too.
 pub(crate) fn release(id: ReleaseId, counts: &Counts) -> proto::ReleaseMetrics {
     proto::ReleaseMetrics {
         release: id.0,
@@ -68,6 +77,7 @@ pub(crate) fn release(id: ReleaseId, counts: &Counts) -> proto::ReleaseMetrics {
         p50_ms: counts.times.within(500),
         p95_ms: counts.times.within(950),
         p99_ms: counts.times.within(990),
+        client_errors: None,
     }
 }
 

@@ -15,14 +15,15 @@ use temps_wire::proto::{
     ExplainInstanceRequest, GetDeploymentRequest, GetHistoryRequest, GetHistoryResponse, GetMetricsRequest,
     GetNodeRequest, GetNodeUsageRequest, GetSettingsRequest, GetSettingsResponse, GetTrafficRequest,
     GetTrafficResponse, GetUsageRequest, HasBundleRequest, HasBundleResponse, InstanceStory,
-    LifecycleChanged, ListAuditRequest, ListAuditResponse, ListBackupPlacesRequest, ListBackupPlacesResponse,
-    ListDeploymentsRequest, ListDeploymentsResponse, ListDomainsRequest, ListDomainsResponse,
-    ListNodesRequest, ListNodesResponse, ListNotificationsRequest, ListNotificationsResponse,
-    ListPeopleRequest, ListPeopleResponse, ListPreviewsRequest, ListPreviewsResponse, ListProjectsRequest,
-    ListProjectsResponse, ListRegistriesRequest, ListRegistriesResponse, ListRepositoriesRequest,
-    ListRepositoriesResponse, ListSecretsRequest, ListSecretsResponse, ListTokensRequest, ListTokensResponse,
-    ListVariablesRequest, ListVariablesResponse, LogLine, LogsRequest, NodeChanged, NodeDetail, PauseRequest,
-    PeopleChanged, PersonCode, PreviewChanged, PromoteRequest, PutBundleResponse, RedeployRequest,
+    LifecycleChanged, ListAssetsRequest, ListAssetsResponse, ListAuditRequest, ListAuditResponse,
+    ListBackupPlacesRequest, ListBackupPlacesResponse, ListDeploymentsRequest, ListDeploymentsResponse,
+    ListDomainsRequest, ListDomainsResponse, ListNodesRequest, ListNodesResponse, ListNotificationsRequest,
+    ListNotificationsResponse, ListPeopleRequest, ListPeopleResponse, ListPreviewsRequest,
+    ListPreviewsResponse, ListProjectsRequest, ListProjectsResponse, ListRegistriesRequest,
+    ListRegistriesResponse, ListRepositoriesRequest, ListRepositoriesResponse, ListSecretsRequest,
+    ListSecretsResponse, ListTokensRequest, ListTokensResponse, ListVariablesRequest, ListVariablesResponse,
+    LogLine, LogsRequest, NodeChanged, NodeDetail, PauseRequest, PeopleChanged, PersonCode, PreviewChanged,
+    PromoteRequest, PurgeAssetsRequest, PurgeAssetsResponse, PutBundleResponse, RedeployRequest,
     RemoveBackupPlaceRequest, RemoveDomainRequest, RemoveEnvironmentRequest, RemoveNodeRequest,
     RemoveNotificationRequest, RemoveNotificationResponse, RemovePersonRequest, RemovePreviewRequest,
     RemoveProjectRequest, RemoveRegistryRequest, RenewPreviewPasswordRequest, RepositoryChanged,
@@ -42,9 +43,9 @@ use crate::caller::{Caller, Claim};
 use crate::context::{Answer, ApiContext, Lines, dated};
 use crate::permit::Scope::{self, Anywhere, Cluster, Deployment, Domain, Instance, Listing, Project};
 use crate::{
-    audit, backup_places, backups, build_log, bundles, cluster, commands, deployments, domains, environments,
-    history, images, lifecycle, logs, metrics, nodes, notifications, people, previews, pushes, repositories,
-    secrets, settings, story, traffic, usage, watch,
+    assets, audit, backup_places, backups, build_log, bundles, cluster, commands, deployments, domains,
+    environments, history, images, lifecycle, logs, metrics, nodes, notifications, people, previews, pushes,
+    repositories, secrets, settings, story, traffic, usage, watch,
 };
 
 macro_rules! operations {
@@ -172,6 +173,8 @@ operations! {
     renew_preview_password: RenewPreviewPasswordRequest => PreviewChanged, Deployer, |r| Project(&r.project), "renewing the password of previews", previews::renew_password;
     save_backup: SaveBackupRequest => Lines<BackupChunk>, Admin, |_| Cluster, "taking a backup", backups::save_backup;
     set_maintenance: SetMaintenanceRequest => SetMaintenanceResponse, Deployer, |r| Project(&r.project), "setting maintenance", environments::set_maintenance;
+    list_assets: ListAssetsRequest => ListAssetsResponse, Viewer, |r| Project(&r.project), "reading", assets::list;
+    purge_assets: PurgeAssetsRequest => PurgeAssetsResponse, Deployer, |r| Project(&r.project), "purging assets", assets::purge;
     list_domains: ListDomainsRequest => ListDomainsResponse, Viewer, |_| Listing, "reading", domains::list;
     add_domain: AddDomainRequest => DomainChanged, Deployer, |r| Project(&r.project), "adding a domain", domains::add;
     remove_domain: RemoveDomainRequest => DomainChanged, Deployer, |r| Domain(&r.name), "removing a domain", domains::remove;

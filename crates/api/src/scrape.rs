@@ -9,7 +9,7 @@ use axum::response::IntoResponse;
 use http::header::{AUTHORIZATION, CONTENT_TYPE};
 use http::{HeaderMap, StatusCode};
 use temps_core::model::{
-    CLASSES, ClusterState, Counts, Environment, EnvironmentId, NodeId, NodeStatus, Role,
+    CLASSES, ClusterState, Counts, Environment, EnvironmentId, NodeId, NodeStatus, Role, Traffic,
 };
 use temps_core::table::EdgeReport;
 
@@ -46,6 +46,7 @@ pub(crate) async fn scrape(State(context): State<ApiContext>, headers: HeaderMap
     let (state, node) = (context.ledger.state(), context.ledger.node());
     let mut text = Text::default();
     requests(&mut text, &state, &context.edge.borrow());
+    disruptions(&mut text, &state, &context.edge.borrow());
     in_flight(&mut text, &state, &context.edge.borrow());
     instances(&mut text, &state, node);
     certificates(&mut text, &state);
@@ -105,6 +106,45 @@ fn requests(text: &mut Text, state: &ClusterState, edge: &EdgeReport) {
         let about = format!("{}.{:03}", about / 1_000, about % 1_000);
         text.sample(&format!("{name}_sum"), &labels[..2], about);
         text.sample(&format!("{name}_count"), &labels[..2], sum.times.count());
+    }
+}
+
+/// These have their own families, so that sums over `temps_failed_requests_total` keep their meaning.
+fn disruptions(text: &mut Text, state: &ClusterState, edge: &EdgeReport) {
+    type Counter<T> = (&'static str, &'static str, fn(&T) -> u64);
+    let by_environment: [Counter<Traffic>; 3] = [
+        ("temps_assets_recovered_total", "Assets served from an archive or by another release.", |t| {
+            t.assets_recovered
+        }),
+        ("temps_assets_missed_total", "Assets that a page needed and no release had.", |t| t.assets_missed),
+        ("temps_pages_missed_total", "Responses 404 on pages that the previous release served.", |t| {
+            t.pages_missed
+        }),
+    ];
+    let by_release: [Counter<Counts>; 2] = [
+        ("temps_client_errors_total", "Responses 4xx of instances of this node.", |c| c.client_errors),
+        ("temps_websockets_closed_total", "WebSockets closed because their instance was draining.", |c| {
+            c.sockets_closed
+        }),
+    ];
+    let all: Vec<_> = edge.traffic.iter().filter_map(|(id, m)| Some((names(state, *id)?, m))).collect();
+    for (name, help, value) in by_environment {
+        text.family(name, "counter", help);
+        for ((project, environment), measured) in &all {
+            let labels = [("project", project.as_str()), ("environment", environment)];
+            text.sample(name, &labels, value(&measured.traffic));
+        }
+    }
+    for (name, help, value) in by_release {
+        text.family(name, "counter", help);
+        for ((project, environment), measured) in &all {
+            for (release, counts) in &measured.releases {
+                let release = release.to_string();
+                let labels =
+                    [("project", project.as_str()), ("environment", environment), ("release", &release)];
+                text.sample(name, &labels, value(counts));
+            }
+        }
     }
 }
 

@@ -4,6 +4,7 @@ use temps_core::model::{
     Artifact, ClusterState, Commit, Deployment, Environment, Event, EventGroup, Form, Instance, Kind, Millis,
     Node, NodeId, NodeStatus, Phase, Release, Seen, Source, Standing, USUAL_PROCESSORS, Want, What,
 };
+use temps_core::summary::Disruptions;
 use temps_core::{links, text};
 use temps_wire::proto;
 
@@ -29,7 +30,9 @@ impl<'a> Views<'a> {
         let ended = events.rfind(|event| matches!(event.what, What::Ended { .. })).map(|event| event.wall);
         let release = self.state.releases.get(&d.to);
         let began = d.started_at.unwrap_or(d.created_at);
-        let traffic = d.counted.is_known().then(|| d.counted.total().traffic);
+        let measured = d.counted.is_known().then(|| d.counted.total());
+        let traffic = measured.as_ref().map(|measured| measured.traffic);
+        let disruptions = measured.as_ref().map(Disruptions::of);
         proto::Deployment {
             number: d.id.0,
             project,
@@ -57,6 +60,9 @@ impl<'a> Views<'a> {
             app_errors: traffic.map(|t| t.app_errors),
             platform_errors: traffic.map(|t| t.failed()),
             platform_caused: traffic.map(|t| t.by_platform()),
+            assets_missed: disruptions.map(|d| d.assets_missed),
+            pages_missed: disruptions.map(|d| d.pages_missed),
+            sockets_closed: disruptions.map(|d| d.sockets_closed),
             rollback_target: of.is_some_and(|e| self.state.is_rollback_target(e, d)),
             source: release.map(|r| given(&r.source)).unwrap_or_default(),
             image: release.map(image).unwrap_or_default(),
@@ -290,7 +296,7 @@ pub(crate) fn names(state: &ClusterState, environment: Option<&Environment>) -> 
     )
 }
 
-fn count<T>(items: impl Iterator<Item = T>) -> u32 {
+pub(crate) fn count<T>(items: impl Iterator<Item = T>) -> u32 {
     u32::try_from(items.count()).unwrap_or(u32::MAX)
 }
 

@@ -42,7 +42,12 @@ pub(crate) fn text_of(detail: &DeploymentDetail) -> String {
 /// `Deployment #42 of my-app (production) is watching.`
 #[must_use]
 pub(crate) fn headline_of(d: &Deployment) -> String {
-    format!("{} is {}.", subject(d), stands(d))
+    let state = match Phase::named(&d.phase) {
+        Some(Phase::Succeeded | Phase::Failed) => escape(&d.phase),
+        Some(phase) if phase.is_terminal() => format!("was {}", phase.word().replace('_', " ")),
+        _ => format!("is {}", stands(d)),
+    };
+    format!("{} {state}.", subject(d))
 }
 
 /// `Deployment #42 of my-app (production)`.

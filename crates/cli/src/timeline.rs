@@ -11,7 +11,7 @@ use crate::screen::{Paint, Tone, escape};
 pub(crate) fn line(event: &Event, zone: &TimeZone, paint: Paint) -> String {
     let time = paint.tone(Tone::Quiet, &clock(event.wall_ms, zone));
     let text = escape(&event.text);
-    let text = match tone(&event.kind) {
+    let text = match tone(event) {
         Some(tone) => paint.tone(tone, &text),
         None => text,
     };
@@ -54,8 +54,9 @@ pub(crate) fn timestamp(wall_ms: u64) -> Option<Timestamp> {
     Timestamp::from_millisecond(i64::try_from(wall_ms).ok()?).ok()
 }
 
-fn tone(kind: &str) -> Option<Tone> {
-    match kind {
+fn tone(event: &Event) -> Option<Tone> {
+    match event.kind.as_str() {
+        "assets_archived" if event.text.contains("warning: ") => Some(Tone::Warn),
         "crashed" | "reverting" => Some(Tone::Bad),
         "unhealthy" | "drain_timed_out" | "node_lost" => Some(Tone::Warn),
         "ended" => Some(Tone::Strong),

@@ -9,7 +9,7 @@ use crate::model::{
     Cause, CertificateFrom, CertificateId, ClusterState, Deployment, Event, EventGroup, InstanceId, Kind,
     Millis, Notice, Outcome, Phase, Topic, What,
 };
-use crate::summary::{Stage, Subject, traffic};
+use crate::summary::{Disruptions, Stage, Subject, traffic};
 use crate::text;
 use crate::{address, domains, version};
 
@@ -197,8 +197,9 @@ fn stage(state: &ClusterState, d: &Deployment) -> Stage {
 }
 
 fn counted(d: &Deployment) -> Option<String> {
-    let total = d.counted.is_known().then(|| d.counted.total().traffic)?;
-    Some(format!("Traffic: {}", traffic(total.requests, total.failed(), total.app_errors)))
+    let measured = d.counted.is_known().then(|| d.counted.total())?;
+    let (total, disruptions) = (measured.traffic, Disruptions::of(&measured));
+    Some(format!("Traffic: {}", traffic(total.requests, total.failed(), total.app_errors, disruptions)))
 }
 
 /// What the requests said about the release.

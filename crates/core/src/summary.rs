@@ -1,6 +1,6 @@
 //! How a deployment ended, in the words that the command line and notices share.
 
-use crate::model::{Phase, RELEASE_PROCESS, What};
+use crate::model::{Measured, Phase, RELEASE_PROCESS, What};
 
 /// How far a deployment had come when it ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -116,13 +116,48 @@ impl Subject<'_> {
     }
 }
 
-/// `1204 requests meanwhile, 0 failed, 3 answered 5xx by the application.`
+/// What visitors lost during a deployment, apart from failed requests and 5xx responses.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Disruptions {
+    /// Requests for assets that no release had.
+    pub assets_missed: u64,
+    /// Responses 404 on pages that the previous release served.
+    pub pages_missed: u64,
+    /// WebSockets that were closed because their instance was draining.
+    pub sockets_closed: u64,
+}
+
+impl Disruptions {
+    /// The totals of all edges and releases.
+    #[must_use]
+    pub fn of(measured: &Measured) -> Self {
+        let sockets = measured.releases.values().map(|counts| counts.sockets_closed);
+        Self {
+            assets_missed: measured.traffic.assets_missed,
+            pages_missed: measured.traffic.pages_missed,
+            sockets_closed: sockets.fold(0, u64::saturating_add),
+        }
+    }
+}
+
+/// `1204 requests meanwhile, 0 failed, 3 answered 5xx by the application, 2 assets missed.` Counters after the
+/// second are left out while they are 0.
 #[must_use]
-pub fn traffic(requests: u64, failed: u64, app_errors: u64) -> String {
+pub fn traffic(requests: u64, failed: u64, app_errors: u64, disruptions: Disruptions) -> String {
     let word = if requests == 1 { "request" } else { "requests" };
     let mut line = format!("{requests} {word} meanwhile, {failed} failed");
     if app_errors > 0 {
         line.push_str(&format!(", {app_errors} answered 5xx by the application"));
+    }
+    for (count, noun, what) in [
+        (disruptions.assets_missed, "asset", "missed"),
+        (disruptions.pages_missed, "page", "missed (404, but served by the previous release)"),
+        (disruptions.sockets_closed, "WebSocket", "closed"),
+    ] {
+        if count > 0 {
+            let plural = if count == 1 { "" } else { "s" };
+            line.push_str(&format!(", {count} {noun}{plural} {what}"));
+        }
     }
     line.push('.');
     line

@@ -13,26 +13,27 @@ use temps_wire::proto::{
     DisconnectRepositoryRequest, DomainChanged, DrainNodeRequest, ExplainInstanceRequest,
     GetDeploymentRequest, GetHistoryRequest, GetHistoryResponse, GetMetricsRequest, GetNodeRequest,
     GetNodeUsageRequest, GetSettingsRequest, GetSettingsResponse, GetTrafficRequest, GetTrafficResponse,
-    GetUsageRequest, HasBundleRequest, HasBundleResponse, InstanceStory, LifecycleChanged, ListAuditRequest,
-    ListAuditResponse, ListBackupPlacesRequest, ListBackupPlacesResponse, ListDeploymentsRequest,
-    ListDeploymentsResponse, ListDomainsRequest, ListDomainsResponse, ListNodesRequest, ListNodesResponse,
-    ListNotificationsRequest, ListNotificationsResponse, ListPeopleRequest, ListPeopleResponse,
-    ListPreviewsRequest, ListPreviewsResponse, ListProjectsRequest, ListProjectsResponse,
-    ListRegistriesRequest, ListRegistriesResponse, ListRepositoriesRequest, ListRepositoriesResponse,
-    ListSecretsRequest, ListSecretsResponse, ListTokensRequest, ListTokensResponse, ListVariablesRequest,
-    ListVariablesResponse, NodeChanged, NodeDetail, PauseRequest, PeopleChanged, PersonCode, PreviewChanged,
-    PromoteRequest, RedeployRequest, RemoveBackupPlaceRequest, RemoveDomainRequest, RemoveEnvironmentRequest,
-    RemoveNodeRequest, RemoveNotificationRequest, RemoveNotificationResponse, RemovePersonRequest,
-    RemovePreviewRequest, RemoveProjectRequest, RemoveRegistryRequest, RenewPreviewPasswordRequest,
-    RepositoryChanged, ResetScaleRequest, ResolveImageRequest, ResolveImageResponse, ResumeRequest,
-    RevokeTokenRequest, RollbackRequest, RotateCaRequest, RunBackupRequest, ScaleRequest, ScaleResponse,
-    SecretsChanged, SetAcmeRequest, SetMaintenanceRequest, SetMaintenanceResponse, SetPersonRequest,
-    SetRecoveryKeyRequest, SetRecoveryKeyResponse, SetRegistryRequest, SetSecretsRequest, SetSettingsRequest,
-    SetSettingsResponse, SetVariablesRequest, SetVariablesResponse, ShowCaRequest, ShowCaResponse,
-    StartEnvironmentRequest, StatusRequest, StatusResponse, StopEnvironmentRequest, SyncRepositoryRequest,
-    TestNotificationRequest, TestNotificationResponse, UncordonNodeRequest, UpgradeClusterRequest,
-    UpgradeClusterResponse, UsageHistory, VerifyDomainRequest, VerifyDomainResponse, WhoAmIRequest,
-    WhoAmIResponse,
+    GetUsageRequest, HasBundleRequest, HasBundleResponse, InstanceStory, LifecycleChanged, ListAssetsRequest,
+    ListAssetsResponse, ListAuditRequest, ListAuditResponse, ListBackupPlacesRequest,
+    ListBackupPlacesResponse, ListDeploymentsRequest, ListDeploymentsResponse, ListDomainsRequest,
+    ListDomainsResponse, ListNodesRequest, ListNodesResponse, ListNotificationsRequest,
+    ListNotificationsResponse, ListPeopleRequest, ListPeopleResponse, ListPreviewsRequest,
+    ListPreviewsResponse, ListProjectsRequest, ListProjectsResponse, ListRegistriesRequest,
+    ListRegistriesResponse, ListRepositoriesRequest, ListRepositoriesResponse, ListSecretsRequest,
+    ListSecretsResponse, ListTokensRequest, ListTokensResponse, ListVariablesRequest, ListVariablesResponse,
+    NodeChanged, NodeDetail, PauseRequest, PeopleChanged, PersonCode, PreviewChanged, PromoteRequest,
+    PurgeAssetsRequest, PurgeAssetsResponse, RedeployRequest, RemoveBackupPlaceRequest, RemoveDomainRequest,
+    RemoveEnvironmentRequest, RemoveNodeRequest, RemoveNotificationRequest, RemoveNotificationResponse,
+    RemovePersonRequest, RemovePreviewRequest, RemoveProjectRequest, RemoveRegistryRequest,
+    RenewPreviewPasswordRequest, RepositoryChanged, ResetScaleRequest, ResolveImageRequest,
+    ResolveImageResponse, ResumeRequest, RevokeTokenRequest, RollbackRequest, RotateCaRequest,
+    RunBackupRequest, ScaleRequest, ScaleResponse, SecretsChanged, SetAcmeRequest, SetMaintenanceRequest,
+    SetMaintenanceResponse, SetPersonRequest, SetRecoveryKeyRequest, SetRecoveryKeyResponse,
+    SetRegistryRequest, SetSecretsRequest, SetSettingsRequest, SetSettingsResponse, SetVariablesRequest,
+    SetVariablesResponse, ShowCaRequest, ShowCaResponse, StartEnvironmentRequest, StatusRequest,
+    StatusResponse, StopEnvironmentRequest, SyncRepositoryRequest, TestNotificationRequest,
+    TestNotificationResponse, UncordonNodeRequest, UpgradeClusterRequest, UpgradeClusterResponse,
+    UsageHistory, VerifyDomainRequest, VerifyDomainResponse, WhoAmIRequest, WhoAmIResponse,
 };
 
 use super::describe::{Api, Way};
@@ -112,6 +113,8 @@ table! {
     get "/projects/{project}/environments/{environment}/settings" get_settings query GetSettingsRequest => GetSettingsResponse, "projects", "List settings, where each value comes from, and what deploying again would change";
     patch "/projects/{project}/environments/{environment}/settings" set_settings body SetSettingsRequest => SetSettingsResponse, "projects", "Set and unset settings, for the next deployment";
     put "/projects/{project}/environments/{environment}/maintenance" set_maintenance body SetMaintenanceRequest => SetMaintenanceResponse, "projects", "Turn maintenance mode on or off";
+    get "/projects/{project}/environments/{environment}/assets" list_assets query ListAssetsRequest => ListAssetsResponse, "projects", "List the asset archives of recent releases";
+    post "/projects/{project}/environments/{environment}/assets/purge" purge_assets body PurgeAssetsRequest => PurgeAssetsResponse, "projects", "Delete the asset archive of one release, or of all";
 
     get "/repositories" list_repositories query ListRepositoriesRequest => ListRepositoriesResponse, "repositories", "List the repositories that projects follow, and what became of their commits";
     put "/projects/{project}/repository" connect_repository body ConnectRepositoryRequest => ConnectRepositoryResponse, "repositories", "Have a project follow the branches and pull requests of a repository";

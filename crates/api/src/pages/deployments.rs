@@ -142,9 +142,9 @@ impl One {
         self.detail.events.iter().any(|event| event.kind == "share")
     }
 
-    /// Requests that failed for any reason, if any traffic is known.
+    /// Requests that failed for any reason, including missed assets and pages, if any traffic is known.
     fn failed(&self) -> Option<u64> {
-        Some(self.d.app_errors? + self.d.platform_errors?)
+        self.metrics.receipt.as_ref().map(|receipt| receipt.errors)
     }
 
     /// What it says of the step at which it waits.

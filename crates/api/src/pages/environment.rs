@@ -8,9 +8,9 @@ use axum::response::{IntoResponse, Redirect};
 use serde::Deserialize;
 use temps_wire::proto::{
     Deployment, Domain, EnvironmentStatus, GetHistoryRequest, GetHistoryResponse, GetSettingsRequest,
-    GetSettingsResponse, GetUsageRequest, HistoryMissing, HistoryTraffic, ListDeploymentsRequest,
-    ListDomainsRequest, ListDomainsResponse, ListProjectsRequest, ListSecretsRequest, ListVariablesRequest,
-    Secret, Setting, StatusRequest, UsageHistory,
+    GetSettingsResponse, GetUsageRequest, HistoryMissing, HistoryTraffic, ListAssetsRequest,
+    ListAssetsResponse, ListDeploymentsRequest, ListDomainsRequest, ListDomainsResponse, ListProjectsRequest,
+    ListSecretsRequest, ListVariablesRequest, Secret, Setting, StatusRequest, UsageHistory,
 };
 use temps_wire::wording::answers::{self, failed_in_all, reached};
 use tonic::{Code, Status};
@@ -61,6 +61,7 @@ struct Overview {
     missing: Vec<HistoryMissing>,
     /// The deployment whose source can be deployed again.
     source: Option<u64>,
+    assets: ListAssetsResponse,
     now: u64,
 }
 
@@ -169,6 +170,10 @@ impl Overview {
         self.e.processes.iter().fold((0, 0), |(a, b), p| (a + p.serving.min(p.wanted), b + p.wanted))
     }
 
+    fn purgeable(&self) -> usize {
+        self.assets.archives.iter().filter(|archive| archive.state != "purged").count()
+    }
+
     /// What an instance uses now.
     fn used(&self, instance: &str) -> String {
         usage_lanes::now(&self.usage, |of| of.instance == instance).unwrap_or_default()
@@ -229,11 +234,16 @@ pub(super) async fn overview(
         let asked = GetSettingsRequest { project, environment };
         source = Operations::get_settings(context, caller(), asked).await?.deployment;
     }
-    let mut usage = UsageHistory::default();
+    let (mut usage, mut assets) = (UsageHistory::default(), ListAssetsResponse::default());
     if is_there {
         let (project, environment) = at();
         let asked = GetUsageRequest { project, environment, since_ms: span, step_ms: step };
         usage = Operations::get_usage(context, caller(), asked).await?;
+        let (project, environment) = at();
+        assets =
+            Operations::list_assets(context, caller(), ListAssetsRequest { project, environment }).await?;
+        // An application without assets gets no section.
+        assets.archives.retain(|archive| archive.state != "empty");
     }
     let drawn = canvas::Frame { span: Span { from: now - span, to: now, now }, marks: Vec::new() };
     let mut canvas = Canvas::default();
@@ -266,6 +276,7 @@ pub(super) async fn overview(
         rate,
         missing,
         source,
+        assets,
         now,
     })
 }
@@ -339,6 +350,7 @@ fn groups(settings: &[Setting]) -> Vec<Group> {
                 "health" => ("Health checks", "When an instance may get requests"),
                 "deploy" => ("Rollout", "How a new release replaces the old one"),
                 "rollback" => ("Automatic rollback", "When Temps returns to the old release"),
+                "assets" => ("Assets", "Scripts and styles that open pages still load after a deployment"),
                 other => (other, ""),
             };
             groups.push(Group { key: key.to_owned(), name: name.to_owned(), told, settings: Vec::new() });

@@ -10,6 +10,8 @@ use super::Page;
 
 /// There was nothing to change.
 pub(super) const UNCHANGED: &str = "unchanged";
+/// Archived assets were purged.
+pub(super) const PURGED: &str = "purged";
 
 /// What the address says.
 #[derive(Default, Deserialize)]
@@ -24,7 +26,13 @@ pub(super) struct Outcome {
 impl Outcome {
     /// What is said where it does not matter of what.
     pub(super) fn text(&self) -> &'static str {
-        if self.came == UNCHANGED { "Nothing was changed, because it was already so." } else { "" }
+        match self.came.as_str() {
+            UNCHANGED => "Nothing was changed, because it was already so.",
+            PURGED => {
+                "Purged. Remaining archives may hold the same files, and a live release still serves its own."
+            }
+            _ => "",
+        }
     }
 }
 

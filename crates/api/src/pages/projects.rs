@@ -5,15 +5,15 @@ use std::collections::BTreeMap;
 use axum::extract::{Path, State};
 use axum::response::{IntoResponse, Redirect};
 use temps_wire::proto::{
-    CreateProjectRequest, Maintenance, NewSecret, RemoveEnvironmentRequest, ResetScaleRequest,
-    RollbackRequest, ScaleRequest, SetMaintenanceRequest, SetSecretsRequest, SetSettingsRequest,
-    SetVariablesRequest, StartEnvironmentRequest, StopEnvironmentRequest,
+    CreateProjectRequest, Maintenance, NewSecret, PurgeAssetsRequest, RemoveEnvironmentRequest,
+    ResetScaleRequest, RollbackRequest, ScaleRequest, SetMaintenanceRequest, SetSecretsRequest,
+    SetSettingsRequest, SetVariablesRequest, StartEnvironmentRequest, StopEnvironmentRequest,
 };
 use tonic::Status;
 
 use super::deployments::told;
 use super::environment::values;
-use super::outcome::{UNCHANGED, back};
+use super::outcome::{PURGED, UNCHANGED, back};
 use super::visitor::{Fields, Posted};
 use super::{Page, command};
 use crate::caller::Caller;
@@ -51,6 +51,14 @@ pub(super) async fn act(
     }
     if action == "run" {
         return command::run(&visitor, project, environment, &fields).await;
+    }
+    if action == "purge" {
+        let release = Some(fields.get("release")).filter(|release| !release.is_empty());
+        let release = release.map(str::parse).transpose();
+        let release = release.map_err(|_| Status::invalid_argument("the release must be a number"))?;
+        let asked = PurgeAssetsRequest { project, environment, release, all: fields.is_set("all") };
+        let no_change = Operations::purge_assets(&context, visitor.caller, asked).await?.no_change;
+        return back(&at, if no_change { UNCHANGED } else { PURGED }, "");
     }
     let no_change = change(&context, visitor.caller, &action, (project, environment), &fields).await?;
     // To the tab where the form was.

@@ -113,6 +113,11 @@ pub(super) fn ticks(span: u64, now: u64) -> impl Iterator<Item = (u64, String)> 
     })
 }
 
+/// `1.2MB`.
+pub(super) fn size(bytes: impl Number) -> String {
+    text::bytes(bytes.number())
+}
+
 /// A time in whole seconds.
 pub(super) fn rounded(ms: impl Number) -> String {
     text::duration(ms.number() / 1_000 * 1_000)

@@ -1,3 +1,4 @@
+mod assets;
 mod lines;
 mod lists;
 mod machines;

@@ -11,14 +11,14 @@ use temps_wire::proto::{
     AddDomainRequest, ApprovePreviewRequest, BuildLogRequest, BundleChunk, CancelRequest,
     ConnectRepositoryRequest, CreateProjectRequest, DeployRequest, DisconnectRepositoryRequest,
     ExplainInstanceRequest, GetDeploymentRequest, GetHistoryRequest, GetMetricsRequest, GetNodeUsageRequest,
-    GetSettingsRequest, GetTrafficRequest, GetUsageRequest, HasBundleRequest, ListDeploymentsRequest,
-    ListDomainsRequest, ListNodesRequest, ListPreviewsRequest, ListProjectsRequest, ListSecretsRequest,
-    ListVariablesRequest, LogsRequest, PauseRequest, PromoteRequest, RedeployRequest, RemoveDomainRequest,
-    RemoveEnvironmentRequest, RemovePreviewRequest, RemoveProjectRequest, RenewPreviewPasswordRequest,
-    ResetScaleRequest, ResolveImageRequest, ResumeRequest, RollbackRequest, ScaleRequest,
-    SetMaintenanceRequest, SetSecretsRequest, SetSettingsRequest, SetVariablesRequest,
-    StartEnvironmentRequest, StatusRequest, StopEnvironmentRequest, SyncRepositoryRequest,
-    VerifyDomainRequest, WatchDeploymentRequest, WhoAmIRequest,
+    GetSettingsRequest, GetTrafficRequest, GetUsageRequest, HasBundleRequest, ListAssetsRequest,
+    ListDeploymentsRequest, ListDomainsRequest, ListNodesRequest, ListPreviewsRequest, ListProjectsRequest,
+    ListSecretsRequest, ListVariablesRequest, LogsRequest, PauseRequest, PromoteRequest, PurgeAssetsRequest,
+    RedeployRequest, RemoveDomainRequest, RemoveEnvironmentRequest, RemovePreviewRequest,
+    RemoveProjectRequest, RenewPreviewPasswordRequest, ResetScaleRequest, ResolveImageRequest, ResumeRequest,
+    RollbackRequest, ScaleRequest, SetMaintenanceRequest, SetSecretsRequest, SetSettingsRequest,
+    SetVariablesRequest, StartEnvironmentRequest, StatusRequest, StopEnvironmentRequest,
+    SyncRepositoryRequest, VerifyDomainRequest, WatchDeploymentRequest, WhoAmIRequest,
 };
 use tonic::{Code, Response, Status};
 
@@ -169,6 +169,11 @@ async fn ask(api: &mut Api, operation: &str, about: Things) -> Result<(), Status
         "set_maintenance" => {
             let request = SetMaintenanceRequest { project, environment, maintenance: None };
             answered(api.set_maintenance(request).await)
+        }
+        "list_assets" => answered(api.list_assets(ListAssetsRequest { project, environment }).await),
+        "purge_assets" => {
+            let request = PurgeAssetsRequest { project, environment, release: None, all: true };
+            answered(api.purge_assets(request).await)
         }
         "add_domain" => {
             let request =

@@ -163,7 +163,7 @@ pub(super) async fn run(console: &mut Console, word: Deployments) -> Result<Code
             let now = watch::get(&console.client()?, number).await.ok().and_then(|detail| detail.deployment);
             let with_build =
                 now.is_some_and(|d| matches!(Phase::named(&d.phase), Some(Phase::Queued | Phase::Building)));
-            watch_it(console, Follow { number, lines, timeout, with_build }).await
+            watch_it(console, Follow { number, lines, timeout, with_build, site: None }).await
         }
         Deployments::Logs { number, follow, tail } => build_log::show(console, number, follow, tail).await,
         Deployments::Why { instance } => why::why(console, instance).await,
@@ -382,6 +382,16 @@ pub(super) async fn wait(
     accepted: &Accepted,
     waiting: Waiting,
 ) -> Result<Code, Failure> {
+    wait_for_site(console, accepted, waiting, None).await
+}
+
+/// As [`wait`], and prints the site's URLs as soon as the release is live.
+pub(super) async fn wait_for_site(
+    console: &mut Console,
+    accepted: &Accepted,
+    waiting: Waiting,
+    site: Option<watch::Site<'_>>,
+) -> Result<Code, Failure> {
     let number = accepted.deployment;
     tell_covered(console, &accepted.covered);
     if waiting.detach {
@@ -396,7 +406,7 @@ pub(super) async fn wait(
     }
     console.screen.note(&format!("Deployment #{number} accepted"));
     let lines = if waiting.watch && console.screen.is_json() { Lines::Json } else { Lines::Progress };
-    watch_it(console, Follow { number, lines, timeout: waiting.timeout, with_build: true }).await
+    watch_it(console, Follow { number, lines, timeout: waiting.timeout, with_build: true, site }).await
 }
 
 /// Prints a line for each setting of the cluster that overrides temps.toml.
@@ -412,7 +422,7 @@ fn instead(covered: &CoveredSetting) -> String {
     format!("{} is {} (set in the cluster); temps.toml says {file}", escape(key), escape(value))
 }
 
-async fn watch_it(console: &mut Console, what: Follow) -> Result<Code, Failure> {
+async fn watch_it(console: &mut Console, what: Follow<'_>) -> Result<Code, Failure> {
     let client = console.client()?;
     let detail = follow(&client, &mut console.screen, what, interrupted()).await?;
     conclude(console, &detail, what.lines)

@@ -1,5 +1,6 @@
 //! The commands, with one file for each.
 
+mod assets;
 mod audit;
 mod authority;
 mod backups;
@@ -116,6 +117,9 @@ pub enum Commands {
     /// Turn maintenance mode on or off
     #[command(subcommand)]
     Maintenance(maintenance::Maintenance),
+    /// List and purge the scripts, styles and images that are kept from recent releases
+    #[command(subcommand)]
+    Assets(assets::Assets),
     /// Manage domains and their certificates
     #[command(subcommand, visible_alias = "domain")]
     Domains(domains::Domains),
@@ -276,6 +280,7 @@ impl Console {
             Commands::Previews(args) => previews::run(self, args).await,
             Commands::Repositories(args) => repositories::run(self, args).await,
             Commands::Maintenance(args) => maintenance::run(self, args).await,
+            Commands::Assets(args) => assets::run(self, args).await,
             Commands::Domains(args) => domains::run(self, args).await,
             Commands::Notifications(args) => notifications::run(self, args).await,
             Commands::Nodes(args) => nodes::run(self, args).await,

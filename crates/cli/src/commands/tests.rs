@@ -1,6 +1,7 @@
 //! Command lines as they are typed, against a small cluster over real TLS.
 
 mod access;
+mod assets;
 mod authority;
 mod backups;
 mod building;

@@ -198,3 +198,25 @@ fn what_failed_last_of_all_leaves_the_new_release() {
     );
     assert!(text.contains("temps logs -p my-app -e production --process release"), "{text}");
 }
+
+#[test]
+fn the_summary_explains_errors_that_are_not_failed_requests() {
+    let missed = Deployment {
+        requests: Some(50),
+        assets_missed: Some(2),
+        pages_missed: Some(1),
+        sockets_closed: Some(3),
+        ..deployment("succeeded")
+    };
+    let text = text_of(&DeploymentDetail { deployment: Some(missed), ..DeploymentDetail::default() });
+    let expected = "50 requests meanwhile, 0 failed, 2 assets missed, \
+                    1 page missed (404, but served by the previous release), 3 WebSockets closed.";
+    assert!(text.ends_with(expected), "{text}");
+}
+
+#[test]
+fn a_deployment_that_was_taken_over_does_not_claim_what_serves() {
+    let cancelled = Deployment { taken_over_by: Some(43), ..deployment("cancelled") };
+    let text = text_of(&DeploymentDetail { deployment: Some(cancelled), ..DeploymentDetail::default() });
+    assert!(text.contains("deployment #43 decides what serves") && !text.contains("is live"), "{text}");
+}

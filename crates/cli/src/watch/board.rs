@@ -72,6 +72,13 @@ impl Board {
         }
     }
 
+    /// The event `built` follows only when the image is stored, which can take minutes after the build's last line.
+    pub(super) fn apply_build_line(&mut self, line: &[u8], now: Instant) {
+        if self.phase == "building the image" && line.starts_with(b"built sha256:") {
+            self.enter("storing the image", now);
+        }
+    }
+
     fn enter(&mut self, phase: &'static str, now: Instant) {
         if self.phase != phase {
             self.phase = phase;
@@ -170,6 +177,8 @@ mod tests {
             assert_eq!(board.lines(start), [expected]);
         }
         board.apply(&event("building", ""), start);
+        board.apply_build_line(b"built sha256:1a2b", start);
+        assert_eq!(board.lines(start), ["storing the image  0s"]);
         board.apply(&event("starting", "i7"), start);
         assert_eq!(board.lines(start)[0], "replacing instances  0s");
     }

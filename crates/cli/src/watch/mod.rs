@@ -2,6 +2,7 @@
 //!
 //! The cluster runs the deployment: it goes on whatever happens here.
 
+mod address;
 mod board;
 mod build_log;
 mod show;
@@ -14,6 +15,7 @@ use temps_wire::client::{Client, ClientError};
 use temps_wire::proto::{DeploymentDetail, EventId, GetDeploymentRequest, LogLine};
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep, sleep_until, timeout_at};
 
+pub(crate) use address::Site;
 pub(crate) use build_log::{Ask, BuildLog};
 pub(crate) use show::Lines;
 use show::Show;
@@ -30,12 +32,14 @@ const LAST_LINES: Duration = Duration::from_secs(2);
 
 /// What is followed, and how.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Follow {
+pub(crate) struct Follow<'a> {
     pub(crate) number: u64,
     pub(crate) lines: Lines,
     pub(crate) timeout: Duration,
     /// Whether to show the log of its build, which is left out if the build ended before.
     pub(crate) with_build: bool,
+    /// Whose URLs to print when the release is live.
+    pub(crate) site: Option<Site<'a>>,
 }
 
 /// Follows a deployment, and returns it as it is when it has ended.
@@ -46,7 +50,7 @@ pub(crate) struct Follow {
 pub(crate) async fn follow(
     client: &Client,
     screen: &mut Screen,
-    what: Follow,
+    what: Follow<'_>,
     interrupt: impl Future<Output = ()>,
 ) -> Result<DeploymentDetail, Failure> {
     let mut show = Show::new(what.lines, screen);
@@ -71,7 +75,7 @@ async fn to_the_end(
     client: &Client,
     screen: &mut Screen,
     show: &mut Show,
-    what: Follow,
+    what: Follow<'_>,
 ) -> Result<DeploymentDetail, Failure> {
     let number = what.number;
     let mut last: Option<EventId> = None;
@@ -105,6 +109,9 @@ async fn to_the_end(
                             get(client, number).await.ok().and_then(|d| d.deployment).map(|d| d.waits);
                         show.note(screen, &waits.unwrap_or_default());
                     }
+                    if event.kind == "watching" && !screen.is_json() {
+                        show.note(screen, &live_line(client, what).await.unwrap_or_default());
+                    }
                     if event.kind == "paused" && is_paused(client, number).await? {
                         return Err(left_paused(number));
                     }
@@ -126,6 +133,17 @@ async fn to_the_end(
         show.warn(screen, "the stream of events ended early; connecting again");
         sleep(PAUSE).await;
     }
+}
+
+/// Says that the release is live, unless the deployment has moved on since the event.
+async fn live_line(client: &Client, what: Follow<'_>) -> Option<String> {
+    let deployment = get(client, what.number).await.ok()?.deployment.filter(|d| d.phase == "watching")?;
+    let urls = match what.site {
+        Some(site) => site.urls(client).await,
+        None => None,
+    };
+    let at = urls.map(|urls| format!(" at {urls}")).unwrap_or_default();
+    Some(format!("r{} is live{at} and is now watched for errors", deployment.release))
 }
 
 /// Whether it is still paused, as it may have been resumed since the event.
@@ -212,7 +230,7 @@ fn left_paused(number: u64) -> Failure {
     go_on(failure, number)
 }
 
-fn timed_out(what: Follow) -> Failure {
+fn timed_out(what: Follow<'_>) -> Failure {
     let millis = u64::try_from(what.timeout.as_millis()).unwrap_or(u64::MAX);
     let message =
         format!("deployment #{} has not ended after {}; it goes on", what.number, text::duration(millis));

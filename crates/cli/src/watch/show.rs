@@ -60,6 +60,7 @@ impl Show {
     /// A line of the log of the build.
     pub(super) fn build_line(&mut self, screen: &mut Screen, number: u64, line: &LogLine) -> io::Result<()> {
         self.last = Instant::now();
+        self.board.apply_build_line(&line.text, self.last);
         let text = escape_bytes(&line.text);
         // Without colours, a word marks the line.
         let text = match screen.look.err {

@@ -30,6 +30,18 @@ const LONGEST: Millis = 1_000 * 3_600_000;
 /// # Errors
 /// [`DurationError`] with what to write instead.
 pub fn parse(text: &str) -> Result<Millis, DurationError> {
+    parse_up_to(text, LONGEST)
+}
+
+/// As [`parse`], for a retention time, whose limit the caller checks.
+///
+/// # Errors
+/// [`DurationError`] with what to write instead.
+pub fn parse_retention(text: &str) -> Result<Millis, DurationError> {
+    parse_up_to(text, Millis::MAX)
+}
+
+fn parse_up_to(text: &str, longest: Millis) -> Result<Millis, DurationError> {
     if text.is_empty() {
         return Err(DurationError::Empty);
     }
@@ -61,7 +73,7 @@ pub fn parse(text: &str) -> Result<Millis, DurationError> {
         let part = number.parse::<Millis>().ok().and_then(|n| n.checked_mul(size));
         total = part
             .and_then(|part| total.checked_add(part))
-            .filter(|total| *total <= LONGEST)
+            .filter(|total| *total <= longest)
             .ok_or_else(|| DurationError::TooLong(text.to_owned()))?;
         rest = next;
     }
@@ -81,9 +93,23 @@ pub fn write(millis: Millis) -> String {
     if text.is_empty() { "0s".to_owned() } else { text }
 }
 
+/// As [`write()`], but whole days are written as days. [`parse_retention`] reads it.
+#[must_use]
+pub fn write_retention(millis: Millis) -> String {
+    const DAY: Millis = 24 * 3_600_000;
+    if millis > 0 && millis.is_multiple_of(DAY) { format!("{}d", millis / DAY) } else { write(millis) }
+}
+
 #[cfg(test)]
 mod tests {
-    use super::{parse, write};
+    use super::{parse, parse_retention, write, write_retention};
+
+    #[test]
+    fn retention_times_are_written_in_days() {
+        for text in ["0s", "36h", "7d", "90d"] {
+            assert_eq!(write_retention(parse_retention(text).unwrap()), text);
+        }
+    }
 
     #[test]
     fn what_is_written_is_read_back() {

@@ -4,6 +4,7 @@
 //! and their lines.
 
 mod amount;
+mod assets;
 mod bundled;
 mod canary;
 mod container;

@@ -26,6 +26,7 @@ pub(super) struct Raw {
     pub(super) release: Option<Spanned<Release>>,
     pub(super) schema: Option<Spanned<Schema>>,
     pub(super) routes: Routes,
+    pub(super) assets: Assets,
     pub(super) placement: Placement,
     pub(super) network: Network,
     pub(super) volumes: Texts,
@@ -105,6 +106,12 @@ pub(super) struct Placement {
 pub(super) struct Network {
     pub(super) links: Texts,
     pub(super) allow: Vec<Spanned<String>>,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub(super) struct Assets {
+    pub(super) directories: Texts,
 }
 
 #[derive(Debug, Default, Deserialize)]

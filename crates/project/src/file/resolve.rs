@@ -12,7 +12,8 @@ use toml::de::DeTable;
 use super::found::Found;
 use super::problem::Problem;
 use super::{
-    ProjectFile, canary, container, making, placing, preview, process, push, raw, routing, settings, versions,
+    ProjectFile, assets, canary, container, making, placing, preview, process, push, raw, routing, settings,
+    versions,
 };
 use crate::names;
 
@@ -37,6 +38,7 @@ pub(super) fn resolve(
         volumes: placing::volumes(&raw.volumes, &mut found),
         placement: placing::placement(&Placement::default(), &raw.placement, &mut found),
         network: network(&raw.network),
+        assets: assets::rules(&raw.assets, &mut found),
         ..Spec::default()
     };
     if let Err(why) = links::check(&base) {

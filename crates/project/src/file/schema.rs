@@ -51,6 +51,7 @@ static FILE: LazyLock<Vec<Key>> = LazyLock::new(|| {
         table("release", const { &[value("command"), value("timeout")] }),
         table("schema", const { &[value("provides"), value("requires")] }),
         table("routes", ROUTES),
+        table("assets", settings("assets", [Key { name: "directories", shape: Shape::Free }])),
         table("placement", PLACEMENT),
         table("network", const { &[Key { name: "links", shape: Shape::Free }, value("allow")] }),
         Key { name: "volumes", shape: Shape::Free },

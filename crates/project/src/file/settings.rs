@@ -1,5 +1,5 @@
-//! `[health]`, `[deploy]` and `[rollback]`: their keys are those of [`Setting`], which also says how they are
-//! read and shown.
+//! `[health]`, `[deploy]`, `[rollback]` and `[assets]`: their keys are those of [`Setting`], which also says how
+//! they are read and shown.
 
 use std::ops::Range;
 

@@ -25,6 +25,7 @@ pub struct Shown<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
     release: Option<Release<'a>>,
     routes: Routes<'a>,
+    assets: Section<'a, &'a BTreeMap<String, String>>,
     placement: Placement<'a>,
     #[serde(skip_serializing_if = "NetworkRules::is_none")]
     network: &'a NetworkRules,
@@ -233,6 +234,11 @@ impl<'a> Shown<'a> {
                 basic_auth: spec.routes.options.basic_auth.as_deref(),
                 affinity: spec.routes.options.affinity,
                 compress: spec.routes.options.compress,
+            },
+            assets: Section {
+                name: "assets",
+                spec,
+                more: Some(("directories", &spec.assets.directories)).filter(|(_, all)| !all.is_empty()),
             },
             placement: Placement { spread: &spec.placement.spread, require: &spec.placement.require },
             network: &spec.network,

@@ -2,6 +2,7 @@ use temps_core::model::{Https, Opaque, RouteOptions, Spec};
 
 use super::{EXAMPLE, FileError, ProjectFile, Shown, load, location, parse, problem};
 
+mod assets;
 mod containers;
 
 const WEB: &str = "[processes.web]\ncommand = \"./server\"\n";

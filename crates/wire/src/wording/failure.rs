@@ -1,7 +1,7 @@
 //! The text about a deployment that is not live, which the command line and the dashboard share.
 
 use temps_core::model::Phase;
-use temps_core::summary::{self, Stage, Subject};
+use temps_core::summary::{self, Disruptions, Stage, Subject};
 
 use crate::proto::{Deployment, DeploymentDetail, Instance};
 
@@ -75,7 +75,12 @@ pub fn subject(d: &Deployment) -> Subject<'_> {
 #[must_use]
 pub fn traffic(d: &Deployment) -> Option<String> {
     let failed = d.platform_errors.unwrap_or_default();
-    Some(summary::traffic(d.requests?, failed, d.app_errors.unwrap_or_default()))
+    let disruptions = Disruptions {
+        assets_missed: d.assets_missed.unwrap_or_default(),
+        pages_missed: d.pages_missed.unwrap_or_default(),
+        sockets_closed: d.sockets_closed.unwrap_or_default(),
+    };
+    Some(summary::traffic(d.requests?, failed, d.app_errors.unwrap_or_default(), disruptions))
 }
 
 fn stage(detail: &DeploymentDetail) -> Stage {
@@ -104,6 +109,10 @@ fn now(detail: &DeploymentDetail, d: &Deployment, stage: Stage) -> String {
             d.release,
             serving_of(d.release).join(", ")
         );
+    }
+    // Its instances may still serve, and those of the previous release may be gone.
+    if let Some(next) = d.taken_over_by.filter(|_| stage == Stage::Replacing) {
+        return format!("deployment #{next} decides what serves; see temps deployments show {next}");
     }
     let Some(from) = d.from_release else { return "nothing serves".to_owned() };
     let serving = serving_of(from);

@@ -23,7 +23,7 @@ use temps_wire::client::{Client, new_key};
 use temps_wire::codec;
 use temps_wire::proto::{Accepted, DeployRequest};
 
-use super::deployments::{Waiting, no_change, wait};
+use super::deployments::{Waiting, no_change, wait_for_site};
 use super::{Console, no_project};
 use crate::exit::{Code, Failure};
 use crate::screen::{Agreed, escape};
@@ -178,7 +178,7 @@ async fn conclude(
     let code = if accepted.no_change {
         no_change(console, accepted, &job.project, &job.environment)?
     } else {
-        wait(console, accepted, waiting).await?
+        wait_for_site(console, accepted, waiting, address::site(job)).await?
     };
     if code == Code::Live {
         let answers = if waiting.detach { "will answer" } else { "answers" };

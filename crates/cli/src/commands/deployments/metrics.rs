@@ -44,7 +44,7 @@ fn object(m: &DeploymentMetrics) -> Value {
 
 pub(in crate::commands) fn release(r: &ReleaseMetrics) -> Value {
     let failed = failed(r);
-    json!({
+    let mut object = json!({
         "release": r.release,
         "requests": r.requests,
         "failed": failed.count,
@@ -56,7 +56,12 @@ pub(in crate::commands) fn release(r: &ReleaseMetrics) -> Value {
         "p50_ms": r.p50_ms,
         "p95_ms": r.p95_ms,
         "p99_ms": r.p99_ms,
-    })
+    });
+    // Metrics over time do not have it.
+    if let Some(count) = r.client_errors {
+        object["client_errors"] = count.into();
+    }
+    object
 }
 
 fn receipt(r: &MetricsReceipt) -> Value {
@@ -70,6 +75,11 @@ fn receipt(r: &MetricsReceipt) -> Value {
         "cut": r.cut,
         "shed": r.shed,
         "platform_caused": r.platform_caused,
+        "assets_recovered": r.assets_recovered,
+        "assets_missed": r.assets_missed,
+        "pages_missed": r.pages_missed,
+        "sockets_closed": r.sockets_closed,
+        "errors": r.errors,
     })
 }
 
@@ -95,7 +105,8 @@ fn text_of(m: &DeploymentMetrics) -> String {
 }
 
 fn table(m: &DeploymentMetrics) -> String {
-    let mut table = Table::new(["", "RELEASE", "REQUESTS", "FAILED", "ERROR RATE", "P50", "P95", "P99"]);
+    let mut table =
+        Table::new(["", "RELEASE", "REQUESTS", "FAILED", "ERROR RATE", "4XX", "P50", "P95", "P99"]);
     let before = match m.before_span_ms {
         0 => "before".to_owned(),
         span => format!("{} before", text::duration(span)),
@@ -111,6 +122,7 @@ fn table(m: &DeploymentMetrics) -> String {
                 r.requests.to_string(),
                 failed.count.to_string(),
                 percent(failed.rate()),
+                r.client_errors.map(|count| count.to_string()).unwrap_or_default(),
                 time(r.p50_ms),
                 time(r.p95_ms),
                 time(r.p99_ms),
@@ -118,7 +130,17 @@ fn table(m: &DeploymentMetrics) -> String {
         }
         if releases.is_empty() {
             let none = String::new;
-            table.row([when.to_owned(), "-".to_owned(), none(), none(), none(), none(), none(), none()]);
+            table.row([
+                when.to_owned(),
+                "-".to_owned(),
+                none(),
+                none(),
+                none(),
+                none(),
+                none(),
+                none(),
+                none(),
+            ]);
         }
     }
     table.text()
@@ -134,6 +156,12 @@ fn receipt_of(r: &MetricsReceipt) -> Vec<String> {
         r.app_errors, r.reset, r.refused, r.cut, r.shed
     ));
     lines.push(format!("  caused by the platform: {}", r.platform_caused));
+    lines.push(format!(
+        "  assets: {} served from other releases, {} missed",
+        r.assets_recovered, r.assets_missed
+    ));
+    lines.push(format!("  404 on pages that the previous release served: {}", r.pages_missed));
+    lines.push(format!("  WebSockets closed: {}", r.sockets_closed));
     lines
 }
 
@@ -148,6 +176,7 @@ mod tests {
             release,
             requests,
             app_errors,
+            client_errors: Some(release * 2),
             p50_ms: Some(5),
             p95_ms: Some(30),
             p99_ms: Some(1_500),
@@ -171,6 +200,10 @@ mod tests {
             receipt: Some(MetricsReceipt {
                 requests: 290,
                 app_errors: 1,
+                assets_recovered: 9,
+                assets_missed: 2,
+                pages_missed: 3,
+                sockets_closed: 4,
                 served: vec![Served { release: 3, node: "n\x1b1".to_owned(), requests: 200 }],
                 ..MetricsReceipt::default()
             }),
@@ -183,22 +216,25 @@ mod tests {
         assert_eq!(
             text_of(&metrics()),
             "\
-Deployment #42 of my-app (production) is succeeded.
+Deployment #42 of my-app (production) succeeded.
 
   Duration         1m18s
   Time to healthy  14s
   Drain time       15s
 
-           RELEASE  REQUESTS  FAILED  ERROR RATE  P50  P95   P99
-5m before  r3       4011      12      0.2%        5ms  30ms  1.5s
-during     r3       200       1       0.5%        5ms  30ms  1.5s
-           r4       90        0       0%          5ms  30ms  1.5s
+           RELEASE  REQUESTS  FAILED  ERROR RATE  4XX  P50  P95   P99
+5m before  r3       4011      12      0.2%        6    5ms  30ms  1.5s
+during     r3       200       1       0.5%        6    5ms  30ms  1.5s
+           r4       90        0       0%          8    5ms  30ms  1.5s
 after      -
 
 Receipt: 290 requests
   r3 on n\\x1b1: 200
   failed: 1 answered 5xx by the application, 0 broken off by it, 0 refused, 0 cut, 0 without an instance
-  caused by the platform: 0"
+  caused by the platform: 0
+  assets: 9 served from other releases, 2 missed
+  404 on pages that the previous release served: 3
+  WebSockets closed: 4"
         );
     }
 
@@ -208,6 +244,8 @@ Receipt: 290 requests
         assert_eq!(object["deployment"], 42);
         assert_eq!(object["receipt"]["platform_caused"], 0);
         assert_eq!(object["during"][1]["requests"], 90);
+        assert_eq!(object["during"][1]["client_errors"], 8);
+        assert_eq!(object["receipt"]["assets_recovered"], 9);
         assert_eq!(object["before"][0]["p99_ms"], 1_500);
     }
 }

@@ -163,8 +163,13 @@ async fn an_interrupt_detaches_and_says_how_to_go_on() {
     user.town().goes_on = true;
     let client = Client::new(user.running.endpoints.clone(), &user.running.token.parse().unwrap());
     let (mut screen, out, _) = screen("", Look::default());
-    let what =
-        Follow { number: 42, lines: Lines::Result, timeout: Duration::from_secs(60), with_build: false };
+    let what = Follow {
+        number: 42,
+        lines: Lines::Result,
+        timeout: Duration::from_secs(60),
+        with_build: false,
+        site: None,
+    };
     let paper = out.clone();
     // The user presses Ctrl-C when the last line has appeared.
     let interrupt = async move {

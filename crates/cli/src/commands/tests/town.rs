@@ -31,16 +31,16 @@ use temps_wire::proto::{
     ListProjectsResponse, ListRegistriesRequest, ListRegistriesResponse, ListSecretsRequest,
     ListSecretsResponse, ListTokensRequest, ListTokensResponse, ListVariablesRequest, ListVariablesResponse,
     LogLine, LogsRequest, NodeChanged, NodeDetail, PauseRequest, PeopleChanged, PersonCode, PreviewChanged,
-    PromoteRequest, PutBundleResponse, RedeployRequest, RemoveBackupPlaceRequest, RemoveDomainRequest,
-    RemoveEnvironmentRequest, RemoveNodeRequest, RemoveNotificationRequest, RemoveNotificationResponse,
-    RemovePersonRequest, RemoveProjectRequest, RemoveRegistryRequest, RepositoryChanged, ResetScaleRequest,
-    ResolveImageRequest, ResolveImageResponse, ResumeRequest, RevokeTokenRequest, RollbackRequest,
-    ScaleRequest, ScaleResponse, SecretsChanged, SetAcmeRequest, SetMaintenanceRequest,
-    SetMaintenanceResponse, SetPersonRequest, SetSettingsRequest, SetSettingsResponse, SetVariablesRequest,
-    SetVariablesResponse, StartEnvironmentRequest, StatusRequest, StatusResponse, StopEnvironmentRequest,
-    TestNotificationRequest, TestNotificationResponse, UncordonNodeRequest, UpgradeClusterRequest,
-    UpgradeClusterResponse, UsageHistory, VerifyDomainRequest, VerifyDomainResponse, WatchDeploymentRequest,
-    WhoAmIRequest, WhoAmIResponse,
+    PromoteRequest, PurgeAssetsRequest, PutBundleResponse, RedeployRequest, RemoveBackupPlaceRequest,
+    RemoveDomainRequest, RemoveEnvironmentRequest, RemoveNodeRequest, RemoveNotificationRequest,
+    RemoveNotificationResponse, RemovePersonRequest, RemoveProjectRequest, RemoveRegistryRequest,
+    RepositoryChanged, ResetScaleRequest, ResolveImageRequest, ResolveImageResponse, ResumeRequest,
+    RevokeTokenRequest, RollbackRequest, ScaleRequest, ScaleResponse, SecretsChanged, SetAcmeRequest,
+    SetMaintenanceRequest, SetMaintenanceResponse, SetPersonRequest, SetSettingsRequest, SetSettingsResponse,
+    SetVariablesRequest, SetVariablesResponse, StartEnvironmentRequest, StatusRequest, StatusResponse,
+    StopEnvironmentRequest, TestNotificationRequest, TestNotificationResponse, UncordonNodeRequest,
+    UpgradeClusterRequest, UpgradeClusterResponse, UsageHistory, VerifyDomainRequest, VerifyDomainResponse,
+    WatchDeploymentRequest, WhoAmIRequest, WhoAmIResponse,
 };
 use tonic::{Request, Response, Status, Streaming};
 
@@ -114,11 +114,8 @@ impl Temps for Node {
         self.run_command(request).await
     }
 
-    async fn save_backup(
-        &self,
-        request: Request<proto::SaveBackupRequest>,
-    ) -> Answer<Self::SaveBackupStream> {
-        self.saves_backup(&request)
+    async fn save_backup(&self, r: Request<proto::SaveBackupRequest>) -> Answer<Self::SaveBackupStream> {
+        self.saves_backup(&r)
     }
 
     async fn set_recovery_key(
@@ -173,11 +170,8 @@ impl Temps for Node {
         self.lifecycle("start", &request, &request.get_ref().environment)
     }
 
-    async fn remove_environment(
-        &self,
-        request: Request<RemoveEnvironmentRequest>,
-    ) -> Answer<LifecycleChanged> {
-        self.lifecycle("remove_environment", &request, &request.get_ref().environment)
+    async fn remove_environment(&self, r: Request<RemoveEnvironmentRequest>) -> Answer<LifecycleChanged> {
+        self.lifecycle("remove_environment", &r, &r.get_ref().environment)
     }
 
     async fn remove_project(&self, request: Request<RemoveProjectRequest>) -> Answer<LifecycleChanged> {
@@ -214,12 +208,8 @@ impl Temps for Node {
         Self::accepted(&town)
     }
 
-    async fn list_deployments(
-        &self,
-        request: Request<ListDeploymentsRequest>,
-    ) -> Answer<ListDeploymentsResponse> {
-        let deployments: Vec<Deployment> =
-            self.enter(&request)?.detail.deployment.clone().into_iter().collect();
+    async fn list_deployments(&self, r: Request<ListDeploymentsRequest>) -> Answer<ListDeploymentsResponse> {
+        let deployments: Vec<Deployment> = self.enter(&r)?.detail.deployment.clone().into_iter().collect();
         Ok(Response::new(ListDeploymentsResponse { deployments }))
     }
 
@@ -379,13 +369,20 @@ impl Temps for Node {
         Ok(Response::new(NodeChanged { no_change: town.no_change }))
     }
 
-    async fn set_maintenance(
-        &self,
-        request: Request<SetMaintenanceRequest>,
-    ) -> Answer<SetMaintenanceResponse> {
-        let mut town = self.change("set_maintenance", &request)?;
-        town.maintenance = request.into_inner().maintenance;
+    async fn set_maintenance(&self, r: Request<SetMaintenanceRequest>) -> Answer<SetMaintenanceResponse> {
+        let mut town = self.change("set_maintenance", &r)?;
+        town.maintenance = r.into_inner().maintenance;
         Ok(Response::new(SetMaintenanceResponse { no_change: town.no_change }))
+    }
+
+    async fn list_assets(&self, r: Request<proto::ListAssetsRequest>) -> Answer<proto::ListAssetsResponse> {
+        Ok(Response::new(self.enter(&r)?.assets.clone()))
+    }
+
+    async fn purge_assets(&self, r: Request<PurgeAssetsRequest>) -> Answer<proto::PurgeAssetsResponse> {
+        let mut town = self.change("purge_assets", &r)?;
+        town.purges.push(r.into_inner());
+        Ok(Response::new(town.purged.clone()))
     }
 
     async fn add_domain(&self, request: Request<AddDomainRequest>) -> Answer<DomainChanged> {
@@ -461,11 +458,8 @@ impl Temps for Node {
         Ok(Response::new(DomainChanged { no_change: false }))
     }
 
-    async fn add_notification(
-        &self,
-        request: Request<AddNotificationRequest>,
-    ) -> Answer<AddNotificationResponse> {
-        self.adds_notification(request)
+    async fn add_notification(&self, r: Request<AddNotificationRequest>) -> Answer<AddNotificationResponse> {
+        self.adds_notification(r)
     }
 
     async fn list_notifications(

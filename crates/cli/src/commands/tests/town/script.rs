@@ -5,9 +5,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use temps_wire::proto::{
     AddBackupPlaceRequest, AddDomainRequest, AddNotificationRequest, BuildLogRequest, CoveredSetting,
     DeployRequest, DeploymentDetail, DeploymentPreview, EnvironmentStatus, Event, EventId, GetHistoryRequest,
-    GetHistoryResponse, GetSettingsResponse, InstanceStory, LogLine, Maintenance, NodeDetail, Notification,
-    PromoteRequest, RecoveryKey, RemoveNodeRequest, ResolveImageResponse, RollbackRequest, ScaleRequest,
-    SetAcmeRequest, SetRegistryRequest, SetSecretsRequest, SetSettingsRequest, UsageHistory,
+    GetHistoryResponse, GetSettingsResponse, InstanceStory, ListAssetsResponse, LogLine, Maintenance,
+    NodeDetail, Notification, PromoteRequest, PurgeAssetsRequest, PurgeAssetsResponse, RecoveryKey,
+    RemoveNodeRequest, ResolveImageResponse, RollbackRequest, ScaleRequest, SetAcmeRequest,
+    SetRegistryRequest, SetSecretsRequest, SetSettingsRequest, UsageHistory,
 };
 use tonic::Status;
 
@@ -61,6 +62,9 @@ pub(in crate::commands::tests) struct Town {
     /// Why a test does not arrive.
     pub(in crate::commands::tests) test_fails: String,
     pub(in crate::commands::tests) maintenance: Option<Maintenance>,
+    pub(in crate::commands::tests) assets: ListAssetsResponse,
+    pub(in crate::commands::tests) purges: Vec<PurgeAssetsRequest>,
+    pub(in crate::commands::tests) purged: PurgeAssetsResponse,
     /// What edges counted over time, and what of that was asked for.
     pub(in crate::commands::tests) history: GetHistoryResponse,
     pub(in crate::commands::tests) asked_history: Vec<GetHistoryRequest>,

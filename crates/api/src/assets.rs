@@ -1,0 +1,90 @@
+//! The asset archives of an environment: listing and purging.
+
+use std::collections::BTreeSet;
+
+use temps_core::command::{Command, Lifecycle};
+use temps_core::model::{Archive, ArchiveContent, ClusterState, ReleaseId};
+use temps_core::version;
+use temps_wire::proto::{
+    AssetArchive, ListAssetsRequest, ListAssetsResponse, PurgeAssetsRequest, PurgeAssetsResponse,
+};
+use tonic::Status;
+
+use crate::caller::Caller;
+use crate::context::{Answer, ApiContext};
+use crate::views::count;
+use crate::{environments, limits};
+
+pub(crate) async fn list(
+    context: &ApiContext,
+    _: Caller,
+    request: ListAssetsRequest,
+) -> Answer<ListAssetsResponse> {
+    limits::environment(&request.project, &request.environment)?;
+    let state = context.at_hand().await.state;
+    let environment = environments::find(&state, &request.project, &request.environment)?;
+    let (now, wall) = (context.ledger.now().max(state.clock), temps_ledger::wall());
+    let archives = environment.archives.iter().rev().map(|(release, archive)| AssetArchive {
+        expires_ms: archive.expires_at.map(|at| wall.saturating_add(at.saturating_sub(now))),
+        ..view(&state, *release, archive)
+    });
+    Ok(ListAssetsResponse {
+        archives: archives.collect(),
+        nodes_up: count(state.up()),
+        needs_upgrade: version::current(&state) < version::ASSETS,
+    })
+}
+
+pub(crate) async fn purge(
+    context: &ApiContext,
+    caller: Caller,
+    request: PurgeAssetsRequest,
+) -> Answer<PurgeAssetsResponse> {
+    let PurgeAssetsRequest { project, environment, release, all } = request;
+    limits::environment(&project, &environment)?;
+    if release.is_some() == all {
+        return Err(Status::invalid_argument("set either `release` or `all`"));
+    }
+    let release = release.map(ReleaseId);
+    let purge =
+        Lifecycle::PurgeAssets { project: project.clone(), environment: environment.clone(), release };
+    let no_change = context.change(&caller, Command::Lifecycle(purge)).await?;
+    let state = context.at_hand().await.state;
+    let Some(environment) = state.environment(&project, &environment) else {
+        return Ok(PurgeAssetsResponse { no_change, ..PurgeAssetsResponse::default() });
+    };
+    let has_files =
+        |archive: &Archive| archive.stored().is_some() || archive.content == ArchiveContent::Pending;
+    let remaining = environment.archives.iter().filter(|(_, archive)| has_files(archive));
+    let serving: BTreeSet<_> = state
+        .instances_in(environment.id)
+        .filter(|instance| instance.serves() && release.is_none_or(|release| release == instance.release))
+        .map(|instance| instance.release.0)
+        .collect();
+    Ok(PurgeAssetsResponse {
+        no_change,
+        remaining: remaining.map(|(release, _)| release.0).collect(),
+        serving: serving.into_iter().collect(),
+    })
+}
+
+/// Everything but the expiry time.
+fn view(state: &ClusterState, release: ReleaseId, archive: &Archive) -> AssetArchive {
+    let stored = archive.stored();
+    let holders = |digest: &String| count(state.up().filter(|node| node.artifacts.contains(digest)));
+    AssetArchive {
+        release: release.0,
+        state: match archive.content {
+            ArchiveContent::Pending => "pending",
+            ArchiveContent::Empty => "empty",
+            ArchiveContent::Purged => "purged",
+            ArchiveContent::Stored(_) => "stored",
+        }
+        .to_owned(),
+        files: stored.map_or(0, |stored| stored.files),
+        bytes: stored.map_or(0, |stored| stored.artifact.bytes),
+        in_use: archive.expires_at.is_none(),
+        expires_ms: None,
+        nodes: stored.map_or(0, |stored| holders(&stored.artifact.digest)),
+    }
+}

@@ -1,0 +1,138 @@
+//! Asset archives and the receipt's counters, over gRPC, HTTP and the dashboard.
+
+use temps_core::command::{Action, Collected, Observation};
+use temps_core::model::{
+    Counts, DeploymentId, EnvironmentId, InstanceId, Measured, NodeId, Phase, ReleaseId, Seen, StoredArchive,
+    Traffic,
+};
+use temps_core::table::EdgeReport;
+use temps_ledger::Ledger;
+use temps_wire::client::ClientError;
+use temps_wire::proto::{ListAssetsRequest, ListAssetsResponse, PurgeAssetsRequest, PurgeAssetsResponse};
+
+use super::super::cluster::{Cluster, deploy, digest, file};
+use super::super::http::{Asked, send};
+use super::lists::{Hand, has};
+
+/// Deploys release `number`, whose only instance serves and has three archived assets on node 1.
+async fn release(cluster: &Cluster, number: u64, content: &'static str) {
+    let deployment = DeploymentId(deploy(&cluster.client(), content).await);
+    let instance = InstanceId(number);
+    cluster.plan(vec![Action::Begin { deployment }]).await;
+    let start = Action::Start {
+        environment: EnvironmentId(1),
+        deployment: Some(deployment),
+        release: ReleaseId(number),
+        process: "web".to_owned(),
+        slot: 0,
+        node: NodeId(1),
+        why: None,
+    };
+    cluster.plan(vec![start]).await;
+    let ready = Observation::Instance {
+        instance,
+        seen: Seen::Ready,
+        endpoint: None,
+        attempts: 1,
+        last_check: None,
+        log_tail: Vec::new(),
+        exit: None,
+    };
+    cluster.report(1, ready).await;
+    cluster.plan(vec![Action::Admit { instance }]).await;
+    let archive = format!("assets of {content}");
+    let stored = Some(StoredArchive { artifact: file(&archive), files: 3 });
+    cluster.report(1, Observation::Artifact { digest: digest(&archive), stored: true }).await;
+    cluster
+        .report(1, Observation::Archived { instance, collected: Collected { stored, problem: None } })
+        .await;
+    cluster.plan(vec![Action::End { deployment, phase: Phase::Succeeded }]).await;
+}
+
+async fn two_releases() -> Cluster {
+    let cluster = Cluster::start(2).await;
+    release(&cluster, 1, "v1").await;
+    release(&cluster, 2, "v2").await;
+    cluster
+}
+
+async fn list(cluster: &Cluster) -> ListAssetsResponse {
+    let request = || ListAssetsRequest { project: "shop".to_owned(), environment: "production".to_owned() };
+    cluster.client().call(|mut api| async move { api.list_assets(request()).await }).await.unwrap()
+}
+
+async fn purge(
+    cluster: &Cluster,
+    release: Option<u64>,
+    all: bool,
+) -> Result<PurgeAssetsResponse, ClientError> {
+    let request = || PurgeAssetsRequest {
+        project: "shop".to_owned(),
+        environment: "production".to_owned(),
+        release,
+        all,
+    };
+    cluster.client().call(|mut api| async move { api.purge_assets(request()).await }).await
+}
+
+#[tokio::test]
+async fn archives_are_listed_and_purged() {
+    let cluster = two_releases().await;
+    let listed = list(&cluster).await;
+    assert_eq!((listed.nodes_up, listed.needs_upgrade), (2, false));
+    let rows: Vec<_> =
+        listed.archives.iter().map(|a| (a.release, &*a.state, a.files, a.in_use, a.nodes)).collect();
+    assert_eq!(rows, [(2, "stored", 3, true, 1), (1, "stored", 3, false, 1)]);
+    let week_ahead = temps_ledger::wall() + 7 * 86_400_000;
+    assert!(listed.archives[1].expires_ms.unwrap().abs_diff(week_ahead) < 60_000, "{listed:?}");
+
+    for (release, all) in [(None, false), (Some(1), true), (Some(9), false)] {
+        assert!(purge(&cluster, release, all).await.is_err(), "{release:?} {all}");
+    }
+    let purged = purge(&cluster, Some(2), false).await.unwrap();
+    assert_eq!(purged, PurgeAssetsResponse { no_change: false, remaining: vec![1], serving: vec![2] });
+    assert!(purge(&cluster, Some(2), false).await.unwrap().no_change);
+
+    let (token, path) =
+        (cluster.admin.reveal(), "/api/v1/projects/shop/environments/production/assets/purge");
+    let (body, headers) = (Some(r#"{"all": true}"#.into()), &[("content-type", "application/json")]);
+    let sent = send(&cluster, Asked { token: Some(&token), method: "POST", path, body, headers }).await;
+    assert_eq!(sent.status, 200, "{}", sent.text);
+    assert!(list(&cluster).await.archives.iter().all(|archive| archive.state == "purged"));
+}
+
+#[tokio::test]
+async fn the_environment_page_lists_and_purges_archives() {
+    let cluster = two_releases().await;
+    let hand = Hand::of(&cluster).await;
+    let page = hand.page("/projects/shop/production").await;
+    has(&page, &["Archived assets", "in use", "1 of 2", "Purge the archived assets of r1", "Purge all"]);
+    let page = hand.follow("/projects/shop/production/purge", &[("release", "1")]).await;
+    has(&page, &["Remaining archives may hold the same files"]);
+    assert!(!page.contains("assets of r1"), "{page}");
+    assert_eq!(cluster.log.state().environments[&EnvironmentId(1)].archives.len(), 1);
+}
+
+#[tokio::test]
+async fn prometheus_gets_the_receipts_counters() {
+    let cluster = Cluster::start(1).await;
+    deploy(&cluster.client(), "v1").await;
+    let traffic = Traffic { assets_recovered: 1, assets_missed: 2, pages_missed: 3, ..Traffic::default() };
+    let counts = Counts { client_errors: 4, sockets_closed: 5, ..Counts::default() };
+    let traffic =
+        [(EnvironmentId(1), Measured { traffic, releases: [(ReleaseId(1), counts)].into() })].into();
+    cluster.nodes[0].edge.send_replace(EdgeReport { traffic, ..EdgeReport::default() });
+    let token = cluster.admin.reveal();
+    let asked = Asked { token: Some(&token), method: "GET", path: "/metrics", body: None, headers: &[] };
+    let text = send(&cluster, asked).await.text;
+    for (name, rest) in [
+        ("assets_recovered", "} 1"),
+        ("assets_missed", "} 2"),
+        ("pages_missed", "} 3"),
+        ("client_errors", ",release=\"r1\"} 4"),
+        ("websockets_closed", ",release=\"r1\"} 5"),
+    ] {
+        let line = format!("temps_{name}_total{{project=\"shop\",environment=\"production\"{rest}\n");
+        assert!(text.contains(&line), "{line} is not in\n{text}");
+    }
+}

@@ -1,0 +1,160 @@
+//! `temps assets`: the archives from which edges serve the content-hashed files of recent releases.
+
+use jiff::tz::TimeZone;
+use serde_json::{Value, json};
+use temps_core::text;
+use temps_wire::client::Api;
+use temps_wire::proto::{AssetArchive, ListAssetsRequest, ListAssetsResponse, PurgeAssetsRequest};
+
+use super::Console;
+use crate::exit::{Code, Failure};
+use crate::screen::Table;
+use crate::settings::{Consent, Target};
+use crate::{json, timeline};
+
+/// Subcommands of `assets`.
+#[derive(Clone, Debug, clap::Subcommand)]
+pub enum Assets {
+    /// List the archived assets of each release
+    #[command(visible_alias = "ls")]
+    List {
+        #[command(flatten)]
+        target: Target,
+    },
+    /// Delete the archived assets of a release on all nodes
+    Purge(Purge),
+}
+
+/// Arguments of `assets purge`.
+#[derive(Clone, Debug, clap::Args)]
+#[command(
+    after_help = "Use it when a file must no longer be public. Open pages of that release can then fail to load scripts and\n\
+    styles. Copies in browsers and CDNs are not affected.\n\n\
+    Examples:\n  temps assets purge -p shop r12\n  temps assets purge -p shop -e staging --all"
+)]
+pub struct Purge {
+    /// The release, such as r12 or 12
+    #[arg(value_name = "RELEASE", value_parser = release_number, required_unless_present = "all")]
+    release: Option<u64>,
+    /// Purge the assets of all releases
+    #[arg(long, conflicts_with = "release")]
+    all: bool,
+    #[command(flatten)]
+    target: Target,
+    #[command(flatten)]
+    consent: Consent,
+}
+
+pub(super) async fn run(console: &mut Console, command: Assets) -> Result<Code, Failure> {
+    match command {
+        Assets::List { target } => list(console, &target).await,
+        Assets::Purge(args) => purge(console, args).await,
+    }
+}
+
+async fn list(console: &mut Console, target: &Target) -> Result<Code, Failure> {
+    let request =
+        ListAssetsRequest { project: console.project(target)?, environment: console.environment(target)? };
+    let call = |mut api: Api| {
+        let request = request.clone();
+        async move { api.list_assets(request).await }
+    };
+    let listed = console.client()?.call(call).await?;
+    let ListAssetsRequest { project, environment } = request;
+    if console.screen.is_json() {
+        console.screen.object(&json!({
+            "project": project,
+            "environment": environment,
+            "archives": listed.archives.iter().map(object).collect::<Vec<_>>(),
+            "nodes_up": listed.nodes_up,
+            "needs_upgrade": listed.needs_upgrade,
+        }))?;
+    } else if listed.archives.is_empty() {
+        console.screen.say(&format!("{project} ({environment}) has no archived assets."))?;
+    } else {
+        let table = table(&listed, &console.screen.look.zone);
+        console.screen.say(&table)?;
+    }
+    if listed.needs_upgrade {
+        console.screen.note("Archiving starts after  temps cluster upgrade");
+    }
+    Ok(Code::Live)
+}
+
+fn object(archive: &AssetArchive) -> Value {
+    json!({
+        "release": archive.release,
+        "state": archive.state,
+        "files": archive.files,
+        "bytes": archive.bytes,
+        "in_use": archive.in_use,
+        "expires_at": json::time(archive.expires_ms),
+        "nodes": archive.nodes,
+    })
+}
+
+fn table(listed: &ListAssetsResponse, zone: &TimeZone) -> String {
+    let mut table = Table::new(["RELEASE", "STATE", "FILES", "SIZE", "EXPIRES", "NODES"]);
+    for archive in &listed.archives {
+        let if_stored = |cell: String| if archive.state == "stored" { cell } else { "-".to_owned() };
+        table.row([
+            format!("r{}", archive.release),
+            archive.state.clone(),
+            if_stored(archive.files.to_string()),
+            if_stored(text::bytes(archive.bytes)),
+            archive.expires_ms.map_or_else(|| "in use".to_owned(), |at| timeline::date(at, zone)),
+            if_stored(format!("{} of {}", archive.nodes, listed.nodes_up)),
+        ]);
+    }
+    table.text()
+}
+
+async fn purge(console: &mut Console, args: Purge) -> Result<Code, Failure> {
+    let Purge { release, all, target, consent } = args;
+    let (project, environment) = (console.project(&target)?, console.environment(&target)?);
+    let which = release.map_or_else(|| "all releases".to_owned(), |release| format!("r{release}"));
+    let what = format!("{which} of {project} ({environment})");
+    let agreed = console.settings.agreed(consent);
+    let question = format!("Purge the archived assets of {what}? Open pages can then fail to load them.");
+    console.screen.confirm(&question, agreed)?;
+    let request = PurgeAssetsRequest { project, environment, release, all };
+    let call = |mut api: Api| {
+        let request = request.clone();
+        async move { api.purge_assets(request).await }
+    };
+    let purged = console.client()?.call(call).await?;
+    let PurgeAssetsRequest { project, environment, .. } = request;
+    if console.screen.is_json() {
+        console.screen.object(&json!({
+            "project": project,
+            "environment": environment,
+            "release": release,
+            "no_change": purged.no_change,
+            "remaining": purged.remaining,
+            "serving": purged.serving,
+        }))?;
+    } else if purged.no_change {
+        console.screen.say(&format!("There are no archived assets for {what}."))?;
+    } else {
+        console.screen.say(&format!("Purged the archived assets of {what}."))?;
+    }
+    for release in &purged.serving {
+        console.screen.note(&format!(
+            "r{release} still serves its files from its own instances; deploy a release without them to stop that."
+        ));
+    }
+    if !all && !purged.remaining.is_empty() {
+        let releases: Vec<_> = purged.remaining.iter().map(|release| format!("r{release}")).collect();
+        console.screen.note(&format!(
+            "Other archives ({}) may hold the same files. Purge them with  temps assets purge -p {project} -e {environment} --all",
+            releases.join(", ")
+        ));
+    }
+    Ok(Code::Live)
+}
+
+/// `r12` or `12`.
+fn release_number(text: &str) -> Result<u64, String> {
+    let number = text.strip_prefix('r').unwrap_or(text);
+    number.parse().map_err(|_| "write a release, such as r12 or 12".to_owned())
+}

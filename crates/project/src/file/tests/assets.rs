@@ -1,0 +1,36 @@
+use super::{Shown, WEB, bad, good, message};
+
+#[test]
+fn assets_are_read_and_shown() {
+    let section = "[rollback]\nnot_found_limit = \"10%\"\n[assets]\narchive = false\nkeep = \"14d\"\n\
+                   directories = { \"public/bundles\" = \"/bundles\" }\n";
+    let file = good(&format!("{WEB}{section}"), "production");
+    let assets = &file.spec.assets;
+    assert_eq!((assets.archive, assets.keep), (false, 14 * 86_400_000));
+    assert_eq!(assets.directories, [("public/bundles".to_owned(), "/bundles".to_owned())].into());
+    assert_eq!(file.spec.rollback.not_found_limit, 100_000);
+    let shown = toml::to_string(&Shown::of("shop", &file)).unwrap();
+    assert_eq!(good(&shown, "production").spec, file.spec, "{shown}");
+}
+
+#[test]
+fn errors_point_at_the_key_or_the_value() {
+    for (line, expected) in [
+        (
+            "directories = { \"../up\" = \"/up\" }",
+            "4:17: a directory is a path of 1 to 500 bytes without \"..\", such as \"public/build\"",
+        ),
+        (
+            "directories = { dist = \"dist\" }",
+            "4:24: \"dist\" needs the URL path at which it is served, such as \"/build\"",
+        ),
+        ("keep = \"0d\"", "4:8: keep must be longer than 0"),
+        ("archive = \"no\"", "4:11: archive must be true or false, without quotes"),
+        ("directory = 1", "4:1: unknown key `directory` in [assets]"),
+    ] {
+        message(&format!("[assets]\n{line}"), expected);
+    }
+    let many: String = (0..21).map(|n| format!("d{n} = \"/d\"\n")).collect();
+    let shown = bad(&format!("[assets.directories]\n{many}"));
+    assert!(shown.starts_with("temps.toml:22:1: directories has more than 20 entries"), "{shown}");
+}
