@@ -36,6 +36,8 @@ pub(crate) struct Sight<'a> {
     pub(crate) pasts: &'a BTreeMap<DeploymentId, Past>,
     /// What came of builds that the cluster waits for.
     pub(crate) builds: Vec<(DeploymentId, Observation)>,
+    /// Asset archives that the cluster waits for.
+    pub(crate) archives: Vec<(InstanceId, Observation)>,
     /// What this node is, where the cluster does not know that.
     pub(crate) node: Option<NodeFacts>,
 }
@@ -63,11 +65,15 @@ pub(crate) fn facts(sight: &Sight<'_>) -> Vec<Fact> {
     for (deployment, observation) in &sight.builds {
         facts.push(at_once(Key::Build(*deployment), observation.clone()));
     }
+    for (instance, observation) in &sight.archives {
+        facts.push(at_once(Key::Archive(*instance), observation.clone()));
+    }
     facts.extend(sight.node.clone().map(|node| at_once(Key::Node, Observation::Facts(node))));
     // An edge that has not been heard yet counts nothing, which is not the same as no traffic.
     if sight.edge.pid != 0 {
         for (environment, releases) in &sight.assigned.observed {
             let measured = sight.edge.traffic.get(environment).map(|m| m.of(releases)).unwrap_or_default();
+            let measured = measured.in_format(sight.assigned.log_format);
             facts.push(Fact {
                 key: Key::Traffic(*environment),
                 observation: Observation::Traffic { environment: *environment, measured },
@@ -81,7 +87,8 @@ pub(crate) fn facts(sight: &Sight<'_>) -> Vec<Fact> {
         facts.extend(previews.iter().filter_map(|(id, preview)| used(sight, *id, preview)));
     }
     for (deployment, past) in sight.pasts {
-        let observation = Observation::Past { deployment: *deployment, past: past.clone() };
+        let past = Past { measured: past.measured.clone().in_format(sight.assigned.log_format), ..*past };
+        let observation = Observation::Past { deployment: *deployment, past };
         facts.push(at_once(Key::Past(*deployment), observation));
     }
     facts

@@ -6,6 +6,7 @@
 //! next server finds them again. Strategies, leadership, routing and the wire are not known here.
 
 mod agent;
+mod assets;
 pub mod build;
 pub mod builder;
 mod condition;

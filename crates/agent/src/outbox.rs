@@ -22,6 +22,8 @@ pub(crate) enum Key {
     Drained(InstanceId),
     /// What was cut by the drain timeout.
     Cut(InstanceId),
+    /// The assets that were collected from an instance.
+    Archive(InstanceId),
     /// How an instance is.
     Instance(InstanceId),
     /// Which table the edge serves.

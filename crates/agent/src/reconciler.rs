@@ -4,6 +4,7 @@
 //! who leads, and how requests are routed is not known here.
 
 mod act;
+mod archives;
 mod artifacts;
 mod builds;
 mod dated;
@@ -18,7 +19,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use temps_core::assignment::{Assignment, Assignments};
-use temps_core::command::{Outcome, Receipt};
+use temps_core::command::{Collected, Outcome, Receipt};
 use temps_core::model::{Artifact, DeploymentId, Exit, InstanceId, Want};
 use temps_core::table::EdgeReport;
 use temps_ledger::{Ledger, LedgerError, Proposal};
@@ -27,6 +28,7 @@ use tokio::task::{AbortHandle, JoinSet};
 
 pub(crate) use self::dated::dated;
 
+use self::archives::Archives;
 use self::artifacts::Fetches;
 use self::builds::Builds;
 use self::listing::Listing;
@@ -64,6 +66,7 @@ pub(crate) enum Event {
     Stopped(InstanceId, std::io::Result<()>),
     Removed(InstanceId, std::io::Result<()>),
     Fetched(String, Result<(), StoreError>),
+    Collected(InstanceId, Collected),
     Built(DeploymentId, Result<Artifact, BuildError>),
     /// Whether there was a quorum, and when that was asked.
     Quorum(Instant, bool),
@@ -96,6 +99,7 @@ pub(crate) struct Reconciler {
     locals: BTreeMap<InstanceId, Local>,
     fetches: Fetches,
     builds: Builds,
+    archives: Archives,
     own: Own,
     memory: Memory,
     outbox: Outbox,
@@ -137,6 +141,7 @@ impl Reconciler {
             locals: BTreeMap::new(),
             fetches: Fetches::new(),
             builds: Builds::default(),
+            archives: Archives::default(),
             memory: Memory::default(),
         };
         (reconciler, events)
@@ -195,6 +200,7 @@ impl Reconciler {
             Event::Removed(id, outcome) => self.removed(id, outcome),
             Event::Fetched(digest, outcome) => self.fetched(&digest, outcome),
             Event::Built(deployment, outcome) => self.builds.built(deployment, outcome),
+            Event::Collected(id, collected) => self.archives.collected(id, collected),
             Event::Quorum(asked, has) => self.own.quorum(asked, has),
             Event::Trouble(trouble) => self.own.heard(trouble),
             Event::Free(free) => self.own.measured(free),
@@ -235,6 +241,7 @@ impl Reconciler {
         let stored = self.store.list();
         self.note_unneeded(&stored, now);
         self.prepare(&stored);
+        self.collect_assets(now);
         for act in diff(&self.assigned, &self.here(stored, now)) {
             self.act(act, now);
         }
@@ -309,6 +316,7 @@ impl Reconciler {
             known_stored: &self.known_stored,
             pasts: self.memory.pasts(),
             builds: self.builds.results(self.assigned.tells_processors),
+            archives: self.archives.results(),
             node: self.own.condition.news(&self.assigned.facts, now),
         };
         let facts = facts(&sight);

@@ -62,6 +62,29 @@ pub struct Running {
     pub age: Duration,
 }
 
+/// A file of an instance that could be an asset.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Asset {
+    /// Relative to the directory that was listed.
+    pub path: String,
+    /// Its size.
+    pub bytes: u64,
+}
+
+impl Asset {
+    /// A listing ends after so many.
+    pub(crate) const LISTED_MAX: usize = 200_000;
+
+    /// `None` for other kinds of files, and for those of dependencies.
+    pub(crate) fn new(path: &str, bytes: u64) -> Option<Self> {
+        let is_plain =
+            path.len() <= 1_024 && !path.split('/').any(|name| matches!(name, "node_modules" | ".git"));
+        temps_core::assets::name::kind(path)
+            .filter(|_| is_plain)
+            .map(|_| Self { path: path.to_owned(), bytes })
+    }
+}
+
 /// Something under this cluster's name on this node.
 #[derive(Clone, Debug)]
 pub struct Found {
@@ -174,6 +197,15 @@ pub trait Runtime: Send + Sync + 'static {
 
     /// Where an instance accepts TCP connections, as far as that can be seen.
     async fn listens(&self, instance: InstanceId) -> BTreeSet<SocketAddr>;
+
+    /// The regular files that could be assets in a directory of a running instance, or in all of it. A relative directory starts at
+    /// its working directory, and a missing one is empty. Volumes are left out, and no link is followed.
+    ///
+    /// # Errors
+    /// They cannot be listed now.
+    async fn assets(&self, _instance: InstanceId, _directory: Option<&str>) -> io::Result<Vec<Asset>> {
+        Ok(Vec::new())
+    }
 
     /// What instances have used since they were started; those of which it cannot be found out now are left out.
     async fn used(&self, _instances: &[InstanceId]) -> BTreeMap<InstanceId, Usage> {

@@ -237,6 +237,11 @@ impl Store {
         Ok(removed?)
     }
 
+    /// A file without a name, on the disk of the store.
+    pub(crate) fn scratch_file(&self) -> io::Result<std::fs::File> {
+        tempfile::tempfile_in(self.dir.join(INCOMING))
+    }
+
     /// Counts an artifact as not stored from now on.
     pub(crate) fn hide(&self, digest: &str) {
         self.shelf().hide(digest);

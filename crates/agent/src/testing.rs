@@ -40,6 +40,7 @@ pub(crate) fn work(want: Want, seen: Seen) -> Work {
         settle: 10_000,
         stop_grace: 10_000,
         withdrawn_everywhere: false,
+        archive: None,
     }
 }
 

@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use self::artifacts::Storing;
 use crate::acknowledged::{awaited, withdrawn_everywhere};
+use crate::assets::{self, ArchiveWork};
 use crate::changes::Changes;
 use crate::links;
 use crate::model::{
@@ -41,6 +42,8 @@ pub struct Assignment {
     pub remembered: Records<Deployment>,
     /// All nodes understand which processors a node or an image has.
     pub tells_processors: bool,
+    /// The cluster's log format, which reports must not exceed.
+    pub log_format: u16,
 }
 
 /// A preview, as nodes have to know it.
@@ -117,6 +120,8 @@ pub struct Work {
     pub stop_grace: Millis,
     /// Every live edge has withdrawn it: once nothing is in flight, it is drained.
     pub withdrawn_everywhere: bool,
+    /// The assets of its release are to be collected from it.
+    pub archive: Option<ArchiveWork>,
 }
 
 /// What `node` has to make true.
@@ -175,6 +180,7 @@ impl Assignments {
             previews,
             remembered: state.deployments.clone(),
             tells_processors: version::known_by_all(state) >= version::NETWORK,
+            log_format: version::current(state),
         };
     }
 }
@@ -282,6 +288,7 @@ fn work(state: &ClusterState, instance: &Instance) -> Option<Work> {
         stop_grace: grace(&release.spec, &process),
         process,
         withdrawn_everywhere: withdrawn_everywhere(state, instance),
+        archive: assets::work(state, instance),
     })
 }
 

@@ -30,13 +30,13 @@ pub use certify::Certify;
 pub use join::NewNode;
 pub use lifecycle::Lifecycle;
 pub use notify::{Attempt, NewChannel, NotTold, Notify};
-pub use observation::Observation;
+pub use observation::{Collected, Observation};
 pub use repositories::{NewRepository, Repositories};
 pub use secrets::{NewLogin, NewSecret, RegistryChange, SecretsChange};
 pub use settings::SettingsChange;
 
 /// The newest format version of [`Entry`]; a node refuses entries of a newer one. See [`crate::version`].
-pub const ENTRY_VERSION: u16 = 13;
+pub const ENTRY_VERSION: u16 = 14;
 
 /// One entry of the log.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -423,6 +423,13 @@ pub enum Action {
     Expire {
         /// Which.
         environment: EnvironmentId,
+    },
+    /// The retention time of an asset archive is over.
+    ExpireArchive {
+        /// Of which environment.
+        environment: EnvironmentId,
+        /// Of which release.
+        release: ReleaseId,
     },
     /// Nothing runs any more of an environment that is being removed: it is forgotten.
     Forget {

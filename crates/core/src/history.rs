@@ -117,13 +117,21 @@ impl Numbered for Traffic {
     const WIDTH: usize = 6;
 
     fn numbers(&self) -> Vec<u64> {
-        let Self { requests, app_errors, refused, reset, cut, shed } = *self;
+        let Self { requests, app_errors, refused, reset, cut, shed, .. } = *self;
         vec![requests, app_errors, refused, reset, cut, shed]
     }
 
     fn of_numbers(numbers: &[u64]) -> Self {
         let n = |place: usize| numbers.get(place).copied().unwrap_or_default();
-        Self { requests: n(0), app_errors: n(1), refused: n(2), reset: n(3), cut: n(4), shed: n(5) }
+        Self {
+            requests: n(0),
+            app_errors: n(1),
+            refused: n(2),
+            reset: n(3),
+            cut: n(4),
+            shed: n(5),
+            ..Self::default()
+        }
     }
 }
 
@@ -231,6 +239,7 @@ impl Numbered for Counts {
             reset: n(3),
             aborted: n(4),
             times: Times(times.collect()),
+            ..Self::default()
         }
     }
 }

@@ -11,7 +11,7 @@
 //! often as that is found for sure; nobody is taken back for what is within the limit.
 
 use crate::model::{
-    Allowed, CLASSES, Counts, Deployment, Evidence, Finding, MILLION, Measured, Millis, Pair, Phase,
+    Allowed, CLASSES, Counts, Deployment, Evidence, Finding, Kind, MILLION, Measured, Millis, Pair, Phase,
     RollbackRules, Score, Share, Times, Verdict, class_of,
 };
 
@@ -24,6 +24,8 @@ pub(crate) struct Baseline {
     counts: Counts,
     /// The class of time beyond which an answer is slow; unknown as long as there is nothing to compare with.
     class: Option<u8>,
+    /// A manual rollback is meant to remove the pages that the newer release added.
+    is_rollback: bool,
 }
 
 impl Baseline {
@@ -37,7 +39,7 @@ impl Baseline {
         let half = counts.times.within(500).filter(|_| counts.times.count() >= rules.min_requests);
         let slow =
             half.map(|half| half.saturating_mul(rules.error_rate_factor.into()).max(rules.latency_floor));
-        Self { counts, class: slow.map(class_of) }
+        Self { counts, class: slow.map(class_of), is_rollback: deployment.kind != Kind::Deploy }
     }
 
     fn slow(&self) -> Share {
@@ -60,6 +62,7 @@ impl Baseline {
         Allowed {
             failing: Some(self.failing_limit(rules)).filter(|limit| *limit < MILLION),
             slow: self.class.map(|_| self.slow_limit()),
+            regressed: Some(rules.not_found_limit).filter(|limit| *limit < MILLION && !self.is_rollback),
         }
     }
 }
@@ -100,8 +103,9 @@ pub(crate) fn note(deployment: &mut Deployment, rules: &RollbackRules, news: &Me
     }
     let allowed = baseline.allowed(rules);
     deployment.evidence.settle(now, allowed);
-    if failing != Pair::default() || times != Pair::default() {
-        deployment.evidence.note(now, failing, times);
+    let regressed = news.releases.get(&deployment.to).map_or(0, |counts| counts.regressed);
+    if failing != Pair::default() || times != Pair::default() || regressed > 0 {
+        deployment.evidence.note(now, failing, times, regressed);
     }
 }
 
@@ -141,6 +145,9 @@ pub(crate) fn finding(deployment: &Deployment, rules: &RollbackRules, now: Milli
             slower_than: baseline.class.map(bound),
             ..of_score(Verdict::Slow, &evidence.slow)
         };
+    }
+    if evidence.regressed.is_breach(rules.not_found_limit) {
+        return Finding { limit: rules.not_found_limit, ..of_score(Verdict::NotFound, &evidence.regressed) };
     }
     let verdict = if whole.new.rate() > whole.limit { Verdict::Unsure } else { Verdict::Fine };
     Finding { verdict, ..whole }

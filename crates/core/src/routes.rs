@@ -5,15 +5,18 @@ mod guards;
 use std::collections::{BTreeMap, BTreeSet};
 
 use self::guards::Guards;
+pub(crate) use self::guards::guard;
 use crate::acknowledged::withdrawn_everywhere;
-use crate::address;
 use crate::model::{
     Certificate, ClusterState, Deployment, Environment, EnvironmentId, Https, Instance, Maintenance, NodeId,
     Phase, ProcessSpec, Release, ReleaseId, RouteOptions, RouteRules, Seen, Spec, Standing, Strategy, Want,
 };
-use crate::table::{Choice, Guard, Options, Protocol, Route, SHARES, Sticky, Table, Target, inner_host};
+use crate::table::{
+    Archive, Choice, Guard, Options, Protocol, Route, SHARES, Sticky, Table, Target, inner_host,
+};
 use crate::tables::Tables;
 use crate::taken_back;
+use crate::{address, sockets};
 
 /// The table of `node`'s edge. Who asks after each change keeps [`Tables`].
 #[must_use]
@@ -72,6 +75,8 @@ pub(crate) fn routes_of(
         local: local.clone(),
         ..Route::default()
     };
+    let archives = archives(environment, release, &guards);
+    let incoming = sockets::incoming(state, environment);
     let by_host = alike.into_iter().map(|((path_prefix, redirect, own), hosts)| Route {
         environment: environment.id,
         hosts: hosts.into_iter().collect(),
@@ -84,8 +89,23 @@ pub(crate) fn routes_of(
         hsts: rules.hsts,
         options: guards.restrict(options.clone(), &own),
         guards: own,
+        archives: archives.clone(),
+        incoming,
     });
     [by_name].into_iter().chain(by_host).collect()
+}
+
+/// The archives that every admitted visitor may read: files that were behind a password or allowlist stay behind one.
+fn archives(environment: &Environment, ruling: Option<&Release>, guards: &Guards<'_>) -> Vec<Archive> {
+    if ruling.is_some_and(|release| !release.spec.assets.archive) {
+        return Vec::new();
+    }
+    let allowed = environment.archives.iter().rev().filter(|(_, archive)| guards.protect(archive));
+    allowed
+        .filter_map(|(release, archive)| {
+            Some(Archive { release: *release, digest: archive.stored()?.artifact.digest.clone() })
+        })
+        .collect()
 }
 
 /// Whether a name could be asked for by HTTPS only because somebody else's certificate happens to cover it. `anothers`: those
@@ -329,6 +349,7 @@ fn local(
                 endpoint: i.endpoint.clone()?,
                 protocol: *protocol,
                 draining: !full,
+                closing: sockets::closing(state, i),
             })
         })
         .collect()

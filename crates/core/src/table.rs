@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 pub use self::by_environment::{ByEnvironment, OfEnvironment};
 pub use crate::model::Protocol;
 use crate::model::{
-    Endpoint, EnvironmentId, Index, InstanceId, Maintenance, Measured, NodeId, ReleaseId, SharedMap,
+    Endpoint, EnvironmentId, Index, InstanceId, Maintenance, Measured, Millis, NodeId, ReleaseId, SharedMap,
 };
 
 /// Everything one node's edge needs.
@@ -128,6 +128,21 @@ pub struct Route {
     /// hold the strictest combination, for edges that do not know this field.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub guards: Vec<Guard>,
+    /// Asset archives to serve from when a release lacks a file, the newest release first.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub archives: Vec<Archive>,
+    /// The release that is replacing the others now. Long-lived connections go there, so they are closed only once.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub incoming: Option<ReleaseId>,
+}
+
+/// The asset archive of a release.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Archive {
+    /// Of which release.
+    pub release: ReleaseId,
+    /// Name of its file among the node's artifacts.
+    pub digest: String,
 }
 
 /// The password and allowlist of one release on a route.
@@ -212,6 +227,18 @@ pub struct Target {
     pub protocol: Protocol,
     /// Withdrawn: it only serves what others forward for its release while no other instance here can.
     pub draining: bool,
+    /// It is about to be stopped, and its WebSockets are to be closed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub closing: Option<Closing>,
+}
+
+/// When the WebSockets of a draining instance are closed, counted from the start of the drain.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Closing {
+    /// They are spread over this time.
+    pub spread: Millis,
+    /// Those that were opened just before may stay longer, but not beyond this.
+    pub latest: Millis,
 }
 
 /// The edge of another node.

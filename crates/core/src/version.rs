@@ -33,8 +33,11 @@ pub const CONDENSED: u16 = 12;
 /// disconnected, retired secrets leave previews, and a restart rebuilds an image whose build secrets have changed.
 pub const ISOLATION: u16 = 13;
 
+/// Assets are archived, and edges report 4xx responses, missed assets and closed WebSockets.
+pub const ASSETS: u16 = 14;
+
 /// The newest log format of each program, by major and minor version. A test requires a row for this program.
-const PROGRAMS: [((u32, u32), u16); 8] = [
+const PROGRAMS: [((u32, u32), u16); 9] = [
     ((0, 1), FIRST),
     ((0, 2), LIFECYCLE),
     ((0, 3), RECOVERY),
@@ -43,6 +46,7 @@ const PROGRAMS: [((u32, u32), u16); 8] = [
     ((0, 6), NETWORK),
     ((0, 7), CONDENSED),
     ((0, 8), ISOLATION),
+    ((0, 9), ASSETS),
 ];
 
 /// The newest log format that a program of this version understands, as far as this one knows.

@@ -79,6 +79,8 @@ fn told_by(
         What::Accepted { .. }
         | What::Building { .. }
         | What::Built { .. }
+        | What::AssetsArchived { .. }
+        | What::AssetsPurged { .. }
         | What::Share { .. }
         | What::Paused { .. }
         | What::Resumed { .. }

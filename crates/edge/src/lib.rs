@@ -11,6 +11,7 @@
 //! an instance and counting the request happen without a pause on that one thread; once a worker
 //! has acknowledged a table, none of its requests can choose by an older one.
 
+mod assets;
 mod client;
 mod http1;
 mod names;

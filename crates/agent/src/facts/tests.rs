@@ -47,6 +47,7 @@ fn told(assigned: &Assignment, local: Option<Local>, edge: &EdgeReport) -> Vec<F
         stored: &none,
         known_stored: &none,
         builds: Vec::new(),
+        archives: Vec::new(),
         pasts: &BTreeMap::new(),
         node: None,
     })
@@ -140,6 +141,7 @@ fn what_has_left_no_trace_is_told_only_when_that_is_certain() {
             stored: &none,
             known_stored: &none,
             builds: Vec::new(),
+            archives: Vec::new(),
             pasts: &BTreeMap::new(),
             node: None,
         };
@@ -197,6 +199,7 @@ fn tables_artifacts_and_traffic_are_told_when_asked_for() {
         stored: &[digest("a"), digest("b")].into(),
         known_stored: &[digest("b"), digest("c")].into(),
         builds: Vec::new(),
+        archives: Vec::new(),
         pasts: &[(DeploymentId(7), Past::default())].into(),
         node: None,
     };
@@ -253,6 +256,7 @@ fn an_image_is_told_after_where_it_is_stored() {
         stored: &[digest("a")].into(),
         known_stored: &BTreeSet::new(),
         builds: vec![(DeploymentId(3), built.clone())],
+        archives: Vec::new(),
         pasts: &BTreeMap::new(),
         node: Some(NodeFacts::default()),
     };

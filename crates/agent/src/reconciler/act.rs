@@ -118,7 +118,8 @@ impl Reconciler {
     fn stop(&mut self, id: InstanceId, now: Instant) {
         let work = self.assigned.instances.get(&id);
         let Some(local) = self.locals.get_mut(&id) else { return };
-        if local.not_before.is_some_and(|at| now < at) {
+        let is_delayed = local.over.is_none() && self.archives.delays_stop(id, now);
+        if is_delayed || local.not_before.is_some_and(|at| now < at) {
             return;
         }
         if let (None, Some(work)) = (local.cut, work) {

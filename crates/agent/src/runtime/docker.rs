@@ -6,6 +6,7 @@
 //! not to blame. What an image is made from, and how it came here, is not known here.
 
 mod alive;
+mod assets;
 mod check;
 mod container;
 mod create;
@@ -57,7 +58,7 @@ use self::secrets::SecretFiles;
 use self::volumes::Volumes;
 use self::watch::Watch;
 use super::exec::{Exec, Place};
-use super::{Condition, Found, Job, Running, Runtime, StartError};
+use super::{Asset, Condition, Found, Job, Running, Runtime, StartError};
 use crate::files;
 use crate::logs::{self, KeptLogs, LogLine, Until};
 use crate::sockets;
@@ -388,6 +389,10 @@ impl Runtime for DockerRuntime {
         let Ok(Some(container)) = self.look(instance).await else { return BTreeSet::new() };
         let Some((pid, address)) = container.process() else { return BTreeSet::new() };
         tokio::task::spawn_blocking(move || sockets::of_network(pid, address)).await.unwrap_or_default()
+    }
+
+    async fn assets(&self, instance: InstanceId, directory: Option<&str>) -> io::Result<Vec<Asset>> {
+        assets::list(&self.engine, &self.owner.container(instance), directory).await
     }
 
     async fn used(&self, instances: &[InstanceId]) -> BTreeMap<InstanceId, Usage> {

@@ -4,6 +4,7 @@
 //! written in the directory is all there is to know, so a new server finds everything again. A process is
 //! known by number and start time, and its group is signalled only while both match.
 
+mod assets;
 mod bundle;
 mod check;
 mod dir;
@@ -34,7 +35,7 @@ use self::bundle::Bundles;
 use self::dir::{InstanceDir, Look};
 use self::ports::Ports;
 use super::exec::{Exec, Place};
-use super::{Condition, Found, Job, Running, Runtime, StartError, instance_named};
+use super::{Asset, Condition, Found, Job, Running, Runtime, StartError, instance_named};
 use crate::confine::{self, Confinement};
 use crate::files;
 use crate::logs::{self, KeptLogs, LogLine, Until};
@@ -289,6 +290,13 @@ impl Runtime for ProcessRuntime {
         let Ok(Look::Running(started)) = self.dir(instance).look() else { return BTreeSet::new() };
         let looking = move || sockets::of_descendants(started.supervisor.pid);
         tokio::task::spawn_blocking(looking).await.unwrap_or_default()
+    }
+
+    async fn assets(&self, instance: InstanceId, directory: Option<&str>) -> io::Result<Vec<Asset>> {
+        let record = self.dir(instance).record()?.ok_or(io::ErrorKind::NotFound)?;
+        let (bundle, directory) =
+            (self.bundles.directory(&record.digest), directory.unwrap_or(".").to_owned());
+        tokio::task::spawn_blocking(move || assets::list(&bundle, &directory)).await?
     }
 
     async fn used(&self, instances: &[InstanceId]) -> BTreeMap<InstanceId, Usage> {

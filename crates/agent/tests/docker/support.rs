@@ -216,6 +216,7 @@ impl Place {
             settle: 300,
             stop_grace: 10_000,
             withdrawn_everywhere: false,
+            archive: None,
         };
         Job { work, node: NODE.to_string(), artifact: PathBuf::new(), dated: None }
     }

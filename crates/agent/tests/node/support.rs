@@ -129,6 +129,7 @@ impl Place {
             settle: 300,
             stop_grace: 1_000,
             withdrawn_everywhere: false,
+            archive: None,
         };
         Job { work, node: NODE.to_string(), artifact: file, dated: None }
     }

@@ -257,6 +257,10 @@ fn lifecycle(asked: &Lifecycle) -> Asked {
             let what = if processes.is_empty() { "all".to_owned() } else { processes.join(" ") };
             of_project("scale reset", project, format!("{}: {what}", place(project, environment)))
         }
+        Lifecycle::PurgeAssets { project, environment, release } => {
+            let what = release.map_or_else(|| "all releases".to_owned(), |release| release.to_string());
+            of_project("assets purge", project, format!("{}: {what}", place(project, environment)))
+        }
         Lifecycle::RunCommand { project, environment, instance, command } => {
             let beside = instance.map(|id| format!(", {id}")).unwrap_or_default();
             of_project("command run", project, format!("{}{beside}: {command}", place(project, environment)))

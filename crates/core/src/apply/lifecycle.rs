@@ -19,6 +19,9 @@ impl Change<'_> {
             Lifecycle::Unscale { project, environment, processes } => {
                 self.unscale(project, environment, processes)
             }
+            Lifecycle::PurgeAssets { project, environment, release } => {
+                self.purge_assets(project, environment, *release)
+            }
             Lifecycle::RunCommand { project, environment, .. } => {
                 self.existing(project, environment)?;
                 done()

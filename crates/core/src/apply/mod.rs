@@ -5,6 +5,7 @@
 
 mod access;
 mod anew;
+mod archives;
 mod audit;
 mod authority;
 mod backups;

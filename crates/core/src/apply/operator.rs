@@ -43,6 +43,7 @@ impl Change<'_> {
         self.state.last.environment += 1;
         let id = EnvironmentId(self.state.last.environment);
         let environment = Environment {
+            archives: BTreeMap::new(),
             id,
             project,
             name: name.to_owned(),

@@ -56,6 +56,7 @@ impl Change<'_> {
             Action::End { deployment, phase } => self.end(*deployment, *phase),
             Action::Sleep { environment } => self.fall_asleep(*environment),
             Action::Expire { environment } => self.expire(*environment),
+            Action::ExpireArchive { environment, release } => self.expire_archive(*environment, *release),
             Action::Forget { environment } => self.forget_environment(*environment),
         }
     }
@@ -471,12 +472,12 @@ impl Change<'_> {
             environment.current = Some(to);
         }
         self.forgive(environment);
+        self.retire_archives(environment);
         self.emit(Some(id), Some(environment), What::Ended { phase, errors });
     }
 }
 
 /// Failed requests while the deployment was live, where any traffic is known.
 fn errors(deployment: &Deployment) -> Option<u64> {
-    let total = deployment.counted.total().traffic;
-    deployment.counted.is_known().then(|| total.app_errors.saturating_add(total.failed()))
+    deployment.counted.is_known().then(|| deployment.counted.total().traffic.errors())
 }

@@ -99,6 +99,7 @@ impl Change<'_> {
                 if *stored { known.insert(digest.clone()) } else { known.remove(digest) }
             }
             Observation::Built { deployment, image } => self.built(node, *deployment, image),
+            Observation::Archived { instance, collected } => self.archived(node, *instance, collected),
             Observation::NotBuilt { deployment, why, log_tail } => {
                 let found = self.state.deployments.get_mut(deployment);
                 let Some(found) = found.filter(|d| builds(d, node) && d.not_built.is_none()) else {
@@ -259,6 +260,7 @@ impl Change<'_> {
         let Some(instance) = self.state.instances.get(&id) else { return };
         let (environment, release) = (instance.environment, instance.release);
         self.emit_live(environment, What::Healthy { instance: id, node, attempts });
+        self.request_archive(id);
         let rules = self.state.releases.get(&release).map_or(0, |r| r.spec.deploy.deadline);
         let deadline = self.state.clock.saturating_add(rules);
         let live = self.state.live_mut(environment);

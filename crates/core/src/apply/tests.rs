@@ -13,6 +13,7 @@ use crate::tables::Tables;
 
 mod access;
 mod anew;
+mod archives;
 mod audit;
 mod commits;
 mod containers;

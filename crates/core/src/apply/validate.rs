@@ -68,6 +68,7 @@ pub(super) fn spec(spec: &Spec, version: u16) -> Result<(), Rejection> {
             .map_err(|(key, why)| invalid(format!("process {process:?}: {key}: {why}")))?;
     }
     containers::check_files(&spec.files).map_err(invalid)?;
+    crate::assets::check(&spec.assets).map_err(|why| invalid(format!("assets: {why}")))?;
     links::check(spec).map_err(|why| invalid(format!("network: {why}")))?;
     if let Some(bad) = spec.secrets.iter().find(|name| !is_secret(name)) {
         return Err(secret_name(bad));

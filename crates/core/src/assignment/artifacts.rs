@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::ArtifactWork;
 use crate::kept::{Kept, artifact};
 use crate::model::{
-    ClusterState, Deployment, EnvironmentId, Instance, NodeId, NodeStatus, Phase, RELEASE_PROCESS, Release,
-    ReleaseId,
+    Artifact, ClusterState, Deployment, EnvironmentId, Instance, NodeId, NodeStatus, Phase, RELEASE_PROCESS,
+    Release, ReleaseId,
 };
 use crate::retention::is_keeper;
 
@@ -16,6 +16,10 @@ pub(super) struct Storing {
     kept: Kept,
     /// The nodes, and whether each is being emptied.
     nodes: Vec<(NodeId, NodeStatus, bool)>,
+    /// The asset archives of each environment, which every node stores.
+    archives: BTreeMap<EnvironmentId, BTreeSet<Artifact>>,
+    /// The same by digest. Environments can have identical archives.
+    archived: BTreeMap<String, BTreeMap<EnvironmentId, Artifact>>,
 }
 
 impl Storing {
@@ -28,14 +32,18 @@ impl Storing {
         changed: Option<&BTreeSet<EnvironmentId>>,
     ) {
         let nodes = state.nodes.values().map(|n| (n.id, n.status, n.draining)).collect();
-        let before = std::mem::replace(self, Self { kept: state.kept(), nodes });
+        let same_nodes = std::mem::replace(&mut self.nodes, nodes) == self.nodes;
+        let before = std::mem::replace(&mut self.kept, state.kept());
+        let archives = self.note_archives(state, changed);
         let kept = &self.kept;
         let mut digests = BTreeSet::new();
-        if let Some(changed) = changed.filter(|_| before.nodes == self.nodes) {
-            digests.extend(kept.unlike(&before.kept));
+        if let Some(changed) = changed.filter(|_| same_nodes) {
+            digests.extend(archives.iter().map(String::as_str));
+            digests.extend(kept.unlike(&before));
             digests.extend(changed.iter().flat_map(|id| kept.needed_by(*id)));
         } else {
             wanted.clear();
+            digests.extend(self.archived.keys().map(String::as_str));
             // Others copy it where it is missing, and nobody but its holders does where it is not.
             let own = state.nodes.get(&node).into_iter().flat_map(|n| n.artifacts.iter());
             digests.extend(own.map(String::as_str).chain(kept.few()));
@@ -44,11 +52,41 @@ impl Storing {
             digests.extend(used.filter_map(|id| artifact(state.releases.get(&id)?)).map(|a| &*a.digest));
         }
         for digest in digests {
-            match work(state, node, kept, digest) {
+            let archive =
+                || self.archived.get(digest)?.values().next().map(|file| copy(kept, node, file, None));
+            match work(state, node, kept, digest).or_else(archive) {
                 Some(work) => _ = wanted.insert(digest.to_owned(), work),
                 None => _ = wanted.remove(digest),
             }
         }
+    }
+
+    /// Returns the digests of archives that were added or removed.
+    fn note_archives(
+        &mut self,
+        state: &ClusterState,
+        changed: Option<&BTreeSet<EnvironmentId>>,
+    ) -> Vec<String> {
+        let all = || state.environments.keys().chain(self.archives.keys()).copied().collect();
+        let mut digests = Vec::new();
+        for id in changed.cloned().unwrap_or_else(all) {
+            let archives = state.environments.get(&id).into_iter().flat_map(|e| e.archives.values());
+            let now: BTreeSet<_> = archives.filter_map(|a| Some(a.stored()?.artifact.clone())).collect();
+            let before = self.archives.remove(&id).unwrap_or_default();
+            for file in before.symmetric_difference(&now) {
+                let users = self.archived.entry(file.digest.clone()).or_default();
+                if users.remove(&id).is_none() {
+                    users.insert(id, file.clone());
+                } else if users.is_empty() {
+                    self.archived.remove(&file.digest);
+                }
+                digests.push(file.digest.clone());
+            }
+            if !now.is_empty() {
+                self.archives.insert(id, now);
+            }
+        }
+        digests
     }
 }
 
@@ -56,17 +94,23 @@ impl Storing {
 fn work(state: &ClusterState, node: NodeId, kept: &Kept, digest: &str) -> Option<ArtifactWork> {
     let releases = || kept.needing(digest).rev().filter_map(|id| state.releases.get(&id));
     let artifact = artifact(releases().next()?)?;
-    let mut holders = kept.holders(digest);
+    let holders = kept.holders(digest);
     let next = releases().find_map(|release| next(state, node, release));
     if next.is_none() && !is_keeper(state, &holders, node) && !releases().any(|r| is_used(state, node, r)) {
         return None;
     }
+    Some(copy(kept, node, artifact, next))
+}
+
+/// How a node gets its copy of an artifact.
+fn copy(kept: &Kept, node: NodeId, artifact: &Artifact, next: Option<ReleaseId>) -> ArtifactWork {
+    let mut holders = kept.holders(&artifact.digest);
     let reported = holders.contains(&node);
     holders.retain(|id| *id != node);
     // Nodes that need it at the same time begin with different ones.
     let first = usize::try_from(node.0).unwrap_or_default() % holders.len().max(1);
     holders.rotate_left(first);
-    Some(ArtifactWork { artifact: artifact.clone(), holders, reported, next })
+    ArtifactWork { artifact: artifact.clone(), holders, reported, next }
 }
 
 /// Whether a release runs on a node, or is built there.

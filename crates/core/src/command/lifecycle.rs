@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
-use crate::model::InstanceId;
+use crate::model::{InstanceId, ReleaseId};
 
 /// Stops, starts or removes what there is.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -39,6 +39,15 @@ pub enum Lifecycle {
         environment: String,
         /// Of which processes; of all where empty.
         processes: BTreeSet<String>,
+    },
+    /// Deletes archived assets.
+    PurgeAssets {
+        /// Name of the project.
+        project: String,
+        /// Name of the environment.
+        environment: String,
+        /// Of which release; of all where `None`.
+        release: Option<ReleaseId>,
     },
     /// Somebody runs a command in an environment. It changes nothing here, and is written down for the audit log.
     RunCommand {

@@ -3,8 +3,18 @@
 use serde::{Deserialize, Serialize};
 
 use crate::model::{
-    Artifact, DeploymentId, Endpoint, EnvironmentId, Exit, Index, InstanceId, Measured, NodeFacts, Past, Seen,
+    Artifact, DeploymentId, Endpoint, EnvironmentId, Exit, Index, InstanceId, Measured, NodeFacts, Past,
+    Seen, StoredArchive,
 };
+
+/// The result of collecting the assets of a release.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Collected {
+    /// The archive, which the node stores. `None` if there are no assets.
+    pub stored: Option<StoredArchive>,
+    /// Why some or all assets are missing from it, for a person.
+    pub problem: Option<String>,
+}
 
 /// One thing a node has seen.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -74,6 +84,13 @@ pub enum Observation {
         why: String,
         /// The last lines of the build log, at most 20.
         log_tail: Vec<String>,
+    },
+    /// This node has collected the assets of a release.
+    Archived {
+        /// From which instance.
+        instance: InstanceId,
+        /// The result.
+        collected: Collected,
     },
     /// What this node is now.
     Facts(NodeFacts),

@@ -59,7 +59,7 @@ impl Scene {
     fn seconds(&mut self, n: u64, new: &Counts, old: &Counts) -> Option<u64> {
         (1..=n).find(|_| {
             self.second(new, old);
-            matches!(self.found().verdict, Verdict::Failing | Verdict::Slow)
+            matches!(self.found().verdict, Verdict::Failing | Verdict::Slow | Verdict::NotFound)
         })
     }
 
@@ -85,6 +85,25 @@ fn ten_times_the_errors_are_found_and_three_times_are_not() {
     let mut scene = Scene::after(counts(10_000, 200, 5));
     assert_eq!(scene.seconds(600, &counts(50, 3, 5), &counts(50, 1, 5)), None);
     assert_eq!(scene.found().verdict, Verdict::Fine);
+}
+
+#[test]
+fn lost_pages_roll_a_deployment_back_unless_they_are_few_allowed_or_the_point_of_a_rollback() {
+    let losing = |regressed| Counts { regressed, client_errors: 20, ..counts(20, 0, 5) };
+    let scene = || Scene::after(counts(10_000, 0, 5));
+    let mut broken = scene();
+    assert!(broken.seconds(10, &losing(10), &nothing()).is_some());
+    let sentence = broken.found().sentence();
+    assert!(sentence.starts_with("50% of requests (") && sentence.contains("not_found_limit"), "{sentence}");
+
+    assert_eq!(scene().seconds(600, &losing(0), &nothing()), None, "scanners");
+    assert_eq!(scene().seconds(600, &losing(4), &nothing()), None);
+    let mut allowed = scene();
+    allowed.rules.not_found_limit = 1_000_000;
+    assert_eq!(allowed.seconds(60, &losing(20), &nothing()), None);
+    let mut rollback = scene();
+    rollback.deployment.kind = Kind::Rollback { to: DeploymentId(0) };
+    assert_eq!(rollback.seconds(60, &losing(20), &nothing()), None);
 }
 
 #[test]

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
+use super::archive::Archive;
 use super::artifact::{Artifact, RuntimeKind, Source};
 use super::audit::Audit;
 use super::authority::Authorities;
@@ -181,6 +182,9 @@ pub struct Environment {
     /// What it shows, where it is a preview.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub preview: Option<Preview>,
+    /// The asset archives of its current and recent releases.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub archives: BTreeMap<ReleaseId, Archive>,
 }
 
 /// What an environment can be moved to; how it runs never changes.

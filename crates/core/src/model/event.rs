@@ -86,6 +86,24 @@ pub enum What {
         /// Its stored size in bytes.
         bytes: u64,
     },
+    /// The assets of a release were collected.
+    AssetsArchived {
+        /// Of which release.
+        release: ReleaseId,
+        /// How many.
+        files: u64,
+        /// Size of the archive.
+        bytes: u64,
+        /// Why some or all are missing.
+        problem: Option<String>,
+    },
+    /// Archived assets were deleted.
+    AssetsPurged {
+        /// Of which releases.
+        releases: Vec<ReleaseId>,
+        /// Who asked.
+        by: String,
+    },
     /// The release command was asked for.
     ReleaseStarted {
         /// The instance that runs it.
@@ -233,7 +251,7 @@ pub enum What {
     Ended {
         /// How.
         phase: Phase,
-        /// Requests that failed between client and application, where traffic is known.
+        /// See [`Traffic::errors`](super::Traffic::errors); `None` where no traffic is known.
         errors: Option<u64>,
     },
     /// The number of wanted instances changed.

@@ -8,6 +8,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::id::Millis;
+use super::traffic::is_zero;
 
 /// So long is what is looked at as one: the time between two reports of an edge.
 const SECOND: Millis = 1_000;
@@ -77,6 +78,9 @@ pub struct Second {
     pub failing: Pair,
     /// Answers that took too long.
     pub slow: Pair,
+    /// Responses 404 of the new release on paths that another release had just served.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub regressed: u64,
 }
 
 /// How much more often than allowed something happened to the new release, and what was seen while it did.
@@ -91,6 +95,10 @@ pub struct Score {
 }
 
 impl Score {
+    fn is_clear(&self) -> bool {
+        self.points == 0
+    }
+
     fn add(&mut self, at: Millis, pair: Pair, allowed: u64) {
         let given = u128::from(self.points) + u128::from(pair.new.count) * 1_000;
         let taken = u128::from(pair.new.of) * u128::from(allowed) / 1_000;
@@ -121,6 +129,9 @@ pub struct Evidence {
     pub failing: Score,
     /// Of slow answers.
     pub slow: Score,
+    /// See [`Second::regressed`].
+    #[serde(default, skip_serializing_if = "Score::is_clear")]
+    pub regressed: Score,
 }
 
 /// How often something may happen to the new release, in millionths; `None`: as often as it likes.
@@ -130,11 +141,13 @@ pub struct Allowed {
     pub failing: Option<u64>,
     /// Answers that take too long.
     pub slow: Option<u64>,
+    /// See [`Second::regressed`].
+    pub regressed: Option<u64>,
 }
 
 impl Evidence {
     /// Notes what one node saw just now.
-    pub(crate) fn note(&mut self, now: Millis, failing: Pair, slow: Pair) {
+    pub(crate) fn note(&mut self, now: Millis, failing: Pair, slow: Pair, regressed: u64) {
         let at = now - now % SECOND;
         if self.seconds.last().is_none_or(|last| last.at < at) {
             self.seconds.push(Second { at, ..Second::default() });
@@ -142,6 +155,7 @@ impl Evidence {
         if let Some(last) = self.seconds.last_mut() {
             last.failing.add(failing);
             last.slow.add(slow);
+            last.regressed = last.regressed.saturating_add(regressed);
         }
     }
 
@@ -149,7 +163,10 @@ impl Evidence {
     pub(crate) fn settle(&mut self, now: Millis, allowed: Allowed) {
         let known = self.seconds.iter().take_while(|second| is_known(second, now)).count();
         for second in self.seconds.drain(..known) {
+            let regressed =
+                Pair { new: Share { count: second.regressed, ..second.failing.new }, ..Pair::default() };
             for (score, pair, allowed) in [
+                (&mut self.regressed, regressed, allowed.regressed),
                 (&mut self.failing, second.failing, allowed.failing),
                 (&mut self.slow, second.slow, allowed.slow),
             ] {
@@ -157,6 +174,10 @@ impl Evidence {
                     Some(allowed) => score.add(second.at, pair, allowed),
                     None => *score = Score::default(),
                 }
+            }
+            if self.regressed.is_clear() {
+                // A clear score is not stored, and must equal the one that a snapshot restores.
+                self.regressed = Score::default();
             }
         }
     }

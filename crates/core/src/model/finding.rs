@@ -20,6 +20,8 @@ pub enum Verdict {
     Failing,
     /// More answers take too long than allowed.
     Slow,
+    /// More requests than allowed get 404 on paths that the previous release served.
+    NotFound,
 }
 
 /// What was found about a release by its requests.
@@ -83,6 +85,10 @@ impl Finding {
                     self.before()
                 )
             }
+            Verdict::NotFound => format!(
+                "{} of requests ({count} of {of}{within}) got 404 on paths that the previous release served, the limit is {limit}; if that is intended, set not_found_limit = \"100%\" in [rollback]",
+                percent(self.new.rate().min(MILLION))
+            ),
             Verdict::Slow => {
                 let slower = text::duration(self.slower_than.unwrap_or_default());
                 format!(

@@ -1,5 +1,6 @@
 //! The nouns: what a cluster consists of.
 
+mod archive;
 mod artifact;
 mod audit;
 mod authority;
@@ -32,6 +33,7 @@ mod spec;
 mod tls;
 mod traffic;
 
+pub use archive::{Archive, ArchiveContent, AssetRules, StoredArchive};
 pub use artifact::{Artifact, Form, RuntimeKind, Source};
 pub use audit::{Audit, AuditEntry, AuditKind, AuditOutcome};
 pub use authority::{Authorities, Authority};

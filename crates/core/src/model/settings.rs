@@ -11,6 +11,7 @@ use super::artifact::Source;
 use super::cluster::Release;
 use super::id::Millis;
 use super::spec::{CanaryStep, Spec, Strategy, Variables};
+use crate::assets::KEEP_MAX;
 use crate::written::{self, Misfit};
 use field::Field;
 
@@ -130,6 +131,9 @@ settings! {
     CrashLimit "rollback.crash_limit" Number [1, ANY] rollback.crash_limit "So many exits of instances that were healthy take a release back.";
     Keep "rollback.keep" Number [1, ANY] rollback.keep "Of so many succeeded deployments everything stays stored for a way back.";
     Warm "rollback.warm" Flag rollback.warm "Whether the old instances stay until watching ends, for a return at once.";
+    NotFoundLimit "rollback.not_found_limit" Percent rollback.not_found_limit "The share of requests that may get 404 on paths that the previous release served; 100% turns the rule off.";
+    ArchiveAssets "assets.archive" Flag assets.archive "Whether content-hashed files are still served after their release is gone.";
+    KeepAssets "assets.keep" Duration [1, KEEP_MAX] assets.keep "How long content-hashed files are served after their release is gone.";
 }
 
 impl Setting {

@@ -7,6 +7,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
+use super::archive::AssetRules;
 use super::commit::Commit;
 use super::container::{ContainerOptions, GivenFiles};
 use super::id::Millis;
@@ -71,6 +72,9 @@ pub struct Spec {
     /// Which projects it reaches, and which reach it.
     #[serde(default, skip_serializing_if = "NetworkRules::is_none")]
     pub network: NetworkRules,
+    /// Which of its files outlive it.
+    #[serde(default, skip_serializing_if = "AssetRules::is_default")]
+    pub assets: AssetRules,
 }
 
 /// One process of a release, for example `web`.
@@ -328,6 +332,16 @@ pub struct RollbackRules {
     pub min_requests: u64,
     /// The instances of the release before stay until watching ends, for a return at once.
     pub warm: bool,
+    /// The share of requests that may get 404 on paths that the previous release served, in millionths; a million: all.
+    #[serde(skip_serializing_if = "is_default_not_found_limit")]
+    pub not_found_limit: u64,
+}
+
+const NOT_FOUND_LIMIT: u64 = 250_000;
+
+/// Older log formats do not have the field.
+fn is_default_not_found_limit(limit: &u64) -> bool {
+    *limit == NOT_FOUND_LIMIT
 }
 
 impl Default for RollbackRules {
@@ -341,6 +355,7 @@ impl Default for RollbackRules {
             latency_floor: 1_000,
             min_requests: 20,
             warm: false,
+            not_found_limit: NOT_FOUND_LIMIT,
         }
     }
 }

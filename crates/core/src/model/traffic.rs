@@ -24,6 +24,20 @@ pub struct Traffic {
     pub cut: u64,
     /// Answered by the edge, because there was no instance to ask.
     pub shed: u64,
+    /// Assets that the chosen release did not have, served from an archive or by another release.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub assets_recovered: u64,
+    /// Assets that a page needed and no release had.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub assets_missed: u64,
+    /// The part of [`Counts::regressed`] that is not for assets.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub pages_missed: u64,
+}
+
+/// Counters that older log formats do not have are left out while they are 0.
+pub(super) fn is_zero(count: &u64) -> bool {
+    *count == 0
 }
 
 impl Traffic {
@@ -31,6 +45,14 @@ impl Traffic {
     #[must_use]
     pub fn failed(self) -> u64 {
         self.reset.saturating_add(self.by_platform())
+    }
+
+    /// Every request that went wrong for a visitor. "Zero errors" means that this is 0.
+    #[must_use]
+    pub fn errors(self) -> u64 {
+        [self.app_errors, self.assets_missed, self.pages_missed]
+            .into_iter()
+            .fold(self.failed(), u64::saturating_add)
     }
 
     /// What failed though the application did nothing wrong: the number that must be 0.
@@ -58,6 +80,9 @@ impl Traffic {
             reset: op(self.reset, other.reset),
             cut: op(self.cut, other.cut),
             shed: op(self.shed, other.shed),
+            assets_recovered: op(self.assets_recovered, other.assets_recovered),
+            assets_missed: op(self.assets_missed, other.assets_missed),
+            pages_missed: op(self.pages_missed, other.pages_missed),
         }
     }
 }
@@ -137,6 +162,16 @@ pub struct Counts {
     pub aborted: u64,
     /// How long answers took to begin. For who left, how long it had waited.
     pub times: Times,
+    /// Responses with a status of 400 to 499, including those that an archive then replaced.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub client_errors: u64,
+    /// Responses 404 on paths that another release had just served. The edge of the client counts them, whichever node
+    /// responded.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub regressed: u64,
+    /// WebSockets that the edge closed because their instance was draining.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub sockets_closed: u64,
 }
 
 impl Counts {
@@ -177,6 +212,9 @@ impl Counts {
             reset: op(self.reset, other.reset),
             aborted: op(self.aborted, other.aborted),
             times,
+            client_errors: op(self.client_errors, other.client_errors),
+            regressed: op(self.regressed, other.regressed),
+            sockets_closed: op(self.sockets_closed, other.sockets_closed),
         }
     }
 }
@@ -214,6 +252,22 @@ impl Measured {
     pub fn of(&self, releases: &BTreeSet<ReleaseId>) -> Self {
         let counts = self.releases.iter().filter(|(id, _)| releases.contains(id));
         Self { traffic: self.traffic, releases: counts.map(|(id, counts)| (*id, counts.clone())).collect() }
+    }
+
+    /// Without the counters that a log format does not have.
+    #[must_use]
+    pub fn in_format(mut self, format: u16) -> Self {
+        if format < crate::version::ASSETS {
+            self.traffic = Traffic { assets_recovered: 0, assets_missed: 0, pages_missed: 0, ..self.traffic };
+            let older = |counts: &Counts| Counts {
+                client_errors: 0,
+                regressed: 0,
+                sockets_closed: 0,
+                ..counts.clone()
+            };
+            self.releases = self.releases.iter().map(|(id, counts)| (*id, older(counts))).collect();
+        }
+        self
     }
 
     /// Whether it cannot be a later count of what `earlier` counted: the edge has started anew.

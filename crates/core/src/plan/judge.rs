@@ -62,7 +62,7 @@ pub(super) fn judge(state: &ClusterState, live: &Deployment, now: Millis) -> Opt
         });
     }
     let found = finding(live, &release.spec.rollback, now);
-    if matches!(found.verdict, Verdict::Failing | Verdict::Slow) {
+    if matches!(found.verdict, Verdict::Failing | Verdict::Slow | Verdict::NotFound) {
         return Some(Cause::Traffic { finding: found });
     }
     let is_late = || deadline(state, live).is_some_and(|deadline| now >= deadline);

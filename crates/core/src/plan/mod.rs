@@ -59,7 +59,7 @@ pub fn plan(state: &ClusterState, now: Millis) -> Plan {
         plan.own = plan.actions.len();
         match outlook {
             Outlook::Anything => look(state, environment, now, &mut plan),
-            Outlook::Ageing => previews::look(state, environment, now, &mut plan),
+            Outlook::Ageing => age(state, environment, now, &mut plan),
         }
     }
     if cfg!(debug_assertions) {
@@ -67,7 +67,7 @@ pub fn plan(state: &ClusterState, now: Millis) -> Plan {
             let (mut whole, mut planned) = (Plan::default(), Plan::default());
             match busy.environments().get(&environment.id) {
                 Some(Outlook::Anything) => continue,
-                Some(Outlook::Ageing) => previews::look(state, environment, now, &mut planned),
+                Some(Outlook::Ageing) => age(state, environment, now, &mut planned),
                 None => {}
             }
             look(state, environment, now, &mut whole);
@@ -86,7 +86,7 @@ fn look(state: &ClusterState, environment: &Environment, now: Millis, plan: &mut
         plan.actions.push(previews::farewell(state, environment).unwrap_or_else(forget));
         return;
     }
-    previews::look(state, environment, now, plan);
+    age(state, environment, now, plan);
     finish(state, environment, now, plan);
     match state.live(environment.id) {
         Some(live) => match takeover::takeover(state, live, now) {
@@ -97,6 +97,16 @@ fn look(state: &ClusterState, environment: &Environment, now: Millis, plan: &mut
             Some(next) => plan.actions.push(Action::Begin { deployment: next.id }),
             None => settle(state, environment, now, plan),
         },
+    }
+}
+
+/// Adds what follows from the passing of time alone.
+fn age(state: &ClusterState, environment: &Environment, now: Millis, plan: &mut Plan) {
+    previews::look(state, environment, now, plan);
+    for (release, archive) in &environment.archives {
+        if archive.expires_at.is_some_and(|at| plan.due(now, at)) {
+            plan.actions.push(Action::ExpireArchive { environment: environment.id, release: *release });
+        }
     }
 }
 

@@ -19,7 +19,7 @@ struct Nodes {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Outlook {
     Anything,
-    /// It is a preview at rest, which may fall asleep or expire.
+    /// It is at rest, but is a preview that may fall asleep or expire, or has asset archives that expire.
     Ageing,
 }
 
@@ -53,7 +53,7 @@ impl Busy {
         let mut environments = before.map(|before| before.environments).unwrap_or_default();
         for id in looked_at {
             let outlook = state.environments.get(&id).and_then(|e| match is_at_rest(state, e, &nodes) {
-                true => e.preview.as_ref().map(|_| Outlook::Ageing),
+                true => is_ageing(e).then_some(Outlook::Ageing),
                 false => Some(Outlook::Anything),
             });
             match outlook {
@@ -82,6 +82,10 @@ impl Nodes {
             && instance.admitted.is_some_and(|index| index <= self.served)
             && !self.draining.contains(&instance.node)
     }
+}
+
+fn is_ageing(environment: &Environment) -> bool {
+    environment.preview.is_some() || environment.archives.values().any(|archive| archive.expires_at.is_some())
 }
 
 /// Whether exactly the wanted instances of the current release serve everywhere, and nothing else is under way. Where that

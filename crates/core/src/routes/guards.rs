@@ -6,7 +6,7 @@ use sha2::{Digest, Sha256};
 
 use super::{Added, hosts_with};
 use crate::host;
-use crate::model::{ClusterState, Environment, Release, ReleaseId};
+use crate::model::{Archive, ClusterState, Environment, Release, ReleaseId};
 use crate::table::{Guard, Options, PREVIEW_LOGIN};
 
 /// An entry of an allowlist that no address matches. An empty list would admit everybody.
@@ -39,6 +39,15 @@ impl<'a> Guards<'a> {
         self.releases
             .iter()
             .any(|(r, _)| r.spec.routes.options.affinity && self.with_instances.contains(&r.id))
+    }
+
+    /// Whether each release is at least as protected as the release of an archive was.
+    pub(super) fn protect(&self, archive: &Archive) -> bool {
+        self.releases.iter().all(|(_, guard)| {
+            let is_narrower =
+                !guard.allow.is_empty() && guard.allow.iter().all(|n| archive.allow.contains(n));
+            (archive.allow.is_empty() || is_narrower) && (!archive.login || guard.login.is_some())
+        })
     }
 
     /// The guards of the route for a host and path prefix. Empty if all releases have the same rules.
@@ -85,7 +94,7 @@ impl<'a> Guards<'a> {
     }
 }
 
-fn guard(environment: &Environment, release: &Release) -> Guard {
+pub(crate) fn guard(environment: &Environment, release: &Release) -> Guard {
     let options = &release.spec.routes.options;
     // Without its variable there is no hash, and nobody is admitted.
     let hash = |name: &String| {

@@ -4,12 +4,12 @@
 
 #![deny(clippy::wildcard_enum_match_arm, clippy::match_wildcard_for_single_variants)]
 
-use super::{FIRST, LIFECYCLE, NETWORK, PREVIEWS, RECOVERY, SECRETS};
+use super::{ASSETS, FIRST, LIFECYCLE, NETWORK, PREVIEWS, RECOVERY, SECRETS};
 use crate::command::{
     Access, Action, Backups, CaRotation, Certify, Command, ENTRY_VERSION, Lifecycle, Notify, Observation,
     Repositories,
 };
-use crate::model::{Source, Spec, Topic};
+use crate::model::{Measured, RollbackRules, Setting, Source, Spec, Topic};
 
 pub(super) fn command(command: &Command) -> u16 {
     match command {
@@ -43,6 +43,11 @@ pub(super) fn command(command: &Command) -> u16 {
             | Backups::SaveNow { .. }
             | Backups::Tried { .. },
         ) => SECRETS,
+        Command::Lifecycle(Lifecycle::PurgeAssets { .. }) => ASSETS,
+        Command::SetSettings(change) => {
+            let new = [Setting::NotFoundLimit, Setting::ArchiveAssets, Setting::KeepAssets];
+            newest([(change.set.0.keys().chain(&change.unset).any(|setting| new.contains(setting)), ASSETS)])
+        }
         Command::SetRecoveryKey { .. } => RECOVERY,
         Command::RemoveCertificate { .. }
         | Command::Lifecycle(
@@ -84,7 +89,6 @@ pub(super) fn command(command: &Command) -> u16 {
         | Command::Resume { .. }
         | Command::Promote { .. }
         | Command::SetVariables { .. }
-        | Command::SetSettings(_)
         | Command::SetMaintenance { .. }
         | Command::RemoveDomain { .. }
         | Command::SetAcme { acme: None }
@@ -120,9 +124,10 @@ fn of_spec(spec: &Spec) -> u16 {
         secrets,
         files,
         network,
+        assets,
+        rollback,
         health: _,
         deploy: _,
-        rollback: _,
         variables: _,
         release: _,
         schema: _,
@@ -130,6 +135,10 @@ fn of_spec(spec: &Spec) -> u16 {
         placement: _,
     } = spec;
     newest([
+        (
+            !assets.is_default() || rollback.not_found_limit != RollbackRules::default().not_found_limit,
+            ASSETS,
+        ),
         (!network.is_none(), NETWORK),
         (processes.values().any(|process| !process.http && process.port.is_some()), NETWORK),
         (preview.is_some() || !files.is_empty(), PREVIEWS),
@@ -142,6 +151,7 @@ fn of_spec(spec: &Spec) -> u16 {
 fn action(action: &Action) -> u16 {
     match action {
         Action::Sleep { .. } | Action::Expire { .. } => PREVIEWS,
+        Action::ExpireArchive { .. } => ASSETS,
         Action::Forget { .. } => LIFECYCLE,
         Action::Begin { .. }
         | Action::Build { .. }
@@ -165,14 +175,19 @@ fn observation(observation: &Observation) -> u16 {
         Observation::Facts(facts) => newest([(facts.processors.is_some(), NETWORK)]),
         Observation::Built { image, .. } => newest([(image.processors().is_some(), NETWORK)]),
         Observation::Used { .. } => PREVIEWS,
+        Observation::Archived { .. } => ASSETS,
+        Observation::Traffic { measured, .. } => of_measured(measured),
+        Observation::Past { past, .. } => of_measured(&past.measured),
         Observation::Instance { .. }
         | Observation::Draining { .. }
         | Observation::Drained { .. }
         | Observation::Cut { .. }
         | Observation::Applied { .. }
         | Observation::Artifact { .. }
-        | Observation::NotBuilt { .. }
-        | Observation::Traffic { .. }
-        | Observation::Past { .. } => FIRST,
+        | Observation::NotBuilt { .. } => FIRST,
     }
+}
+
+fn of_measured(measured: &Measured) -> u16 {
+    newest([(*measured != measured.clone().in_format(FIRST), ASSETS)])
 }

@@ -1,13 +1,14 @@
 //! What is done for an application before an instance is asked: clients that are sent to another name, let in by their
 //! network or a password, and those that keep their instance.
 
-use http::header::{AUTHORIZATION, HeaderMap, HeaderName, HeaderValue, SET_COOKIE};
+use http::header::{AUTHORIZATION, HeaderMap, HeaderName, HeaderValue};
 use http::uri::PathAndQuery;
 use http::{Request, Uri};
 use temps_core::table::Options;
 
 use crate::client::answer::Why;
 use crate::client::connections::Client;
+use crate::client::cookies;
 use crate::client::requested_host::Asked;
 use crate::process::worker::Worker;
 use crate::routing::access::{self, Denial, Visitor};
@@ -102,7 +103,7 @@ impl Previewed {
     pub(crate) fn tell(self, headers: &mut HeaderMap) {
         headers.insert(ROBOTS, HeaderValue::from_static("noindex, nofollow"));
         if let Some(pass) = self.pass {
-            headers.append(SET_COOKIE, pass);
+            cookies::set(headers, pass);
         }
     }
 }

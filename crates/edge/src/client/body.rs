@@ -11,6 +11,7 @@ use bytes::Bytes;
 use http_body::{Body, Frame, SizeHint};
 use tracing::debug;
 
+use crate::assets::body::FileBody;
 use crate::client::broken_answer::Parting;
 use crate::client::connections::Active;
 use crate::client::headers::clean_trailers;
@@ -41,6 +42,7 @@ const FRAME: usize = 16 * 1024;
 enum Kind {
     Text(Bytes),
     Stream(Incoming),
+    File(Box<FileBody>),
 }
 
 /// What is owed when an answer ends.
@@ -106,6 +108,10 @@ impl Answer {
 
     pub(crate) fn text(text: Bytes, active: Option<Active>) -> Self {
         Self::new(Kind::Text(text), Owed::nothing_but(active))
+    }
+
+    pub(crate) fn file(file: FileBody, active: Active) -> Self {
+        Self::new(Kind::File(Box::new(file)), Owed::nothing_but(Some(active)))
     }
 
     pub(crate) fn stream(incoming: Incoming, owed: Owed) -> Self {
@@ -191,6 +197,12 @@ impl Body for Answer {
                 this.count(&text);
                 Poll::Ready(Some(Ok(Frame::data(text))))
             }
+            Kind::File(file) if file.left == 0 => Poll::Ready(None),
+            Kind::File(file) => {
+                let chunk = ready!(file.poll_chunk(cx))?;
+                this.count(&chunk);
+                Poll::Ready(Some(Ok(Frame::data(chunk))))
+            }
             Kind::Stream(incoming) => match ready!(Pin::new(&mut *incoming).poll_frame(cx)) {
                 Some(Ok(mut frame)) => {
                     if let Some(trailers) = frame.trailers_mut() {
@@ -221,6 +233,7 @@ impl Body for Answer {
     fn is_end_stream(&self) -> bool {
         match &self.kind {
             Kind::Text(text) => text.is_empty(),
+            Kind::File(file) => file.left == 0,
             Kind::Stream(incoming) => {
                 self.last.is_none() && self.parting.is_none() && incoming.is_end_stream()
             }
@@ -230,6 +243,7 @@ impl Body for Answer {
     fn size_hint(&self) -> SizeHint {
         match &self.kind {
             Kind::Text(text) => SizeHint::with_exact(text.len() as u64),
+            Kind::File(file) => SizeHint::with_exact(file.left),
             Kind::Stream(incoming) => incoming.size_hint(),
         }
     }
@@ -239,6 +253,7 @@ impl Drop for Answer {
     fn drop(&mut self) {
         let complete = match &self.kind {
             Kind::Text(_) => true,
+            Kind::File(file) => file.left == 0,
             // An answer without a body is never polled.
             Kind::Stream(incoming) => incoming.is_end_stream(),
         };

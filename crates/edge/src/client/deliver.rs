@@ -43,11 +43,12 @@ pub(crate) fn deliver(
     if response.status() == StatusCode::SWITCHING_PROTOCOLS {
         let protocol = response.headers().get(UPGRADE).filter(|protocol| asks_for(&call.headers, protocol));
         let (Some(client), Some(protocol)) = (call.upgrade, protocol.cloned()) else { return Err(active) };
+        let is_websocket = protocol.as_bytes().trim_ascii().eq_ignore_ascii_case(b"websocket");
         clean_response(response.headers_mut());
         response.headers_mut().insert(CONNECTION, HeaderValue::from_static("upgrade"));
         response.headers_mut().insert(UPGRADE, protocol);
         let upstream = hyper::upgrade::on(&mut response);
-        tunnel::open(worker, client, upstream, tunnel::Held { carrier, lease, record });
+        tunnel::open(worker, client, upstream, tunnel::Held { carrier, lease, record, is_websocket });
         return Ok(response.map(|_| Answer::text(bytes::Bytes::new(), Some(active))));
     }
     clean_response(response.headers_mut());

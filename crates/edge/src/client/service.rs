@@ -8,11 +8,12 @@ use std::convert::Infallible;
 use std::rc::Rc;
 use std::time::Duration;
 
-use http::header::{CONNECTION, HeaderValue};
+use http::header::{CONNECTION, CONTENT_LENGTH, HeaderMap, HeaderValue};
 use http::uri::PathAndQuery;
-use http::{Request, Response, StatusCode, Uri, Version};
-use temps_core::model::{InstanceId, NodeId, ReleaseId};
+use http::{Method, Request, Response, StatusCode, Uri, Version};
 
+use crate::assets::body::FileBody;
+use crate::assets::miss::{self, Miss, Recovery};
 use crate::client::admission;
 use crate::client::answer::{Why, fault_of};
 use crate::client::body::Answer;
@@ -20,27 +21,23 @@ use crate::client::compression;
 use crate::client::compression::Outgoing;
 use crate::client::connections::{Active, Client};
 use crate::client::deliver::{Delivery, deliver};
-use crate::client::headers::{ANSWERED_BY, FAILED, ONCE, clean_request, is_grpc};
+use crate::client::headers::{clean_request, is_grpc};
 use crate::client::health;
-use crate::client::log_entry::Record;
 use crate::client::maintenance;
 use crate::client::request_id::Ticket;
-use crate::client::requested_host::{Asked, Refusal};
+use crate::client::requested_host::Asked;
+use crate::client::search::{Found, Search};
 use crate::client::tls;
 use crate::client::unread_body::{discard, discard_request};
 use crate::http1::body::Incoming;
-use crate::process::counters::{Account, Fault};
+use crate::process::counters::Fault;
 use crate::process::worker::{Chosen, Worker};
 use crate::routing::access::Visitor;
 use crate::routing::affinity::Place;
-use crate::routing::pick::{Ask, Tried};
+use crate::routing::pick::Tried;
 use crate::routing::table::Route;
-use crate::routing::wait::Wait;
 use crate::upstream::call::Call;
 use crate::upstream::forwarded_headers::tell;
-use crate::upstream::instance::{self, Lease, Sent};
-use crate::upstream::peer_client::Reply;
-use crate::upstream::pool::Carrier;
 
 /// How long a request waits for a preview that has to start first.
 const AWAKE: Duration = Duration::from_secs(90);
@@ -66,14 +63,9 @@ pub(crate) async fn serve(
             Some(why) => discard_request(request, ticket.answer(&why, asked.title(), active)),
             None => {
                 let hsts = tls::hsts(&worker, &client, &asked, request.uri());
-                let place = Place::of(&worker, asked.name(), request.uri().path(), request.headers());
-                let known = place.map(|place| place.client);
                 let previewed = admission::Previewed::of(&worker, &client, &visitor, asked.name(), &request);
                 let mut response =
-                    respond(&worker, &client, &asked, (&ticket, &visitor, known), active, request).await;
-                if let Some(place) = place {
-                    place.tell(response.headers_mut());
-                }
+                    respond(&worker, &client, &asked, (&ticket, &visitor), active, request).await;
                 if let Some(previewed) = previewed {
                     previewed.tell(response.headers_mut());
                 }
@@ -109,7 +101,7 @@ async fn respond(
     worker: &Rc<Worker>,
     client: &Client,
     asked: &Asked,
-    (ticket, visitor, known): (&Ticket, &Visitor<'_>, Option<u64>),
+    (ticket, visitor): (&Ticket, &Visitor<'_>),
     active: Active,
     mut request: Request<Incoming>,
 ) -> Response<Answer> {
@@ -120,7 +112,9 @@ async fn respond(
     tell(&mut headers, client, &asked.host, &ticket.id);
     let uri = admission::inner(worker, visitor, asked.name(), &parts.uri, &mut headers);
     let mut call = Call::new(parts.method, &uri, headers, incoming, &wishes, upgrade);
-    call.client = known;
+    let place = Place::of(worker, asked.name(), &parts.uri, &call.headers);
+    call.client = place.map(|place| place.client);
+    call.is_logged = place.is_some();
     if let Some(record) = &ticket.record {
         record.sent_on(&mut call);
     }
@@ -132,8 +126,7 @@ async fn respond(
     let mut search = Search::default();
     let upload = call.upload.clone();
     let own_response = loop {
-        let who = (&call.headers, visitor, known);
-        let found = match worker.choose(asked.name(), parts.uri.path(), who, &mut search.tried) {
+        let found = match worker.choose(asked.name(), parts.uri.path(), (&call, visitor), &mut search.tried) {
             Chosen::Denied(denial) => break ticket.answer(&denial.into(), asked.title(), active),
             Chosen::NotReady => break search.give_up(Why::NotReady, asked, &call, ticket, active),
             Chosen::Unknown => break search.give_up(Why::Unknown, asked, &call, ticket, active),
@@ -163,7 +156,7 @@ async fn respond(
                 Box::pin(search.at_peer(worker, forward, &mut call)).await
             }
         };
-        let Some(found) = found else {
+        let Some(mut found) = found else {
             if search.over {
                 break search.give_up(Why::NoInstance(String::new()), asked, &call, ticket, active);
             }
@@ -176,6 +169,21 @@ async fn respond(
                 None => account.answered(found.response.status()),
             }
         }
+        let instance = place.and_then(|_| found.instance(worker));
+        match &account {
+            Some(account) if miss::is_miss(&call, &found.response) => {
+                let miss = Miss { worker, account, visitor, route: (asked.name(), parts.uri.path()) };
+                found = match Box::pin(miss.recover(&mut call, found)).await {
+                    Recovery::Upstream(found) => *found,
+                    Recovery::Archived(headers, body) => {
+                        ticket.record.iter().for_each(|record| search.note(&call, record));
+                        return archived(call.method(), headers, body, active);
+                    }
+                };
+            }
+            Some(account) => miss::note_served(worker, account, asked.name(), &call, &found),
+            None => {}
+        }
         if let Some(record) = &ticket.record {
             search.note(&call, record);
             found.note(worker, record);
@@ -183,8 +191,14 @@ async fn respond(
         let Found { response, carrier, lease, .. } = found;
         let record = ticket.record.clone();
         let delivery = Delivery { response, carrier, lease, account, record, active };
+        let cookies = place.map(|place| (place, call.is_read()));
         break match deliver(worker, call, delivery) {
-            Ok(response) => return response,
+            Ok(mut response) => {
+                if let Some((place, is_read)) = cookies {
+                    place.set_cookies(instance, is_read, response.headers_mut());
+                }
+                return response;
+            }
             Err(active) => {
                 if let Some(account) = &search.account {
                     account.broke(Fault::Reset);
@@ -196,156 +210,15 @@ async fn respond(
     discard(parts.version, upload, own_response)
 }
 
-/// The head of an application's answer.
-struct Found {
-    response: Response<Incoming>,
-    carrier: Option<Carrier>,
-    lease: Option<Lease>,
-    /// The other node whose edge gave it.
-    node: Option<NodeId>,
-}
-
-impl Found {
-    /// Notes who answered.
-    fn note(&self, worker: &Worker, record: &Record) {
-        let headers = self.response.headers();
-        record.note(|line| {
-            line.node = self.node.or_else(|| worker.node());
-            if let Some(lease) = &self.lease {
-                line.release = Some(lease.pool.instance.release);
-                line.instance = Some(lease.pool.instance.id);
-            } else if let Some(by) = headers.get(ANSWERED_BY).and_then(|by| by.to_str().ok()) {
-                let mut numbers = by.split(' ').map(|number| number.parse::<u64>().ok());
-                line.release = numbers.next().flatten().map(ReleaseId);
-                line.instance = numbers.next().flatten().map(InstanceId);
-                let there = numbers.next().flatten().and_then(|n| u32::try_from(n).ok());
-                line.retries += there.unwrap_or(0);
-            }
-            if let Some(fault) = fault_of(headers) {
-                let how =
-                    if fault == Fault::Cut { "the instance was ended" } else { "the instance broke off" };
-                line.error = Some(format!("{how} before it answered").into());
-            }
-        });
-    }
-}
-
-/// Where a request was already, and what happened there.
-#[derive(Default)]
-struct Search {
-    tried: Tried,
-    wait: Wait,
-    account: Option<Rc<Account>>,
-    unsent: String,
-    lost: Option<(String, Fault)>,
-    /// It must not be sent again.
-    over: bool,
-    /// What is wrong with the request itself: nobody's failure but the client's.
-    by_client: Option<Refusal>,
-}
-
-impl Search {
-    async fn at_instance(&mut self, worker: &Worker, lease: Lease, call: &mut Call) -> Option<Found> {
-        let uid = lease.pool.instance.uid;
-        match instance::send(&lease, call, &worker.shared.retries).await {
-            Sent::Answered(response, carrier) => {
-                lease.answered(response.status());
-                return Some(Found { response, carrier, lease: Some(lease), node: None });
-            }
-            Sent::Unsent(why) => {
-                lease.refused();
-                self.unsent = why;
-            }
-            Sent::Lost(why) => {
-                let fault = lease.lost(call.broken_by_client().is_some());
-                let is_over = call.may_repeat() && Box::pin(lease.endangers_last(fault)).await;
-                self.tried.leaving.extend(lease.leaving());
-                self.lose(why, fault, call);
-                self.over |= is_over;
-            }
-        }
-        worker.shared.retries.add(worker.index, 1);
-        call.retries += 1;
-        self.tried.instances.push(uid);
-        None
-    }
-
-    async fn at_peer(
-        &mut self,
-        worker: &Worker,
-        forward: crate::process::worker::Forward,
-        call: &mut Call,
-    ) -> Option<Found> {
-        let reply = forward.link.send(call, &forward).await;
-        match reply {
-            Reply::Sent(Sent::Answered(response, _))
-                if call.may_repeat() && response.headers().get(FAILED).is_some_and(|how| how == ONCE) =>
-            {
-                let fault = fault_of(response.headers()).unwrap_or_default();
-                self.lose(format!("on {}", forward.link.peer.node), fault, call);
-                if let (Fault::Cut, Ask::Release(release)) = (fault, forward.ask) {
-                    self.tried.leaving.push(release);
-                }
-                // Of any release that node could offer the very instance that lost it.
-                self.tried.asked.push((forward.link.peer.node, Ask::Any));
-            }
-            Reply::Sent(Sent::Answered(response, carrier)) => {
-                let node = Some(forward.link.peer.node);
-                return Some(Found { response, carrier, lease: None, node });
-            }
-            Reply::NotHere => {}
-            Reply::Sent(Sent::Unsent(why)) => self.unsent = why,
-            Reply::Sent(Sent::Lost(why)) => self.lose(why, Fault::Cut, call),
-        }
-        worker.shared.retries.add(worker.index, 1);
-        call.retries += 1;
-        self.tried.asked.push((forward.link.peer.node, forward.ask));
-        None
-    }
-
-    /// An application may have received it. It may go elsewhere once, if that does no harm.
-    fn lose(&mut self, why: String, fault: Fault, call: &mut Call) {
-        self.by_client = call.broken_by_client();
-        self.over = !call.may_repeat();
-        call.note_repeat();
-        self.lost = Some((why, fault));
-    }
-
-    fn give_up(
-        &mut self,
-        why: Why,
-        asked: &Asked,
-        call: &Call,
-        ticket: &Ticket,
-        active: Active,
-    ) -> Response<Answer> {
-        if let Some(record) = &ticket.record {
-            self.note(call, record);
-        }
-        if let Some(refusal) = self.by_client {
-            return ticket.answer(&Why::Refused(refusal), asked.title(), active);
-        }
-        let (why, fault) = match self.lost.take() {
-            Some((lost, fault)) => (Why::Lost(lost), fault),
-            None => match why {
-                Why::NoInstance(_) if !self.unsent.is_empty() => {
-                    (Why::NoInstance(std::mem::take(&mut self.unsent)), Fault::Refused)
-                }
-                why => (why, Fault::Shed),
-            },
-        };
-        if let Some(account) = &self.account {
-            account.failed(fault);
-        }
-        ticket.answer(&why, asked.title(), active)
-    }
-
-    fn note(&self, call: &Call, record: &Record) {
-        record.note(|line| {
-            line.environment = self.account.as_ref().map(|account| account.environment);
-            line.retries = call.retries;
-        });
-    }
+/// The response for an asset from an archive.
+fn archived(method: &Method, mut headers: HeaderMap, body: FileBody, active: Active) -> Response<Answer> {
+    headers.insert(CONTENT_LENGTH, HeaderValue::from(body.left));
+    let mut response = Response::new(match *method {
+        Method::HEAD => Answer::text(bytes::Bytes::new(), Some(active)),
+        _ => Answer::file(body, active),
+    });
+    *response.headers_mut() = headers;
+    response
 }
 
 /// How long a request waits for an instance. A preview that slept has to start first.

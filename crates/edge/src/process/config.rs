@@ -101,6 +101,12 @@ impl EdgeConfig {
         data_dir.join("names")
     }
 
+    /// The node's artifact store, in which the edge finds asset archives by their digest.
+    #[must_use]
+    pub fn artifacts_in(data_dir: &std::path::Path) -> PathBuf {
+        data_dir.join("artifacts")
+    }
+
     /// As many workers as there are cores.
     #[must_use]
     pub fn default_workers() -> usize {

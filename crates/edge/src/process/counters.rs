@@ -6,8 +6,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use temps_core::model::{CLASSES, EnvironmentId, Traffic, class_of};
+use temps_core::model::{CLASSES, EnvironmentId, ReleaseId, Traffic, class_of};
 
+use crate::assets::recent::{RecentUrls, Url};
 use crate::process::activity::Activity;
 
 /// One number on a cache line of its own.
@@ -67,6 +68,9 @@ struct Counts {
     reset: AtomicU64,
     cut: AtomicU64,
     shed: AtomicU64,
+    assets_recovered: AtomicU64,
+    assets_missed: AtomicU64,
+    pages_missed: AtomicU64,
     /// Requests that wait for an instance now.
     waiting: AtomicU64,
 }
@@ -75,12 +79,17 @@ struct Counts {
 #[derive(Debug)]
 pub(crate) struct Meter {
     parts: Box<[Counts]>,
+    pub(crate) recent: RecentUrls,
     activity: Arc<Activity>,
 }
 
 impl Meter {
     pub(crate) fn new(workers: usize, activity: Arc<Activity>) -> Self {
-        Self { parts: (0..workers).map(|_| Counts::default()).collect(), activity }
+        Self {
+            parts: (0..workers).map(|_| Counts::default()).collect(),
+            recent: RecentUrls::default(),
+            activity,
+        }
     }
 
     /// Requests that wait for an instance, at all workers.
@@ -99,6 +108,9 @@ impl Meter {
             reset: sum(|counts| &counts.reset),
             cut: sum(|counts| &counts.cut),
             shed: sum(|counts| &counts.shed),
+            assets_recovered: sum(|counts| &counts.assets_recovered),
+            assets_missed: sum(|counts| &counts.assets_missed),
+            pages_missed: sum(|counts| &counts.pages_missed),
         }
     }
 }
@@ -142,6 +154,29 @@ impl Account {
         }
     }
 
+    pub(crate) fn asset_recovered(&self) {
+        self.meter.activity.count(&self.counts().assets_recovered);
+    }
+
+    pub(crate) fn asset_missed(&self) {
+        self.meter.activity.count(&self.counts().assets_missed);
+    }
+
+    pub(crate) fn page_missed(&self) {
+        self.meter.activity.count(&self.counts().pages_missed);
+    }
+
+    pub(crate) fn recent(&self) -> &RecentUrls {
+        &self.meter.recent
+    }
+
+    /// See [`RecentUrls::lose`].
+    pub(crate) fn lose(&self, url: Url, release: ReleaseId, is_home: bool) -> bool {
+        let counts = self.meter.recent.lose(url, release, is_home);
+        self.meter.activity.note();
+        counts
+    }
+
     /// We answered in its place, because it could not.
     pub(crate) fn failed(&self, fault: Fault) {
         self.meter.activity.count(&self.counts().requests);
@@ -170,6 +205,8 @@ struct Attempts {
     refused: AtomicU64,
     reset: AtomicU64,
     aborted: AtomicU64,
+    client_errors: AtomicU64,
+    sockets_closed: AtomicU64,
     times: [AtomicU64; CLASSES.len() + 1],
 }
 
@@ -191,6 +228,8 @@ impl Gauge {
         self.activity.count(&part.requests);
         if status.is_server_error() {
             self.activity.count(&part.errors);
+        } else if status.is_client_error() {
+            self.activity.count(&part.client_errors);
         }
         self.activity.count(part.class(time));
     }
@@ -212,6 +251,11 @@ impl Gauge {
         self.activity.count(&self.parts[worker].reset);
     }
 
+    /// The edge closed a WebSocket of a draining instance.
+    pub(crate) fn socket_closed(&self, worker: usize) {
+        self.activity.count(&self.parts[worker].sockets_closed);
+    }
+
     /// The client left before an answer began.
     pub(crate) fn aborted(&self, worker: usize, time: Duration) {
         self.activity.count(&self.parts[worker].aborted);
@@ -227,6 +271,8 @@ impl Gauge {
             sum.refused += read(&part.refused);
             sum.reset += read(&part.reset);
             sum.aborted += read(&part.aborted);
+            sum.client_errors += read(&part.client_errors);
+            sum.sockets_closed += read(&part.sockets_closed);
             sum.requests += read(&part.requests);
             for (class, n) in (0_u8..).zip(part.times.iter().map(read)).filter(|(_, n)| *n > 0) {
                 *sum.times.0.or_default(class) += n;

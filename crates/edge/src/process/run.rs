@@ -20,6 +20,7 @@ use tokio::task::{JoinHandle, spawn_local};
 use tokio::time::{Instant, MissedTickBehavior};
 use tracing::{info, warn};
 
+use crate::assets::archive::Archives;
 use crate::client::access_log;
 use crate::client::callers::Callers;
 use crate::client::certificates::{Keyring, KeyringBuilder};
@@ -113,7 +114,9 @@ pub fn run(config: EdgeConfig) -> Result<(), EdgeError> {
     let Listeners { lock, control, sockets } = listeners;
     let workers = sockets.len();
     let news = Arc::new(Notify::new());
+    let uptime = Uptime::start();
     let shared = Arc::new(Shared {
+        uptime,
         news: Arc::clone(&news),
         acknowledged: (0..workers).map(|_| AtomicU64::new(0)).collect(),
         retries: Sharded::new(workers),
@@ -124,7 +127,8 @@ pub fn run(config: EdgeConfig) -> Result<(), EdgeError> {
         proxy_protocol,
         log,
     });
-    let mut compiler = Compiler::new(workers, Uptime::start(), news);
+    let mut compiler = Compiler::new(workers, uptime, news)
+        .with_archives(Archives::new(EdgeConfig::artifacts_in(&data_dir)));
     let first = table.as_ref().map(|table| compiler.compile(table));
     let failed = |error: io::Error| EdgeError::Worker(error.to_string());
     let mut keyrings = KeyringBuilder::new().map_err(|error| failed(io::Error::other(error)))?;

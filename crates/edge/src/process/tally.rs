@@ -79,6 +79,9 @@ impl Tally {
             let Some(Counters { meter, gauges, .. }) = self.counters.get(&environment) else { continue };
             let releases = gauges.iter().map(|(release, gauge)| (*release, gauge.counts())).collect();
             let mut sum = Measured { releases, traffic: meter.traffic() };
+            for (release, count) in meter.recent.regressed() {
+                sum.releases.or_default(release).regressed = count;
+            }
             if let Some(inherited) = self.inherited.get(&environment) {
                 sum.add(inherited);
             }

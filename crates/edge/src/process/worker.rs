@@ -33,7 +33,7 @@ use crate::client::network::Network;
 use crate::client::request_id::Ids;
 use crate::process::config::Limits;
 use crate::process::counters::{Account, Sharded};
-use crate::routing::table::{Awaiting, Compiled, Instance, Left, Peer, Route, Swap};
+use crate::routing::table::{Awaiting, Compiled, Instance, Left, Peer, Route, Swap, Uptime};
 use crate::upstream::instance::Lease;
 use crate::upstream::peer_client::{self, PeerLink};
 use crate::upstream::peer_tls::Tls;
@@ -64,6 +64,7 @@ impl<F: Future<Output = ()> + 'static> hyper::rt::Executor<F> for Spawn {
 /// What the workers and the control thread share.
 #[derive(Debug)]
 pub(crate) struct Shared {
+    pub(crate) uptime: Uptime,
     /// Wakes whoever reports.
     pub(crate) news: Arc<Notify>,
     /// By worker: the newest table that it serves, with no request left that chose by an older one and
@@ -107,6 +108,7 @@ pub(crate) struct Worker {
     connections: RefCell<HashMap<u64, Arc<Connection>>>,
     next_connection: Cell<u64>,
     tunnels: Cell<usize>,
+    minute: Cell<u16>,
     /// Since which tick it takes no new connections.
     pub(crate) closing: Cell<Option<u32>>,
     /// It stops, and no other edge goes on in its place.
@@ -153,6 +155,7 @@ impl Worker {
             connections: RefCell::default(),
             next_connection: Cell::new(0),
             tunnels: Cell::new(0),
+            minute: Cell::new(0),
             closing: Cell::new(None),
             leaving: Cell::new(false),
             last_call: Notify::new(),
@@ -207,6 +210,11 @@ impl Worker {
     /// See [`Compiled::is_peer`].
     pub(crate) fn is_peer(&self, holder: &Holder) -> Option<bool> {
         self.table.borrow().as_ref()?.is_peer(holder)
+    }
+
+    /// Minutes since the edge started, modulo 2^16, as of the last sweep.
+    pub(crate) fn minute(&self) -> u16 {
+        self.minute.get()
     }
 
     /// Of the table that is served.
@@ -332,6 +340,7 @@ impl Worker {
 
     /// Ends connections that take too long, and closes what nobody uses.
     pub(crate) fn sweep(&self, now: u32) {
+        self.minute.set(u16::try_from((self.shared.uptime.now() / 60_000) & 0xffff).unwrap_or_default());
         let (head, idle) = (Ticks::count(self.limits.head), Ticks::count(self.limits.idle));
         for connection in self.connections.borrow().values() {
             connection.sweep(now, head, idle, self.closing.get());

@@ -10,6 +10,7 @@ use temps_core::table::{self, ByEnvironment, Table, Target};
 use tokio::sync::Notify;
 use tracing::warn;
 
+use crate::assets::archive::Archives;
 use crate::client::admission::Entry;
 use crate::process::counters::{Sharded, Turns};
 use crate::process::tally::Tally;
@@ -19,6 +20,7 @@ use crate::routing::outlier::Standing;
 use crate::routing::table::{
     Awaiting, Choice, Compiled, Down, Instance, Left, Local, Peer, Route, Swap, Uptime,
 };
+use crate::upstream::websocket::Closer;
 
 type ChoiceKey = (EnvironmentId, ReleaseId, NodeId);
 
@@ -49,6 +51,7 @@ pub(crate) struct Compiler {
     awaiting: HashMap<ChoiceKey, Arc<Awaiting>>,
     peers: HashMap<NodeId, Arc<Peer>>,
     pub(crate) tally: Tally,
+    archives: Archives,
 }
 
 impl Compiler {
@@ -68,7 +71,12 @@ impl Compiler {
             awaiting: HashMap::default(),
             peers: HashMap::default(),
             tally: Tally::new(workers),
+            archives: Archives::default(),
         }
+    }
+
+    pub(crate) fn with_archives(self, archives: Archives) -> Self {
+        Self { archives, ..self }
     }
 
     pub(crate) fn compile(&mut self, table: &Table) -> Swap {
@@ -196,6 +204,7 @@ impl Compiler {
                 in_flight: Sharded::new(self.workers),
                 gauge,
                 withdrawn: AtomicBool::new(target.draining),
+                closer: Closer::default(),
                 down: Down::new(self.uptime),
                 standing,
                 uptime: self.uptime,
@@ -258,6 +267,9 @@ impl Compiler {
         });
         let local = spec.local.iter().filter_map(|target| {
             let known = self.instances.get(&identity(target))?;
+            if let Some(closing) = target.closing {
+                known.instance.closer.begin(closing);
+            }
             Some(Local {
                 instance: Arc::clone(&known.instance),
                 release: target.release,
@@ -267,7 +279,11 @@ impl Compiler {
         let local: Vec<_> = local.collect();
         let elsewhere = spec.choices.iter().filter(|c| c.weight > 0 && c.node != node);
         let here = local.iter().filter(|local| !local.draining).count() as u64;
+        let releases: BTreeSet<_> = spec.choices.iter().map(|choice| choice.release).collect();
         Route {
+            releases: releases.into_iter().rev().collect(),
+            incoming: spec.incoming,
+            archives: spec.archives.iter().map(|archive| self.archives.get(archive)).collect(),
             serving: here + elsewhere.map(|c| u64::from(c.instances.max(1))).sum::<u64>(),
             environment: spec.environment,
             redirect: spec.redirect,
@@ -293,7 +309,7 @@ struct Offered {
 
 /// What makes a target itself: neither its release nor whether it is draining, but its start and its address.
 fn identity(target: &Target) -> Target {
-    Target { release: ReleaseId::default(), draining: false, ..target.clone() }
+    Target { release: ReleaseId::default(), draining: false, closing: None, ..target.clone() }
 }
 
 /// The choices that get requests. Where releases have different access rules, those without a weight can, too.

@@ -28,7 +28,7 @@ pub(crate) enum Ask {
 pub(crate) struct Tried {
     pub(crate) instances: Vec<u64>,
     pub(crate) asked: Vec<(NodeId, Ask)>,
-    /// Releases of which an instance was stopped before it answered: others of them may be stopped next.
+    /// Releases to avoid: they lack the requested file, or an instance was stopped before it responded and others may be next.
     pub(crate) leaving: Vec<ReleaseId>,
     /// Set from the current table before each pick.
     pub(crate) permit: Permit,
@@ -93,7 +93,7 @@ pub(crate) fn pick<'t>(
     worker: usize,
 ) -> Pick<'t> {
     if !tried.leaving.is_empty()
-        && let Some(pick) = by_weight(table, route, |release| tried.stays(release), tried, worker, Tier::Up)
+        && let Some(pick) = other_release(table, route, tried, worker)
     {
         return pick;
     }
@@ -121,6 +121,16 @@ pub(crate) fn pick<'t>(
         }
     }
     Pick::Nobody
+}
+
+/// An instance of a release that is not in [`Tried::leaving`], or the node with one.
+pub(crate) fn other_release<'t>(
+    table: &'t Compiled,
+    route: &'t Route,
+    tried: &Tried,
+    worker: usize,
+) -> Option<Pick<'t>> {
+    by_weight(table, route, |release| tried.stays(release), tried, worker, Tier::Up)
 }
 
 /// Which instance here answers what another edge forwards.

@@ -2,11 +2,17 @@
 //!
 //! The value of a cookie falls somewhere between 0 and all shares, on every node at the same place. Below the share of
 //! the new release the client belongs to it. When the share grows, nobody who went there goes back.
+//!
+//! Browsers get such a place without a cookie, from their address and user agent. A new page then never meets an old server.
 
 use http::HeaderMap;
-use http::header::COOKIE;
+use http::header::{COOKIE, HeaderValue, USER_AGENT};
 use temps_core::model::ReleaseId;
 use temps_core::table::{SHARES, Sticky};
+
+use crate::routing::access::Permit;
+use crate::routing::table::Route;
+use crate::upstream::forwarded_headers::REAL_IP;
 
 /// To which of two releases a client belongs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -25,6 +31,24 @@ impl Lean {
         Some(if to { Lean::To(sticky.release) } else { Lean::From(sticky.release) })
     }
 
+    /// Of a browser. The releases lie on a line in a fixed order, so while one's share grows or shrinks, in a deployment as
+    /// in a rollback, each browser changes sides once.
+    pub(crate) fn of_browser(route: &Route, permit: &Permit, headers: &HeaderMap) -> Option<Self> {
+        if !is_browser(headers) {
+            return None;
+        }
+        let weight = |release: ReleaseId| -> u128 {
+            let own = route.choices.iter().filter(|choice| choice.release == release);
+            own.map(|choice| u128::from(permit.weight(choice))).sum()
+        };
+        let total: u128 = route.releases.iter().map(|release| weight(*release)).sum();
+        let (point, mut end) = ((u128::from(fingerprint(headers)) * total) >> 64, 0);
+        route.releases.iter().find_map(|release| {
+            end += weight(*release);
+            (point < end).then_some(Lean::To(*release))
+        })
+    }
+
     pub(crate) fn takes(self, release: ReleaseId) -> bool {
         match self {
             Lean::To(own) => release == own,
@@ -33,19 +57,35 @@ impl Lean {
     }
 }
 
+pub(crate) fn is_browser(headers: &HeaderMap) -> bool {
+    headers.get(USER_AGENT).is_some_and(|agent| agent.as_bytes().starts_with(b"Mozilla/"))
+}
+
+/// A hash of a client's address and user agent, equal on all nodes. `headers` must have been cleaned.
+pub(crate) fn fingerprint(headers: &HeaderMap) -> u64 {
+    let [address, agent] =
+        [REAL_IP, USER_AGENT].map(|name| headers.get(name).map_or(&[][..], HeaderValue::as_bytes));
+    mixed(hash(address) ^ hash(agent).rotate_left(32))
+}
+
 /// The first value of a cookie.
 pub(crate) fn cookie<'a>(headers: &'a HeaderMap, name: &[u8]) -> Option<&'a [u8]> {
     let pairs = headers.get_all(COOKIE).iter().flat_map(|line| line.as_bytes().split(|b| *b == b';'));
     pairs.map(<[u8]>::trim_ascii).find_map(|pair| pair.strip_prefix(name)?.strip_prefix(b"="))
 }
 
-/// Where a value falls, from 0 to all shares: FNV-1a, and the bits mixed as in SplitMix64, so that values which
-/// differ little fall far apart.
+/// Where a value falls, from 0 to all shares.
 fn place(value: &[u8]) -> u32 {
+    u32::try_from(hash(value) % u64::from(SHARES)).unwrap_or(0)
+}
+
+/// FNV-1a, and the bits mixed as in SplitMix64, so that values which
+/// differ little fall far apart.
+fn hash(value: &[u8]) -> u64 {
     let hash = value.iter().fold(0xcbf2_9ce4_8422_2325_u64, |hash, byte| {
         (hash ^ u64::from(*byte)).wrapping_mul(0x0100_0000_01b3)
     });
-    u32::try_from(mixed(hash) % u64::from(SHARES)).unwrap_or(0)
+    mixed(hash)
 }
 
 /// The bits of a number, mixed.

@@ -16,11 +16,13 @@ use temps_identity::Holder;
 use tokio::sync::Notify;
 use tracing::info;
 
+use crate::assets::archive::Archive;
 use crate::client::admission::Entry;
 use crate::process::counters::{Gauge, Meter, Sharded, Turns};
 use crate::routing::access::Access;
 use crate::routing::hosts::Hosts;
 use crate::routing::outlier::{Failure, Standing};
+use crate::upstream::websocket::Closer;
 
 /// How long a target that refused a connection is passed over while there are others.
 const DOWN_MS: u64 = 1_000;
@@ -99,6 +101,7 @@ pub(crate) struct Instance {
     pub(crate) gauge: Arc<Gauge>,
     /// No table offers it any more: its connections are not kept, and the end of its last request is news.
     pub(crate) withdrawn: AtomicBool,
+    pub(crate) closer: Closer,
     pub(crate) down: Down,
     pub(crate) standing: Standing,
     pub(crate) uptime: Uptime,
@@ -179,6 +182,18 @@ pub(crate) struct Route {
     pub(crate) access: Access,
     pub(crate) meter: Arc<Meter>,
     pub(crate) turns: Turns,
+    /// The releases among the choices, the newest first.
+    pub(crate) releases: Vec<ReleaseId>,
+    /// See [`temps_core::table::Route::incoming`].
+    pub(crate) incoming: Option<ReleaseId>,
+    pub(crate) archives: Arc<[Archive]>,
+}
+
+impl Route {
+    /// Whether more than one release has instances that serve.
+    pub(crate) fn is_mixed(&self) -> bool {
+        self.releases.len() > 1
+    }
 }
 
 /// A table, ready to be read.

@@ -37,7 +37,7 @@ pub(crate) struct Call {
     /// Whoever answers is to be told.
     pub(crate) is_logged: bool,
     /// Who asks, where clients keep their instance.
-    pub(crate) client: Option<u64>,
+    pub(crate) client: Option<affinity::Client>,
 }
 
 impl Call {
@@ -92,6 +92,16 @@ impl Call {
 
     pub(crate) fn method(&self) -> &Method {
         &self.method
+    }
+
+    /// Whether it only reads: GET or HEAD without a body.
+    pub(crate) fn is_read(&self) -> bool {
+        matches!(self.method, Method::GET | Method::HEAD) && self.upload.is_none() && self.upgrade.is_none()
+    }
+
+    /// The path without the query.
+    pub(crate) fn path_only(&self) -> &str {
+        self.path.path()
     }
 
     /// Path and query.
@@ -176,7 +186,7 @@ impl Call {
             headers.insert(PASSED, passed.clone());
         }
         if let Some(client) = self.client {
-            headers.insert(affinity::CLIENT, HeaderValue::from(client));
+            client.forward(headers);
         }
         if self.is_logged {
             headers.insert(ANSWERED_BY, HeaderValue::from_static("?"));

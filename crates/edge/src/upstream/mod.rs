@@ -15,3 +15,4 @@ pub(crate) mod pool;
 pub(crate) mod tunnel;
 pub(crate) mod upload;
 pub(crate) mod watched;
+pub(crate) mod websocket;

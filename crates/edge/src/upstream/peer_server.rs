@@ -116,7 +116,7 @@ async fn answer(
     let mut headers = parts.headers;
     let host = headers.remove(CLIENT_HOST).unwrap_or_else(|| HeaderValue::from_static(""));
     let name = String::from_utf8_lossy(host.as_bytes()).into_owned();
-    let client = affinity::told(&headers);
+    let client = affinity::Client::forwarded(&headers);
     let forwarded = Forwarded { passed: headers.remove(PASSED), releases, visitor: Visitor::forwarded() };
     let is_logged = headers.contains_key(ANSWERED_BY);
     let wishes = clean_forwarded(&mut headers);

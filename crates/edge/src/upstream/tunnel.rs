@@ -1,10 +1,15 @@
 //! A connection whose protocol changed: bytes both ways, until both ends are done.
 
+use std::cell::Cell;
+use std::io;
+use std::pin::pin;
 use std::rc::Rc;
+use std::task::Poll;
+use std::time::Duration;
 
 use hyper::upgrade::OnUpgrade;
 use hyper_util::rt::TokioIo;
-use tokio::io::copy_bidirectional;
+use tokio::io::{AsyncRead, AsyncWrite, copy_bidirectional};
 use tracing::debug;
 
 use crate::client::log_entry::Record;
@@ -12,6 +17,10 @@ use crate::process::worker::Worker;
 use crate::upstream::instance::Lease;
 use crate::upstream::pool::Carrier;
 use crate::upstream::watched::{Watch, Watched};
+use crate::upstream::websocket::{Closable, State};
+
+/// How long client and application have to finish the closing handshake of a WebSocket.
+const HANDSHAKE: Duration = Duration::from_secs(2);
 
 /// What lasts as long as a tunnel.
 #[derive(Debug)]
@@ -21,6 +30,7 @@ pub(crate) struct Held {
     pub(crate) lease: Option<Lease>,
     /// Its line in the log is written at its end.
     pub(crate) record: Option<Rc<Record>>,
+    pub(crate) is_websocket: bool,
 }
 
 /// Joins both connections once each has changed its protocol. What either sent early is not lost: it
@@ -34,7 +44,10 @@ pub(crate) fn open(worker: &Rc<Worker>, client: OnUpgrade, upstream: OnUpgrade, 
             Ok((client, upstream)) => {
                 let (client, mut upstream) = (TokioIo::new(client), TokioIo::new(upstream));
                 let mut client = Watched { io: client, watch: Counted::default() };
-                let copied = copy_bidirectional(&mut client, &mut upstream).await;
+                let copied = match held.lease.as_ref().filter(|_| held.is_websocket) {
+                    Some(lease) => copy_websocket(&mut client, upstream, lease).await,
+                    None => copy_bidirectional(&mut client, &mut upstream).await.map(drop),
+                };
                 if let Err(error) = &copied {
                     debug!(%error, "a tunnel broke off");
                 }
@@ -48,11 +61,39 @@ pub(crate) fn open(worker: &Rc<Worker>, client: OnUpgrade, upstream: OnUpgrade, 
             }
             Err(error) => debug!(%error, "a change of protocol broke off"),
         }
-        let Held { carrier, lease, record } = held;
+        let Held { carrier, lease, record, is_websocket: _ } = held;
         drop((carrier, lease, record, open));
     });
     if let Some(line) = line {
         line.carried_by(tunnel.abort_handle());
+    }
+}
+
+/// Copies a WebSocket of an instance on this node, and closes it when its turn comes in the instance's drain.
+async fn copy_websocket(
+    client: &mut (impl AsyncRead + AsyncWrite + Unpin),
+    upstream: impl AsyncRead + AsyncWrite + Unpin,
+    lease: &Lease,
+) -> io::Result<()> {
+    let instance = &lease.pool.instance;
+    let state = Cell::new(State::Open);
+    let mut upstream = Closable::new(upstream, &state);
+    let mut copy = pin!(copy_bidirectional(client, &mut upstream));
+    tokio::select! {
+        copied = &mut copy => return copied.map(drop),
+        () = instance.closer.turn() => state.set(State::Requested),
+    }
+    let ended = std::future::poll_fn(|cx| match copy.as_mut().poll(cx) {
+        Poll::Pending if state.get() == State::Closed => Poll::Ready(None),
+        polled => polled.map(Some),
+    });
+    let ended = ended.await;
+    if state.get() == State::Closed {
+        instance.gauge.socket_closed(lease.pool.worker);
+    }
+    match ended {
+        Some(copied) => copied.map(drop),
+        None => tokio::time::timeout(HANDSHAKE, copy).await.map_or(Ok(()), |copied| copied.map(drop)),
     }
 }
 

@@ -157,6 +157,6 @@ async fn end_edge(config: &Config) -> Result<()> {
 }
 
 async fn end_applications(config: &Config, identity: &NodeIdentity, choice: &runtime::Choice) -> Result<()> {
-    let store = Arc::new(Store::open(config.data_dir.join("artifacts"))?);
+    let store = Arc::new(Store::open(temps_edge::EdgeConfig::artifacts_in(&config.data_dir))?);
     runtime::end_all(config, identity, choice, &store).await
 }

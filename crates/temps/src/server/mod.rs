@@ -267,7 +267,7 @@ impl Node {
         let (link, mark) = edge::start(&self.config, Arc::clone(&self.sockets))?;
         let link = Arc::new(link);
         let pid_file = self.config.data_dir.join("edge.pid");
-        let store = Arc::new(Store::open(self.config.data_dir.join("artifacts"))?);
+        let store = Arc::new(Store::open(temps_edge::EdgeConfig::artifacts_in(&self.config.data_dir))?);
         let running = {
             runtime::open(&self.config, &self.identity, &self.runtime, &store, Arc::clone(&ledger)).await?
         };

@@ -116,7 +116,7 @@ pub(crate) async fn clean_up(path: &Path, is_trial: bool) -> Result<()> {
     let config = config::resolve(config::read(Some(path))?)?;
     let identity = NodeIdentity::load(&super::identity_dir(&config.data_dir))?;
     let choice = choose(&config).await?;
-    let store = Arc::new(Store::open(config.data_dir.join("artifacts"))?);
+    let store = Arc::new(Store::open(temps_edge::EdgeConfig::artifacts_in(&config.data_dir))?);
     end_all(&config, &identity, &choice, &store).await?;
     let (kind, engine) = (choice.kind, Arc::clone(&choice.engine));
     if kind == RuntimeKind::Docker && is_trial {

@@ -32,6 +32,24 @@ impl What {
             }
             What::Building { node } => format!("Build started on {}", name(*node)),
             What::Built { bytes, .. } => format!("Build completed (image: {})", text::bytes(*bytes)),
+            What::AssetsArchived { release, files: 0, problem, .. } => {
+                format!(
+                    "Assets of {release} not archived (warning: {})",
+                    problem.as_deref().unwrap_or("none")
+                )
+            }
+            What::AssetsArchived { release, files, bytes, problem } => {
+                let warning = problem.as_ref().map(|why| format!("; warning: {why}")).unwrap_or_default();
+                let plural = if *files == 1 { "" } else { "s" };
+                format!(
+                    "Assets of {release} archived ({files} file{plural}, {}{warning})",
+                    text::bytes(*bytes)
+                )
+            }
+            What::AssetsPurged { releases, by } => {
+                let releases: Vec<_> = releases.iter().map(ToString::to_string).collect();
+                format!("Archived assets of {} purged by {by}", releases.join(", "))
+            }
             What::ReleaseStarted { .. } => "Release command started".to_owned(),
             What::ReleaseDone { .. } => "Release command completed".to_owned(),
             What::Starting { .. } => "New container starting".to_owned(),

@@ -15,6 +15,8 @@ use crate::routing::access::{self, Denial, Forwarded, NO_RULES, Visitor};
 use crate::routing::affinity;
 use crate::routing::pick::{self, Ask, Pick, Tried, Trust};
 use crate::routing::sticky::Lean;
+use crate::routing::table::{Compiled, Route};
+use crate::upstream::call::Call;
 use crate::upstream::instance::Lease;
 
 /// Who answers a request.
@@ -30,19 +32,18 @@ pub(crate) enum Chosen {
 }
 
 impl Worker {
-    /// Who answers a request for a path of a host. Choosing and counting happen without a pause. `client`: one that keeps
-    /// its instance.
+    /// Who answers a request for a path of a host. Choosing and counting happen without a pause.
     pub(crate) fn choose(
         self: &Rc<Self>,
         name: &str,
         path: &str,
-        (headers, visitor, client): (&HeaderMap, &Visitor<'_>, Option<u64>),
+        (call, visitor): (&Call, &Visitor<'_>),
         tried: &mut Tried,
     ) -> Chosen {
         let table = self.table.borrow();
         let Some(table) = table.as_ref() else { return Chosen::NotReady };
         let Some(route) = table.find(name, path) else { return Chosen::Unknown };
-        tried.permit = match access::admit(route, visitor, headers) {
+        tried.permit = match access::admit(route, visitor, &call.headers) {
             Ok(permit) => permit,
             Err(denial) => return Chosen::Denied(denial),
         };
@@ -50,17 +51,42 @@ impl Worker {
         if let Some(maintenance) = route.maintenance.as_ref().filter(|_| !maintenance::passes(path)) {
             return Chosen::Maintenance(Arc::clone(maintenance));
         }
-        let account = self.account(route);
         let trust = if self.shared.heard.load(Ordering::Relaxed) { Trust::Fresh } else { Trust::Stale };
-        let lean = route.sticky.as_ref().and_then(|sticky| Lean::of(sticky, headers));
+        let canary = route.sticky.as_ref().and_then(|sticky| Lean::of(sticky, &call.headers));
         // The cookie of a canary does not count if it points to a release that does not admit the request.
-        let lean = lean.filter(|lean| {
+        let canary = canary.filter(|lean| {
             tried.permit.releases().is_none()
                 || route.choices.iter().any(|c| lean.takes(c.release) && tried.permit.weight(c) > 0)
         });
-        let leans = |release| lean.is_none_or(|lean: Lean| lean.takes(release)) && tried.stays(release);
-        let kept = client.and_then(|client| affinity::pick(table, route, client, leans, tried));
-        match kept.unwrap_or_else(|| pick::pick(table, route, lean, tried, trust, self.index)) {
+        let lean = canary.or_else(|| preferred(table, route, call, tried));
+        let kept = call.client.and_then(|client| {
+            let leans = |release| lean.is_none_or(|lean: Lean| lean.takes(release)) && tried.stays(release);
+            let obeys_canary =
+                client.pin.is_some_and(|pin| canary.is_none_or(|lean| lean.takes(pin.release)));
+            let pinned = obeys_canary.then(|| affinity::pinned(table, route, client, tried)).flatten();
+            pinned.or_else(|| affinity::pick(table, route, client, leans, tried))
+        });
+        let pick = kept.unwrap_or_else(|| pick::pick(table, route, lean, tried, trust, self.index));
+        self.chosen(route, pick, tried)
+    }
+
+    /// Who is asked for a file that the releases in [`Tried::leaving`] do not have.
+    pub(crate) fn choose_other(
+        self: &Rc<Self>,
+        (name, path): (&str, &str),
+        (headers, visitor): (&HeaderMap, &Visitor<'_>),
+        tried: &mut Tried,
+    ) -> Option<Chosen> {
+        let table = self.table.borrow();
+        let table = table.as_ref()?;
+        let route = table.find(name, path).filter(|route| route.maintenance.is_none())?;
+        tried.permit = access::admit(route, visitor, headers).ok()?;
+        Some(self.chosen(route, pick::other_release(table, route, tried, self.index)?, tried))
+    }
+
+    fn chosen(self: &Rc<Self>, route: &Route, pick: Pick<'_>, tried: &Tried) -> Chosen {
+        let account = self.account(route);
+        match pick {
             Pick::Local(instance) => Chosen::Local(account, self.lease(route, instance)),
             Pick::Remote(peer, ask, awaiting) => {
                 let waiting = awaiting.map(|awaiting| {
@@ -88,7 +114,7 @@ impl Worker {
     pub(crate) fn choose_for_peer(
         &self,
         environment: EnvironmentId,
-        (ask, client): (Ask, Option<u64>),
+        (ask, client): (Ask, Option<affinity::Client>),
         (headers, forwarded): (&HeaderMap, &Forwarded),
         tried: &mut Tried,
     ) -> Option<Lease> {
@@ -105,4 +131,20 @@ impl Worker {
             Some(self.lease(route, instance))
         })
     }
+}
+
+/// The release that a request should get while several serve, if one is preferable and can be reached.
+fn preferred(table: &Compiled, route: &Route, call: &Call, tried: &Tried) -> Option<Lean> {
+    if !route.is_mixed() {
+        return None;
+    }
+    let is_reachable = |lean: &Lean| {
+        let mut own = route.choices.iter().filter(|c| lean.takes(c.release) && tried.permit.weight(c) > 0);
+        own.any(|choice| table.peers.get(&choice.node).is_none_or(|peer| !peer.down.is_down()))
+    };
+    // On an old instance, a new socket or a client that has lost its pin would soon be interrupted again. With affinity, a
+    // socket must follow the client's other requests.
+    let is_lasting = call.client.map_or(call.upgrade.is_some(), |client| client.pin.is_some());
+    let incoming = route.incoming.filter(|_| is_lasting).map(Lean::To).filter(is_reachable);
+    incoming.or_else(|| Lean::of_browser(route, &tried.permit, &call.headers).filter(is_reachable))
 }

@@ -1,0 +1,95 @@
+//! Lists the files of a container through the engine, which works for images without a shell.
+
+use std::io::{self, Read};
+use std::path::{Path, PathBuf};
+
+use bollard::query_parameters::DownloadFromContainerOptionsBuilder;
+use bytes::{Buf, Bytes};
+use futures_util::StreamExt;
+use tokio::sync::mpsc;
+
+use super::engine::{Engine, QUICK};
+use crate::runtime::Asset;
+
+/// See [`crate::runtime::Runtime::assets`].
+pub(super) async fn list(
+    engine: &Engine,
+    container: &str,
+    directory: Option<&str>,
+) -> io::Result<Vec<Asset>> {
+    let inspected =
+        engine.ask(QUICK, |docker| async move { docker.inspect_container(container, None).await }).await?;
+    let working = inspected.config.and_then(|config| config.working_dir).unwrap_or_default();
+    let directory: PathBuf =
+        Path::new("/").join(working).join(directory.unwrap_or("/")).components().collect();
+    let mounts: Vec<_> =
+        inspected.mounts.into_iter().flatten().filter_map(|mount| mount.destination).collect();
+    if mounts.iter().any(|mount| directory.starts_with(mount)) {
+        return Ok(Vec::new());
+    }
+    // A download includes the volumes below its directory, and an export does not.
+    let is_export =
+        directory.parent().is_none() || mounts.iter().any(|mount| Path::new(mount).starts_with(&directory));
+    let docker = engine.docker().await?;
+    let (mut chunks, prefix) = if is_export {
+        (docker.export_container(container).boxed(), directory.components().skip(1).collect())
+    } else {
+        let options = DownloadFromContainerOptionsBuilder::new().path(&directory.to_string_lossy()).build();
+        let name = PathBuf::from(directory.file_name().unwrap_or_default());
+        (docker.download_from_container(container, Some(options)).boxed(), name)
+    };
+    let (sender, receiver) = mpsc::channel(4);
+    let reading =
+        tokio::task::spawn_blocking(move || read(Chunks { receiver, current: Bytes::new() }, &prefix));
+    while let Some(chunk) = chunks.next().await {
+        let chunk = match chunk {
+            Ok(chunk) => chunk,
+            // The path is missing, or leads through a file.
+            Err(bollard::errors::Error::DockerResponseServerError { status_code, message })
+                if status_code == 404 || message.contains("not a directory") =>
+            {
+                break;
+            }
+            Err(error) => return Err(io::Error::other(error)),
+        };
+        if sender.send(chunk).await.is_err() {
+            break;
+        }
+    }
+    drop(sender);
+    reading.await?
+}
+
+fn read(tar: impl Read, prefix: &Path) -> io::Result<Vec<Asset>> {
+    let mut assets = Vec::new();
+    for entry in tar::Archive::new(tar).entries()? {
+        let entry = entry?;
+        let path = entry.path()?;
+        let path = path
+            .strip_prefix(prefix)
+            .ok()
+            .and_then(Path::to_str)
+            .filter(|_| entry.header().entry_type().is_file());
+        assets.extend(path.and_then(|path| Asset::new(path, entry.size())));
+        if assets.len() == Asset::LISTED_MAX {
+            break;
+        }
+    }
+    Ok(assets)
+}
+
+/// Blocking reads of what an asynchronous task receives.
+struct Chunks {
+    receiver: mpsc::Receiver<Bytes>,
+    current: Bytes,
+}
+
+impl Read for Chunks {
+    fn read(&mut self, buf: &mut [u8]) -> io::Result<usize> {
+        while self.current.is_empty() {
+            let Some(next) = self.receiver.blocking_recv() else { return Ok(0) };
+            self.current = next;
+        }
+        (&mut self.current).reader().read(buf)
+    }
+}

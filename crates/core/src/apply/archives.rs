@@ -1,0 +1,134 @@
+//! The life of an asset archive: pending, stored, counting down, deleted.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use super::{Answer, Change, done, not_found, unchanged};
+use crate::assets::{ARCHIVES_MAX, ENVIRONMENT_BYTES_MAX};
+use crate::command::Collected;
+use crate::model::{
+    Archive, ArchiveContent, Environment, EnvironmentId, InstanceId, NodeId, ReleaseId, What,
+};
+use crate::routes::{guard, ruling};
+use crate::version::ASSETS;
+
+impl Change<'_> {
+    /// Asks for an archive when the first instance of a release is ready, before visitors can have left files in it.
+    pub(super) fn request_archive(&mut self, instance: InstanceId) {
+        let Some(instance) = self.state.instances.get(&instance).filter(|_| self.version >= ASSETS) else {
+            return;
+        };
+        let Some(release) = self.state.releases.get(&instance.release) else { return };
+        let Some(environment) = self.state.environments.get(&instance.environment) else { return };
+        let is_http = release.spec.processes.get(&instance.process).is_some_and(|process| process.http);
+        if !is_http || !release.spec.assets.archive {
+            return;
+        }
+        // Its only copy may have been on a machine that failed, and backups do not contain it.
+        let is_available = |archive: &&Archive| {
+            archive.stored().is_none_or(|s| self.state.up().any(|n| n.artifacts.contains(&s.artifact.digest)))
+        };
+        let archive = match environment.archives.get(&release.id).filter(is_available) {
+            Some(archive) if archive.expires_at.is_none() => return,
+            // A rollback uses it again.
+            Some(archive) => Archive { expires_at: None, ..archive.clone() },
+            None => {
+                let guard = guard(environment, release);
+                let (allow, login) = (guard.allow, guard.login.is_some());
+                Archive { content: ArchiveContent::Pending, expires_at: None, allow, login }
+            }
+        };
+        let (environment, release) = (environment.id, release.id);
+        if let Some(environment) = self.state.environments.get_mut(&environment) {
+            environment.archives.insert(release, archive);
+        }
+    }
+
+    pub(super) fn archived(&mut self, node: NodeId, instance: InstanceId, collected: &Collected) -> bool {
+        let Some(instance) = self.state.instances.get(&instance).filter(|i| i.node == node) else {
+            return false;
+        };
+        let (id, release) = (instance.environment, instance.release);
+        let Some(environment) = self.state.environments.get_mut(&id) else { return false };
+        let pending = environment.archives.get_mut(&release).filter(|a| a.content == ArchiveContent::Pending);
+        let Some(archive) = pending else { return false };
+        let Collected { stored, problem } = collected.clone();
+        let (files, bytes) = stored.as_ref().map_or((0, 0), |stored| (stored.files, stored.artifact.bytes));
+        if let (Some(stored), Some(node)) = (&stored, self.state.nodes.get_mut(&node)) {
+            Arc::make_mut(&mut node.artifacts).insert(stored.artifact.digest.clone());
+        }
+        archive.content = stored.map_or(ArchiveContent::Empty, ArchiveContent::Stored);
+        if files > 0 || problem.is_some() {
+            self.emit_live(id, What::AssetsArchived { release, files, bytes, problem });
+        }
+        self.retire_archives(id);
+        true
+    }
+
+    /// Starts the retention time of archives whose release is no longer in use, and enforces the limits.
+    pub(super) fn retire_archives(&mut self, id: EnvironmentId) {
+        let Some(environment) = self.state.environments.get(&id).filter(|e| !e.archives.is_empty()) else {
+            return;
+        };
+        let rules = ruling(self.state, environment).map(|r| r.spec.assets.clone()).unwrap_or_default();
+        let in_use: BTreeSet<_> =
+            self.state.live(id).map(|live| live.to).into_iter().chain(environment.current).collect();
+        let running: BTreeSet<_> =
+            self.state.instances_in(id).filter(|i| i.occupies()).map(|i| i.release).collect();
+        let expires_at = self.state.clock.saturating_add(rules.keep);
+        let Some(environment) = self.state.environments.get_mut(&id) else { return };
+        environment.archives.retain(|release, archive| {
+            if in_use.contains(release) {
+                return true;
+            }
+            archive.expires_at = Some(archive.expires_at.map_or(expires_at, |at| at.min(expires_at)));
+            let is_collected = archive.content == ArchiveContent::Pending && running.contains(release);
+            rules.archive && (archive.stored().is_some() || is_collected)
+        });
+        while exceeds_limits(environment) {
+            let retired = environment.archives.iter().filter_map(|(id, a)| Some((a.expires_at?, *id)));
+            let Some((_, oldest)) = retired.min() else { break };
+            environment.archives.remove(&oldest);
+        }
+    }
+
+    pub(super) fn expire_archive(&mut self, environment: EnvironmentId, release: ReleaseId) {
+        if let Some(environment) = self.state.environments.get_mut(&environment) {
+            environment.archives.remove(&release);
+        }
+    }
+
+    pub(super) fn purge_assets(&mut self, project: &str, name: &str, release: Option<ReleaseId>) -> Answer {
+        let environment = self.existing(project, name)?;
+        let id = environment.id;
+        if let Some(release) = release
+            && !environment.archives.contains_key(&release)
+            && self.state.releases.get(&release).is_none_or(|known| known.environment != id)
+        {
+            return Err(not_found(format!("release {release} of {project} {name}")));
+        }
+        let Some(environment) = self.state.environments.get_mut(&id) else { return unchanged() };
+        let mut releases = Vec::new();
+        for (of, archive) in &mut environment.archives {
+            let has_files = archive.stored().is_some() || archive.content == ArchiveContent::Pending;
+            if has_files && release.is_none_or(|release| release == *of) {
+                // The mark keeps further instances of a release in use from archiving it again.
+                archive.content = ArchiveContent::Purged;
+                releases.push(*of);
+            }
+        }
+        if releases.is_empty() {
+            return unchanged();
+        }
+        self.retire_archives(id);
+        self.emit(None, Some(id), What::AssetsPurged { releases, by: self.by.to_owned() });
+        done()
+    }
+}
+
+fn exceeds_limits(environment: &Environment) -> bool {
+    let files: BTreeSet<_> =
+        environment.archives.values().filter_map(|a| Some(&a.stored()?.artifact)).collect();
+    let bytes = files.iter().fold(0, |sum: u64, file| sum.saturating_add(file.bytes));
+    environment.archives.len() > ARCHIVES_MAX || bytes > ENVIRONMENT_BYTES_MAX
+}

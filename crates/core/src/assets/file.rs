@@ -1,0 +1,43 @@
+//! The format of an archive file: the bodies of all assets, the index as JSON, and a trailer.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+/// The last bytes of a file. The digit is the format version.
+const MAGIC: [u8; 8] = *b"tassets1";
+
+/// Size of the trailer: the offset of the index as a big-endian `u64`, then the magic bytes.
+pub const TRAILER_BYTES: usize = 16;
+
+/// Where each asset is, by its percent-decoded URL path as the application sees it.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Index {
+    /// The distinct sets of response headers.
+    pub headers: Vec<Vec<(String, String)>>,
+    /// The assets.
+    pub assets: BTreeMap<String, Entry>,
+}
+
+/// One asset of an archive.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Entry {
+    /// Where its body starts in the file.
+    pub offset: u64,
+    /// Size of its body.
+    pub bytes: u64,
+    /// Position of its response headers in [`Index::headers`].
+    pub headers: usize,
+}
+
+/// The trailer of a file whose index starts at `offset`.
+#[must_use]
+pub fn trailer(offset: u64) -> Vec<u8> {
+    [offset.to_be_bytes(), MAGIC].concat()
+}
+
+/// Where the index starts. `None` if the file is not an archive of this format.
+#[must_use]
+pub fn index_offset(trailer: &[u8; TRAILER_BYTES]) -> Option<u64> {
+    Some(u64::from_be_bytes(trailer.strip_suffix(&MAGIC)?.try_into().ok()?))
+}

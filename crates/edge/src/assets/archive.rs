@@ -1,0 +1,114 @@
+//! Reads asset archives from the node's artifact store, which works without the server.
+
+use std::fs::File;
+use std::io;
+use std::os::unix::fs::FileExt;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Weak};
+use std::time::{Duration, Instant};
+
+use foldhash::HashMap;
+use http::{HeaderMap, HeaderName, HeaderValue};
+use temps_core::assets::file::{Index, TRAILER_BYTES, index_offset};
+use temps_core::model::ReleaseId;
+use temps_core::table;
+use tokio::sync::OnceCell;
+use tracing::warn;
+
+use crate::assets::body::FileBody;
+
+/// A larger index is refused.
+const INDEX_BYTES_MAX: u64 = 64 << 20;
+
+/// How long after an archive first appeared in a table the node is expected to be fetching it still.
+const FETCHING: Duration = Duration::from_secs(30);
+
+/// The archive of one release on a route.
+#[derive(Clone, Debug)]
+pub(crate) struct Archive {
+    pub(crate) release: ReleaseId,
+    file: Arc<ArchiveFile>,
+}
+
+#[derive(Debug)]
+struct ArchiveFile {
+    path: PathBuf,
+    listed: Instant,
+    /// Read at the first miss. `None`: the file is damaged.
+    index: OnceCell<Option<Index>>,
+}
+
+/// The archives of the current table. An index stays in memory from one table to the next.
+#[derive(Debug, Default)]
+pub(crate) struct Archives {
+    directory: PathBuf,
+    files: HashMap<String, Weak<ArchiveFile>>,
+}
+
+impl Archives {
+    pub(crate) fn new(directory: PathBuf) -> Self {
+        Self { directory, files: HashMap::default() }
+    }
+
+    pub(crate) fn get(&mut self, listed: &table::Archive) -> Archive {
+        let file = self.files.get(&listed.digest).and_then(Weak::upgrade).unwrap_or_else(|| {
+            if self.files.len() == self.files.capacity() {
+                self.files.retain(|_, file| file.strong_count() > 0);
+            }
+            let path = self.directory.join(&listed.digest);
+            let file = Arc::new(ArchiveFile { path, listed: Instant::now(), index: OnceCell::new() });
+            self.files.insert(listed.digest.clone(), Arc::downgrade(&file));
+            file
+        });
+        Archive { release: listed.release, file }
+    }
+}
+
+impl Archive {
+    pub(crate) async fn contains(&self, path: &str) -> bool {
+        self.index().await.is_some_and(|index| index.assets.contains_key(path))
+    }
+
+    /// The response headers and the body of an asset.
+    pub(crate) async fn open(&self, path: &str) -> Option<(HeaderMap, FileBody)> {
+        let index = self.index().await?;
+        let entry = index.assets.get(path)?;
+        let headers = index.headers.get(entry.headers)?.iter().filter_map(|(name, value)| {
+            Some((HeaderName::try_from(name).ok()?, HeaderValue::try_from(value).ok()?))
+        });
+        let file = tokio::fs::File::open(&self.file.path).await.ok()?.into_std().await;
+        Some((headers.collect(), FileBody::new(file, entry.offset, entry.bytes)))
+    }
+
+    /// Whether the file was not there at the last lookup, and is likely to arrive soon.
+    pub(crate) fn is_expected(&self) -> bool {
+        !self.file.index.initialized() && self.file.listed.elapsed() < FETCHING
+    }
+
+    async fn index(&self) -> Option<&Index> {
+        let reading = self.file.index.get_or_try_init(|| async {
+            let path = self.file.path.clone();
+            match tokio::task::spawn_blocking(move || read_index(&path)).await? {
+                Err(error) if error.kind() == io::ErrorKind::InvalidData => {
+                    warn!(file = %self.file.path.display(), %error, "an asset archive is damaged");
+                    Ok(None)
+                }
+                read => read.map(Some),
+            }
+        });
+        reading.await.ok()?.as_ref()
+    }
+}
+
+fn read_index(path: &Path) -> io::Result<Index> {
+    let invalid = || io::Error::new(io::ErrorKind::InvalidData, "it has no valid trailer");
+    let file = File::open(path)?;
+    let end = file.metadata()?.len().checked_sub(TRAILER_BYTES as u64).ok_or_else(invalid)?;
+    let mut trailer = [0; TRAILER_BYTES];
+    file.read_exact_at(&mut trailer, end)?;
+    let start = index_offset(&trailer).ok_or_else(invalid)?;
+    let bytes = end.checked_sub(start).filter(|bytes| *bytes <= INDEX_BYTES_MAX).ok_or_else(invalid)?;
+    let mut json = vec![0; usize::try_from(bytes).map_err(|_| invalid())?];
+    file.read_exact_at(&mut json, start)?;
+    serde_json::from_slice(&json).map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))
+}

@@ -1,0 +1,44 @@
+//! Cookies that the edge adds to responses. A shared cache that stored one would hand it to every visitor.
+
+use http::header::{CACHE_CONTROL, EXPIRES, HeaderMap, HeaderName, HeaderValue, SET_COOKIE};
+
+/// Headers that CDNs obey in place of `Cache-Control`.
+const FOR_CDNS: [HeaderName; 3] = [
+    HeaderName::from_static("cdn-cache-control"),
+    HeaderName::from_static("cloudflare-cdn-cache-control"),
+    HeaderName::from_static("surrogate-control"),
+];
+
+/// Whether the application invites shared caches to store a response.
+pub(crate) fn is_for_shared_caches(headers: &HeaderMap) -> bool {
+    let has = |names: &[&str]| directives(headers).any(|d| names.iter().any(|name| is_named(d, name)));
+    FOR_CDNS.iter().any(|name| headers.contains_key(name))
+        || !is_private(headers) && (has(&["public", "s-maxage", "max-age"]) || headers.contains_key(EXPIRES))
+}
+
+/// Adds a cookie, and forbids shared caches to store the response. Without explicit rules they would be free to.
+pub(crate) fn set(headers: &mut HeaderMap, cookie: HeaderValue) {
+    for name in FOR_CDNS {
+        headers.remove(name);
+    }
+    if !is_private(headers) {
+        let is_kept = |d: &&str| !["public", "s-maxage", "private"].iter().any(|name| is_named(d, name));
+        let rules: Vec<_> = ["private"].into_iter().chain(directives(headers).filter(is_kept)).collect();
+        let rules = HeaderValue::try_from(rules.join(", ")).unwrap_or(HeaderValue::from_static("private"));
+        headers.insert(CACHE_CONTROL, rules);
+    }
+    headers.append(SET_COOKIE, cookie);
+}
+
+fn is_private(headers: &HeaderMap) -> bool {
+    directives(headers).any(|d| d.eq_ignore_ascii_case("private") || d.eq_ignore_ascii_case("no-store"))
+}
+
+fn directives(headers: &HeaderMap) -> impl Iterator<Item = &str> {
+    let lines = headers.get_all(CACHE_CONTROL).iter().filter_map(|line| line.to_str().ok());
+    lines.flat_map(|line| line.split(',')).map(str::trim).filter(|directive| !directive.is_empty())
+}
+
+fn is_named(directive: &str, name: &str) -> bool {
+    directive.split('=').next().is_some_and(|own| own.eq_ignore_ascii_case(name))
+}
