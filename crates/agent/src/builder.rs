@@ -8,6 +8,7 @@ mod cache;
 mod context;
 mod kit;
 mod log;
+mod next;
 mod steps;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
@@ -28,6 +29,7 @@ use temps_core::model::{Artifact, BuildOptions, DeploymentId, Millis, NodeId, So
 use temps_core::text;
 
 pub use log::BuildLogs;
+pub use next::ClusterKeys;
 
 use crate::build::{Build, BuildError};
 use crate::images::{CLUSTER, ExportError, Images, NODE, attended, is_away, meaning, patient};
@@ -53,6 +55,7 @@ pub struct DockerBuilder {
     logs: BuildLogs,
     cluster: String,
     node: NodeId,
+    keys: ClusterKeys,
     /// When layers of which forgotten builds were last looked at.
     looked: Mutex<BTreeMap<DeploymentId, Instant>>,
 }
@@ -76,9 +79,19 @@ impl DockerBuilder {
         dir: PathBuf,
         cluster: &str,
         node: NodeId,
+        keys: ClusterKeys,
     ) -> io::Result<Self> {
         let logs = BuildLogs::open(dir)?;
-        Ok(Self { engine, images, store, logs, cluster: cluster.to_owned(), node, looked: Mutex::default() })
+        Ok(Self {
+            engine,
+            images,
+            store,
+            logs,
+            cluster: cluster.to_owned(),
+            node,
+            keys,
+            looked: Mutex::default(),
+        })
     }
 
     /// The logs of the builds on this node.
@@ -142,10 +155,12 @@ impl DockerBuilder {
             return Err(Stop::NotNow("the source is not stored on this node yet".to_owned()));
         };
         let labels = self.labels(work);
+        let text = next::dockerfile(&path, dockerfile).await;
+        let options = self.keys.options(work, told, &context.digest, &text);
         let wanted = Wanted {
             dockerfile,
             labels: &labels,
-            options: told,
+            options: &options,
             cache: Cache::of(self.images.key(), work),
             fetches: self.images.by_containerd().await,
         };
@@ -198,7 +213,8 @@ impl DockerBuilder {
     ) -> Result<String, Stop> {
         let trouble = context.trouble.clone();
         let logins = self.images.logins().all();
-        let answers = Answers { logins: logins.clone().unwrap_or_default(), secrets: work.secrets.clone() };
+        let secrets = self.keys.secrets(work, wanted.options);
+        let answers = Answers { logins: logins.clone().unwrap_or_default(), secrets };
         let following = async {
             match Session::open(self.engine.socket(), answers).await? {
                 Some(session) => kit::build(self.engine.socket(), &session, wanted, context, log).await,

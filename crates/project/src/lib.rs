@@ -8,6 +8,7 @@ pub mod context;
 mod detect;
 mod directory;
 pub mod file;
+pub mod frameworks;
 pub mod git;
 pub mod import;
 pub mod making;

@@ -1,5 +1,6 @@
 //! Decides what a directory becomes: an image if the cluster runs containers, otherwise a bundle.
 
+use std::collections::BTreeSet;
 use std::path::Path;
 
 use temps_core::model::{Artifact, Form, RuntimeKind, Source};
@@ -7,7 +8,7 @@ use temps_core::model::{Artifact, Form, RuntimeKind, Source};
 use crate::bundle::{Bundle, BundleError, Plan};
 use crate::detect::{self, Detected, Wanted};
 use crate::file::{BuildRules, Builder, DOCKERFILE, FileError, Language, ProjectFile};
-use crate::{Directory, Unclear, context};
+use crate::{Directory, Unclear, context, frameworks};
 
 /// What the nodes of the cluster can run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -33,6 +34,8 @@ pub enum Making {
         dockerfile: String,
         /// The detected project, if the Dockerfile was generated for it.
         written: Option<Detected>,
+        /// Variables and secrets that the build gets if the environment has them, besides `[build] secrets`.
+        optional_secrets: BTreeSet<String>,
     },
 }
 
@@ -56,10 +59,10 @@ impl Making {
     pub fn plan(&self, directory: &Directory) -> Result<Plan, BundleError> {
         match self {
             Making::Bundle => Ok(Plan::bundle()),
-            Making::Image { dockerfile, written: None } => Ok(Plan::source(dockerfile)),
-            Making::Image { dockerfile, written: Some(Detected { dockerfile: text, left_out, .. }) } => {
-                Plan::written(directory, dockerfile, text, left_out)
-            }
+            Making::Image { dockerfile, written: None, .. } => Ok(Plan::source(dockerfile)),
+            Making::Image {
+                dockerfile, written: Some(Detected { dockerfile: text, left_out, .. }), ..
+            } => Plan::written(directory, dockerfile, text, left_out),
         }
     }
 
@@ -69,8 +72,9 @@ impl Making {
         let file = Artifact { digest: packed.digest.clone(), bytes: packed.bytes, form: Form::Bundle };
         match self {
             Making::Bundle => Source::Bundle { bundle: file },
-            Making::Image { dockerfile, .. } => {
-                let (timeout, options) = (build.timeout, build.options.clone());
+            Making::Image { dockerfile, optional_secrets, .. } => {
+                let (timeout, mut options) = (build.timeout, build.options.clone());
+                options.secrets.extend(optional_secrets.iter().cloned());
                 Source::Build { context: file, dockerfile: dockerfile.clone(), timeout, options }
             }
         }
@@ -107,7 +111,10 @@ pub fn choose(given: Given<'_>, runs: Runs) -> Result<Making, Unclear> {
     };
     match decide(facts, runs)? {
         Kind::Bundle => bundle(given),
-        Kind::Dockerfile if is_there => Ok(Making::Image { dockerfile: path.to_owned(), written: None }),
+        Kind::Dockerfile if is_there => {
+            let optional_secrets = frameworks::overridable(&frameworks::instructions(given.directory, path));
+            Ok(Making::Image { dockerfile: path.to_owned(), written: None, optional_secrets })
+        }
         Kind::Dockerfile => Err(no_dockerfile(given, path)),
         Kind::Detect(None) if build.context.is_some() => Err(no_dockerfile(given, path)
             .help("with `context` in [build], each application needs a Dockerfile beside its temps.toml")),
@@ -149,7 +156,8 @@ fn bundle(given: Given<'_>) -> Result<Making, Unclear> {
 fn detected(given: Given<'_>, language: Option<Language>, has_commands: bool) -> Result<Making, Unclear> {
     let tree = detect::gather(given.directory);
     let volumes: Vec<String> = given.file.spec.volumes.values().cloned().collect();
-    let wanted = Wanted { tree: &tree, language, has_commands, volumes: &volumes };
+    let wanted =
+        Wanted { tree: &tree, language, has_commands, volumes: &volumes, options: &given.file.build.options };
     let detected = detect::detect(wanted)?;
     let http = given.file.spec.processes.values().find(|process| process.http && process.command.is_empty());
     if let Some(port) = http.and_then(|process| process.port)
@@ -159,7 +167,8 @@ fn detected(given: Given<'_>, language: Option<Language>, has_commands: bool) ->
         let message = format!("the web server of this site listens on port {}, not {port}", detected.port);
         return Err(Unclear::new(message).help("leave `port` out of [processes.web]"));
     }
-    Ok(Making::Image { dockerfile: detect::PATH.to_owned(), written: Some(detected) })
+    let optional_secrets = frameworks::overridable(&detected.dockerfile);
+    Ok(Making::Image { dockerfile: detect::PATH.to_owned(), written: Some(detected), optional_secrets })
 }
 
 /// The error if a `temps.toml` is needed and there is none.

@@ -72,6 +72,9 @@ impl Steps {
     pub(super) fn explain(&mut self, message: &str) -> String {
         self.take("\n");
         let Some(step) = &self.step else { return message.to_owned() };
+        // In a generated step, the mounts and exports of secrets would fill the line and hide the command.
+        let exported = step.rsplit_once(")\"; ").filter(|(before, _)| before.contains("/run/secrets/"));
+        let step = exported.map_or_else(|| step.clone(), |(_, command)| format!("RUN … {command}"));
         let shown: String = step.chars().take(SHOWN).collect();
         let more = if step.chars().nth(SHOWN).is_some() { "…" } else { "" };
         match exit_code(message) {

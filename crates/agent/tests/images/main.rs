@@ -3,5 +3,6 @@
 mod build;
 mod context;
 mod find;
+mod next;
 mod support;
 mod travel;

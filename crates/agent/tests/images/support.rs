@@ -13,7 +13,7 @@ use bollard::query_parameters::{ListImagesOptions, RemoveImageOptions};
 use futures_util::{StreamExt, TryStreamExt, stream};
 use sha2::{Digest, Sha256};
 use temps_agent::build::{Build, BuildError};
-use temps_agent::builder::DockerBuilder;
+use temps_agent::builder::{ClusterKeys, DockerBuilder};
 use temps_agent::images::Images;
 use temps_agent::runtime::docker::Engine;
 use temps_agent::store::Store;
@@ -125,8 +125,8 @@ impl Place {
             Images::open(engine.clone(), store.clone(), dir.path(), &cluster, node).expect("opened"),
         );
         let logs = dir.path().join("builds");
-        let builder =
-            DockerBuilder::new(engine, images.clone(), store.clone(), logs, &cluster, node).expect("opened");
+        let builder = DockerBuilder::new(engine, images.clone(), store.clone(), logs, &cluster, node, keys())
+            .expect("opened");
         Self { dir, docker, cluster, store, images, builder: Arc::new(builder), strangers: Vec::new() }
     }
 
@@ -134,7 +134,7 @@ impl Place {
     pub(crate) fn reopened(&self) -> DockerBuilder {
         let engine = Arc::new(Engine::new(socket()));
         let (images, store, logs) = (self.images.clone(), self.store.clone(), self.dir.path().join("builds"));
-        DockerBuilder::new(engine, images, store, logs, &self.cluster, NodeId(1)).expect("opened")
+        DockerBuilder::new(engine, images, store, logs, &self.cluster, NodeId(1), keys()).expect("opened")
     }
 
     /// The images that an image was made from, itself included.
@@ -293,4 +293,8 @@ pub(crate) fn noise(seed: u64, bytes: usize) -> Vec<u8> {
     }
     out.truncate(bytes);
     out
+}
+
+fn keys() -> ClusterKeys {
+    ClusterKeys::new(|purpose| Sha256::digest(purpose).into())
 }

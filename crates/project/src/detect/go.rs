@@ -40,7 +40,7 @@ pub(super) fn detect(wanted: Wanted<'_>) -> Result<Detected, Unclear> {
     let needs_c = needs_c(tree);
     let with = needs_c.map_or(String::new(), |what| format!(", with C for {what}"));
     let seen = format!("go.mod, Go {version}, package {package}{with}");
-    let build = build(tree, &seen, version, &package, needs_c.is_some());
+    let build = build(wanted, &seen, version, &package, needs_c.is_some());
     Ok(Detected {
         language: Language::Go,
         dockerfile: match needs_c {
@@ -125,8 +125,9 @@ fn needs_c(tree: &Tree) -> Option<&'static str> {
 }
 
 /// The stage that makes the program.
-fn build(tree: &Tree, seen: &str, version: &str, package: &str, needs_c: bool) -> Script {
-    let mut out = Script::new(seen);
+fn build(wanted: Wanted<'_>, seen: &str, version: &str, package: &str, needs_c: bool) -> Script {
+    let tree = wanted.tree;
+    let mut out = Script::new(seen, wanted.options);
     let (system, c) = if needs_c { (format!("-{SYSTEM}"), 1) } else { (String::new(), 0) };
     out.from(&format!("golang:{version}{system}"), Some("build")).line("WORKDIR /src");
     // Modules inside of the directory are needed even to fetch the others.

@@ -53,7 +53,7 @@ pub(super) fn detect(wanted: Wanted<'_>) -> Result<Detected, Unclear> {
     let notes = procfile::note(tree).into_iter().collect();
     Ok(Detected {
         language: Language::Java,
-        dockerfile: dockerfile(tree, (&seen, &version), tool, made, wanted.volumes),
+        dockerfile: dockerfile(tree, (&seen, &version), tool, made, wanted),
         seen,
         port: PORT,
         port_is_fixed: false,
@@ -123,9 +123,9 @@ fn dockerfile(
     (seen, version): (&str, &str),
     tool: Tool,
     made: Made,
-    volumes: &[String],
+    wanted: Wanted<'_>,
 ) -> String {
-    let mut out = Script::new(seen);
+    let mut out = Script::new(seen, wanted.options);
     let (wrapper, image, command, cache, archives) = match tool {
         Tool::Maven => (
             "mvnw",
@@ -166,7 +166,7 @@ fn dockerfile(
     let port = PORT.to_string();
     out.from(&format!("eclipse-temurin:{version}-jre"), None)
         .env(&[("PORT", &port), ("JAVA_TOOL_OPTIONS", "-XX:MaxRAMPercentage=75")])
-        .user(volumes)
+        .user(wanted.volumes)
         .line("WORKDIR /app")
         .line("COPY --from=build /out ./")
         .line("USER app")

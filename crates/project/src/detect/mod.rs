@@ -4,8 +4,11 @@
 //! on `$PORT`. It copies what changes rarely first, so that those layers are cached. Versions are those that
 //! the project names. Only the files in [`Tree`] are read.
 
+mod django;
 mod go;
 mod java;
+pub(crate) mod next;
+mod nginx;
 mod node;
 mod php;
 mod procfile;
@@ -13,11 +16,14 @@ mod python;
 mod ruby;
 mod rust;
 mod site;
+pub(crate) mod socket_io;
 #[cfg(test)]
 mod tests;
 mod tree;
 mod version;
 mod write;
+
+use temps_core::model::BuildOptions;
 
 use crate::Unclear;
 use crate::file::Language;
@@ -40,6 +46,8 @@ pub(crate) struct Wanted<'a> {
     pub(crate) has_commands: bool,
     /// Where volumes are mounted.
     pub(crate) volumes: &'a [String],
+    /// The arguments and secrets that install and build steps get.
+    pub(crate) options: &'a BuildOptions,
 }
 
 /// A project that was recognised.

@@ -1,7 +1,10 @@
 //! Node: a server, or pages that are built once and then served as they are.
 
+mod framework;
+
 use serde_json::Value;
 
+use super::next::Next;
 use super::version::{in_range, plain};
 use super::write::{Script, words};
 use super::{Detected, PORT, Tree, Unclear, Wanted, no_start, procfile, site};
@@ -11,15 +14,6 @@ use crate::file::Language;
 const USUAL: &str = "24";
 /// Scripts of a package that run when it is installed, and may need all of its files.
 const HOOKS: [&str; 4] = ["preinstall", "install", "postinstall", "prepare"];
-/// Tools that build pages, and where they put them.
-const PAGES: [(&str, &str); 6] = [
-    ("vite", "dist"),
-    ("astro", "dist"),
-    ("react-scripts", "build"),
-    ("@vue/cli-service", "dist"),
-    ("parcel", "dist"),
-    ("@11ty/eleventy", "_site"),
-];
 
 pub(super) fn detect(wanted: Wanted<'_>) -> Result<Detected, Unclear> {
     let tree = wanted.tree;
@@ -36,16 +30,16 @@ pub(super) fn detect(wanted: Wanted<'_>) -> Result<Detected, Unclear> {
     let start = match start(&project) {
         Some(start) => start,
         None if wanted.has_commands => Start::None,
-        None => Start::Pages(pages(&project).ok_or_else(|| {
+        None => framework::start(&project).ok_or_else(|| {
             no_start(
                 Language::Node,
                 "`web` in Procfile; the script `start`, or a `main` that exists, in package.json; server.js; index.js; a tool that builds pages (vite, astro, …)",
             )
-        })?),
+        })?,
     };
     notes.extend(procfile::note(tree));
     let seen = format!("package.json, Node {version}, {}", project.manager.word());
-    let dockerfile = dockerfile(&project, &seen, &version, &start, wanted.volumes);
+    let dockerfile = dockerfile(&project, &seen, &version, &start, wanted);
     Ok(Detected {
         language: Language::Node,
         seen,
@@ -77,6 +71,15 @@ impl Project<'_> {
     /// What runs a script where the application does.
     fn runner(&self) -> &'static str {
         if matches!(self.manager, Manager::Bun { .. }) { "bun" } else { "npm" }
+    }
+
+    /// The program that runs a JavaScript file.
+    fn runtime(&self) -> &'static str {
+        if matches!(self.manager, Manager::Bun { .. }) { "bun" } else { "node" }
+    }
+
+    fn uses(&self, package: &str) -> bool {
+        ["dependencies", "devDependencies"].iter().any(|key| self.package[key].get(package).is_some())
     }
 }
 
@@ -141,9 +144,9 @@ impl Manager {
         match self {
             Manager::Npm { .. } | Manager::Bun { .. } => None,
             // Images of later versions of Node do not bring it.
-            Manager::YarnClassic { .. } => Some("RUN command -v yarn || npm install -g yarn".to_owned()),
-            Manager::YarnBerry => Some("RUN npm install -g corepack && corepack enable".to_owned()),
-            Manager::Pnpm { version, .. } => Some(format!("RUN npm install -g pnpm@{version}")),
+            Manager::YarnClassic { .. } => Some("command -v yarn || npm install -g yarn".to_owned()),
+            Manager::YarnBerry => Some("npm install -g corepack && corepack enable".to_owned()),
+            Manager::Pnpm { version, .. } => Some(format!("npm install -g pnpm@{version}")),
         }
     }
 
@@ -267,7 +270,7 @@ fn start<'a>(project: &Project<'a>) -> Option<Start<'a>> {
     if let Some(line) = procfile::web(project.tree) {
         return Some(Start::Shell(line.to_owned()));
     }
-    if let Some(line) = script(project, "start") {
+    if let Some(line) = script(project, "start").filter(|line| !framework::is_local_only(project, line)) {
         // Only `prestart` and `poststart` need npm, which would not pass signals on to the server.
         let around = script(project, "prestart").is_some() || script(project, "poststart").is_some();
         return Some(match words(line).filter(|_| !around) {
@@ -280,16 +283,7 @@ fn start<'a>(project: &Project<'a>) -> Option<Start<'a>> {
     let main = project.package["main"].as_str().map(|main| main.trim_start_matches("./"));
     let files = [Some("server.js"), main, Some("index.js")];
     let file = files.into_iter().flatten().find(|file| project.tree.has(file) && words(file).is_some())?;
-    Some(Start::Words(vec![if project.runner() == "bun" { "bun" } else { "node" }, file]))
-}
-
-/// Where a tool for pages puts them, if the project is of that kind.
-fn pages(project: &Project<'_>) -> Option<&'static str> {
-    script(project, "build")?;
-    let uses = |name: &str| {
-        ["dependencies", "devDependencies"].iter().any(|key| project.package[key].get(name).is_some())
-    };
-    PAGES.iter().find(|(tool, _)| uses(tool)).map(|(_, directory)| *directory)
+    Some(Start::Words(vec![project.runtime(), file]))
 }
 
 fn dockerfile(
@@ -297,13 +291,13 @@ fn dockerfile(
     seen: &str,
     version: &str,
     start: &Start<'_>,
-    volumes: &[String],
+    wanted: Wanted<'_>,
 ) -> String {
     let (image, user) = project.manager.image(version);
-    let mut out = Script::new(seen);
+    let mut out = Script::new(seen, wanted.options);
     out.from(&image, Some("build")).line("WORKDIR /app");
     if let Some(set_up) = project.manager.set_up() {
-        out.line(set_up);
+        out.step(set_up);
     }
     let whole = HOOKS.iter().any(|hook| script(project, hook).is_some())
         || project.package.get("workspaces").is_some()
@@ -329,28 +323,38 @@ fn dockerfile(
             out.line("COPY .yarn ./.yarn");
         }
     }
-    out.cached(&[project.manager.cache()], project.manager.install());
+    let install = with_dev_dependencies(&out, project.manager.install());
+    out.cached(&[project.manager.cache()], install);
     if !whole {
         out.line("COPY . .");
     }
-    if script(project, "build").is_some() {
-        out.line(format!("RUN {} run build", project.manager.word()));
+    let builds = script(project, "build").is_some();
+    let next = Next::of(project.tree, project.package).filter(|_| builds);
+    let build = format!("{}{} run build", framework::build_variables(project), project.manager.word());
+    if let Some(next) = next {
+        next.build(&mut out, &build);
+    } else if builds {
+        out.step(build);
     }
     if let Start::Pages(directory) = start {
-        site::serve_built(&mut out, directory);
+        site::serve_built(&mut out, directory, framework::hashes(project));
         return out.text();
     }
     if let Some(prune) = project.manager.prune().filter(|_| !starts_with_a_tool(project, start)) {
-        out.line(format!("RUN {prune}"));
+        out.step(prune);
     }
     let port = PORT.to_string();
+    let variables = [("NODE_ENV", "production"), ("PORT", &port), ("PATH", "/app/node_modules/.bin:$PATH")];
     out.from(&format!("{image}-slim"), None)
-        .env(&[("NODE_ENV", "production"), ("PORT", &port), ("PATH", "/app/node_modules/.bin:$PATH")])
-        .own(user, "/app", volumes)
+        .env(&[&variables, framework::run_variables(project)].concat())
+        .own(user, "/app", wanted.volumes)
         .line("WORKDIR /app")
         .line(format!("COPY --from=build --chown={user}:{user} /app ./"));
     if let Some(set_up) = project.manager.set_up().filter(|_| uses(start, project.manager.word())) {
-        out.line(set_up);
+        out.line(format!("RUN {set_up}"));
+    }
+    if let Some(next) = next {
+        next.run(&mut out);
     }
     out.line(format!("USER {user}")).expose();
     match start {
@@ -359,6 +363,11 @@ fn dockerfile(
         Start::Pages(_) | Start::None => &mut out,
     };
     out.text()
+}
+
+/// An install command that ignores a build's `NODE_ENV=production`, which would leave out the build tools.
+pub(super) fn with_dev_dependencies(out: &Script, install: &str) -> String {
+    if out.has_input("NODE_ENV") { format!("env -u NODE_ENV {install}") } else { install.to_owned() }
 }
 
 /// Whether a package manager starts it.

@@ -6,7 +6,7 @@ use serde_json::Value;
 
 use super::version::in_range;
 use super::write::Script;
-use super::{Detected, PORT, Tree, Unclear, Wanted, procfile};
+use super::{Detected, PORT, Tree, Unclear, Wanted, node, procfile};
 use crate::file::Language;
 
 /// The version where the project names none.
@@ -161,12 +161,13 @@ fn dockerfile(
     extensions: &BTreeSet<&str>,
     wanted: Wanted<'_>,
 ) -> String {
-    let mut out = Script::new(seen);
+    let mut out = Script::new(seen, wanted.options);
     let with_pages = tree.has("package.json") && tree.text("package.json").contains("\"build\"");
     if with_pages {
         out.from(&format!("node:{NODE}"), Some("pages")).line("WORKDIR /app").line("COPY . .");
         let install = if tree.has("package-lock.json") { "npm ci" } else { "npm install" };
-        out.cached(&["/root/.npm"], install).line("RUN npm run build");
+        let install = node::with_dev_dependencies(&out, install);
+        out.cached(&["/root/.npm"], install).step("npm run build");
     }
     out.from(&format!("php:{version}-apache"), None).line("WORKDIR /var/www/html");
     let packages: BTreeSet<&str> = EXTENSIONS
@@ -211,7 +212,7 @@ fn dockerfile(
         out.line(format!("COPY --from=pages /app/{built} ./{built}"));
     }
     if tree.has("composer.json") {
-        out.line("RUN composer dump-autoload --no-dev --optimize");
+        out.step("composer dump-autoload --no-dev --optimize");
     }
     let writable = match kind {
         Kind::Laravel => "storage bootstrap/cache",

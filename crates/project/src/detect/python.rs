@@ -6,7 +6,7 @@ use toml::{Table, Value};
 
 use super::version::{in_range, parts, plain};
 use super::write::Script;
-use super::{Detected, PORT, Tree, Unclear, Wanted, no_start, procfile};
+use super::{Detected, PORT, Tree, Unclear, Wanted, django, no_start, procfile};
 use crate::file::Language;
 
 /// The version where the project names none.
@@ -47,7 +47,7 @@ pub(super) fn detect(wanted: Wanted<'_>) -> Result<Detected, Unclear> {
     let seen = format!("{}, Python {version}", installer.file());
     Ok(Detected {
         language: Language::Python,
-        dockerfile: dockerfile(tree, &seen, &version, installer, start.as_deref(), wanted.volumes),
+        dockerfile: dockerfile(tree, &seen, &version, installer, start.as_deref(), wanted),
         seen,
         port: PORT,
         port_is_fixed: false,
@@ -236,10 +236,10 @@ fn dockerfile(
     version: &str,
     installer: Installer,
     start: Option<&str>,
-    volumes: &[String],
+    wanted: Wanted<'_>,
 ) -> String {
     let image = format!("python:{version}");
-    let mut out = Script::new(seen);
+    let mut out = Script::new(seen, wanted.options);
     out.from(&image, Some("build"))
         .line("WORKDIR /app")
         .env(&[
@@ -309,14 +309,20 @@ fn dockerfile(
             ("FORWARDED_ALLOW_IPS", "*"),
             ("PORT", &port),
         ])
-        .user(volumes)
+        .user(wanted.volumes)
         .line("WORKDIR /app")
         .line("COPY --from=build /opt/venv /opt/venv")
         .line("COPY --chown=app:app . .")
-        .line("USER app")
-        .expose();
-    if let Some(start) = start {
-        out.shell(start);
+        .switch_user();
+    let collects = django::uses_whitenoise(tree);
+    if collects {
+        django::collect_static(&mut out, tree);
     }
+    out.expose();
+    match start {
+        Some(start) if collects => out.shell(&django::start(start)),
+        Some(start) => out.shell(start),
+        None => &mut out,
+    };
     out.text()
 }

@@ -51,7 +51,7 @@ pub(super) fn detect(wanted: Wanted<'_>) -> Result<Detected, Unclear> {
     let seen = format!("Gemfile, Ruby {version}, {kind}");
     Ok(Detected {
         language: Language::Ruby,
-        dockerfile: dockerfile(tree, &seen, &version, rails, start.as_deref(), wanted.volumes),
+        dockerfile: dockerfile(tree, &seen, &version, rails, start.as_deref(), wanted),
         seen,
         port: PORT,
         port_is_fixed: false,
@@ -133,7 +133,7 @@ fn dockerfile(
     version: &str,
     rails: bool,
     start: Option<&str>,
-    volumes: &[String],
+    wanted: Wanted<'_>,
 ) -> String {
     let image = format!("ruby:{version}");
     let locked = tree.has("Gemfile.lock");
@@ -145,7 +145,7 @@ fn dockerfile(
     if rails {
         build_env.push(("RAILS_ENV", "production"));
     }
-    let mut out = Script::new(seen);
+    let mut out = Script::new(seen, wanted.options);
     out.from(&image, Some("build"))
         .line("WORKDIR /app")
         .env(&[&build_env[..], &[("BUNDLE_GLOBAL_GEM_CACHE", "true")]].concat());
@@ -163,7 +163,7 @@ fn dockerfile(
             .line("COPY . .");
     }
     if rails && has_assets(tree) {
-        out.line("RUN SECRET_KEY_BASE_DUMMY=1 bundle exec rails assets:precompile");
+        out.step("SECRET_KEY_BASE_DUMMY=1 bundle exec rails assets:precompile");
     }
     if with_pages {
         out.line("RUN rm -rf node_modules");
@@ -186,7 +186,7 @@ fn dockerfile(
         run_env.push(("RACK_ENV", "production"));
     }
     out.env(&run_env)
-        .user(volumes)
+        .user(wanted.volumes)
         .line("WORKDIR /app")
         .line("COPY --from=build /usr/local/bundle /usr/local/bundle")
         .line("COPY --from=build --chown=app:app /app ./")

@@ -30,7 +30,7 @@ pub(super) fn detect(wanted: Wanted<'_>) -> Result<Detected, Unclear> {
     }
     Ok(Detected {
         language: Language::Rust,
-        dockerfile: dockerfile(tree, &seen, &version, &program, wanted.volumes),
+        dockerfile: dockerfile(tree, &seen, &version, &program, wanted),
         seen,
         port: PORT,
         port_is_fixed: false,
@@ -142,10 +142,10 @@ fn is_name(name: &str) -> bool {
     !name.is_empty() && name.bytes().all(|b| b.is_ascii_alphanumeric() || matches!(b, b'-' | b'_'))
 }
 
-fn dockerfile(tree: &Tree, seen: &str, version: &str, program: &Program, volumes: &[String]) -> String {
+fn dockerfile(tree: &Tree, seen: &str, version: &str, program: &Program, wanted: Wanted<'_>) -> String {
     let Program { package, name } = program;
     let locked = if tree.has("Cargo.lock") { " --locked" } else { "" };
-    let mut out = Script::new(seen);
+    let mut out = Script::new(seen, wanted.options);
     out.from(&format!("rust:{version}-{SYSTEM}"), Some("build")).line("WORKDIR /src");
     out.line("COPY . .")
         .cached(
@@ -158,8 +158,8 @@ fn dockerfile(tree: &Tree, seen: &str, version: &str, program: &Program, volumes
     }
     let port = PORT.to_string();
     out.line("COPY --from=build /etc/ssl/certs/ca-certificates.crt /etc/ssl/certs/ca-certificates.crt");
-    if !volumes.is_empty() {
-        out.own(&USER.to_string(), "", volumes);
+    if !wanted.volumes.is_empty() {
+        out.own(&USER.to_string(), "", wanted.volumes);
     }
     out.line("COPY --from=build /out/app /usr/local/bin/app")
         .env(&[("PORT", &port), ("HOME", "/tmp")])

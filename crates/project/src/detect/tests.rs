@@ -1,5 +1,9 @@
 //! Each language with what it brings, as it is written.
 
+use std::sync::LazyLock;
+
+use temps_core::model::BuildOptions;
+
 use super::{Detected, Tree, Unclear, Wanted, detect};
 use crate::file::Language;
 
@@ -9,7 +13,8 @@ mod scripts;
 mod servers;
 
 fn wanted<'a>(tree: &'a Tree, volumes: &'a [String]) -> Wanted<'a> {
-    Wanted { tree, language: None, has_commands: false, volumes }
+    static OPTIONS: LazyLock<BuildOptions> = LazyLock::new(BuildOptions::default);
+    Wanted { tree, language: None, has_commands: false, volumes, options: &OPTIONS }
 }
 
 fn detected(files: &[(&str, &str)]) -> Detected {

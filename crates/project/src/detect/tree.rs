@@ -17,7 +17,7 @@ const TEXTS_MAX: usize = 64 << 20;
 /// Directories of generated or downloaded files, which say nothing about the project.
 const SKIPPED: [&str; 7] = ["node_modules", "target", "venv", "__pycache__", "dist", "build", "tmp"];
 /// Names of files whose text is read, in any directory.
-const TELLING: [&str; 28] = [
+const TELLING: [&str; 30] = [
     "package.json",
     "pnpm-lock.yaml",
     ".node-version",
@@ -46,7 +46,12 @@ const TELLING: [&str; 28] = [
     "build.gradle.kts",
     "system.properties",
     ".java-version",
+    ".dockerignore",
+    ".env.production",
 ];
+
+/// Configuration files of build tools, without their extension.
+const CONFIGURED: [&str; 4] = ["next.config.", "vite.config.", "svelte.config.", "astro.config."];
 
 /// The names of the files of a directory, with the text of some. Paths are relative, with `/`.
 #[derive(Clone, Debug, Default)]
@@ -63,6 +68,16 @@ impl Tree {
     /// The text of a file; nothing where there is none, or it was not read.
     pub(super) fn text(&self, path: &str) -> &str {
         self.texts.get(path).map_or("", String::as_str)
+    }
+
+    /// The lines of a tool's configuration file, such as `vite.config.ts`, without comment lines.
+    pub(super) fn config(&self, tool: &str) -> String {
+        let stem = format!("{tool}.config.");
+        let lines =
+            self.paths().filter(|path| path.starts_with(&stem)).flat_map(|path| self.text(path).lines());
+        let is_comment =
+            |line: &str| ["//", "/*", "*"].iter().any(|start| line.trim_start().starts_with(start));
+        lines.filter(|line| !is_comment(line)).collect::<Vec<_>>().join("\n")
     }
 
     /// The first line that says something, without a byte order mark.
@@ -99,6 +114,22 @@ impl Tree {
 
 /// Reads a directory. Files that cannot be read are left out here; packing reports them.
 pub(crate) fn gather(root: &Directory) -> Tree {
+    let mut tree = gather_by(root, tells);
+    // These are not sent, and so not read, unless `.dockerignore` includes them again.
+    for name in tree.present(&[".env", ".env.local", ".env.production.local"]) {
+        let includes = |line: &str| {
+            let pattern = line.trim().strip_prefix('!').and_then(|path| path.rsplit('/').next());
+            pattern.is_some_and(|p| p == name || p.strip_suffix('*').is_some_and(|p| name.starts_with(p)))
+        };
+        if tree.text(".dockerignore").lines().any(includes) {
+            tree.texts.insert(name.to_owned(), text(root, name));
+        }
+    }
+    tree
+}
+
+/// Reads a directory, with the text of the files that `tells` selects by name and depth.
+pub(super) fn gather_by(root: &Directory, tells: fn(&str, usize) -> bool) -> Tree {
     let (mut tree, mut read) = (Tree::default(), 0);
     let mut open = vec![(String::new(), 0)];
     while let Some((directory, level)) = open.pop() {
@@ -127,7 +158,8 @@ pub(crate) fn gather(root: &Directory) -> Tree {
 
 fn tells(name: &str, level: usize) -> bool {
     let code = [".py", ".go"].iter().any(|ending| name.ends_with(ending));
-    TELLING.contains(&name) || (code && level < 2)
+    let is_config = level == 0 && CONFIGURED.iter().any(|stem| name.starts_with(stem));
+    TELLING.contains(&name) || (code && level < 2) || is_config
 }
 
 fn text(root: &Directory, path: &str) -> String {

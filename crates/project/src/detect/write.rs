@@ -2,31 +2,51 @@
 
 use std::fmt::Write as _;
 
+use temps_core::model::BuildOptions;
+use temps_core::names::{is_secret, is_variable};
+
 use super::PORT;
 
 /// The user of images that bring none: without a name in common images, and without rights.
 pub(super) const USER: u32 = 10_001;
 
 /// A Dockerfile that grows by instructions.
-pub(super) struct Script(String);
+pub(super) struct Script {
+    text: String,
+    /// Names of `[build] args`. Their values go to the engine and never appear in the Dockerfile.
+    args: Vec<String>,
+    /// Names of `[build] secrets`.
+    secrets: Vec<String>,
+    /// Whether the current stage has declared `args`.
+    has_args: bool,
+    /// Whether steps run as [`USER`], who must then own the mounted secrets.
+    is_unprivileged: bool,
+}
 
 impl Script {
-    /// Begins with what it was told from.
-    pub(super) fn new(seen: &str) -> Self {
-        Self(format!(
-            "# Written by temps ({seen}).\n# Save it as Dockerfile to change it; then that one is used.\n"
-        ))
+    /// Starts a Dockerfile with a comment that names the detected files.
+    pub(super) fn new(seen: &str, options: &BuildOptions) -> Self {
+        Self {
+            text: format!(
+                "# Written by temps ({seen}).\n# Save it as Dockerfile to change it; then that one is used.\n"
+            ),
+            args: options.args.keys().filter(|name| is_variable(name)).cloned().collect(),
+            secrets: options.secrets.iter().filter(|name| is_secret(name)).cloned().collect(),
+            has_args: false,
+            is_unprivileged: false,
+        }
     }
 
     pub(super) fn line(&mut self, instruction: impl AsRef<str>) -> &mut Self {
-        self.0.push_str(instruction.as_ref());
-        self.0.push('\n');
+        self.text.push_str(instruction.as_ref());
+        self.text.push('\n');
         self
     }
 
     /// A stage; a comment says what it is for where there is one.
     pub(super) fn from(&mut self, image: &str, name: Option<&str>) -> &mut Self {
-        self.0.push('\n');
+        self.text.push('\n');
+        (self.has_args, self.is_unprivileged) = (false, false);
         match name {
             Some(name) => self.line(format!("FROM {image} AS {name}")),
             None => self.line(format!("FROM {image}")),
@@ -44,10 +64,46 @@ impl Script {
         self.line(format!("COPY {} {to}", names.join(" ")))
     }
 
-    /// `RUN` with directories that later builds find again, and the image does not keep.
+    /// An install or build step, which gets the build arguments and secrets as environment variables.
+    pub(super) fn step(&mut self, command: impl AsRef<str>) -> &mut Self {
+        self.cached(&[], command)
+    }
+
+    /// A [`step`](Self::step) with cache mounts, which later builds reuse and the image does not keep.
     pub(super) fn cached(&mut self, caches: &[&str], command: impl AsRef<str>) -> &mut Self {
-        let mounts: String = caches.iter().map(|path| format!("--mount=type=cache,target={path} ")).collect();
-        self.line(format!("RUN {mounts}{}", command.as_ref()))
+        if !std::mem::replace(&mut self.has_args, true) {
+            self.text.extend(self.args.iter().map(|name| format!("ARG {name}\n")));
+        }
+        let owner = if self.is_unprivileged { format!(",uid={USER}") } else { String::new() };
+        let caches = caches.iter().map(|path| format!("--mount=type=cache,target={path} "));
+        let secrets = self.secrets.iter().map(|name| format!("--mount=type=secret,id={name}{owner} "));
+        // The `env` option of secret mounts needs Dockerfile syntax 1.10, which older engines lack.
+        let exports = self.secrets.iter().filter(|name| is_variable(name)).map(|name| {
+            format!("[ ! -f /run/secrets/{name} ] || export {name}=\"$(cat /run/secrets/{name})\"; ")
+        });
+        let prefix: String = caches.chain(secrets).chain(exports).collect();
+        self.line(format!("RUN {prefix}{}", command.as_ref()))
+    }
+
+    /// A [`step`](Self::step) with one more secret, which the cluster may or may not provide.
+    pub(super) fn step_with_secret(&mut self, secret: &str, command: &str) -> &mut Self {
+        if self.secrets.iter().any(|name| name == secret) {
+            return self.step(command);
+        }
+        self.secrets.push(secret.to_owned());
+        self.step(command).secrets.pop();
+        self
+    }
+
+    /// Whether steps get a build argument or secret of this name.
+    pub(super) fn has_input(&self, name: &str) -> bool {
+        self.args.iter().chain(&self.secrets).any(|input| input == name)
+    }
+
+    /// Runs the rest of the stage as the user that [`user`](Self::user) created.
+    pub(super) fn switch_user(&mut self) -> &mut Self {
+        self.is_unprivileged = true;
+        self.line("USER app")
     }
 
     /// The user [`USER`], to whom `/app` and the places of volumes belong.
@@ -90,7 +146,7 @@ impl Script {
     }
 
     pub(super) fn text(self) -> String {
-        self.0
+        self.text
     }
 }
 
@@ -119,7 +175,7 @@ fn quoted(text: &str) -> String {
 
 /// A command line whose program takes the place of the shell, so that it gets the signals. A line of several
 /// commands stays as it is.
-fn replaced(line: &str) -> String {
+pub(super) fn replaced(line: &str) -> String {
     let line = line.trim();
     let several = has_operators(line);
     let first = line.split_whitespace().next().unwrap_or_default();

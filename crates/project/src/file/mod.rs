@@ -72,6 +72,8 @@ pub struct ProjectFile {
     pub preview: PreviewSettings,
     /// Files of the directory that containers get, by their path there; see [`read_files`].
     pub files: BTreeMap<String, String>,
+    /// Whether the file sets `[routes] affinity` for this environment, to either value.
+    pub sets_affinity: bool,
 }
 
 impl Default for ProjectFile {

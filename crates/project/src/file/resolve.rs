@@ -52,15 +52,17 @@ pub(super) fn resolve(
     let preview = preview::settings(&raw.preview, &mut found);
     let files = container::files(&raw.files, &mut found);
     let mut spec = base.clone();
+    let mut sets_affinity = raw.routes.affinity.is_some();
     for (name, overrides) in &raw.environments {
         found.name("environment", name);
         let merged = merge(base.clone(), overrides, &mut found);
         if name.get_ref() == environment {
             spec = merged;
+            sets_affinity |= overrides.routes.affinity.is_some();
         }
     }
     if found.0.is_empty() {
-        Ok(ProjectFile { project, build, spec, push, preview, files })
+        Ok(ProjectFile { project, build, spec, push, preview, files, sets_affinity })
     } else {
         Err(found.0)
     }

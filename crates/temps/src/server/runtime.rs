@@ -12,7 +12,7 @@ use std::sync::Arc;
 
 use anyhow::{Context, Result, bail};
 use temps_agent::build::Build;
-use temps_agent::builder::DockerBuilder;
+use temps_agent::builder::{ClusterKeys, DockerBuilder};
 use temps_agent::images::Images;
 use temps_agent::runtime::docker::{DockerOptions, DockerRuntime, Engine, Holders};
 use temps_agent::runtime::process::{ProcessOptions, ProcessRuntime};
@@ -22,6 +22,7 @@ use temps_api::parts;
 use temps_core::model::{NodeId, RuntimeKind};
 use temps_edge::EdgeConfig;
 use temps_identity::NodeIdentity;
+use temps_identity::seal::Seal;
 use temps_ledger::Ledger;
 use tracing::{info, warn};
 
@@ -94,7 +95,7 @@ pub(super) async fn open(
         ),
         _ => info!(runtime = kind.word(), "what runs instances here"),
     }
-    opening.running(kind).await
+    opening.running(kind, Seal::of(identity)).await
 }
 
 /// Ends and removes everything that runs here, for a node that leaves its cluster.
@@ -211,7 +212,7 @@ struct Opening<'a> {
 }
 
 impl Opening<'_> {
-    async fn running(&self, kind: RuntimeKind) -> Result<Running> {
+    async fn running(&self, kind: RuntimeKind, seal: Seal) -> Result<Running> {
         let data = self.config.data_dir.clone();
         match kind {
             RuntimeKind::Process => Ok(Running {
@@ -231,6 +232,7 @@ impl Opening<'_> {
                     data.join("builds"),
                     &self.cluster,
                     self.node,
+                    ClusterKeys::new(move |purpose| seal.derive(purpose)),
                 )?;
                 let builds = Arc::new(BuildShelf::new(builder.logs()));
                 let disks = std::iter::once(data).chain(images.places().await.iter().cloned()).collect();
@@ -305,6 +307,7 @@ mod tests {
     use temps_agent::runtime::docker::Engine;
     use temps_core::model::{NodeId, RuntimeKind};
     use temps_identity::NodeIdentity;
+    use temps_identity::seal::Seal;
 
     use super::{cluster, kind, remembered};
     use crate::config::{Config, Raw, resolve};

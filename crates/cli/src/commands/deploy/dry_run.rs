@@ -119,7 +119,7 @@ async fn directory(console: &mut Console, job: &Job) -> Result<What, Failure> {
     let mut object = json!({ "digest": packed.digest, "bytes": packed.bytes, "files": packed.files });
     Ok(match making {
         Making::Bundle => What { key: "bundle", object, line: size, dockerfile: None, source },
-        Making::Image { dockerfile, written } => {
+        Making::Image { dockerfile, written, .. } => {
             object["dockerfile"] = json!(dockerfile);
             let written = written.map(|Detected { seen, dockerfile, .. }| (seen, dockerfile));
             object["detected"] = json!(written.as_ref().map(|(seen, _)| seen));

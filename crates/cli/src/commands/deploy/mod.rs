@@ -18,7 +18,7 @@ use temps_core::model::{Commit, PREVIEWS, Source};
 use temps_project::file::{self, FileError, ProjectFile};
 use temps_project::making::{self, Given, Making, Runs};
 use temps_project::push::PreviewPolicy;
-use temps_project::{Directory, context, git, names};
+use temps_project::{Directory, context, frameworks, git, names};
 use temps_wire::client::{Client, new_key};
 use temps_wire::codec;
 use temps_wire::proto::{Accepted, DeployRequest};
@@ -95,6 +95,8 @@ struct Job {
     /// Where the file was looked for, if there is none.
     missing: Option<PathBuf>,
     image: Option<String>,
+    /// The dependency for which affinity was turned on.
+    affinity_for: Option<&'static str>,
 }
 
 impl Job {
@@ -104,6 +106,7 @@ impl Job {
         self.file.spec.files = files.map_err(|why| Failure::usage(escape(&why)))?;
         self.image = self.image.or_else(|| self.file.build.image.clone());
         if self.image.is_none() {
+            self.affinity_for = frameworks::enable_affinity(&self.directory, &mut self.file);
             self.directory = context::of(&self.directory, &mut self.file.build)?;
         }
         if let Some(preview) = preview {
@@ -269,5 +272,6 @@ fn job(console: &Console, args: &Deploy) -> Result<Job, Failure> {
         file.spec.commit = checked_out(console, directory.path());
     }
     let preview = args.preview.then(|| preview(&file)).transpose()?;
-    Job { directory, project, environment, file, missing, image: args.image.clone() }.resolve(preview)
+    Job { directory, project, environment, file, missing, image: args.image.clone(), affinity_for: None }
+        .resolve(preview)
 }

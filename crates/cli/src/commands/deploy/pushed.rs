@@ -108,7 +108,8 @@ impl Deployer {
         let Pushed { project, directory, target: Target { environment, preview }, commit, key } = pushed;
         let (mut file, missing) = load(&directory, if preview.is_some() { PREVIEWS } else { &environment })?;
         file.spec.commit = Some(commit);
-        let job = Job { directory, project, environment, file, missing, image: None }.resolve(preview)?;
+        let job = Job { directory, project, environment, file, missing, image: None, affinity_for: None }
+            .resolve(preview)?;
         let accepted = submit(&mut self.0, &job, Agreed::Yes, false, &key.unwrap_or_else(new_key)).await?;
         Ok(Submitted { job, accepted })
     }

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use temps_project::file::Language;
 use temps_project::making::Making;
-use temps_project::text_file;
+use temps_project::{frameworks, text_file};
 use temps_wire::client::Client;
 use temps_wire::proto::ListVariablesRequest;
 
@@ -30,6 +30,14 @@ pub(super) async fn tell(console: &mut Console, client: Option<&Client>, job: &J
         let value = job.file.spec.variables.get(port::VARIABLE).map(|value| value.0.as_str());
         console.screen.warn(&port::not_used(value));
     }
+    if let Some(package) = job.affinity_for {
+        console.screen.note(&format!(
+            "Affinity is on, because {package} needs each client to stay on one instance; \
+             affinity = false in [routes] turns it off"
+        ));
+    }
+    let options = &job.file.build.options;
+    names.retain(|name| !options.args.contains_key(name));
     match making {
         Making::Bundle => {
             if let Some((name, port)) = answering.and_then(|(name, process)| Some((name, process.port?))) {
@@ -39,12 +47,15 @@ pub(super) async fn tell(console: &mut Console, client: Option<&Client>, job: &J
                 ));
             }
         }
-        Making::Image { dockerfile, written: None } => {
+        Making::Image { dockerfile, written: None, optional_secrets } => {
+            if let Some(lines) = frameworks::next_warning(&job.directory, dockerfile) {
+                let lines: Vec<String> = lines.iter().map(|line| escape(line)).collect();
+                console.screen.warn(&lines.join("\n"));
+            }
             let text = text_file::read_in(&job.directory, dockerfile, DOCKERFILE_MAX).unwrap_or_default();
-            let is_told = |name: &&str| job.file.build.options.args.contains_key(*name);
             let mut wanted: Vec<&str> =
                 arguments(&text).into_iter().filter(|name| names.contains(*name)).collect();
-            wanted.retain(|name| !is_told(name));
+            wanted.retain(|name| !optional_secrets.contains(*name));
             if !wanted.is_empty() {
                 let (first, all) = (wanted[0], wanted.join(", "));
                 console.screen.warn(&format!(
@@ -55,11 +66,13 @@ pub(super) async fn tell(console: &mut Console, client: Option<&Client>, job: &J
             }
         }
         Making::Image { written: Some(detected), .. } if detected.language == Language::Node => {
+            names.retain(|name| !options.secrets.contains(name));
             let built_in = |name: &&String| BUILT_IN.iter().any(|prefix| name.starts_with(prefix));
             let wanted: Vec<&str> = names.iter().filter(built_in).map(String::as_str).collect();
             if !wanted.is_empty() {
                 console.screen.warn(&format!(
-                    "pages are built without {}, as builds get no variables; write the value to .env.production",
+                    "pages are built without {}, as builds get no variables; write the value to .env.production, \
+                     or to args in [build]",
                     wanted.join(", ")
                 ));
             }

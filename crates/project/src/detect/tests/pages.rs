@@ -11,13 +11,13 @@ fn a_static_site_is_served_as_it_is() {
     let body = body(&[("index.html", "hello")]);
     let lines: Vec<&str> = body.lines().collect();
     assert_eq!(lines[0], "FROM nginxinc/nginx-unprivileged:stable-alpine");
-    assert!(lines[1].starts_with("RUN mkdir -p /etc/nginx/conf.d && printf '%s\\n' 'server {'"), "{body}");
-    assert!(lines[1].ends_with("' '}' > /etc/nginx/conf.d/default.conf"), "{body}");
+    assert!(lines[1].starts_with("RUN mkdir -p /etc/nginx/conf.d && { printf '%s\\n' 'server {'"), "{body}");
+    assert!(lines[1].ends_with("; echo '}'; } > /etc/nginx/conf.d/default.conf"), "{body}");
     assert_eq!(lines[2..], ["COPY . /usr/share/nginx/html", "EXPOSE 8080"]);
     // Redirects name no port; a page that is missing is 404 with the site's own page; browsers ask again.
     for part in [
         "'    absolute_redirect off;'",
-        "'    error_page 404 /404.html;'",
+        "try_files /404.html =404;",
         "'    add_header Cache-Control no-cache;'",
         "'    location / { try_files $uri $uri/ $uri.html =404; }'",
         "'    location ~ /\\.(?!well-known/) { return 404; }'",
@@ -37,9 +37,9 @@ fn pages_that_a_tool_builds_are_served_from_where_it_puts_them() {
         [("package.json", package), ("pnpm-lock.yaml", "lockfileVersion: '9.0'\n"), ("index.html", "")];
     assert!(detected(&files).port_is_fixed);
     let body = body(&files);
-    let (before, configuration) = body.split_once("RUN printf '%s\\n' ").unwrap();
+    let (before, configuration) = body.split_once("RUN { printf '%s\\n' ").unwrap();
     let (configuration, after) = configuration.split_once(" > /site.conf\n").unwrap();
-    assert!(configuration.contains("{ try_files $uri $uri/ $uri.html /index.html =404; }"), "{body}");
+    assert!(configuration.contains("{ try_files $uri $uri/ $uri.html @route; }"), "{body}");
     assert!(configuration.contains("absolute_redirect off;"), "{body}");
     assert_eq!(
         format!("{before}{after}"),
@@ -51,7 +51,7 @@ COPY package.json pnpm-lock.yaml ./
 RUN pnpm install --frozen-lockfile
 COPY . .
 RUN pnpm run build
-RUN [ ! -f /app/dist/404.html ] || sed -i 's, /index.html =404, =404,' /site.conf
+RUN [ ! -f /app/dist/404.html ] || sed -i 's, @route;, =404;,' /site.conf
 
 FROM nginxinc/nginx-unprivileged:stable-alpine
 COPY --from=build /site.conf /etc/nginx/conf.d/default.conf

@@ -1,0 +1,89 @@
+//! Build arguments and secrets in generated Dockerfiles.
+
+use temps_project::Directory;
+use temps_project::frameworks::next_warning;
+use temps_project::making::Making;
+
+use crate::{Files, dockerfile, making, project, sh, step};
+
+const INPUTS: (&str, &str) =
+    ("temps.toml", "[build]\nargs = { GREETING = \"hi\\nRUN evil\" }\nsecrets = [\"TOKEN\", \"tls.key\"]");
+const NEXT: (&str, &str) = (
+    "package.json",
+    r#"{"scripts":{"build":"next build","start":"next start"},"dependencies":{"next":"16"}}"#,
+);
+const KEY: &str = "NEXT_SERVER_ACTIONS_ENCRYPTION_KEY";
+
+#[test]
+fn install_and_build_steps_of_every_language_get_arguments_and_secrets() {
+    let rails = [("Gemfile", "gem \"rails\"\ngem \"propshaft\""), ("config/application.rb", "")];
+    let php = [("composer.json", "{}"), ("index.php", ""), NEXT];
+    let django = [("requirements.txt", "gunicorn\nwhitenoise"), ("manage.py", ""), ("a/wsgi.py", "")];
+    let cases: [(Files<'_>, &[&str]); 7] = [
+        (&[NEXT], &["npm install", "npm run build", "npm prune"]),
+        (&django, &["pip install", "collectstatic"]),
+        (&[("go.mod", "module x"), ("main.go", "package main")], &["go mod download", "go build"]),
+        (&[("Cargo.toml", "[package]\nname = \"x\""), ("src/main.rs", "")], &["cargo build"]),
+        (&rails, &["bundle install", "assets:precompile"]),
+        (&php, &["npm install", "npm run build", "composer install", "dump-autoload"]),
+        (&[("pom.xml", "spring-boot")], &["mvn "]),
+    ];
+    for (files, commands) in cases {
+        let text = dockerfile(&[files, &[INPUTS]].concat());
+        for command in commands {
+            let stage = text[..text.find(command).expect(command)].rsplit("\nFROM ").next().unwrap();
+            let line = stage.lines().last().unwrap();
+            assert!(stage.contains("\nARG GREETING\n"), "{command}: {text}");
+            assert!(line.contains("id=tls.key") && line.contains("export TOKEN="), "{command}: {text}");
+        }
+        assert!(!text.contains("evil") && !text.contains("export tls"), "{text}");
+        assert!(text.lines().all(|line| line.starts_with("RUN ") || !line.contains("TOKEN")), "{text}");
+    }
+}
+
+#[test]
+fn a_secret_arrives_as_text_and_a_missing_one_stays_unset() {
+    let value = "a \"b\" '$(touch evil)' `id` *\nc";
+    let root = project(&[("TOKEN", value)]);
+    let command = step(&dockerfile(&[NEXT, INPUTS]), "npm run build").replace("/run/secrets/", "./");
+    let npm = format!("npm() {{ printf '%s|%s' \"$TOKEN\" \"${{{KEY}-unset}}\"; }}");
+    assert_eq!(sh(root.path(), &format!("{npm}; {command}")), format!("{value}|unset"));
+    assert!(!root.path().join("evil").exists());
+}
+
+#[test]
+fn a_production_build_still_installs_its_tools() {
+    let text = dockerfile(&[NEXT, ("temps.toml", "[build]\nargs = { NODE_ENV = \"production\" }")]);
+    assert_eq!(step(&text, "npm install"), "env -u NODE_ENV npm install");
+}
+
+#[test]
+fn next_gets_a_key_and_an_id_unless_the_project_has_its_own() {
+    let uses = |own: (&str, &str)| {
+        let text = dockerfile(&[NEXT, own]);
+        (text.contains(&format!("id={KEY}")), text.contains("ENV NEXT_DEPLOYMENT_ID=$NEXT_DEPLOYMENT_ID"))
+    };
+    assert_eq!(uses(("next.config.ts", "// deploymentId: 'a'")), (true, true));
+    assert_eq!(uses(("next.config.ts", "export default { deploymentId: 'a' }")), (true, false));
+    assert_eq!(uses((".env.production", "NEXT_DEPLOYMENT_ID=a")), (true, false));
+    assert_eq!(uses((".env.production", &format!("export {KEY}=a"))), (false, true));
+    assert_eq!(uses((".env", &format!("{KEY}=a"))), (true, true), "this file is not sent");
+    assert_eq!(uses(("temps.toml", &format!("[build]\nargs = {{ {KEY} = \"a\" }}"))), (false, true));
+    let text = dockerfile(&[NEXT]);
+    assert!(
+        text.find("npm install") < text.find("ARG NEXT_DEPLOYMENT_ID"),
+        "installing stays cached: {text}"
+    );
+    let Making::Image { optional_secrets, .. } = making(project(&[NEXT]).path()) else { unreachable!() };
+    assert_eq!(Vec::from_iter(optional_secrets), ["NEXT_DEPLOYMENT_ID", KEY], "variables replace both");
+}
+
+#[test]
+fn the_lines_of_the_warning_silence_it() {
+    let warning = |package, text: &str| {
+        next_warning(&Directory::local(project(&[package, ("Dockerfile", text)]).path()), "Dockerfile")
+    };
+    let lines = warning(NEXT, "FROM node\n# ARG NEXT_DEPLOYMENT_ID").unwrap();
+    assert_eq!(warning(NEXT, &lines[1..4].join("\n")), None);
+    assert_eq!(warning(("package.json", "{}"), "FROM node"), None);
+}

@@ -1,0 +1,54 @@
+//! What frameworks get from a deployment, checked by running the generated steps and configuration.
+
+#![cfg(test)]
+
+mod inputs;
+mod nginx;
+mod servers;
+
+use std::fs;
+use std::path::Path;
+use std::process::Command;
+
+use tempfile::TempDir;
+use temps_project::making::{Given, Making, Runs, choose};
+use temps_project::{Directory, file};
+
+type Files<'a> = &'a [(&'a str, &'a str)];
+
+fn project(files: Files<'_>) -> TempDir {
+    let root = tempfile::tempdir().unwrap();
+    for (path, text) in [("temps.toml", "")].iter().chain(files) {
+        let path = root.path().join(path);
+        fs::create_dir_all(path.parent().unwrap()).unwrap();
+        fs::write(path, text).unwrap();
+    }
+    root
+}
+
+fn making(root: &Path) -> Making {
+    let directory = Directory::local(root);
+    let file = file::load(&directory, "production").unwrap();
+    choose(Given { directory: &directory, file: &file, missing: None }, Runs::Containers).unwrap()
+}
+
+fn dockerfile(files: Files<'_>) -> String {
+    match making(project(files).path()) {
+        Making::Image { written: Some(detected), .. } => detected.dockerfile,
+        other => unreachable!("{other:?}"),
+    }
+}
+
+/// The shell command of the first `RUN` step that contains `part`.
+fn step(dockerfile: &str, part: &str) -> String {
+    let mut steps = dockerfile.lines().filter_map(|line| line.strip_prefix("RUN "));
+    let words = steps.find(|line| line.contains(part)).expect(part).split(' ');
+    words.skip_while(|word| word.starts_with("--mount=")).collect::<Vec<_>>().join(" ")
+}
+
+/// Runs a command that must succeed, and returns its output.
+fn sh(directory: &Path, command: &str) -> String {
+    let output = Command::new("sh").args(["-c", command]).current_dir(directory).output().unwrap();
+    assert!(output.status.success(), "{command}: {output:?}");
+    String::from_utf8(output.stdout).unwrap()
+}
