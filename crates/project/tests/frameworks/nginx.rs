@@ -21,6 +21,7 @@ struct Site {
 }
 
 impl Site {
+    #[expect(clippy::print_stderr, reason = "reports a skipped test")]
     fn serve(source: Files<'_>, output: &[&str]) -> Option<Self> {
         let Some(program) =
             ["nginx", "/usr/sbin/nginx"].into_iter().find(|p| Command::new(p).arg("-v").output().is_ok())
