@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
-use fantoccini::wd::{Capabilities, WebDriverCompatibleCommand};
+use fantoccini::wd::{Capabilities, WebDriverCompatibleCommand, WindowHandle};
 use fantoccini::{Client, ClientBuilder, Locator};
 use http::Method;
 use hyper_util::client::legacy::connect::HttpConnector;
@@ -126,6 +126,34 @@ impl Chrome {
     /// When nothing comes.
     pub fn open(&self, url: &str) -> Result {
         self.runtime.block_on(self.client.goto(url)).context(url)
+    }
+
+    /// Opens a tab without a cache and switches to it.
+    ///
+    /// # Errors
+    /// When the browser refuses.
+    pub fn new_tab(&self) -> Result<WindowHandle> {
+        let tab = self.runtime.block_on(self.client.new_window(true))?.handle;
+        self.switch_to(&tab)?;
+        self.tool("Network.enable", json!({}))?;
+        self.tool("Network.setCacheDisabled", json!({ "cacheDisabled": true }))?;
+        Ok(tab)
+    }
+
+    /// Directs all further commands to a tab.
+    ///
+    /// # Errors
+    /// When the tab is closed.
+    pub fn switch_to(&self, tab: &WindowHandle) -> Result {
+        Ok(self.runtime.block_on(self.client.switch_to_window(tab.clone()))?)
+    }
+
+    /// Sets the `User-Agent` header of the current tab.
+    ///
+    /// # Errors
+    /// When the browser refuses.
+    pub fn set_user_agent(&self, agent: &str) -> Result {
+        self.tool("Network.setUserAgentOverride", json!({ "userAgent": agent })).map(drop)
     }
 
     /// Where it is.

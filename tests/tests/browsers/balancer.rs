@@ -1,0 +1,45 @@
+//! A load balancer, which moves an open tab to another edge without changing the tab's origin.
+
+use std::io;
+use std::net::{Ipv4Addr, SocketAddr};
+
+use temps_tests::trouble::Result;
+use tokio::net::{TcpListener, TcpStream};
+use tokio::runtime::{Builder, Runtime};
+use tokio::sync::watch;
+
+/// Forwards connections to one edge until it is dropped.
+pub(crate) struct Balancer {
+    pub(crate) address: SocketAddr,
+    edge: watch::Sender<SocketAddr>,
+    _runtime: Runtime,
+}
+
+impl Balancer {
+    pub(crate) fn start(edge: SocketAddr) -> Result<Self> {
+        let runtime = Builder::new_multi_thread().worker_threads(1).enable_all().build()?;
+        let listener = runtime.block_on(TcpListener::bind((Ipv4Addr::LOCALHOST, 0)))?;
+        let address = listener.local_addr()?;
+        let (edge, current) = watch::channel(edge);
+        runtime.spawn(async move {
+            while let Ok((client, _)) = listener.accept().await {
+                tokio::spawn(forward(client, current.clone()));
+            }
+        });
+        Ok(Self { address, edge, _runtime: runtime })
+    }
+
+    /// Closes open connections too, so that each later request reaches this edge.
+    pub(crate) fn forward_to(&self, edge: SocketAddr) {
+        self.edge.send_replace(edge);
+    }
+}
+
+async fn forward(mut client: TcpStream, mut edge: watch::Receiver<SocketAddr>) -> io::Result<()> {
+    let address = *edge.borrow_and_update();
+    let mut server = TcpStream::connect(address).await?;
+    tokio::select! {
+        copied = tokio::io::copy_bidirectional(&mut client, &mut server) => copied.map(drop),
+        _ = edge.changed() => Ok(()),
+    }
+}
