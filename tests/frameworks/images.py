@@ -107,6 +107,8 @@ def nginx(root):
 
 def python(root):
     unpack(root, [*SHELL, "passwd", "python3-venv"], ("nobody", 65534))
+    # As in Debian, useradd gives each user a group of the same name.
+    (root / "etc/login.defs").write_text("USERGROUPS_ENAB yes\nUID_MAX 60000\n")
     (root / "usr/bin/python").symlink_to("python3")
     output("chroot", root, "python", "-m", "compileall", "-q", "-x", "/test", "/usr/lib/python3.11")
     shutil.copy(CERTIFICATES, root / CERTIFICATES[1:])

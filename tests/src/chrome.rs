@@ -69,6 +69,18 @@ impl Chrome {
     /// # Errors
     /// When it is not installed, or does not start.
     pub fn start(parent: &Path, nodes: impl IntoIterator<Item = SocketAddr>) -> Result<Self> {
+        Self::start_with(parent, nodes, &[])
+    }
+
+    /// Like [`Chrome::start`], with more command-line flags.
+    ///
+    /// # Errors
+    /// When it is not installed, or does not start.
+    pub fn start_with(
+        parent: &Path,
+        nodes: impl IntoIterator<Item = SocketAddr>,
+        flags: &[&str],
+    ) -> Result<Self> {
         let program = machine::find("chromedriver").ok_or_else(|| {
             Trouble::skip("chromedriver is not installed (Debian's package chromium-driver)")
         })?;
@@ -96,7 +108,7 @@ impl Chrome {
         let profile = parent.join("chromium");
         fs::create_dir_all(&profile)?;
         // Inside a container nothing but the container shields it, and it opens our own pages alone.
-        let arguments = [
+        let mut arguments = vec![
             "--headless=new".to_owned(),
             "--no-sandbox".to_owned(),
             "--disable-gpu".to_owned(),
@@ -106,6 +118,7 @@ impl Chrome {
             "--hide-scrollbars".to_owned(),
             format!("--user-data-dir={}", profile.display()),
         ];
+        arguments.extend(flags.iter().map(|flag| (*flag).to_owned()));
         let wanted = json!({
             "acceptInsecureCerts": true,
             "goog:chromeOptions": { "args": arguments },

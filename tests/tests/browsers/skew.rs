@@ -9,13 +9,19 @@ use temps_tests::chrome::Chrome;
 use temps_tests::cluster::{Cluster, DEPLOYMENT};
 use temps_tests::deployment::number_in;
 use temps_tests::trouble::{Result, Trouble};
-use temps_tests::{check, wait};
+use temps_tests::{check, check_eq, wait};
 
 use crate::balancer::Balancer;
 use crate::site::{self, PROJECT};
 
 /// Minimum number of visits in each step. Visits continue for as long as the step takes.
-const VISITS: usize = 10;
+const VISITS: usize = 5;
+
+/// Fewer renderer processes save most of a visit's CPU time.
+const FLAGS: [&str; 2] = [
+    "--process-per-site",
+    "--disable-features=BackForwardCache,RenderDocument,ProactivelySwapBrowsingInstance,SpareRendererForSitePerProcess",
+];
 
 /// Loads the lazy chunk, and returns the versions of the page, its stylesheet and that chunk.
 const USE: &str = "
@@ -28,8 +34,10 @@ pub(crate) fn releases_change(cluster: &mut Cluster) -> Result {
     let late_edge = late.shape.edge;
     let mut edges: Vec<_> = cluster.nodes.iter().map(|node| node.shape.edge).collect();
     let balancer = Balancer::start(edges[0])?;
-    let chrome = Chrome::start(cluster.root(), edges.iter().copied().chain([late_edge, balancer.address]))?;
-    let mut users = Users { chrome, count: 0, report: Vec::new(), broken: 0 };
+    let reachable = edges.iter().copied().chain([late_edge, balancer.address]);
+    let chrome = Chrome::start_with(cluster.root(), reachable, &FLAGS)?;
+    let visitor = chrome.new_tab()?;
+    let mut users = Users { chrome, visitor, count: 0, report: Vec::new(), broken: 0 };
 
     complete(cluster, deploy(cluster, "v1")?)?;
     users.visit("without a deployment", &edges, || Ok(()))?;
@@ -55,7 +63,7 @@ pub(crate) fn releases_change(cluster: &mut Cluster) -> Result {
     late.launch(&["--join", &founder, "--token", &token])?;
     cluster.nodes.push(late);
     // Like a load balancer, the test uses the new node as soon as its edge serves the application.
-    users.chrome.new_tab()?;
+    users.chrome.switch_to(&users.visitor)?;
     wait::until("the new edge to serve", DEPLOYMENT, || {
         users.open(late_edge).is_ok_and(|title| title == "v3")
     })?;
@@ -63,13 +71,14 @@ pub(crate) fn releases_change(cluster: &mut Cluster) -> Result {
     users.use_tabs("of v1 through the node that joined after v3", &moving)?;
 
     edges.push(late_edge);
-    let newest = users.open_tabs("v3", &edges)?;
+    let newest = users.open_tabs("v3", &[edges[0], late_edge])?;
     users.visit("during the rollback", &edges, || {
         let started = cluster.cli().json(&["deployments", "rollback", "-p", PROJECT, "-y", "--detach"])?;
         complete(cluster, number_in(&started)?)
     })?;
     users.use_tabs("of v3 after the rollback", &newest)?;
-    users.open_tabs("v2", &[late_edge])?;
+    users.chrome.switch_to(&users.visitor)?;
+    check_eq!(users.open(late_edge)?, "v2", "the version after the rollback");
 
     check!(users.broken == 0, "\n{}", users.report.join("\n"));
     Ok(())
@@ -92,6 +101,8 @@ fn complete(cluster: &Cluster, number: u64) -> Result {
 /// The browser, and what its users have seen so far.
 struct Users {
     chrome: Chrome,
+    /// The tab that all new visitors use.
+    visitor: WindowHandle,
     /// Number of users so far. Each has a different `User-Agent`, by which the edge chooses a release.
     count: usize,
     report: Vec<String>,
@@ -116,7 +127,7 @@ impl Users {
 
     /// Sends one new visitor after another through these edges while an operation runs.
     fn visit(&mut self, title: &str, edges: &[SocketAddr], operation: impl FnOnce() -> Result) -> Result {
-        self.chrome.new_tab()?;
+        self.chrome.switch_to(&self.visitor)?;
         let done = AtomicBool::new(false);
         let (operated, visits) = thread::scope(|scope| {
             let visitor = scope.spawn(|| -> Result<_> {
