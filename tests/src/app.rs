@@ -17,6 +17,8 @@ const DOCKERFILE: &str = "FROM scratch\nCOPY hello /hello\nCOPY build /build\nCM
 pub struct App {
     file: Table,
     dockerfile: String,
+    /// Further files, by path.
+    files: Vec<(String, String)>,
 }
 
 impl App {
@@ -27,7 +29,11 @@ impl App {
     pub fn sample(version: &str) -> Result<Self> {
         let path = paths::sample();
         let text = fs::read_to_string(&path).context(path.display())?;
-        let app = Self { file: text.parse().context(path.display())?, dockerfile: DOCKERFILE.to_owned() };
+        let app = Self {
+            file: text.parse().context(path.display())?,
+            dockerfile: DOCKERFILE.to_owned(),
+            files: Vec::new(),
+        };
         app.env("VERSION", version)
     }
 
@@ -98,6 +104,13 @@ impl App {
         self
     }
 
+    /// Adds a file to the bundle, or to the root of the image.
+    #[must_use]
+    pub fn file(mut self, path: &str, content: &str) -> Self {
+        self.files.push((path.to_owned(), content.to_owned()));
+        self.build_step(&format!("COPY {path} /{path}"))
+    }
+
     /// Takes a value or a whole table away.
     #[must_use]
     pub fn without(mut self, name: &str) -> Self {
@@ -117,6 +130,11 @@ impl App {
         if ground == Ground::Docker {
             fs::write(dir.join("Dockerfile"), &self.dockerfile)?;
             fs::write(dir.join("build"), format!("{}\n", self.version()))?;
+        }
+        for (path, content) in &self.files {
+            let path = dir.join(path);
+            fs::create_dir_all(path.parent().unwrap_or(&dir))?;
+            fs::write(path, content)?;
         }
         let binary = dir.join("hello");
         if !binary.exists() {

@@ -357,10 +357,19 @@ mod tests {
 
     #[test]
     fn numbers_are_what_was_counted() {
-        let traffic = Traffic { requests: 1, app_errors: 2, refused: 3, reset: 4, cut: 5, shed: 6 };
+        let traffic = Traffic {
+            requests: 1,
+            app_errors: 2,
+            refused: 3,
+            reset: 4,
+            cut: 5,
+            shed: 6,
+            ..Traffic::default()
+        };
         assert_eq!(Traffic::of_numbers(&traffic.numbers()), traffic);
         let times = Times([(0, 7), (27, 8)].into());
-        let counts = Counts { requests: 1, errors: 2, refused: 3, reset: 4, aborted: 5, times };
+        let counts =
+            Counts { requests: 1, errors: 2, refused: 3, reset: 4, aborted: 5, times, ..Counts::default() };
         let numbers = counts.numbers();
         assert_eq!((numbers.len(), Counts::of_numbers(&numbers)), (33, counts));
         // From a node of another version.

@@ -2,6 +2,7 @@
 
 use std::convert::Infallible;
 use std::io::Write;
+use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
@@ -89,6 +90,9 @@ impl App {
 
     async fn page(&self, path: &str, request: Request<Incoming>) -> Response<Held> {
         let settings = &self.settings;
+        if let Some(site) = &settings.site {
+            return static_file(site, path);
+        }
         match (request.method(), path) {
             (&Method::GET, "/") => text(
                 StatusCode::OK,
@@ -202,6 +206,19 @@ impl App {
         }
         response
     }
+}
+
+fn static_file(site: &Path, path: &str) -> Response<Held> {
+    let name = if path == "/" { "index.html" } else { path.trim_start_matches('/') };
+    let Some(content) = std::fs::read(site.join(name)).ok().filter(|_| !name.contains("..")) else {
+        return text(StatusCode::NOT_FOUND, "no such file".to_owned());
+    };
+    let kind = if name.ends_with(".html") { "text/html" } else { "text/javascript" };
+    let caching = if name.contains("private-") { "private" } else { "no-cache" };
+    let mut response = bytes(Bytes::from(content));
+    response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static(kind));
+    response.headers_mut().insert(header::CACHE_CONTROL, HeaderValue::from_static(caching));
+    response
 }
 
 /// A plain text answer.

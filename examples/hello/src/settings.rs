@@ -23,6 +23,7 @@
 //! | `COUNT_TO` | `address:port` to which `POST /count` tells a line |
 //! | `LOG_TO` | `address:port` to which log lines are told, besides stderr |
 //! | `FILE` | what `POST /file` appends to and `GET /file` reads |
+//! | `SITE` | a directory whose files are served in place of the usual pages; `private-*` are marked private |
 //! | `EAT_MEMORY_AFTER_MS` | takes memory without end after this time |
 //! | `RELAY_TO` | `host:port` to which every connection is passed on |
 //! | `HTTP2` | speaks HTTP/2 alone, without TLS |
@@ -74,6 +75,7 @@ pub(crate) struct Settings {
     pub(crate) project: String,
     pub(crate) build: String,
     pub(crate) file: Option<PathBuf>,
+    pub(crate) site: Option<PathBuf>,
     pub(crate) eat_memory_after: Option<Duration>,
     pub(crate) job: Duration,
     pub(crate) migrate: Duration,
@@ -117,6 +119,7 @@ impl Settings {
             project: text("TEMPS_PROJECT").unwrap_or_default(),
             build: build(),
             file: text("FILE").map(PathBuf::from),
+            site: text("SITE").map(PathBuf::from),
             eat_memory_after: millis("EAT_MEMORY_AFTER_MS"),
             job: millis("JOB_MS").unwrap_or(Duration::from_secs(1)),
             migrate: millis("MIGRATE_MS").unwrap_or_default(),

@@ -2,6 +2,7 @@
 //!
 //! `Both`: what the case asserts depends on how instances are run, so it runs on processes and on containers.
 
+mod assets;
 mod crash;
 mod drain;
 mod fidelity;
@@ -14,6 +15,7 @@ mod rollback;
 mod rollout;
 mod schemas;
 mod settings;
+mod sockets;
 mod strategies;
 mod words;
 
@@ -29,6 +31,7 @@ fn main() -> ExitCode {
         (Both, "no_request_reaches_an_application_after_its_stop_signal", rollout::no_late_request),
         (Both, "a_stubborn_application_is_killed_after_its_grace", drain::stubborn),
         (Processes, "a_request_longer_than_the_drain_timeout_is_cut_and_counted", drain::cut),
+        (Processes, "websockets_are_closed_in_turn_within_one_drain_timeout", sockets::closed_in_turn),
         (Processes, "only_the_expected_status_is_healthy", health::only_the_expected_status),
         (Processes, "a_slow_start_is_judged_by_the_right_clock", health::slow_starts),
         (Both, "an_exit_during_the_start_period_fails_at_once", health::exit_during_start),
@@ -59,6 +62,8 @@ fn main() -> ExitCode {
         (Containers, "forwarding_headers_are_ours_through_every_node", fidelity::forwarded),
         (Processes, "host_names_are_compared_normalised", fidelity::hosts),
         // These leave many projects behind, which no other case has to share the machine with.
+        (Both, "hashed_assets_outlive_their_release_until_they_are_purged", assets::archived),
+        (Processes, "a_release_that_loses_its_pages_is_rolled_back", assets::lost_pages),
         (Processes, "a_release_never_serves_without_its_own_password", passwords::per_release),
         (Processes, "errors_as_rare_as_before_are_no_reason", judged::noise),
         (Both, "the_later_of_two_deployments_wins", order::later_wins),

@@ -31,6 +31,7 @@ fn deploy(state: &mut ClusterState, n: u64, name: &str, spec: Spec) {
         schema: None,
         maintenance: None,
         preview: None,
+        archives: BTreeMap::new(),
     };
     state.environments.insert(environment.id, environment);
     let release = Release {

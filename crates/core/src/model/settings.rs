@@ -170,6 +170,9 @@ impl Setting {
                 let host = crate::host::normalise(text);
                 Value::Text(host.map_err(|why| format!("\"{text}\": {why}"))?)
             }
+            Kind::Duration if self == Setting::KeepAssets => {
+                Value::Number(written::duration::parse_retention(text).map_err(|why| why.to_string())?)
+            }
             Kind::Duration => Value::Number(written::duration::parse(text).map_err(|why| why.to_string())?),
             Kind::Number => Value::Number(written::number(text)?.into()),
             Kind::Percent => Value::Number(written::percent(text)?),
@@ -193,6 +196,9 @@ impl Setting {
     #[must_use]
     pub fn write(self, value: &Value) -> String {
         match (value, self.kind()) {
+            (Value::Number(millis), _) if self == Setting::KeepAssets => {
+                written::duration::write_retention(*millis)
+            }
             (Value::Number(millis), Kind::Duration) => written::duration::write(*millis),
             (Value::Number(millionths), Kind::Percent) => written::write_percent(*millionths),
             (Value::Number(n), _) => n.to_string(),

@@ -150,6 +150,7 @@ fn word(action: &Action) -> Option<String> {
         Action::Forget { .. } => Some("forget".to_owned()),
         Action::Sleep { .. } => Some("sleep".to_owned()),
         Action::Expire { .. } => Some("expire".to_owned()),
+        Action::ExpireArchive { .. } => Some("expire archive".to_owned()),
         Action::Begin { .. } | Action::Advance { .. } | Action::Hold { .. } | Action::Watch { .. } => None,
     }
 }

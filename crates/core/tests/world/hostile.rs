@@ -189,6 +189,7 @@ fn measured(rng: &mut StdRng) -> Measured {
             requests: huge(rng),
             errors: huge(rng),
             refused: huge(rng),
+            regressed: huge(rng),
             times: Times([(u8::try_from(number(rng) % 256).unwrap_or(0), huge(rng))].into()),
             ..Counts::default()
         };

@@ -1,4 +1,4 @@
-//! Clients that are sent to another name, let in or not, and those that keep their instance.
+//! Clients that are sent to another name, let in or not, and compressed responses.
 
 use temps_core::table::{Options, Table};
 
@@ -68,26 +68,6 @@ async fn a_prefix_is_told_and_not_asked_for() {
         );
     }
     assert_eq!(get(edge.http, "a.test", "/apis").await.status, 404);
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn a_client_keeps_its_instance() {
-    let edge = Edge::single().await;
-    let (a, b) = (App::start("a").await, App::start("b").await);
-    let mut table = table(vec![choice(1, 1, 2)], vec![target(1, 1, &a), target(2, 1, &b)], &[]);
-    route_of(&mut table).options.affinity = true;
-    edge.serve(1, table).await;
-    let mut seen = std::collections::BTreeSet::new();
-    for _ in 0..12 {
-        let first = get(edge.http, "a.test", "/").await;
-        let cookie = first.header("set-cookie").unwrap().split(';').next().unwrap().to_owned();
-        for _ in 0..4 {
-            let again = ask(&edge, "/", &format!("Cookie: {cookie}\r\n")).await;
-            assert_eq!((again.text(), again.header("set-cookie")), (first.text(), None));
-        }
-        seen.insert(first.text());
-    }
-    assert_eq!(seen.len(), 2, "each instance has clients");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -5,7 +5,11 @@ mod access;
 #[cfg(test)]
 mod answers;
 #[cfg(test)]
+mod assets;
+#[cfg(test)]
 mod broken;
+#[cfg(test)]
+mod browsers;
 #[cfg(test)]
 mod corpus;
 #[cfg(test)]

@@ -33,6 +33,7 @@ fn other(setting: Setting) -> &'static str {
         Kind::Number => "7",
         Kind::Percent => "12.5%",
         Kind::Status => "204",
+        Kind::Flag if setting == Setting::ArchiveAssets => "false",
         Kind::Flag => "true",
         Kind::Strategy => "blue_green",
     }
