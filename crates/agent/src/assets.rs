@@ -17,7 +17,6 @@ use temps_core::assets::name::{self, Hashed};
 use temps_core::assets::{ArchiveWork, FILE_BYTES_MAX, RELEASE_BYTES_MAX, RELEASE_FILES_MAX};
 use temps_core::command::Collected;
 use temps_core::model::InstanceId;
-use temps_core::text;
 
 use self::discover::{Candidates, KNOWN};
 use self::visitor::Fetched;
@@ -28,7 +27,7 @@ use crate::store::Store;
 
 const ATTEMPTS: u32 = 3;
 /// Time between attempts.
-const PAUSE: Duration = Duration::from_secs(2);
+const PAUSE: Duration = Duration::from_secs(1);
 /// The longest time of one attempt.
 const ATTEMPT_LIMIT: Duration = Duration::from_secs(180);
 /// Concurrent requests to the instance.
@@ -54,7 +53,7 @@ impl Collector {
             match collecting.await.unwrap_or_else(|elapsed| Err(elapsed.into())) {
                 Ok(collected) => return collected,
                 Err(error) if attempt == ATTEMPTS => {
-                    return Collected { stored: None, problem: Some(error.to_string()) };
+                    return Collected { stored: None, problem: Some(error.to_string()), failed: true };
                 }
                 Err(error) => tracing::debug!(instance = %self.instance, %error, "assets not collected yet"),
             }
@@ -66,7 +65,7 @@ impl Collector {
     /// The last attempt keeps what it can get.
     async fn collect(&self, is_last: bool) -> io::Result<Collected> {
         let mut problems = Vec::new();
-        let candidates = self.discover(&mut problems).await?;
+        let candidates = self.discover(is_last, &mut problems).await?;
         let mut writer = Writer::new(&self.store);
         let (mut too_large, mut private, mut failed) = (0, 0, 0);
         let (mut wanted, mut bytes) = (Vec::new(), 0);
@@ -93,30 +92,33 @@ impl Collector {
                 Err(error) => return Err(error),
             }
         }
-        let (file, release) = (text::bytes(FILE_BYTES_MAX), text::bytes(RELEASE_BYTES_MAX));
+        let (file, release) = (FILE_BYTES_MAX >> 20, RELEASE_BYTES_MAX >> 20);
         for (count, why) in [
             (
                 too_large,
-                format!("the limits are {file} a file, and {release} or {RELEASE_FILES_MAX} files a release"),
+                format!(
+                    "the limits are {file} MiB a file, and {release} MiB or {RELEASE_FILES_MAX} files a release"
+                ),
             ),
             (private, "the responses set a cookie, or are not for shared caches".to_owned()),
             (failed, "the requests failed".to_owned()),
         ] {
             problems.extend((count > 0).then(|| format!("{count} left out: {why}")));
         }
+        for (directory, url) in &self.work.directories {
+            if !writer.has_below(self.inner_path(url)) {
+                problems.push(format!("[assets] directories: no file of {directory} is served at {url}"));
+            }
+        }
         let stored = writer.finish().await?;
-        Ok(Collected { stored, problem: (!problems.is_empty()).then(|| problems.join("; ")) })
+        Ok(Collected { stored, problem: (!problems.is_empty()).then(|| problems.join("; ")), failed: false })
     }
 
-    async fn discover(&self, problems: &mut Vec<String>) -> io::Result<Candidates> {
+    async fn discover(&self, is_last: bool, problems: &mut Vec<String>) -> io::Result<Candidates> {
         let links = self.links().await;
         let mut candidates = Candidates::default();
         for (directory, url) in &self.work.directories {
             let files = self.runtime.assets(self.instance, Some(directory)).await?;
-            if files.is_empty() {
-                problems
-                    .push(format!("{directory} of [assets] directories has no assets, or is in a volume"));
-            }
             candidates.add_configured(self.inner_path(url), &files);
         }
         for (directory, url) in KNOWN {
@@ -128,6 +130,11 @@ impl Collector {
         if links.own.iter().any(|link| !candidates.contains(link)) {
             candidates.add(None, &self.runtime.assets(self.instance, None).await?, &links.all);
         }
+        match links.error.filter(|_| candidates.is_empty()) {
+            Some(error) if is_last => problems.push(format!("the home page cannot be read: {error}")),
+            Some(error) => return Err(error),
+            None => {}
+        }
         Ok(candidates)
     }
 
@@ -138,7 +145,11 @@ impl Collector {
         let mut next = 0;
         while let Some(page) = pages.get(next).filter(|_| next < PAGES && links.all.is_empty()).cloned() {
             next += 1;
-            let Ok(response) = self.visitor.page(self.inner_path(&page)).await else { continue };
+            let response = match self.visitor.page(self.inner_path(&page)).await {
+                Ok(response) => response,
+                Err(error) if next == 1 => return Links { error: Some(error), ..links },
+                Err(_) => continue,
+            };
             let host = &self.visitor.host;
             for link in links::assets(&response.html).filter_map(|link| links::resolve(link, &page, host)) {
                 if name::hashed(&link.path) > Hashed::No {
@@ -171,4 +182,6 @@ struct Links {
     /// Those of other hosts too, which may be a CDN in front of this application.
     all: BTreeSet<String>,
     own: BTreeSet<String>,
+    /// Why the home page could not be read.
+    error: Option<io::Error>,
 }

@@ -68,6 +68,12 @@ pub(crate) async fn purge(
     })
 }
 
+fn is_in_use(state: &ClusterState, release: ReleaseId) -> bool {
+    let environment = state.releases.get(&release).and_then(|r| state.environments.get(&r.environment));
+    environment
+        .is_some_and(|e| e.current == Some(release) || state.live(e.id).is_some_and(|d| d.to == release))
+}
+
 /// Everything but the expiry time.
 fn view(state: &ClusterState, release: ReleaseId, archive: &Archive) -> AssetArchive {
     let stored = archive.stored();
@@ -83,7 +89,7 @@ fn view(state: &ClusterState, release: ReleaseId, archive: &Archive) -> AssetArc
         .to_owned(),
         files: stored.map_or(0, |stored| stored.files),
         bytes: stored.map_or(0, |stored| stored.artifact.bytes),
-        in_use: archive.expires_at.is_none(),
+        in_use: is_in_use(state, release),
         expires_ms: None,
         nodes: stored.map_or(0, |stored| holders(&stored.artifact.digest)),
     }

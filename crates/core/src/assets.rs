@@ -34,16 +34,16 @@ pub struct ArchiveWork {
     pub strip_prefix: bool,
 }
 
-/// `Some` for the one instance from which a pending archive is collected: the oldest healthy one. If it or its node fails,
+/// `Some` for the one instance from which a pending archive is collected: the oldest healthy one that is allowed. If it or its node fails,
 /// the next one takes over.
 pub(crate) fn work(state: &ClusterState, instance: &Instance) -> Option<ArchiveWork> {
     let archive = state.environments.get(&instance.environment)?.archives.get(&instance.release);
-    archive.filter(|archive| archive.content == ArchiveContent::Pending)?;
+    let source = archive.filter(|archive| archive.content == ArchiveContent::Pending)?.source;
     let spec = &state.releases.get(&instance.release)?.spec;
     spec.processes.get(&instance.process).filter(|process| process.http)?;
     let healthy = state
         .instances_of(instance.environment, &instance.process)
-        .filter(|i| i.release == instance.release && i.seen == Seen::Ready && i.occupies());
+        .filter(|i| i.release == instance.release && i.id >= source && i.seen == Seen::Ready && i.occupies());
     (healthy.map(|i| i.id).min() == Some(instance.id)).then(|| ArchiveWork {
         directories: spec.assets.directories.clone(),
         path_prefix: spec.routes.path_prefix.trim_end_matches('/').to_owned(),

@@ -81,6 +81,8 @@ pub struct ArtifactWork {
     pub reported: bool,
     /// The release for which instances are about to be started from it here, as far as that can be told before.
     pub next: Option<ReleaseId>,
+    /// It is an asset archive, which no instance waits for.
+    pub is_archive: bool,
 }
 
 /// One instance to run, drain or stop.

@@ -31,6 +31,7 @@ pub mod metrics;
 pub mod model;
 mod moved;
 pub mod names;
+mod network;
 pub mod notices;
 pub mod plan;
 pub mod previews;

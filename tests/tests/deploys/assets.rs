@@ -56,6 +56,23 @@ fn last_line(deployment: &Deployment) -> &str {
     deployment.events.iter().rfind(|event| event.kind == "ended").map_or("", |event| &event.text)
 }
 
+pub(crate) fn not_from_volumes(cluster: &mut Cluster) -> Result {
+    let upload = "/js/uploads/photo.0f1e2d3c.png";
+    let app = |version| shop(version)?.set("project.name", "uploads")?.set("volumes.up", "/www/js/uploads");
+    let deployment = cluster.deploy_well(&app(1)?.file(&format!("www{upload}"), "seed"))?;
+    check_eq!(
+        browser::get(cluster.edges()[0].address, "uploads.localhost", upload)?.text(),
+        "seed",
+        "the volume"
+    );
+    let files = wait::find("the archive", DEPLOYMENT, || {
+        let listed = cluster.cli().json(&["assets", "list", "-p", "uploads"]).ok()?;
+        list(&listed, "archives").first()?["files"].as_u64().filter(|files| *files > 0)
+    })?;
+    check_eq!(files, 2, "the entry script and the lazy chunk\n{}", deployment.story());
+    Ok(())
+}
+
 pub(crate) fn archived(cluster: &mut Cluster) -> Result {
     let first = cluster.deploy_well(&shop(1)?)?;
     let configured = toml::Table::from_iter([("www/js".to_owned(), "/js".into())]);
@@ -94,7 +111,11 @@ pub(crate) fn archived(cluster: &mut Cluster) -> Result {
         ["lazy of v2"],
         "after the purge of another release"
     );
-    check_eq!(responses(cluster, &hashed("lazy", 3), &[])?, ["404"], "it was behind a password");
+    check_eq!(
+        responses(cluster, &hashed("lazy", 3), &[("referer", "/")])?,
+        ["404"],
+        "it was behind a password"
+    );
     let ended = cluster.await_end(number, DEPLOYMENT)?;
     check_eq!(last_line(&ended), "Deployment complete. 3 errors.", "{}", ended.story());
     let receipt = receipt(cluster, number)?;
@@ -128,7 +149,7 @@ pub(crate) fn lost_pages(cluster: &mut Cluster) -> Result {
     // Half of the traffic is for the removed page, and a quarter comes from a scanner.
     let paths = [["/sale.html"; 4].as_slice(), &["/", "/a.html", "/wp-login.php", "/.env"]].concat();
     let good = deploy_while_visiting(cluster, &site("v2", &["index", "a", "b"])?, &paths)?;
-    check_eq!(last_line(&good), "Deployment complete. Zero errors.", "{}", good.story());
+    check!(good.phase == "succeeded" && !last_line(&good).contains("Zero"), "{}", good.story());
 
     let paths = ["/", "/a.html", "/b.html", "/wp-login.php"];
     let empty = deploy_while_visiting(cluster, &site("v3", &[])?.set("rollback.watch", "40s")?, &paths)?;

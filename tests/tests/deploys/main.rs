@@ -63,6 +63,7 @@ fn main() -> ExitCode {
         (Processes, "host_names_are_compared_normalised", fidelity::hosts),
         // These leave many projects behind, which no other case has to share the machine with.
         (Both, "hashed_assets_outlive_their_release_until_they_are_purged", assets::archived),
+        (Containers, "files_in_a_volume_are_not_archived", assets::not_from_volumes),
         (Processes, "a_release_that_loses_its_pages_is_rolled_back", assets::lost_pages),
         (Processes, "a_release_never_serves_without_its_own_password", passwords::per_release),
         (Processes, "errors_as_rare_as_before_are_no_reason", judged::noise),

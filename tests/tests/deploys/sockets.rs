@@ -48,7 +48,7 @@ pub(crate) fn closed_in_turn(cluster: &mut Cluster) -> Result {
         clients.push(std::thread::spawn(move || await_close(socket, edge)));
     }
     let started = Instant::now();
-    let deployment = cluster.deploy_well(&app("v2")?)?;
+    let deployment = cluster.deploy_well(&app("v2")?.set("rollback.watch", "3s")?)?;
     let mut seconds = BTreeSet::new();
     for client in clients {
         let closed = client.join().map_err(|_| Trouble::new("a client panicked"))??;

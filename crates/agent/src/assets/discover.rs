@@ -30,6 +30,10 @@ pub(super) const KNOWN: [(&str, &str); 9] = [
 pub(super) struct Candidates(BTreeMap<String, u64>);
 
 impl Candidates {
+    pub(super) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
     pub(super) fn contains(&self, path: &str) -> bool {
         self.0.contains_key(path)
     }

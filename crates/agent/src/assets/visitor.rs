@@ -99,9 +99,6 @@ impl Visitor {
         let (response, body) =
             tokio::time::timeout(ASSET_LIMIT, self.get(path, "*/*", |_| bytes + 1)).await??;
         let (status, headers) = (response.status(), response.headers());
-        if status.is_server_error() || status == StatusCode::TOO_MANY_REQUESTS {
-            return Err(io::Error::other(format!("the application responded with {status}")));
-        }
         let is_file =
             body.len() == bytes && !is_html(headers) && !headers.contains_key(header::CONTENT_ENCODING);
         if status != StatusCode::OK || !is_file {
@@ -151,6 +148,9 @@ impl Visitor {
             (sender.send_request(request).await, connection)
         };
         let (head, mut incoming) = response.map_err(io::Error::other)?.into_parts();
+        if head.status.is_server_error() || head.status == StatusCode::TOO_MANY_REQUESTS {
+            return Err(io::Error::other(format!("the application responded with {}", head.status)));
+        }
         let response = Response::from_parts(head, ());
         let (most, mut body) = (most(&response), Vec::new());
         while body.len() < most

@@ -4,16 +4,13 @@ use std::collections::BTreeMap;
 use std::io;
 
 use sha2::{Digest, Sha256};
-use temps_core::assets::file::{Entry, Index, trailer};
+use temps_core::assets::file::{Entry, INDEX_BYTES_MAX, Index, trailer};
 use temps_core::model::{Artifact, StoredArchive};
 use tokio::fs::File;
 use tokio::io::{AsyncSeekExt, AsyncWriteExt};
 use tokio_util::io::ReaderStream;
 
 use crate::store::Store;
-
-/// The most bytes of paths and headers in an index.
-const INDEX_BYTES_MAX: usize = 16 << 20;
 
 pub(super) struct Writer<'a> {
     store: &'a Store,
@@ -44,19 +41,25 @@ impl<'a> Writer<'a> {
             self.index.headers.len() - 1
         });
         self.index_bytes += path.len();
-        if self.index_bytes > INDEX_BYTES_MAX {
-            return Err(io::Error::other("the paths and response headers of the assets are too large"));
-        }
+        check_index(self.index_bytes)?;
         self.index
             .assets
             .insert(path, Entry { offset: self.written, bytes: body.len() as u64, headers: position });
         self.write(body).await
     }
 
+    /// Whether an asset below a URL path was added.
+    pub(super) fn has_below(&self, url: &str) -> bool {
+        let directory = format!("{}/", url.trim_end_matches('/'));
+        self.index.assets.keys().any(|path| path.starts_with(&directory))
+    }
+
     /// Stores the archive, unless it is empty.
     pub(super) async fn finish(mut self) -> io::Result<Option<StoredArchive>> {
         if !self.index.assets.is_empty() {
-            self.write(&[serde_json::to_vec(&self.index)?, trailer(self.written)].concat()).await?;
+            let index = serde_json::to_vec(&self.index)?;
+            check_index(index.len())?;
+            self.write(&[index, trailer(self.written)].concat()).await?;
         }
         let Some(mut file) = self.file else { return Ok(None) };
         file.flush().await?;
@@ -79,4 +82,14 @@ impl<'a> Writer<'a> {
         self.written += bytes.len() as u64;
         file.write_all(bytes).await
     }
+}
+
+fn check_index(bytes: usize) -> io::Result<()> {
+    if bytes > INDEX_BYTES_MAX {
+        let limit = INDEX_BYTES_MAX >> 20;
+        return Err(io::Error::other(format!(
+            "the paths and response headers of the assets exceed {limit} MiB"
+        )));
+    }
+    Ok(())
 }

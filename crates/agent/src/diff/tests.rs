@@ -94,7 +94,7 @@ fn what_is_not_assigned_is_removed_once() {
 fn artifacts_are_fetched_where_somebody_has_them_and_deleted_when_long_unneeded() {
     let wanted = |name: &str, holders: Vec<NodeId>| {
         let artifact = Artifact { digest: digest(name), bytes: 1, ..Artifact::default() };
-        (digest(name), ArtifactWork { artifact, holders, reported: false, next: None })
+        (digest(name), ArtifactWork { artifact, holders, ..ArtifactWork::default() })
     };
     let artifacts = BTreeMap::from([
         wanted("a", vec![NodeId(2)]),

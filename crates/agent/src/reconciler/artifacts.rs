@@ -33,6 +33,8 @@ pub(super) struct Fetches {
     turns: Arc<Semaphore>,
     /// Of what instances are only about to be started from. What is needed now does not wait for it.
     early: Arc<Semaphore>,
+    /// Of asset archives. A new node fetches all of them, and its first instance must not wait for that.
+    archives: Arc<Semaphore>,
     fetching: BTreeMap<String, Fetching>,
     unneeded: BTreeMap<String, Instant>,
     /// When parts of what nobody needs were last thrown away.
@@ -46,6 +48,7 @@ impl Fetches {
         Self {
             turns: Arc::new(Semaphore::new(AT_ONCE)),
             early: Arc::new(Semaphore::new(AT_ONCE)),
+            archives: Arc::new(Semaphore::new(AT_ONCE)),
             fetching: BTreeMap::new(),
             unneeded: BTreeMap::new(),
             tidied: None,
@@ -94,7 +97,11 @@ impl Reconciler {
     pub(super) fn fetch(&mut self, digest: String) {
         let Some(wanted) = self.assigned.artifacts.get(&digest).cloned() else { return };
         let (store, fetch, tell) = (Arc::clone(&self.store), Arc::clone(&self.fetch), self.tell.clone());
-        let turns = if wanted.next.is_some() { &self.fetches.early } else { &self.fetches.turns };
+        let turns = match (wanted.is_archive, wanted.next) {
+            (true, _) => &self.fetches.archives,
+            (false, Some(_)) => &self.fetches.early,
+            (false, None) => &self.fetches.turns,
+        };
         let turns = Arc::clone(turns);
         let name = digest.clone();
         let task = self.tasks.spawn(async move {

@@ -102,7 +102,11 @@ fn table(listed: &ListAssetsResponse, zone: &TimeZone) -> String {
             archive.state.clone(),
             if_stored(archive.files.to_string()),
             if_stored(text::bytes(archive.bytes)),
-            archive.expires_ms.map_or_else(|| "in use".to_owned(), |at| timeline::date(at, zone)),
+            match archive.expires_ms {
+                Some(at) => timeline::date(at, zone),
+                None if archive.in_use => "in use".to_owned(),
+                None => "-".to_owned(),
+            },
             if_stored(format!("{} of {}", archive.nodes, listed.nodes_up)),
         ]);
     }

@@ -35,7 +35,13 @@ impl Change<'_> {
             None => {
                 let guard = guard(environment, release);
                 let (allow, login) = (guard.allow, guard.login.is_some());
-                Archive { content: ArchiveContent::Pending, expires_at: None, allow, login }
+                Archive {
+                    content: ArchiveContent::Pending,
+                    source: instance.id,
+                    expires_at: None,
+                    allow,
+                    login,
+                }
             }
         };
         let (environment, release) = (environment.id, release.id);
@@ -48,16 +54,20 @@ impl Change<'_> {
         let Some(instance) = self.state.instances.get(&instance).filter(|i| i.node == node) else {
             return false;
         };
-        let (id, release) = (instance.environment, instance.release);
+        let (id, release, source) = (instance.environment, instance.release, instance.id);
         let Some(environment) = self.state.environments.get_mut(&id) else { return false };
         let pending = environment.archives.get_mut(&release).filter(|a| a.content == ArchiveContent::Pending);
-        let Some(archive) = pending else { return false };
-        let Collected { stored, problem } = collected.clone();
+        let Some(archive) = pending.filter(|archive| archive.source <= source) else { return false };
+        let Collected { stored, problem, failed } = collected.clone();
         let (files, bytes) = stored.as_ref().map_or((0, 0), |stored| (stored.files, stored.artifact.bytes));
         if let (Some(stored), Some(node)) = (&stored, self.state.nodes.get_mut(&node)) {
             Arc::make_mut(&mut node.artifacts).insert(stored.artifact.digest.clone());
         }
-        archive.content = stored.map_or(ArchiveContent::Empty, ArchiveContent::Stored);
+        if failed {
+            archive.source = InstanceId(source.0.saturating_add(1));
+        } else {
+            archive.content = stored.map_or(ArchiveContent::Empty, ArchiveContent::Stored);
+        }
         if files > 0 || problem.is_some() {
             self.emit_live(id, What::AssetsArchived { release, files, bytes, problem });
         }
@@ -75,11 +85,17 @@ impl Change<'_> {
             self.state.live(id).map(|live| live.to).into_iter().chain(environment.current).collect();
         let running: BTreeSet<_> =
             self.state.instances_in(id).filter(|i| i.occupies()).map(|i| i.release).collect();
+        let known: BTreeSet<_> = self.state.releases.numbers_of(id).collect();
         let expires_at = self.state.clock.saturating_add(rules.keep);
         let Some(environment) = self.state.environments.get_mut(&id) else { return };
         environment.archives.retain(|release, archive| {
             if in_use.contains(release) {
                 return true;
+            }
+            // The mark stays as long as a rollback could archive the release again.
+            if archive.content == ArchiveContent::Purged {
+                archive.expires_at = None;
+                return known.contains(release);
             }
             archive.expires_at = Some(archive.expires_at.map_or(expires_at, |at| at.min(expires_at)));
             let is_collected = archive.content == ArchiveContent::Pending && running.contains(release);
@@ -112,7 +128,6 @@ impl Change<'_> {
         for (of, archive) in &mut environment.archives {
             let has_files = archive.stored().is_some() || archive.content == ArchiveContent::Pending;
             if has_files && release.is_none_or(|release| release == *of) {
-                // The mark keeps further instances of a release in use from archiving it again.
                 archive.content = ArchiveContent::Purged;
                 releases.push(*of);
             }
@@ -130,5 +145,6 @@ fn exceeds_limits(environment: &Environment) -> bool {
     let files: BTreeSet<_> =
         environment.archives.values().filter_map(|a| Some(&a.stored()?.artifact)).collect();
     let bytes = files.iter().fold(0, |sum: u64, file| sum.saturating_add(file.bytes));
-    environment.archives.len() > ARCHIVES_MAX || bytes > ENVIRONMENT_BYTES_MAX
+    let archives = environment.archives.values().filter(|a| a.content != ArchiveContent::Purged);
+    archives.count() > ARCHIVES_MAX || bytes > ENVIRONMENT_BYTES_MAX
 }

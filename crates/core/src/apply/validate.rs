@@ -1,7 +1,5 @@
 //! What names and settings must look like. Every client is checked here, whatever it checked itself.
 
-use std::net::IpAddr;
-
 use super::invalid;
 use crate::command::Rejection;
 use crate::containers;
@@ -11,6 +9,7 @@ use crate::model::{
     Protocol, RELEASE_PROCESS, RouteOptions, RouteRules, SecretForm, Source, Spec, Strategy, Variables,
 };
 use crate::names::{NAME_MAX, SECRET_NAME_MAX, is_name, is_secret, is_variable};
+use crate::network::Network;
 use crate::strategy::{CANARY_STEPS_MAX, is_cookie_name};
 use crate::version::LIFECYCLE;
 
@@ -127,25 +126,12 @@ fn options(routes: &RouteRules, version: u16) -> Result<(), Rejection> {
     if *strip_prefix && routes.path_prefix == "/" {
         return Err(invalid("routes.strip_prefix needs a routes.path_prefix such as \"/api\""));
     }
-    match allow.iter().find(|text| !is_network(text)) {
+    match allow.iter().find(|text| Network::parse(text).is_none()) {
         Some(text) => Err(invalid(format!(
             "routes.allow: {text:?} is no network; write an address, or one such as \"10.0.0.0/8\""
         ))),
         None => Ok(()),
     }
-}
-
-/// An address, or one with the number of bits that count, of which the others are 0.
-fn is_network(text: &str) -> bool {
-    let (address, bits) = text.split_once('/').map_or((text, None), |(address, bits)| (address, Some(bits)));
-    let Ok(address) = address.parse::<IpAddr>() else { return false };
-    let (value, most) = match address {
-        IpAddr::V4(address) => (u128::from(address.to_bits()) << 96, 32),
-        IpAddr::V6(address) => (address.to_bits(), 128),
-    };
-    bits.is_none_or(|bits| {
-        bits.parse::<u32>().is_ok_and(|bits| bits <= most && value.checked_shl(bits).unwrap_or(0) == 0)
-    })
 }
 
 /// The variable that clients have to show must be there.

@@ -10,6 +10,9 @@ const MAGIC: [u8; 8] = *b"tassets1";
 /// Size of the trailer: the offset of the index as a big-endian `u64`, then the magic bytes.
 pub const TRAILER_BYTES: usize = 16;
 
+/// The largest index. Edges keep it in memory.
+pub const INDEX_BYTES_MAX: usize = 4 << 20;
+
 /// Where each asset is, by its percent-decoded URL path as the application sees it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Index {

@@ -49,9 +49,9 @@ pub fn hashed(path: &str) -> Hashed {
     }
     let stem = file_name(path).rsplit_once('.').map_or("", |(stem, _)| stem);
     // Parts such as `.chunk`, `.min` and `.entry` can follow the hash.
-    let suffixes = stem.split('.').filter_map(base64_suffix);
+    let suffixes = stem.split('.').filter_map(base64_suffix).map(of_suffix);
     let words = stem.split(['.', '-', '_', '~']).filter(|word| word.len() >= HASH_LENGTH);
-    suffixes.map(of_suffix).chain(words.map(of_word)).max().unwrap_or(Hashed::No)
+    suffixes.chain(words.map(of_word)).max().unwrap_or(Hashed::No)
 }
 
 /// The part of a path after the last slash.
@@ -107,7 +107,7 @@ mod tests {
             ("/photo_20240101.jpg", Hashed::Maybe),
             ("/icon-1024x1024.png", Hashed::No),
             ("/bootstrap5.min.css", Hashed::No),
-            ("/jquery-3.7.1.min.js", Hashed::No),
+            ("/htmx-2.0.4.min.js", Hashed::No),
             ("/favicon.ico", Hashed::No),
             ("/größenwahn-ü.js", Hashed::No),
             ("/0123abcd4567/", Hashed::No),

@@ -52,8 +52,13 @@ impl Storing {
             digests.extend(used.filter_map(|id| artifact(state.releases.get(&id)?)).map(|a| &*a.digest));
         }
         for digest in digests {
-            let archive =
-                || self.archived.get(digest)?.values().next().map(|file| copy(kept, node, file, None));
+            let archive = || {
+                self.archived
+                    .get(digest)?
+                    .values()
+                    .next()
+                    .map(|file| ArtifactWork { is_archive: true, ..copy(kept, node, file, None) })
+            };
             match work(state, node, kept, digest).or_else(archive) {
                 Some(work) => _ = wanted.insert(digest.to_owned(), work),
                 None => _ = wanted.remove(digest),
@@ -110,7 +115,7 @@ fn copy(kept: &Kept, node: NodeId, artifact: &Artifact, next: Option<ReleaseId>)
     // Nodes that need it at the same time begin with different ones.
     let first = usize::try_from(node.0).unwrap_or_default() % holders.len().max(1);
     holders.rotate_left(first);
-    ArtifactWork { artifact: artifact.clone(), holders, reported, next }
+    ArtifactWork { artifact: artifact.clone(), holders, reported, next, is_archive: false }
 }
 
 /// Whether a release runs on a node, or is built there.

@@ -14,6 +14,8 @@ pub struct Collected {
     pub stored: Option<StoredArchive>,
     /// Why some or all assets are missing from it, for a person.
     pub problem: Option<String>,
+    /// The problem lies with this node or instance, so another should try.
+    pub failed: bool,
 }
 
 /// One thing a node has seen.

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use super::artifact::Artifact;
-use super::id::Millis;
+use super::id::{InstanceId, Millis};
 
 /// `[assets]` of `temps.toml`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -38,7 +38,9 @@ impl AssetRules {
 pub struct Archive {
     /// What it holds.
     pub content: ArchiveContent,
-    /// When it is deleted, on the cluster clock. `None` while its release is in use.
+    /// The oldest instance from which it may be collected. Older ones may hold visitors' uploads, or have failed.
+    pub source: InstanceId,
+    /// When it is deleted, on the cluster clock. `None` while its release is in use, and once it is purged.
     pub expires_at: Option<Millis>,
     /// The release's allowlist.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]

@@ -86,8 +86,10 @@ impl Finding {
                 )
             }
             Verdict::NotFound => format!(
-                "{} of requests ({count} of {of}{within}) got 404 on paths that the previous release served, the limit is {limit}; if that is intended, set not_found_limit = \"100%\" in [rollback]",
-                percent(self.new.rate().min(MILLION))
+                "{} of requests ({} of {of}{within}) got 404 on paths that the previous release served, the limit is {limit}; if that is intended, set not_found_limit = \"100%\" in [rollback]",
+                // Two edges count the two numbers, and one may report first.
+                percent(self.new.rate().min(MILLION)),
+                count.min(of)
             ),
             Verdict::Slow => {
                 let slower = text::duration(self.slower_than.unwrap_or_default());

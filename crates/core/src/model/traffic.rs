@@ -30,7 +30,7 @@ pub struct Traffic {
     /// Assets that a page needed and no release had.
     #[serde(skip_serializing_if = "is_zero")]
     pub assets_missed: u64,
-    /// The part of [`Counts::regressed`] that is not for assets.
+    /// Responses 404 for pages that another release had just served.
     #[serde(skip_serializing_if = "is_zero")]
     pub pages_missed: u64,
 }
@@ -165,7 +165,7 @@ pub struct Counts {
     /// Responses with a status of 400 to 499, including those that an archive then replaced.
     #[serde(skip_serializing_if = "is_zero")]
     pub client_errors: u64,
-    /// Responses 404 on paths that another release had just served. The edge of the client counts them, whichever node
+    /// Responses 404 on paths that another release had just served, as far as they count against this one. The edge of the client counts them, whichever node
     /// responded.
     #[serde(skip_serializing_if = "is_zero")]
     pub regressed: u64,

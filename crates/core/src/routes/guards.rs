@@ -7,6 +7,7 @@ use sha2::{Digest, Sha256};
 use super::{Added, hosts_with};
 use crate::host;
 use crate::model::{Archive, ClusterState, Environment, Release, ReleaseId};
+use crate::network::Network;
 use crate::table::{Guard, Options, PREVIEW_LOGIN};
 
 /// An entry of an allowlist that no address matches. An empty list would admit everybody.
@@ -43,9 +44,11 @@ impl<'a> Guards<'a> {
 
     /// Whether each release is at least as protected as the release of an archive was.
     pub(super) fn protect(&self, archive: &Archive) -> bool {
+        let before = || archive.allow.iter().filter_map(|text| Network::parse(text));
+        let was_allowed =
+            |text: &String| Network::parse(text).is_some_and(|now| before().any(|b| b.contains(now)));
         self.releases.iter().all(|(_, guard)| {
-            let is_narrower =
-                !guard.allow.is_empty() && guard.allow.iter().all(|n| archive.allow.contains(n));
+            let is_narrower = !guard.allow.is_empty() && guard.allow.iter().all(was_allowed);
             (archive.allow.is_empty() || is_narrower) && (!archive.login || guard.login.is_some())
         })
     }

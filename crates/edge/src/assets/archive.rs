@@ -9,16 +9,13 @@ use std::time::{Duration, Instant};
 
 use foldhash::HashMap;
 use http::{HeaderMap, HeaderName, HeaderValue};
-use temps_core::assets::file::{Index, TRAILER_BYTES, index_offset};
+use temps_core::assets::file::{INDEX_BYTES_MAX, Index, TRAILER_BYTES, index_offset};
 use temps_core::model::ReleaseId;
 use temps_core::table;
 use tokio::sync::OnceCell;
 use tracing::warn;
 
 use crate::assets::body::FileBody;
-
-/// A larger index is refused.
-const INDEX_BYTES_MAX: u64 = 64 << 20;
 
 /// How long after an archive first appeared in a table the node is expected to be fetching it still.
 const FETCHING: Duration = Duration::from_secs(30);
@@ -107,7 +104,8 @@ fn read_index(path: &Path) -> io::Result<Index> {
     let mut trailer = [0; TRAILER_BYTES];
     file.read_exact_at(&mut trailer, end)?;
     let start = index_offset(&trailer).ok_or_else(invalid)?;
-    let bytes = end.checked_sub(start).filter(|bytes| *bytes <= INDEX_BYTES_MAX).ok_or_else(invalid)?;
+    let bytes =
+        end.checked_sub(start).filter(|bytes| *bytes <= INDEX_BYTES_MAX as u64).ok_or_else(invalid)?;
     let mut json = vec![0; usize::try_from(bytes).map_err(|_| invalid())?];
     file.read_exact_at(&mut json, start)?;
     serde_json::from_slice(&json).map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))

@@ -2,6 +2,7 @@
 
 use std::fs::File;
 use std::io;
+use std::ops::Range;
 use std::os::unix::fs::FileExt;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -24,6 +25,12 @@ pub(crate) struct FileBody {
 impl FileBody {
     pub(crate) fn new(file: File, offset: u64, bytes: u64) -> Self {
         Self { file: Arc::new(file), offset, left: bytes, reading: None }
+    }
+
+    /// Narrows a body of which nothing was read to a range within it.
+    pub(crate) fn select(&mut self, range: Range<u64>) {
+        self.offset += range.start;
+        self.left = range.end - range.start;
     }
 
     /// The next chunk. Only while something is left.

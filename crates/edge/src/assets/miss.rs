@@ -3,7 +3,9 @@
 use std::rc::Rc;
 use std::time::Duration;
 
-use http::header::{ACCEPT, CACHE_CONTROL, CONTENT_TYPE, EXPIRES, HeaderMap, HeaderName, HeaderValue};
+use http::header::{
+    ACCEPT, CACHE_CONTROL, CONTENT_TYPE, EXPIRES, HeaderMap, HeaderName, HeaderValue, REFERER,
+};
 use http::{Method, Response, StatusCode};
 use percent_encoding::percent_decode_str;
 use temps_core::assets::name::{self, Hashed, Kind};
@@ -12,6 +14,7 @@ use tokio::time::Instant;
 
 use crate::assets::archive::Archive;
 use crate::assets::body::FileBody;
+use crate::assets::recent::Visit;
 use crate::client::search::{Found, Search};
 use crate::process::counters::Account;
 use crate::process::worker::{Chosen, Worker};
@@ -56,13 +59,16 @@ pub(crate) fn is_miss<B>(call: &Call, response: &Response<B>) -> bool {
 
 /// Remembers that a release served a URL.
 pub(crate) fn note_served(worker: &Worker, account: &Account, host: &str, call: &Call, found: &Found) {
-    if let (Some(release), StatusCode::OK | StatusCode::NOT_MODIFIED) =
-        (found.release, found.response.status())
-        && call.method() == Method::GET
+    if matches!(found.response.status(), StatusCode::OK | StatusCode::NOT_MODIFIED)
+        && let Some(visit) = visit(worker, host, call, found)
     {
-        let recent = account.recent();
-        recent.served(recent.url(host, call.path()), release, worker.minute());
+        account.recent().served(visit);
     }
+}
+
+fn visit<'a>(worker: &Worker, host: &'a str, call: &'a Call, found: &Found) -> Option<Visit<'a>> {
+    let release = found.release.filter(|_| call.method() == Method::GET)?;
+    Some(Visit { host, target: call.path(), headers: &call.headers, release, minute: worker.minute() })
 }
 
 impl Miss<'_> {
@@ -87,10 +93,15 @@ impl Miss<'_> {
             return Recovery::Archived(headers, body);
         }
 
+        let lost =
+            visit(self.worker, host, call, &found).filter(|visit| self.account.recent().not_found(*visit));
+        let was_served = lost.is_some();
         // Hashed files are expected to change their names.
-        let (was_served, counts) = self.note_not_found(call, &found, is_own || hashed == Hashed::No);
+        if let Some(visit) = lost.filter(|_| is_own || hashed == Hashed::No) {
+            self.account.lose(visit);
+        }
         if !is_asset {
-            if counts {
+            if was_served {
                 self.account.page_missed();
             }
             return Recovery::Upstream(Box::new(found));
@@ -102,9 +113,8 @@ impl Miss<'_> {
             return Recovery::Upstream(Box::new(other));
         }
         // Browsers and scanners ask for icons and scripts that never existed. Those are nobody's error.
-        let is_needed =
-            counts || was_served && hashed > Hashed::No || hashed == Hashed::Yes && kind == Some(Kind::Code);
-        if is_needed {
+        let is_for_page = call.headers.contains_key(REFERER) || call.headers.contains_key(DESTINATION);
+        if was_served || is_for_page && hashed == Hashed::Yes && kind == Some(Kind::Code) {
             self.account.asset_missed();
         }
         if is_mixed || hashed > Hashed::No {
@@ -113,17 +123,6 @@ impl Miss<'_> {
             headers.remove(EXPIRES);
         }
         Recovery::Upstream(Box::new(found))
-    }
-
-    /// Returns whether another release served the URL recently, and whether losing it counts against this one.
-    fn note_not_found(&self, call: &Call, found: &Found, is_stable_name: bool) -> (bool, bool) {
-        let Some(release) = found.release.filter(|_| call.method() == Method::GET) else {
-            return (false, false);
-        };
-        let recent = self.account.recent();
-        let url = recent.url(self.route.0, call.path());
-        let was_served = recent.not_found(url, release, self.worker.minute());
-        (was_served, was_served && is_stable_name && self.account.lose(url, release, call.path() == "/"))
     }
 
     /// Asks each other release that has a share of the traffic and admits this client.
@@ -172,16 +171,21 @@ async fn from_archives(archives: &[Archive], path: &str, hashed: Hashed) -> Opti
 /// Whether a request is for a script, style, font or image. The 404 of a page or an API may be the very change that is being
 /// deployed.
 fn is_asset(kind: Option<Kind>, hashed: Hashed, headers: &HeaderMap) -> bool {
-    match headers.get(DESTINATION).map(HeaderValue::as_bytes) {
-        Some(b"script" | b"style" | b"font" | b"image" | b"worker" | b"sharedworker") => true,
+    match is_subresource(headers) {
+        Some(true) => true,
         // `fetch()` loads WebAssembly and prefetches chunks.
-        Some(_) => kind.is_some() && hashed == Hashed::Yes,
-        // Browsers send the header only to secure origins.
+        Some(false) => kind.is_some() && hashed == Hashed::Yes,
         None => kind.is_some_and(|kind| kind != Kind::Data),
     }
 }
 
-fn is_html(value: Option<&HeaderValue>) -> bool {
+/// Whether a browser loads a script, style, font or image. It says so only to secure origins.
+pub(super) fn is_subresource(headers: &HeaderMap) -> Option<bool> {
+    let destination = headers.get(DESTINATION)?.as_bytes();
+    Some(matches!(destination, b"script" | b"style" | b"font" | b"image" | b"worker" | b"sharedworker"))
+}
+
+pub(super) fn is_html(value: Option<&HeaderValue>) -> bool {
     let start = value.and_then(|value| value.as_bytes().get(..9));
     start.is_some_and(|start| start.eq_ignore_ascii_case(b"text/html"))
 }

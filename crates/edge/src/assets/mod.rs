@@ -4,3 +4,4 @@ pub(crate) mod archive;
 pub(crate) mod body;
 pub(crate) mod miss;
 pub(crate) mod recent;
+pub(crate) mod response;

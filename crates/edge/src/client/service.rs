@@ -8,12 +8,12 @@ use std::convert::Infallible;
 use std::rc::Rc;
 use std::time::Duration;
 
-use http::header::{CONNECTION, CONTENT_LENGTH, HeaderMap, HeaderValue};
+use http::header::{CONNECTION, HeaderValue};
 use http::uri::PathAndQuery;
-use http::{Method, Request, Response, StatusCode, Uri, Version};
+use http::{Request, Response, StatusCode, Uri, Version};
 
-use crate::assets::body::FileBody;
 use crate::assets::miss::{self, Miss, Recovery};
+use crate::assets::response;
 use crate::client::admission;
 use crate::client::answer::{Why, fault_of};
 use crate::client::body::Answer;
@@ -177,7 +177,7 @@ async fn respond(
                     Recovery::Upstream(found) => *found,
                     Recovery::Archived(headers, body) => {
                         ticket.record.iter().for_each(|record| search.note(&call, record));
-                        return archived(call.method(), headers, body, active);
+                        return response::of(&call, headers, body, active);
                     }
                 };
             }
@@ -208,17 +208,6 @@ async fn respond(
         };
     };
     discard(parts.version, upload, own_response)
-}
-
-/// The response for an asset from an archive.
-fn archived(method: &Method, mut headers: HeaderMap, body: FileBody, active: Active) -> Response<Answer> {
-    headers.insert(CONTENT_LENGTH, HeaderValue::from(body.left));
-    let mut response = Response::new(match *method {
-        Method::HEAD => Answer::text(bytes::Bytes::new(), Some(active)),
-        _ => Answer::file(body, active),
-    });
-    *response.headers_mut() = headers;
-    response
 }
 
 /// How long a request waits for an instance. A preview that slept has to start first.

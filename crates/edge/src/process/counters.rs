@@ -6,9 +6,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use temps_core::model::{CLASSES, EnvironmentId, ReleaseId, Traffic, class_of};
+use temps_core::model::{CLASSES, EnvironmentId, Traffic, class_of};
 
-use crate::assets::recent::{RecentUrls, Url};
+use crate::assets::recent::{RecentUrls, Visit};
 use crate::process::activity::Activity;
 
 /// One number on a cache line of its own.
@@ -171,10 +171,9 @@ impl Account {
     }
 
     /// See [`RecentUrls::lose`].
-    pub(crate) fn lose(&self, url: Url, release: ReleaseId, is_home: bool) -> bool {
-        let counts = self.meter.recent.lose(url, release, is_home);
+    pub(crate) fn lose(&self, visit: Visit<'_>) {
+        self.meter.recent.lose(visit);
         self.meter.activity.note();
-        counts
     }
 
     /// We answered in its place, because it could not.

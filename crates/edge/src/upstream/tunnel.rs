@@ -1,6 +1,5 @@
 //! A connection whose protocol changed: bytes both ways, until both ends are done.
 
-use std::cell::Cell;
 use std::io;
 use std::pin::pin;
 use std::rc::Rc;
@@ -17,7 +16,7 @@ use crate::process::worker::Worker;
 use crate::upstream::instance::Lease;
 use crate::upstream::pool::Carrier;
 use crate::upstream::watched::{Watch, Watched};
-use crate::upstream::websocket::{Closable, State};
+use crate::upstream::websocket::{Closable, Progress, State};
 
 /// How long client and application have to finish the closing handshake of a WebSocket.
 const HANDSHAKE: Duration = Duration::from_secs(2);
@@ -76,19 +75,20 @@ async fn copy_websocket(
     lease: &Lease,
 ) -> io::Result<()> {
     let instance = &lease.pool.instance;
-    let state = Cell::new(State::Open);
-    let mut upstream = Closable::new(upstream, &state);
-    let mut copy = pin!(copy_bidirectional(client, &mut upstream));
+    let progress = Progress::default();
+    let mut client = Watched { io: client, watch: &progress };
+    let mut upstream = Closable::new(upstream, &progress);
+    let mut copy = pin!(copy_bidirectional(&mut client, &mut upstream));
     tokio::select! {
         copied = &mut copy => return copied.map(drop),
-        () = instance.closer.turn() => state.set(State::Requested),
+        () = instance.closer.turn() => progress.state.set(State::Requested),
     }
     let ended = std::future::poll_fn(|cx| match copy.as_mut().poll(cx) {
-        Poll::Pending if state.get() == State::Closed => Poll::Ready(None),
+        Poll::Pending if progress.is_delivered() => Poll::Ready(None),
         polled => polled.map(Some),
     });
     let ended = ended.await;
-    if state.get() == State::Closed {
+    if progress.state.get() == State::Closed {
         instance.gauge.socket_closed(lease.pool.worker);
     }
     match ended {

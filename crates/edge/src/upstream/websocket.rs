@@ -16,6 +16,7 @@ use tokio::sync::SetOnce;
 use tokio::time::Instant;
 
 use crate::process::counters::STRIDE;
+use crate::upstream::watched::Watch;
 
 /// A final frame with opcode 8 and the status 1012, "Service Restart" (RFC 6455, section 5.5.1).
 const CLOSE_FRAME: [u8; 4] = [0x88, 2, 0x03, 0xf4];
@@ -54,13 +55,38 @@ impl Closer {
 pub(crate) struct Closable<'a, T> {
     io: T,
     frames: Frames,
-    state: &'a Cell<State>,
+    progress: &'a Progress,
     /// Bytes of the close frame that were returned.
     sent: usize,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+/// How far the closing of a socket has come.
+#[derive(Debug, Default)]
+pub(crate) struct Progress {
+    pub(crate) state: Cell<State>,
+    /// Bytes that were read from the application, and not yet written to the client.
+    unwritten: Cell<usize>,
+}
+
+impl Progress {
+    /// Whether the close frame was written to the client.
+    pub(crate) fn is_delivered(&self) -> bool {
+        self.state.get() == State::Closed && self.unwritten.get() == 0
+    }
+}
+
+/// Watches the connection to the client.
+impl Watch for &Progress {
+    fn read(&mut self, _: &[u8]) {}
+
+    fn wrote(&mut self, n: usize) {
+        self.unwritten.update(|unwritten| unwritten.saturating_sub(n));
+    }
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum State {
+    #[default]
     Open,
     /// The close frame follows the current message.
     Requested,
@@ -69,8 +95,8 @@ pub(crate) enum State {
 }
 
 impl<'a, T> Closable<'a, T> {
-    pub(crate) fn new(io: T, state: &'a Cell<State>) -> Self {
-        Self { io, frames: Frames::default(), state, sent: 0 }
+    pub(crate) fn new(io: T, progress: &'a Progress) -> Self {
+        Self { io, frames: Frames::default(), progress, sent: 0 }
     }
 }
 
@@ -81,28 +107,31 @@ impl<T: AsyncRead + Unpin> AsyncRead for Closable<'_, T> {
         buf: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         let this = &mut *self;
-        if this.state.get() == State::Requested && this.frames.can_close() {
-            this.state.set(State::Closed);
+        let Progress { state, unwritten } = this.progress;
+        if state.get() == State::Requested && this.frames.can_close() {
+            state.set(State::Closed);
         }
-        if this.state.get() == State::Closed && this.sent < CLOSE_FRAME.len() {
+        if state.get() == State::Closed && this.sent < CLOSE_FRAME.len() {
             let rest = &CLOSE_FRAME[this.sent..];
             let part = &rest[..rest.len().min(buf.remaining())];
             buf.put_slice(part);
             this.sent += part.len();
+            unwritten.update(|unwritten| unwritten + part.len());
             return Poll::Ready(Ok(()));
         }
         let before = buf.filled().len();
         loop {
             ready!(Pin::new(&mut this.io).poll_read(cx, buf))?;
             let mut read = &buf.filled()[before..];
-            if this.state.get() == State::Closed && !read.is_empty() {
+            if state.get() == State::Closed && !read.is_empty() {
                 buf.set_filled(before);
                 continue;
             }
-            while !read.is_empty() && (this.state.get() == State::Open || !this.frames.can_close()) {
+            while !read.is_empty() && (state.get() == State::Open || !this.frames.can_close()) {
                 read = this.frames.advance(read);
             }
             buf.set_filled(buf.filled().len() - read.len());
+            unwritten.update(|unwritten| unwritten + buf.filled().len() - before);
             return Poll::Ready(Ok(()));
         }
     }
@@ -174,11 +203,9 @@ impl Frames {
 
 #[cfg(test)]
 mod tests {
-    use std::cell::Cell;
-
     use tokio::io::AsyncReadExt;
 
-    use super::{CLOSE_FRAME, Closable, State};
+    use super::{CLOSE_FRAME, Closable, Progress, State};
 
     #[tokio::test]
     async fn the_close_frame_follows_the_current_message_wherever_it_is_requested() {
@@ -189,11 +216,11 @@ mod tests {
         let stream = messages.concat();
         let ends: Vec<_> = (0..=messages.len()).map(|n| messages[..n].concat().len()).collect();
         for at in 0..=stream.len() {
-            let state = Cell::new(State::Open);
-            let mut socket = Closable::new(&stream[..], &state);
+            let progress = Progress::default();
+            let mut socket = Closable::new(&stream[..], &progress);
             let mut received = vec![0; at];
             socket.read_exact(&mut received).await.unwrap();
-            state.set(State::Requested);
+            progress.state.set(State::Requested);
             socket.read_to_end(&mut received).await.unwrap();
             let end = *ends.iter().find(|end| **end >= at).unwrap();
             assert_eq!(received, [&stream[..end], &CLOSE_FRAME].concat(), "requested at {at}");

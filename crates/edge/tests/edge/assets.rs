@@ -73,10 +73,17 @@ async fn an_archive_serves_what_the_release_lacks_but_hides_no_fault_of_it() {
         let archived = client.get("a.test", "/a%20b.0a1b2c3d.js?v=1").await;
         assert_eq!((archived.status, archived.header("content-type")), (200, Some("text/javascript")));
         assert!(archived.body == large);
+        for (range, status, part) in
+            [("300-599", 206, 300..600), ("-9", 206, 999_991..1_000_000), ("9-0", 200, 0..1_000_000)]
+        {
+            let response =
+                request(&edge, "GET /a%20b.0a1b2c3d.js", &format!("Range: bytes={range}\r\n")).await;
+            assert!(response.status == status && response.body == large[part], "{range}");
+        }
         assert_eq!(client.get("a.test", "/empty.0a1b2c3d.js").await.header("content-length"), Some("0"));
         assert_eq!(client.get("a.test", "/same.0a1b2c3d.js").await.text(), "new");
         for path in [own.0, "/never.0a1b2c3d.js"] {
-            let missed = client.get("a.test", path).await;
+            let missed = request(&edge, &format!("GET {path}"), "Referer: http://a.test/\r\n").await;
             assert_eq!(
                 (missed.text().as_str(), missed.header("cache-control")),
                 ("", Some("no-store")),
@@ -84,9 +91,11 @@ async fn an_archive_serves_what_the_release_lacks_but_hides_no_fault_of_it() {
             );
         }
         assert_eq!(request(&edge, "POST /a%20b.0a1b2c3d.js", "Content-Length: 0\r\n").await.text(), "");
-        client.get("a.test", "/favicon.ico").await;
-        crate::support::until("the counts", || edge.traffic().requests == 8).await;
-        assert_eq!((edge.traffic().assets_recovered, edge.traffic().assets_missed), (3, 2));
+        for guess in ["/favicon.ico", "/_next/static/chunks/main.js"] {
+            client.get("a.test", guess).await;
+        }
+        crate::support::until("the counts", || edge.traffic().requests == 12).await;
+        assert_eq!((edge.traffic().assets_recovered, edge.traffic().assets_missed), (6, 2));
     }
 }
 

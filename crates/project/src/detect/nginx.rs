@@ -52,7 +52,7 @@ pub(super) fn print(hashes: Hashes, fallback: Fallback, copied: &[&str]) -> Stri
 fn server(hashes: Hashes, fallback: Fallback) -> Vec<String> {
     let not_words = match hashes {
         Hashes::Vite => "",
-        Hashes::ByName => r"(?!([A-Z]?[a-z]{2,}+|[A-Z]{4,}+|[_-]|[vx]?[0-9]++x?)+\.)",
+        Hashes::ByName => r"(?=[\w-]{1,7}[A-Z])(?!([A-Z]?[a-z]{2,}+|[A-Z]{4,}+|[_-]|[vx]?[0-9]++x?)+\.)",
     };
     let hexadecimal =
         format!(r"^{SAFE}*[./-](?=[0-9a-f]*[0-9][a-f]+[0-9])[0-9a-f]{{8,}}(\.chunk)?\.({ASSETS})$");

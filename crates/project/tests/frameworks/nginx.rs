@@ -120,6 +120,8 @@ fn names_that_only_resemble_a_hash_are_not_immutable() {
     let plain = [
         "/assets/user-settings.js",
         "/assets/Inter-SemiBold.woff2",
+        "/assets/img/icon-x-circle.svg",
+        "/assets/js/app-i18n-all.js",
         "/assets/og-1200x630.png",
         "/report-20240101.pdf",
         "/_astro/a.html",

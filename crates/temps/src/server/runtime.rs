@@ -307,7 +307,6 @@ mod tests {
     use temps_agent::runtime::docker::Engine;
     use temps_core::model::{NodeId, RuntimeKind};
     use temps_identity::NodeIdentity;
-    use temps_identity::seal::Seal;
 
     use super::{cluster, kind, remembered};
     use crate::config::{Config, Raw, resolve};

@@ -57,7 +57,10 @@ pub(super) async fn list(
         }
     }
     drop(sender);
-    reading.await?
+    // The image may have files where a volume is mounted.
+    let mut assets = reading.await??;
+    assets.retain(|asset| !mounts.iter().any(|mount| directory.join(&asset.path).starts_with(mount)));
+    Ok(assets)
 }
 
 fn read(tar: impl Read, prefix: &Path) -> io::Result<Vec<Asset>> {

@@ -44,7 +44,10 @@ async fn release(cluster: &Cluster, number: u64, content: &'static str) {
     let stored = Some(StoredArchive { artifact: file(&archive), files: 3 });
     cluster.report(1, Observation::Artifact { digest: digest(&archive), stored: true }).await;
     cluster
-        .report(1, Observation::Archived { instance, collected: Collected { stored, problem: None } })
+        .report(
+            1,
+            Observation::Archived { instance, collected: Collected { stored, ..Collected::default() } },
+        )
         .await;
     cluster.plan(vec![Action::End { deployment, phase: Phase::Succeeded }]).await;
 }

@@ -53,7 +53,10 @@ impl Cluster {
 
     fn collect(&mut self, instance: InstanceId, release: ReleaseId, bytes: u64) {
         let stored = Some(StoredArchive { artifact: Artifact::bundle(digest(release), bytes), files: 3 });
-        self.report(Observation::Archived { instance, collected: Collected { stored, problem: None } });
+        self.report(Observation::Archived {
+            instance,
+            collected: Collected { stored, ..Collected::default() },
+        });
     }
 
     /// Deploys another release whose archive has so many bytes. Its instance is gone afterwards.
@@ -85,13 +88,16 @@ fn digest(release: ReleaseId) -> String {
 }
 
 #[test]
-fn one_instance_is_asked_and_the_next_one_if_it_or_the_only_copy_is_lost() {
+fn one_instance_is_asked_and_the_next_one_if_it_fails_or_the_only_copy_is_lost() {
     let mut cluster = Cluster::new();
     cluster.succeed(deploy('a', spec()));
     let release = ReleaseId(1);
-    let [first, second] = [(); 2].map(|()| cluster.ready_instance(release));
+    let [first, failing, second] = [(); 3].map(|()| cluster.ready_instance(release));
     assert_eq!(cluster.collectors(), [first]);
     cluster.instance_is(first, Seen::Exited);
+    assert_eq!(cluster.collectors(), [failing]);
+    let collected = Collected { stored: None, problem: Some("the disk is full".to_owned()), failed: true };
+    cluster.report(Observation::Archived { instance: failing, collected });
     assert_eq!(cluster.collectors(), [second]);
     cluster.collect(second, release, 100);
     cluster.ready_instance(release);
@@ -102,8 +108,8 @@ fn one_instance_is_asked_and_the_next_one_if_it_or_the_only_copy_is_lost() {
     assert_eq!(assignment(&cluster.state, NodeId(2)).artifacts[&digest(release)].holders, [NodeId(1)]);
 
     cluster.report(Observation::Artifact { digest: digest(release), stored: false });
-    cluster.ready_instance(release);
-    assert_eq!(cluster.collectors(), [second]);
+    let fresh = cluster.ready_instance(release);
+    assert_eq!(cluster.collectors(), [fresh], "older instances may hold uploads");
 }
 
 #[test]
@@ -144,6 +150,8 @@ fn purged_assets_stay_away_and_turning_archives_off_deletes_them() {
     cluster.purge(Some(first));
     cluster.purge(Some(third));
     cluster.ready_instance(third);
+    // As in a rollback.
+    cluster.ready_instance(first);
     assert_eq!((cluster.collectors(), cluster.served_archives()), (vec![], vec![second]));
 
     let mut off = spec();
@@ -167,6 +175,8 @@ fn assets_of_a_protected_release_are_not_served_with_less_protection() {
         (protected(&[], true), protected(&[], true), true),
         (protected(&[], false), protected(&office, true), true),
         (protected(&both, false), protected(&office, false), true),
+        (protected(&office, false), protected(&["10.1.0.0/16", "10.0.0.7"], false), true),
+        (protected(&["10.0.0.0/16"], false), protected(&office, false), false),
         (protected(&[], true), protected(&office, false), false),
         (protected(&office, false), protected(&both, false), false),
         (protected(&office, false), protected(&[], true), false),

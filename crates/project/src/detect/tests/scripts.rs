@@ -8,8 +8,8 @@ const LOCKED: (&str, &str) = ("package-lock.json", "{}");
 #[test]
 fn a_node_server_with_a_build() {
     let package = r#"{
-        "scripts": { "build": "next build", "start": "next start" },
-        "dependencies": { "next": "15" },
+        "scripts": { "build": "tsc", "start": "fastify start" },
+        "dependencies": { "fastify-cli": "7" },
         "devDependencies": { "typescript": "5" }
     }"#;
     assert_eq!(
@@ -30,7 +30,7 @@ WORKDIR /app
 COPY --from=build --chown=node:node /app ./
 USER node
 EXPOSE 8080
-CMD [\"next\", \"start\"]
+CMD [\"fastify\", \"start\"]
 "
     );
 }

@@ -1,0 +1,48 @@
+//! The response for an asset from an archive.
+
+use std::ops::Range;
+
+use bytes::Bytes;
+use http::header::{ACCEPT_RANGES, CONTENT_LENGTH, CONTENT_RANGE, HeaderMap, HeaderValue, IF_RANGE, RANGE};
+use http::{Method, Response, StatusCode};
+
+use crate::assets::body::FileBody;
+use crate::client::body::Answer;
+use crate::client::connections::Active;
+use crate::upstream::call::Call;
+
+pub(crate) fn of(
+    call: &Call,
+    mut headers: HeaderMap,
+    mut body: FileBody,
+    active: Active,
+) -> Response<Answer> {
+    let (mut status, size) = (StatusCode::OK, body.left);
+    if let Some(range) = range(&call.headers, size).filter(|_| call.method() == Method::GET)
+        && let Ok(value) = HeaderValue::try_from(format!("bytes {}-{}/{size}", range.start, range.end - 1))
+    {
+        status = StatusCode::PARTIAL_CONTENT;
+        headers.insert(CONTENT_RANGE, value);
+        body.select(range);
+    }
+    headers.insert(ACCEPT_RANGES, HeaderValue::from_static("bytes"));
+    headers.insert(CONTENT_LENGTH, HeaderValue::from(body.left));
+    let mut response = Response::new(match *call.method() {
+        Method::HEAD => Answer::text(Bytes::new(), Some(active)),
+        _ => Answer::file(body, active),
+    });
+    *response.status_mut() = status;
+    *response.headers_mut() = headers;
+    response
+}
+
+/// The one range that is requested, as media players do. Any other request gets the whole file (RFC 9110, section 14.2).
+fn range(headers: &HeaderMap, size: u64) -> Option<Range<u64>> {
+    let value = headers.get(RANGE).filter(|_| !headers.contains_key(IF_RANGE))?;
+    let range = match value.to_str().ok()?.strip_prefix("bytes=")?.split_once('-')? {
+        ("", length) => size.saturating_sub(length.parse().ok()?)..size,
+        (first, "") => first.parse().ok()?..size,
+        (first, last) => first.parse().ok()?..last.parse::<u64>().ok()?.saturating_add(1).min(size),
+    };
+    (!range.is_empty()).then_some(range)
+}
