@@ -113,7 +113,8 @@ async fn the_environment_page_lists_and_purges_archives() {
     let page = hand.follow("/projects/shop/production/purge", &[("release", "1")]).await;
     has(&page, &["Remaining archives may hold the same files"]);
     assert!(!page.contains("assets of r1"), "{page}");
-    assert_eq!(cluster.log.state().environments[&EnvironmentId(1)].archives.len(), 1);
+    let states: Vec<_> = list(&cluster).await.archives.into_iter().map(|archive| archive.state).collect();
+    assert_eq!(states, ["stored", "purged"]);
 }
 
 #[tokio::test]
