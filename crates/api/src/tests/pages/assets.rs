@@ -6,7 +6,6 @@ use temps_core::model::{
     Traffic,
 };
 use temps_core::table::EdgeReport;
-use temps_ledger::Ledger;
 use temps_wire::client::ClientError;
 use temps_wire::proto::{ListAssetsRequest, ListAssetsResponse, PurgeAssetsRequest, PurgeAssetsResponse};
 
