@@ -18,8 +18,9 @@ const TEXT: &str = "#[serde(with = \"crate::text\")] #[schema(value_type = Strin
 const BINARY: [&str; 4] = ["BackupChunk", "BundleChunk", "CommandInput", "DeployRequest"];
 
 /// Messages that carry secrets, or bytes of others that do; their `Debug` is written in `src/proto.rs`.
-const SECRET: [&str; 28] = [
+const SECRET: [&str; 29] = [
     ".temps.v1.AcmeDns",
+    ".temps.v1.AddAddressRequest",
     ".temps.v1.AddBackupPlaceRequest",
     ".temps.v1.AddDomainRequest",
     ".temps.v1.AddNotificationResponse",

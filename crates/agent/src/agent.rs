@@ -1,7 +1,8 @@
 //! The agent: opened by the server, run until it shuts down. Instances live on without it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
+use std::net::IpAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -47,6 +48,8 @@ pub struct AgentOptions {
     pub boot: u64,
     /// Labels of this node, for placement.
     pub labels: BTreeMap<String, String>,
+    /// The addresses at which visitors reach this node.
+    pub public: BTreeSet<IpAddr>,
     /// Places whose disks deployments fill; the fullest one counts.
     pub disks: Vec<PathBuf>,
     /// How long a node may be without a quorum before others may run what is exclusive.

@@ -2,10 +2,13 @@
 //!
 //! How the disks and what runs instances are asked is not known here.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
-use temps_core::model::{NodeFacts, RuntimeKind, USUAL_PROCESSORS};
+use temps_core::model::{DISK_FULL, Memory, NodeFacts, NodeId, RuntimeKind, USUAL_PROCESSORS};
+use temps_core::table::EdgeReport;
+use temps_core::version::MACHINES;
 
 const MIB: u64 = 1 << 20;
 /// Free space is told in steps of this, so that it does not change all the time.
@@ -14,10 +17,11 @@ const STEP: u64 = 64 * MIB;
 const NEWS: u64 = 256 * MIB;
 /// Below this a node is short of space, which is news as well.
 const SHORT: u64 = 1024 * MIB;
-/// What a node says with less than [`STEP`] free, until there is more than twice that.
-const FULL: &str = "its disk is full, and nothing new is stored there; free some space";
 /// Trouble that passes sooner is nobody's business.
 const LASTING: Duration = Duration::from_secs(3);
+
+/// Memory is low when less than this percentage is available, and until twice that is.
+const LOW_MEMORY: u64 = 5;
 
 /// What this node is.
 #[derive(Clone, Debug)]
@@ -29,6 +33,11 @@ pub(crate) struct Condition {
     trouble: Option<(String, Instant)>,
     /// All nodes understand that.
     pub(crate) tells_processors: bool,
+    /// The cluster's log format, which the facts must not exceed.
+    pub(crate) log_format: u16,
+    memory: Option<Memory>,
+    unreachable: BTreeSet<NodeId>,
+    public: BTreeSet<IpAddr>,
 }
 
 /// The processors of this machine, as container engines name them.
@@ -42,7 +51,36 @@ pub(crate) fn processors() -> &'static str {
 
 impl Condition {
     pub(crate) fn new(runtime: RuntimeKind, labels: BTreeMap<String, String>) -> Self {
-        Self { runtime, labels, free: None, trouble: None, tells_processors: false }
+        Self {
+            runtime,
+            labels,
+            free: None,
+            trouble: None,
+            tells_processors: false,
+            log_format: 0,
+            memory: None,
+            unreachable: BTreeSet::new(),
+            public: BTreeSet::new(),
+        }
+    }
+
+    /// With the addresses at which visitors reach this node.
+    pub(crate) fn with_public(self, public: BTreeSet<IpAddr>) -> Self {
+        Self { public, ..self }
+    }
+
+    /// All memory and what is available, in bytes.
+    pub(crate) fn set_memory(&mut self, measured: Option<(u64, u64)>) {
+        let limit = if self.memory.is_some_and(|memory| memory.low) { 2 * LOW_MEMORY } else { LOW_MEMORY };
+        self.memory =
+            measured.map(|(total, available)| Memory { total, low: available * 100 < total * limit });
+    }
+
+    /// The peers that the edge cannot reach. What the cluster knows stands until an edge that has just started knows better.
+    pub(crate) fn set_reach(&mut self, edge: &EdgeReport, known: &NodeFacts) {
+        let undecided =
+            known.unreachable.iter().filter(|node| edge.index == 0 || edge.suspect.contains(node));
+        self.unreachable = edge.unreachable.iter().chain(undecided).copied().collect();
     }
 
     /// Space on the fullest disk, in bytes.
@@ -63,10 +101,11 @@ impl Condition {
             Some((why, since)) if now.saturating_duration_since(*since) >= LASTING => Some(why.clone()),
             Some(_) => known.trouble.clone(),
         };
-        let border = if known.trouble.as_deref() == Some(FULL) { STEP } else { 0 };
-        let full = self.free.is_some_and(|free| free <= border).then(|| FULL.to_owned());
+        // A disk is full with less than one step free, and until it has more than one.
+        let border = if known.is_full() { STEP } else { 0 };
+        let full = self.free.is_some_and(|free| free <= border).then(|| DISK_FULL.to_owned());
         let trouble = trouble.or(full);
-        let facts = NodeFacts {
+        let mut facts = NodeFacts {
             runtime: Some(self.runtime),
             labels: self.labels.clone(),
             free: self.free,
@@ -74,12 +113,14 @@ impl Condition {
             processors: Some(processors())
                 .filter(|name| self.tells_processors && *name != USUAL_PROCESSORS)
                 .map(str::to_owned),
+            ..NodeFacts::default()
         };
-        let same = facts.runtime == known.runtime
-            && facts.processors == known.processors
-            && facts.labels == known.labels
-            && facts.trouble == known.trouble
-            && !is_news(known.free, facts.free);
+        if self.log_format >= MACHINES {
+            facts.memory = self.memory.or(known.memory);
+            (facts.unreachable, facts.public) = (self.unreachable.clone(), self.public.clone());
+        }
+        let same =
+            NodeFacts { free: known.free, ..facts.clone() } == *known && !is_news(known.free, facts.free);
         (!same).then_some(facts)
     }
 }
@@ -162,6 +203,33 @@ mod tests {
         assert!(told.trouble.as_ref().is_some_and(|why| why.starts_with("its disk is full")), "{told:?}");
         assert_eq!(condition(100).news(&told, now), None);
         assert_eq!(condition(128).news(&told, now).expect("there is space").trouble, None);
+    }
+
+    #[test]
+    fn memory_and_reach_are_reported_once_the_log_can_carry_them() {
+        use temps_core::model::NodeId;
+        use temps_core::table::EdgeReport;
+
+        let (now, n3) = (Instant::now(), NodeId(3));
+        let mut condition = condition(4096);
+        condition.set_memory(Some((1000, 40)));
+        condition.set_reach(
+            &EdgeReport { index: 9, unreachable: [n3].into(), ..EdgeReport::default() },
+            &known(4096),
+        );
+        assert_eq!(condition.news(&known(4096), now), None);
+        condition.log_format = temps_core::version::MACHINES;
+        let reported = condition.news(&known(4096), now).expect("news");
+        assert!(reported.unreachable.contains(&n3) && reported.memory.is_some_and(|memory| memory.low));
+
+        condition.set_memory(Some((1000, 90)));
+        condition
+            .set_reach(&EdgeReport { index: 9, suspect: [n3].into(), ..EdgeReport::default() }, &reported);
+        assert_eq!(condition.news(&reported, now), None, "a new edge has not heard from n3 either");
+        condition.set_memory(Some((1000, 100)));
+        condition.set_reach(&EdgeReport { index: 9, ..EdgeReport::default() }, &reported);
+        let recovered = condition.news(&reported, now).expect("news");
+        assert!(recovered.unreachable.is_empty() && recovered.memory.is_some_and(|memory| !memory.low));
     }
 
     #[test]

@@ -7,6 +7,7 @@ use temps_core::assignment::{Assignment, Previewed, Work};
 use temps_core::command::Observation;
 use temps_core::model::{DeploymentId, EnvironmentId, Exit, InstanceId, NodeFacts, Past, Seen, Want};
 use temps_core::table::EdgeReport;
+use temps_core::version::MACHINES;
 
 use crate::diff::Standing;
 use crate::local::{Local, Stage};
@@ -52,9 +53,16 @@ pub(crate) fn facts(sight: &Sight<'_>) -> Vec<Fact> {
         );
         if let Some(local) = local {
             drain(work, local, &mut facts);
+            let is_news = work.instance.want == Want::Run && work.instance.hung != local.hung;
+            if is_news && sight.assigned.log_format >= MACHINES {
+                facts.push(at_once(Key::Hung(*id), Observation::Hung { instance: *id, hung: local.hung }));
+            }
         }
     }
-    if sight.assigned.awaited.is_some_and(|index| sight.edge.index >= index) {
+    // Instances are withdrawn once all edges serve the table with their successors. So first it must be settled whether this
+    // edge reaches those.
+    if sight.edge.suspect.is_empty() && sight.assigned.awaited.is_some_and(|index| sight.edge.index >= index)
+    {
         facts.push(at_once(Key::Applied, Observation::Applied { index: sight.edge.index }));
     }
     for digest in sight.stored.symmetric_difference(sight.known_stored) {

@@ -18,6 +18,9 @@ use crate::sockets;
 /// How long reading the log of what failed a check may take.
 const LOG_WAIT: Duration = Duration::from_secs(1);
 
+/// The longest time between the first successful checks of a release that has served before.
+const CONFIRM: Millis = 500;
+
 /// What is known about the health of a running instance.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Vitals {
@@ -136,6 +139,9 @@ impl HealthMonitor {
                 let refused = |address: &SocketAddr| answer.text.starts_with(&probe::refused(address.port()));
                 awaited = question.address().filter(refused);
                 pause = gate.record(self.age(since, began), answer.passed);
+                if answer.passed && self.work.is_replacement && gate.seen() == Seen::Starting {
+                    pause = pause.min(CONFIRM);
+                }
                 let mut now = vitals.clone();
                 if !was_ready {
                     now.attempts = now.attempts.saturating_add(1);

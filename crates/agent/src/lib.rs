@@ -5,6 +5,7 @@
 //! only reports. Instances are the children of supervisors, not of the server: they outlive it, and the
 //! next server finds them again. Strategies, leadership, routing and the wire are not known here.
 
+pub mod addresses;
 mod agent;
 mod assets;
 pub mod build;
@@ -16,6 +17,7 @@ mod drain;
 mod facts;
 mod files;
 mod gate;
+mod hang;
 mod health;
 pub mod images;
 mod lease;

@@ -51,6 +51,8 @@ pub(crate) struct Local {
     /// Time between the stop signal and the kill, where it is not assigned any more.
     pub(crate) stop_grace: Duration,
     pub(crate) vitals: Vitals,
+    /// See [`crate::hang`].
+    pub(crate) hung: bool,
     pub(crate) drain: Drain,
     /// It does not run any more; how it ended is being found out.
     pub(crate) ended: bool,
@@ -76,6 +78,7 @@ impl Local {
             digest,
             stop_grace,
             vitals: Vitals::new(Seen::Starting),
+            hung: false,
             drain: Drain::default(),
             ended: false,
             over: None,

@@ -26,6 +26,8 @@ pub(crate) enum Key {
     Archive(InstanceId),
     /// How an instance is.
     Instance(InstanceId),
+    /// Whether an instance hangs.
+    Hung(InstanceId),
     /// Which table the edge serves.
     Applied,
     /// Whether an artifact is stored.

@@ -35,6 +35,7 @@ use self::listing::Listing;
 use self::own::Own;
 use crate::AgentOptions;
 use crate::build::{Build, BuildError};
+use crate::condition::Condition;
 use crate::diff::{Here, Standing, diff};
 use crate::facts::{Sight, facts};
 use crate::health::Vitals;
@@ -59,6 +60,8 @@ pub(crate) enum Event {
     Current(u64, Instant),
     Started(InstanceId, Result<Running, StartError>),
     Checked(InstanceId, Vitals),
+    /// It has begun or ceased to hang.
+    Hung(InstanceId, bool),
     /// It does not run any more.
     Ends(InstanceId),
     /// How it ended.
@@ -114,8 +117,7 @@ impl Reconciler {
         let (tell, events) = mpsc::unbounded_channel();
         let reconciler = Self {
             own: Own::new(
-                options.runtime.kind(),
-                options.labels,
+                Condition::new(options.runtime.kind(), options.labels).with_public(options.public),
                 options.disks,
                 options.lease,
                 &options.data,
@@ -194,6 +196,7 @@ impl Reconciler {
             }
             Event::Started(id, outcome) => self.started(id, outcome),
             Event::Checked(id, vitals) => self.checked(id, vitals),
+            Event::Hung(id, hung) => self.hung(id, hung),
             Event::Ends(id) => self.ends(id),
             Event::Ended(id, exit) => self.ended(id, exit),
             Event::Stopped(id, outcome) => self.stopped(id, outcome),
@@ -307,6 +310,8 @@ impl Reconciler {
     fn report(&mut self, now: Instant) {
         self.memory.look(&self.edge.borrow(), &self.assigned.unmeasured, now);
         self.own.condition.tells_processors = self.assigned.tells_processors;
+        self.own.condition.log_format = self.assigned.log_format;
+        self.own.condition.set_reach(&self.edge.borrow(), &self.assigned.facts);
         let sight = Sight {
             standing: self.standing(),
             assigned: &self.assigned,

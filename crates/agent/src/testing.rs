@@ -24,6 +24,7 @@ pub(crate) fn work(want: Want, seen: Seen) -> Work {
     };
     Work {
         instance,
+        is_replacement: false,
         artifact: Artifact { digest: digest("a"), bytes: 1, ..Artifact::default() },
         process: ProcessSpec { http: true, instances: 1, ..ProcessSpec::default() },
         once: false,

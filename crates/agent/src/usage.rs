@@ -51,6 +51,13 @@ pub fn of_machine() -> Usage {
     }
 }
 
+/// The machine's memory in bytes: all of it, and what is available without swapping.
+pub(crate) fn memory() -> Option<(u64, u64)> {
+    let memory = read_to_string("/proc/meminfo").ok()?;
+    let [total, available] = ["MemTotal:", "MemAvailable:"].map(|name| named(&memory, name) * 1_024);
+    (total > 0).then_some((total, available))
+}
+
 /// The number behind a name at the beginning of a line.
 fn named(text: &str, name: &str) -> u64 {
     let rest = text.lines().find_map(|line| line.strip_prefix(name));

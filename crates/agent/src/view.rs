@@ -19,6 +19,8 @@ pub struct LocalView {
     pub down: BTreeSet<InstanceId>,
     /// Instances that run, and fail their health check.
     pub unready: BTreeSet<InstanceId>,
+    /// Instances that run, and do not respond.
+    pub hung: BTreeSet<InstanceId>,
     /// Where those that run answer.
     pub endpoints: BTreeMap<InstanceId, Endpoint>,
 }
@@ -39,6 +41,9 @@ impl LocalView {
             }
             if local.vitals.seen == Seen::Unready {
                 view.unready.insert(*id);
+            }
+            if local.hung {
+                view.hung.insert(*id);
             }
             view.endpoints.extend(running.endpoint.clone().map(|endpoint| (*id, endpoint)));
         }

@@ -23,7 +23,7 @@ use tonic::Status;
 use crate::caller::Caller;
 use crate::context::{Answer, ApiContext};
 use crate::refusal::{refused, unanswered};
-use crate::{acme_dns, limits, reach, views};
+use crate::{limits, providers, reach, views};
 
 /// The longest certificate with those up to the root, and the longest key, in bytes.
 const PEM_MAX: usize = 64 << 10;
@@ -154,24 +154,11 @@ pub(crate) async fn verify(
         domain: Some(domain(&state, &name, *environment, *origin)),
         ..VerifyDomainResponse::default()
     };
-    let found = tokio::time::timeout(LOOKUP, tokio::net::lookup_host((name.as_str(), port))).await;
-    let mut addresses: Vec<SocketAddr> = match found {
-        Ok(Ok(found)) => found.collect(),
-        Ok(Err(why)) => {
-            answer.unresolved = why.to_string();
-            return Ok(answer);
-        }
-        Err(_) => {
-            answer.unresolved = "no name server answered in time".to_owned();
-            return Ok(answer);
-        }
-    };
-    addresses.sort();
-    addresses.dedup();
-    addresses.truncate(ADDRESSES);
     let cluster = context.identity.ca_fingerprint().map_err(|e| Status::internal(e.to_string()))?;
-    let asked = addresses.into_iter().map(|address| ask(address, &name, cluster));
-    answer.reached = futures_util::future::join_all(asked).await;
+    match resolve(&name, port, cluster).await {
+        Ok(reached) => answer.reached = reached,
+        Err(why) => answer.unresolved = why,
+    }
     // What kept a certificate away may be gone: it need not wait for its time.
     if answer.reached.iter().any(|reached| reached.here) && failed(&answer) {
         let (key, by) = (None, caller.by());
@@ -180,6 +167,20 @@ pub(crate) async fn verify(
             context.ledger.propose(proposal).await.is_ok_and(|receipt| receipt.made().is_ok());
     }
     Ok(answer)
+}
+
+/// Who answers at each address of a name, or why it has none.
+pub(crate) async fn resolve(name: &str, port: u16, cluster: Fingerprint) -> Result<Vec<Reached>, String> {
+    let found = tokio::time::timeout(LOOKUP, tokio::net::lookup_host((name, port))).await;
+    let found = found.map_err(|_| "no name server answered in time")?.map_err(|why| why.to_string())?;
+    let mut addresses: Vec<SocketAddr> = found.collect();
+    addresses.sort();
+    addresses.dedup();
+    addresses.truncate(ADDRESSES);
+    // A host header has an IPv6 address in brackets.
+    let host = if name.contains(':') { format!("[{name}]") } else { name.to_owned() };
+    Ok(futures_util::future::join_all(addresses.into_iter().map(|address| ask(address, &host, cluster)))
+        .await)
 }
 
 pub(crate) async fn set_acme(
@@ -214,7 +215,7 @@ pub(crate) async fn set_acme(
     limits::text("the profile", &profile)?;
     let given = |text: String| Some(text).filter(|text| !text.is_empty());
     let (root, profile) = (given(root), given(profile));
-    let dns = dns.map(|dns| acme_dns::given(context, dns)).transpose()?;
+    let dns = dns.map(|dns| providers::acme_dns(context, dns)).transpose()?;
     let acme = Acme { directory, contact, root, account: None, binding, profile, dns };
     change(context, &caller, Command::SetAcme { acme: Some(acme) }).await
 }

@@ -1,5 +1,6 @@
 //! Projects and their environments: what runs in them, how many, and with which variables.
 
+use temps_core::capacity;
 use temps_core::command::Command;
 use temps_core::model::{ClusterState, Environment, Maintenance, Opaque, Role};
 use temps_wire::proto::{
@@ -10,11 +11,11 @@ use temps_wire::proto::{
 use tonic::Status;
 
 use crate::caller::Caller;
-use crate::context::{Answer, ApiContext};
+use crate::context::{Answer, ApiContext, AtHand};
 use crate::limits;
-use crate::nodes;
 use crate::permit::Scope;
 use crate::views::Views;
+use crate::{addresses, nodes};
 
 pub(crate) async fn list_projects(
     context: &ApiContext,
@@ -43,16 +44,22 @@ pub(crate) async fn status(
     caller: Caller,
     request: StatusRequest,
 ) -> Answer<StatusResponse> {
-    let state = context.at_hand().await.state;
+    let AtHand { state, fresh } = context.at_hand().await;
     let views = Views::new(&state, context.ledger.now());
     let chosen = choose(&state, &caller, &request.project, &request.environment)?;
-    Ok(StatusResponse {
-        environments: chosen.into_iter().map(|e| views.environment(e)).collect(),
-        nodes: match caller.grant.everywhere() {
-            Some(_) => nodes::noteworthy(&state, context.ledger.leadership().borrow().leader),
-            None => Vec::new(),
-        },
-    })
+    let environments = chosen.into_iter().map(|e| views.environment(e)).collect();
+    let mut status = StatusResponse { environments, ..StatusResponse::default() };
+    if !fresh {
+        status.problems.push(
+            "no quorum: nothing can be changed or repaired, and this status may be out of date".to_owned(),
+        );
+    }
+    if caller.grant.everywhere().is_some() {
+        status.nodes = nodes::noteworthy(&state, context.ledger.leadership().borrow().leader);
+        status.problems.extend(addresses::problems(&state));
+        status.warnings = [addresses::warnings(&state), capacity::warnings(&state)].concat();
+    }
+    Ok(status)
 }
 
 pub(crate) async fn scale(

@@ -12,11 +12,11 @@ use temps_ledger::Proposal;
 use temps_wire::proto::join_server::Join;
 use temps_wire::proto::{JoinRequest, JoinResponse};
 use tonic::{Request, Response, Status};
-use tracing::info;
+use tracing::{info, warn};
 
 use crate::context::{Answer, ApiContext};
-use crate::limits;
 use crate::refusal::{refused, unanswered};
+use crate::{limits, ports};
 
 #[tonic::async_trait]
 impl Join for ApiContext {
@@ -28,16 +28,21 @@ impl Join for ApiContext {
             csr_fingerprint(&request.csr).map_err(|e| Status::invalid_argument(e.to_string()))?;
         let node = self.admit_node(&request, fingerprint, &hash).await?;
         let certificate = self.identity.ca().sign_node(&request.csr, node).map_err(|e| unsigned(&e))?;
-        self.membership
-            .add_member(node, request.control)
-            .await
-            .map_err(|why| Status::unavailable(format!("the node could not become a member yet: {why}")))?;
+        let problems = ports::of_joining(self, &request).await;
+        for problem in &problems {
+            warn!(%node, "{problem}");
+        }
+        self.membership.add_member(node, request.control).await.map_err(|why| {
+            let reasons: Vec<_> = problems.iter().cloned().chain([why]).collect();
+            Status::unavailable(format!("the node could not become a member yet: {}", reasons.join("; ")))
+        })?;
         info!(%node, name = request.name, "a node joined");
         Ok(Response::new(JoinResponse {
             node: node.0,
             certificate,
             ca: self.identity.ca_pem.clone(),
             ca_key: self.identity.ca_key_pem.clone(),
+            problems,
         }))
     }
 }

@@ -3,7 +3,7 @@
 //! How the log is replicated, where artifacts lie and where logs come from is not known here; see
 //! [`parts`]. Which deployment step comes next is not known here either.
 
-mod acme_dns;
+mod addresses;
 mod assets;
 mod audit;
 mod backup_places;
@@ -15,6 +15,7 @@ mod cluster;
 mod commands;
 mod context;
 mod deployments;
+mod doctor;
 mod domains;
 mod environments;
 mod given;
@@ -35,7 +36,9 @@ pub mod parts;
 mod peer;
 mod people;
 mod permit;
+mod ports;
 mod previews;
+mod providers;
 mod pushes;
 mod reach;
 mod refusal;

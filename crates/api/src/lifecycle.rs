@@ -26,9 +26,14 @@ pub(crate) async fn start(
     caller: Caller,
     request: StartEnvironmentRequest,
 ) -> Answer<LifecycleChanged> {
-    let StartEnvironmentRequest { project, environment } = request;
+    let StartEnvironmentRequest { project, environment, empty_volumes } = request;
     limits::environment(&project, &environment)?;
-    change(context, &caller, Lifecycle::Start { project, environment }).await
+    let start = if empty_volumes {
+        Lifecycle::StartEmpty { project, environment }
+    } else {
+        Lifecycle::Start { project, environment }
+    };
+    change(context, &caller, start).await
 }
 
 pub(crate) async fn remove_environment(

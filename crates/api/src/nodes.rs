@@ -2,13 +2,13 @@
 
 use std::time::Duration;
 
-use temps_core::command::Command;
+use temps_core::command::{Command, Reboot};
 use temps_core::drain::{self, Left, Stay};
 use temps_core::model::{ClusterState, Event, EventGroup, Node, NodeId, NodeStatus, What};
-use temps_core::removal;
+use temps_core::{reach, removal};
 use temps_wire::proto::{
     self, CordonNodeRequest, DrainNodeRequest, GetNodeRequest, LeftOnNode, ListNodesRequest,
-    ListNodesResponse, NodeChanged, NodeDetail, RemoveNodeRequest, UncordonNodeRequest,
+    ListNodesResponse, NodeChanged, NodeDetail, RebootNodeRequest, RemoveNodeRequest, UncordonNodeRequest,
 };
 use tonic::Status;
 use tracing::warn;
@@ -61,6 +61,19 @@ pub(crate) async fn drain(
     change(context, &caller, Command::DrainNode { node: NodeId(request.node) }).await
 }
 
+pub(crate) async fn reboot(
+    context: &ApiContext,
+    caller: Caller,
+    request: RebootNodeRequest,
+) -> Answer<NodeChanged> {
+    change(
+        context,
+        &caller,
+        Command::Reboot(Reboot::Begin { node: NodeId(request.node), force: request.force }),
+    )
+    .await
+}
+
 /// First another node leads, then the state knows it no more, then it is no member of the log. What is missing
 /// of that when this node ends is done by whoever leads.
 pub(crate) async fn remove(
@@ -100,7 +113,8 @@ async fn change(context: &ApiContext, caller: &Caller, command: Command) -> Answ
 
 /// Machines that do not simply take part.
 pub(crate) fn noteworthy(state: &ClusterState, leader: Option<NodeId>) -> Vec<proto::Node> {
-    let is_plain = |n: &&Node| n.status == NodeStatus::Up && !n.cordoned && n.facts.trouble.is_none();
+    let is_plain =
+        |n: &&Node| n.status == NodeStatus::Up && !n.cordoned && reach::problem(state, n).is_none();
     let others = state.nodes.values().filter(|n| !is_plain(n));
     others.map(|n| views::node(state, n, leader)).collect()
 }
@@ -126,7 +140,7 @@ fn is_about(event: &Event, id: NodeId) -> bool {
             | What::NodeDraining { node, .. }
             | What::NodeDrained { node }
             | What::NodeRemoved { node, .. } if *node == id
-    )
+    ) || matches!(&event.what, What::Machine { change } if change.concerns(id))
 }
 
 fn on_node(state: &ClusterState, node: &Node, left: &Left) -> LeftOnNode {
@@ -151,6 +165,7 @@ fn on_node(state: &ClusterState, node: &Node, left: &Left) -> LeftOnNode {
                 state.deployments.get(id).map(|d| of(d.environment)).unwrap_or_default();
             LeftOnNode { project, environment, state: "building".to_owned(), why, ..LeftOnNode::default() }
         }
+        Left::Address(_) => LeftOnNode { state: "moving".to_owned(), why, ..LeftOnNode::default() },
         Left::Copy(id) => {
             let (project, environment) =
                 state.releases.get(id).map(|r| of(r.environment)).unwrap_or_default();

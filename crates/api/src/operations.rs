@@ -5,37 +5,39 @@
 use temps_core::model::Role;
 use temps_wire::proto::temps_server::Temps;
 use temps_wire::proto::{
-    Accepted, AddBackupPlaceRequest, AddDomainRequest, AddNotificationRequest, AddNotificationResponse,
-    AddPersonRequest, ApprovePreviewRequest, BackupChunk, BackupPlaceChanged, BuildLogRequest, BundleChunk,
-    CancelRequest, ClusterStatusRequest, ClusterStatusResponse, CommandInput, CommandOutput,
-    ConnectRepositoryRequest, ConnectRepositoryResponse, CordonNodeRequest, CreateJoinTokenRequest,
-    CreateJoinTokenResponse, CreateProjectRequest, CreateProjectResponse, CreateSetupCodeRequest,
-    CreateTokenRequest, CreateTokenResponse, DeployRequest, DeploymentDetail, DeploymentMetrics,
-    DeploymentPreview, DisconnectRepositoryRequest, DomainChanged, DrainNodeRequest, Event,
-    ExplainInstanceRequest, GetDeploymentRequest, GetHistoryRequest, GetHistoryResponse, GetMetricsRequest,
-    GetNodeRequest, GetNodeUsageRequest, GetSettingsRequest, GetSettingsResponse, GetTrafficRequest,
-    GetTrafficResponse, GetUsageRequest, HasBundleRequest, HasBundleResponse, InstanceStory,
-    LifecycleChanged, ListAssetsRequest, ListAssetsResponse, ListAuditRequest, ListAuditResponse,
-    ListBackupPlacesRequest, ListBackupPlacesResponse, ListDeploymentsRequest, ListDeploymentsResponse,
-    ListDomainsRequest, ListDomainsResponse, ListNodesRequest, ListNodesResponse, ListNotificationsRequest,
-    ListNotificationsResponse, ListPeopleRequest, ListPeopleResponse, ListPreviewsRequest,
-    ListPreviewsResponse, ListProjectsRequest, ListProjectsResponse, ListRegistriesRequest,
-    ListRegistriesResponse, ListRepositoriesRequest, ListRepositoriesResponse, ListSecretsRequest,
-    ListSecretsResponse, ListTokensRequest, ListTokensResponse, ListVariablesRequest, ListVariablesResponse,
-    LogLine, LogsRequest, NodeChanged, NodeDetail, PauseRequest, PeopleChanged, PersonCode, PreviewChanged,
-    PromoteRequest, PurgeAssetsRequest, PurgeAssetsResponse, PutBundleResponse, RedeployRequest,
-    RemoveBackupPlaceRequest, RemoveDomainRequest, RemoveEnvironmentRequest, RemoveNodeRequest,
-    RemoveNotificationRequest, RemoveNotificationResponse, RemovePersonRequest, RemovePreviewRequest,
-    RemoveProjectRequest, RemoveRegistryRequest, RenewPreviewPasswordRequest, RepositoryChanged,
-    ResetScaleRequest, ResolveImageRequest, ResolveImageResponse, ResumeRequest, RevokeTokenRequest,
-    RollbackRequest, RotateCaRequest, RunBackupRequest, SaveBackupRequest, ScaleRequest, ScaleResponse,
-    SecretsChanged, SetAcmeRequest, SetMaintenanceRequest, SetMaintenanceResponse, SetPersonRequest,
-    SetRecoveryKeyRequest, SetRecoveryKeyResponse, SetRegistryRequest, SetSecretsRequest, SetSettingsRequest,
-    SetSettingsResponse, SetVariablesRequest, SetVariablesResponse, ShowCaRequest, ShowCaResponse,
-    StartEnvironmentRequest, StatusRequest, StatusResponse, StopEnvironmentRequest, SyncRepositoryRequest,
-    TestNotificationRequest, TestNotificationResponse, UncordonNodeRequest, UpgradeClusterRequest,
-    UpgradeClusterResponse, UsageHistory, VerifyDomainRequest, VerifyDomainResponse, WatchDeploymentRequest,
-    WhoAmIRequest, WhoAmIResponse,
+    Accepted, AddAddressRequest, AddBackupPlaceRequest, AddDomainRequest, AddNotificationRequest,
+    AddNotificationResponse, AddPersonRequest, AddressChanged, ApprovePreviewRequest, BackupChunk,
+    BackupPlaceChanged, BuildLogRequest, BundleChunk, CancelRequest, ClusterStatusRequest,
+    ClusterStatusResponse, CommandInput, CommandOutput, ConnectRepositoryRequest, ConnectRepositoryResponse,
+    CordonNodeRequest, CreateJoinTokenRequest, CreateJoinTokenResponse, CreateProjectRequest,
+    CreateProjectResponse, CreateSetupCodeRequest, CreateTokenRequest, CreateTokenResponse, DeployRequest,
+    DeploymentDetail, DeploymentMetrics, DeploymentPreview, DiagnoseRequest, DiagnoseResponse,
+    DisconnectRepositoryRequest, DomainChanged, DrainNodeRequest, Event, ExplainInstanceRequest,
+    GetDeploymentRequest, GetHistoryRequest, GetHistoryResponse, GetMetricsRequest, GetNodeRequest,
+    GetNodeUsageRequest, GetSettingsRequest, GetSettingsResponse, GetTrafficRequest, GetTrafficResponse,
+    GetUsageRequest, HasBundleRequest, HasBundleResponse, InstanceStory, LifecycleChanged,
+    ListAddressesRequest, ListAddressesResponse, ListAssetsRequest, ListAssetsResponse, ListAuditRequest,
+    ListAuditResponse, ListBackupPlacesRequest, ListBackupPlacesResponse, ListDeploymentsRequest,
+    ListDeploymentsResponse, ListDomainsRequest, ListDomainsResponse, ListNodesRequest, ListNodesResponse,
+    ListNotificationsRequest, ListNotificationsResponse, ListPeopleRequest, ListPeopleResponse,
+    ListPreviewsRequest, ListPreviewsResponse, ListProjectsRequest, ListProjectsResponse,
+    ListRegistriesRequest, ListRegistriesResponse, ListRepositoriesRequest, ListRepositoriesResponse,
+    ListSecretsRequest, ListSecretsResponse, ListTokensRequest, ListTokensResponse, ListVariablesRequest,
+    ListVariablesResponse, LogLine, LogsRequest, NodeChanged, NodeDetail, PauseRequest, PeopleChanged,
+    PersonCode, PreviewChanged, PromoteRequest, PurgeAssetsRequest, PurgeAssetsResponse, PutBundleResponse,
+    RebootNodeRequest, RedeployRequest, RemoveAddressRequest, RemoveBackupPlaceRequest, RemoveDomainRequest,
+    RemoveEnvironmentRequest, RemoveNodeRequest, RemoveNotificationRequest, RemoveNotificationResponse,
+    RemovePersonRequest, RemovePreviewRequest, RemoveProjectRequest, RemoveRegistryRequest,
+    RenewPreviewPasswordRequest, RepositoryChanged, ResetScaleRequest, ResolveImageRequest,
+    ResolveImageResponse, ResumeRequest, RevokeTokenRequest, RollbackRequest, RotateCaRequest,
+    RunBackupRequest, SaveBackupRequest, ScaleRequest, ScaleResponse, SecretsChanged, SetAcmeRequest,
+    SetMaintenanceRequest, SetMaintenanceResponse, SetPersonRequest, SetRecoveryKeyRequest,
+    SetRecoveryKeyResponse, SetRegistryRequest, SetSecretsRequest, SetSettingsRequest, SetSettingsResponse,
+    SetVariablesRequest, SetVariablesResponse, ShowCaRequest, ShowCaResponse, StartEnvironmentRequest,
+    StatusRequest, StatusResponse, StopEnvironmentRequest, SyncRepositoryRequest, TestNotificationRequest,
+    TestNotificationResponse, UncordonNodeRequest, UpgradeClusterRequest, UpgradeClusterResponse,
+    UsageHistory, VerifyDomainRequest, VerifyDomainResponse, WatchDeploymentRequest, WhoAmIRequest,
+    WhoAmIResponse,
 };
 use tonic::{Request, Response, Status, Streaming};
 
@@ -43,9 +45,9 @@ use crate::caller::{Caller, Claim};
 use crate::context::{Answer, ApiContext, Lines, dated};
 use crate::permit::Scope::{self, Anywhere, Cluster, Deployment, Domain, Instance, Listing, Project};
 use crate::{
-    assets, audit, backup_places, backups, build_log, bundles, cluster, commands, deployments, domains,
-    environments, history, images, lifecycle, logs, metrics, nodes, notifications, people, previews, pushes,
-    repositories, secrets, settings, story, traffic, usage, watch,
+    addresses, assets, audit, backup_places, backups, build_log, bundles, cluster, commands, deployments,
+    doctor, domains, environments, history, images, lifecycle, logs, metrics, nodes, notifications, people,
+    previews, pushes, repositories, secrets, settings, story, traffic, usage, watch,
 };
 
 macro_rules! operations {
@@ -190,5 +192,11 @@ operations! {
     uncordon_node: UncordonNodeRequest => NodeChanged, Admin, |_| Cluster, "uncordoning a node", nodes::uncordon;
     drain_node: DrainNodeRequest => NodeChanged, Admin, |_| Cluster, "draining a node", nodes::drain;
     remove_node: RemoveNodeRequest => NodeChanged, Admin, |_| Cluster, "removing a node", nodes::remove;
+    reboot_node: RebootNodeRequest => NodeChanged, Admin, |_| Cluster, "rebooting a node", nodes::reboot;
+    // It connects to wherever the domains point.
+    diagnose: DiagnoseRequest => DiagnoseResponse, Deployer, |_| Cluster, "checking the cluster", doctor::diagnose;
+    add_address: AddAddressRequest => AddressChanged, Admin, |_| Cluster, "adding a public address", addresses::add;
+    list_addresses: ListAddressesRequest => ListAddressesResponse, Viewer, |_| Cluster, "reading", addresses::list;
+    remove_address: RemoveAddressRequest => AddressChanged, Admin, |_| Cluster, "removing a public address", addresses::remove;
     explain_instance: ExplainInstanceRequest => InstanceStory, Viewer, |r| Instance(r.instance), "reading", story::explain_instance;
 }

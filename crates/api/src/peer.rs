@@ -7,9 +7,10 @@ use futures_util::StreamExt;
 use temps_core::model::{DeploymentId, InstanceId, NodeId};
 use temps_wire::proto::peer_server::Peer;
 use temps_wire::proto::{
-    ArtifactChunk, BuildLinesRequest, CommandInput, CommandOutput, FetchArtifactRequest, FindImageRequest,
-    FindImageResponse, InstanceLogLine, InstanceLogsRequest, NodeHistoryRequest, NodeHistoryResponse,
-    NodeTrafficRequest, NodeTrafficResponse, NodeUsageRequest, NodeUsageResponse, StoreArtifactResponse,
+    ArtifactChunk, BuildLinesRequest, CheckNodeRequest, CheckNodeResponse, CommandInput, CommandOutput,
+    FetchArtifactRequest, FindImageRequest, FindImageResponse, InstanceLogLine, InstanceLogsRequest,
+    NodeHistoryRequest, NodeHistoryResponse, NodeTrafficRequest, NodeTrafficResponse, NodeUsageRequest,
+    NodeUsageResponse, StoreArtifactResponse,
 };
 use temps_wire::serve::calling_node;
 use tokio::sync::Semaphore;
@@ -18,7 +19,7 @@ use tonic::{Request, Response, Status, Streaming};
 use crate::context::{Answer, ApiContext, Lines};
 use crate::parts::FindFailed;
 use crate::refusal::{bounded, unstored};
-use crate::{commands, given, history, limits, traffic, transfer, usage};
+use crate::{commands, given, history, limits, ports, traffic, transfer, usage};
 
 /// How many artifacts one node reads from this one at a time; what it asks for beyond these waits.
 const STREAMS: usize = 2;
@@ -140,6 +141,14 @@ impl Peer for Colleagues {
     ) -> Result<Response<NodeTrafficResponse>, Status> {
         self.node_of(&request)?;
         Ok(Response::new(traffic::own(&self.context, request.into_inner()).await))
+    }
+
+    async fn check_node(
+        &self,
+        request: Request<CheckNodeRequest>,
+    ) -> Result<Response<CheckNodeResponse>, Status> {
+        self.node_of(&request)?;
+        Ok(Response::new(ports::check(&self.context).await))
     }
 
     async fn find_image(

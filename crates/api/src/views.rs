@@ -5,7 +5,7 @@ use temps_core::model::{
     Node, NodeId, NodeStatus, Phase, Release, Seen, Source, Standing, USUAL_PROCESSORS, Want, What,
 };
 use temps_core::summary::Disruptions;
-use temps_core::{links, text};
+use temps_core::{capacity, links, outage, reach, text};
 use temps_wire::proto;
 
 use crate::settings;
@@ -82,7 +82,9 @@ impl<'a> Views<'a> {
         let process = |name: &String| proto::ProcessStatus {
             name: name.clone(),
             wanted: release.map_or(0, |r| self.state.wanted(e, &r.spec, name)),
-            serving: count(self.state.instances_of(e.id, name).filter(|i| i.serves())),
+            serving: count(
+                self.state.instances_of(e.id, name).filter(|i| outage::is_available(self.state, i)),
+            ),
             file: e.scale.get(name).and_then(|_| Some(release?.spec.processes.get(name)?.instances)),
         };
         let shown = |i: &&Instance| {
@@ -118,6 +120,8 @@ impl<'a> Views<'a> {
             pause: self.pause(e),
             names: release.map(|r| self.names(e, r)).unwrap_or_default(),
             last: last.map(|d| self.deployment(d)),
+            outage: outage(self.state, e),
+            risks: release.map(|r| outage::risks(self.state, e, r)).unwrap_or_default(),
         }
     }
 
@@ -148,6 +152,14 @@ impl<'a> Views<'a> {
             format!("instances ended {} times in a row; the next one starts in {seconds}s", e.crashes)
         })
     }
+}
+
+/// Why an environment is down, unless that is planned.
+pub(crate) fn outage(state: &ClusterState, e: &Environment) -> Option<String> {
+    let lost = outage::volumes_lost(state, e).filter(|_| !e.standing.is_open());
+    let process =
+        outage::missing_process(state, e).filter(|_| state.notifications.outages.contains_key(&e.id));
+    lost.or_else(|| Some(outage::cause(state, e, process?)))
 }
 
 pub(crate) fn commit(commit: &Commit) -> proto::Commit {
@@ -206,7 +218,10 @@ fn image(release: &Release) -> String {
 /// The name by which the kind is written in the log.
 fn kind(what: &What) -> String {
     let written = serde_json::to_value(what).ok();
-    let kind = written.as_ref().and_then(|value| value.get("kind")).and_then(|kind| kind.as_str());
+    let kind = written
+        .as_ref()
+        .and_then(|value| value.get("change").unwrap_or(value).get("kind"))
+        .and_then(|kind| kind.as_str());
     kind.unwrap_or_default().to_owned()
 }
 
@@ -218,7 +233,12 @@ pub(crate) fn instance(state: &ClusterState, i: &Instance) -> proto::Instance {
         slot: i.slot,
         node: state.node_name(i.node),
         release: i.release.0,
-        state: instance_state(i).to_owned(),
+        state: match instance_state(i) {
+            "serving" if reach::is_stranded(state, i) => "unreachable",
+            "serving" if i.hung => "hung",
+            word => word,
+        }
+        .to_owned(),
         attempts: i.attempts,
         last_check: i.last_check.clone().unwrap_or_default(),
         exit: unasked(i.exit.as_ref()),
@@ -254,6 +274,8 @@ pub(crate) fn node(state: &ClusterState, n: &Node, leader: Option<NodeId>) -> pr
     proto::Node {
         leader: leader == Some(n.id),
         instances: count(state.instances_on(n.id).filter(|i| i.occupies())),
+        reserved_bytes: capacity::reserved(state, n.id),
+        trouble: reach::problem(state, n).unwrap_or_default(),
         ..machine(n)
     }
 }
@@ -283,6 +305,8 @@ pub(crate) fn machine(n: &Node) -> proto::Node {
         labels: n.facts.labels.clone(),
         free_bytes: n.facts.free,
         trouble: n.facts.trouble.clone().unwrap_or_default(),
+        rebooting: n.rebooting.is_some(),
+        memory_bytes: n.facts.memory.map(|memory| memory.total),
         ..proto::Node::default()
     }
 }

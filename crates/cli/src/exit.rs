@@ -27,6 +27,8 @@ pub enum Code {
     Forbidden,
     /// No node answers, or the nodes that do have no quorum.
     Unreachable,
+    /// `status --check` or `doctor` has found a problem.
+    Unhealthy,
     /// Interrupted; a deployment goes on.
     Interrupted,
     /// The exit code of a command that was run with `temps run` or `temps exec`.
@@ -47,6 +49,7 @@ impl Code {
             Code::Conflict => 6,
             Code::Forbidden => 7,
             Code::Unreachable => 8,
+            Code::Unhealthy => 9,
             Code::Interrupted => 130,
             Code::Command(code) => code,
         }
@@ -177,6 +180,7 @@ mod tests {
             (Code::Conflict, 6),
             (Code::Forbidden, 7),
             (Code::Unreachable, 8),
+            (Code::Unhealthy, 9),
             (Code::Interrupted, 130),
         ];
         for (code, number) in all {

@@ -118,6 +118,9 @@ pub(crate) fn node(n: &Node) -> Value {
         "labels": n.labels,
         "free_bytes": n.free_bytes,
         "trouble": text(&n.trouble),
+        "rebooting": n.rebooting,
+        "memory_bytes": n.memory_bytes,
+        "reserved_bytes": n.reserved_bytes,
     })
 }
 
@@ -173,6 +176,8 @@ pub(crate) fn environment(e: &EnvironmentStatus) -> Value {
         "hosts": e.hosts,
         "standing": text(&e.standing),
         "pause": e.pause,
+        "outage": e.outage,
+        "risks": e.risks,
         "maintenance": e.maintenance.as_ref().map(|m| json!({
             "message": text(&m.message),
             "retry_after_s": m.retry_after_s,

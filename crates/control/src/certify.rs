@@ -22,7 +22,8 @@ use tokio_util::sync::CancellationToken;
 use tracing::{debug, info, warn};
 
 use crate::acme::{self, Account, ChallengeType};
-use crate::dns::{Act, Keeper};
+use crate::dns::Act;
+use crate::provider::Provider;
 
 /// How often it is looked what is due, where nothing happens.
 const EVERY: Duration = Duration::from_secs(1);
@@ -261,26 +262,26 @@ impl Desk {
         dns: &AcmeDns,
     ) -> Result<(String, String), acme::Failure> {
         let _turn = self.records.lock().await;
-        let keeper = Keeper::open(&self.seal, dns).map_err(acme::Failure::of)?;
+        let provider = Provider::open(&self.seal, &dns.provider, &dns.secret).map_err(acme::Failure::of)?;
         let written = Mutex::new(None::<String>);
         let ready = |_, value: String| {
-            let (keeper, written) = (&keeper, &written);
+            let (provider, written) = (&provider, &written);
             async move {
                 // One of an order before it, which ended for nothing.
                 let before = written.lock().unwrap_or_else(PoisonError::into_inner).take();
                 if let Some(before) = before {
-                    keeper.forget(wanted.name, &before).await;
+                    provider.forget(wanted.name, &before).await;
                 }
-                keeper.change(wanted.name, &value, Act::Add).await?;
+                provider.change(wanted.name, &value, Act::Add).await?;
                 *written.lock().unwrap_or_else(PoisonError::into_inner) = Some(value);
-                tokio::time::sleep(keeper.wait()).await;
+                tokio::time::sleep(provider.wait()).await;
                 Ok(())
             }
         };
         let obtained = acme::obtain(account, wanted, ChallengeType::Dns01, ready).await;
         let value = written.lock().unwrap_or_else(PoisonError::into_inner).take();
         if let Some(value) = value {
-            keeper.forget(wanted.name, &value).await;
+            provider.forget(wanted.name, &value).await;
         }
         obtained
     }

@@ -1,62 +1,84 @@
-//! Records of DNS by which names are shown to be ours (RFC 8555, section 8.4), at whoever keeps them.
+//! DNS records at a provider: TXT records for ACME challenges (RFC 8555, section 8.4), and the addresses of nodes.
 
 mod route53;
 #[cfg(test)]
 mod tests;
 mod update;
 
-use std::collections::BTreeMap;
-use std::process::Stdio;
+use std::net::IpAddr;
 use std::time::Duration;
 
 use aws_lc_rs::rand;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use bytes::Bytes;
-use http::header::AUTHORIZATION;
-use http::{HeaderMap, HeaderValue, Method, StatusCode};
+use http::{Method, StatusCode};
 use serde_json::{Value, json};
-use temps_core::model::AcmeDns;
-use temps_identity::seal::{DNS, Seal};
+use temps_core::public_addresses;
 use temps_ledger::wall;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tracing::warn;
 
-use crate::address::NameServers;
-use crate::request::{self, Outgoing};
+use crate::provider::{Provider, refused};
 use update::{Algorithm, Key, Refusal};
 
 pub(crate) use update::Act;
 
-/// The most bytes of an answer.
-const ANSWER_MAX: usize = 1 << 20;
 /// How long a name server, or a command, may take.
 const PATIENCE: Duration = Duration::from_secs(30);
 /// The label below which a server of ACME looks.
 const CHALLENGE: &str = "_acme-challenge";
 
-/// Who keeps the records of names, opened.
-pub(crate) struct Keeper {
-    provider: String,
-    settings: BTreeMap<String, String>,
+/// The TTL of challenges, in seconds.
+const CHALLENGE_TTL: u32 = 60;
+
+/// The value of one record.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Record<'a> {
+    Text(&'a str),
+    Address(IpAddr),
 }
 
-impl Keeper {
-    pub(crate) fn open(seal: &Seal, dns: &AcmeDns) -> Result<Self, String> {
-        let opened = seal.open(DNS, &dns.secret).map_err(|why| why.to_string())?;
-        let settings =
-            serde_json::from_str(&opened).map_err(|_| "the settings for DNS are damaged; set them again")?;
-        Ok(Self { provider: dns.provider.clone(), settings })
+impl Record<'_> {
+    fn kind(self) -> &'static str {
+        match self {
+            Self::Text(_) => "TXT",
+            Self::Address(IpAddr::V4(_)) => "A",
+            Self::Address(IpAddr::V6(_)) => "AAAA",
+        }
     }
 
-    fn setting(&self, name: &str) -> &str {
-        self.settings.get(name).map(String::as_str).unwrap_or_default()
+    /// At a provider, in seconds.
+    fn ttl(self, provider: &str) -> u32 {
+        match self {
+            Self::Text(_) => CHALLENGE_TTL,
+            Self::Address(_) => {
+                u32::try_from(public_addresses::ttl(provider) / 1_000).unwrap_or(CHALLENGE_TTL)
+            }
+        }
     }
 
+    /// As it stands in a zone file.
+    fn content(self) -> String {
+        match self {
+            Self::Text(text) => format!("\"{text}\""),
+            Self::Address(ip) => ip.to_string(),
+        }
+    }
+
+    /// Whether a provider's listing shows this value, in whichever spelling.
+    fn matches(self, listed: &str) -> bool {
+        match self {
+            Self::Text(text) => listed.trim_matches('"') == text,
+            Self::Address(ip) => listed.parse() == Ok(ip),
+        }
+    }
+}
+
+impl Provider {
     /// How long a new record takes until all servers of a provider have it, unless somebody knows better.
     pub(crate) fn wait(&self) -> Duration {
-        let usual = match self.provider.as_str() {
+        let usual = match self.name.as_str() {
             "rfc2136" => 2,
             "cloudflare" => 10,
             _ => 30,
@@ -68,20 +90,30 @@ impl Keeper {
     /// Adds or removes the record that proves a name, `*.example.com` or `www.example.com`.
     pub(crate) async fn change(&self, name: &str, value: &str, act: Act) -> Result<(), String> {
         let base = name.strip_prefix("*.").unwrap_or(name);
-        let record = format!("{CHALLENGE}.{base}");
+        self.change_record(base, &format!("{CHALLENGE}.{base}"), Record::Text(value), act).await
+    }
+
+    /// Adds or removes one record, and leaves all others alone. Idempotent. Its zone is `base` or one above that.
+    pub(crate) async fn change_record(
+        &self,
+        base: &str,
+        record: &str,
+        value: Record<'_>,
+        act: Act,
+    ) -> Result<(), String> {
         let changed = async {
-            match self.provider.as_str() {
-                "rfc2136" => self.update(base, &record, value, act).await,
-                "cloudflare" => self.cloudflare(base, &record, value, act).await,
-                "hetzner" => self.hetzner(base, &record, value, act).await,
-                "route53" => self.route53(base, &record, value, act).await,
-                "command" => self.command(&record, value, act).await,
+            match self.name.as_str() {
+                "rfc2136" => self.update(base, record, value, act).await,
+                "cloudflare" => self.cloudflare(base, record, value, act).await,
+                "hetzner" => self.hetzner(base, record, value, act).await,
+                "route53" => self.route53(base, record, value, act).await,
+                "command" => self.command(record, value, act).await,
                 other => Err(format!("this version knows no DNS provider {other:?}")),
             }
         };
         let changed = tokio::time::timeout(PATIENCE, changed).await;
         let changed = changed.unwrap_or_else(|_| Err("it did not answer in time".to_owned()));
-        changed.map_err(|why| format!("DNS at {}: {why}", self.provider))
+        changed.map_err(|why| format!("DNS at {}: {why}", self.name))
     }
 
     /// Removes a record that is not needed any more. One that stays does no harm.
@@ -91,7 +123,7 @@ impl Keeper {
         }
     }
 
-    async fn update(&self, base: &str, record: &str, value: &str, act: Act) -> Result<(), String> {
+    async fn update(&self, base: &str, record: &str, value: Record<'_>, act: Act) -> Result<(), String> {
         let server = self.setting("server");
         let server = if server.rsplit_once(':').is_some_and(|(_, port)| port.parse::<u16>().is_ok()) {
             server.to_owned()
@@ -127,35 +159,7 @@ impl Keeper {
         Err(format!("{server} keeps no zone for {base}, or does not know the key"))
     }
 
-    async fn ask(
-        &self,
-        method: Method,
-        url: &str,
-        body: Option<Value>,
-    ) -> Result<(StatusCode, Value), String> {
-        let value = HeaderValue::from_str(&format!("Bearer {}", self.setting("token")));
-        let value = value.map_err(|_| "the token cannot be sent")?;
-        let sent = Outgoing {
-            method,
-            kind: "application/json",
-            url,
-            root: None,
-            // Only a test has its own.
-            allow_private: !self.setting("url").is_empty(),
-            names: &NameServers,
-            headers: HeaderMap::from_iter([(AUTHORIZATION, value)]),
-            body: body.map_or_else(Bytes::new, |body| body.to_string().into()),
-        };
-        let (status, said) = request::ask(sent, ANSWER_MAX).await.map_err(|why| why.why)?;
-        Ok((status, serde_json::from_slice(&said).unwrap_or_default()))
-    }
-
-    fn api(&self, usual: &str) -> String {
-        let own = self.setting("url");
-        if own.is_empty() { usual } else { own }.trim_end_matches('/').to_owned()
-    }
-
-    async fn cloudflare(&self, base: &str, record: &str, value: &str, act: Act) -> Result<(), String> {
+    async fn cloudflare(&self, base: &str, record: &str, value: Record<'_>, act: Act) -> Result<(), String> {
         let api = self.api("https://api.cloudflare.com/client/v4");
         for zone in zones(base, "") {
             let (status, found) = self.ask(Method::GET, &format!("{api}/zones?name={zone}"), None).await?;
@@ -166,22 +170,25 @@ impl Keeper {
             let records = format!("{api}/zones/{id}/dns_records");
             let (status, answer) = match act {
                 Act::Add => {
-                    let new = json!({ "type": "TXT", "name": record, "content": format!("\"{value}\""), "ttl": 60 });
+                    let new = json!({ "type": value.kind(), "name": record, "content": value.content(), "ttl": value.ttl(&self.name) });
                     self.ask(Method::POST, &records, Some(new)).await?
                 }
                 Act::Remove => {
-                    let (_, known) =
-                        self.ask(Method::GET, &format!("{records}?type=TXT&name={record}"), None).await?;
-                    let is_it = |one: &&Value| {
-                        one["content"].as_str().is_some_and(|text| text.trim_matches('"') == value)
-                    };
+                    let (status, known) = self
+                        .ask(Method::GET, &format!("{records}?type={}&name={record}", value.kind()), None)
+                        .await?;
+                    if !status.is_success() {
+                        return Err(refused(status, &known["errors"][0]["message"]));
+                    }
+                    let is_it =
+                        |one: &&Value| one["content"].as_str().is_some_and(|text| value.matches(text));
                     let known = known["result"].as_array().into_iter().flatten().find(is_it);
                     let Some(id) = known.and_then(|known| known["id"].as_str()) else { return Ok(()) };
                     self.ask(Method::DELETE, &format!("{records}/{id}"), None).await?
                 }
             };
             // The same record again is there already.
-            let is_there = answer["errors"][0]["code"] == 81058;
+            let is_there = matches!(answer["errors"][0]["code"].as_u64(), Some(81057 | 81058));
             return if status.is_success() || is_there {
                 Ok(())
             } else {
@@ -191,7 +198,7 @@ impl Keeper {
         Err(format!("the token sees no zone for {base}"))
     }
 
-    async fn hetzner(&self, base: &str, record: &str, value: &str, act: Act) -> Result<(), String> {
+    async fn hetzner(&self, base: &str, record: &str, value: Record<'_>, act: Act) -> Result<(), String> {
         let api = self.api("https://api.hetzner.cloud/v1");
         for zone in zones(base, "") {
             let (status, found) = self.ask(Method::GET, &format!("{api}/zones/{zone}"), None).await?;
@@ -202,12 +209,13 @@ impl Keeper {
                 return Err(refused(status, &found["error"]["message"]));
             }
             let name = record.strip_suffix(zone).unwrap_or(record).trim_end_matches('.');
-            let records = json!([{ "value": format!("\"{value}\"") }]);
+            let name = if name.is_empty() { "@" } else { name };
+            let records = json!([{ "value": value.content() }]);
             let (word, body) = match act {
-                Act::Add => ("add_records", json!({ "ttl": 60, "records": records })),
+                Act::Add => ("add_records", json!({ "ttl": value.ttl(&self.name), "records": records })),
                 Act::Remove => ("remove_records", json!({ "records": records })),
             };
-            let url = format!("{api}/zones/{zone}/rrsets/{name}/TXT/actions/{word}");
+            let url = format!("{api}/zones/{zone}/rrsets/{name}/{}/actions/{word}", value.kind());
             let (status, answer) = self.ask(Method::POST, &url, Some(body)).await?;
             let is_gone = act == Act::Remove && status == StatusCode::NOT_FOUND;
             return if status.is_success() || is_gone {
@@ -220,29 +228,13 @@ impl Keeper {
     }
 
     /// A program of one's own, at the same path on every node. No shell reads anything of it.
-    async fn command(&self, record: &str, value: &str, act: Act) -> Result<(), String> {
-        let program = self.setting("run");
-        if !program.starts_with('/') {
-            return Err(format!("run must be the absolute path of a program, not {program:?}"));
-        }
+    async fn command(&self, record: &str, value: Record<'_>, act: Act) -> Result<(), String> {
         let word = if act == Act::Add { "add" } else { "remove" };
-        let own = self
-            .settings
-            .iter()
-            .filter(|(name, _)| name.bytes().all(|b| b.is_ascii_uppercase() || b == b'_'));
-        let ran = tokio::process::Command::new(program)
-            .args([word, record, value])
-            .envs(own)
-            .stdin(Stdio::null())
-            .kill_on_drop(true)
-            .output()
-            .await
-            .map_err(|why| format!("{program}: {why}"))?;
-        if ran.status.success() {
-            return Ok(());
+        match value {
+            Record::Text(text) => self.run(&[word, record, text]).await,
+            // Other words, so that a program that only knows challenges does not make TXT records of them.
+            Record::Address(ip) => self.run(&[&format!("{word}-address"), record, &ip.to_string()]).await,
         }
-        let said = String::from_utf8_lossy(&ran.stderr);
-        Err(format!("{program} failed: {}", said.trim().chars().take(200).collect::<String>()))
     }
 }
 
@@ -253,13 +245,6 @@ fn zones<'a>(base: &'a str, known: &'a str) -> Vec<&'a str> {
     }
     let above = base.match_indices('.').map(|(at, _)| &base[at + 1..]);
     [base].into_iter().chain(above).collect()
-}
-
-fn refused(status: StatusCode, why: &Value) -> String {
-    match why.as_str() {
-        Some(why) => format!("{why} ({status})"),
-        None => format!("it answered {status}"),
-    }
 }
 
 /// One message to a name server and its answer, over TCP.

@@ -1,26 +1,30 @@
-//! The leader's duties: run the planner, decide which nodes count, order certificates, save backups, follow repositories, and
-//! tell people.
+//! The leader's duties: run the planner, decide which nodes count, order certificates, save backups, follow repositories,
+//! move public addresses, and send notifications.
 //!
 //! What a plan contains is not known here, nor what runs on a node. A deposed leader is harmless:
-//! its plans carry the revision they were made on and are refused.
+//! its plans carry the revision they were made on, and its verdicts on nodes are never forwarded.
 
 mod acme;
 mod address;
 mod backups;
 mod certify;
 mod dns;
+mod floating;
 mod follow;
 mod forge;
 mod lease;
 #[cfg(test)]
 mod mock;
 mod notify;
+mod provider;
+mod public_addresses;
 mod request;
 
 pub use backups::{BackupSaver, DailyBackups, Pack};
 pub use certify::Certifier;
 pub use follow::{Clones, Due, Follower, Heads, Origin};
-pub use notify::Notifier;
+pub use notify::{Notifier, QuorumAlarm};
+pub use public_addresses::AddressMover;
 
 use std::sync::Arc;
 use std::time::Duration;

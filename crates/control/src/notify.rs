@@ -6,6 +6,7 @@
 
 mod mail;
 mod message;
+mod quorum;
 mod sign;
 
 use std::collections::BTreeSet;
@@ -29,6 +30,8 @@ use crate::address::{NameServers, Names};
 use crate::forge::Desk;
 use crate::request::{self, Outgoing, Unsent};
 use message::Message;
+
+pub use quorum::QuorumAlarm;
 
 /// How long one try may take.
 const TRY: Duration = Duration::from_secs(10);
@@ -213,7 +216,7 @@ struct Errand {
 }
 
 impl Errand {
-    async fn run(self) -> Option<NotTold> {
+    async fn run(&self) -> Option<NotTold> {
         let name = &self.channel.name;
         let opened = self.seal.open(NOTIFICATION, &self.channel.secret).map_err(|why| why.to_string());
         let opened = opened.and_then(|text| {

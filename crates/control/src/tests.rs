@@ -38,7 +38,7 @@ pub(crate) fn node(name: &str) -> NewNode {
     }
 }
 
-async fn founded() -> Arc<MemoryLedger> {
+pub(crate) async fn founded() -> Arc<MemoryLedger> {
     let ledger = Arc::new(MemoryLedger::new(NodeId(1), ClusterState::default()));
     write(&ledger, Command::Found { domain: "localhost".to_owned(), token_hash: "00".to_owned() }).await;
     write(&ledger, Command::AddNode(node("n1"))).await;
@@ -122,7 +122,12 @@ async fn everybody_else_goes_on_while_a_plan_is_made() {
 async fn a_node_is_lost_after_its_lease_and_back_when_heard() {
     let ledger = founded().await;
     let lease = Duration::from_secs(10);
-    let silent = |seconds| BTreeMap::from([(NodeId(1), Duration::from_secs(seconds))]);
+    let silences = |one, two| {
+        BTreeMap::from([(NodeId(1), Duration::from_secs(one)), (NodeId(2), Duration::from_secs(two))])
+    };
+    let silent = |seconds| silences(seconds, 0);
+    let cut_off = lease::liveness(&ledger.state(), NodeId(9), &silences(11, 11), lease);
+    assert_eq!(cut_off, None, "a leader that hears no majority judges nobody");
     assert_eq!(lease::liveness(&ledger.state(), NodeId(9), &silent(9), lease), None);
     let lost = lease::liveness(&ledger.state(), NodeId(9), &silent(11), lease);
     assert_eq!(lost, Some(Command::Liveness { lost: vec![NodeId(1)], back: vec![] }));

@@ -124,6 +124,17 @@ pub struct Work {
     pub withdrawn_everywhere: bool,
     /// The assets of its release are to be collected from it.
     pub archive: Option<ArchiveWork>,
+    /// It replaces an instance of a release that has served before, so its first health checks follow each other quickly.
+    pub is_replacement: bool,
+}
+
+impl Work {
+    /// Whether it has to stop when its node has no quorum, as another node may then start it. One with volumes can run
+    /// nowhere else.
+    #[must_use]
+    pub fn needs_lease(&self) -> bool {
+        self.process.exclusive && self.volumes.is_empty()
+    }
 }
 
 /// What `node` has to make true.
@@ -291,6 +302,8 @@ fn work(state: &ClusterState, instance: &Instance) -> Option<Work> {
         process,
         withdrawn_everywhere: withdrawn_everywhere(state, instance),
         archive: assets::work(state, instance),
+        is_replacement: environment.current == Some(release.id)
+            && state.live(environment.id).is_none_or(|live| live.to != release.id),
     })
 }
 

@@ -1,6 +1,8 @@
 //! What can be written to the log, and what the log answers.
 
 mod access;
+mod action;
+mod addresses;
 mod answer;
 mod authority;
 mod backups;
@@ -9,6 +11,7 @@ mod join;
 mod lifecycle;
 mod notify;
 mod observation;
+mod reboot;
 mod repositories;
 mod secrets;
 mod settings;
@@ -18,11 +21,12 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use crate::model::{
-    Acme, Cause, Certificate, CertificateId, DeploymentId, EnvironmentId, InstanceId, Maintenance, Millis,
-    NodeId, Phase, Reason, ReleaseId, Source, Spec, Variables,
+    Acme, Certificate, CertificateId, DeploymentId, Maintenance, Millis, NodeId, Source, Spec, Variables,
 };
 
 pub use access::{Access, NewCode, NewToken};
+pub use action::Action;
+pub use addresses::Addresses;
 pub use answer::{Made, Outcome, Receipt, Rejection};
 pub use authority::CaRotation;
 pub use backups::Backups;
@@ -31,12 +35,13 @@ pub use join::NewNode;
 pub use lifecycle::Lifecycle;
 pub use notify::{Attempt, NewChannel, NotTold, Notify};
 pub use observation::{Collected, Observation};
+pub use reboot::Reboot;
 pub use repositories::{NewRepository, Repositories};
 pub use secrets::{NewLogin, NewSecret, RegistryChange, SecretsChange};
 pub use settings::SettingsChange;
 
 /// The newest format version of [`Entry`]; a node refuses entries of a newer one. See [`crate::version`].
-pub const ENTRY_VERSION: u16 = 14;
+pub const ENTRY_VERSION: u16 = 15;
 
 /// One entry of the log.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -262,6 +267,10 @@ pub enum Command {
         /// Which.
         node: NodeId,
     },
+    /// Reboots and shutdowns of machines.
+    Reboot(Reboot),
+    /// Public addresses.
+    Addresses(Addresses),
     /// Removes a node for good: one on which nothing runs, or that is lost.
     RemoveNode {
         /// Which.
@@ -305,135 +314,10 @@ impl Command {
     pub fn is_repeatable(&self) -> bool {
         matches!(self, Self::Plan { .. } | Self::Report { .. } | Self::Liveness { .. })
     }
-}
 
-/// One decision of the planner.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum Action {
-    /// A queued deployment begins.
-    Begin {
-        /// Which.
-        deployment: DeploymentId,
-    },
-    /// A node is to make the image of a deployment.
-    Build {
-        /// Which deployment.
-        deployment: DeploymentId,
-        /// Where.
-        node: NodeId,
-    },
-    /// The release command of a deployment is to run, once.
-    RunReleaseCommand {
-        /// Which deployment.
-        deployment: DeploymentId,
-        /// Where.
-        node: NodeId,
-    },
-    /// A deployment goes on to its next phase, for which everything is there.
-    Proceed {
-        /// Which.
-        deployment: DeploymentId,
-    },
-    /// An instance is to run.
-    Start {
-        /// For which environment.
-        environment: EnvironmentId,
-        /// For which deployment, if one.
-        deployment: Option<DeploymentId>,
-        /// What it runs.
-        release: ReleaseId,
-        /// Which process.
-        process: String,
-        /// Its place.
-        slot: u32,
-        /// Where.
-        node: NodeId,
-        /// Why.
-        #[serde(default)]
-        why: Option<Reason>,
-    },
-    /// A ready instance is put into the tables.
-    Admit {
-        /// Which.
-        instance: InstanceId,
-    },
-    /// An instance is withdrawn from the tables.
-    Drain {
-        /// Which.
-        instance: InstanceId,
-        /// Why.
-        #[serde(default)]
-        why: Option<Reason>,
-    },
-    /// A drained, timed-out or never admitted instance is stopped.
-    Stop {
-        /// Which.
-        instance: InstanceId,
-        /// Why.
-        #[serde(default)]
-        why: Option<Reason>,
-    },
-    /// The current step of a process is complete.
-    Advance {
-        /// Of which deployment.
-        deployment: DeploymentId,
-        /// Which process.
-        process: String,
-    },
-    /// The current step's counts are reached and its hold begins.
-    Hold {
-        /// Of which deployment.
-        deployment: DeploymentId,
-        /// Which process.
-        process: String,
-    },
-    /// All steps are complete.
-    Watch {
-        /// Which deployment.
-        deployment: DeploymentId,
-    },
-    /// The deployment is taken back.
-    Revert {
-        /// Which.
-        deployment: DeploymentId,
-        /// Why.
-        cause: Cause,
-    },
-    /// The last thing to do of a deployment failed; its release stays.
-    Fail {
-        /// Which.
-        deployment: DeploymentId,
-        /// Why.
-        cause: Cause,
-    },
-    /// The deployment ends.
-    End {
-        /// Which.
-        deployment: DeploymentId,
-        /// How; a terminal phase.
-        phase: Phase,
-    },
-    /// A preview is not looked at: nothing of it runs until somebody asks for it.
-    Sleep {
-        /// Which.
-        environment: EnvironmentId,
-    },
-    /// A preview is removed: its branch or pull request is gone, or it is old.
-    Expire {
-        /// Which.
-        environment: EnvironmentId,
-    },
-    /// The retention time of an asset archive is over.
-    ExpireArchive {
-        /// Of which environment.
-        environment: EnvironmentId,
-        /// Of which release.
-        release: ReleaseId,
-    },
-    /// Nothing runs any more of an environment that is being removed: it is forgotten.
-    Forget {
-        /// Which.
-        environment: EnvironmentId,
-    },
+    /// Whether it rests on whom a leader hears. Only that leader may write it, in that term: a deposed one heard nobody.
+    #[must_use]
+    pub fn is_bound_to_term(&self) -> bool {
+        matches!(self, Self::Liveness { .. } | Self::Addresses(Addresses::Assign { .. }))
+    }
 }

@@ -6,6 +6,7 @@ use crate::model::{
     ClusterState, DeploymentId, Environment, EnvironmentId, Index, Instance, InstanceId, Node, NodeId,
     NodeStatus, Phase, RELEASE_PROCESS, ReleaseId, RuntimeKind, Seen, Want,
 };
+use crate::public_addresses;
 
 /// Why what an environment runs on a node can run nowhere else.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -40,6 +41,8 @@ pub enum Left {
     Build(DeploymentId),
     /// Nobody else stores what a release that is kept runs.
     Copy(ReleaseId),
+    /// A public address still sends visitors there.
+    Address(String),
 }
 
 /// Why an instance is still on a node.
@@ -179,7 +182,14 @@ impl Obstacle {
 pub fn left(state: &ClusterState, node: NodeId) -> Vec<Left> {
     let instances = instances(state, node).map(|i| Left::Instance(i.id, stay(state, i)));
     let builds = builds(state, node).map(Left::Build);
-    instances.chain(builds).chain(copies(state, node).into_iter().map(Left::Copy)).collect()
+    let addresses = public_addresses::leaving(state, node).cloned().map(Left::Address);
+    instances.chain(builds).chain(copies(state, node).into_iter().map(Left::Copy)).chain(addresses).collect()
+}
+
+/// Whether everything that can leave a draining node has left, so that its machine may go down for a while.
+#[must_use]
+pub fn may_power_off(state: &ClusterState, node: NodeId) -> bool {
+    left(state, node).iter().all(|left| matches!(left, Left::Instance(_, Stay::Stuck(_)) | Left::Copy(_)))
 }
 
 /// Whether nothing is [`left`], which is asked after each entry.
@@ -187,6 +197,7 @@ pub(crate) fn is_empty(state: &ClusterState, node: NodeId) -> bool {
     instances(state, node).next().is_none()
         && builds(state, node).next().is_none()
         && copies(state, node).is_empty()
+        && public_addresses::leaving(state, node).next().is_none()
 }
 
 fn instances(state: &ClusterState, node: NodeId) -> impl Iterator<Item = &Instance> {
@@ -261,6 +272,7 @@ impl Left {
                 Stay::Stopping => "is being stopped".to_owned(),
             },
             Left::Build(id) => format!("the image of deployment {id} is being made there"),
+            Left::Address(name) => format!("waits until visitors of {name} go to other nodes"),
             Left::Copy(id) => format!("release {id} is copied to another node"),
         }
     }

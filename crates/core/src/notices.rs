@@ -7,11 +7,11 @@ use std::collections::BTreeMap;
 
 use crate::model::{
     Cause, CertificateFrom, CertificateId, ClusterState, Deployment, Event, EventGroup, InstanceId, Kind,
-    Millis, Notice, Outcome, Phase, Topic, What,
+    MachineEvent, Millis, NodeId, Notice, Outcome, Phase, Topic, What,
 };
 use crate::summary::{Disruptions, Stage, Subject, traffic};
 use crate::text;
-use crate::{address, domains, version};
+use crate::{address, domains, outage, version};
 
 /// The longest title and the longest other line, in characters.
 const TITLE_MAX: usize = 300;
@@ -49,6 +49,18 @@ pub fn topic(event: &Event) -> Option<Topic> {
         What::CertificateFailed { .. } => Some(Topic::CertificateFailed),
         What::CertificateExpiring { .. } => Some(Topic::CertificateExpiring),
         What::BackupFailed { .. } => Some(Topic::BackupFailed),
+        What::AppDown { .. } => Some(Topic::AppDown),
+        What::AppRecovered { .. } => Some(Topic::AppRecovered),
+        What::OutOfMemory { .. } => Some(Topic::OutOfMemory),
+        What::Machine { change } => match change {
+            MachineEvent::NodeTrouble { .. } => once(Topic::NodeTrouble),
+            MachineEvent::NodeRecovered { .. } => once(Topic::NodeRecovered),
+            MachineEvent::NodeOverdue { .. } => once(Topic::NodeLost),
+            MachineEvent::AddressFailed { .. } => once(Topic::AddressFailed),
+            MachineEvent::NodeRebooting { .. }
+            | MachineEvent::NodeRebooted { .. }
+            | MachineEvent::AddressMoved { .. } => None,
+        },
         _ => None,
     }
 }
@@ -56,7 +68,7 @@ pub fn topic(event: &Event) -> Option<Topic> {
 /// What people are told of an event that happens at this state, where it is worth telling.
 #[must_use]
 pub fn notice(state: &ClusterState, event: &Event) -> Option<Notice> {
-    let topic = topic(event)?;
+    let topic = topic(event).filter(|_| !is_planned(state, &event.what))?;
     let environment = event.environment.and_then(|id| state.environments.get(&id));
     let project = environment.and_then(|e| state.projects.get(&e.project));
     let mut notice = Notice {
@@ -71,7 +83,10 @@ pub fn notice(state: &ClusterState, event: &Event) -> Option<Notice> {
     };
     match event.deployment.and_then(|id| state.deployments.get(&id)) {
         Some(deployment) => of_deployment(state, deployment, &event.what, &mut notice),
-        None => notice.lines.extend(advice(topic).map(str::to_owned)),
+        None => {
+            of_application(state, event, &mut notice);
+            notice.lines.extend(advice(topic).map(str::to_owned));
+        }
     }
     notice.title = bounded(&notice.title, TITLE_MAX);
     for line in &mut notice.lines {
@@ -80,19 +95,70 @@ pub fn notice(state: &ClusterState, event: &Event) -> Option<Notice> {
     Some(notice)
 }
 
-/// The notice by which somebody sees whether notices arrive.
+/// Whether an event is part of a reboot that goes as planned.
+fn is_planned(state: &ClusterState, what: &What) -> bool {
+    let (What::NodeLost { node }
+    | What::NodeReturned { node }
+    | What::NodeDrained { node }
+    | What::QuorumAtRisk { node, .. }) = what
+    else {
+        return false;
+    };
+    state.nodes.get(node).and_then(|node| node.rebooting).is_some_and(|reboot| !reboot.overdue)
+}
+
+/// Names the application in notices about outages, and says why it is down.
+fn of_application(state: &ClusterState, event: &Event, notice: &mut Notice) {
+    let Some(environment) = event.environment.and_then(|id| state.environments.get(&id)) else { return };
+    let subject = format!("{} ({})", notice.project, notice.environment);
+    let target = format!("-p {} -e {}", notice.project, notice.environment);
+    if let What::AppDown { process } = &event.what {
+        notice.title = format!("{subject} is down: no instance of {process} serves.");
+        notice.lines.push(format!("Why: {}", outage::cause(state, environment, process)));
+        notice.lines.push(format!("Next: temps status {target}, temps logs {target}"));
+    } else if let What::AppRecovered { after } = &event.what {
+        notice.title = format!("{subject} serves again, after {}.", text::duration(*after));
+    } else if let What::OutOfMemory { instance, node } = &event.what {
+        notice.title =
+            format!("{subject} ran out of memory: {instance} on {} was killed.", state.node_name(*node));
+        notice
+            .lines
+            .push(format!("Raise `memory` of the process in temps.toml. Next: temps status {target}"));
+    }
+}
+
+/// The notice that a node sends by itself after `silence` without a quorum, as the log cannot carry it.
 #[must_use]
-pub fn test(state: &ClusterState, wall: Millis, channel: &str, by: &str) -> Notice {
+pub fn quorum_lost(state: &ClusterState, wall: Millis, node: NodeId, silence: Millis) -> Notice {
+    let (name, silence) = (state.node_name(node), text::duration(silence));
+    let title = format!("Quorum lost: {name} has had no contact with a majority of the nodes for {silence}.");
+    of_cluster(state, wall, Topic::QuorumLost, &title)
+}
+
+/// The notice that follows [`quorum_lost`] once that node has a quorum again.
+#[must_use]
+pub fn quorum_restored(state: &ClusterState, wall: Millis, node: NodeId) -> Notice {
+    let title = format!("Quorum restored: {} has contact with a majority again.", state.node_name(node));
+    of_cluster(state, wall, Topic::QuorumRestored, &title)
+}
+
+fn of_cluster(state: &ClusterState, wall: Millis, topic: Topic, title: &str) -> Notice {
     Notice {
-        topic: Topic::Test,
+        topic,
         wall,
         at: state.clock,
         project: String::new(),
         environment: String::new(),
         deployment: None,
-        title: bounded(&format!("Test of {channel:?}, asked for by {by}."), TITLE_MAX),
-        lines: vec!["Notices of this cluster arrive here.".to_owned()],
+        title: bounded(title, TITLE_MAX),
+        lines: advice(topic).map(str::to_owned).into_iter().collect(),
     }
+}
+
+/// The notice by which somebody sees whether notices arrive.
+#[must_use]
+pub fn test(state: &ClusterState, wall: Millis, channel: &str, by: &str) -> Notice {
+    of_cluster(state, wall, Topic::Test, &format!("Test of {channel:?}, asked for by {by}."))
 }
 
 fn bounded(text: &str, longest: usize) -> String {
@@ -112,6 +178,12 @@ fn advice(topic: Topic) -> Option<&'static str> {
         Topic::CertificateExpiring => Some("Next: temps domains list"),
         Topic::BackupFailed => Some("It is tried again by itself. Next: temps backups list"),
         Topic::DiskLow => Some("Deployments that need more are refused. Next: temps nodes list"),
+        Topic::NodeTrouble => Some("Next: temps doctor"),
+        Topic::QuorumLost => Some(
+            "Unless the other nodes still reach each other, nothing can be changed and failed instances are not replaced. Next: temps doctor",
+        ),
+        Topic::AddressFailed => Some("It is retried automatically. Next: temps cluster address list"),
+        Topic::Test => Some("Notices of this cluster arrive here."),
         Topic::Started
         | Topic::Succeeded
         | Topic::RolledBack
@@ -120,7 +192,11 @@ fn advice(topic: Topic) -> Option<&'static str> {
         | Topic::NodeReturned
         | Topic::NodeDrained
         | Topic::NodeRemoved
-        | Topic::Test => None,
+        | Topic::AppDown
+        | Topic::AppRecovered
+        | Topic::OutOfMemory
+        | Topic::NodeRecovered
+        | Topic::QuorumRestored => None,
     }
 }
 
@@ -159,7 +235,7 @@ fn of_deployment(state: &ClusterState, d: &Deployment, what: &What, notice: &mut
             }
             lines.extend(counted(d));
             lines.push(format!("Next: {}", subject.next(stage).join(", ")));
-            if d.phase == Phase::Failed && stage != Stage::Last {
+            if d.phase == Phase::Failed && !matches!(stage, Stage::Last | Stage::Serving) {
                 let (project, environment) = (subject.project, subject.environment);
                 lines.push(format!("Go back: temps deployments rollback -p {project} -e {environment}"));
             }
@@ -174,6 +250,14 @@ fn of_deployment(state: &ClusterState, d: &Deployment, what: &What, notice: &mut
         | Topic::CertificateExpiring
         | Topic::DiskLow
         | Topic::BackupFailed
+        | Topic::AppDown
+        | Topic::AppRecovered
+        | Topic::OutOfMemory
+        | Topic::NodeTrouble
+        | Topic::NodeRecovered
+        | Topic::QuorumLost
+        | Topic::QuorumRestored
+        | Topic::AddressFailed
         | Topic::Test => return,
     };
     notice.lines = lines;
@@ -224,6 +308,7 @@ fn at_fault(state: &ClusterState, d: &Deployment) -> Vec<String> {
             | Cause::Deadline { .. }
             | Cause::Build { .. }
             | Cause::Schema { .. }
+            | Cause::Unserved { .. }
             | Cause::Cancelled { .. },
         )
         | None => None,

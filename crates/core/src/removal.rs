@@ -5,7 +5,7 @@ use crate::command::Rejection;
 use crate::drain::{called, only_here};
 use crate::model::{ClusterState, Instance, Millis, Node, NodeId, NodeStatus, Phase, Seen};
 use crate::plan::UNHEARD_STOP;
-use crate::text;
+use crate::{text, version};
 
 /// Whether a node can be removed now. `force`: although data is lost with it.
 ///
@@ -46,7 +46,7 @@ pub fn check(state: &ClusterState, id: NodeId, force: bool) -> Result<(), Reject
         state.environments.values().filter(|e| e.home == Some(id)).map(|e| called(state, Some(e))).collect();
     if !homes.is_empty() {
         return refuse(format!(
-            "the volumes of {} are on {name}, and the cluster loses them with it; save them, then use --force",
+            "the volumes of {} are on {name}, and the cluster loses them with it; save them, then use --force, after which they stay stopped",
             homes.join(", ")
         ));
     }
@@ -90,7 +90,9 @@ fn may_still_run(state: &ClusterState, node: &Node) -> Option<(String, Millis)> 
     let lost = |i: &&Instance| i.lost && i.seen < Seen::Exited;
     state.instances_on(node.id).filter(lost).find_map(|i| {
         let spec = &state.releases.get(&i.release)?.spec;
-        let process = spec.processes.get(&i.process).filter(|p| p.exclusive)?;
+        // One with volumes never stops by itself, and nothing starts in its place unless somebody asks for that.
+        let is_tied = !spec.volumes.is_empty() && version::current(state) >= version::MACHINES;
+        let process = spec.processes.get(&i.process).filter(|p| p.exclusive && !is_tied)?;
         let ended = i.lost_at?.saturating_add(grace(spec, process)).saturating_add(UNHEARD_STOP);
         let environment = called(state, state.environments.get(&i.environment));
         let left = ended.checked_sub(state.clock).filter(|left| *left > 0)?;

@@ -350,6 +350,7 @@ fn local(
                 protocol: *protocol,
                 draining: !full,
                 closing: sockets::closing(state, i),
+                hung: false,
             })
         })
         .collect()

@@ -9,7 +9,7 @@ use serde::Serialize;
 use sha2::{Digest, Sha256};
 
 use crate::command::{Outcome, Receipt, Rejection};
-use crate::model::{AuditEntry, AuditOutcome, Cause, ClusterState, Deployment, Event, What};
+use crate::model::{AuditEntry, AuditOutcome, Cause, ClusterState, Deployment, Event, MachineEvent, What};
 use crate::version::{self, ISOLATION};
 
 impl ClusterState {
@@ -85,6 +85,8 @@ fn of_event(mut event: Event) -> Event {
         *source = Box::default();
     } else if let What::Crashed { how, .. } = &mut event.what {
         how.clear();
+    } else if let What::Machine { change: MachineEvent::NodeTrouble { why, .. } } = &mut event.what {
+        why.clear();
     } else if let What::Reverting { cause, .. } | What::Failed { cause, .. } = &mut event.what {
         clear(cause);
     }
@@ -105,7 +107,7 @@ fn clear(cause: &mut Cause) {
         | Cause::Build { why: text, .. }
         | Cause::Schema { why: text }
         | Cause::ReleaseCommand { why: text, .. } => text.clear(),
-        Cause::Traffic { .. } | Cause::Cancelled { .. } => {}
+        Cause::Traffic { .. } | Cause::Unserved { .. } | Cause::Cancelled { .. } => {}
     }
 }
 

@@ -13,6 +13,8 @@ pub enum Stage {
     Replacing,
     /// All were, and its release command or what that waited for failed.
     Last,
+    /// All instances were replaced, but too many requests reached none of them.
+    Serving,
 }
 
 impl Stage {
@@ -27,6 +29,8 @@ impl Stage {
             Some(Stage::Replacing)
         } else if matches!(what, What::Failed { .. }) {
             Some(Stage::Last)
+        } else if matches!(what, What::Unserved { .. }) {
+            Some(Stage::Serving)
         } else {
             None
         }
@@ -72,6 +76,12 @@ impl Subject<'_> {
             (_, Stage::Last) => {
                 return format!("{subject} failed in its last step; its release r{} stays.", self.release);
             }
+            (_, Stage::Serving) => {
+                return format!(
+                    "{subject} failed, as visitors were not served; its release r{} stays.",
+                    self.release
+                );
+            }
             (Some(Phase::Cancelled), _) | (_, Stage::Replacing) => None,
             (_, Stage::Building) => Some("failed to build"),
             (_, Stage::Releasing) => Some("failed in its release command"),
@@ -111,6 +121,7 @@ impl Subject<'_> {
             Stage::Releasing | Stage::Last => {
                 [format!("temps logs {target} --process {RELEASE_PROCESS}"), timeline]
             }
+            Stage::Serving => ["temps doctor".to_owned(), timeline],
             Stage::Replacing => [timeline, format!("temps logs {target}")],
         }
     }

@@ -37,16 +37,30 @@ pub struct Table {
     /// Processes without HTTP that are reached so.
     #[serde(default)]
     pub services: ByEnvironment<Service>,
+    /// The node is draining or cut off from a peer, so load balancers should send visitors elsewhere.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub out_of_service: bool,
 }
 
 impl Table {
     /// Whether an edge does the same with both, whatever their numbers are.
     #[must_use]
     pub fn is_as(&self, other: &Self) -> bool {
-        let Self { index: _, version: _, node, routes, peers, names_all_peers, challenges, names, services } =
-            self;
+        let Self {
+            index: _,
+            version: _,
+            node,
+            routes,
+            peers,
+            names_all_peers,
+            challenges,
+            names,
+            services,
+            out_of_service,
+        } = self;
         (node, names_all_peers, routes, peers)
             == (&other.node, &other.names_all_peers, &other.routes, &other.peers)
+            && *out_of_service == other.out_of_service
             && (challenges, names, services) == (&other.challenges, &other.names, &other.services)
     }
 }
@@ -230,6 +244,9 @@ pub struct Target {
     /// It is about to be stopped, and its WebSockets are to be closed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub closing: Option<Closing>,
+    /// It does not respond and others serve: it gets no requests, and repeatable ones that wait for it go elsewhere.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub hung: bool,
 }
 
 /// When the WebSockets of a draining instance are closed, counted from the start of the drain.
@@ -305,4 +322,13 @@ pub struct EdgeReport {
     /// Whether it can be sent what has changed in place of a whole table. Older edges cannot.
     #[serde(default)]
     pub takes_patches: bool,
+    /// Peers whose edges have not responded for some seconds.
+    #[serde(default)]
+    pub unreachable: BTreeSet<NodeId>,
+    /// Peers that do not respond now, or have not yet, and are not unreachable.
+    #[serde(default)]
+    pub suspect: BTreeSet<NodeId>,
+    /// Local instances for which requests wait, and that have sent no response for a while.
+    #[serde(default)]
+    pub stalled: BTreeSet<InstanceId>,
 }

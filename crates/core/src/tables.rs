@@ -6,10 +6,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::changes::Changes;
-use crate::links;
 use crate::model::{Certificate, ClusterState, Environment, EnvironmentId, InstanceGroup, NodeId};
 use crate::routes::{Naming, routes_of};
 use crate::table::{ByEnvironment, Challenge, Name, Peer, Route, Service, Table};
+use crate::{links, reach};
 
 /// Makes the tables of one node's edge.
 #[derive(Clone, Debug, Default)]
@@ -136,6 +136,10 @@ impl Tables {
             challenges: challenges.collect(),
             services: self.services.clone(),
             names: self.names.clone(),
+            out_of_service: state
+                .nodes
+                .get(&self.node)
+                .is_some_and(|node| reach::is_out_of_service(state, node)),
         }
     }
 }

@@ -36,8 +36,11 @@ pub const ISOLATION: u16 = 13;
 /// Assets are archived, and edges report 4xx responses, missed assets and closed WebSockets.
 pub const ASSETS: u16 = 14;
 
+/// Nodes report their memory and which edges they reach. There are public addresses, reboots, rebalancing and outages.
+pub const MACHINES: u16 = 15;
+
 /// The newest log format of each program, by major and minor version. A test requires a row for this program.
-const PROGRAMS: [((u32, u32), u16); 9] = [
+const PROGRAMS: [((u32, u32), u16); 10] = [
     ((0, 1), FIRST),
     ((0, 2), LIFECYCLE),
     ((0, 3), RECOVERY),
@@ -47,6 +50,7 @@ const PROGRAMS: [((u32, u32), u16); 9] = [
     ((0, 7), CONDENSED),
     ((0, 8), ISOLATION),
     ((0, 9), ASSETS),
+    ((0, 10), MACHINES),
 ];
 
 /// The newest log format that a program of this version understands, as far as this one knows.
@@ -83,6 +87,13 @@ pub fn of_entry(state: &ClusterState, command: &Command) -> Result<u16, Rejectio
     }
     let (mut needed, now) = (since::command(command), current(state));
     let older = |than| state.nodes.values().filter(move |n| known_by(&n.version) < than);
+    // An older format would start the applications of that node elsewhere, on empty volumes.
+    if let Command::RemoveNode { node, force: true } = command
+        && state.environments.values().any(|environment| environment.home == Some(*node))
+        && older(MACHINES).next().is_none()
+    {
+        return Ok(MACHINES);
+    }
     if now < ISOLATION {
         // An older format would report success, and leave the value in the previews.
         if matches!(command, Command::SetSecrets(change) if former_in_previews(state, change)) {

@@ -87,6 +87,11 @@ fn told_by(
         | What::Promoted { .. }
         | What::Judged { .. }
         | What::Failed { .. }
+        | What::Unserved { .. }
+        | What::AppDown { .. }
+        | What::AppRecovered { .. }
+        | What::OutOfMemory { .. }
+        | What::Machine { .. }
         | What::Watching { .. }
         | What::Reverting { .. }
         | What::Ended { .. }
@@ -190,6 +195,16 @@ fn reason(state: &ClusterState, instance: &Instance, act: Act, why: &Reason) -> 
             format!("in place of {instance} on {}, which is drained", state.node_name(*node))
         }
         Reason::NodeDrained { node, .. } => format!("node {} is drained", state.node_name(*node)),
+        Reason::NodeDegraded { instance, node } if starts => {
+            format!("in place of {instance} on {}, which is degraded", state.node_name(*node))
+        }
+        Reason::NodeDegraded { node, .. } => format!("node {} is degraded", state.node_name(*node)),
+        Reason::Rebalanced { instance, node } if starts => {
+            format!("in place of {instance} on {}, to spread instances evenly", state.node_name(*node))
+        }
+        Reason::Rebalanced { node, .. } => {
+            format!("node {} has more than its share of instances", state.node_name(*node))
+        }
         Reason::More => "as more were wanted than ran".to_owned(),
         Reason::Fewer => "fewer are wanted".to_owned(),
         Reason::Returned { node } => {

@@ -1,9 +1,10 @@
 //! A node's configuration: a file, then flags over it, resolved once.
 
+mod public;
 mod runtime;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::num::NonZeroU16;
 use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
@@ -52,6 +53,7 @@ pub(crate) struct RawEdge {
     pub(crate) https_public_port: Option<NonZeroU16>,
     pub(crate) peer: Option<SocketAddr>,
     pub(crate) advertise: Option<String>,
+    pub(crate) public: Option<BTreeSet<IpAddr>>,
     pub(crate) workers: Option<usize>,
     #[serde(default)]
     pub(crate) trusted: Vec<String>,
@@ -124,6 +126,8 @@ pub(crate) struct Config {
     pub(crate) edge_peer: SocketAddr,
     /// `host:port` under which other edges reach `edge_peer`.
     pub(crate) edge_advertise: String,
+    /// The addresses at which visitors reach this machine, for DNS records.
+    pub(crate) edge_public: BTreeSet<IpAddr>,
     pub(crate) edge_workers: usize,
     /// Proxies that are believed what they say of a client.
     pub(crate) edge_trusted: Vec<Network>,
@@ -192,6 +196,7 @@ pub(crate) fn resolve(raw: Raw) -> Result<Config> {
         None
     };
     let edge_advertise = advertised("edge.advertise", raw.edge.advertise.or(default_edge), edge_peer)?;
+    let edge_public = public::addresses(raw.edge.public, &advertise)?;
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
     let edge_workers = raw.edge.workers.unwrap_or(cores);
     ensure!((1..=256).contains(&edge_workers), "edge.workers must be from 1 to 256, not {edge_workers}");
@@ -226,6 +231,7 @@ pub(crate) fn resolve(raw: Raw) -> Result<Config> {
         edge_https_public_port: raw.edge.https_public_port,
         edge_peer,
         edge_advertise,
+        edge_public,
         edge_workers,
         edge_trusted: networks("edge.trusted", &raw.edge.trusted)?,
         edge_proxy_protocol: networks("edge.proxy_protocol", &raw.edge.proxy_protocol)?,

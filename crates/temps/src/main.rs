@@ -6,7 +6,7 @@ mod server;
 
 use std::ffi::OsString;
 use std::io::{IsTerminal, Write};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use clap::{Parser, Subcommand};
@@ -41,6 +41,15 @@ enum Word {
     /// The proxy of a node; started by its server.
     #[command(hide = true)]
     Edge(server::edge::EdgeArguments),
+    /// Hold the cluster's virtual IPs for the node on this machine; needs CAP_NET_ADMIN and CAP_NET_RAW.
+    AddressHelper {
+        /// The node's configuration file; /etc/temps/server.toml where it exists.
+        #[arg(long, value_name = "FILE")]
+        config: Option<PathBuf>,
+        /// The node's data directory, if its server gets that as a flag.
+        #[arg(long, value_name = "DIR")]
+        data_dir: Option<PathBuf>,
+    },
     /// The parent of one instance; started by the node's server.
     #[command(hide = true)]
     Supervise {
@@ -76,6 +85,7 @@ fn main() -> ExitCode {
         Word::Supervise { directory } => return temps_agent::supervise(&directory),
         Word::Edge(arguments) => server::edge::run(arguments),
         Word::Server(arguments) => server::main(arguments),
+        Word::AddressHelper { config, data_dir } => address_helper(config.as_deref(), data_dir),
         Word::Dev(arguments) => dev::main(&arguments),
         Word::Receive => return block_on(temps_git::hook::run()),
         Word::Cli(words) => {
@@ -91,6 +101,12 @@ fn main() -> ExitCode {
             ExitCode::from(server::exit_code(&error))
         }
     }
+}
+
+fn address_helper(config: Option<&Path>, data_dir: Option<PathBuf>) -> anyhow::Result<()> {
+    log_to_stderr();
+    let configured = config::read(config)?.data_dir();
+    temps_agent::addresses::helper(&data_dir.unwrap_or(configured)).map_err(anyhow::Error::msg)
 }
 
 /// The command line. Git starts this program under another name for addresses that begin with `temps://`.

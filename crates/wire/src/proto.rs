@@ -52,6 +52,7 @@ macro_rules! shows {
 
 shows! {
     AcmeDns { provider, zones }
+    AddAddressRequest { address, method, interface, provider }
     AddBackupPlaceRequest { name, to, endpoint, every_ms }
     AddDomainRequest { project, environment, name, certificate }
     AddNotificationResponse {}

@@ -7,11 +7,11 @@ use temps_core::model::InstanceId;
 
 use super::{Event, Reconciler, dated, listing};
 use crate::diff::Act;
-use crate::drain;
 use crate::health::{HealthMonitor, Vitals};
 use crate::local::{Care, Local, Stage};
 use crate::outbox::Key;
 use crate::runtime::{Condition, Job, Runtime, StartError};
+use crate::{drain, hang};
 
 /// How long a stop waits until the cluster knows what it cuts. The stop itself was decided before.
 const CUT_WAIT: Duration = Duration::from_secs(1);
@@ -36,7 +36,7 @@ impl Reconciler {
 
     fn start(&mut self, id: InstanceId, now: Instant) {
         let Some(work) = self.assigned.instances.get(&id).cloned() else { return };
-        if work.process.exclusive && self.own.lease.is_over(now) {
+        if work.needs_lease() && self.own.lease.is_over(now) {
             return;
         }
         let grace = Duration::from_millis(work.stop_grace);
@@ -99,11 +99,17 @@ impl Reconciler {
         if work.once {
             return;
         }
-        let monitor = HealthMonitor { runtime: Arc::clone(&self.runtime), work, running };
-        let tell = self.tell.clone();
-        local.checks = Some(self.tasks.spawn(monitor.look_after(vitals, move |id, vitals| {
-            let _ = tell.send(Event::Checked(id, vitals));
-        })));
+        let address =
+            running.endpoint.as_ref().filter(|_| work.process.http).and_then(|e| e.address.parse().ok());
+        let monitor = HealthMonitor { runtime: Arc::clone(&self.runtime), work: work.clone(), running };
+        let (tell, edge) = (self.tell.clone(), self.edge.clone());
+        local.hung = work.instance.hung;
+        local.checks = Some(self.tasks.spawn(async move {
+            tokio::select! {
+                () = monitor.look_after(vitals, |id, vitals| drop(tell.send(Event::Checked(id, vitals)))) => {}
+                () = hang::watch(&work, address, edge, |hung| drop(tell.send(Event::Hung(id, hung)))) => {}
+            }
+        }));
     }
 
     /// Readiness matters no more: nothing new is sent to it.

@@ -62,6 +62,13 @@ impl Reconciler {
         }
     }
 
+    pub(super) fn hung(&mut self, id: InstanceId, hung: bool) {
+        if let Some(local) = self.locals.get_mut(&id) {
+            tracing::warn!(instance = %id, hung, "an instance has stopped responding, or responds again");
+            local.hung = hung;
+        }
+    }
+
     /// Nothing is sent to it from now on.
     pub(super) fn ends(&mut self, id: InstanceId) {
         if let Some(local) = self.locals.get_mut(&id)

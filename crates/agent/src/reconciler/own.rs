@@ -1,12 +1,11 @@
 //! What this node knows of itself: its disks, what runs instances here, and whether it still belongs to
 //! the cluster.
 
-use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use temps_core::model::{Exit, InstanceId, RuntimeKind, Seen};
+use temps_core::model::{Exit, InstanceId, Seen};
 use temps_core::text;
 
 use super::{Event, Reconciler};
@@ -14,6 +13,7 @@ use crate::condition::Condition;
 use crate::lease::{Lease, Moment};
 use crate::local::Stage;
 use crate::store::free_space;
+use crate::usage;
 
 /// How often what runs instances is asked how it is.
 const TROUBLE: Duration = Duration::from_secs(2);
@@ -55,16 +55,10 @@ impl Turn {
 }
 
 impl Own {
-    pub(super) fn new(
-        kind: RuntimeKind,
-        labels: BTreeMap<String, String>,
-        disks: Vec<PathBuf>,
-        lease: Duration,
-        data: &Path,
-    ) -> Self {
+    pub(super) fn new(condition: Condition, disks: Vec<PathBuf>, lease: Duration, data: &Path) -> Self {
         let proof = data.join("quorum.json");
         Self {
-            condition: Condition::new(kind, labels),
+            condition,
             lease: Lease::new(lease, Moment::age(&proof), Instant::now()),
             proof,
             disks,
@@ -102,6 +96,7 @@ impl Reconciler {
             });
         }
         if !self.own.disks.is_empty() && self.own.free.begins(now, FREE) {
+            self.own.condition.set_memory(usage::memory());
             let (disks, tell) = (self.own.disks.clone(), self.tell.clone());
             // A disk that hangs holds up nothing but this.
             self.tasks.spawn_blocking(move || {
@@ -147,9 +142,9 @@ impl Reconciler {
         }
     }
 
-    /// Assigned instances of which never two may run, and that run here or are to.
+    /// Assigned instances that another node may start once the lease is over, and that run here or are to.
     fn exclusive(&self) -> Vec<InstanceId> {
-        let all = self.assigned.instances.values().filter(|work| work.process.exclusive);
+        let all = self.assigned.instances.values().filter(|work| work.needs_lease());
         all.filter(|work| {
             let local = self.locals.get(&work.instance.id);
             // Before it was looked for, it may run.

@@ -57,6 +57,7 @@ impl Bench {
         let options = AgentOptions {
             ledger: Arc::clone(&ledger) as _,
             data: dir.path().to_owned(),
+            public: [].into(),
             runtime: Arc::clone(&script) as _,
             builder: Some(Arc::clone(&workshop) as _),
             store: Arc::new(Store::open(artifacts).expect("opened")),

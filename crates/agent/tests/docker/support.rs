@@ -195,6 +195,7 @@ impl Place {
         let form = Form::Image { id: self.image.clone(), total: 1, processors: None };
         let work = Work {
             instance,
+            is_replacement: false,
             artifact: Artifact { digest: "ab".repeat(32), bytes: 1, form },
             process: ProcessSpec {
                 command: command.to_owned(),

@@ -164,6 +164,7 @@ impl Cluster {
         Agent::new(AgentOptions {
             ledger: Arc::clone(&self.ledger) as Arc<dyn Ledger>,
             data: self.place.data(),
+            public: [].into(),
             runtime: Arc::new(self.place.runtime()),
             builder: None,
             store: Arc::clone(&self.store),

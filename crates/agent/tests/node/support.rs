@@ -108,6 +108,7 @@ impl Place {
         let instance = Instance::new(InstanceId(id), EnvironmentId(1), ReleaseId(3), "web", NODE);
         let work = Work {
             instance,
+            is_replacement: false,
             artifact: what,
             process: ProcessSpec {
                 command: command.to_owned(),

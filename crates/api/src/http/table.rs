@@ -5,35 +5,37 @@ use axum::extract::{RawPathParams, Request, State};
 use axum::routing::{delete, get, patch, post, put};
 use temps_wire::proto::temps_server::Temps;
 use temps_wire::proto::{
-    Accepted, AddBackupPlaceRequest, AddDomainRequest, AddNotificationRequest, AddNotificationResponse,
-    AddPersonRequest, ApprovePreviewRequest, BackupPlaceChanged, CancelRequest, ClusterStatusRequest,
-    ClusterStatusResponse, ConnectRepositoryRequest, ConnectRepositoryResponse, CordonNodeRequest,
-    CreateJoinTokenRequest, CreateJoinTokenResponse, CreateProjectRequest, CreateProjectResponse,
-    CreateSetupCodeRequest, CreateTokenRequest, CreateTokenResponse, DeploymentDetail, DeploymentMetrics,
+    Accepted, AddAddressRequest, AddBackupPlaceRequest, AddDomainRequest, AddNotificationRequest,
+    AddNotificationResponse, AddPersonRequest, AddressChanged, ApprovePreviewRequest, BackupPlaceChanged,
+    CancelRequest, ClusterStatusRequest, ClusterStatusResponse, ConnectRepositoryRequest,
+    ConnectRepositoryResponse, CordonNodeRequest, CreateJoinTokenRequest, CreateJoinTokenResponse,
+    CreateProjectRequest, CreateProjectResponse, CreateSetupCodeRequest, CreateTokenRequest,
+    CreateTokenResponse, DeploymentDetail, DeploymentMetrics, DiagnoseRequest, DiagnoseResponse,
     DisconnectRepositoryRequest, DomainChanged, DrainNodeRequest, ExplainInstanceRequest,
     GetDeploymentRequest, GetHistoryRequest, GetHistoryResponse, GetMetricsRequest, GetNodeRequest,
     GetNodeUsageRequest, GetSettingsRequest, GetSettingsResponse, GetTrafficRequest, GetTrafficResponse,
-    GetUsageRequest, HasBundleRequest, HasBundleResponse, InstanceStory, LifecycleChanged, ListAssetsRequest,
-    ListAssetsResponse, ListAuditRequest, ListAuditResponse, ListBackupPlacesRequest,
-    ListBackupPlacesResponse, ListDeploymentsRequest, ListDeploymentsResponse, ListDomainsRequest,
-    ListDomainsResponse, ListNodesRequest, ListNodesResponse, ListNotificationsRequest,
-    ListNotificationsResponse, ListPeopleRequest, ListPeopleResponse, ListPreviewsRequest,
-    ListPreviewsResponse, ListProjectsRequest, ListProjectsResponse, ListRegistriesRequest,
-    ListRegistriesResponse, ListRepositoriesRequest, ListRepositoriesResponse, ListSecretsRequest,
-    ListSecretsResponse, ListTokensRequest, ListTokensResponse, ListVariablesRequest, ListVariablesResponse,
-    NodeChanged, NodeDetail, PauseRequest, PeopleChanged, PersonCode, PreviewChanged, PromoteRequest,
-    PurgeAssetsRequest, PurgeAssetsResponse, RedeployRequest, RemoveBackupPlaceRequest, RemoveDomainRequest,
-    RemoveEnvironmentRequest, RemoveNodeRequest, RemoveNotificationRequest, RemoveNotificationResponse,
-    RemovePersonRequest, RemovePreviewRequest, RemoveProjectRequest, RemoveRegistryRequest,
-    RenewPreviewPasswordRequest, RepositoryChanged, ResetScaleRequest, ResolveImageRequest,
-    ResolveImageResponse, ResumeRequest, RevokeTokenRequest, RollbackRequest, RotateCaRequest,
-    RunBackupRequest, ScaleRequest, ScaleResponse, SecretsChanged, SetAcmeRequest, SetMaintenanceRequest,
-    SetMaintenanceResponse, SetPersonRequest, SetRecoveryKeyRequest, SetRecoveryKeyResponse,
-    SetRegistryRequest, SetSecretsRequest, SetSettingsRequest, SetSettingsResponse, SetVariablesRequest,
-    SetVariablesResponse, ShowCaRequest, ShowCaResponse, StartEnvironmentRequest, StatusRequest,
-    StatusResponse, StopEnvironmentRequest, SyncRepositoryRequest, TestNotificationRequest,
-    TestNotificationResponse, UncordonNodeRequest, UpgradeClusterRequest, UpgradeClusterResponse,
-    UsageHistory, VerifyDomainRequest, VerifyDomainResponse, WhoAmIRequest, WhoAmIResponse,
+    GetUsageRequest, HasBundleRequest, HasBundleResponse, InstanceStory, LifecycleChanged,
+    ListAddressesRequest, ListAddressesResponse, ListAssetsRequest, ListAssetsResponse, ListAuditRequest,
+    ListAuditResponse, ListBackupPlacesRequest, ListBackupPlacesResponse, ListDeploymentsRequest,
+    ListDeploymentsResponse, ListDomainsRequest, ListDomainsResponse, ListNodesRequest, ListNodesResponse,
+    ListNotificationsRequest, ListNotificationsResponse, ListPeopleRequest, ListPeopleResponse,
+    ListPreviewsRequest, ListPreviewsResponse, ListProjectsRequest, ListProjectsResponse,
+    ListRegistriesRequest, ListRegistriesResponse, ListRepositoriesRequest, ListRepositoriesResponse,
+    ListSecretsRequest, ListSecretsResponse, ListTokensRequest, ListTokensResponse, ListVariablesRequest,
+    ListVariablesResponse, NodeChanged, NodeDetail, PauseRequest, PeopleChanged, PersonCode, PreviewChanged,
+    PromoteRequest, PurgeAssetsRequest, PurgeAssetsResponse, RebootNodeRequest, RedeployRequest,
+    RemoveAddressRequest, RemoveBackupPlaceRequest, RemoveDomainRequest, RemoveEnvironmentRequest,
+    RemoveNodeRequest, RemoveNotificationRequest, RemoveNotificationResponse, RemovePersonRequest,
+    RemovePreviewRequest, RemoveProjectRequest, RemoveRegistryRequest, RenewPreviewPasswordRequest,
+    RepositoryChanged, ResetScaleRequest, ResolveImageRequest, ResolveImageResponse, ResumeRequest,
+    RevokeTokenRequest, RollbackRequest, RotateCaRequest, RunBackupRequest, ScaleRequest, ScaleResponse,
+    SecretsChanged, SetAcmeRequest, SetMaintenanceRequest, SetMaintenanceResponse, SetPersonRequest,
+    SetRecoveryKeyRequest, SetRecoveryKeyResponse, SetRegistryRequest, SetSecretsRequest, SetSettingsRequest,
+    SetSettingsResponse, SetVariablesRequest, SetVariablesResponse, ShowCaRequest, ShowCaResponse,
+    StartEnvironmentRequest, StatusRequest, StatusResponse, StopEnvironmentRequest, SyncRepositoryRequest,
+    TestNotificationRequest, TestNotificationResponse, UncordonNodeRequest, UpgradeClusterRequest,
+    UpgradeClusterResponse, UsageHistory, VerifyDomainRequest, VerifyDomainResponse, WhoAmIRequest,
+    WhoAmIResponse,
 };
 
 use super::describe::{Api, Way};
@@ -77,6 +79,10 @@ table! {
     get "/certificate-authority" show_ca query ShowCaRequest => ShowCaResponse, "cluster", "Show the certificates by which clients know the cluster";
     post "/certificate-authority" rotate_ca body RotateCaRequest => ShowCaResponse, "cluster", "Replace the certificate authority: first trust a new one beside it, then the new one alone";
     post "/upgrade" upgrade_cluster body UpgradeClusterRequest => UpgradeClusterResponse, "cluster", "Use what is new in this version, once all machines run it";
+    post "/doctor" diagnose body DiagnoseRequest => DiagnoseResponse, "cluster", "Check ports, clocks, disks, engines, DNS and certificates";
+    get "/addresses" list_addresses query ListAddressesRequest => ListAddressesResponse, "cluster", "List the public addresses, and the nodes to which they lead";
+    put "/addresses/{address}" add_address body AddAddressRequest => AddressChanged, "cluster", "Add a public address that follows the nodes that serve";
+    delete "/addresses/{address}" remove_address query RemoveAddressRequest => AddressChanged, "cluster", "Stop moving a public address";
     get "/registries" list_registries query ListRegistriesRequest => ListRegistriesResponse, "cluster", "List registries of images at which the cluster logs in";
     put "/registries/{host}" set_registry body SetRegistryRequest => SecretsChanged, "cluster", "Log the cluster in at a registry of images";
     delete "/registries/{host}" remove_registry query RemoveRegistryRequest => SecretsChanged, "cluster", "Forget the login at a registry";
@@ -151,5 +157,6 @@ table! {
     post "/nodes/{node}/cordon" cordon_node body CordonNodeRequest => NodeChanged, "nodes", "Start no new instances on a node";
     post "/nodes/{node}/uncordon" uncordon_node body UncordonNodeRequest => NodeChanged, "nodes", "Allow new instances on a node again";
     post "/nodes/{node}/drain" drain_node body DrainNodeRequest => NodeChanged, "nodes", "Move all instances off a node";
+    post "/nodes/{node}/reboot" reboot_node body RebootNodeRequest => NodeChanged, "nodes", "Drain a node, reboot its machine, and use it again afterwards";
     delete "/nodes/{node}" remove_node query RemoveNodeRequest => NodeChanged, "nodes", "Remove a node for good";
 }

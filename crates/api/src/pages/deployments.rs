@@ -163,6 +163,7 @@ impl One {
                 "log of the release command",
             ),
             Stage::Replacing => (logs, "logs"),
+            Stage::Serving => ("/doctor".to_owned(), "checks of the cluster"),
         }
     }
 }

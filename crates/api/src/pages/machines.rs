@@ -13,9 +13,10 @@ use temps_ledger::wall;
 use temps_wire::proto::{
     AddBackupPlaceRequest, BackupPlace, CordonNodeRequest, CreateJoinTokenRequest, DrainNodeRequest,
     GetNodeRequest, GetNodeUsageRequest, GetTrafficRequest, GetTrafficResponse, Instance,
-    ListBackupPlacesRequest, ListNodesRequest, ListRegistriesRequest, Node, NodeDetail, Registry,
-    RemoveBackupPlaceRequest, RemoveNodeRequest, RemoveRegistryRequest, RotateCaRequest, RunBackupRequest,
-    SaveBackupRequest, SetRegistryRequest, StatusRequest, UncordonNodeRequest, UsageHistory,
+    ListBackupPlacesRequest, ListNodesRequest, ListRegistriesRequest, Node, NodeDetail, RebootNodeRequest,
+    Registry, RemoveBackupPlaceRequest, RemoveNodeRequest, RemoveRegistryRequest, RotateCaRequest,
+    RunBackupRequest, SaveBackupRequest, SetRegistryRequest, StatusRequest, UncordonNodeRequest,
+    UsageHistory,
 };
 use temps_wire::wording::machine;
 use tonic::Status;
@@ -336,6 +337,9 @@ pub(super) async fn act(
         "cordon" => drop(Operations::cordon_node(&context, caller, CordonNodeRequest { node }).await?),
         "uncordon" => drop(Operations::uncordon_node(&context, caller, UncordonNodeRequest { node }).await?),
         "drain" => drop(Operations::drain_node(&context, caller, DrainNodeRequest { node }).await?),
+        "reboot" => {
+            drop(Operations::reboot_node(&context, caller, RebootNodeRequest { node, force: false }).await?)
+        }
         "remove" => {
             let force = posted.fields.is_set("force");
             Operations::remove_node(&context, caller, RemoveNodeRequest { node, force }).await?;

@@ -5,6 +5,7 @@
 //! templates escape it, and the policy allows no script and no style but ours.
 
 mod ask;
+mod availability;
 mod canvas;
 mod command;
 mod deployments;
@@ -87,6 +88,8 @@ pub(crate) fn routes(context: &ApiContext) -> Router<ApiContext> {
         .route("/deployments/{number}/{action}", post(deployments::act))
         .route("/instances/{number}", get(deployments::why))
         .route("/nodes", get(machines::list))
+        .route("/addresses", get(availability::addresses).post(availability::change_addresses))
+        .route("/doctor", get(availability::doctor))
         .route("/cluster", get(machines::cluster))
         .route("/nodes/join", post(machines::join))
         .route("/backup", get(machines::backup))

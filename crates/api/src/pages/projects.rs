@@ -141,7 +141,11 @@ async fn change(
             Ok(Operations::stop_environment(context, caller, asked).await?.no_change)
         }
         "start" => {
-            let asked = StartEnvironmentRequest { project, environment };
+            let asked = StartEnvironmentRequest {
+                project,
+                environment,
+                empty_volumes: fields.is_set("empty_volumes"),
+            };
             Ok(Operations::start_environment(context, caller, asked).await?.no_change)
         }
         "maintenance" => {

@@ -141,9 +141,10 @@ async fn ask(api: &mut Api, operation: &str, about: Things) -> Result<(), Status
         "stop_environment" => {
             answered(api.stop_environment(StopEnvironmentRequest { project, environment }).await)
         }
-        "start_environment" => {
-            answered(api.start_environment(StartEnvironmentRequest { project, environment }).await)
-        }
+        "start_environment" => answered(
+            api.start_environment(StartEnvironmentRequest { project, environment, empty_volumes: false })
+                .await,
+        ),
         // Of those that there are, the other operations need each.
         "remove_environment" => {
             let environment = "none".to_owned();

@@ -57,6 +57,7 @@ async fn a_node_says_what_it_is() {
         free: Some(5_000_000_000),
         trouble: Some("the engine does not answer".to_owned()),
         processors: Some("arm64".to_owned()),
+        ..NodeFacts::default()
     };
     cluster.report(2, Observation::Facts(facts)).await;
     let client = cluster.client();

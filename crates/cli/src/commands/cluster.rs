@@ -1,7 +1,6 @@
 //! `temps cluster`: its state, join tokens, the setup code and the certificate authority.
 
-use std::collections::BTreeMap;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::time::Duration;
 
 use serde_json::json;
@@ -12,7 +11,7 @@ use temps_wire::proto::{
 };
 use temps_wire::wording::machine;
 
-use super::{Console, authority, duration, nodes, people, recovery_key};
+use super::{Console, addresses, authority, duration, nodes, people, recovery_key};
 use crate::exit::{Code, Failure};
 use crate::json;
 use crate::screen::escape;
@@ -33,6 +32,9 @@ pub enum Cluster {
         #[arg(long, default_value_t = 1, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
         uses: u32,
     },
+    /// Manage public addresses that survive the loss of any machine
+    #[command(subcommand, visible_alias = "addresses")]
+    Address(addresses::Address),
     /// Create the code with which the first admin sets a password
     #[command(
         after_help = "A new code replaces the one before. The first start of a cluster prints one, too."
@@ -103,6 +105,7 @@ pub(super) async fn run(console: &mut Console, word: Cluster) -> Result<Code, Fa
     match word {
         Cluster::Status => status(console).await,
         Cluster::Token { ttl, uses } => token(console, ttl, uses).await,
+        Cluster::Address(word) => addresses::run(console, word).await,
         Cluster::SetupCode { ttl } => people::setup_code(console, ttl).await,
         Cluster::RecoveryKey(args) => recovery_key::run(console, args).await,
         Cluster::Upgrade(consent) => upgrade(console, consent).await,
@@ -200,18 +203,6 @@ async fn token(console: &mut Console, ttl: Duration, uses: u32) -> Result<Code, 
 /// The directory of Let's Encrypt.
 const LETS_ENCRYPT: &str = "https://acme-v02.api.letsencrypt.org/directory";
 
-/// The settings of a DNS provider, a line for each. What is behind `#` at the beginning of a line is for people.
-fn dns_settings(console: &mut Console, file: &Path) -> Result<BTreeMap<String, String>, Failure> {
-    let text = super::secrets::secret_text(console, Some(file))?;
-    let lines = text.lines().map(str::trim).filter(|line| !line.is_empty() && !line.starts_with('#'));
-    let pair = |line: &str| {
-        let (name, value) = line.split_once('=')?;
-        Some((name.trim().to_owned(), value.trim().trim_matches('"').to_owned()))
-    };
-    let read: Option<_> = lines.map(pair).collect();
-    read.ok_or_else(|| Failure::usage("each line for the DNS provider is a setting: NAME=VALUE"))
-}
-
 async fn acme(console: &mut Console, acme: Acme) -> Result<Code, Failure> {
     let Acme {
         email,
@@ -229,7 +220,7 @@ async fn acme(console: &mut Console, acme: Acme) -> Result<Code, Failure> {
     if agree_to_terms || off {
         let dns = match (dns, dns_file) {
             (Some(provider), Some(file)) => {
-                Some(AcmeDns { provider, zones: dns_zone, settings: dns_settings(console, &file)? })
+                Some(AcmeDns { provider, zones: dns_zone, settings: addresses::settings(console, &file)? })
             }
             _ => None,
         };

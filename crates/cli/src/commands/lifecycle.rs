@@ -38,6 +38,9 @@ pub struct Stop {
 pub struct Start {
     #[command(flatten)]
     target: Target,
+    /// Start on empty volumes, after the node with its volumes was removed
+    #[arg(long)]
+    empty_volumes: bool,
 }
 
 /// Arguments of `restart`.
@@ -102,13 +105,13 @@ pub(super) async fn stop(console: &mut Console, args: Stop) -> Result<Code, Fail
 
 pub(super) async fn start(console: &mut Console, args: Start) -> Result<Code, Failure> {
     let (project, environment) = (console.project(&args.target)?, console.environment(&args.target)?);
-    let request = StartEnvironmentRequest { project, environment };
+    let request = StartEnvironmentRequest { project, environment, empty_volumes: args.empty_volumes };
     let call = |mut api: Api| {
         let request = request.clone();
         async move { api.start_environment(request).await }
     };
     let no_change = console.client()?.call(call).await?.no_change;
-    let StartEnvironmentRequest { project, environment } = request;
+    let StartEnvironmentRequest { project, environment, .. } = request;
     if console.screen.is_json() {
         let value = json!({ "project": project, "environment": environment, "stopped": false, "no_change": no_change });
         console.screen.object(&value)?;

@@ -1,5 +1,6 @@
 //! The commands, with one file for each.
 
+mod addresses;
 mod assets;
 mod audit;
 mod authority;
@@ -9,6 +10,7 @@ mod config;
 mod context;
 mod deploy;
 mod deployments;
+mod doctor;
 mod domains;
 mod env;
 mod exec;
@@ -83,6 +85,9 @@ pub enum Commands {
     Projects(projects::Projects),
     /// Show what runs and where
     Status(project_argument::Named<status::Status>),
+    /// Check ports between nodes, clocks, disks, engines, DNS and certificates, and say how to fix what is wrong
+    #[command(after_help = "Exits with 9 if there is a problem, and with 0 if there are at most warnings.")]
+    Doctor,
     /// Show the logs of an application
     Logs(project_argument::Named<logs::Logs>),
     /// Show requests, errors and response times over time
@@ -126,7 +131,7 @@ pub enum Commands {
     /// Manage notification channels: mail, Slack and webhooks
     #[command(subcommand, visible_alias = "notification")]
     Notifications(notifications::Notifications),
-    /// List, drain and remove the machines of the cluster
+    /// List, drain, reboot and remove the machines of the cluster
     #[command(subcommand, visible_alias = "node")]
     Nodes(nodes::Nodes),
     /// Show the cluster, and create tokens with which machines join
@@ -251,6 +256,7 @@ impl Console {
                 let args = args.take(self);
                 status::run(self, args).await
             }
+            Commands::Doctor => doctor::run(self).await,
             Commands::Logs(args) => {
                 let args = args.take(self);
                 logs::run(self, args).await

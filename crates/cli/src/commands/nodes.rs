@@ -1,6 +1,7 @@
 //! `temps nodes`: the machines of the cluster.
 
 mod drain;
+mod reboot;
 mod remove;
 
 use serde_json::json;
@@ -8,7 +9,7 @@ use temps_wire::client::{Api, Client};
 use temps_wire::proto::{CordonNodeRequest, GetNodeRequest, ListNodesRequest, Node, UncordonNodeRequest};
 use temps_wire::wording::machine::{self, free, labels, role, status};
 
-use super::Console;
+use super::{Console, known_nodes};
 use crate::exit::{Code, Failure};
 use crate::screen::{Table, escape};
 use crate::settings::Consent;
@@ -47,6 +48,8 @@ pub enum Nodes {
         #[command(flatten)]
         waiting: drain::Waiting,
     },
+    /// Reboot machines one at a time, without a failed request
+    Reboot(reboot::Reboot),
     /// Remove a machine from the cluster for good: a drained one, or one that is lost
     #[command(visible_alias = "remove", after_help = REMOVE_HELP)]
     Rm {
@@ -73,6 +76,7 @@ const REMOVE_HELP: &str = "A machine that is up has to be drained first. A lost 
 
 pub(super) async fn run(console: &mut Console, word: Nodes) -> Result<Code, Failure> {
     let nodes = all(&console.client()?).await?;
+    known_nodes::keep(console, &nodes);
     match word {
         Nodes::List if console.screen.is_json() => {
             console.screen.object(&json!({ "nodes": nodes.iter().map(json::node).collect::<Vec<_>>() }))?;
@@ -86,6 +90,7 @@ pub(super) async fn run(console: &mut Console, word: Nodes) -> Result<Code, Fail
         Nodes::Cordon { name } => mark(console, find(&nodes, &name)?, Mark::Cordon).await,
         Nodes::Uncordon { name } => mark(console, find(&nodes, &name)?, Mark::Uncordon).await,
         Nodes::Drain { name, waiting } => drain::drain(console, find(&nodes, &name)?, waiting).await,
+        Nodes::Reboot(args) => reboot::reboot(console, &nodes, args).await,
         Nodes::Rm { name, force, consent } => {
             remove::remove(console, find(&nodes, &name)?, force, consent).await
         }
@@ -140,7 +145,7 @@ async fn mark(console: &mut Console, node: &Node, mark: Mark) -> Result<Code, Fa
         }
         (Mark::Cordon, true) => format!("{name} is cordoned already."),
         (Mark::Uncordon, false) => {
-            format!("{name} takes new instances again; instances that moved away stay there.")
+            format!("{name} takes new instances again.")
         }
         (Mark::Uncordon, true) => format!("{name} is not cordoned."),
     })?;

@@ -1,7 +1,7 @@
 //! What runs and where.
 
 use serde_json::json;
-use temps_wire::proto::{EnvironmentStatus, Node, StatusRequest};
+use temps_wire::proto::{EnvironmentStatus, Node, StatusRequest, StatusResponse};
 use temps_wire::wording::answers;
 use temps_wire::wording::machine;
 
@@ -17,6 +17,9 @@ use crate::{json, summary};
 pub struct Status {
     #[command(flatten)]
     target: Target,
+    /// For monitoring: print only problems, and exit with 9 if there are any (8 if no node answers)
+    #[arg(long)]
+    check: bool,
 }
 
 pub(super) async fn run(console: &mut Console, args: Status) -> Result<Code, Failure> {
@@ -32,27 +35,64 @@ pub(super) async fn run(console: &mut Console, args: Status) -> Result<Code, Fai
             async move { api.status(request).await }
         })
         .await?;
+    let problems = problems(&answer);
+    let code = if args.check && !problems.is_empty() { Code::Unhealthy } else { Code::Live };
     if console.screen.is_json() {
         let all: Vec<_> = answer.environments.iter().map(json::environment).collect();
         let nodes: Vec<_> = answer.nodes.iter().map(json::node).collect();
-        console.screen.object(&json!({ "environments": all, "nodes": nodes }))?;
-        return Ok(Code::Live);
+        let value =
+            json!({ "environments": all, "nodes": nodes, "problems": problems, "warnings": answer.warnings });
+        console.screen.object(&value)?;
+        return Ok(code);
+    }
+    if args.check {
+        let lines: Vec<_> = problems.iter().map(|problem| escape(problem)).collect();
+        console.screen.say(&if lines.is_empty() { "ok".to_owned() } else { lines.join("\n") })?;
+        return Ok(code);
     }
     if answer.environments.is_empty() {
         console.screen.note("nothing is deployed");
     }
     let mut texts: Vec<String> = answer.environments.iter().map(text).collect();
     texts.extend(answer.nodes.iter().map(node));
+    texts.extend(answer.problems.iter().map(|problem| escape(problem)));
     if !texts.is_empty() {
         console.screen.say(&texts.join("\n\n"))?;
     }
-    Ok(Code::Live)
+    for warning in answer.warnings.iter().filter(|_| !answer.environments.is_empty()) {
+        console.screen.warn(&escape(warning));
+    }
+    Ok(code)
+}
+
+/// What somebody should look at now. Stopped applications, deployments and planned reboots are none of that.
+fn problems(status: &StatusResponse) -> Vec<String> {
+    let mut problems = status.problems.clone();
+    for e in &status.environments {
+        let name = format!("{} ({})", e.project, e.environment);
+        let short = e.processes.iter().filter(|process| process.serving < process.wanted && e.live.is_none());
+        match &e.outage {
+            Some(why) => problems.push(format!("{name} is down: {why}")),
+            None => problems.extend(
+                short.map(|p| format!("{name}: {} of {} instances of {} serve", p.serving, p.wanted, p.name)),
+            ),
+        }
+    }
+    for n in &status.nodes {
+        if n.status == "lost" && !n.rebooting {
+            problems.push(format!("node {} is lost", n.name));
+        } else if !n.trouble.is_empty() {
+            problems.push(format!("node {}: {}", n.name, n.trouble));
+        }
+    }
+    problems
 }
 
 /// A machine that is not simply up, such as a lost or drained one.
 fn node(n: &Node) -> String {
     let noun = if n.instances == 1 { "instance" } else { "instances" };
-    format!("node {} is {} ({} {noun})", escape(&n.name), machine::status(n), n.instances)
+    let trouble = if n.trouble.is_empty() { String::new() } else { format!(": {}", escape(&n.trouble)) };
+    format!("node {} is {} ({} {noun}){trouble}", escape(&n.name), machine::status(n), n.instances)
 }
 
 /// One environment.
@@ -62,8 +102,11 @@ fn text(e: &EnvironmentStatus) -> String {
     if !e.hosts.is_empty() {
         lines.push(format!("  hosts: {}", escape(&e.hosts.join(", "))));
     }
+    if let Some(why) = &e.outage {
+        lines.push(format!("  down: {}", escape(why)));
+    }
     match e.standing.as_str() {
-        "stopped" => {
+        "stopped" if e.outage.is_none() => {
             let (project, environment) = (escape(&e.project), escape(&e.environment));
             lines.push(format!(
                 "  stopped: requests are answered with 503; start it with  temps start -p {project} -e {environment}"
@@ -99,6 +142,7 @@ fn text(e: &EnvironmentStatus) -> String {
         let (name, serving, wanted) = (escape(&process.name), process.serving, process.wanted);
         lines.push(format!("  {name}: {serving} of {wanted} serving{by_hand}"));
     }
+    lines.extend(e.risks.iter().map(|risk| format!("  {}", escape(risk))));
     let (reached, others): (Vec<_>, Vec<_>) = e.names.iter().partition(|name| name.problem.is_empty());
     if !reached.is_empty() {
         let all: Vec<_> =
@@ -150,6 +194,8 @@ mod tests {
             standing: "open".to_owned(),
             last: None,
             back_to: None,
+            outage: None,
+            risks: Vec::new(),
             pause: Some("the next one starts in 9s".to_owned()),
             names: vec![
                 HostName {

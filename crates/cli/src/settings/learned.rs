@@ -13,7 +13,9 @@ use serde::{Deserialize, Serialize};
 use super::user_file::write_private;
 
 /// The nodes are asked for again after this time, as they change rarely.
-const FRESH: Duration = Duration::from_secs(60 * 60);
+const FRESH: Duration = Duration::from_secs(60);
+/// A cluster with fewer nodes is probably being set up, so they are asked for after every command.
+const COMPLETE: usize = 3;
 
 /// Endpoints by context.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -39,7 +41,8 @@ impl Learned {
     pub(crate) fn is_fresh(&self, context: &str, path: &Path) -> bool {
         let written = std::fs::metadata(path).and_then(|metadata| metadata.modified());
         let age = written.ok().and_then(|written| written.elapsed().ok());
-        self.contexts.contains_key(context) && age.is_some_and(|age| age < FRESH)
+        self.contexts.get(context).is_some_and(|known| known.len() >= COMPLETE)
+            && age.is_some_and(|age| age < FRESH)
     }
 
     /// Stores the nodes of a context, or forgets it if there are none. Errors of the file are ignored.
@@ -71,7 +74,9 @@ mod tests {
         assert_eq!(read, learned);
         assert_eq!(read.after("prod", &text(&["b:1", "x:1"])), ["b:1", "x:1", "a:1"]);
         assert_eq!(read.after("lab", &text(&["x:1"])), ["x:1"]);
-        assert!(read.is_fresh("prod", &path) && !read.is_fresh("lab", &path));
+        assert!(!read.is_fresh("prod", &path), "a third node may be joining");
+        learned.keep("prod", text(&["a:1", "b:1", "c:1"]), &path);
+        assert!(learned.is_fresh("prod", &path) && !learned.is_fresh("lab", &path));
         std::fs::write(&path, "contexts = 3").unwrap();
         assert_eq!(Learned::load(&path), Learned::default());
     }

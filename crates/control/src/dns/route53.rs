@@ -8,9 +8,10 @@ use http::{HeaderMap, HeaderName, HeaderValue, Method};
 use jiff::Timestamp;
 use url::Url;
 
-use super::{ANSWER_MAX, Keeper, zones};
+use super::{Record, zones};
 use crate::address::NameServers;
 use crate::dns::Act;
+use crate::provider::{ANSWER_MAX, Provider};
 use crate::request::{self, Outgoing};
 
 /// Its only region, and the name of the service in signatures.
@@ -18,12 +19,12 @@ const REGION: &str = "us-east-1";
 const SERVICE: &str = "route53";
 const VERSION: &str = "2013-04-01";
 
-impl Keeper {
+impl Provider {
     pub(super) async fn route53(
         &self,
         base: &str,
         record: &str,
-        value: &str,
+        value: Record<'_>,
         act: Act,
     ) -> Result<(), String> {
         let api = format!("{}/{VERSION}", self.api("https://route53.amazonaws.com"));
@@ -37,25 +38,29 @@ impl Keeper {
             }
             let id = text(&found, "Id").and_then(|id| id.rsplit('/').next()).unwrap_or_default();
             // Other orders may have a value in the same record.
-            let listed = format!("{api}/hostedzone/{id}/rrset?maxitems=1&name={record}&type=TXT");
-            let known = values(&self.signed(Method::GET, &listed, "").await?, record);
-            let mut wanted: Vec<_> = known.iter().filter(|known| *known != value).cloned().collect();
+            let (kind, ttl) = (value.kind(), value.ttl(&self.name));
+            let listed = format!("{api}/hostedzone/{id}/rrset?maxitems=1&name={record}&type={kind}");
+            let listed = self.signed(Method::GET, &listed, "").await?;
+            let known = values(&listed, record, kind);
+            let mut wanted: Vec<_> = known.iter().filter(|known| !value.matches(known)).cloned().collect();
             if act == Act::Add {
-                wanted.push(value.to_owned());
+                wanted.push(value.content());
             }
-            let (word, all) = match wanted.is_empty() {
-                false => ("UPSERT", wanted),
+            let (word, all, ttl) = match wanted.is_empty() {
+                false => ("UPSERT", wanted, ttl),
                 true if known.is_empty() => return Ok(()),
                 // What is deleted has to be named as it is.
-                true => ("DELETE", known),
+                true => {
+                    ("DELETE", known, text(&listed, "TTL").and_then(|ttl| ttl.parse().ok()).unwrap_or(ttl))
+                }
             };
             let all: String = all
                 .iter()
-                .map(|value| format!("<ResourceRecord><Value>\"{value}\"</Value></ResourceRecord>"))
+                .map(|value| format!("<ResourceRecord><Value>{value}</Value></ResourceRecord>"))
                 .collect();
             let body = format!(
                 "<ChangeResourceRecordSetsRequest xmlns=\"https://route53.amazonaws.com/doc/{VERSION}/\"><ChangeBatch><Changes>\
-                 <Change><Action>{word}</Action><ResourceRecordSet><Name>{record}</Name><Type>TXT</Type><TTL>60</TTL>\
+                 <Change><Action>{word}</Action><ResourceRecordSet><Name>{record}</Name><Type>{kind}</Type><TTL>{ttl}</TTL>\
                  <ResourceRecords>{all}</ResourceRecords>\
                  </ResourceRecordSet></Change></Changes></ChangeBatch></ChangeResourceRecordSetsRequest>"
             );
@@ -105,12 +110,12 @@ fn text<'a>(xml: &'a str, element: &str) -> Option<&'a str> {
 }
 
 /// The values of a record, where the first one that is listed is this one.
-fn values(xml: &str, record: &str) -> Vec<String> {
-    if text(xml, "Name") != Some(&format!("{record}.")) || text(xml, "Type") != Some("TXT") {
+fn values(xml: &str, record: &str, kind: &str) -> Vec<String> {
+    if text(xml, "Name") != Some(&format!("{record}.")) || text(xml, "Type") != Some(kind) {
         return Vec::new();
     }
     let all = xml.split("<Value>").skip(1).filter_map(|rest| rest.split("</Value>").next());
-    all.map(|value| value.replace("&quot;", "\"").trim_matches('"').to_owned()).collect()
+    all.map(|value| value.replace("&quot;", "\"")).collect()
 }
 
 fn hex(bytes: &[u8]) -> String {

@@ -1,20 +1,20 @@
 //! Providers, as stand-ins that were written from the documentation of their APIs.
 
-use std::collections::BTreeMap;
 use std::sync::Mutex;
 
 use serde_json::json;
 
-use super::{Act, Keeper};
+use super::{Act, Record};
 use crate::mock::Mock;
-
-fn keeper(provider: &str, settings: &[(&str, &str)]) -> Keeper {
-    let settings: BTreeMap<_, _> = settings.iter().map(|(k, v)| ((*k).to_owned(), (*v).to_owned())).collect();
-    Keeper { provider: provider.to_owned(), settings }
-}
+use crate::provider::Provider;
 
 const NAME: &str = "*.shop.example.com";
+const HOST: &str = "lb.example.com";
 const RECORD: &str = "_acme-challenge.shop.example.com";
+
+fn address(ip: &str) -> Record<'static> {
+    Record::Address(ip.parse().unwrap())
+}
 
 #[tokio::test]
 async fn cloudflare() {
@@ -23,21 +23,27 @@ async fn cloudflare() {
             "GET /zones?name=example.com" => json!({ "success": true, "result": [{ "id": "z1" }] }),
             zones if zones.starts_with("GET /zones?name=") => json!({ "success": true, "result": [] }),
             list if list.starts_with("GET /zones/z1/dns_records") => {
-                json!({ "result": [{ "id": "r0", "content": "\"other\"" }, { "id": "r1", "content": "\"proof\"" }] })
+                json!({ "result": [{ "id": "r0", "content": "\"other\"" }, { "id": "r1", "content": "\"proof\"" },
+                    { "id": "r2", "content": "2001:0db8:0::1" }] })
             }
             _ => json!({ "success": true, "result": {} }),
         };
         (200, answer.to_string())
     })
     .await;
-    let keeper = keeper("cloudflare", &[("token", "t"), ("url", &mock.url)]);
-    keeper.change(NAME, "proof", Act::Add).await.unwrap();
+    let provider = Provider::of("cloudflare", &[("token", "t"), ("url", &mock.url)]);
+    provider.change(NAME, "proof", Act::Add).await.unwrap();
     let (asked, body) = mock.asked().pop().unwrap();
     assert_eq!(asked, "POST /zones/z1/dns_records");
     assert!(body.contains(RECORD) && body.contains("TXT") && body.contains("proof"), "{body}");
-    keeper.change(NAME, "proof", Act::Remove).await.unwrap();
+    provider.change(NAME, "proof", Act::Remove).await.unwrap();
     assert_eq!(mock.asked().pop().unwrap().0, "DELETE /zones/z1/dns_records/r1");
-    let why = keeper.change("shop.example.org", "proof", Act::Add).await.unwrap_err();
+    provider.change_record(HOST, HOST, address("2001:db8::1"), Act::Add).await.unwrap();
+    let record = json!({ "type": "AAAA", "name": HOST, "content": "2001:db8::1", "ttl": 60 });
+    assert_eq!(mock.asked().pop().unwrap().1, record.to_string());
+    provider.change_record(HOST, HOST, address("2001:db8::1"), Act::Remove).await.unwrap();
+    assert_eq!(mock.asked().pop().unwrap().0, "DELETE /zones/z1/dns_records/r2");
+    let why = provider.change("shop.example.org", "proof", Act::Add).await.unwrap_err();
     assert!(why.contains("the token sees no zone for shop.example.org"), "{why}");
 }
 
@@ -51,13 +57,19 @@ async fn hetzner() {
         _ => (201, json!({ "action": { "status": "running" } }).to_string()),
     })
     .await;
-    let keeper = keeper("hetzner", &[("token", "t"), ("url", &mock.url)]);
-    keeper.change(NAME, "proof", Act::Add).await.unwrap();
-    keeper.change(NAME, "proof", Act::Remove).await.unwrap();
+    let provider = Provider::of("hetzner", &[("token", "t"), ("url", &mock.url)]);
+    provider.change(NAME, "proof", Act::Add).await.unwrap();
+    provider.change(NAME, "proof", Act::Remove).await.unwrap();
     let changes: Vec<_> = mock.asked().into_iter().filter(|(asked, _)| asked.starts_with("POST")).collect();
     let of = |word: &str| format!("POST /zones/example.com/rrsets/_acme-challenge.shop/TXT/actions/{word}");
     assert_eq!((&changes[0].0, &changes[1].0), (&of("add_records"), &of("remove_records")));
     assert!(changes[0].1.contains("proof"), "{changes:?}");
+    provider.change_record("example.com", "example.com", address("192.0.2.1"), Act::Add).await.unwrap();
+    let body = json!({ "ttl": 60, "records": [{ "value": "192.0.2.1" }] }).to_string();
+    assert_eq!(
+        mock.asked().pop().unwrap(),
+        ("POST /zones/example.com/rrsets/@/A/actions/add_records".to_owned(), body)
+    );
 }
 
 /// A wildcard and the name above it are proven by two values of one record.
@@ -83,14 +95,17 @@ async fn route53_keeps_the_value_of_another_order() {
         }
     })
     .await;
-    let keeper = keeper("route53", &[("access_key", "a"), ("secret_key", "s"), ("url", &mock.url)]);
+    let provider = Provider::of("route53", &[("access_key", "a"), ("secret_key", "s"), ("url", &mock.url)]);
     let last = || mock.asked().pop().unwrap().1;
-    keeper.change(NAME, "proof", Act::Add).await.unwrap();
+    provider.change(NAME, "proof", Act::Add).await.unwrap();
     assert!(last().contains("UPSERT") && last().contains("other") && last().contains("proof"), "{}", last());
-    keeper.change(NAME, "other", Act::Remove).await.unwrap();
+    provider.change(NAME, "other", Act::Remove).await.unwrap();
     assert!(last().contains("UPSERT") && !last().contains("other"), "{}", last());
-    keeper.change(NAME, "proof", Act::Remove).await.unwrap();
+    provider.change(NAME, "proof", Act::Remove).await.unwrap();
     assert!(last().contains("DELETE") && last().contains("proof"), "{}", last());
+    provider.change_record(HOST, HOST, address("192.0.2.1"), Act::Add).await.unwrap();
+    let record = "<Type>A</Type><TTL>30</TTL><ResourceRecords><ResourceRecord><Value>192.0.2.1</Value></ResourceRecord></";
+    assert!(last().contains(record), "{}", last());
 }
 
 #[tokio::test]
@@ -104,9 +119,11 @@ async fn a_program_of_ones_own() {
     .unwrap();
     std::fs::set_permissions(&program, std::os::unix::fs::PermissionsExt::from_mode(0o755)).unwrap();
     let (run, file) = (program.display().to_string(), told.display().to_string());
-    let keeper = keeper("command", &[("run", &run), ("FILE", &file), ("TOKEN", "t")]);
-    keeper.change("example.com", "proof", Act::Add).await.unwrap();
+    let provider = Provider::of("command", &[("run", &run), ("FILE", &file), ("TOKEN", "t")]);
+    provider.change("example.com", "proof", Act::Add).await.unwrap();
     assert_eq!(std::fs::read_to_string(&told).unwrap(), "t add _acme-challenge.example.com proof\n");
-    let why = keeper.change("example.com", "proof", Act::Remove).await.unwrap_err();
+    let why = provider.change("example.com", "proof", Act::Remove).await.unwrap_err();
     assert!(why.ends_with("dns failed: no"), "{why}");
+    assert!(provider.change_record(HOST, HOST, address("192.0.2.1"), Act::Add).await.is_err());
+    assert!(std::fs::read_to_string(&told).unwrap().ends_with("t add-address lb.example.com 192.0.2.1\n"));
 }

@@ -1,7 +1,13 @@
 //! Changes of records by RFC 2136, signed by RFC 8945: what name servers such as BIND, Knot and PowerDNS take.
 
+use std::net::IpAddr;
+
 use aws_lc_rs::hmac;
 
+use super::Record;
+
+const A: u16 = 1;
+const AAAA: u16 = 28;
 const TXT: u16 = 16;
 const SOA: u16 = 6;
 const TSIG: u16 = 250;
@@ -11,8 +17,6 @@ const NONE: u16 = 254;
 const ANY: u16 = 255;
 /// An update, in the second byte pair of a message.
 const UPDATE: u16 = 5 << 11;
-/// How long resolvers may keep a record, in seconds.
-const TTL: u32 = 60;
 /// How much the clocks of both sides may differ, in seconds.
 const FUDGE: u16 = 300;
 
@@ -54,11 +58,11 @@ pub(crate) enum Act {
     Remove,
 }
 
-/// The message that changes one TXT record of a zone, at this moment in Unix seconds.
+/// The message that changes one record of a zone, at this moment in Unix seconds.
 pub(super) fn message(
     id: u16,
     zone: &str,
-    (name, value): (&str, &str),
+    (name, value): (&str, Record<'_>),
     act: Act,
     key: Option<&Key>,
     now: u64,
@@ -68,15 +72,20 @@ pub(super) fn message(
     domain(&mut message, zone);
     numbers(&mut message, &[SOA, IN]);
     domain(&mut message, name);
-    let (class, ttl) = if act == Act::Add { (IN, TTL) } else { (NONE, 0) };
-    numbers(&mut message, &[TXT, class]);
+    let (class, ttl) = if act == Act::Add { (IN, value.ttl("rfc2136")) } else { (NONE, 0) };
+    let (kind, data) = match value {
+        Record::Address(IpAddr::V4(ip)) => (A, ip.octets().to_vec()),
+        Record::Address(IpAddr::V6(ip)) => (AAAA, ip.octets().to_vec()),
+        Record::Text(text) => {
+            // What proves a name is 43 characters long; a text has 255 at most.
+            let length = u8::try_from(text.len()).unwrap_or(u8::MAX);
+            (TXT, [&[length], &text.as_bytes()[..length.into()]].concat())
+        }
+    };
+    numbers(&mut message, &[kind, class]);
     message.extend(ttl.to_be_bytes());
-    // What proves a name is 43 characters long; a text has 255 at most.
-    let text = &value.as_bytes()[..value.len().min(255)];
-    let length = u8::try_from(text.len()).unwrap_or(u8::MAX);
-    numbers(&mut message, &[u16::from(length) + 1]);
-    message.push(length);
-    message.extend(text);
+    numbers(&mut message, &[u16::try_from(data.len()).unwrap_or(u16::MAX)]);
+    message.extend(data);
     if let Some(key) = key {
         sign(&mut message, id, key, now);
     }
@@ -147,11 +156,11 @@ fn domain(message: &mut Vec<u8>, name: &str) {
 
 #[cfg(test)]
 mod tests {
-    use super::{Act, Algorithm, Key, Refusal, message, outcome};
+    use super::{Act, Algorithm, Key, Record, Refusal, message, outcome};
 
     #[test]
     fn an_update_has_its_record_and_its_signature() {
-        let record = ("_acme-challenge.example.com", "proof");
+        let record = ("_acme-challenge.example.com", Record::Text("proof"));
         let plain = message(7, "example.com", record, Act::Add, None, 0);
         assert_eq!(plain[..12], [0, 7, 0x28, 0, 0, 1, 0, 0, 0, 1, 0, 0]);
         assert!(plain.ends_with(b"\x00\x10\x00\x01\x00\x00\x00\x3c\x00\x06\x05proof"));

@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use crate::audit::{ENTRIES_KEPT, hash, who};
 use crate::command::{
-    Access, Backups, CaRotation, Command, Entry, Lifecycle, Made, Outcome, RegistryChange, Repositories,
-    SecretsChange, SettingsChange,
+    Access, Addresses, Backups, CaRotation, Command, Entry, Lifecycle, Made, Outcome, Reboot, RegistryChange,
+    Repositories, SecretsChange, SettingsChange,
 };
 use crate::domains;
 use crate::model::{
@@ -148,6 +148,15 @@ fn asked(state: &ClusterState, command: &Command) -> Option<Asked> {
             let name = named(state, *node);
             of_cluster("node remove", if *force { format!("{name}, forced") } else { name })
         }
+        Command::Reboot(Reboot::Shutdown { .. } | Reboot::End { .. })
+        | Command::Addresses(
+            Addresses::Offer { .. } | Addresses::Assign { .. } | Addresses::Applied { .. },
+        ) => {
+            return None;
+        }
+        Command::Reboot(Reboot::Begin { node, .. }) => of_cluster("node reboot", named(state, *node)),
+        Command::Addresses(Addresses::Add { address, .. }) => of_cluster("address add", address.clone()),
+        Command::Addresses(Addresses::Remove { address }) => of_cluster("address remove", address.clone()),
         Command::AddChannel(channel) => of_cluster("notification add", channel.name.clone()),
         Command::RemoveChannel { name } => of_cluster("notification remove", name.clone()),
         Command::TestChannel { name } => of_cluster("notification test", name.clone()),
@@ -246,6 +255,11 @@ fn lifecycle(asked: &Lifecycle) -> Asked {
         Lifecycle::Start { project, environment } => {
             of_project("environment start", project, place(project, environment))
         }
+        Lifecycle::StartEmpty { project, environment } => of_project(
+            "environment start",
+            project,
+            format!("{}, with empty volumes", place(project, environment)),
+        ),
         Lifecycle::Remove { project, environment: Some(environment) } => {
             of_project("environment remove", project, place(project, environment))
         }

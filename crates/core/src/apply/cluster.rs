@@ -2,10 +2,12 @@
 
 use std::sync::Arc;
 
-use super::planned::UNHEARD;
+use super::instances::UNHEARD;
 use super::{Answer, Change, done, invalid, not_found, unchanged, validate};
 use crate::command::{Made, NewNode, NewToken, Outcome, Rejection};
-use crate::model::{Instance, JoinToken, Millis, Node, NodeId, NodeStatus, Role, TokenId, Want, What};
+use crate::model::{
+    Instance, JoinToken, Millis, Node, NodeId, NodeStatus, Role, Stability, TokenId, Want, What,
+};
 use crate::version;
 
 impl Change<'_> {
@@ -61,8 +63,14 @@ impl Change<'_> {
             artifacts: Arc::default(),
             fingerprint: new.fingerprint.clone(),
             facts: crate::model::NodeFacts::default(),
+            unreachable: false,
+            degraded: None,
+            stability: Stability::default(),
+            rebooting: None,
         };
         self.state.nodes.insert(id, node);
+        self.unsettle(id);
+        self.review_nodes();
         self.emit(None, None, What::NodeJoined { node: id });
         Ok(Outcome::Done(Made::Node(id)))
     }
@@ -123,9 +131,14 @@ impl Change<'_> {
                 };
                 node.status = status;
                 changed = true;
+                // An unreachable node was counted when its edge fell silent.
+                if status == NodeStatus::Lost && !node.unreachable {
+                    self.note_failure(*id);
+                }
                 if status == NodeStatus::Lost {
                     gone.push(*id);
                 }
+                self.unsettle(*id);
                 let clock = self.state.clock;
                 let mut draining = Vec::new();
                 let is_there = |i: &Instance| i.node == *id;
@@ -149,6 +162,8 @@ impl Change<'_> {
             }
         }
         self.note_quorum(&gone);
+        self.review_nodes();
+        gone.into_iter().for_each(|node| self.check_outages_on(node));
         self.time_drains();
         if changed { Outcome::Done(Made::Nothing) } else { Outcome::NoChange(Made::Nothing) }
     }

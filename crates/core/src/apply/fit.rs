@@ -1,9 +1,11 @@
 //! Whether the cluster has a place for a release: told before anything begins.
 
+use std::collections::BTreeMap;
+
 use super::{Change, invalid};
 use crate::command::Rejection;
 use crate::model::{Environment, Node, RuntimeKind, Source, Spec};
-use crate::text;
+use crate::{capacity, outage, text};
 
 /// Space that stays free on a node beyond what a deployment needs, in bytes: for logs and for the cluster's own
 /// records.
@@ -68,7 +70,32 @@ impl Change<'_> {
                 home.name, home.name
             )));
         }
-        Ok(())
+        let lost =
+            known.filter(|_| !spec.volumes.is_empty()).and_then(|e| outage::volumes_lost(self.state, e));
+        if let Some(why) = lost {
+            return Err(Rejection::Conflict { why });
+        }
+        self.check_memory(known, runtime, (spec, &known.map(|e| e.scale.clone()).unwrap_or_default()))
+    }
+
+    /// The instances fit into the memory of the nodes that may run them. Nodes that are away for now count, too.
+    pub(super) fn check_memory(
+        &self,
+        known: Option<&Environment>,
+        runtime: RuntimeKind,
+        (spec, scale): (&Spec, &BTreeMap<String, u32>),
+    ) -> Result<(), Rejection> {
+        let able =
+            self.state.nodes.values().filter(|n| n.can_run(runtime) && n.has_labels(&spec.placement.require));
+        let mut nodes: Vec<_> = able.collect();
+        if !spec.volumes.is_empty() {
+            let free = |n: &&&Node| {
+                n.facts.memory.map(|m| m.total.saturating_sub(capacity::reserved(self.state, n.id)))
+            };
+            let home = known.and_then(|e| e.home).or_else(|| nodes.iter().max_by_key(free).map(|n| n.id));
+            nodes.retain(|n| Some(n.id) == home);
+        }
+        capacity::check(self.state, &nodes, known, (spec, scale)).map_err(invalid)
     }
 
     /// A deployment that would fill a disk is refused while everything still works.
@@ -104,7 +131,7 @@ impl Change<'_> {
     }
 }
 
-fn labels(labels: &std::collections::BTreeMap<String, String>) -> String {
+fn labels(labels: &BTreeMap<String, String>) -> String {
     if labels.is_empty() {
         return "no labels".to_owned();
     }

@@ -5,16 +5,17 @@ use std::sync::Arc;
 
 use super::{Answer, Change, done, invalid, not_found, unchanged};
 use crate::command::{Lifecycle, Rejection};
-use crate::domains;
 use crate::model::{
-    Cause, Certificate, Deployment, Environment, EnvironmentId, Instance, Phase, Standing, What,
+    Cause, Certificate, Deployment, Environment, EnvironmentId, Instance, NodeId, Phase, Standing, What,
 };
+use crate::{domains, outage};
 
 impl Change<'_> {
     pub(super) fn lifecycle(&mut self, asked: &Lifecycle) -> Answer {
         match asked {
             Lifecycle::Stop { project, environment } => self.stop_environment(project, environment),
             Lifecycle::Start { project, environment } => self.start_environment(project, environment),
+            Lifecycle::StartEmpty { project, environment } => self.start_empty(project, environment),
             Lifecycle::Remove { project, environment } => self.remove(project, environment.as_deref()),
             Lifecycle::Unscale { project, environment, processes } => {
                 self.unscale(project, environment, processes)
@@ -48,6 +49,12 @@ impl Change<'_> {
         if found.standing.is_open() {
             return unchanged();
         }
+        let needs_volumes = self.state.release(found.current).is_some_and(|r| !r.spec.volumes.is_empty());
+        if let Some(why) = outage::volumes_lost(self.state, found).filter(|_| needs_volumes) {
+            return Err(Rejection::Conflict {
+                why: format!("{project} ({environment}) was not started: {why}"),
+            });
+        }
         if found.current.is_none() {
             return Err(invalid(format!(
                 "{project} {environment} has no release that could run; deploy one"
@@ -57,6 +64,27 @@ impl Change<'_> {
         self.stand(id, Standing::Open);
         self.emit(None, Some(id), What::Started { by: self.by.to_owned() });
         done()
+    }
+
+    fn start_empty(&mut self, project: &str, environment: &str) -> Answer {
+        let found = self.existing(project, environment)?;
+        let (id, is_startable) = (found.id, found.current.is_some() && !found.standing.is_open());
+        let lost = self.state.environments.get_mut(&id).and_then(|found| found.volumes_lost.take());
+        if lost.is_some() && !is_startable { done() } else { self.start_environment(project, environment) }
+    }
+
+    /// The node with the volumes of an environment was removed. What uses them stays stopped until somebody decides.
+    pub(super) fn lose_volumes(&mut self, id: EnvironmentId, node: NodeId) {
+        let Some(found) = self.state.environments.get_mut(&id) else { return };
+        found.volumes_lost = Some(node);
+        let (current, standing) = (found.current, found.standing);
+        let needs_volumes = self.state.release(current).is_some_and(|r| !r.spec.volumes.is_empty());
+        if needs_volumes && matches!(standing, Standing::Open | Standing::Asleep) {
+            self.check_outage(id);
+            self.end_deployments(id);
+            self.stand(id, Standing::Stopped);
+            self.emit(None, Some(id), What::Stopped { by: self.by.to_owned() });
+        }
     }
 
     /// What runs is drained first; the planner says when nothing does any more.

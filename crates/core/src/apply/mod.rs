@@ -4,6 +4,7 @@
 //! log, which tells of it.
 
 mod access;
+mod addresses;
 mod anew;
 mod archives;
 mod audit;
@@ -11,15 +12,19 @@ mod authority;
 mod backups;
 mod cluster;
 mod control;
+mod degraded;
 mod domains;
 mod fit;
+mod instances;
 mod lifecycle;
 mod nodes;
 mod notify;
 mod operator;
+mod outages;
 mod planned;
 mod previews;
 mod prune;
+mod reboot;
 mod report;
 mod repositories;
 mod secrets;
@@ -65,6 +70,7 @@ pub fn apply(state: &mut ClusterState, index: Index, entry: &Entry) -> Receipt {
     let outcome = change.run(&entry.command).unwrap_or_else(Outcome::Rejected);
     if matches!(outcome, Outcome::Done(_)) {
         change.tell_drained();
+        change.track_outages();
     }
     if matches!(outcome, Outcome::Done(_)) && concerns_planner(&entry.command) {
         state.revision += 1;
@@ -100,6 +106,7 @@ fn concerns_planner(command: &Command) -> bool {
         | Command::Upgrade
         | Command::RotateCa(_)
         | Command::Backups(_)
+        | Command::Addresses(_)
         | Command::SetRegistry(_)
         | Command::Repositories(Repositories::Handled { .. } | Repositories::RenewPreviewPassword { .. })
         | Command::Certify(_) => false,
@@ -129,6 +136,7 @@ fn concerns_planner(command: &Command) -> bool {
         | Command::UncordonNode { .. }
         | Command::DrainNode { .. }
         | Command::RemoveNode { .. }
+        | Command::Reboot(_)
         | Command::Plan { .. }
         | Command::Liveness { .. } => true,
     }
@@ -197,6 +205,8 @@ impl Change<'_> {
             Command::UncordonNode { node } => self.uncordon(*node),
             Command::DrainNode { node } => self.drain_node(*node),
             Command::RemoveNode { node, force } => self.remove_node(*node, *force),
+            Command::Reboot(step) => self.reboot(*step),
+            Command::Addresses(change) => self.addresses(change),
             Command::Plan { seen, actions } => self.planned(*seen, actions),
             Command::Report { node, boot, seq, observations } => {
                 self.report(*node, *boot, *seq, observations)

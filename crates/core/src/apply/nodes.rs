@@ -3,12 +3,14 @@
 use super::{Answer, Change, done, not_found, unchanged};
 use crate::command::Rejection;
 use crate::model::{Instance, Node, NodeId, Want, What};
+use crate::version::MACHINES;
 use crate::{drain, removal};
 
 impl Change<'_> {
     pub(super) fn cordon(&mut self, id: NodeId) -> Answer {
         let node = self.known_node(id)?;
-        if node.cordoned {
+        let afterwards = node.rebooting.as_mut().map(|reboot| std::mem::replace(&mut reboot.cordoned, true));
+        if afterwards.unwrap_or(node.cordoned) {
             return unchanged();
         }
         node.cordoned = true;
@@ -22,12 +24,20 @@ impl Change<'_> {
             return unchanged();
         }
         (node.cordoned, node.draining, node.drained) = (false, false, false);
+        node.rebooting = None;
+        self.unsettle(id);
+        self.review_nodes();
         self.tell_all(&What::NodeUncordoned { node: id, by: self.by.to_owned() });
         done()
     }
 
     pub(super) fn drain_node(&mut self, id: NodeId) -> Answer {
-        if self.known_node(id)?.draining {
+        let node = self.known_node(id)?;
+        if let Some(reboot) = node.rebooting.as_mut().filter(|reboot| !reboot.draining) {
+            (reboot.cordoned, reboot.draining) = (true, true);
+            return done();
+        }
+        if node.draining {
             return unchanged();
         }
         let stuck = drain::stuck(self.state, id);
@@ -53,15 +63,24 @@ impl Change<'_> {
     /// Whether there was such a node.
     pub(super) fn forget_node(&mut self, id: NodeId) -> bool {
         let Some(node) = self.state.nodes.remove(&id) else { return false };
+        let homeless: Vec<_> =
+            self.state.environments.values().filter(|e| e.home == Some(id)).map(|e| e.id).collect();
+        for address in self.state.addresses.values_mut() {
+            address.offers.remove(&id);
+        }
         let was_there = |i: &Instance| i.node == id && i.want != Want::Gone;
         self.state.instances.change_where(was_there, |instance| instance.want = Want::Gone);
         self.state.environments.change_where(|e| e.home == Some(id), |environment| environment.home = None);
         self.state.removed.insert(id, node.name.clone());
         self.tell_all(&What::NodeRemoved { node: id, name: node.name.clone(), by: self.by.to_owned() });
+        if self.version >= MACHINES {
+            homeless.into_iter().for_each(|environment| self.lose_volumes(environment, id));
+        }
+        self.review_nodes();
         true
     }
 
-    fn known_node(&mut self, id: NodeId) -> Result<&mut Node, Rejection> {
+    pub(super) fn known_node(&mut self, id: NodeId) -> Result<&mut Node, Rejection> {
         self.state.nodes.get_mut(&id).ok_or_else(|| not_found(format!("node {id}")))
     }
 

@@ -57,6 +57,7 @@ impl Change<'_> {
             crashes: 0,
             backoff_until: 0,
             home: None,
+            volumes_lost: None,
             schema: None,
             maintenance: None,
             preview: None,
@@ -350,6 +351,8 @@ impl Change<'_> {
                 )));
             }
         }
+        let scale = found.scale.clone().into_iter().chain(wish.clone()).collect();
+        self.check_memory(Some(found), release.source.runtime(), (&release.spec, &scale))?;
         let (id, spec) = (found.id, release.spec.clone());
         let mut changed = false;
         for (process, n) in wish {

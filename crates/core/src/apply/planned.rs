@@ -1,21 +1,15 @@
 //! What the planner decided.
 
 use super::{Answer, Change, done};
-use crate::acknowledged::withdrawn_everywhere;
-use crate::assignment::{drain_timeout, process_of};
 use crate::command::{Action, Rejection};
 use crate::judging;
 use crate::model::{
-    Cause, Deployment, DeploymentId, EnvironmentId, Instance, InstanceGroup, InstanceId, Kind, Millis,
-    NodeId, Phase, Progress, RELEASE_PROCESS, Reason, ReleaseId, Seen, SmallMap, Source, Standing, Step,
-    Story, Told, Want, What,
+    Cause, Deployment, DeploymentId, EnvironmentId, Instance, InstanceId, Kind, Millis, NodeId, Phase,
+    Progress, RELEASE_PROCESS, Reason, ReleaseId, SmallMap, Source, Standing, Step, Story, What,
 };
 use crate::schema::{self, Migration};
 use crate::strategy;
 use crate::version::CONDENSED;
-
-/// An edge that has not withdrawn an instance after this, though its node answers, is not waited for.
-pub(super) const UNHEARD: Millis = 60_000;
 
 impl Change<'_> {
     pub(super) fn planned(&mut self, seen: u64, actions: &[Action]) -> Answer {
@@ -57,6 +51,14 @@ impl Change<'_> {
             Action::Sleep { environment } => self.fall_asleep(*environment),
             Action::Expire { environment } => self.expire(*environment),
             Action::ExpireArchive { environment, release } => self.expire_archive(*environment, *release),
+            Action::Rebalance { instance } => {
+                if let Some(instance) = self.state.instances.get_mut(instance) {
+                    instance.rebalanced = true;
+                }
+            }
+            Action::ReportDegraded { node } => self.report_degraded(*node),
+            Action::ReportOverdue { node } => self.report_overdue(*node),
+            Action::ReportRecovered { environment } => self.report_recovered(*environment),
             Action::Forget { environment } => self.forget_environment(*environment),
         }
     }
@@ -153,6 +155,7 @@ impl Change<'_> {
             found.contracts = fit == Ok(Migration::Last);
             found.not_built = fit.err().map(|why| Box::new(Cause::Schema { why }));
         }
+        self.note_gap(id);
         self.enter(id);
     }
 
@@ -296,94 +299,10 @@ impl Change<'_> {
     }
 
     /// The first node that runs something with volumes is where they are, and nothing with volumes runs elsewhere.
-    fn settle_in(&mut self, environment: EnvironmentId, release: ReleaseId, node: NodeId) -> bool {
+    pub(super) fn settle_in(&mut self, environment: EnvironmentId, release: ReleaseId, node: NodeId) -> bool {
         let has_volumes = self.state.releases.get(&release).is_some_and(|r| !r.spec.volumes.is_empty());
         let environment = self.state.environments.get_mut(&environment).filter(|_| has_volumes);
         environment.is_none_or(|environment| *environment.home.get_or_insert(node) == node)
-    }
-
-    fn start(
-        &mut self,
-        environment: EnvironmentId,
-        deployment: Option<DeploymentId>,
-        release: ReleaseId,
-        process: &str,
-        slot: u32,
-        node: NodeId,
-    ) -> Option<InstanceId> {
-        let known = self.state.releases.contains_key(&release) && self.state.nodes.contains_key(&node);
-        if !known || !self.settle_in(environment, release, node) {
-            return None;
-        }
-        self.state.last.instance += 1;
-        let id = InstanceId(self.state.last.instance);
-        let instance = Instance {
-            slot,
-            deployment,
-            created_at: self.state.clock,
-            ..Instance::new(id, environment, release, process, node)
-        };
-        self.state.instances.insert(id, instance);
-        self.emit_live(environment, What::Starting { instance: id, node });
-        Some(id)
-    }
-
-    /// A decision of this entry.
-    fn told(&self, why: &Option<Reason>) -> Option<Told> {
-        why.clone().map(|why| Told { index: self.index, wall: self.wall, why })
-    }
-
-    fn admit(&mut self, id: InstanceId) {
-        let index = self.index;
-        let Some(found) = self.state.instances.get_mut(&id) else { return };
-        if found.admitted.is_some() || found.want != Want::Run || found.seen != Seen::Ready {
-            return;
-        }
-        found.admitted = Some(index);
-        let (environment, node) = (found.environment, found.node);
-        self.emit_live(environment, What::Admitted { instance: id, node });
-    }
-
-    fn drain(&mut self, id: InstanceId, why: &Option<Reason>) {
-        let (index, told) = (self.index, self.told(why));
-        let Some(found) = self.state.instances.get_mut(&id).filter(|i| i.want == Want::Run) else { return };
-        found.want = Want::Drain;
-        found.withdrawn = Some(index);
-        found.story.withdrawn = told;
-        self.give_time(id, UNHEARD);
-    }
-
-    /// The drain of an instance ends so long after its drain timeout at the latest.
-    pub(super) fn give_time(&mut self, id: InstanceId, more: Millis) {
-        let clock = self.state.clock;
-        let Some(found) = self.state.instances.get_mut(&id) else { return };
-        let release = self.state.releases.get(&found.release);
-        let timeout = release.map_or(0, |r| {
-            process_of(r, &found.process).map_or(0, |process| drain_timeout(&r.spec, &process))
-        });
-        found.drain_deadline = Some(clock.saturating_add(timeout).saturating_add(more));
-    }
-
-    /// The drain timeout of an instance runs from the moment when every live edge has withdrawn it: what
-    /// came before from an edge that had not heard yet has the whole time to end, too.
-    pub(super) fn time_drains(&mut self) {
-        let draining = self.state.instances.of(InstanceGroup::Draining).filter(|i| !i.lost);
-        let waits = |i: &&Instance| !i.drain_timed && withdrawn_everywhere(self.state, i);
-        let begin: Vec<_> = draining.filter(waits).map(|i| i.id).collect();
-        for id in begin {
-            self.give_time(id, 0);
-            if let Some(found) = self.state.instances.get_mut(&id) {
-                found.drain_timed = true;
-            }
-        }
-    }
-
-    fn stop(&mut self, id: InstanceId, why: &Option<Reason>) {
-        let (index, told) = (self.index, self.told(why));
-        let Some(found) = self.state.instances.get_mut(&id).filter(|i| i.want < Want::Stop) else { return };
-        found.want = Want::Stop;
-        found.withdrawn.get_or_insert(index);
-        found.story.stopped = told;
     }
 
     fn watch(&mut self, id: DeploymentId) {
@@ -452,9 +371,11 @@ impl Change<'_> {
         if found.phase.is_terminal() || !phase.is_terminal() {
             return;
         }
-        if phase == Phase::Succeeded {
+        let stays = phase == Phase::Succeeded;
+        if stays {
             self.tell_finding(id);
         }
+        let phase = if stays && self.fails_visitors(id) { Phase::Failed } else { phase };
         let Some(found) = self.state.deployments.get_mut(&id) else { return };
         found.phase = phase;
         found.ended_at = Some(clock);
@@ -463,12 +384,10 @@ impl Change<'_> {
         if version >= CONDENSED {
             found.counted.condense();
         }
-        if phase == Phase::Succeeded && found.contracts {
+        if stays && found.contracts {
             self.note_schema(id);
         }
-        if phase == Phase::Succeeded
-            && let Some(environment) = self.state.environments.get_mut(&environment)
-        {
+        if stays && let Some(environment) = self.state.environments.get_mut(&environment) {
             environment.current = Some(to);
         }
         self.forgive(environment);

@@ -109,14 +109,8 @@ impl Change<'_> {
                     Some(Box::new(Cause::Build { node, why: why.clone(), log_tail: log_tail.clone() }));
                 true
             }
-            Observation::Facts(facts) => match self.state.nodes.get_mut(&node) {
-                Some(found) if found.facts != *facts => {
-                    found.facts.clone_from(facts);
-                    self.note_space(node, facts.free);
-                    true
-                }
-                Some(_) | None => false,
-            },
+            Observation::Facts(facts) => self.facts_reported(node, facts),
+            Observation::Hung { instance, hung } => self.hung(node, *instance, *hung),
             Observation::Used { environment, .. } => self.used(*environment),
             Observation::Traffic { environment, measured } => self.traffic(node, *environment, measured),
             Observation::Past { deployment, past } => {
@@ -126,6 +120,19 @@ impl Change<'_> {
                 true
             }
         }
+    }
+
+    fn hung(&mut self, node: NodeId, id: InstanceId, hung: bool) -> bool {
+        let found = self.state.instances.get_mut(&id);
+        let Some(found) = found.filter(|i| i.node == node && i.want == Want::Run && i.hung != hung) else {
+            return false;
+        };
+        found.hung = hung;
+        let environment = found.environment;
+        if hung {
+            self.instance_failed(environment);
+        }
+        true
     }
 
     fn built(&mut self, node: NodeId, id: DeploymentId, image: &Artifact) -> bool {
@@ -221,6 +228,7 @@ impl Change<'_> {
                     let last_check = sight.last_check.clone().unwrap_or_else(|| "no answer".to_owned());
                     self.emit_live(environment, What::Unhealthy { instance: id, node, last_check });
                     self.back_off(environment);
+                    self.instance_failed(environment);
                 }
             }
             Seen::Exited | Seen::Gone => {
@@ -275,6 +283,10 @@ impl Change<'_> {
             (instance.environment, instance.was_ready, instance.deployment);
         let how = exit.map_or_else(|| "unknown".to_owned(), Exit::how);
         self.emit_live(environment, What::Crashed { instance: id, node, how });
+        if exit.is_some_and(|exit| exit.oom) {
+            self.note_out_of_memory(environment, id, node);
+        }
+        self.instance_failed(environment);
         if exit.is_some_and(|exit| exit.excused) {
             return;
         }

@@ -24,6 +24,13 @@ pub enum Lifecycle {
         /// Name of the environment.
         environment: String,
     },
+    /// As `Start`, and accepts empty volumes in place of those that were lost with a node.
+    StartEmpty {
+        /// Name of the project.
+        project: String,
+        /// Name of the environment.
+        environment: String,
+    },
     /// Removes an environment, or a project with all of them, once nothing of it runs any more.
     Remove {
         /// Name of the project.

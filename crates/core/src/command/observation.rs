@@ -40,6 +40,13 @@ pub enum Observation {
         /// How it ended, where it did.
         exit: Option<Exit>,
     },
+    /// An instance has stopped responding, or responds again.
+    Hung {
+        /// The instance.
+        instance: InstanceId,
+        /// See [`crate::model::Instance::hung`].
+        hung: bool,
+    },
     /// This node's edge has withdrawn an instance of this node: with so much in flight.
     Draining {
         /// Which.

@@ -32,6 +32,7 @@ fn deploy(state: &mut ClusterState, n: u64, name: &str, spec: Spec) {
         maintenance: None,
         preview: None,
         archives: BTreeMap::new(),
+        volumes_lost: None,
     };
     state.environments.insert(environment.id, environment);
     let release = Release {

@@ -1,13 +1,13 @@
 //! The whole replicated state.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
 use super::archive::Archive;
-use super::artifact::{Artifact, RuntimeKind, Source};
+use super::artifact::{Artifact, Source};
 use super::audit::Audit;
 use super::authority::Authorities;
 use super::backup::BackupPlace;
@@ -16,9 +16,11 @@ use super::event::Event;
 use super::id::{EnvironmentId, Index, Millis, NodeId, ProjectId, ReleaseId, TokenId};
 use super::instance::Instance;
 use super::maintenance::Maintenance;
+use super::node::Node;
 use super::notify::Notifications;
 use super::people::{Grant, People};
 use super::preview::Preview;
+use super::public_address::PublicAddress;
 use super::records::{GROUPS, Record, Records};
 use super::recovery::{Era, RecoveryKey};
 use super::repository::Repository;
@@ -29,75 +31,6 @@ use super::spec::{Spec, Variables};
 use super::tls::Tls;
 use crate::command::Receipt;
 use crate::retention::Noted;
-
-/// Whether a node counts.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum NodeStatus {
-    /// The leader hears it.
-    Up,
-    /// The leader has not heard it for longer than its lease.
-    Lost,
-}
-
-/// A machine of the cluster.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Node {
-    /// Its number.
-    pub id: NodeId,
-    /// Its name, unique.
-    pub name: String,
-    /// `host:port` of its gRPC endpoint, for nodes and for the CLI.
-    pub control: String,
-    /// `host:port` of its edge for other edges.
-    pub edge_peer: String,
-    /// `host:port` of its edge for the public, for display.
-    pub edge_http: String,
-    /// Version of the binary it reported when it joined or last started.
-    pub version: String,
-    /// Whether it counts.
-    pub status: NodeStatus,
-    /// No new instances are placed on it.
-    pub cordoned: bool,
-    /// What runs there is moved elsewhere; then it is cordoned, too.
-    #[serde(default)]
-    pub draining: bool,
-    /// It was drained, and nothing was left on it.
-    #[serde(default)]
-    pub drained: bool,
-    /// The newest log index whose table its edge serves, as far as anybody had to know.
-    pub applied: Index,
-    /// The start of its server that sent the newest report, and that report's number: older ones are dropped.
-    pub boot: u64,
-    /// See `boot`.
-    pub seq: u64,
-    /// Digests of the artifacts it stores.
-    pub artifacts: Arc<BTreeSet<String>>,
-    /// What it last told of itself.
-    #[serde(default)]
-    pub facts: NodeFacts,
-    /// SHA-256 of its public key, in hex.
-    pub fingerprint: String,
-}
-
-/// The processors that most machines have, as container engines name them.
-pub const USUAL_PROCESSORS: &str = "amd64";
-
-/// What a node tells of itself; reported when it changes.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct NodeFacts {
-    /// What runs instances there; unknown until it has reported.
-    pub runtime: Option<RuntimeKind>,
-    /// Labels of its configuration, for placement.
-    pub labels: BTreeMap<String, String>,
-    /// Space on the fullest disk that deployments need, in bytes, coarsely; unknown where `None`.
-    pub free: Option<u64>,
-    /// Why it cannot start anything now, for a person, such as an engine that does not answer.
-    pub trouble: Option<String>,
-    /// Which processors it has, as container engines name them, such as `arm64`; `None`: [`USUAL_PROCESSORS`].
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub processors: Option<String>,
-}
 
 /// A project.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -173,6 +106,9 @@ pub struct Environment {
     /// The node with its volumes, once it has any: all its instances run there.
     #[serde(default)]
     pub home: Option<NodeId>,
+    /// The node that was removed with its volumes. Nothing with volumes starts until somebody accepts empty ones.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub volumes_lost: Option<NodeId>,
     /// The version of its database's schema, once a release has told.
     #[serde(default)]
     pub schema: Option<u64>,
@@ -333,6 +269,9 @@ pub struct ClusterState {
     /// Repositories that projects follow.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub repositories: BTreeMap<ProjectId, Repository>,
+    /// The addresses that follow the nodes that serve, by IP address or DNS name.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub addresses: BTreeMap<String, PublicAddress>,
     /// How often the cluster began anew.
     #[serde(default, skip_serializing_if = "Era::is_first")]
     pub era: Era,
@@ -380,15 +319,6 @@ impl ClusterState {
         self.deployments.settle();
         self.instances.settle();
         self.events.settle();
-    }
-}
-
-impl Record for Node {
-    type Id = NodeId;
-    type Group = ();
-
-    fn groups(&self) -> [Option<()>; GROUPS] {
-        [None; GROUPS]
     }
 }
 

@@ -205,6 +205,13 @@ pub enum Cause {
         /// The last lines of its output.
         log_tail: Vec<String>,
     },
+    /// Edges found no instance for too many requests. The release is not at fault, and stays.
+    Unserved {
+        /// Requests that reached no instance.
+        failed: u64,
+        /// All requests during the deployment.
+        requests: u64,
+    },
     /// An operator asked.
     Cancelled {
         /// Who.
@@ -248,6 +255,9 @@ impl Cause {
             Cause::ReleaseCommand { node, why, .. } => {
                 format!("the release command on {} failed: {why}", name(*node))
             }
+            Cause::Unserved { failed, requests } => {
+                format!("{failed} of {requests} requests reached no instance")
+            }
             Cause::Cancelled { by } => format!("cancelled by {by}"),
         }
     }
@@ -262,7 +272,10 @@ impl Cause {
             | Cause::CrashLoop { log_tail, .. }
             | Cause::Build { log_tail, .. }
             | Cause::ReleaseCommand { log_tail, .. } => log_tail,
-            Cause::Traffic { .. } | Cause::Schema { .. } | Cause::Cancelled { .. } => &[],
+            Cause::Traffic { .. }
+            | Cause::Schema { .. }
+            | Cause::Unserved { .. }
+            | Cause::Cancelled { .. } => &[],
         }
     }
 }
@@ -323,6 +336,9 @@ pub struct Deployment {
     /// What tells whether its release does worse than the one before.
     #[serde(default)]
     pub evidence: Evidence,
+    /// Requests may find no instance through no fault of the cluster: the application was down, or stops first.
+    #[serde(default, skip_serializing_if = "super::is_default")]
+    pub has_gap: bool,
 }
 
 impl Deployment {
@@ -353,6 +369,7 @@ impl Deployment {
             cause: None,
             counted: Counted::default(),
             evidence: Evidence::default(),
+            has_gap: false,
         }
     }
 

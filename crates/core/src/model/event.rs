@@ -1,9 +1,11 @@
 //! What happened, in the words that users read. One event is one line of a timeline.
 
+mod machine;
 mod words;
 
 use serde::{Deserialize, Serialize};
 
+pub use self::machine::MachineEvent;
 use super::deployment::{Cause, Phase};
 use super::finding::Finding;
 use super::id::{DeploymentId, EnvironmentId, Index, InstanceId, Millis, NodeId, ReleaseId};
@@ -246,6 +248,35 @@ pub enum What {
         cause: Box<Cause>,
         /// Which.
         stays: ReleaseId,
+    },
+    /// Too many requests reached no instance, so the deployment fails. Its release stays.
+    Unserved {
+        /// Requests that reached no instance.
+        failed: u64,
+        /// All requests during the deployment.
+        requests: u64,
+    },
+    /// An application has no instance of a process that serves.
+    AppDown {
+        /// The process.
+        process: String,
+    },
+    /// An application that was down serves again.
+    AppRecovered {
+        /// How long it was down.
+        after: Millis,
+    },
+    /// The kernel killed an instance for lack of memory.
+    OutOfMemory {
+        /// The instance.
+        instance: InstanceId,
+        /// Its node.
+        node: NodeId,
+    },
+    /// Something else happened to a node, or to a public address.
+    Machine {
+        /// What happened.
+        change: MachineEvent,
     },
     /// The deployment ended.
     Ended {

@@ -3,6 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::id::{DeploymentId, EnvironmentId, Index, InstanceId, Millis, NodeId, ReleaseId};
+use super::is_default;
 use super::reason::Story;
 use super::records::{GROUPS, Record};
 
@@ -151,6 +152,12 @@ pub struct Instance {
     /// What was decided about it, and why.
     #[serde(default)]
     pub story: Story,
+    /// Requests wait for it, and its health check timed out.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub hung: bool,
+    /// It is being replaced by an instance on a node that has fewer of its process.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub rebalanced: bool,
 }
 
 impl Instance {
@@ -190,6 +197,8 @@ impl Instance {
             lost_at: None,
             created_at: 0,
             story: Story::default(),
+            hung: false,
+            rebalanced: false,
         }
     }
 

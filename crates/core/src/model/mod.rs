@@ -17,9 +17,11 @@ mod id;
 mod instance;
 mod maintenance;
 mod network;
+mod node;
 mod notify;
 mod people;
 mod preview;
+mod public_address;
 mod query;
 mod reason;
 mod records;
@@ -39,14 +41,13 @@ pub use audit::{Audit, AuditEntry, AuditKind, AuditOutcome};
 pub use authority::{Authorities, Authority};
 pub use backup::{BackupFailure, BackupPlace, BackupTarget, SavedBackup};
 pub use cluster::{
-    ClusterState, Environment, EnvironmentGroup, JoinToken, Node, NodeFacts, NodeStatus, Project, Release,
-    Role, Standing, Token, USUAL_PROCESSORS,
+    ClusterState, Environment, EnvironmentGroup, JoinToken, Project, Release, Role, Standing, Token,
 };
 pub use commit::{Commit, short_hash};
 pub use container::{BuildOptions, ContainerOptions, GivenFiles, HARMLESS_CAPABILITIES, USUAL_CAPABILITIES};
 pub use counted::Counted;
 pub use deployment::{Cause, Deployment, DeploymentGroup, Kind, Phase, Progress, Step};
-pub use event::{Event, EventGroup, EventId, What};
+pub use event::{Event, EventGroup, EventId, MachineEvent, What};
 pub use evidence::{Allowed, Evidence, MILLION, Pair, Score, Second, Share};
 pub use finding::{Finding, Verdict, percent};
 pub use id::{
@@ -56,12 +57,16 @@ pub use id::{
 pub use instance::{Endpoint, Exit, Instance, InstanceGroup, Seen, Want};
 pub use maintenance::Maintenance;
 pub use network::NetworkRules;
+pub use node::{
+    DISK_FULL, Degraded, Memory, Node, NodeFacts, NodeStatus, Rebooting, Stability, USUAL_PROCESSORS,
+};
 pub use notify::{
-    Channel, ChannelSecret, GIVE_UP, MailSecurity, Mishap, Notice, Notifications, Outcome, PENDING_MAX,
-    Receiver, Sent, Tested, Topic,
+    Channel, ChannelSecret, GIVE_UP, MailSecurity, Mishap, Notice, Notifications, Outage, Outcome,
+    PENDING_MAX, Receiver, Sent, Tested, Topic,
 };
 pub use people::{Code, Grant, People, Person, SESSION_COOKIE, SESSION_IDLE, SESSION_LONGEST, Session};
 pub use preview::{PREVIEWS, Preview, PreviewRules};
+pub use public_address::{AddressMethod, Provider, PublicAddress};
 pub use reason::{Reason, Story, Told};
 pub use records::{Record, Records};
 pub use recovery::{Era, RecoveryKey};
@@ -77,3 +82,8 @@ pub use spec::{
 };
 pub use tls::{Acme, AcmeDns, Certificate, CertificateFrom, Challenge, Order as CertificateOrder, Tls};
 pub use traffic::{CLASSES, Counts, Measured, Past, Times, Traffic, class_of};
+
+/// Fields that older log formats do not have are left out while they have their default value.
+fn is_default<T: Default + PartialEq>(value: &T) -> bool {
+    *value == T::default()
+}

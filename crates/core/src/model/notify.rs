@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::deployment::Phase;
 use super::event::EventId;
-use super::id::{CertificateId, ChannelId, DeploymentId, Millis, NodeId};
+use super::id::{CertificateId, ChannelId, DeploymentId, EnvironmentId, Millis, NodeId};
 use super::repository::Forge;
 use super::spec::Opaque;
 
@@ -25,6 +25,21 @@ pub struct Notifications {
     pub warned: BTreeMap<CertificateId, u32>,
     /// Machines of which was told that their disk is nearly full.
     pub short_of_space: BTreeSet<NodeId>,
+    /// Applications that were reported as down, and not yet as recovered.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub outages: BTreeMap<EnvironmentId, Outage>,
+    /// When an instance of each environment was last reported as out of memory, on the cluster clock.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub out_of_memory: BTreeMap<EnvironmentId, Millis>,
+}
+
+/// A time in which an application does not serve, on the cluster clock.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Outage {
+    /// When the cluster learned of it.
+    pub since: Millis,
+    /// Since when the application serves again, if it does.
+    pub until: Option<Millis>,
 }
 
 impl Notifications {
@@ -67,13 +82,29 @@ pub enum Topic {
     DiskLow,
     /// A backup on a schedule could not be saved.
     BackupFailed,
+    /// No instance of a process of an application serves.
+    AppDown,
+    /// An application that was down serves again.
+    AppRecovered,
+    /// An instance was killed for lack of memory.
+    OutOfMemory,
+    /// A machine has a blocked port, a full disk, or an engine that does not respond.
+    NodeTrouble,
+    /// That problem is over.
+    NodeRecovered,
+    /// A machine has no contact with a majority.
+    QuorumLost,
+    /// It has contact again.
+    QuorumRestored,
+    /// A provider did not change a public address.
+    AddressFailed,
     /// Somebody asked for a notice, to see whether it arrives.
     Test,
 }
 
 impl Topic {
     /// All that can be chosen.
-    pub const ALL: [Topic; 14] = [
+    pub const ALL: [Topic; 22] = [
         Topic::Started,
         Topic::Succeeded,
         Topic::RolledBack,
@@ -88,6 +119,14 @@ impl Topic {
         Topic::CertificateExpiring,
         Topic::DiskLow,
         Topic::BackupFailed,
+        Topic::AppDown,
+        Topic::AppRecovered,
+        Topic::OutOfMemory,
+        Topic::NodeTrouble,
+        Topic::NodeRecovered,
+        Topic::QuorumLost,
+        Topic::QuorumRestored,
+        Topic::AddressFailed,
     ];
 
     /// The word that users see and type.
@@ -108,6 +147,14 @@ impl Topic {
             Topic::CertificateExpiring => "certificate_expiring",
             Topic::DiskLow => "disk_low",
             Topic::BackupFailed => "backup_failed",
+            Topic::AppDown => "app_down",
+            Topic::AppRecovered => "app_recovered",
+            Topic::OutOfMemory => "out_of_memory",
+            Topic::NodeTrouble => "node_trouble",
+            Topic::NodeRecovered => "node_recovered",
+            Topic::QuorumLost => "quorum_lost",
+            Topic::QuorumRestored => "quorum_restored",
+            Topic::AddressFailed => "address_failed",
             Topic::Test => "test",
         }
     }

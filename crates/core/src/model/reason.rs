@@ -66,6 +66,20 @@ pub enum Reason {
         /// Which node.
         node: NodeId,
     },
+    /// In place of one on a node that cannot serve or start it, or because its own node cannot.
+    NodeDegraded {
+        /// The instance that leaves.
+        instance: InstanceId,
+        /// Its node.
+        node: NodeId,
+    },
+    /// In place of one on a node that has more than its share, or because its own node has.
+    Rebalanced {
+        /// The instance that leaves.
+        instance: InstanceId,
+        /// Its node.
+        node: NodeId,
+    },
     /// More are wanted than run.
     More,
     /// Fewer are wanted than run.

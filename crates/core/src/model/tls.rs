@@ -30,9 +30,7 @@ impl Tls {
     }
 
     /// [`Tls::certificate_for`] for many names: all certificates are looked at once, and not for each name.
-    pub(crate) fn certificates_by_name<'a>(
-        &'a self,
-    ) -> impl Fn(&str) -> Option<(CertificateId, &'a Certificate)> {
+    pub fn certificates_by_name<'a>(&'a self) -> impl Fn(&str) -> Option<(CertificateId, &'a Certificate)> {
         let mut longest = BTreeMap::<&str, (Millis, CertificateId)>::new();
         for (id, certificate) in self.certificates.iter() {
             let own = (certificate.not_after, *id);

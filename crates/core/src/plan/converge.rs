@@ -13,6 +13,7 @@ use crate::command::Action;
 use crate::model::{
     ClusterState, Deployment, DeploymentId, Environment, Instance, Millis, NodeId, ReleaseId, Seen, Want,
 };
+use crate::reach;
 use crate::strategy::{Limits, limits, stops_first};
 
 /// A node that is cut off stops what is exclusive after the lease, as the leader counts it as lost after the
@@ -155,8 +156,10 @@ impl<'a> Goal<'a> {
 
 /// Adds what can be done now; true once the goal is reached.
 pub(super) fn converge(state: &ClusterState, goal: &Goal<'_>, now: Millis, plan: &mut Plan) -> bool {
+    let may_overlap = !goal.stops_first && !goal.limits.alone;
+    let instances = state.instances_of(goal.environment.id, goal.process);
     let all: Vec<&Instance> =
-        state.instances_of(goal.environment.id, goal.process).filter(|i| i.occupies()).collect();
+        instances.filter(|i| i.occupies() && !(may_overlap && cannot_stop(state, i))).collect();
     let running: Vec<&Instance> = all.iter().copied().filter(|i| i.counts()).collect();
 
     for instance in &running {
@@ -176,6 +179,16 @@ pub(super) fn converge(state: &ClusterState, goal: &Goal<'_>, now: Millis, plan:
         && ours == serving_ours
         && others <= goal.keep as usize
         && leaving == 0
+}
+
+/// Whether an instance gets no requests and waits to be stopped by a node that may not do so for a long time. Where instances
+/// may overlap, nothing waits for it.
+pub(super) fn cannot_stop(state: &ClusterState, instance: &Instance) -> bool {
+    instance.want == Want::Stop
+        && state
+            .nodes
+            .get(&instance.node)
+            .is_some_and(|node| node.facts.trouble.is_some() || node.unreachable)
 }
 
 /// Takes instances that are too many out of the tables, as far as enough others serve.
@@ -226,7 +239,8 @@ fn withdraw(state: &ClusterState, goal: &Goal<'_>, running: &[&Instance], now: M
         let left = serving_now.len() - usize::from(serves);
         // An unhealthy instance is still better than none at all, where there must be one.
         let enough = if serves {
-            left >= least && (left > 0 || goal.limits.to_none || goal.wanted == 0)
+            let is_replaced = || left > 0 && reach::dependent_edge(state, instance, &serving_now).is_none();
+            left >= least && (goal.limits.to_none || goal.wanted == 0 || is_replaced())
         } else {
             left > 0 || least == 0
         };

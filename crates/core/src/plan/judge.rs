@@ -1,5 +1,6 @@
 //! Whether a deployment is to be taken back. Everything it looks at is replicated.
 
+use super::converge::cannot_stop;
 use super::place::candidates;
 use super::prepare::is_success;
 use crate::acknowledged::served_everywhere;
@@ -9,6 +10,8 @@ use crate::model::{
     Cause, ClusterState, Deployment, Exit, Instance, Millis, NodeId, NodeStatus, Phase, RELEASE_PROCESS,
     Release, Seen, Source, Verdict, Want,
 };
+use crate::strategy::limits;
+use crate::{outage, reach};
 
 /// The cause, if there is one.
 pub(super) fn judge(state: &ClusterState, live: &Deployment, now: Millis) -> Option<Cause> {
@@ -74,7 +77,8 @@ pub(super) fn judge(state: &ClusterState, live: &Deployment, now: Millis) -> Opt
                 format!("{} on {} ({check})", i.id, state.node_name(i.node))
             }
             None => {
-                missing_node(state, live, release).unwrap_or_else(|| "instances to be replaced".to_owned())
+                let missing = missing_node(state, live, release).or_else(|| missing_connection(state, live));
+                missing.unwrap_or_else(|| "instances to be replaced".to_owned())
             }
         };
         let log_tail = waiting.map(|i| i.log_tail.clone()).unwrap_or_default();
@@ -107,10 +111,27 @@ fn can_go_on(state: &ClusterState, live: &Deployment, release: &Release) -> bool
     let serves = |i: &Instance| i.serves() && i.admitted.is_some_and(|index| served_everywhere(state, index));
     let goes_on = |i: &Instance| match i.want {
         Want::Run => i.release != live.to || !i.counts() || serves(i),
-        Want::Drain | Want::Stop => !i.occupies(),
+        Want::Drain | Want::Stop => {
+            !i.occupies() || cannot_stop(state, i) && !limits(&release.spec, &i.process).to_none
+        }
         Want::Gone => true,
     };
-    state.instances_in(live.environment).all(goes_on) && missing_node(state, live, release).is_none()
+    state.instances_in(live.environment).all(goes_on)
+        && missing_node(state, live, release).is_none()
+        && missing_connection(state, live).is_none()
+}
+
+/// The connection between two edges without which an old instance cannot be withdrawn, for a person.
+fn missing_connection(state: &ClusterState, live: &Deployment) -> Option<String> {
+    let serving = || state.instances_in(live.environment).filter(|i| i.serves());
+    serving().filter(|old| old.release != live.to).find_map(|old| {
+        let new: Vec<_> = serving().filter(|i| i.release == live.to && i.process == old.process).collect();
+        let edge = reach::dependent_edge(state, old, &new.iter().map(|i| i.id).collect::<Vec<_>>())?;
+        Some(format!(
+            "a way to the new instances: {}",
+            reach::blocked_between(state, edge, new.first()?.node)?
+        ))
+    })
 }
 
 /// An instance that was healthy is not at fault while the release before is not healthy either: both lack the same
@@ -132,6 +153,9 @@ fn missing_node(state: &ClusterState, live: &Deployment, release: &Release) -> O
     let environment = state.environments.get(&live.environment)?;
     if candidates(state, environment, release).next().is_some() {
         return None;
+    }
+    if let Some(why) = outage::volumes_lost(state, environment).filter(|_| !release.spec.volumes.is_empty()) {
+        return Some(format!("a decision: {why}"));
     }
     let home = environment.home.filter(|_| !release.spec.volumes.is_empty());
     Some(match (home, state.up().find_map(|n| n.facts.trouble.as_ref().map(|why| (n, why)))) {

@@ -1,22 +1,37 @@
-//! Instances that leave their node, because it is emptied: another one takes the place of each, within the
-//! limits of its process, and those that stop first stop first.
+//! Instances that leave their node, because it is drained, degraded or crowded: another one takes the place of each, within
+//! the limits of its process, and those that stop first stop first.
 
 use super::converge::Goal;
 use super::{Plan, place};
 use crate::command::Action;
 use crate::model::{ClusterState, Instance, InstanceId, Reason, Seen};
+use crate::reach;
 use crate::strategy::Limits;
+use crate::version::{self, MACHINES};
 
-/// Whether an instance is to leave its node: that is emptied, and another could run it. What can go nowhere
-/// stays and serves on.
+/// Whether an instance is to leave its node.
 pub(super) fn leaves(state: &ClusterState, instance: &Instance) -> bool {
-    let draining = state.nodes.get(&instance.node).is_some_and(|n| n.draining);
-    let elsewhere = || {
-        let environment = state.environments.get(&instance.environment)?;
-        let release = state.releases.get(&instance.release)?;
-        place::candidates(state, environment, release).next()
+    reason(state, instance).is_some()
+}
+
+/// Why an instance is to leave its node, if another node could run it. What can go nowhere stays and serves on.
+pub(super) fn reason(state: &ClusterState, instance: &Instance) -> Option<Reason> {
+    let here = state.nodes.get(&instance.node)?;
+    let cannot_start =
+        here.facts.trouble.is_some() && instance.seen == Seen::Pending && version::current(state) >= MACHINES;
+    let (id, node) = (instance.id, instance.node);
+    let reason = if here.draining {
+        Reason::NodeDrained { instance: id, node }
+    } else if cannot_start || reach::is_stranded(state, instance) {
+        Reason::NodeDegraded { instance: id, node }
+    } else if instance.rebalanced {
+        Reason::Rebalanced { instance: id, node }
+    } else {
+        return None;
     };
-    draining && elsewhere().is_some()
+    let environment = state.environments.get(&instance.environment)?;
+    let mut candidates = place::candidates(state, environment, state.releases.get(&instance.release)?);
+    candidates.any(|other| here.draining || other.id != node && !other.unreachable).then_some(reason)
 }
 
 /// The limits within which instances move. Two of one release may run at once where two releases must not.
@@ -63,7 +78,7 @@ pub(super) fn leave(
     let Some(ours) = leaving.first().map(|i| goal.is_ours(i)) else { return };
     let of_side = |id: &InstanceId| state.instances.get(id).is_some_and(|i| goal.is_ours(i) == ours);
     for instance in leaving {
-        let why = Some(Reason::NodeDrained { instance: instance.id, node: instance.node });
+        let why = reason(state, instance);
         match (instance.admitted, instance.seen) {
             // It is being admitted: until another serves it is better than none.
             (None, Seen::Ready) => {}
@@ -71,7 +86,9 @@ pub(super) fn leave(
             (Some(_), _) => {
                 let side = serving_now.iter().filter(|id| of_side(id)).count();
                 let goes = if serving_now.contains(&instance.id) {
-                    side > least(limits, target) as usize && serving_now.len() > enough
+                    side > least(limits, target) as usize
+                        && serving_now.len() > enough
+                        && (limits.to_none || reach::dependent_edge(state, instance, serving_now).is_none())
                 } else {
                     // One that is about to serve everywhere is waited for.
                     instance.seen == Seen::Unready && (!serving_now.is_empty() || limits.to_none)

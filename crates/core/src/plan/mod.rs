@@ -1,5 +1,6 @@
 //! What to do next. Pure: the same state and time give the same plan on every leader.
 
+mod alerts;
 mod converge;
 mod judge;
 mod leave;
@@ -7,6 +8,7 @@ mod place;
 mod prepare;
 mod previews;
 mod reason;
+mod rebalance;
 pub(crate) mod rest;
 mod takeover;
 
@@ -31,6 +33,8 @@ pub struct Plan {
     /// Where the actions of the environment begin that is being planned.
     own: usize,
     loads: place::Loads,
+    /// How many instances this plan rebalances.
+    rebalanced: usize,
 }
 
 impl Plan {
@@ -62,6 +66,7 @@ pub fn plan(state: &ClusterState, now: Millis) -> Plan {
             Outlook::Ageing => age(state, environment, now, &mut plan),
         }
     }
+    alerts::look(state, now, &mut plan);
     if cfg!(debug_assertions) {
         for environment in state.environments.values() {
             let (mut whole, mut planned) = (Plan::default(), Plan::default());
@@ -95,7 +100,10 @@ fn look(state: &ClusterState, environment: &Environment, now: Millis, plan: &mut
         },
         None => match state.queued(environment.id) {
             Some(next) => plan.actions.push(Action::Begin { deployment: next.id }),
-            None => settle(state, environment, now, plan),
+            None => {
+                settle(state, environment, now, plan);
+                rebalance::look(state, environment, now, plan);
+            }
         },
     }
 }

@@ -46,7 +46,17 @@ fn build(
     live: &Deployment,
     release: &Release,
 ) -> Option<Action> {
-    let builds = |id: NodeId| state.nodes.get(&id).is_some_and(|n| n.status == NodeStatus::Up);
+    // A build on an engine that does not respond moves to another node, unless the image is only there.
+    let can_move = || {
+        matches!(release.source, Source::Build { .. })
+            && place::candidates(state, environment, release).next().is_some()
+    };
+    let builds = |id: NodeId| {
+        state
+            .nodes
+            .get(&id)
+            .is_some_and(|n| n.status == NodeStatus::Up && !(n.facts.trouble.is_some() && can_move()))
+    };
     if let Some(image) = &release.artifact {
         let has = |n: &&Node| n.artifacts.contains(&image.digest);
         // What a node that is being emptied has is about to go.

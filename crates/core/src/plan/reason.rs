@@ -1,7 +1,7 @@
 //! Why the planner does what it does, for whoever asks later.
 
 use super::converge::{Course, Goal, holds_slot};
-use super::leave::leaves;
+use super::leave::{self, leaves};
 use crate::model::{ClusterState, Exit, Instance, Reason, ReleaseId, Seen, Want};
 
 /// Why an instance of a release is started in a place: for the one that was there, or for the course of things.
@@ -33,15 +33,14 @@ fn in_place_of(state: &ClusterState, before: &Instance) -> Option<Reason> {
         return Some(Reason::NodeLost { instance, node });
     }
     if before.want == Want::Run && before.seen < Seen::Exited {
-        return if leaves(state, before) {
-            Some(Reason::NodeDrained { instance, node })
-        } else {
-            (before.seen == Seen::Unready).then_some(Reason::Unhealthy { instance })
-        };
+        let unhealthy = (before.seen == Seen::Unready).then_some(Reason::Unhealthy { instance });
+        return leave::reason(state, before).or(unhealthy);
     }
     let decided = before.story.withdrawn.as_ref().or(before.story.stopped.as_ref()).map(|told| &told.why);
     match decided {
-        Some(Reason::NodeDrained { .. }) => Some(Reason::NodeDrained { instance, node }),
+        Some(
+            why @ (Reason::NodeDrained { .. } | Reason::NodeDegraded { .. } | Reason::Rebalanced { .. }),
+        ) => Some(why.clone()),
         Some(Reason::Unhealthy { .. }) => Some(Reason::Unhealthy { instance }),
         Some(Reason::Exited) | None => match &before.exit {
             Some(Exit { excused: true, .. }) => Some(Reason::Ended { instance }),
@@ -98,7 +97,7 @@ pub(super) fn of_surplus(
 fn made_needless(state: &ClusterState, instance: &Instance, running: &[&Instance]) -> Option<Reason> {
     let runs = |id| running.iter().find(|i| i.id == id);
     match instance.story.started.as_ref().map(|told| &told.why) {
-        Some(Reason::NodeLost { instance, node }) => {
+        Some(Reason::NodeLost { instance, node } | Reason::NodeDegraded { instance, node }) => {
             runs(*instance).map(|_| Reason::Returned { node: *node })
         }
         Some(Reason::NodeDrained { instance, node }) => {

@@ -3,8 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use super::rebalance;
 use crate::acknowledged::served;
 use crate::model::{ClusterState, Environment, EnvironmentId, Index, Instance, NodeId, Standing};
+use crate::version;
 
 /// What concerns all environments.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -13,6 +15,10 @@ struct Nodes {
     served: Index,
     /// Nodes that instances leave.
     draining: BTreeSet<NodeId>,
+    /// Nodes that take instances, each with the entry that last changed which.
+    open: Vec<(NodeId, Index)>,
+    /// The log format.
+    version: u16,
 }
 
 /// What may follow for an environment.
@@ -34,8 +40,12 @@ impl Busy {
     /// Takes in what has changed since the last entry; all that there is, where nobody has looked before.
     pub(crate) fn renew(before: Option<Self>, state: &ClusterState) -> Self {
         let nodes = Nodes::of(state);
-        // What was at rest stays so while no instance has to leave, and no edge went back to an older table.
-        let holds = |b: &Self| b.nodes.draining == nodes.draining && b.nodes.served <= nodes.served;
+        // What was at rest stays so while no instance has to leave or has a better place, and no edge went back to an older table.
+        let holds = |b: &Self| {
+            (&b.nodes.draining, &b.nodes.open, b.nodes.version)
+                == (&nodes.draining, &nodes.open, nodes.version)
+                && b.nodes.served <= nodes.served
+        };
         let before = before.filter(holds);
         let looked_at = match &before {
             Some(before) => {
@@ -73,12 +83,19 @@ impl Busy {
 
 impl Nodes {
     fn of(state: &ClusterState) -> Self {
-        let draining = state.nodes.values().filter(|n| n.draining);
-        Self { served: served(state), draining: draining.map(|n| n.id).collect() }
+        let draining = state.nodes.values().filter(|n| n.draining || n.unreachable);
+        let open = state.up().filter(|n| !n.cordoned && n.facts.trouble.is_none());
+        Self {
+            served: served(state),
+            draining: draining.map(|n| n.id).collect(),
+            open: open.map(|n| (n.id, n.stability.index)).collect(),
+            version: version::current(state),
+        }
     }
 
     fn serve(&self, instance: &Instance) -> bool {
         instance.serves()
+            && !instance.rebalanced
             && instance.admitted.is_some_and(|index| index <= self.served)
             && !self.draining.contains(&instance.node)
     }
@@ -115,5 +132,5 @@ fn is_at_rest(state: &ClusterState, environment: &Environment, nodes: &Nodes) ->
             return false;
         }
     }
-    wanted == serving
+    wanted == serving && !rebalance::is_uneven(state, environment, release)
 }

@@ -8,10 +8,15 @@ use crate::plan::plan;
 use crate::routes::routes;
 use crate::table::Route;
 
+mod addresses;
 mod drains;
 mod lifecycle;
+mod machines;
+mod memory;
+mod outages;
 mod prepare;
 mod previews;
+mod reach;
 mod reasons;
 mod schema;
 mod strategies;
@@ -151,7 +156,14 @@ fn word(action: &Action) -> Option<String> {
         Action::Sleep { .. } => Some("sleep".to_owned()),
         Action::Expire { .. } => Some("expire".to_owned()),
         Action::ExpireArchive { .. } => Some("expire archive".to_owned()),
-        Action::Begin { .. } | Action::Advance { .. } | Action::Hold { .. } | Action::Watch { .. } => None,
+        Action::Rebalance { instance } => Some(format!("rebalance {instance}")),
+        Action::Begin { .. }
+        | Action::Advance { .. }
+        | Action::Hold { .. }
+        | Action::Watch { .. }
+        | Action::ReportDegraded { .. }
+        | Action::ReportOverdue { .. }
+        | Action::ReportRecovered { .. } => None,
     }
 }
 

@@ -4,12 +4,12 @@
 
 #![deny(clippy::wildcard_enum_match_arm, clippy::match_wildcard_for_single_variants)]
 
-use super::{ASSETS, FIRST, LIFECYCLE, NETWORK, PREVIEWS, RECOVERY, SECRETS};
+use super::{ASSETS, FIRST, LIFECYCLE, MACHINES, NETWORK, PREVIEWS, RECOVERY, SECRETS};
 use crate::command::{
-    Access, Action, Backups, CaRotation, Certify, Command, ENTRY_VERSION, Lifecycle, Notify, Observation,
-    Repositories,
+    Access, Action, Addresses, Backups, CaRotation, Certify, Command, ENTRY_VERSION, Lifecycle, Notify,
+    Observation, Reboot, Repositories,
 };
-use crate::model::{Measured, RollbackRules, Setting, Source, Spec, Topic};
+use crate::model::{Measured, NodeFacts, RollbackRules, Setting, Source, Spec, Topic};
 
 pub(super) fn command(command: &Command) -> u16 {
     match command {
@@ -21,7 +21,16 @@ pub(super) fn command(command: &Command) -> u16 {
             (acme.dns.is_some(), PREVIEWS),
             (acme.binding.is_some() || acme.profile.is_some(), LIFECYCLE),
         ]),
-        Command::AddChannel(channel) => newest([(channel.topics.contains(&Topic::BackupFailed), SECRETS)]),
+        Command::AddChannel(channel) => channel.topics.iter().copied().map(topic).max().unwrap_or(FIRST),
+        Command::Addresses(
+            Addresses::Add { .. }
+            | Addresses::Remove { .. }
+            | Addresses::Offer { .. }
+            | Addresses::Assign { .. }
+            | Addresses::Applied { .. },
+        )
+        | Command::Reboot(Reboot::Begin { .. } | Reboot::Shutdown { .. } | Reboot::End { .. })
+        | Command::Lifecycle(Lifecycle::StartEmpty { .. }) => MACHINES,
         Command::Scale { instances, .. } => newest([(instances.values().any(|n| *n == 0), LIFECYCLE)]),
         Command::AddDomain { name, .. } => newest([(name.starts_with("*."), LIFECYCLE)]),
         Command::PutCertificate(certificate) => newest([(certificate.environment.is_some(), LIFECYCLE)]),
@@ -151,6 +160,10 @@ fn of_spec(spec: &Spec) -> u16 {
 fn action(action: &Action) -> u16 {
     match action {
         Action::Sleep { .. } | Action::Expire { .. } => PREVIEWS,
+        Action::Rebalance { .. }
+        | Action::ReportDegraded { .. }
+        | Action::ReportOverdue { .. }
+        | Action::ReportRecovered { .. } => MACHINES,
         Action::ExpireArchive { .. } => ASSETS,
         Action::Forget { .. } => LIFECYCLE,
         Action::Begin { .. }
@@ -172,7 +185,8 @@ fn action(action: &Action) -> u16 {
 
 fn observation(observation: &Observation) -> u16 {
     match observation {
-        Observation::Facts(facts) => newest([(facts.processors.is_some(), NETWORK)]),
+        Observation::Facts(facts) => of_facts(facts),
+        Observation::Hung { .. } => MACHINES,
         Observation::Built { image, .. } => newest([(image.processors().is_some(), NETWORK)]),
         Observation::Used { .. } => PREVIEWS,
         Observation::Archived { .. } => ASSETS,
@@ -185,6 +199,43 @@ fn observation(observation: &Observation) -> u16 {
         | Observation::Applied { .. }
         | Observation::Artifact { .. }
         | Observation::NotBuilt { .. } => FIRST,
+    }
+}
+
+fn of_facts(facts: &NodeFacts) -> u16 {
+    let NodeFacts { processors, memory, unreachable, public, runtime: _, labels: _, free: _, trouble: _ } =
+        facts;
+    newest([
+        (processors.is_some(), NETWORK),
+        (memory.is_some() || !unreachable.is_empty() || !public.is_empty(), MACHINES),
+    ])
+}
+
+fn topic(topic: Topic) -> u16 {
+    match topic {
+        Topic::AppDown
+        | Topic::AppRecovered
+        | Topic::OutOfMemory
+        | Topic::NodeTrouble
+        | Topic::NodeRecovered
+        | Topic::QuorumLost
+        | Topic::QuorumRestored
+        | Topic::AddressFailed => MACHINES,
+        Topic::BackupFailed => SECRETS,
+        Topic::Started
+        | Topic::Succeeded
+        | Topic::RolledBack
+        | Topic::Failed
+        | Topic::Cancelled
+        | Topic::NodeLost
+        | Topic::NodeReturned
+        | Topic::NodeDrained
+        | Topic::NodeRemoved
+        | Topic::QuorumAtRisk
+        | Topic::CertificateFailed
+        | Topic::CertificateExpiring
+        | Topic::DiskLow
+        | Topic::Test => FIRST,
     }
 }
 

@@ -43,6 +43,8 @@ pub(crate) enum Why {
     Serving,
     /// It is about to end.
     Leaving,
+    /// Its node is draining, or cannot reach the nodes with the instances.
+    OutOfService,
 }
 
 impl Why {
@@ -52,7 +54,9 @@ impl Why {
             Why::Refused(Refusal::Coding) | Why::NoUpgrade => StatusCode::NOT_IMPLEMENTED,
             Why::Refused(Refusal::SlowBody) => StatusCode::REQUEST_TIMEOUT,
             Why::Refused(_) => StatusCode::BAD_REQUEST,
-            Why::NotReady | Why::NoInstance(_) | Why::Leaving => StatusCode::SERVICE_UNAVAILABLE,
+            Why::NotReady | Why::NoInstance(_) | Why::Leaving | Why::OutOfService => {
+                StatusCode::SERVICE_UNAVAILABLE
+            }
             Why::Unknown => StatusCode::NOT_FOUND,
             Why::Lost(_) | Why::BadUpgrade => StatusCode::BAD_GATEWAY,
             Why::Elsewhere(_) => StatusCode::PERMANENT_REDIRECT,
@@ -90,6 +94,7 @@ impl Why {
             Why::OtherHost => format!("this connection has no certificate for {host}"),
             Why::Proof(authorization) => authorization.clone(),
             Why::Serving => "this node serves".to_owned(),
+            Why::OutOfService => "this node is draining, or cannot reach other nodes".to_owned(),
             Why::Leaving => "this node is about to stop".to_owned(),
         }
     }
@@ -125,7 +130,7 @@ pub(crate) fn answer(why: &Why, host: &str, id: Option<&HeaderValue>, active: Ac
                 HeaderValue::from_static("Basic realm=\"restricted\", charset=\"UTF-8\""),
             );
         }
-        Why::Serving | Why::Leaving => {
+        Why::Serving | Why::Leaving | Why::OutOfService => {
             headers.insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
         }
         Why::Unknown

@@ -23,11 +23,12 @@ pub(crate) fn asked<B>(worker: &Worker, request: &Request<B>, asked: &Result<Ask
         Err(Refusal::NoHost) if request.version() == Version::HTTP_10 => {}
         Err(_) => return None,
     }
-    Some(if worker.leaving.get() {
-        Why::Leaving
-    } else if worker.node().is_none() {
-        Why::NotReady
-    } else {
-        Why::Serving
+    if worker.leaving.get() {
+        return Some(Why::Leaving);
+    }
+    Some(match worker.table(|table| table.out_of_service || table.is_isolated()) {
+        None => Why::NotReady,
+        Some(true) => Why::OutOfService,
+        Some(false) => Why::Serving,
     })
 }

@@ -13,6 +13,7 @@ pub(crate) mod cookies;
 pub(crate) mod deliver;
 pub(crate) mod headers;
 pub(crate) mod health;
+pub(crate) mod hedge;
 pub(crate) mod listeners;
 pub(crate) mod log_entry;
 pub(crate) mod maintenance;

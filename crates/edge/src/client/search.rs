@@ -123,6 +123,17 @@ impl Search {
         call: &mut Call,
     ) -> Option<Found> {
         let reply = forward.link.send(call, &forward).await;
+        self.replied(worker, &forward, reply, call)
+    }
+
+    /// Takes in what became of a request at another edge.
+    pub(crate) fn replied(
+        &mut self,
+        worker: &Worker,
+        forward: &Forward,
+        reply: Reply,
+        call: &mut Call,
+    ) -> Option<Found> {
         match reply {
             Reply::Sent(Sent::Answered(response, _))
                 if call.may_repeat() && response.headers().get(FAILED).is_some_and(|how| how == ONCE) =>

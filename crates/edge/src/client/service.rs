@@ -23,6 +23,7 @@ use crate::client::connections::{Active, Client};
 use crate::client::deliver::{Delivery, deliver};
 use crate::client::headers::{clean_request, is_grpc};
 use crate::client::health;
+use crate::client::hedge::Hedge;
 use crate::client::maintenance;
 use crate::client::request_id::Ticket;
 use crate::client::requested_host::Asked;
@@ -153,7 +154,8 @@ async fn respond(
             }
             Chosen::Remote(account, forward) => {
                 search.account = Some(account);
-                Box::pin(search.at_peer(worker, forward, &mut call)).await
+                let hedge = Hedge { worker, visitor, route: (asked.name(), parts.uri.path()) };
+                Box::pin(hedge.at_peer(&mut search, forward, &mut call)).await
             }
         };
         let Some(mut found) = found else {

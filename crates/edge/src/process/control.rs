@@ -29,6 +29,7 @@ use crate::process::store::{self, Numbered};
 use crate::process::worker::Shared;
 use crate::routing::compile::Compiler;
 use crate::routing::table::Swap;
+use crate::upstream::ping::Pings;
 
 /// How often a report is sent at least.
 const REPORT: Duration = Duration::from_millis(250);
@@ -98,6 +99,7 @@ pub(crate) struct Control {
     accepting: Option<JoinHandle<()>>,
     /// Those who hold host names of containers.
     names: Option<Hearing>,
+    pings: Pings,
     table: Option<Table>,
     ledger: Ledger,
     heard: Option<Heard>,
@@ -126,6 +128,7 @@ impl Control {
             mark,
             counting: begun(),
             limits,
+            pings: Pings::new(shared.tls.clone(), Arc::clone(&shared.news)),
             shared,
             compiler: makers.compiler,
             keyrings: makers.keyrings,
@@ -170,6 +173,7 @@ impl Control {
         if let Some((table, swap)) = first {
             // It came from the disk, or from an edge that saved it.
             self.saved.store(swap.seq, Ordering::Release);
+            self.pings.follow(&swap.table.peers);
             self.ledger.add(swap.seq, &table, 0, swap.table);
             if predecessor.is_some() {
                 self.saved.store(0, Ordering::Release);
@@ -288,6 +292,7 @@ impl Control {
             return;
         }
         let swap = self.compiler.compile(&table);
+        self.pings.follow(&swap.table.peers);
         self.ledger.add(swap.seq, &table, session, Arc::clone(&swap.table));
         for worker in &self.workers {
             let _ = worker.send(Order::Swap(swap.clone()));
@@ -324,6 +329,7 @@ impl Control {
         // Read first, so that a report has the counts of all requests that it shows as ended.
         let in_flight = self.compiler.in_flight(workers);
         let (traffic, waiting) = self.compiler.tally.add_up();
+        let (unreachable, suspect) = self.pings.report();
         let mine = EdgeReport {
             index,
             version,
@@ -335,6 +341,9 @@ impl Control {
             mark: self.mark,
             counting: self.counting,
             takes_patches: true,
+            unreachable,
+            suspect,
+            stalled: self.compiler.stalled(),
         };
         let before = self.before.as_ref().map(|before| &before.report);
         heard.reports.send_replace(add_up(mine, before));

@@ -76,6 +76,7 @@ pub(crate) fn add_up(mine: EdgeReport, before: Option<&EdgeReport>) -> EdgeRepor
             releases.iter().for_each(|(release, n)| *of.entry(*release).or_default() += n);
             sum.by_release.insert(*environment, of);
         }
+        sum.stalled.extend(&before.stalled);
         before.waiting.iter().for_each(|(id, n)| *sum.waiting.entry(*id).or_default() += n);
     }
     sum
@@ -86,7 +87,9 @@ pub(crate) fn news(report: &EdgeReport, told: &EdgeReport) -> EdgeReport {
     let (traffic, by_release) =
         (changes(&report.traffic, &told.traffic), changes(&report.by_release, &told.by_release));
     let (in_flight, waiting) = (report.in_flight.clone(), report.waiting.clone());
-    EdgeReport { traffic, by_release, in_flight, waiting, ..*report }
+    let (unreachable, suspect, stalled) =
+        (report.unreachable.clone(), report.suspect.clone(), report.stalled.clone());
+    EdgeReport { traffic, by_release, in_flight, waiting, unreachable, suspect, stalled, ..*report }
 }
 
 /// What is another than before; of what is gone, that nothing is there.

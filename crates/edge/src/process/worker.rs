@@ -212,6 +212,11 @@ impl Worker {
         self.table.borrow().as_ref()?.is_peer(holder)
     }
 
+    /// Something of the table that is served, if there is one.
+    pub(crate) fn table<T>(&self, read: impl FnOnce(&Compiled) -> T) -> Option<T> {
+        self.table.borrow().as_deref().map(read)
+    }
+
     /// Minutes since the edge started, modulo 2^16, as of the last sweep.
     pub(crate) fn minute(&self) -> u16 {
         self.minute.get()
@@ -260,6 +265,7 @@ impl Worker {
             if left == Left::Draining {
                 if let Some(pool) = pools.get(&uid) {
                     pool.clear();
+                    pool.release_if_hung();
                 }
             } else if let Some(pool) = pools.remove(&uid) {
                 pool.clear();

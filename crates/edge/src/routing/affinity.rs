@@ -10,6 +10,7 @@ use temps_core::model::{EnvironmentId, InstanceId, NodeId, ReleaseId};
 use crate::client::cookies;
 use crate::process::worker::Worker;
 use crate::routing::pick::{Ask, Pick, Tier, Tried, takes_new};
+use crate::routing::reach::Liveness;
 use crate::routing::sticky::{cookie, fingerprint, is_browser, mixed};
 use crate::routing::table::{Choice, Compiled, Instance, Local, Route};
 
@@ -141,7 +142,10 @@ fn is_usable(table: &Compiled, route: &Route, choice: &Choice, client: Client, t
             here(route, choice.release, client, tried).is_some()
         } else {
             !tried.asked(choice.node, Ask::Release(choice.release))
-                && table.peers.get(&choice.node).is_some_and(|peer| !peer.down.is_down())
+                && table
+                    .peers
+                    .get(&choice.node)
+                    .is_some_and(|peer| !peer.down.is_down() && !peer.reach.is_at_least(Liveness::Silent))
         }
 }
 

@@ -17,6 +17,8 @@ use crate::process::tally::Tally;
 use crate::routing::access::Access;
 use crate::routing::hosts::Hosts;
 use crate::routing::outlier::Standing;
+use crate::routing::reach::Reach;
+use crate::routing::stall::Progress;
 use crate::routing::table::{
     Awaiting, Choice, Compiled, Down, Instance, Left, Local, Peer, Route, Swap, Uptime,
 };
@@ -108,6 +110,7 @@ impl Compiler {
             hosts: Arc::clone(&self.hosts),
             environments: self.environments.clone(),
             names_all_peers: table.names_all_peers,
+            out_of_service: table.out_of_service,
             peers: self.peers.clone(),
             challenges: table.challenges.clone(),
             names: table.names.clone(),
@@ -135,6 +138,13 @@ impl Compiler {
         counts
     }
 
+    /// The instances for which requests wait, and that have not responded for a while.
+    pub(crate) fn stalled(&self) -> BTreeSet<InstanceId> {
+        let now = self.uptime.now();
+        let instances = self.instances.values().map(|known| &known.instance);
+        instances.filter(|instance| instance.progress.is_stalled(now)).map(|instance| instance.id).collect()
+    }
+
     /// The same by release, of all that are not forgotten.
     pub(crate) fn by_release(&self) -> BTreeMap<EnvironmentId, BTreeMap<ReleaseId, u64>> {
         let mut counts = BTreeMap::<_, BTreeMap<_, u64>>::new();
@@ -155,7 +165,13 @@ impl Compiler {
                 .cloned();
             let peer = kept.unwrap_or_else(|| {
                 let (address, key) = (peer.address.clone(), peer.key.clone());
-                Arc::new(Peer { node: *node, address, key, down: Down::new(self.uptime) })
+                Arc::new(Peer {
+                    node: *node,
+                    address,
+                    key,
+                    down: Down::new(self.uptime),
+                    reach: Reach::default(),
+                })
             });
             peers.insert(*node, peer);
         }
@@ -204,6 +220,8 @@ impl Compiler {
                 in_flight: Sharded::new(self.workers),
                 gauge,
                 withdrawn: AtomicBool::new(target.draining),
+                hung: AtomicBool::new(target.hung),
+                progress: Progress::new(self.workers),
                 closer: Closer::default(),
                 down: Down::new(self.uptime),
                 standing,
@@ -267,6 +285,7 @@ impl Compiler {
         });
         let local = spec.local.iter().filter_map(|target| {
             let known = self.instances.get(&identity(target))?;
+            known.instance.hung.store(target.hung, Ordering::Release);
             if let Some(closing) = target.closing {
                 known.instance.closer.begin(closing);
             }
@@ -309,7 +328,7 @@ struct Offered {
 
 /// What makes a target itself: neither its release nor whether it is draining, but its start and its address.
 fn identity(target: &Target) -> Target {
-    Target { release: ReleaseId::default(), draining: false, closing: None, ..target.clone() }
+    Target { release: ReleaseId::default(), draining: false, closing: None, hung: false, ..target.clone() }
 }
 
 /// The choices that get requests. Where releases have different access rules, those without a weight can, too.

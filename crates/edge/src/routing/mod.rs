@@ -6,6 +6,8 @@ pub(crate) mod compile;
 pub(crate) mod hosts;
 pub(crate) mod outlier;
 pub(crate) mod pick;
+pub(crate) mod reach;
+pub(crate) mod stall;
 pub(crate) mod sticky;
 pub(crate) mod table;
 pub(crate) mod wait;

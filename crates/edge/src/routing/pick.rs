@@ -4,11 +4,13 @@
 //! an additive sequence fall evenly on the line of weights at every scale.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use temps_core::model::{NodeId, ReleaseId};
 
 use crate::routing::access::Permit;
 use crate::routing::outlier::Use;
+use crate::routing::reach::Liveness;
 use crate::routing::sticky::Lean;
 use crate::routing::table::{Awaiting, Choice, Compiled, Down, Instance, Local, Peer, Route};
 
@@ -72,6 +74,14 @@ impl Tier {
     fn takes(self, down: &Down) -> bool {
         self == Tier::Down || !down.is_down()
     }
+
+    /// A request that is sent to a silent peer may be lost, so it rather waits.
+    fn takes_peer(self, peer: &Peer) -> bool {
+        match self {
+            Tier::Up => !peer.is_avoided(),
+            Tier::Down => !peer.reach.is_at_least(Liveness::Silent),
+        }
+    }
 }
 
 /// Whether somebody may know better than this table.
@@ -114,7 +124,7 @@ pub(crate) fn pick<'t>(
         if let Some(instance) = serving(route, None, tried, worker, tier) {
             return Pick::Local(instance);
         }
-        let mut peers: Vec<_> = table.peers.values().filter(|peer| tier.takes(&peer.down)).collect();
+        let mut peers: Vec<_> = table.peers.values().filter(|peer| tier.takes_peer(peer)).collect();
         peers.sort_by_key(|peer| peer.node);
         if let Some(peer) = peers.into_iter().find(|peer| !tried.asked(peer.node, Ask::Any)) {
             return Pick::Remote(peer, Ask::Any, None);
@@ -159,6 +169,7 @@ pub(crate) fn pick_for_peer<'t>(
             l.release == release
                 && tried.permit.allows(release)
                 && l.draining
+                && !l.instance.hung.load(Ordering::Acquire)
                 && tried.leaving.is_empty()
                 && !tried.instances.contains(&l.instance.uid)
         }),
@@ -191,7 +202,7 @@ fn by_weight<'t>(
                 route.local.iter().any(takes)
             } else {
                 !tried.asked(choice.node, Ask::Release(choice.release))
-                    && table.peers.get(&choice.node).is_some_and(|peer| tier.takes(&peer.down))
+                    && table.peers.get(&choice.node).is_some_and(|peer| tier.takes_peer(peer))
             }
     };
     let usable = |choice: &Choice| has(choice, |_, _| true);

@@ -22,6 +22,8 @@ use crate::process::counters::{Gauge, Meter, Sharded, Turns};
 use crate::routing::access::Access;
 use crate::routing::hosts::Hosts;
 use crate::routing::outlier::{Failure, Standing};
+use crate::routing::reach::{Liveness, Reach};
+use crate::routing::stall::Progress;
 use crate::upstream::websocket::Closer;
 
 /// How long a target that refused a connection is passed over while there are others.
@@ -101,6 +103,9 @@ pub(crate) struct Instance {
     pub(crate) gauge: Arc<Gauge>,
     /// No table offers it any more: its connections are not kept, and the end of its last request is news.
     pub(crate) withdrawn: AtomicBool,
+    /// See [`temps_core::table::Target::hung`].
+    pub(crate) hung: AtomicBool,
+    pub(crate) progress: Progress,
     pub(crate) closer: Closer,
     pub(crate) down: Down,
     pub(crate) standing: Standing,
@@ -161,6 +166,14 @@ pub(crate) struct Peer {
     /// The key by which the cluster knows its node; empty where that was not said.
     pub(crate) key: String,
     pub(crate) down: Down,
+    pub(crate) reach: Reach,
+}
+
+impl Peer {
+    /// Whether requests should go elsewhere, if they can.
+    pub(crate) fn is_avoided(&self) -> bool {
+        self.reach.is_at_least(Liveness::Suspect) || self.down.is_down()
+    }
 }
 
 /// The requests of one environment, and who may answer them.
@@ -205,6 +218,8 @@ pub(crate) struct Compiled {
     pub(crate) peers: HashMap<NodeId, Arc<Peer>>,
     /// Whether nobody else is a node.
     pub(crate) names_all_peers: bool,
+    /// See [`temps_core::table::Table::out_of_service`].
+    pub(crate) out_of_service: bool,
     pub(crate) challenges: Vec<Challenge>,
     /// Host names of containers, by the environment that knows them.
     pub(crate) names: ByEnvironment<Name>,
@@ -219,6 +234,14 @@ impl Compiled {
             return Some(true);
         }
         self.peers.get(&holder.node).map(|peer| peer.key == holder.key)
+    }
+
+    /// Whether no peer can be reached, and some application has instances only there.
+    pub(crate) fn is_isolated(&self) -> bool {
+        let is_remote =
+            |route: &Route| !route.choices.is_empty() && route.choices.iter().all(|c| c.node != self.node);
+        self.peers.values().all(|peer| peer.reach.is_at_least(Liveness::Unreachable))
+            && self.environments.iter().any(|(_, routes)| routes.iter().any(is_remote))
     }
 
     /// The route of a path of a host.

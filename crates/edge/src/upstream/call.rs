@@ -80,6 +80,22 @@ impl Call {
         self.repeatable && !self.repeated
     }
 
+    /// A second copy to send elsewhere while this one waits, if that does no harm. The copy is not repeated again.
+    pub(crate) fn duplicate(&self) -> Option<Self> {
+        (self.may_repeat() && self.upgrade.is_none()).then(|| Self {
+            method: self.method.clone(),
+            path: self.path.clone(),
+            headers: self.headers.clone(),
+            upload: None,
+            upgrade: None,
+            repeatable: true,
+            repeated: true,
+            retries: self.retries + 1,
+            is_logged: self.is_logged,
+            client: self.client,
+        })
+    }
+
     /// The client broke off its request, or never ended it: then nobody else is to blame.
     pub(crate) fn broken_by_client(&self) -> Option<Refusal> {
         let upload = self.upload.as_ref().filter(|upload| upload.failed())?;

@@ -27,6 +27,8 @@ pub(crate) struct Lease {
     /// How many instances served beside it when it was chosen, on all nodes.
     others: u64,
     since: Instant,
+    /// The head of its response has not come.
+    waits: Cell<bool>,
     /// What became of it is counted.
     told: Cell<bool>,
     /// Its part of a connection that carries others, too.
@@ -36,7 +38,15 @@ pub(crate) struct Lease {
 impl Lease {
     pub(crate) fn new(pool: Rc<Pool>, others: u64) -> Self {
         pool.instance.in_flight.add(pool.worker, 1);
-        Self { pool, others, since: Instant::now(), told: Cell::new(false), stream: Cell::new(None) }
+        pool.instance.progress.sent(pool.worker);
+        Self {
+            pool,
+            others,
+            waits: Cell::new(true),
+            since: Instant::now(),
+            told: Cell::new(false),
+            stream: Cell::new(None),
+        }
     }
 
     /// The answer comes on this stream.
@@ -52,6 +62,8 @@ impl Lease {
     /// An answer begins.
     pub(crate) fn answered(&self, status: StatusCode) {
         self.told.set(true);
+        self.pool.instance.progress.responded(self.pool.worker);
+        self.stop_waiting();
         self.gauge().answered(self.pool.worker, status, self.since.elapsed());
         self.pool.instance.answered(status);
     }
@@ -107,6 +119,12 @@ impl Lease {
         Fault::Reset
     }
 
+    fn stop_waiting(&self) {
+        if self.waits.replace(false) {
+            self.pool.instance.progress.settled(self.pool.worker);
+        }
+    }
+
     fn gauge(&self) -> &Gauge {
         &self.pool.instance.gauge
     }
@@ -124,6 +142,7 @@ impl fmt::Debug for Lease {
 
 impl Drop for Lease {
     fn drop(&mut self) {
+        self.stop_waiting();
         if !self.told.get() {
             self.gauge().aborted(self.pool.worker, self.since.elapsed());
         }
@@ -145,10 +164,20 @@ pub(crate) enum Sent {
     Lost(String),
 }
 
-/// Sends a request to an instance. A failure of a connection that had been used before is made good
+/// Sends a request to an instance. One that may be repeated stops waiting when the instance turns out to hang.
+pub(crate) async fn send(lease: &Lease, call: &mut Call, retries: &Sharded) -> Sent {
+    let (may_repeat, hangs) = (call.may_repeat(), lease.pool.hangs());
+    tokio::select! {
+        biased;
+        sent = exchange(lease, call, retries) => sent,
+        () = hangs, if may_repeat => Sent::Lost("it does not respond".to_owned()),
+    }
+}
+
+/// Sends a request and waits for the head of its response. A failure of a connection that had been used before is made good
 /// once, on a fresh connection, where repeating the request cannot do harm. Where there is none to be had, the instance
 /// may have ended by the request.
-pub(crate) async fn send(lease: &Lease, call: &mut Call, retries: &Sharded) -> Sent {
+async fn exchange(lease: &Lease, call: &mut Call, retries: &Sharded) -> Sent {
     let pool = &lease.pool;
     if pool.instance.protocol == Protocol::Http2 {
         return Box::pin(multiplex::send(lease, call, retries)).await;

@@ -11,6 +11,7 @@ pub(crate) mod multiplex;
 pub(crate) mod peer_client;
 pub(crate) mod peer_server;
 pub(crate) mod peer_tls;
+pub(crate) mod ping;
 pub(crate) mod pool;
 pub(crate) mod tunnel;
 pub(crate) mod upload;

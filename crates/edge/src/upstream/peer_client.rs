@@ -91,6 +91,7 @@ impl PeerLink {
 
     /// Asks the other edge. What it has certainly not processed comes back as unsent.
     pub(crate) async fn send(&self, call: &Call, forward: &Forward) -> Reply {
+        self.peer.reach.note_use();
         let sent = if call.upgrade.is_some() {
             Box::pin(self.send_tunnel(call, forward)).await
         } else {
@@ -148,7 +149,7 @@ impl PeerLink {
                 return Sent::Unsent(why);
             }
             // A connection that the other edge is closing: it has not processed this request.
-            self.sender.borrow_mut().take();
+            self.disconnect();
         }
     }
 
@@ -161,6 +162,17 @@ impl PeerLink {
         let mut question = Request::new(RequestBody::Empty);
         *question.uri_mut() = place;
         sender.send_request(question).await.is_ok()
+    }
+
+    /// Checks that the other edge responds.
+    pub(crate) async fn ping(&self) -> io::Result<()> {
+        let (sender, _) = self.sender().await?;
+        if self.has_arrived(sender).await { Ok(()) } else { Err(io::ErrorKind::ConnectionReset.into()) }
+    }
+
+    /// The next request opens a new connection.
+    pub(crate) fn disconnect(&self) {
+        self.sender.borrow_mut().take();
     }
 
     async fn send_tunnel(&self, call: &Call, forward: &Forward) -> Sent {

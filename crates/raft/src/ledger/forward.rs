@@ -27,6 +27,10 @@ impl RaftLedger {
         let key = key.ok_or_else(|| MessageError::Malformed("a forwarded proposal has a key".to_owned()))?;
         let command: Command =
             codec::decode(&command).map_err(|error| MessageError::Malformed(error.to_string()))?;
+        // Older programs forward these.
+        if command.is_bound_to_term() {
+            return Err(MessageError::Malformed("the term of this verdict is over".to_owned()));
+        }
         let until = Instant::now() + PATIENCE;
         match self.inner.write(&key, &by, command, until).await {
             Try::Done(receipt) => {

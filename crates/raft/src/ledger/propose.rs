@@ -124,8 +124,12 @@ impl Inner {
         }
         let key = key.unwrap_or_else(|| self.keys.make(self.node));
         let mut search = Search::new(Instant::now() + self.patience());
+        let term = self.leadership.borrow().term;
         loop {
             let leader = search.next(self).await?;
+            if command.is_bound_to_term() && (leader != self.node || self.leadership.borrow().term != term) {
+                return Err(LedgerError::NoQuorum { why: "the term of this verdict is over".to_owned() });
+            }
             let tried = if leader == self.node {
                 self.write(&key, &by, command.clone(), search.until).await
             } else {

@@ -1,7 +1,7 @@
 //! The edge of a node: how its server starts it, and how it starts.
 
 use std::ffi::OsString;
-use std::net::{SocketAddr, TcpListener};
+use std::net::{IpAddr, SocketAddr, TcpListener};
 use std::num::NonZeroU16;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
@@ -119,6 +119,16 @@ pub(super) fn start(config: &Config, sockets: Arc<Vec<(String, TcpListener)>>) -
     let mark = mark(&program, &args)?;
     args.extend(["--mark".into(), mark.to_string().into()]);
     Ok((Link::start(LinkOptions { data_dir: config.data_dir.clone(), program, args, sockets }), mark))
+}
+
+/// Says whether the edge accepts connections to an address that is added to this machine.
+pub(super) fn listens(config: &Config, sockets: &[(String, TcpListener)]) -> impl Fn(IpAddr) -> bool + use<> {
+    let mut bound: Vec<_> =
+        sockets.iter().filter_map(|(_, socket)| socket.local_addr().ok()).map(|at| at.ip()).collect();
+    if bound.is_empty() {
+        bound.push(config.edge_http.ip());
+    }
+    move |ip| bound.iter().any(|own| *own == ip || own.is_unspecified() && (own.is_ipv6() || ip.is_ipv4()))
 }
 
 /// Tells one program with its arguments from another.

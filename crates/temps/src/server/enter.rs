@@ -157,6 +157,9 @@ async fn join(config: &Config, dir: &Path, endpoint: &str, token: &str) -> Resul
             None => why,
         }
     })?;
+    for problem in &answer.problems {
+        warn!("{problem}");
+    }
     Ok(NodeIdentity::joined(answer.certificate, key_pem, answer.ca, answer.ca_key)?)
 }
 

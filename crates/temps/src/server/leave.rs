@@ -149,7 +149,8 @@ pub(super) async fn end(config: &Config, identity: &NodeIdentity, choice: &runti
     Removed { data_dir: config.data_dir.clone() }.into()
 }
 
-async fn end_edge(config: &Config) -> Result<()> {
+/// Ends the edge once it has finished its requests.
+pub(super) async fn end_edge(config: &Config) -> Result<()> {
     let Ok(text) = std::fs::read_to_string(config.data_dir.join("edge.pid")) else { return Ok(()) };
     let pid: i32 = text.trim().parse().context("edge.pid is damaged")?;
     let dir = config.data_dir.clone();

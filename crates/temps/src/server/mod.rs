@@ -12,7 +12,9 @@ mod inherited;
 mod leave;
 mod members;
 mod publish;
+mod reach;
 mod ready;
+mod reboot;
 mod runtime;
 mod tables;
 mod usage;
@@ -24,11 +26,15 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
 use clap::Args;
+use futures_util::FutureExt;
 use temps_agent::store::Store;
 use temps_agent::{Agent, AgentOptions};
 use temps_api::ApiContext;
-use temps_control::{BackupSaver, Certifier, Control, DailyBackups, Follower, Notifier};
+use temps_control::{
+    AddressMover, BackupSaver, Certifier, Control, DailyBackups, Follower, Notifier, QuorumAlarm,
+};
 use temps_core::model::{ClusterState, NodeId};
+use temps_core::table::EdgeReport;
 use temps_git::{Caches, GitClones};
 use temps_history::History;
 use temps_identity::resolver::NamedCertificates;
@@ -40,6 +46,7 @@ use temps_wire::backup::Backup;
 use temps_wire::peers::Peers;
 use tokio::net::TcpListener;
 use tokio::signal::unix::{SignalKind, signal};
+use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 use tonic::service::Routes;
@@ -146,11 +153,13 @@ async fn run(config: Config, entrance: Entrance, without: &[String], sockets: Ed
     // The signals are caught before anything is started that would have to be stopped.
     let mut terminate = signal(SignalKind::terminate())?;
     let mut interrupt = signal(SignalKind::interrupt())?;
+    let mut system_shutdown = signal(SignalKind::user_defined1())?;
 
     tokio::select! {
         () = temps_raft::wait_for_room(&config.data_dir) => {}
         _ = terminate.recv() => return Ok(()),
         _ = interrupt.recv() => return Ok(()),
+        _ = system_shutdown.recv() => return Ok(()),
     }
     let boot = files::claim(&config.data_dir)?;
     if leave::is_noted(&config.data_dir) {
@@ -172,7 +181,16 @@ async fn run(config: Config, entrance: Entrance, without: &[String], sockets: Ed
     ready::tell();
 
     let mut fatal = node.ledger.fatal();
+    let mut powers_off = false;
+    let reboots = async {
+        tokio::select! {
+            _ = system_shutdown.recv() => powers_off = true,
+            () = reboot::follow(&node.ledger, &node.config.data_dir) => {}
+        }
+        reboot::drain_for_shutdown(&node.ledger, &node.config.data_dir).await;
+    };
     let ended = tokio::select! {
+        () = reboots => Ok(()),
         () = leave::removed(node.ledger.clone(), node.peers.clone()) => return node.leave(parts, shutdown).await,
         _ = terminate.recv() => Ok(()),
         _ = interrupt.recv() => Ok(()),
@@ -186,6 +204,10 @@ async fn run(config: Config, entrance: Entrance, without: &[String], sockets: Ed
         node.ledger.step_down().await;
     }
     node.close(parts, shutdown).await;
+    if powers_off {
+        // It finishes its requests while the network is still up.
+        leave::end_edge(&node.config).await?;
+    }
     drop(boot);
     if let Err(why) = ended {
         bail!(why);
@@ -282,6 +304,7 @@ impl Node {
             edge: link.reports(),
             boot: self.boot,
             labels: self.config.labels.clone(),
+            public: self.config.edge_public.clone(),
             disks: running.disks,
             lease: self.config.lease,
         })?;
@@ -344,28 +367,18 @@ impl Node {
             named,
             data: self.config.data_dir.clone(),
         };
+        let reports = link.reports();
+        spawn(&mut parts, shutdown, |token| until(token, reach::log_problems(Arc::clone(&ledger))));
         let (id, token) = (self.id(), shutdown.clone());
         parts.spawn(publish::publish(id, Arc::clone(&ledger), link, keys, local, hands, token));
-        let token = shutdown.clone();
-        parts.spawn(async move {
-            agent.run(token).await;
-            Ok(())
-        });
-        let token = shutdown.clone();
-        parts.spawn(async move {
-            repositories.run(token).await;
-            Ok(())
-        });
+        spawn(&mut parts, shutdown, |token| agent.run(token));
+        spawn(&mut parts, shutdown, |token| repositories.run(token));
         parts.spawn(members::expel(self.ledger.clone(), shutdown.clone()));
         parts.spawn(members::admit(self.ledger.clone(), shutdown.clone()));
         if !anew::is_trial(&self.config.data_dir) {
             let follower = Follower::new(Arc::clone(&ledger), seal.clone(), clones);
-            let token = shutdown.clone();
-            parts.spawn(async move {
-                follower.run(token).await;
-                Ok(())
-            });
-            self.care(&mut parts, &ledger, seal, shutdown)?;
+            spawn(&mut parts, shutdown, |token| follower.run(token));
+            self.care(&mut parts, &ledger, (seal, reports), shutdown)?;
         }
         Ok(parts)
     }
@@ -375,45 +388,47 @@ impl Node {
         &self,
         parts: &mut JoinSet<Result<()>>,
         ledger: &Arc<dyn Ledger>,
-        seal: Seal,
+        (seal, edge): (Seal, watch::Receiver<EdgeReport>),
         shutdown: &CancellationToken,
     ) -> Result<()> {
         let certifier = Certifier::new(Arc::clone(ledger), seal.clone(), self.config.data_dir.clone());
-        let token = shutdown.clone();
-        parts.spawn(async move {
-            certifier.run(token).await;
-            Ok(())
-        });
+        spawn(parts, shutdown, |token| certifier.run(token));
         let cluster = self.identity.ca_fingerprint()?.to_string();
+        let alarm = QuorumAlarm::new(Arc::clone(ledger), seal.clone(), cluster.clone(), self.config.lease);
+        spawn(parts, shutdown, |token| alarm.run(token));
+        let mover = AddressMover::new(Arc::clone(ledger), seal.clone(), edge);
+        spawn(parts, shutdown, |token| mover.run(token));
+        let listens = edge::listens(&self.config, &self.sockets);
+        let addresses =
+            temps_agent::addresses::serve(Arc::clone(ledger), self.config.data_dir.clone(), listens);
+        spawn(parts, shutdown, |token| until(token, addresses));
         let notifier = Notifier::new(Arc::clone(ledger), seal, cluster);
-        let token = shutdown.clone();
-        parts.spawn(async move {
-            notifier.run(token).await;
-            Ok(())
-        });
+        spawn(parts, shutdown, |token| notifier.run(token));
         let ca = self.identity.ca();
         let pack: temps_control::Pack = Arc::new(move |state| pack(&ca, state));
         let directory = self.config.data_dir.join("backups");
         let daily = DailyBackups::new(Arc::clone(ledger), Arc::clone(&pack), directory);
-        let token = shutdown.clone();
-        parts.spawn(async move {
-            daily.run(token).await;
-            Ok(())
-        });
+        spawn(parts, shutdown, |token| daily.run(token));
         let saver = BackupSaver::new(Arc::clone(ledger), pack);
-        let token = shutdown.clone();
-        parts.spawn(async move {
-            saver.run(token).await;
-            Ok(())
-        });
+        spawn(parts, shutdown, |token| saver.run(token));
         let control = Control::new(Arc::clone(ledger), self.config.lease);
-        let token = shutdown.clone();
-        parts.spawn(async move {
-            control.run(token).await;
-            Ok(())
-        });
+        spawn(parts, shutdown, |token| control.run(token));
         Ok(())
     }
+}
+
+/// Starts a part that ends by `shutdown` alone.
+fn spawn<F: Future<Output = ()> + Send + 'static>(
+    parts: &mut JoinSet<Result<()>>,
+    shutdown: &CancellationToken,
+    run: impl FnOnce(CancellationToken) -> F,
+) {
+    parts.spawn(run(shutdown.clone()).map(Ok));
+}
+
+/// Runs what never completes until `shutdown`.
+async fn until(shutdown: CancellationToken, work: impl Future<Output = ()>) {
+    shutdown.run_until_cancelled(work).await;
 }
 
 /// The file of a backup.

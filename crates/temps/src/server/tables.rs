@@ -55,9 +55,12 @@ impl LocalTables {
 
 /// The instances of which one view says something that the other does not.
 fn news<'a>(one: &'a LocalView, other: &'a LocalView) -> impl Iterator<Item = &'a InstanceId> {
-    let LocalView { listed: _, down, unready, endpoints } = one;
+    let LocalView { listed: _, down, unready, hung, endpoints } = one;
     let moved = endpoints.iter().filter(|(id, at)| other.endpoints.get(id) != Some(at)).map(|(id, _)| id);
-    moved.chain(down.difference(&other.down)).chain(unready.difference(&other.unready))
+    moved
+        .chain(down.difference(&other.down))
+        .chain(unready.difference(&other.unready))
+        .chain(hung.difference(&other.hung))
 }
 
 /// Puts the hash of the project's preview password in the place of [`PREVIEW_LOGIN`].
@@ -75,10 +78,11 @@ fn guard(route: &mut Route, state: &ClusterState, seal: &Seal) {
 fn correct(route: &mut Route, node: NodeId, seen: &LocalView) {
     locate(&mut route.local, seen);
     share(route, node);
-    // An unhealthy instance is passed over where there is another, and only there.
+    // An unhealthy or hung instance is passed over where there is another, and only there.
     let mut without = route.clone();
-    for target in without.local.iter_mut().filter(|t| seen.unready.contains(&t.instance)) {
-        target.draining = true;
+    for target in &mut without.local {
+        target.hung = seen.hung.contains(&target.instance);
+        target.draining |= target.hung || seen.unready.contains(&target.instance);
     }
     share(&mut without, node);
     if !without.choices.is_empty() {

@@ -49,7 +49,7 @@ impl Failure {
         let log_of = match stage {
             Stage::Building => "the build",
             Stage::Releasing | Stage::Last => "the release command",
-            Stage::Replacing => "the instance at fault",
+            Stage::Replacing | Stage::Serving => "the instance at fault",
         };
         let log = d.log_tail[d.log_tail.len().saturating_sub(LOG_LINES)..].to_vec();
         Some(Self { text: subject.failure(stage), facts, log_of, log, stage, next: subject.next(stage) })
@@ -91,6 +91,7 @@ fn stage(detail: &DeploymentDetail) -> Stage {
             "release_started" => stage = Stage::Releasing,
             "built" | "release_done" | "starting" => stage = Stage::Replacing,
             "failed" => stage = Stage::Last,
+            "unserved" => stage = Stage::Serving,
             _ => {}
         }
     }
@@ -103,6 +104,9 @@ fn now(detail: &DeploymentDetail, d: &Deployment, stage: Stage) -> String {
         let serving = detail.instances.iter().filter(|i| i.release == release && i.state == "serving");
         serving.map(|i| i.id.as_str()).collect()
     };
+    if stage == Stage::Serving {
+        return format!("r{} has replaced the release before, which would be no easier to reach", d.release);
+    }
     if stage == Stage::Last {
         return format!(
             "r{} serves on {}; what its release command should have removed may still be there",
@@ -120,7 +124,7 @@ fn now(detail: &DeploymentDetail, d: &Deployment, stage: Stage) -> String {
         let on = if serving.is_empty() { String::new() } else { format!(" on {}", serving.join(", ")) };
         let untouched = match stage {
             Stage::Building => "nothing was changed",
-            Stage::Releasing | Stage::Replacing | Stage::Last => "no instance was replaced",
+            Stage::Releasing | Stage::Replacing | Stage::Last | Stage::Serving => "no instance was replaced",
         };
         return format!("r{from} serves{on} as before; {untouched}");
     }

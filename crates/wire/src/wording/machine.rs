@@ -11,6 +11,7 @@ pub const FORCED: &str = " Data that only it has is lost to the cluster.";
 #[must_use]
 pub fn marks(n: &Node) -> Vec<&'static str> {
     let placement = match (n.drained, n.draining, n.cordoned) {
+        _ if n.rebooting => Some("rebooting"),
         (true, _, _) => Some("drained"),
         (false, true, _) => Some("draining"),
         (false, false, true) => Some("cordoned"),
@@ -39,6 +40,12 @@ pub fn free(n: &Node) -> String {
     n.free_bytes.map(text::bytes).unwrap_or_default()
 }
 
+/// `8GB, 2GB reserved`; empty where it is not known.
+fn memory(n: &Node) -> String {
+    let of = |total| format!("{}, {} reserved", text::bytes(total), text::bytes(n.reserved_bytes));
+    n.memory_bytes.map(of).unwrap_or_default()
+}
+
 /// Its labels, in one order on every call.
 #[must_use]
 pub fn labels(n: &Node) -> String {
@@ -58,6 +65,7 @@ pub fn facts(n: &Node) -> Vec<(&'static str, String)> {
         ("Processors", n.processors.clone()),
         ("Instances", n.instances.to_string()),
         ("Free", free(n)),
+        ("Memory", memory(n)),
         ("Labels", labels(n)),
         ("Trouble", n.trouble.clone()),
         ("Endpoint", n.control.clone()),
@@ -73,6 +81,7 @@ pub fn left(left: &LeftOnNode) -> String {
     let of = format!("{}, {}", left.project, left.environment);
     match (left.instance.as_str(), left.state.as_str()) {
         ("", "building") => format!("build ({of})"),
+        ("", "moving") => "public address".to_owned(),
         ("", _) => format!("copy ({of})"),
         (instance, _) => format!("{instance} ({} of {of})", left.process),
     }

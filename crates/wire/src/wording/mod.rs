@@ -1,5 +1,6 @@
 //! Texts that the command line and the dashboard share.
 
+pub mod address;
 pub mod answers;
 pub mod commit;
 pub mod failure;

@@ -14,14 +14,14 @@ use super::super::outcome::{Outcome, UNCHANGED, back};
 use super::super::visitor::{Fields, Posted, Visitor};
 use super::super::{Page, show};
 use super::{nothing, pem, port};
-use crate::acme_dns;
 use crate::context::ApiContext;
 use crate::operations::Operations;
+use crate::providers;
 
 const AT: &str = "/domains";
 const ADDED: &str = "added";
 /// Who can keep the records of names.
-const PROVIDERS: [&str; 5] = acme_dns::PROVIDERS;
+const PROVIDERS: &[&str] = providers::DNS_PROVIDERS;
 /// The directory of Let's Encrypt.
 const LETS_ENCRYPT: &str = "https://acme-v02.api.letsencrypt.org/directory";
 

@@ -6,6 +6,7 @@ mod dry_run;
 mod image;
 mod plan;
 mod pushed;
+mod risks;
 mod runtimes;
 mod send;
 mod target;
@@ -186,6 +187,7 @@ async fn conclude(
     if code == Code::Live {
         let answers = if waiting.detach { "will answer" } else { "answers" };
         let client = console.client()?;
+        risks::warn(console, &client, job).await;
         address::tell(console, &client, job, answers).await;
     }
     Ok(code)

@@ -14,34 +14,8 @@ mod secrets;
 mod settings;
 
 use futures_util::stream::{self, BoxStream, StreamExt};
-use temps_wire::proto::{self, temps_server::Temps};
-use temps_wire::proto::{
-    Accepted, AddBackupPlaceRequest, AddDomainRequest, AddNotificationRequest, AddNotificationResponse,
-    AddPersonRequest, BackupPlaceChanged, BuildLogRequest, BundleChunk, CancelRequest, ClusterStatusRequest,
-    ClusterStatusResponse, CommandInput, CommandOutput, CordonNodeRequest, CreateJoinTokenRequest,
-    CreateJoinTokenResponse, CreateProjectRequest, CreateProjectResponse, CreateSetupCodeRequest,
-    CreateTokenRequest, CreateTokenResponse, DeployRequest, Deployment, DeploymentDetail, DeploymentMetrics,
-    DeploymentPreview, DomainChanged, DrainNodeRequest, Event, ExplainInstanceRequest, GetDeploymentRequest,
-    GetHistoryRequest, GetHistoryResponse, GetMetricsRequest, GetNodeRequest, GetNodeUsageRequest,
-    GetSettingsRequest, GetSettingsResponse, GetTrafficRequest, GetTrafficResponse, GetUsageRequest,
-    HasBundleRequest, HasBundleResponse, InstanceStory, LifecycleChanged, ListAuditRequest,
-    ListAuditResponse, ListDeploymentsRequest, ListDeploymentsResponse, ListDomainsRequest,
-    ListDomainsResponse, ListNodesRequest, ListNodesResponse, ListNotificationsRequest,
-    ListNotificationsResponse, ListPeopleRequest, ListPeopleResponse, ListProjectsRequest,
-    ListProjectsResponse, ListRegistriesRequest, ListRegistriesResponse, ListSecretsRequest,
-    ListSecretsResponse, ListTokensRequest, ListTokensResponse, ListVariablesRequest, ListVariablesResponse,
-    LogLine, LogsRequest, NodeChanged, NodeDetail, PauseRequest, PeopleChanged, PersonCode, PreviewChanged,
-    PromoteRequest, PurgeAssetsRequest, PutBundleResponse, RedeployRequest, RemoveBackupPlaceRequest,
-    RemoveDomainRequest, RemoveEnvironmentRequest, RemoveNodeRequest, RemoveNotificationRequest,
-    RemoveNotificationResponse, RemovePersonRequest, RemoveProjectRequest, RemoveRegistryRequest,
-    RepositoryChanged, ResetScaleRequest, ResolveImageRequest, ResolveImageResponse, ResumeRequest,
-    RevokeTokenRequest, RollbackRequest, ScaleRequest, ScaleResponse, SecretsChanged, SetAcmeRequest,
-    SetMaintenanceRequest, SetMaintenanceResponse, SetPersonRequest, SetSettingsRequest, SetSettingsResponse,
-    SetVariablesRequest, SetVariablesResponse, StartEnvironmentRequest, StatusRequest, StatusResponse,
-    StopEnvironmentRequest, TestNotificationRequest, TestNotificationResponse, UncordonNodeRequest,
-    UpgradeClusterRequest, UpgradeClusterResponse, UsageHistory, VerifyDomainRequest, VerifyDomainResponse,
-    WatchDeploymentRequest, WhoAmIRequest, WhoAmIResponse,
-};
+use temps_wire::proto::temps_server::Temps;
+use temps_wire::proto::*;
 use tonic::{Request, Response, Status, Streaming};
 
 use node::Node;
@@ -57,7 +31,7 @@ impl Temps for Node {
     type RunCommandStream = BoxStream<'static, Result<CommandOutput, Status>>;
     type BuildLogStream = BoxStream<'static, Result<LogLine, Status>>;
     type PushStream = BoxStream<'static, Result<CommandOutput, Status>>;
-    type SaveBackupStream = BoxStream<'static, Result<proto::BackupChunk, Status>>;
+    type SaveBackupStream = BoxStream<'static, Result<BackupChunk, Status>>;
 
     async fn add_backup_place(&self, r: Request<AddBackupPlaceRequest>) -> Answer<BackupPlaceChanged> {
         self.adds_backup_place(r)
@@ -67,14 +41,14 @@ impl Temps for Node {
         self.notes("remove_backup_place", &r)
     }
 
-    async fn run_backup(&self, r: Request<proto::RunBackupRequest>) -> Answer<proto::BackupPlaceChanged> {
+    async fn run_backup(&self, r: Request<RunBackupRequest>) -> Answer<BackupPlaceChanged> {
         self.notes("run_backup", &r)
     }
 
     async fn list_backup_places(
         &self,
-        r: Request<proto::ListBackupPlacesRequest>,
-    ) -> Answer<proto::ListBackupPlacesResponse> {
+        r: Request<ListBackupPlacesRequest>,
+    ) -> Answer<ListBackupPlacesResponse> {
         self.lists_backup_places(r)
     }
 
@@ -82,15 +56,15 @@ impl Temps for Node {
         self.notes("upgrade_cluster", &r)
     }
 
-    async fn show_ca(&self, r: Request<proto::ShowCaRequest>) -> Answer<proto::ShowCaResponse> {
+    async fn show_ca(&self, r: Request<ShowCaRequest>) -> Answer<ShowCaResponse> {
         self.shows_ca(&r)
     }
 
-    async fn rotate_ca(&self, r: Request<proto::RotateCaRequest>) -> Answer<proto::ShowCaResponse> {
+    async fn rotate_ca(&self, r: Request<RotateCaRequest>) -> Answer<ShowCaResponse> {
         self.rotates_ca(&r)
     }
 
-    async fn set_registry(&self, r: Request<proto::SetRegistryRequest>) -> Answer<proto::SecretsChanged> {
+    async fn set_registry(&self, r: Request<SetRegistryRequest>) -> Answer<SecretsChanged> {
         self.sets_registry(r)
     }
 
@@ -102,7 +76,7 @@ impl Temps for Node {
         self.lists_registries(r)
     }
 
-    async fn set_secrets(&self, r: Request<proto::SetSecretsRequest>) -> Answer<proto::SecretsChanged> {
+    async fn set_secrets(&self, r: Request<SetSecretsRequest>) -> Answer<SecretsChanged> {
         self.sets_secrets(r)
     }
 
@@ -114,14 +88,14 @@ impl Temps for Node {
         self.run_command(request).await
     }
 
-    async fn save_backup(&self, r: Request<proto::SaveBackupRequest>) -> Answer<Self::SaveBackupStream> {
+    async fn save_backup(&self, r: Request<SaveBackupRequest>) -> Answer<Self::SaveBackupStream> {
         self.saves_backup(&r)
     }
 
     async fn set_recovery_key(
         &self,
-        request: Request<proto::SetRecoveryKeyRequest>,
-    ) -> Answer<proto::SetRecoveryKeyResponse> {
+        request: Request<SetRecoveryKeyRequest>,
+    ) -> Answer<SetRecoveryKeyResponse> {
         self.sets_recovery_key(request)
     }
 
@@ -375,11 +349,11 @@ impl Temps for Node {
         Ok(Response::new(SetMaintenanceResponse { no_change: town.no_change }))
     }
 
-    async fn list_assets(&self, r: Request<proto::ListAssetsRequest>) -> Answer<proto::ListAssetsResponse> {
+    async fn list_assets(&self, r: Request<ListAssetsRequest>) -> Answer<ListAssetsResponse> {
         Ok(Response::new(self.enter(&r)?.assets.clone()))
     }
 
-    async fn purge_assets(&self, r: Request<PurgeAssetsRequest>) -> Answer<proto::PurgeAssetsResponse> {
+    async fn purge_assets(&self, r: Request<PurgeAssetsRequest>) -> Answer<PurgeAssetsResponse> {
         let mut town = self.change("purge_assets", &r)?;
         town.purges.push(r.into_inner());
         Ok(Response::new(town.purged.clone()))
@@ -407,47 +381,44 @@ impl Temps for Node {
 
     async fn connect_repository(
         &self,
-        r: Request<proto::ConnectRepositoryRequest>,
-    ) -> Answer<proto::ConnectRepositoryResponse> {
+        r: Request<ConnectRepositoryRequest>,
+    ) -> Answer<ConnectRepositoryResponse> {
         self.notes("connect_repository", &r)
     }
 
     async fn list_repositories(
         &self,
-        r: Request<proto::ListRepositoriesRequest>,
-    ) -> Answer<proto::ListRepositoriesResponse> {
+        r: Request<ListRepositoriesRequest>,
+    ) -> Answer<ListRepositoriesResponse> {
         self.enter(&r).map(|_| Response::new(Default::default()))
     }
 
-    async fn sync_repository(&self, r: Request<proto::SyncRepositoryRequest>) -> Answer<RepositoryChanged> {
+    async fn sync_repository(&self, r: Request<SyncRepositoryRequest>) -> Answer<RepositoryChanged> {
         self.notes("sync_repository", &r)
     }
 
     async fn disconnect_repository(
         &self,
-        r: Request<proto::DisconnectRepositoryRequest>,
+        r: Request<DisconnectRepositoryRequest>,
     ) -> Answer<RepositoryChanged> {
         self.notes("disconnect_repository", &r)
     }
 
-    async fn list_previews(
-        &self,
-        r: Request<proto::ListPreviewsRequest>,
-    ) -> Answer<proto::ListPreviewsResponse> {
+    async fn list_previews(&self, r: Request<ListPreviewsRequest>) -> Answer<ListPreviewsResponse> {
         self.lists_previews(&r)
     }
 
-    async fn remove_preview(&self, r: Request<proto::RemovePreviewRequest>) -> Answer<PreviewChanged> {
+    async fn remove_preview(&self, r: Request<RemovePreviewRequest>) -> Answer<PreviewChanged> {
         self.notes("remove_preview", &r)
     }
 
-    async fn approve_preview(&self, r: Request<proto::ApprovePreviewRequest>) -> Answer<PreviewChanged> {
+    async fn approve_preview(&self, r: Request<ApprovePreviewRequest>) -> Answer<PreviewChanged> {
         self.notes("approve_preview", &r)
     }
 
     async fn renew_preview_password(
         &self,
-        r: Request<proto::RenewPreviewPasswordRequest>,
+        r: Request<RenewPreviewPasswordRequest>,
     ) -> Answer<PreviewChanged> {
         self.notes("renew_preview_password", &r)
     }
@@ -484,6 +455,26 @@ impl Temps for Node {
         let mut town = self.change("remove_notification", &request)?;
         town.notifications.retain(|notification| notification.name != request.get_ref().name);
         Ok(Response::new(RemoveNotificationResponse {}))
+    }
+
+    async fn reboot_node(&self, r: Request<RebootNodeRequest>) -> Answer<NodeChanged> {
+        self.notes("reboot_node", &r)
+    }
+
+    async fn diagnose(&self, r: Request<DiagnoseRequest>) -> Answer<DiagnoseResponse> {
+        self.notes("diagnose", &r)
+    }
+
+    async fn add_address(&self, r: Request<AddAddressRequest>) -> Answer<AddressChanged> {
+        self.notes("add_address", &r)
+    }
+
+    async fn list_addresses(&self, r: Request<ListAddressesRequest>) -> Answer<ListAddressesResponse> {
+        self.notes("list_addresses", &r)
+    }
+
+    async fn remove_address(&self, r: Request<RemoveAddressRequest>) -> Answer<AddressChanged> {
+        self.notes("remove_address", &r)
     }
 
     async fn explain_instance(&self, request: Request<ExplainInstanceRequest>) -> Answer<InstanceStory> {

@@ -87,6 +87,15 @@ impl What {
             What::Failed { cause, stays } => {
                 format!("Release {stays} stays, but {}", cause.sentence_with(name))
             }
+            What::Unserved { failed, requests } => {
+                format!("{failed} of {requests} requests reached no instance; the release stays")
+            }
+            What::AppDown { process } => format!("Down: no instance of {process} serves"),
+            What::AppRecovered { after } => format!("Recovered after {}", text::duration(*after)),
+            What::OutOfMemory { instance, node } => {
+                format!("Instance {instance} on {} ran out of memory", name(*node))
+            }
+            What::Machine { change } => change.line(name),
             What::Ended { phase, errors } => ended(*phase, *errors),
             What::Scaled { process, instances } => format!("Scaled {process} to {instances}"),
             What::Stopped { by } => format!("Stopped by {by}: requests are answered 503"),

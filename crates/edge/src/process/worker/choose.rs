@@ -140,7 +140,7 @@ fn preferred(table: &Compiled, route: &Route, call: &Call, tried: &Tried) -> Opt
     }
     let is_reachable = |lean: &Lean| {
         let mut own = route.choices.iter().filter(|c| lean.takes(c.release) && tried.permit.weight(c) > 0);
-        own.any(|choice| table.peers.get(&choice.node).is_none_or(|peer| !peer.down.is_down()))
+        own.any(|choice| table.peers.get(&choice.node).is_none_or(|peer| !peer.is_avoided()))
     };
     // On an old instance, a new socket or a client that has lost its pin would soon be interrupted again. With affinity, a
     // socket must follow the client's other requests.

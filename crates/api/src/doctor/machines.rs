@@ -1,0 +1,161 @@
+//! The checks of the machines: quorum, ports, clocks, disks and engines.
+
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use temps_core::model::{ClusterState, Node, NodeStatus};
+use temps_core::{reach, text};
+use temps_ledger::wall;
+use temps_wire::proto::{CheckNodeRequest, CheckNodeResponse, Diagnosis};
+
+use super::Check;
+use crate::context::ApiContext;
+use crate::ports;
+
+/// How long a node may take for its check.
+const PATIENCE: Duration = Duration::from_secs(4);
+/// Clocks that differ by more than this confuse logs and metrics, in milliseconds; by more than that, they break TLS and
+/// signed requests.
+const SKEW_WARNING: u64 = 1_000;
+const SKEW_PROBLEM: u64 = 60_000;
+/// Less free space than this is nearly none, in bytes.
+const DISK_LOW: u64 = 1 << 30;
+
+/// What one node found, or why it did not say.
+pub(super) struct Report<'a> {
+    node: &'a Node,
+    response: Result<CheckNodeResponse, tonic::Code>,
+    /// How far its clock is from this node's at least, in milliseconds.
+    skew: u64,
+}
+
+pub(super) async fn ask_all<'a>(context: &ApiContext, state: &'a ClusterState) -> Vec<Report<'a>> {
+    let asked: Vec<_> = state.nodes.values().map(|node| ask(context, node)).collect();
+    join_all(asked).await
+}
+
+async fn ask<'a>(context: &ApiContext, node: &'a Node) -> Report<'a> {
+    let sent = wall();
+    let response = if node.id == context.ledger.node() {
+        Ok(ports::check(context).await)
+    } else {
+        let mut peer = context.peers.client(node.id, &node.control);
+        match tokio::time::timeout(PATIENCE, peer.check_node(CheckNodeRequest {})).await {
+            Ok(response) => response.map(tonic::Response::into_inner).map_err(|status| status.code()),
+            Err(_) => Err(tonic::Code::DeadlineExceeded),
+        }
+    };
+    // It read its clock at some moment between these two.
+    let skew = response.as_ref().map_or(0, |response| {
+        let latest = wall().saturating_sub(response.took_ms);
+        sent.saturating_sub(response.wall_ms).max(response.wall_ms.saturating_sub(latest))
+    });
+    Report { node, response, skew }
+}
+
+pub(super) fn quorum(state: &ClusterState, has_quorum: bool) -> Vec<Diagnosis> {
+    let mut check = Check::new("quorum");
+    if !has_quorum {
+        check.problem(
+            "this node has no contact with a majority, so nothing can be changed or repaired",
+            "bring the other machines back; if they are lost for good, see `--without` in `temps server --help`",
+        );
+    }
+    for node in state.nodes.values().filter(|node| node.status == NodeStatus::Lost) {
+        let name = &node.name;
+        check.problem(
+            format!("{name} is lost"),
+            format!("start its machine and `systemctl start temps` there, or run `temps nodes rm {name}`"),
+        );
+    }
+    let count = state.nodes.len();
+    if count < 3 {
+        check.warning(
+            format!("a cluster of {count} cannot repair the loss of a machine"),
+            "let machines join until there are three: `temps cluster token`",
+        );
+    }
+    check.or_ok(format!("all {count} nodes are up"))
+}
+
+/// `own` is the name of the node that asked.
+pub(super) fn ports(state: &ClusterState, reports: &[Report<'_>], own: &str) -> Vec<Diagnosis> {
+    let mut check = Check::new("ports");
+    for Report { node, response, .. } in reports.iter().filter(|report| report.node.status == NodeStatus::Up)
+    {
+        let name = &node.name;
+        let mut is_blocked = false;
+        for (address, purpose) in [(&node.control, "the API and Raft"), (&node.edge_peer, "edges")] {
+            let failures = reports.iter().filter_map(|r| {
+                Some((r.node.name.as_str(), r.response.as_ref().ok()?.unreachable.get(address)?))
+            });
+            let (who, errors): (Vec<_>, Vec<_>) = failures.unzip();
+            let Some(error) = errors.first() else { continue };
+            is_blocked = true;
+            let port = address.rsplit(':').next().unwrap_or_default();
+            check.problem(
+                format!("{} cannot connect to {name} at {address}, the port for {purpose} ({error})", who.join(" and ")),
+                format!("if {name} is running, allow TCP port {port} between all nodes in the firewalls, and check `advertise` in its server.toml"),
+            );
+        }
+        match response {
+            _ if is_blocked => {}
+            Err(tonic::Code::Unimplemented) => {
+                check.warning(format!("{name} is too old to check its ports"), "upgrade it")
+            }
+            Err(_) => {
+                check.problem(format!("{name} does not respond to {own}"), "see `journalctl -u temps` there")
+            }
+            Ok(response) => {
+                if let Some(problem) =
+                    reach::network_problem(state, node).filter(|_| response.unreachable.is_empty())
+                {
+                    check.problem(
+                        problem,
+                        "the port is open but no edge responds; see `journalctl -u temps` on both machines",
+                    );
+                }
+            }
+        }
+    }
+    check.or_ok("all live nodes reach each other")
+}
+
+pub(super) fn clocks(reports: &[Report<'_>]) -> Vec<Diagnosis> {
+    let mut check = Check::new("clocks");
+    for Report { node, skew, .. } in reports.iter().filter(|report| report.skew > SKEW_WARNING) {
+        let text = format!(
+            "the clock of {} differs by {} from that of the node that answered",
+            node.name,
+            text::duration(*skew)
+        );
+        let fix = "run `timedatectl set-ntp true` on all machines";
+        if *skew > SKEW_PROBLEM { check.problem(text, fix) } else { check.warning(text, fix) }
+    }
+    check.or_ok(format!("they agree within {}", text::duration(SKEW_WARNING)))
+}
+
+pub(super) fn disks(state: &ClusterState) -> Vec<Diagnosis> {
+    let mut check = Check::new("disks");
+    for (node, free) in
+        state.up().filter_map(|node| Some((node, node.facts.free.filter(|free| *free < DISK_LOW)?)))
+    {
+        let text = format!("{} has {} free", node.name, text::bytes(free));
+        let fix = "free some space there, for example with `docker builder prune` and `journalctl --vacuum-size=100M`";
+        if node.facts.is_full() { check.problem(text, fix) } else { check.warning(text, fix) }
+    }
+    check.or_ok(format!("all have at least {} free", text::bytes(DISK_LOW)))
+}
+
+pub(super) fn engines(state: &ClusterState) -> Vec<Diagnosis> {
+    let mut check = Check::new("engines");
+    for node in state.up().filter(|node| !node.facts.is_full()) {
+        if let Some(why) = &node.facts.trouble {
+            check.problem(
+                format!("{}: {why}", node.name),
+                "see `journalctl -u docker` there, then run `systemctl restart docker`",
+            );
+        }
+    }
+    check.or_ok("all nodes can start instances")
+}

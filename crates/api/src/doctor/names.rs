@@ -1,0 +1,107 @@
+//! The checks of domains: where DNS sends their visitors, and their certificates.
+
+use std::net::SocketAddr;
+
+use futures_util::{StreamExt, stream};
+use temps_core::domains;
+use temps_core::model::{CertificateFrom, ClusterState};
+use temps_identity::token::Fingerprint;
+use temps_ledger::wall;
+use temps_wire::proto::Diagnosis;
+use tonic::Status;
+
+use super::Check;
+use crate::context::{Answer, ApiContext};
+use crate::domains::resolve;
+
+/// The most names that are looked up, and how many at once.
+const NAMES_MAX: usize = 100;
+const AT_ONCE: usize = 50;
+const DAY: u64 = 24 * 60 * 60 * 1_000;
+/// A certificate that nothing renews is worth a warning for so many days before it expires.
+const DAYS_WARNED: u64 = 14;
+
+/// Looks up the domains of applications and the public addresses, and asks who answers there.
+pub(super) async fn dns(context: &ApiContext, state: &ClusterState) -> Answer<Vec<Diagnosis>> {
+    let cluster = context.identity.ca_fingerprint().map_err(|why| Status::internal(why.to_string()))?;
+    let edge =
+        state.nodes.get(&context.ledger.node()).and_then(|node| node.edge_http.parse::<SocketAddr>().ok());
+    let port = edge.map_or(80, |edge| edge.port());
+    let is_public =
+        |name: &String| !name.starts_with("*.") && name != "localhost" && !name.ends_with(".localhost");
+    let all: Vec<_> =
+        state.addresses.keys().cloned().chain(domains::names(state).into_keys()).filter(is_public).collect();
+    let checked: Vec<_> = all.iter().take(NAMES_MAX).map(|name| look_up(name, port, cluster)).collect();
+    let mut check = Check::new("dns");
+    check.findings = stream::iter(checked).buffered(AT_ONCE).concat().await;
+    if all.len() > NAMES_MAX {
+        check.warning(
+            format!("only {NAMES_MAX} of {} names were checked", all.len()),
+            "check others with `temps domains verify NAME`",
+        );
+    }
+    Ok(check.or_ok(if all.is_empty() {
+        "there are no public names"
+    } else {
+        "all names lead to this cluster"
+    }))
+}
+
+async fn look_up(name: &str, port: u16, cluster: Fingerprint) -> Vec<Diagnosis> {
+    let mut check = Check::new("dns");
+    let fix = "point its records at the cluster's public address (`temps cluster address list`), and remove all others";
+    match resolve(name, port, cluster).await {
+        Err(why) => check.problem(format!("{name} has no address: {why}"), fix),
+        Ok(reached) => {
+            // Only a warning: behind a CDN or NAT, a node cannot see what visitors see.
+            for wrong in reached.iter().filter(|reached| !reached.here) {
+                let fix = format!("allow TCP port {port} in the firewall; or {fix}");
+                check.warning(
+                    format!(
+                        "{name} leads to {}, where no node of this cluster responds: {}",
+                        wrong.address, wrong.problem
+                    ),
+                    fix,
+                );
+            }
+        }
+    }
+    check.findings
+}
+
+pub(super) fn certificates(state: &ClusterState) -> Vec<Diagnosis> {
+    let mut check = Check::new("certificates");
+    let (now, certificate_for) = (wall(), state.tls.certificates_by_name());
+    let mut covered = 0;
+    for name in domains::names(state).keys() {
+        let failure = state.tls.orders.get(name).and_then(|order| order.failure.as_ref());
+        let certificate = certificate_for(name).map(|(_, certificate)| certificate);
+        let verify = format!("see why with `temps domains verify {name}`");
+        let replace = format!(
+            "add a new one with `temps domains add {name} --cert FILE --key FILE`, or use `temps cluster acme`"
+        );
+        match (certificate, failure) {
+            (None, Some(why)) => check.problem(format!("{name} has no certificate: {why}"), verify),
+            (None, None) => {}
+            (Some(certificate), _) if certificate.not_after <= now => {
+                let fix = if certificate.from == CertificateFrom::Uploaded { replace } else { verify };
+                check.problem(format!("the certificate of {name} has expired"), fix);
+            }
+            (Some(_), Some(why)) => {
+                check.warning(format!("the certificate of {name} cannot be renewed: {why}"), verify)
+            }
+            (Some(certificate), None) => {
+                let days = (certificate.not_after - now) / DAY;
+                let is_renewed = certificate.from == CertificateFrom::Acme && state.tls.acme.is_some();
+                if days < DAYS_WARNED && !is_renewed {
+                    check.warning(
+                        format!("the certificate of {name} has {days} full days left, and nothing renews it"),
+                        replace,
+                    );
+                }
+                covered += 1;
+            }
+        }
+    }
+    check.or_ok(if covered == 0 { "there are none" } else { "none expires soon" })
+}

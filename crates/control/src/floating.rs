@@ -1,0 +1,105 @@
+//! Floating IPs: a hosting provider routes the address to the server of one node.
+
+use std::net::IpAddr;
+use std::time::Duration;
+
+use http::Method;
+use serde_json::{Value, json};
+use temps_core::model::Node;
+use tokio::time::sleep;
+
+use crate::provider::{Provider, refused};
+
+/// The label of a node with its server's id at the provider. Without it, the server has the node's name.
+const SERVER_ID: &str = "server_id";
+/// Interval between checks whether an assignment has taken effect.
+const POLL: Duration = Duration::from_secs(1);
+
+impl Provider {
+    /// Routes a floating IP to a node, and returns once the provider shows that. Idempotent; the caller limits the time.
+    pub(crate) async fn route(&self, ip: IpAddr, node: &Node) -> Result<(), String> {
+        match self.name.as_str() {
+            "hetzner" => self.route_at_hetzner(ip, node).await,
+            "digitalocean" => self.route_at_digitalocean(ip, node).await,
+            "command" => {
+                let server = node.facts.labels.get(SERVER_ID).unwrap_or(&node.name);
+                self.run(&["assign", &ip.to_string(), server]).await
+            }
+            other => Err(format!("this version knows no provider {other:?} of floating IPs")),
+        }
+    }
+
+    async fn route_at_hetzner(&self, ip: IpAddr, node: &Node) -> Result<(), String> {
+        let api = self.api("https://api.hetzner.cloud/v1");
+        let server = self.server_id(&api, "servers", node).await?;
+        let mut page = Some(1);
+        while let Some(number) = page {
+            let listed = self.call(&format!("{api}/floating_ips?page={number}&per_page=50"), None).await?;
+            let is_it = |floating: &&Value| floating["ip"].as_str().is_some_and(|listed| covers(listed, ip));
+            if let Some(floating) = listed["floating_ips"].as_array().into_iter().flatten().find(is_it) {
+                let url = format!("{api}/floating_ips/{}", floating["id"]);
+                let request = (format!("{url}/actions/assign"), json!({ "server": server }));
+                return self.assign(&url, "/floating_ip/server", server, request).await;
+            }
+            page = listed["meta"]["pagination"]["next_page"].as_u64().filter(|next| *next > number);
+        }
+        Err(format!("the token sees no floating IP {ip}"))
+    }
+
+    async fn route_at_digitalocean(&self, ip: IpAddr, node: &Node) -> Result<(), String> {
+        let api = self.api("https://api.digitalocean.com/v2");
+        let server = self.server_id(&api, "droplets", node).await?;
+        let url = format!("{api}/reserved_ips/{ip}");
+        let request = (format!("{url}/actions"), json!({ "type": "assign", "droplet_id": server }));
+        self.assign(&url, "/reserved_ip/droplet/id", server, request).await
+    }
+
+    /// Sends `request` unless the resource at `url` names the server at `pointer` already, and waits until it does.
+    async fn assign(
+        &self,
+        url: &str,
+        pointer: &str,
+        server: u64,
+        request: (String, Value),
+    ) -> Result<(), String> {
+        let mut request = Some(request);
+        while self.call(url, None).await?.pointer(pointer).and_then(Value::as_u64) != Some(server) {
+            match request.take() {
+                Some((url, body)) => drop(self.call(&url, Some(body)).await?),
+                None => sleep(POLL).await,
+            }
+        }
+        Ok(())
+    }
+
+    async fn server_id(&self, api: &str, collection: &str, node: &Node) -> Result<u64, String> {
+        let name = &node.name;
+        if let Some(id) = node.facts.labels.get(SERVER_ID) {
+            return id.parse().map_err(|_| format!("the label {SERVER_ID} of {name} is not a number"));
+        }
+        let found = self.call(&format!("{api}/{collection}?name={name}"), None).await?;
+        let only = found[collection].as_array().filter(|servers| servers.len() == 1);
+        only.and_then(|servers| servers[0]["id"].as_u64()).ok_or_else(|| {
+            format!("there is not exactly one server named {name}; set {SERVER_ID} in [labels] of that node's server.toml")
+        })
+    }
+
+    /// A GET, or a POST of `body`, that has to succeed.
+    async fn call(&self, url: &str, body: Option<Value>) -> Result<Value, String> {
+        let method = if body.is_some() { Method::POST } else { Method::GET };
+        let (status, response) = self.ask(method, url, body).await?;
+        let message = response.pointer("/error/message").unwrap_or(&response["message"]);
+        if status.is_success() { Ok(response) } else { Err(refused(status, message)) }
+    }
+}
+
+/// Whether a listed floating IP is this address, or an IPv6 network of 64 bits that contains it.
+fn covers(listed: &str, ip: IpAddr) -> bool {
+    match (listed.strip_suffix("/64").unwrap_or(listed).parse(), ip) {
+        (Ok(IpAddr::V6(network)), IpAddr::V6(ip)) => network.segments()[..4] == ip.segments()[..4],
+        (listed, ip) => listed == Ok(ip),
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,87 @@
+//! Providers of floating IPs, as stand-ins that were written from the documentation of their APIs.
+
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use serde_json::{Value, json};
+use temps_core::model::{Node, NodeId};
+use temps_ledger::Ledger;
+
+use crate::mock::Mock;
+use crate::provider::Provider;
+
+async fn node() -> Node {
+    crate::tests::founded().await.state().nodes[&NodeId(1)].clone()
+}
+
+fn posts(mock: &Mock) -> Vec<(String, String)> {
+    mock.asked().into_iter().filter(|(asked, _)| asked.starts_with("POST")).collect()
+}
+
+#[tokio::test]
+async fn hetzner() {
+    let server = AtomicU64::new(40);
+    let mock = Mock::start(move |asked, body| {
+        let page = |ip: &str, next: Value| {
+            json!({ "floating_ips": [{ "id": 7, "ip": ip }], "meta": { "pagination": { "next_page": next } } })
+        };
+        let response = match asked {
+            "GET /servers?name=n1" => json!({ "servers": [{ "id": 41 }] }),
+            "GET /floating_ips?page=1&per_page=50" => page("192.0.2.9", json!(2)),
+            "GET /floating_ips?page=2&per_page=50" => page("2001:db8:1:2::/64", Value::Null),
+            "GET /floating_ips/7" => json!({ "floating_ip": { "server": server.load(Ordering::SeqCst) } }),
+            "POST /floating_ips/7/actions/assign" if body == r#"{"server":41}"# => {
+                server.store(41, Ordering::SeqCst);
+                json!({ "action": { "status": "running" } })
+            }
+            _ => return (423, json!({ "error": { "message": "locked" } }).to_string()),
+        };
+        (200, response.to_string())
+    })
+    .await;
+    let (provider, mut node) = (Provider::of("hetzner", &[("token", "t"), ("url", &mock.url)]), node().await);
+    let ip = "2001:db8:1:2::1".parse().unwrap();
+    for _ in 0..2 {
+        provider.route(ip, &node).await.unwrap();
+    }
+    assert_eq!(posts(&mock).len(), 1, "an address that is there already is left alone");
+    let why = provider.route("192.0.2.1".parse().unwrap(), &node).await.unwrap_err();
+    assert_eq!(why, "the token sees no floating IP 192.0.2.1");
+    node.facts.labels.insert("server_id".to_owned(), "99".to_owned());
+    assert_eq!(provider.route(ip, &node).await.unwrap_err(), "locked (423 Locked)");
+}
+
+#[tokio::test]
+async fn digitalocean() {
+    let droplet = AtomicU64::new(0);
+    let mock = Mock::start(move |asked, _| {
+        let response = match (asked, droplet.load(Ordering::SeqCst)) {
+            ("GET /droplets?name=n1", _) => json!({ "droplets": [{ "id": 5 }] }),
+            ("GET /droplets?name=twin", _) => json!({ "droplets": [{ "id": 1 }, { "id": 2 }] }),
+            ("GET /reserved_ips/192.0.2.9", 0) => json!({ "reserved_ip": { "droplet": null } }),
+            ("GET /reserved_ips/192.0.2.9", id) => json!({ "reserved_ip": { "droplet": { "id": id } } }),
+            ("POST /reserved_ips/192.0.2.9/actions", _) => json!(droplet.swap(5, Ordering::SeqCst)),
+            _ => return (404, json!({ "message": "not found" }).to_string()),
+        };
+        (200, response.to_string())
+    })
+    .await;
+    let (provider, mut node) =
+        (Provider::of("digitalocean", &[("token", "t"), ("url", &mock.url)]), node().await);
+    let ip = "192.0.2.9".parse().unwrap();
+    provider.route(ip, &node).await.unwrap();
+    let body: Value = serde_json::from_str(&posts(&mock)[0].1).unwrap();
+    assert_eq!(body, json!({ "type": "assign", "droplet_id": 5 }));
+    node.name = "twin".to_owned();
+    assert!(provider.route(ip, &node).await.unwrap_err().contains("set server_id in [labels]"));
+}
+
+#[tokio::test]
+async fn a_program_gets_the_address_and_the_server() {
+    let directory = tempfile::tempdir().unwrap();
+    let program = directory.path().join("move");
+    std::fs::write(&program, "#!/bin/sh\necho \"$TOKEN $*\" >&2\nexit 1\n").unwrap();
+    std::fs::set_permissions(&program, std::os::unix::fs::PermissionsExt::from_mode(0o755)).unwrap();
+    let provider = Provider::of("command", &[("run", &program.display().to_string()), ("TOKEN", "t")]);
+    let why = provider.route("192.0.2.9".parse().unwrap(), &node().await).await.unwrap_err();
+    assert!(why.ends_with("failed: t assign 192.0.2.9 n1"), "{why}");
+}

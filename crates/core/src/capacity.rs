@@ -1,0 +1,125 @@
+//! Memory: how much instances reserve, and whether more of them fit.
+//!
+//! An instance reserves the `memory` of its process. One without that limit reserves nothing; it shows only when its node
+//! reports that memory is low.
+
+use std::collections::BTreeMap;
+
+use crate::model::{ClusterState, Environment, Instance, Node, NodeId, Spec};
+use crate::text;
+
+/// Bytes that the instances on a node reserve.
+#[must_use]
+pub fn reserved(state: &ClusterState, node: NodeId) -> u64 {
+    sum(state, state.instances_on(node).filter(|i| i.occupies()))
+}
+
+fn sum<'a>(state: &'a ClusterState, instances: impl Iterator<Item = &'a Instance>) -> u64 {
+    state.with_processes(instances).filter_map(|(_, process)| process?.memory).fold(0, u64::saturating_add)
+}
+
+/// Whether a node has room for `needed` bytes beside `reserved`. Without a report, it has.
+pub(crate) fn fits(node: &Node, reserved: u64, needed: u64) -> bool {
+    node.facts
+        .memory
+        .is_none_or(|memory| !memory.low && (needed == 0 || reserved.saturating_add(needed) <= memory.total))
+}
+
+/// Checks that the instances of `spec` fit on `nodes`, beside those of other environments. `scale` overrides their numbers.
+/// What needs no more than runs already is accepted, so an overcommitted cluster can still be deployed to.
+///
+/// # Errors
+/// What does not fit, and what to do.
+pub(crate) fn check(
+    state: &ClusterState,
+    nodes: &[&Node],
+    environment: Option<&Environment>,
+    (spec, scale): (&Spec, &BTreeMap<String, u32>),
+) -> Result<(), String> {
+    let demand = demand(spec, scale);
+    let current = environment.and_then(|e| Some(self::demand(&state.release(e.current)?.spec, &e.scale)));
+    let total = |demand: &[Demand<'_>]| {
+        demand.iter().map(|d| d.bytes.saturating_mul(d.instances.into())).fold(0, u64::saturating_add)
+    };
+    if total(&demand) <= current.as_deref().map_or(0, total) {
+        return Ok(());
+    }
+    let free = |node: &&Node| {
+        let others = state
+            .instances_on(node.id)
+            .filter(|i| i.counts() && Some(i.environment) != environment.map(|e| e.id));
+        Some(node.facts.memory?.total.saturating_sub(sum(state, others)))
+    };
+    let Some(before) = nodes.iter().map(free).collect::<Option<Vec<_>>>().filter(|free| !free.is_empty())
+    else {
+        return Ok(());
+    };
+    let mut left = before.clone();
+    for Demand { process, bytes, instances } in demand {
+        let mut missing = u64::from(instances);
+        for free in &mut left {
+            let placed = missing.min(*free / bytes);
+            *free -= placed * bytes;
+            missing -= placed;
+        }
+        if missing > 0 {
+            let each =
+                nodes.iter().zip(&before).map(|(node, free)| format!("{} {}", node.name, text::bytes(*free)));
+            return Err(format!(
+                "not enough memory: {missing} of {instances} instances of {process} with memory = {} fit on no node \
+                 (not reserved by other applications: {}); lower `memory` or the number of instances, or add a machine",
+                text::bytes(bytes),
+                each.collect::<Vec<_>>().join(", ")
+            ));
+        }
+    }
+    Ok(())
+}
+
+/// The instances of one process that reserve memory.
+struct Demand<'a> {
+    process: &'a str,
+    bytes: u64,
+    instances: u32,
+}
+
+/// The largest first, as they are the hardest to place.
+fn demand<'a>(spec: &'a Spec, scale: &BTreeMap<String, u32>) -> Vec<Demand<'a>> {
+    let all = spec.processes.iter().filter_map(|(process, p)| {
+        let instances = scale.get(process).copied().unwrap_or(p.instances);
+        Some(Demand { process, bytes: p.memory.filter(|bytes| *bytes > 0)?, instances })
+    });
+    let mut all: Vec<_> = all.collect();
+    all.sort_by_key(|demand| std::cmp::Reverse(demand.bytes));
+    all
+}
+
+/// Nodes that are short of memory, and whether the others could take over from the largest one, for a person.
+#[must_use]
+pub fn warnings(state: &ClusterState) -> Vec<String> {
+    let mut warnings = Vec::new();
+    let (mut all_reserved, mut totals) = (0_u64, Vec::new());
+    for (node, memory) in state.up().filter_map(|node| Some((node, node.facts.memory?))) {
+        let reserved = reserved(state, node.id);
+        all_reserved = all_reserved.saturating_add(reserved);
+        totals.push((memory.total, node.name.as_str()));
+        if memory.low {
+            warnings.push(format!("{} is nearly out of memory", node.name));
+        } else if reserved > memory.total {
+            let [reserved, total] = [reserved, memory.total].map(text::bytes);
+            warnings.push(format!(
+                "the instances on {} may use {reserved} of memory, and it has {total}",
+                node.name
+            ));
+        }
+    }
+    totals.sort_unstable();
+    if let Some((_, largest)) = totals.pop().filter(|_| !totals.is_empty()) {
+        let rest = totals.iter().map(|(total, _)| *total).fold(0, u64::saturating_add);
+        if all_reserved > rest {
+            let [needed, rest] = [all_reserved, rest].map(text::bytes);
+            warnings.push(format!("if {largest} fails, the other nodes have {rest} of memory for instances that may use {needed}"));
+        }
+    }
+    warnings
+}
