@@ -60,19 +60,4 @@ impl Cluster {
         let found = self.nodes.iter().position(|node| node.name == name);
         found.ok_or_else(|| Trouble::new(format!("there is no node {name}")))
     }
-
-    /// Takes a node away as a power cut would, its edge and its containers included, and its cable.
-    ///
-    /// # Errors
-    /// When something of it survives.
-    pub fn lose(&mut self, node: usize) -> Result {
-        let lost = &mut self.nodes[node];
-        lost.machine()?.cut_off()?;
-        lost.kill()?;
-        if let Some(edge) = lost.edge_pid() {
-            crate::faults::slay(edge)?;
-        }
-        lost.machine_mut()?.engine.kill()?;
-        lost.instance_pids().into_iter().try_for_each(crate::faults::slay)
-    }
 }

@@ -1,6 +1,6 @@
-//! A web server that writes down what it is sent, on loopback.
+//! A web server that writes down what it is sent.
 
-use std::net::{Ipv4Addr, SocketAddr};
+use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use http_body_util::Full;
@@ -32,14 +32,14 @@ pub struct Hook {
 }
 
 impl Hook {
-    /// Starts one.
+    /// Starts one at an address that the nodes reach.
     ///
     /// # Errors
     /// When it cannot listen.
-    pub fn start() -> Result<Self> {
+    pub fn start(at: IpAddr) -> Result<Self> {
         let told = Arc::new(Mutex::new(Vec::new()));
         let all = Arc::clone(&told);
-        let (address, ends) = serve(Ipv4Addr::LOCALHOST.into(), move |head, body| {
+        let (address, ends) = serve(at, move |head, body| {
             let header = |name: &str| {
                 let value = head.headers.get(name).and_then(|value| value.to_str().ok());
                 value.unwrap_or_default().to_owned()

@@ -28,6 +28,7 @@ pub mod mail;
 pub mod name_server;
 pub mod node;
 pub mod notes;
+pub mod outages;
 pub mod paths;
 pub mod registers;
 pub mod repository;

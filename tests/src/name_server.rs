@@ -1,11 +1,13 @@
-//! A real name server that takes changes of its records: Debian's Knot, on loopback.
+//! A real name server that takes changes of its records: Debian's Knot.
 
+use std::collections::BTreeSet;
 use std::fs::{self, File};
-use std::net::{SocketAddr, TcpStream};
+use std::net::{IpAddr, SocketAddr, TcpStream};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
+use crate::machine::find;
 use crate::node::free;
 use crate::trouble::{Context, Result, Trouble};
 use crate::wait;
@@ -26,14 +28,15 @@ pub struct NameServer {
 }
 
 impl NameServer {
-    /// Starts one.
+    /// Starts one at an address that the nodes reach.
     ///
     /// # Errors
     /// When it is not installed, or does not start.
-    pub fn start(parent: &Path) -> Result<Self> {
+    pub fn start(parent: &Path, ip: IpAddr) -> Result<Self> {
         let dir = parent.join("names");
         fs::create_dir_all(dir.join("db"))?;
-        let [address] = free()?;
+        let [mut address] = free()?;
+        address.set_ip(ip);
         let at = dir.display();
         let configuration = format!(
             r#"server:
@@ -67,8 +70,7 @@ zone:
         fs::write(dir.join("example.com.zone"), zone)?;
         let log = dir.join("log");
         let said = File::create(&log)?;
-        let program = if Path::new("/usr/sbin/knotd").exists() { "/usr/sbin/knotd" } else { "knotd" };
-        let child = Command::new(program)
+        let child = Command::new(find("knotd").unwrap_or_else(|| "knotd".into()))
             .arg("-c")
             .arg(dir.join("knot.conf"))
             .stdin(Stdio::null())
@@ -79,11 +81,22 @@ zone:
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => {
                 return Err(Trouble::skip("knotd is not installed (Debian's package knot)"));
             }
-            child => child.context(program)?,
+            child => child.context("knotd")?,
         };
         let server = Self { address, log, child };
         wait::until("the name server to listen", START, || TcpStream::connect(address).is_ok())?;
         Ok(server)
+    }
+
+    /// The A and AAAA records of a name in its zone, such as `lb`.
+    ///
+    /// # Errors
+    /// When it cannot be asked.
+    pub fn addresses(&self, name: &str) -> Result<BTreeSet<IpAddr>> {
+        let mut command = Command::new(find("knotc").unwrap_or_else(|| "knotc".into()));
+        command.arg("-c").arg(self.log.with_file_name("knot.conf")).args(["zone-read", "example.com", name]);
+        let records = String::from_utf8(command.output().context("knotc")?.stdout)?;
+        Ok(records.lines().filter_map(|record| record.rsplit(' ').next()?.parse().ok()).collect())
     }
 }
 

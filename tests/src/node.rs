@@ -1,5 +1,7 @@
 //! One node: its configuration, its server process, and what it leaves running.
 
+mod power;
+
 use std::fs::{self, File, OpenOptions};
 use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 use std::path::{Path, PathBuf};
@@ -56,6 +58,7 @@ pub struct Node {
     binary: PathBuf,
     dir: PathBuf,
     server: Option<Child>,
+    address_helper: Option<Child>,
     stand: Stand,
 }
 
@@ -85,6 +88,7 @@ impl Node {
             binary: binary.to_owned(),
             dir,
             server: None,
+            address_helper: None,
             stand,
         };
         fs::create_dir_all(&node.dir)?;
@@ -298,7 +302,7 @@ lease = "{lease}"
         let Ok(machine) = self.machine_mut() else {
             return Ok(());
         };
-        machine.reconnect()?;
+        machine.place.plug_cable()?;
         if machine.engine.is_up() { Ok(()) } else { machine.engine.start() }
     }
 
@@ -330,6 +334,7 @@ lease = "{lease}"
     /// When one of them survives.
     pub fn clear(&mut self) -> Result {
         self.kill()?;
+        self.kill_address_helper()?;
         let mut pids: Vec<u32> = self.edge_pid().into_iter().collect();
         if self.machine().is_err() {
             pids.extend(self.instance_pids());

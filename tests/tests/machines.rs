@@ -101,11 +101,11 @@ fn machines_reach_each_other_unless_a_cable_is_pulled_or_a_link_cut() -> Result 
     let tried = (|| {
         wait::until("a connection to the other machine", LIMIT, || reaches(&two, there).unwrap_or(false))?;
         check!(reaches(&two, outside)?, "we are not reached");
-        one.cut_off()?;
+        one.place.pull_cable()?;
         check!(!reaches(&two, there)?, "a cable that is pulled carries");
         check!(!reaches(&one, outside)?, "a cable that is pulled carries to us");
         check!(reaches(&two, outside)?, "the other machine is cut off, too");
-        one.reconnect()?;
+        one.place.plug_cable()?;
         wait::until("the connection to be back", LIMIT, || reaches(&two, there).unwrap_or(false))?;
         one.place.part_from(&[two.address()])?;
         check!(!reaches(&two, there)?, "a link that is cut carries");

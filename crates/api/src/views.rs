@@ -121,6 +121,7 @@ impl<'a> Views<'a> {
             names: release.map(|r| self.names(e, r)).unwrap_or_default(),
             last: last.map(|d| self.deployment(d)),
             outage: outage(self.state, e),
+            preview: e.preview.is_some(),
             risks: release.map(|r| outage::risks(self.state, e, r)).unwrap_or_default(),
         }
     }
@@ -306,6 +307,7 @@ pub(crate) fn machine(n: &Node) -> proto::Node {
         free_bytes: n.facts.free,
         trouble: n.facts.trouble.clone().unwrap_or_default(),
         rebooting: n.rebooting.is_some(),
+        overdue: n.rebooting.is_some_and(|reboot| reboot.overdue),
         memory_bytes: n.facts.memory.map(|memory| memory.total),
         ..proto::Node::default()
     }

@@ -119,6 +119,7 @@ pub(crate) fn node(n: &Node) -> Value {
         "free_bytes": n.free_bytes,
         "trouble": text(&n.trouble),
         "rebooting": n.rebooting,
+        "overdue": n.overdue,
         "memory_bytes": n.memory_bytes,
         "reserved_bytes": n.reserved_bytes,
     })

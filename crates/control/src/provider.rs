@@ -15,6 +15,8 @@ use crate::request::{self, Outgoing};
 
 /// The most bytes of a response.
 pub(crate) const ANSWER_MAX: usize = 1 << 20;
+/// Settings of at least this many bytes are hidden in the output of a program.
+const SECRET_MIN: usize = 8;
 
 /// A provider with its settings, unsealed.
 pub(crate) struct Provider {
@@ -92,7 +94,12 @@ impl Provider {
         if ran.status.success() {
             return Ok(());
         }
-        let said = String::from_utf8_lossy(&ran.stderr);
+        // Viewers and notifications see this text, and `set -x` prints tokens.
+        let secrets =
+            self.settings.iter().filter(|(name, value)| *name != "run" && value.len() >= SECRET_MIN);
+        let said = secrets.fold(String::from_utf8_lossy(&ran.stderr).into_owned(), |said, (_, value)| {
+            said.replace(value, "[hidden]")
+        });
         Err(format!("{program} failed: {}", said.trim().chars().take(200).collect::<String>()))
     }
 }

@@ -44,10 +44,14 @@ pub(crate) fn check(
     if total(&demand) <= current.as_deref().map_or(0, total) {
         return Ok(());
     }
+    // A branch sets its own `memory`, and must not be able to block other deployments with it.
+    let is_preview = |e: Option<&Environment>| e.is_some_and(|e| e.preview.is_some());
+    let competes = |i: &Instance| {
+        Some(i.environment) != environment.map(|e| e.id)
+            && (is_preview(environment) || !is_preview(state.environments.get(&i.environment)))
+    };
     let free = |node: &&Node| {
-        let others = state
-            .instances_on(node.id)
-            .filter(|i| i.counts() && Some(i.environment) != environment.map(|e| e.id));
+        let others = state.instances_on(node.id).filter(|i| i.counts() && competes(i));
         Some(node.facts.memory?.total.saturating_sub(sum(state, others)))
     };
     let Some(before) = nodes.iter().map(free).collect::<Option<Vec<_>>>().filter(|free| !free.is_empty())

@@ -4,9 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use crate::kept::Kept;
-use crate::model::{
-    ClusterState, EnvironmentId, InstanceId, Node, NodeId, NodeStatus, Phase, Release, ReleaseId,
-};
+use crate::model::{ClusterState, EnvironmentId, InstanceId, Node, NodeId, NodeStatus, Release, ReleaseId};
 use crate::plan::rest::Busy;
 
 /// On how many nodes an artifact is kept, where there are so many.
@@ -72,7 +70,7 @@ impl ClusterState {
             return BTreeSet::new();
         };
         let keep = self.release(current).map_or(1, |r| r.spec.rollback.keep as usize);
-        let succeeded = self.deployments_of(environment).filter(|d| d.phase == Phase::Succeeded);
+        let succeeded = self.deployments_of(environment).filter(|d| d.took_effect());
         let mut different = Vec::<&Release>::new();
         for release in succeeded.filter_map(|d| self.releases.get(&d.to)) {
             // What was deployed again takes nobody's place.

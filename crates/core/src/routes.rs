@@ -64,6 +64,8 @@ pub(crate) fn routes_of(
     options.affinity |= guards.any_has_affinity();
     let (choices, sticky) = choices(state, environment, &reached);
     let local = local(state, node, &reached, &choices);
+    let hung: BTreeSet<_> =
+        reached.iter().filter(|(i, _)| is_passed_over(i, &reached)).map(|(i, _)| i.node).collect();
     let maintenance = environment.maintenance.clone();
     let maintenance = maintenance.or_else(|| stopped(state, environment).filter(|_| choices.is_empty()));
     let by_name = Route {
@@ -73,6 +75,7 @@ pub(crate) fn routes_of(
         choices: choices.clone(),
         maintenance: maintenance.clone(),
         local: local.clone(),
+        hung: hung.clone(),
         ..Route::default()
     };
     let archives = archives(environment, release, &guards);
@@ -91,6 +94,7 @@ pub(crate) fn routes_of(
         guards: own,
         archives: archives.clone(),
         incoming,
+        hung: hung.clone(),
     });
     [by_name].into_iter().chain(by_host).collect()
 }
@@ -215,6 +219,13 @@ fn reached<'a>(state: &'a ClusterState, environment: &Environment) -> Vec<(&'a I
     state.with_processes(admitted).filter_map(reached).collect()
 }
 
+/// Whether an instance hangs, and another one can take its requests.
+fn is_passed_over(instance: &Instance, reached: &[(&Instance, Protocol)]) -> bool {
+    instance.hung
+        && instance.want <= Want::Drain
+        && reached.iter().any(|(other, _)| other.serves() && !other.hung)
+}
+
 fn choices(
     state: &ClusterState,
     environment: &Environment,
@@ -223,7 +234,8 @@ fn choices(
     let admitted = || reached.iter().map(|(i, _)| *i).filter(|i| i.want == Want::Run);
     // Where nothing is healthy, an unhealthy instance is a better answer than none; where every node with
     // an instance is lost, its edge and instances may live on without its server.
-    let tiers: [fn(&Instance) -> bool; 3] = [
+    let tiers: [fn(&Instance) -> bool; 4] = [
+        |i| i.serves() && !i.hung,
         Instance::serves,
         |i| !i.lost && i.seen == Seen::Unready,
         |i| i.lost && matches!(i.seen, Seen::Ready | Seen::Unready),
@@ -334,15 +346,16 @@ fn local(
 ) -> Vec<Target> {
     let chosen = |i: &Instance| choices.iter().any(|c| c.node == node && c.release == i.release);
     let here = || reached.iter().filter(|(i, _)| i.node == node);
-    let any_serves_here = |release: ReleaseId| here().any(|(i, _)| i.release == release && i.serves());
+    let any_serves_here =
+        |release: ReleaseId| here().any(|(i, _)| i.release == release && i.serves() && !i.hung);
     here()
         .filter(|(i, _)| i.want <= Want::Drain && matches!(i.seen, Seen::Ready | Seen::Unready))
         // Once every live edge has withdrawn it, only a lost one can still forward to it, by an old table
         // and for ever: it is told to choose again.
         .filter(|(i, _)| i.want == Want::Run || !withdrawn_everywhere(state, i))
         .filter_map(|(i, protocol)| {
-            let full =
-                i.want == Want::Run && (i.seen == Seen::Ready || chosen(i) && !any_serves_here(i.release));
+            let is_ready = i.seen == Seen::Ready && !is_passed_over(i, reached);
+            let full = i.want == Want::Run && (is_ready || chosen(i) && !any_serves_here(i.release));
             Some(Target {
                 instance: i.id,
                 release: i.release,
@@ -350,7 +363,6 @@ fn local(
                 protocol: *protocol,
                 draining: !full,
                 closing: sockets::closing(state, i),
-                hung: false,
             })
         })
         .collect()

@@ -148,6 +148,9 @@ pub struct Route {
     /// The release that is replacing the others now. Long-lived connections go there, so they are closed only once.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub incoming: Option<ReleaseId>,
+    /// Nodes with an instance that hangs while others serve. Repeatable requests that wait there are also sent elsewhere.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub hung: BTreeSet<NodeId>,
 }
 
 /// The asset archive of a release.
@@ -244,9 +247,6 @@ pub struct Target {
     /// It is about to be stopped, and its WebSockets are to be closed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub closing: Option<Closing>,
-    /// It does not respond and others serve: it gets no requests, and repeatable ones that wait for it go elsewhere.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub hung: bool,
 }
 
 /// When the WebSockets of a draining instance are closed, counted from the start of the drain.

@@ -7,7 +7,7 @@ mod since;
 
 use crate::apply::{former_in_previews, is_built_with_other_secrets};
 use crate::command::{Command, ENTRY_VERSION, Lifecycle, Rejection};
-use crate::model::ClusterState;
+use crate::model::{ClusterState, NodeStatus};
 use crate::{address, moved, shared_hosts};
 
 /// Entries of the first release of the program.
@@ -86,14 +86,17 @@ pub fn of_entry(state: &ClusterState, command: &Command) -> Result<u16, Rejectio
         return Ok(ENTRY_VERSION);
     }
     let (mut needed, now) = (since::command(command), current(state));
-    let older = |than| state.nodes.values().filter(move |n| known_by(&n.version) < than);
+    let mut leaving = None;
     // An older format would start the applications of that node elsewhere, on empty volumes.
     if let Command::RemoveNode { node, force: true } = command
         && state.environments.values().any(|environment| environment.home == Some(*node))
-        && older(MACHINES).next().is_none()
     {
-        return Ok(MACHINES);
+        needed = MACHINES;
+        // It cannot be upgraded, and reads no entry again.
+        leaving = state.nodes.get(node).filter(|node| node.status == NodeStatus::Lost).map(|node| node.id);
     }
+    let older =
+        |than| state.nodes.values().filter(move |n| known_by(&n.version) < than && Some(n.id) != leaving);
     if now < ISOLATION {
         // An older format would report success, and leave the value in the previews.
         if matches!(command, Command::SetSecrets(change) if former_in_previews(state, change)) {

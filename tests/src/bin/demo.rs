@@ -1,7 +1,7 @@
 //! The demonstration: three nodes, a rollout during which the leader dies, a release that never gets
 //! healthy, a rollback by hand, all under load through every edge. On containers all of it is shown
-//! twice: with an application that leaves when it is asked to, and with one that does not. See
-//! `scripts/demo`.
+//! twice: with an application that leaves when it is asked to, and with one that does not; then a
+//! whole machine loses its power. See `scripts/demo`.
 
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
@@ -13,6 +13,7 @@ use temps_tests::cluster::{Cluster, DEPLOYMENT};
 use temps_tests::deployment::{Deployment, number_in};
 use temps_tests::ground::Ground;
 use temps_tests::load::{Load, Mix, Report};
+use temps_tests::outages::{Fault, Trial};
 use temps_tests::stage::{self, Stage, Verdict};
 use temps_tests::trouble::Result;
 use temps_tests::wait;
@@ -74,7 +75,22 @@ fn demo(stage: Stage, ground: Ground) -> Result<Verdict> {
         leader_killed &= demo.pass(pass, &mut load)?;
     }
     let report = load.map(Load::stop).transpose()?.unwrap_or_default();
-    demo.curtain(&report, leader_killed)
+    let mut verdict = demo.curtain(&report, leader_killed)?;
+    if ground == Ground::Docker && verdict.complaints.is_empty() {
+        cut_the_power(stage, &mut verdict)?;
+    }
+    Ok(verdict)
+}
+
+fn cut_the_power(stage: Stage, verdict: &mut Verdict) -> Result {
+    stage.say("\n=== a new cluster with a virtual IP: the leader's whole machine loses its power, and boots 25 s later");
+    let outcome = Trial { fault: Fault::PowerLoss, on_leader: true }.run(Ground::Docker)?;
+    stage.say(&outcome.report());
+    // Times depend on what else this machine does; `scripts/chaos --machines` insists on them.
+    outcome.missed_limits.iter().for_each(|missed| stage.say(&format!("slower than promised: {missed}")));
+    verdict.complaints.extend(outcome.failures.clone());
+    verdict.object["power_loss"] = json!(outcome);
+    Ok(())
 }
 
 impl Demo {

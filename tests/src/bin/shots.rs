@@ -48,7 +48,7 @@ fn shots(stage: Stage, directory: &Path) -> Result<Verdict> {
     let chrome = Chrome::start(cluster.root(), cluster.nodes.iter().map(|node| node.shape.listen))?;
     let mut studio = Studio { stage, cluster: &cluster, chrome, directory: directory.to_owned(), taken: 0 };
     studio.doors()?;
-    let hook = Hook::start()?;
+    let hook = Hook::start(cluster.outside())?;
     let load = studio.fill(&hook)?;
     studio.pages()?;
     studio.rolling()?;

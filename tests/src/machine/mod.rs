@@ -87,22 +87,6 @@ impl Machine {
         self.place.command(program)
     }
 
-    /// Pulls its cable: it hears and reaches nobody, and goes on.
-    ///
-    /// # Errors
-    /// When it cannot be pulled.
-    pub fn cut_off(&self) -> Result {
-        self.place.link("down")
-    }
-
-    /// Plugs its cable in again.
-    ///
-    /// # Errors
-    /// When it cannot be plugged in.
-    pub fn reconnect(&self) -> Result {
-        self.place.link("up")
-    }
-
     /// Ends its containers and its engine, deletes their files, and unplugs it.
     ///
     /// # Errors

@@ -3,7 +3,7 @@
 use std::ffi::OsStr;
 use std::fs::File;
 use std::io;
-use std::net::{Ipv4Addr, SocketAddr, TcpStream};
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, TcpStream};
 use std::process::{Command, id};
 use std::sync::atomic::{AtomicU8, AtomicU32, Ordering};
 
@@ -86,6 +86,34 @@ impl Switch {
     pub fn address(&self) -> Ipv4Addr {
         let [a, b, c] = self.range;
         Ipv4Addr::new(a, b, c, 1)
+    }
+
+    /// An address in its range that no machine has.
+    #[must_use]
+    pub fn spare_address(&self) -> Ipv4Addr {
+        let [a, b, c] = self.range;
+        Ipv4Addr::new(a, b, c, 200)
+    }
+
+    /// Gives us and these places addresses in a private IPv6 subnet, and returns one in it that no machine has.
+    ///
+    /// # Errors
+    /// When the kernel has no IPv6.
+    pub fn enable_ipv6<'a>(&self, places: impl IntoIterator<Item = &'a Place>) -> Result<Ipv6Addr> {
+        let of = |address: Ipv4Addr| {
+            let [a, b, c, d] = address.octets().map(u16::from);
+            Ipv6Addr::new(0xfd00, a, b, c, 0, 0, 0, d)
+        };
+        let subnet = |address| format!("{}/64", of(address));
+        let added = run("ip", &["addr", "add", &subnet(self.address()), "dev", &self.bridge, "nodad"]);
+        added.map_err(|why| Trouble::skip(format!("the kernel has no IPv6: {why}")))?;
+        for place in places {
+            run(
+                "ip",
+                &["-n", &place.namespace, "addr", "add", &subnet(place.address), "dev", "eth0", "nodad"],
+            )?;
+        }
+        Ok(of(self.spare_address()))
     }
 
     fn rules(&self) -> [String; 2] {
@@ -172,14 +200,36 @@ impl Place {
 
     fn filter(&self, what: &str, others: &[Ipv4Addr]) -> Result {
         let rules =
-            others.iter().flat_map(|other| [["INPUT", "-s"], ["OUTPUT", "-d"]].map(|way| (other, way)));
-        for (other, [chain, way]) in rules {
-            let iptables = find("iptables").ok_or_else(|| Trouble::new("there is no iptables here"))?;
-            let mut command = self.command(iptables);
-            command.args(["-w", what, chain, way, &other.to_string(), "-j", "DROP"]);
-            output(command, "iptables")?;
-        }
-        Ok(())
+            others.iter().flat_map(|other| [format!("INPUT -s {other}"), format!("OUTPUT -d {other}")]);
+        rules.into_iter().try_for_each(|packets| self.iptables(what, &packets))
+    }
+
+    /// Silently drops packets, which are named as for iptables, such as `INPUT -p tcp --dport 80`.
+    ///
+    /// # Errors
+    /// When its filter cannot be changed.
+    pub fn block(&self, packets: &str) -> Result {
+        self.iptables("-I", packets)
+    }
+
+    /// Undoes [`Place::block`].
+    ///
+    /// # Errors
+    /// When they were not blocked.
+    pub fn unblock(&self, packets: &str) -> Result {
+        self.iptables("-D", packets)
+    }
+
+    fn iptables(&self, what: &str, packets: &str) -> Result {
+        let iptables = find("iptables").ok_or_else(|| Trouble::new("there is no iptables here"))?;
+        let mut command = self.command(iptables);
+        command.args(["-w", what]).args(packets.split(' ')).args(["-j", "DROP"]);
+        output(command, "iptables").map(drop)
+    }
+
+    /// Removes the addresses that the address helper has added, which no boot would have.
+    pub(crate) fn remove_temporary_addresses(&self) -> Result {
+        run("ip", &["-n", &self.namespace, "addr", "flush", "dev", "eth0", "deprecated"]).map(drop)
     }
 
     fn make(&self, bridge: &str) -> Result {
@@ -200,8 +250,20 @@ impl Place {
         Ok(())
     }
 
-    pub(super) fn link(&self, state: &str) -> Result {
-        run("ip", &["link", "set", &self.cable, state]).map(drop)
+    /// Pulls its cable: it hears and reaches nobody, and goes on.
+    ///
+    /// # Errors
+    /// When it cannot be pulled.
+    pub fn pull_cable(&self) -> Result {
+        run("ip", &["link", "set", &self.cable, "down"]).map(drop)
+    }
+
+    /// Plugs its cable in again.
+    ///
+    /// # Errors
+    /// When it cannot be plugged in.
+    pub fn plug_cable(&self) -> Result {
+        run("ip", &["link", "set", &self.cable, "up"]).map(drop)
     }
 
     pub(super) fn unplug(&self) -> Result {

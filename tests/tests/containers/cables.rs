@@ -16,7 +16,7 @@ pub(crate) fn cut_off_leader(_: &mut Cluster) -> Result {
     cluster.deploy_well(&App::named("parted", "v1")?)?;
     let leader = cluster.leader()?;
     let rest: Vec<usize> = (0..3).filter(|node| *node != leader).collect();
-    cluster.nodes[leader].machine()?.cut_off()?;
+    cluster.nodes[leader].place()?.pull_cable()?;
     wait::until("another leader", Duration::from_secs(20), || {
         cluster.leader_seen_by(&rest).is_some_and(|seen| seen != leader)
     })?;
@@ -32,7 +32,7 @@ pub(crate) fn cut_off_leader(_: &mut Cluster) -> Result {
         let told = cluster.cli_at(&rest).json(&["deployments", "show", &shown]).unwrap_or_default();
         told.get("phase").is_some_and(|phase| phase == "succeeded")
     })?;
-    cluster.nodes[leader].machine()?.reconnect()?;
+    cluster.nodes[leader].place()?.plug_cable()?;
     cluster.heal()?;
     cluster.settled("parted", 3, "v2")?;
     cluster.nothing_left_over("parted", 3, Duration::from_secs(30))?;

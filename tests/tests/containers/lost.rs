@@ -27,7 +27,7 @@ pub(crate) fn builder_and_source(_: &mut Cluster) -> Result {
     let building = cluster.await_deployment(number, "to be building", DEPLOYMENT, |d| d.has("building"))?;
     let lost = builder(&cluster, &building)?;
     wait::nap(Duration::from_secs(1))?;
-    cluster.lose(lost)?;
+    cluster.nodes[lost].power_off()?;
     let deployment = await_end(&cluster, lost, number)?;
     check_eq!(deployment.phase, "succeeded", "{}", deployment.story());
     check_eq!(deployment.count("building"), 2, "{}", deployment.story());
@@ -37,7 +37,7 @@ pub(crate) fn builder_and_source(_: &mut Cluster) -> Result {
 
     let source = builder(&cluster, &first)?;
     let rest: Vec<usize> = (0..3).filter(|node| *node != source).collect();
-    cluster.lose(source)?;
+    cluster.nodes[source].power_off()?;
     let up = || {
         let status = cluster.cli_at(&rest).json(&["cluster", "status"]).unwrap_or_default();
         temps_tests::deployment::list(&status, "nodes").iter().filter(|n| n["status"] == "up").count()

@@ -52,6 +52,7 @@ const CASES: &[(&str, Check)] = &[
     ("containers_of_all_nodes_reach_a_process_without_http", names::without_http),
     ("it_is_told_what_containers_and_machines_use", usage::told),
     ("a_volume_stays_with_its_node", volumes::kept),
+    ("a_database_outlives_the_quorum_and_never_starts_on_empty_volumes", volumes::without_quorum),
     ("an_application_reads_its_secret_from_a_file", secrets::read),
     ("instances_run_where_labels_allow", volumes::placed),
     ("isolation_of_volumes_with_similar_names", isolation::volumes::similar_names),

@@ -1,11 +1,14 @@
 //! Where instances run, and what stays there.
 
+use std::time::Duration;
+
 use http::Method;
 use temps_tests::app::App;
-use temps_tests::browser::Browser;
+use temps_tests::browser::{self, Browser};
 use temps_tests::cluster::Cluster;
+use temps_tests::hook::Hook;
 use temps_tests::trouble::Result;
-use temps_tests::{check, check_eq};
+use temps_tests::{check, check_eq, wait};
 
 /// What was written is there for the next release, and for the one that is gone back to.
 pub(crate) fn kept(cluster: &mut Cluster) -> Result {
@@ -59,4 +62,56 @@ pub(crate) fn placed(cluster: &mut Cluster) -> Result {
     check!(ran.code != 0, "{ran:#?}");
     check!(ran.stderr.contains("disk=tape") && ran.stderr.contains("n3"), "unclear: {}", ran.stderr);
     cluster.settled("placed", 4, "v1")
+}
+
+/// An exclusive process with a volume keeps running while the other machines are off, and stays stopped once its own is removed.
+pub(crate) fn without_quorum(shared: &mut Cluster) -> Result {
+    const LIMIT: Duration = Duration::from_secs(90);
+    let mut cluster = Cluster::start_with(shared.ground(), 3, "3s")?;
+    let (cli, hook) = (cluster.cli(), Hook::start(cluster.outside())?);
+    let url = format!("http://{}/", hook.address);
+    cli.text(&[
+        "notifications",
+        "add",
+        "--type",
+        "webhook",
+        "--name",
+        "hook",
+        "--url",
+        &url,
+        "--allow-private",
+        "-y",
+    ])?;
+    let notified =
+        |topic: &str| wait::until(topic, LIMIT, || hook.told().iter().any(|one| one.body["topic"] == topic));
+    let app =
+        App::named("db", "v1")?.set("processes.web.instances", 1)?.set("processes.web.exclusive", true)?;
+    cluster.deploy_well(&app.set("volumes.data", "/data")?.env("FILE", "/data/rows")?)?;
+    let home = cluster.place_of(&cluster.instances("db")?[0].node)?;
+    let (edge, others) = (cluster.nodes[home].shape.edge, [(home + 1) % 3, (home + 2) % 3]);
+    Browser::open(edge, "db.localhost")?.ask(Method::POST, "/file", &[], "row")?;
+    let running = cluster.applications("db");
+
+    others.iter().try_for_each(|node| cluster.nodes[*node].power_off())?;
+    notified("quorum_lost")?;
+    let ran = cluster.cli_at(&[home]).run(&["status", "--check"])?;
+    check!(ran.code == 9 && ran.stdout.contains("no quorum"), "{ran:#?}");
+    check_eq!(browser::get(edge, "db.localhost", "/file")?.text(), "row", "the data without a quorum");
+    others.iter().try_for_each(|node| cluster.nodes[*node].power_on())?;
+    notified("quorum_restored")?;
+    check_eq!(cluster.applications("db"), running, "its process");
+
+    cluster.nodes[home].power_off()?;
+    notified("app_down")?;
+    let (cli, name) = (cluster.cli_at(&others), cluster.nodes[home].name.clone());
+    wait::until("the removal", LIMIT, || cli.text(&["nodes", "rm", &name, "--force", "-y"]).is_ok())?;
+    let refused = cli.run(&["start", "-p", "db"])?;
+    check!(refused.code == 6 && refused.stderr.contains("--empty-volumes"), "{refused:#?}");
+    check!(cluster.applications("db").is_empty(), "it runs on an empty volume");
+    cli.text(&["start", "-p", "db", "--empty-volumes"])?;
+    let edge = cluster.nodes[others[0]].shape.edge;
+    wait::until("it to serve", LIMIT, || {
+        browser::get(edge, "db.localhost", "/").is_ok_and(|page| page.status == 200)
+    })?;
+    cluster.close()
 }

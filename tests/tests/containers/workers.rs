@@ -83,7 +83,7 @@ pub(crate) fn cut_off(_: &mut Cluster) -> Result {
     cluster.deploy_well(&app)?;
     let there = workers(&cluster, "alone")?;
     let node = *there.first().ok_or_else(|| Trouble::new("no worker runs"))?;
-    cluster.nodes[node].machine()?.cut_off()?;
+    cluster.nodes[node].place()?.pull_cable()?;
     let until = Instant::now() + Duration::from_secs(40);
     let mut now = there;
     // Engines are asked through their sockets here, which no cable carries.

@@ -8,6 +8,7 @@ mod full;
 mod histories;
 mod leader;
 mod lost;
+mod machines;
 mod printed;
 mod quorum;
 mod upgrade;
@@ -37,5 +38,8 @@ fn main() -> ExitCode {
         (Processes, "a_full_disk_stops_nobody", full::disk),
         (Processes, "a_killed_edge_is_back_with_its_routes", quorum::edge),
         (Both, "a_restarted_cluster_has_forgotten_nothing", quorum::all_down),
+        (Processes, "visitors_are_served_while_the_leaders_machine_has_no_power", machines::power_loss),
+        (Processes, "public_addresses_follow_the_nodes_that_serve", machines::addresses),
+        (Processes, "a_blocked_port_is_named_at_the_join_and_by_the_doctor", machines::blocked_port),
     ])
 }

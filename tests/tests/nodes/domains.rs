@@ -124,7 +124,7 @@ pub(crate) fn by_tls(cluster: &mut Cluster) -> Result {
 
 /// A name that nobody can ask is shown by a record of DNS, and so is every name below one.
 pub(crate) fn by_dns(cluster: &mut Cluster) -> Result {
-    let names = NameServer::start(cluster.root())?;
+    let names = NameServer::start(cluster.root(), cluster.outside())?;
     let pebble = Pebble::start_asking(cluster.root(), names.address)?;
     cluster.deploy_well(&App::named("wild", "v1")?)?;
     let settings = cluster.root().join("dns");

@@ -30,7 +30,7 @@ fn about<'a>(told: &'a [Told], topic: &str) -> BTreeMap<&'a str, &'a Value> {
 /// Leaders die between and within deployments; each is told of, what came twice has one id, and a receiver that is not
 /// there delays nobody.
 pub(crate) fn told(cluster: &mut Cluster) -> Result {
-    let hook = Hook::start()?;
+    let hook = Hook::start(cluster.outside())?;
     let [nobody] = node::free()?;
     for (name, url) in
         [("dead", format!("http://{nobody}/CANARY")), ("hook", format!("http://{}/CANARY", hook.address))]

@@ -139,7 +139,7 @@ impl Helper {
         }
         self.held.retain(|ip, held| {
             let stays = held.stays(self.wanted.get(ip), is_confirmed, now)
-                && held.maintain(*ip, now).map_err(|why| self.failures.insert(*ip, (why, now))).is_ok();
+                && held.maintain(*ip, is_confirmed, now).map_err(|why| self.failures.insert(*ip, (why, now))).is_ok();
             if !stays {
                 info!(%ip, why = self.failures.get(ip).map(|(why, _)| why), "this machine gives up an address");
                 // If that fails, its lifetime ends.
@@ -200,13 +200,14 @@ impl Held {
         }
     }
 
-    fn maintain(&mut self, ip: IpAddr, now: Instant) -> Result<(), String> {
+    fn maintain(&mut self, ip: IpAddr, is_confirmed: bool, now: Instant) -> Result<(), String> {
         let is_due = self.renewed.is_none_or(|at| now >= at + RENEW);
         if is_due {
             interface::renew(ip, &self.interface)?;
             self.renewed = Some(now);
         }
-        if self.released.is_none() && (is_due || now < self.since + EAGER) {
+        // A machine that receives nothing must not take visitors back from the new holder.
+        if is_confirmed && self.released.is_none() && (is_due || now < self.since + EAGER) {
             // Without a cable this fails, and the next round tries again.
             let _ = self.announcer.announce();
         }

@@ -132,7 +132,7 @@ fn news(
         };
         let offer = match heard {
             _ if !listens(ip) => Some(Err(format!(
-                "its edge does not listen on {ip}; set http = \"[::]:80\" in [edge] of its server.toml"
+                "its edge does not listen on {ip}; set http = \"[::]:80\" and https = \"[::]:443\" in [edge] of its server.toml"
             ))),
             Ok(status) => status.offers.get(&ip).cloned(),
             Err(why) => Some(Err((*why).to_owned())),

@@ -338,7 +338,7 @@ pub(super) async fn act(
         "uncordon" => drop(Operations::uncordon_node(&context, caller, UncordonNodeRequest { node }).await?),
         "drain" => drop(Operations::drain_node(&context, caller, DrainNodeRequest { node }).await?),
         "reboot" => {
-            drop(Operations::reboot_node(&context, caller, RebootNodeRequest { node, force: false }).await?)
+            Operations::reboot_node(&context, caller, RebootNodeRequest { node, force: false }).await?;
         }
         "remove" => {
             let force = posted.fields.is_set("force");

@@ -48,7 +48,7 @@ pub enum Nodes {
         #[command(flatten)]
         waiting: drain::Waiting,
     },
-    /// Reboot machines one at a time, without a failed request
+    /// Reboot machines one at a time, each drained first
     Reboot(reboot::Reboot),
     /// Remove a machine from the cluster for good: a drained one, or one that is lost
     #[command(visible_alias = "remove", after_help = REMOVE_HELP)]

@@ -65,10 +65,10 @@ pub(super) async fn run(console: &mut Console, args: Status) -> Result<Code, Fai
     Ok(code)
 }
 
-/// What somebody should look at now. Stopped applications, deployments and planned reboots are none of that.
+/// What somebody should look at now. Previews, stopped applications, deployments and planned reboots are none of that.
 fn problems(status: &StatusResponse) -> Vec<String> {
     let mut problems = status.problems.clone();
-    for e in &status.environments {
+    for e in status.environments.iter().filter(|e| !e.preview) {
         let name = format!("{} ({})", e.project, e.environment);
         let short = e.processes.iter().filter(|process| process.serving < process.wanted && e.live.is_none());
         match &e.outage {
@@ -79,7 +79,7 @@ fn problems(status: &StatusResponse) -> Vec<String> {
         }
     }
     for n in &status.nodes {
-        if n.status == "lost" && !n.rebooting {
+        if n.status == "lost" && (!n.rebooting || n.overdue) {
             problems.push(format!("node {} is lost", n.name));
         } else if !n.trouble.is_empty() {
             problems.push(format!("node {}: {}", n.name, n.trouble));
@@ -195,6 +195,7 @@ mod tests {
             last: None,
             back_to: None,
             outage: None,
+            preview: false,
             risks: Vec::new(),
             pause: Some("the next one starts in 9s".to_owned()),
             names: vec![

@@ -67,10 +67,10 @@ impl Change<'_> {
             .filter(|node| node.unreachable != reach::is_unreachable(self.state, node));
         let changed: Vec<_> = changed.map(|node| (node.id, !node.unreachable)).collect();
         for (id, unreachable) in &changed {
-            if let Some(node) = self.state.nodes.get_mut(id) {
-                node.unreachable = *unreachable;
-            }
-            if *unreachable {
+            let Some(node) = self.state.nodes.get_mut(id) else { continue };
+            node.unreachable = *unreachable;
+            // If it has returned with this entry, the reports about it are from its last failure.
+            if *unreachable && node.stability.index != self.index {
                 self.note_failure(*id);
             }
             self.unsettle(*id);

@@ -73,7 +73,9 @@ impl Change<'_> {
         let timeout = release.map_or(0, |r| {
             process_of(r, &found.process).map_or(0, |process| drain_timeout(&r.spec, &process))
         });
-        let timeout = if found.hung { timeout.min(HUNG_DRAIN) } else { timeout };
+        // One that is only busy for some seconds has not failed its regular health checks.
+        let timeout =
+            if found.hung && found.seen == Seen::Unready { timeout.min(HUNG_DRAIN) } else { timeout };
         found.drain_deadline = Some(clock.saturating_add(timeout).saturating_add(more));
     }
 

@@ -209,11 +209,8 @@ impl Change<'_> {
         }
         let unended = newest.is_some();
         let targets: Vec<_> = self.state.rollback_targets(found).collect();
-        let brought_current = self
-            .state
-            .deployments_of(id)
-            .find(|d| d.phase == Phase::Succeeded && Some(d.to) == current)
-            .map(|d| d.id);
+        let brought_current =
+            self.state.deployments_of(id).find(|d| d.took_effect() && Some(d.to) == current).map(|d| d.id);
         let named = || {
             let names: Vec<_> = targets.iter().map(ToString::to_string).collect();
             if names.is_empty() { "there is none".to_owned() } else { names.join(", ") }

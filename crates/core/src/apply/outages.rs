@@ -17,12 +17,12 @@ use crate::{outage, reach, strategy};
 const OUT_OF_MEMORY_EVERY: Millis = 10 * 60_000;
 
 impl Change<'_> {
-    /// Reports an environment as down if a failure has left it without an instance of a process.
+    /// Reports an environment as down if a failure has left it without an instance of a process. A preview pages nobody.
     pub(super) fn check_outage(&mut self, id: EnvironmentId) {
         if self.version < MACHINES || self.state.notifications.outages.contains_key(&id) {
             return;
         }
-        let environment = self.state.environments.get(&id);
+        let environment = self.state.environments.get(&id).filter(|e| e.preview.is_none());
         let Some(process) = environment.and_then(|e| outage::missing_process(self.state, e)) else { return };
         let what = What::AppDown { process: process.to_owned() };
         self.state.notifications.outages.insert(id, Outage { since: self.state.clock, until: None });
@@ -37,7 +37,7 @@ impl Change<'_> {
         }
     }
 
-    /// An instance has exited, hangs or fails its health check. If that leaves none, the cluster is not to blame for it.
+    /// An instance has exited or fails its health check. If that leaves none, the cluster is not to blame for it.
     pub(super) fn instance_failed(&mut self, id: EnvironmentId) {
         self.check_outage(id);
         if self.state.notifications.outages.get(&id).is_some_and(|_| is_down(self.state, id))
@@ -75,7 +75,9 @@ impl Change<'_> {
         instance: InstanceId,
         node: NodeId,
     ) {
-        if self.version < MACHINES {
+        if self.version < MACHINES
+            || self.state.environments.get(&environment).is_none_or(|e| e.preview.is_some())
+        {
             return;
         }
         let clock = self.state.clock;

@@ -128,10 +128,6 @@ impl Change<'_> {
             return false;
         };
         found.hung = hung;
-        let environment = found.environment;
-        if hung {
-            self.instance_failed(environment);
-        }
         true
     }
 

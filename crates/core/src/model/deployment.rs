@@ -342,6 +342,13 @@ pub struct Deployment {
 }
 
 impl Deployment {
+    /// Whether it has ended and made its release the current one.
+    #[must_use]
+    pub fn took_effect(&self) -> bool {
+        let is_unserved = matches!(self.cause.as_deref(), Some(Cause::Unserved { .. }));
+        self.phase == Phase::Succeeded || self.phase == Phase::Failed && is_unserved
+    }
+
     /// One that has not begun, asked for by nobody at time 0.
     #[must_use]
     pub fn new(id: DeploymentId, environment: EnvironmentId, kind: Kind, to: ReleaseId) -> Self {

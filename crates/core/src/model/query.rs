@@ -221,7 +221,7 @@ impl ClusterState {
     /// Whether a deployment of an environment is one of its [`ClusterState::rollback_targets`].
     #[must_use]
     pub fn is_rollback_target(&self, environment: &Environment, deployment: &Deployment) -> bool {
-        deployment.phase == Phase::Succeeded
+        deployment.took_effect()
             && Some(deployment.to) != environment.current
             && self.can_start(deployment.to)
             && self.releases.get(&deployment.to).is_some_and(|r| crate::schema::fits(environment, r))

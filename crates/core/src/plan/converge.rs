@@ -329,7 +329,10 @@ fn may_still_run(state: &ClusterState, goal: &Goal<'_>, now: Millis, plan: &mut 
     let lost = state
         .instances_of(goal.environment.id, goal.process)
         .filter(|i| i.lost && i.want != Want::Gone && i.seen < Seen::Exited);
-    lost.filter(|i| !plan.due(now, i.lost_at.unwrap_or(now).saturating_add(after))).count()
+    // One with volumes does not stop by itself.
+    let is_tied =
+        |i: &Instance| state.releases.get(&i.release).is_some_and(|release| !release.spec.volumes.is_empty());
+    lost.filter(|i| is_tied(i) || !plan.due(now, i.lost_at.unwrap_or(now).saturating_add(after))).count()
 }
 
 /// Whether an instance still has a place among the wanted ones.

@@ -1,12 +1,14 @@
-//! A repeatable request that waits at a peer that has stopped responding is also sent elsewhere. The first response wins.
+//! A repeatable request that waits at a silent peer or a hung instance is also sent elsewhere. The first response wins.
 //!
-//! The first attempt stays open, as the peer may only be slow. No budget is needed: new requests avoid that peer, so only
-//! those that were under way are sent twice.
+//! The first attempt stays open, as the peer or the instance may only be slow. No budget is needed: new requests avoid them,
+//! so only those that were under way are sent twice.
 
+use std::future::pending;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
+use temps_core::model::NodeId;
 use tokio::time::sleep;
 
 use crate::client::answer::fault_of;
@@ -17,9 +19,12 @@ use crate::routing::pick::{Ask, Tried};
 use crate::routing::reach::Liveness;
 use crate::routing::table::Peer;
 use crate::upstream::call::Call;
+use crate::upstream::instance::Lease;
 
 /// Most responses come sooner, and then nothing is spent on a second attempt. Also the interval between searches for one.
 const DELAY: Duration = Duration::from_millis(100);
+/// How much longer a request waits on a node with a hung instance, as it may be at a healthy one beside that.
+const HUNG_DELAY: Duration = Duration::from_millis(700);
 
 /// Where a request asked to go, to choose for it again.
 pub(crate) struct Hedge<'a> {
@@ -29,68 +34,89 @@ pub(crate) struct Hedge<'a> {
     pub(crate) route: (&'a str, &'a str),
 }
 
+/// The peer at which the first attempt waits, and what it was asked for. `None` is an instance of this node.
+type Remote<'a> = Option<(&'a Peer, Ask)>;
+
 impl Hedge<'_> {
-    /// As [`Search::at_peer`].
-    pub(crate) async fn at_peer(
-        &self,
-        search: &mut Search,
-        forward: Forward,
-        call: &mut Call,
-    ) -> Option<Found> {
-        let (peer, ask) = (Arc::clone(&forward.link.peer), forward.ask);
-        let second = async {
-            sleep(DELAY).await;
-            // A client that is tied to its instance gets nothing useful from another, so it waits longer.
-            peer.reach
-                .wait_for(if call.client.is_some() { Liveness::Silent } else { Liveness::Suspect })
-                .await;
-            match call.duplicate() {
-                Some(copy) => Box::pin(self.elsewhere(&peer, ask, copy)).await,
-                None => std::future::pending().await,
-            }
-        };
-        let reply = tokio::select! {
+    /// As [`Search::at_instance`].
+    pub(crate) async fn at_instance(&self, search: &mut Search, lease: Lease, call: &Call) -> Option<Found> {
+        tokio::select! {
             biased;
-            reply = forward.link.send(call, &forward) => Ok(reply),
-            found = second => Err(found),
-        };
-        match reply {
-            Ok(reply) => search.replied(self.worker, &forward, reply, call),
-            Err(found) => {
-                self.worker.shared.retries.add(self.worker.index, 1);
-                call.note_repeat();
-                call.retries += 1;
-                Some(found)
-            }
+            found = search.at_instance(self.worker, lease, call) => found,
+            found = self.second_attempt(None, call), if call.may_repeat() => Some(found),
         }
     }
 
-    /// The response of another instance, as soon as there is one. Never completes if the second attempt fails.
-    async fn elsewhere(&self, peer: &Peer, ask: Ask, mut call: Call) -> Found {
+    /// As [`Search::at_peer`].
+    pub(crate) async fn at_peer(&self, search: &mut Search, forward: Forward, call: &Call) -> Option<Found> {
+        let (peer, ask) = (Arc::clone(&forward.link.peer), forward.ask);
+        tokio::select! {
+            biased;
+            found = search.at_peer(self.worker, forward, call) => found,
+            found = self.second_attempt(Some((&peer, ask)), call), if call.may_repeat() => Some(found),
+        }
+    }
+
+    /// Never completes unless a second attempt is made and succeeds.
+    async fn second_attempt(&self, first: Remote<'_>, call: &Call) -> Found {
+        sleep(DELAY).await;
+        let Some(found) = Box::pin(self.elsewhere(first, call)).await else { return pending().await };
+        self.worker.shared.retries.add(self.worker.index, 1);
+        call.note_retry();
+        found
+    }
+
+    /// The response of another instance, once the first attempt is stuck and there is one.
+    async fn elsewhere(&self, first: Remote<'_>, call: &Call) -> Option<Found> {
         let (name, path) = self.route;
-        let fresh = || Tried { asked: vec![(peer.node, ask), (peer.node, Ask::Any)], ..Tried::default() };
         let mut search = Search::default();
-        search.tried = fresh();
+        search.tried = self.stuck(first, call).await;
+        let copy = call.duplicate()?;
         while search.lost.is_none() {
-            let found = match self.worker.choose(name, path, (&call, self.visitor), &mut search.tried) {
-                Chosen::Local(_, lease) => search.at_instance(self.worker, lease, &mut call).await,
+            let found = match self.worker.choose(name, path, (&copy, self.visitor), &mut search.tried) {
+                Chosen::Local(_, lease) => search.at_instance(self.worker, lease, &copy).await,
                 Chosen::Remote(_, forward) if !forward.link.peer.is_avoided() => {
-                    search.at_peer(self.worker, forward, &mut call).await
+                    search.at_peer(self.worker, forward, &copy).await
                 }
                 unavailable => {
                     drop(unavailable);
                     sleep(DELAY).await;
-                    peer.reach.wait_for(Liveness::Suspect).await;
-                    search.tried = fresh();
+                    search.tried = self.stuck(first, call).await;
                     None
                 }
             };
-            match found {
-                Some(found) if fault_of(found.response.headers()).is_none() => return found,
-                Some(_) => break,
-                None => {}
+            if let Some(found) = found {
+                return fault_of(found.response.headers()).is_none().then_some(found);
             }
         }
-        std::future::pending().await
+        None
+    }
+
+    /// Waits until the first attempt is stuck, and returns what the second has to avoid. The table avoids a hung instance.
+    async fn stuck(&self, first: Remote<'_>, call: &Call) -> Tried {
+        let Some((peer, ask)) = first else {
+            self.hangs(self.worker.node()).await;
+            return Tried::default();
+        };
+        // A client that is tied to its instance gets nothing useful from another, so it waits longer.
+        let silence = if call.client.is_some() { Liveness::Silent } else { Liveness::Suspect };
+        tokio::select! {
+            () = peer.reach.wait_for(silence) => Tried { asked: vec![(peer.node, ask), (peer.node, Ask::Any)], ..Tried::default() },
+            () = self.hangs(Some(peer.node)) => Tried::default(),
+        }
+    }
+
+    async fn hangs(&self, node: Option<NodeId>) {
+        let (name, path) = self.route;
+        sleep(HUNG_DELAY).await;
+        loop {
+            let changed = self.worker.changed.notified();
+            if self.worker.table(|table| Some(table.find(name, path)?.hung.contains(&node?))).flatten()
+                == Some(true)
+            {
+                return;
+            }
+            changed.await;
+        }
     }
 }

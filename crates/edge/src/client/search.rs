@@ -85,12 +85,7 @@ pub(crate) struct Search {
 }
 
 impl Search {
-    pub(crate) async fn at_instance(
-        &mut self,
-        worker: &Worker,
-        lease: Lease,
-        call: &mut Call,
-    ) -> Option<Found> {
+    pub(crate) async fn at_instance(&mut self, worker: &Worker, lease: Lease, call: &Call) -> Option<Found> {
         let uid = lease.pool.instance.uid;
         match instance::send(&lease, call, &worker.shared.retries).await {
             Sent::Answered(response, carrier) => {
@@ -111,29 +106,18 @@ impl Search {
             }
         }
         worker.shared.retries.add(worker.index, 1);
-        call.retries += 1;
+        call.note_retry();
         self.tried.instances.push(uid);
         None
     }
 
-    pub(crate) async fn at_peer(
-        &mut self,
-        worker: &Worker,
-        forward: Forward,
-        call: &mut Call,
-    ) -> Option<Found> {
+    pub(crate) async fn at_peer(&mut self, worker: &Worker, forward: Forward, call: &Call) -> Option<Found> {
         let reply = forward.link.send(call, &forward).await;
         self.replied(worker, &forward, reply, call)
     }
 
     /// Takes in what became of a request at another edge.
-    pub(crate) fn replied(
-        &mut self,
-        worker: &Worker,
-        forward: &Forward,
-        reply: Reply,
-        call: &mut Call,
-    ) -> Option<Found> {
+    fn replied(&mut self, worker: &Worker, forward: &Forward, reply: Reply, call: &Call) -> Option<Found> {
         match reply {
             Reply::Sent(Sent::Answered(response, _))
                 if call.may_repeat() && response.headers().get(FAILED).is_some_and(|how| how == ONCE) =>
@@ -159,13 +143,13 @@ impl Search {
             Reply::Sent(Sent::Lost(why)) => self.lose(why, Fault::Cut, call),
         }
         worker.shared.retries.add(worker.index, 1);
-        call.retries += 1;
+        call.note_retry();
         self.tried.asked.push((forward.link.peer.node, forward.ask));
         None
     }
 
     /// An application may have received it. It may go elsewhere once, if that does no harm.
-    fn lose(&mut self, why: String, fault: Fault, call: &mut Call) {
+    fn lose(&mut self, why: String, fault: Fault, call: &Call) {
         self.by_client = call.broken_by_client();
         self.over = !call.may_repeat();
         call.note_repeat();
@@ -204,7 +188,7 @@ impl Search {
     pub(crate) fn note(&self, call: &Call, record: &Record) {
         record.note(|line| {
             line.environment = self.account.as_ref().map(|account| account.environment);
-            line.retries = call.retries;
+            line.retries = call.retries();
         });
     }
 }

@@ -125,6 +125,7 @@ async fn respond(
     }
 
     let mut search = Search::default();
+    let hedge = Hedge { worker, visitor, route: (asked.name(), parts.uri.path()) };
     let upload = call.upload.clone();
     let own_response = loop {
         let found = match worker.choose(asked.name(), parts.uri.path(), (&call, visitor), &mut search.tried) {
@@ -150,12 +151,11 @@ async fn respond(
             }
             Chosen::Local(account, lease) => {
                 search.account = Some(account);
-                search.at_instance(worker, lease, &mut call).await
+                hedge.at_instance(&mut search, lease, &call).await
             }
             Chosen::Remote(account, forward) => {
                 search.account = Some(account);
-                let hedge = Hedge { worker, visitor, route: (asked.name(), parts.uri.path()) };
-                Box::pin(hedge.at_peer(&mut search, forward, &mut call)).await
+                Box::pin(hedge.at_peer(&mut search, forward, &call)).await
             }
         };
         let Some(mut found) = found else {

@@ -265,7 +265,6 @@ impl Worker {
             if left == Left::Draining {
                 if let Some(pool) = pools.get(&uid) {
                     pool.clear();
-                    pool.release_if_hung();
                 }
             } else if let Some(pool) = pools.remove(&uid) {
                 pool.clear();

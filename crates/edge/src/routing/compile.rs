@@ -220,7 +220,6 @@ impl Compiler {
                 in_flight: Sharded::new(self.workers),
                 gauge,
                 withdrawn: AtomicBool::new(target.draining),
-                hung: AtomicBool::new(target.hung),
                 progress: Progress::new(self.workers),
                 closer: Closer::default(),
                 down: Down::new(self.uptime),
@@ -285,7 +284,6 @@ impl Compiler {
         });
         let local = spec.local.iter().filter_map(|target| {
             let known = self.instances.get(&identity(target))?;
-            known.instance.hung.store(target.hung, Ordering::Release);
             if let Some(closing) = target.closing {
                 known.instance.closer.begin(closing);
             }
@@ -302,6 +300,7 @@ impl Compiler {
         Route {
             releases: releases.into_iter().rev().collect(),
             incoming: spec.incoming,
+            hung: spec.hung.clone(),
             archives: spec.archives.iter().map(|archive| self.archives.get(archive)).collect(),
             serving: here + elsewhere.map(|c| u64::from(c.instances.max(1))).sum::<u64>(),
             environment: spec.environment,
@@ -328,7 +327,7 @@ struct Offered {
 
 /// What makes a target itself: neither its release nor whether it is draining, but its start and its address.
 fn identity(target: &Target) -> Target {
-    Target { release: ReleaseId::default(), draining: false, closing: None, hung: false, ..target.clone() }
+    Target { release: ReleaseId::default(), draining: false, closing: None, ..target.clone() }
 }
 
 /// The choices that get requests. Where releases have different access rules, those without a weight can, too.

@@ -4,7 +4,6 @@
 //! an additive sequence fall evenly on the line of weights at every scale.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
 use temps_core::model::{NodeId, ReleaseId};
 
@@ -169,7 +168,6 @@ pub(crate) fn pick_for_peer<'t>(
             l.release == release
                 && tried.permit.allows(release)
                 && l.draining
-                && !l.instance.hung.load(Ordering::Acquire)
                 && tried.leaving.is_empty()
                 && !tried.instances.contains(&l.instance.uid)
         }),

@@ -3,6 +3,7 @@
 //! Parts that did not change are the same objects from one table to the next, so what they count
 //! lives on and old tables cost little.
 
+use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -103,8 +104,6 @@ pub(crate) struct Instance {
     pub(crate) gauge: Arc<Gauge>,
     /// No table offers it any more: its connections are not kept, and the end of its last request is news.
     pub(crate) withdrawn: AtomicBool,
-    /// See [`temps_core::table::Target::hung`].
-    pub(crate) hung: AtomicBool,
     pub(crate) progress: Progress,
     pub(crate) closer: Closer,
     pub(crate) down: Down,
@@ -199,6 +198,8 @@ pub(crate) struct Route {
     pub(crate) releases: Vec<ReleaseId>,
     /// See [`temps_core::table::Route::incoming`].
     pub(crate) incoming: Option<ReleaseId>,
+    /// See [`temps_core::table::Route::hung`].
+    pub(crate) hung: BTreeSet<NodeId>,
     pub(crate) archives: Arc<[Archive]>,
 }
 

@@ -1,5 +1,6 @@
 //! A client's request, ready to be sent: to an instance or to another edge, again if need be.
 
+use std::cell::Cell;
 use std::rc::Rc;
 use std::sync::Arc;
 
@@ -31,9 +32,9 @@ pub(crate) struct Call {
     pub(crate) upgrade: Option<OnUpgrade>,
     /// An application that receives it twice is in the state of one that receives it once.
     pub(crate) repeatable: bool,
-    repeated: bool,
+    repeated: Cell<bool>,
     /// Tries that failed.
-    pub(crate) retries: u32,
+    retries: Cell<u32>,
     /// Whoever answers is to be told.
     pub(crate) is_logged: bool,
     /// Who asks, where clients keep their instance.
@@ -63,8 +64,8 @@ impl Call {
         );
         Self {
             repeatable: safe_twice && upload.is_none(),
-            repeated: false,
-            retries: 0,
+            repeated: Cell::new(false),
+            retries: Cell::new(0),
             is_logged: false,
             client: None,
             path: origin_form(uri),
@@ -77,7 +78,7 @@ impl Call {
 
     /// Whether it may be sent once more though an application may have received it.
     pub(crate) fn may_repeat(&self) -> bool {
-        self.repeatable && !self.repeated
+        self.repeatable && !self.repeated.get()
     }
 
     /// A second copy to send elsewhere while this one waits, if that does no harm. The copy is not repeated again.
@@ -89,8 +90,8 @@ impl Call {
             upload: None,
             upgrade: None,
             repeatable: true,
-            repeated: true,
-            retries: self.retries + 1,
+            repeated: Cell::new(true),
+            retries: Cell::new(self.retries() + 1),
             is_logged: self.is_logged,
             client: self.client,
         })
@@ -102,8 +103,16 @@ impl Call {
         Some(if upload.stopped() { Refusal::SlowBody } else { Refusal::BadBody })
     }
 
-    pub(crate) fn note_repeat(&mut self) {
-        self.repeated = true;
+    pub(crate) fn note_repeat(&self) {
+        self.repeated.set(true);
+    }
+
+    pub(crate) fn note_retry(&self) {
+        self.retries.set(self.retries() + 1);
+    }
+
+    pub(crate) fn retries(&self) -> u32 {
+        self.retries.get()
     }
 
     pub(crate) fn method(&self) -> &Method {

@@ -164,20 +164,10 @@ pub(crate) enum Sent {
     Lost(String),
 }
 
-/// Sends a request to an instance. One that may be repeated stops waiting when the instance turns out to hang.
-pub(crate) async fn send(lease: &Lease, call: &mut Call, retries: &Sharded) -> Sent {
-    let (may_repeat, hangs) = (call.may_repeat(), lease.pool.hangs());
-    tokio::select! {
-        biased;
-        sent = exchange(lease, call, retries) => sent,
-        () = hangs, if may_repeat => Sent::Lost("it does not respond".to_owned()),
-    }
-}
-
-/// Sends a request and waits for the head of its response. A failure of a connection that had been used before is made good
+/// Sends a request to an instance. A failure of a connection that had been used before is made good
 /// once, on a fresh connection, where repeating the request cannot do harm. Where there is none to be had, the instance
 /// may have ended by the request.
-async fn exchange(lease: &Lease, call: &mut Call, retries: &Sharded) -> Sent {
+pub(crate) async fn send(lease: &Lease, call: &Call, retries: &Sharded) -> Sent {
     let pool = &lease.pool;
     if pool.instance.protocol == Protocol::Http2 {
         return Box::pin(multiplex::send(lease, call, retries)).await;
@@ -191,7 +181,7 @@ async fn exchange(lease: &Lease, call: &mut Call, retries: &Sharded) -> Sent {
             Ok(response) => return Sent::Answered(response, Some(Carrier::Kept(kept))),
             Err(Unanswered::Unsent(_)) => {
                 retries.add(pool.worker, 1);
-                call.retries += 1;
+                call.note_retry();
             }
             Err(Unanswered::Lost(error)) => {
                 let why = why_lost(pool, call, &*error);
@@ -209,7 +199,7 @@ async fn exchange(lease: &Lease, call: &mut Call, retries: &Sharded) -> Sent {
 }
 
 /// Sends a request on a fresh connection. `lost`: why it was lost on one before, and whether that had been idle.
-async fn send_anew(lease: &Lease, call: &mut Call, retries: &Sharded, lost: Option<(String, bool)>) -> Sent {
+async fn send_anew(lease: &Lease, call: &Call, retries: &Sharded, lost: Option<(String, bool)>) -> Sent {
     let pool = &lease.pool;
     let kept = match Pool::connect(pool).await {
         Ok(kept) => kept,
@@ -225,7 +215,7 @@ async fn send_anew(lease: &Lease, call: &mut Call, retries: &Sharded, lost: Opti
         lease.hid(rested);
         call.note_repeat();
         retries.add(pool.worker, 1);
-        call.retries += 1;
+        call.note_retry();
     }
     match kept.link.send(call).await {
         Ok(response) => Sent::Answered(response, Some(Carrier::Kept(kept))),

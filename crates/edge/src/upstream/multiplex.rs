@@ -134,7 +134,7 @@ enum Age {
 
 /// Sends a request. One that the instance has certainly not processed, because it refused it or was closing the
 /// connection, is sent again whatever its method; any other as over HTTP/1.
-pub(crate) async fn send(lease: &Lease, call: &mut Call, retries: &Sharded) -> Sent {
+pub(crate) async fn send(lease: &Lease, call: &Call, retries: &Sharded) -> Sent {
     let pool = &lease.pool;
     // Only connections later than this one will do.
     let mut after = 0;

@@ -121,7 +121,7 @@ async fn answer(
     let is_logged = headers.contains_key(ANSWERED_BY);
     let wishes = clean_forwarded(&mut headers);
     headers.insert(HOST, host);
-    let mut call = Call::new(parts.method, &parts.uri, headers, incoming.into(), &wishes, upgrade);
+    let call = Call::new(parts.method, &parts.uri, headers, incoming.into(), &wishes, upgrade);
 
     let id = call.headers.get(REQUEST_ID).cloned();
     let mut tried = Tried::default();
@@ -140,7 +140,7 @@ async fn answer(
             break said(&Why::NoUpgrade, &name, id.as_ref(), active);
         }
         tried.instances.push(lease.pool.instance.uid);
-        match instance::send(&lease, &mut call, &worker.shared.retries).await {
+        match instance::send(&lease, &call, &worker.shared.retries).await {
             Sent::Answered(response, carrier) => {
                 lease.answered(response.status());
                 let by = is_logged.then(|| answered_by(&lease, &call));
@@ -166,7 +166,7 @@ async fn answer(
             }
         }
         worker.shared.retries.add(worker.index, 1);
-        call.retries += 1;
+        call.note_retry();
     };
     if worker.closing.get().is_some() && version < Version::HTTP_2 && response.status().as_u16() != 101 {
         response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
@@ -177,7 +177,7 @@ async fn answer(
 /// What the edge that asked notes in its log.
 fn answered_by(lease: &Lease, call: &Call) -> String {
     let instance = &lease.pool.instance;
-    format!("{} {} {}", instance.release.0, instance.id.0, call.retries)
+    format!("{} {} {}", instance.release.0, instance.id.0, call.retries())
 }
 
 /// What another edge asks for, and the releases to which it limits [`Ask::Any`].

@@ -149,8 +149,6 @@ pub(crate) struct Pool {
     ended: Cell<bool>,
     /// Stops those who are just connecting.
     end: Notify,
-    /// Wakes the repeatable requests that wait for a response.
-    hang: Notify,
 }
 
 impl Pool {
@@ -164,7 +162,6 @@ impl Pool {
             lines: RefCell::default(),
             ended: Cell::new(false),
             end: Notify::new(),
-            hang: Notify::new(),
         }
     }
 
@@ -235,17 +232,6 @@ impl Pool {
     /// The instance ended by itself, from now on.
     pub(crate) fn ended(&self) -> Notified<'_> {
         self.end.notified()
-    }
-
-    /// Completes when a later table says that the instance hangs.
-    pub(crate) fn hangs(&self) -> Notified<'_> {
-        self.hang.notified()
-    }
-
-    pub(crate) fn release_if_hung(&self) {
-        if self.instance.hung.load(Ordering::Acquire) {
-            self.hang.notify_waiters();
-        }
     }
 
     pub(crate) fn is_withdrawn(&self) -> bool {

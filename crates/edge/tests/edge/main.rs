@@ -38,6 +38,8 @@ mod guards;
 #[cfg(test)]
 mod health;
 #[cfg(test)]
+mod hedging;
+#[cfg(test)]
 mod hosts;
 #[cfg(test)]
 mod http2;

@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
-use temps_ledger::{Ledger, LedgerError};
+use temps_core::command::Command;
+use temps_core::model::NodeId;
+use temps_ledger::{Ledger, LedgerError, Proposal};
 use tokio::time::Instant;
 
 use crate::cluster::{Cluster, eventually, has, put};
@@ -159,4 +161,21 @@ async fn closing_answers_those_who_wait() {
     assert!(waiting.await.unwrap().is_err());
     assert_eq!(put(&node, "later").await, Err(LedgerError::Closing));
     assert!(node.fatal().borrow().is_none(), "a planned end is not a failure");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_verdict_of_a_cut_off_leader_is_not_written_by_the_next_one() {
+    let cluster = Cluster::of(3).await;
+    let leader = cluster.leader().await;
+    let others: Vec<u64> = cluster.ids().into_iter().filter(|id| *id != leader).collect();
+    cluster.net.isolate(leader, others.clone());
+    let cut_off = cluster.node(leader).clone();
+    let command = Command::Liveness { lost: others.iter().copied().map(NodeId).collect(), back: Vec::new() };
+    let waiting = tokio::spawn(async move {
+        cut_off.propose(Proposal { key: None, by: "planner".to_owned(), command }).await
+    });
+    put(cluster.node(others[0]), "kept").await.unwrap();
+    cluster.net.heal();
+    let written = waiting.await.unwrap();
+    assert!(matches!(written, Err(LedgerError::NoQuorum { .. })), "{written:?}");
 }

@@ -127,8 +127,14 @@ pub(super) fn listens(config: &Config, sockets: &[(String, TcpListener)]) -> imp
         sockets.iter().filter_map(|(_, socket)| socket.local_addr().ok()).map(|at| at.ip()).collect();
     if bound.is_empty() {
         bound.push(config.edge_http.ip());
+        bound.extend(config.edge_https.map(|at| at.ip()));
     }
-    move |ip| bound.iter().any(|own| *own == ip || own.is_unspecified() && (own.is_ipv6() || ip.is_ipv4()))
+    // Sockets of a service manager may come in pairs, one for each family.
+    let needed = if sockets.is_empty() { bound.len() } else { 1 };
+    move |ip| {
+        let accepts = |own: &&IpAddr| **own == ip || own.is_unspecified() && (own.is_ipv6() || ip.is_ipv4());
+        bound.iter().filter(accepts).count() >= needed
+    }
 }
 
 /// Tells one program with its arguments from another.

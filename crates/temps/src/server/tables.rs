@@ -81,8 +81,9 @@ fn correct(route: &mut Route, node: NodeId, seen: &LocalView) {
     // An unhealthy or hung instance is passed over where there is another, and only there.
     let mut without = route.clone();
     for target in &mut without.local {
-        target.hung = seen.hung.contains(&target.instance);
-        target.draining |= target.hung || seen.unready.contains(&target.instance);
+        let is_hung = seen.hung.contains(&target.instance);
+        without.hung.extend(is_hung.then_some(node));
+        target.draining |= is_hung || seen.unready.contains(&target.instance);
     }
     share(&mut without, node);
     if !without.choices.is_empty() {

@@ -3,12 +3,14 @@
 use std::slice::Iter;
 
 use temps_tests::ground::Ground;
+use temps_tests::outages::{Fault, Trial};
 use temps_tests::trouble::{Context, Result, Trouble};
 
 use crate::every::{Mode, Scenario};
 
 const USAGE: &str = "usage: chaos [--docker] [--rounds N] [--seed S] [--json]\n       chaos [--docker] --at every-event \
-    [--mode leader|agent|edge|link] [--of rollout|canary|rollback] [--every N] [--seed S] [--json]";
+    [--mode leader|agent|edge|link] [--of rollout|canary|rollback] [--every N] [--seed S] [--json]\n       \
+    chaos [--docker] --machines [--fault NAME] [--follower] [--json]";
 
 /// What was asked.
 pub(crate) struct Asked {
@@ -23,12 +25,15 @@ pub(crate) enum When {
     ByChance { rounds: u64 },
     /// At every event of a timeline, or at each `every`th.
     EveryEvent { modes: Vec<Mode>, scenarios: Vec<Scenario>, every: usize },
+    /// To whole machines, each time in a new cluster.
+    Machines(Vec<Trial>),
 }
 
 impl Asked {
     pub(crate) fn read(arguments: &[String]) -> Result<Self> {
         let (mut rounds, mut every, mut modes, mut scenarios) = (None, None, None, None);
         let (mut at, mut seed, mut ground) = (false, None, Ground::Processes);
+        let (mut machines, mut fault, mut on_leader) = (false, None, true);
         let mut rest = arguments.iter();
         while let Some(argument) = rest.next() {
             match argument.as_str() {
@@ -40,14 +45,32 @@ impl Asked {
                 "--at" => at = word(argument, &mut rest, |word| (word == "every-event").then_some(true))?,
                 "--mode" => modes = Some(vec![word(argument, &mut rest, Mode::named)?]),
                 "--of" => scenarios = Some(word(argument, &mut rest, Scenario::named)?),
+                "--machines" => machines = true,
+                "--follower" => on_leader = false,
+                "--fault" => {
+                    let named = |word: &str| {
+                        Fault::ALL.iter().find(|(name, _)| *name == word).map(|(_, fault)| *fault)
+                    };
+                    fault = Some(word(argument, &mut rest, named)?);
+                }
                 _ => return Err(Trouble::new(USAGE)),
             }
         }
         let of_every = every.is_some() || modes.is_some() || scenarios.is_some();
-        if at && rounds.is_some() || !at && of_every {
+        let of_machines = fault.is_some() || !on_leader;
+        let kinds = [at, machines, rounds.is_some()].into_iter().filter(|asked| *asked).count();
+        if kinds > 1 || !at && of_every || !machines && of_machines {
             return Err(Trouble::new(USAGE));
         }
-        let when = if at {
+        let is_possible = |fault: &Fault| *fault != Fault::FrozenEngine || ground == Ground::Docker;
+        if !fault.iter().all(is_possible) {
+            return Err(Trouble::new("only machines with --docker have an engine that can freeze"));
+        }
+        let when = if machines {
+            let faults = Fault::ALL.into_iter().map(|(_, one)| one).filter(is_possible);
+            let faults = faults.filter(|one| fault.is_none_or(|asked| asked == *one));
+            When::Machines(faults.map(|fault| Trial { fault, on_leader }).collect())
+        } else if at {
             When::EveryEvent {
                 modes: modes.unwrap_or(Mode::ALL.to_vec()),
                 scenarios: scenarios.unwrap_or(Scenario::ALL.to_vec()),

@@ -1,5 +1,6 @@
 //! Deployments under load while servers die at random moments; on containers, engines die, too, and
-//! somebody's hands are in the way. Or one fault at every event of a timeline. See `scripts/chaos`.
+//! somebody's hands are in the way. Or one fault at every event of a timeline, or faults of whole machines.
+//! See `scripts/chaos`.
 
 mod asked;
 mod every;
@@ -17,6 +18,7 @@ use temps_tests::app::App;
 use temps_tests::cluster::Cluster;
 use temps_tests::ground::Ground;
 use temps_tests::load::{Load, Mix, Report};
+use temps_tests::outages::{Outcome, Trial};
 use temps_tests::stage::{self, Stage, Verdict};
 use temps_tests::trouble::Result;
 use temps_tests::wait;
@@ -41,8 +43,26 @@ fn main() -> ExitCode {
             When::EveryEvent { modes, scenarios, every } => {
                 every::run(stage, &asked, modes, scenarios, *every)
             }
+            When::Machines(trials) => machines(stage, asked.ground, trials),
         }
     })
+}
+
+fn machines(stage: Stage, ground: Ground, trials: &[Trial]) -> Result<Verdict> {
+    stage.say(&Outcome::header());
+    let (mut outcomes, mut complaints) = (Vec::new(), Vec::new());
+    for trial in trials {
+        match trial.run(ground) {
+            Ok(outcome) => {
+                stage.say(&outcome.row());
+                complaints.extend(outcome.complaints());
+                outcomes.push(outcome);
+            }
+            Err(trouble) if trouble.skips() || wait::is_interrupted() => return Err(trouble),
+            Err(trouble) => complaints.push(format!("{}: {trouble}", trial.fault.name())),
+        }
+    }
+    Ok(Verdict { object: json!({ "runtime": ground.word(), "trials": outcomes }), complaints })
 }
 
 /// What was found wrong, and what was done.

@@ -247,10 +247,14 @@ async fn a_new_server_without_a_quorum_ends_what_is_exclusive_and_nothing_else()
     exclusive.process.exclusive = true;
     let mut other = worker(Want::Run, Seen::Ready);
     other.instance.id = temps_core::model::InstanceId(8);
-    for id in [exclusive.instance.id, other.instance.id] {
+    // No other node can start what has volumes.
+    let mut database = exclusive.clone();
+    database.instance.id = temps_core::model::InstanceId(9);
+    database.volumes.insert("data".to_owned(), "/data".to_owned());
+    for id in [exclusive.instance.id, other.instance.id, database.instance.id] {
         bench.script.show(id, Condition::Running(running("first", None)));
     }
-    let instances = [exclusive, other].into_iter().map(|work| (work.instance.id, work)).collect();
+    let instances = [exclusive, other, database].into_iter().map(|work| (work.instance.id, work)).collect();
     bench.reconciler.assigned = Assignment { instances, ..bench.nothing() };
     bench.ledger.quorum.store(false, Ordering::SeqCst);
     bench.reconciler.begin();

@@ -182,3 +182,27 @@ async fn a_page_tells_whose_edge_still_serves_older_routes() {
     cluster.report(2, Observation::Applied { index }).await;
     assert!(!browser.get("/nodes").await.text.contains("older routes"));
 }
+
+#[tokio::test]
+async fn addresses_are_managed_and_the_cluster_is_checked_and_rebooted_from_pages() {
+    let cluster = Cluster::start(3).await;
+    let browser = Browser::sign_in(&cluster).await;
+    assert!(browser.get("/doctor").await.text.contains("temps cluster address add"));
+    let word = browser.word("/addresses").await;
+    let post = async |path: &str, fields: &[(&str, &str)]| {
+        let mut fields: Vec<_> = fields.iter().map(|(name, value)| (*name, (*value).to_owned())).collect();
+        fields.push(("word", word.clone()));
+        browser.post(path, &fields, &[]).await
+    };
+    let floating =
+        |settings| [("address", "203.0.113.7"), ("method", "floating hetzner"), ("settings", settings)];
+    assert!(post("/addresses", &floating("tokn=CANARY")).await.text.contains("token"));
+    assert_eq!(post("/addresses", &floating("token=CANARY\r\n")).await.status, 303);
+    let page = browser.get("/addresses").await.text;
+    assert!(page.contains("<td>203.0.113.7</td>") && !page.contains("CANARY"), "{page}");
+    assert_eq!(post("/addresses", &[("address", "203.0.113.7"), ("remove", "1")]).await.status, 303);
+    assert!(!browser.get("/addresses").await.text.contains("<td>203.0.113.7</td>"));
+    assert_eq!(post("/nodes/2/reboot", &[]).await.status, 303);
+    assert!(browser.get("/nodes/2").await.text.contains("rebooting"));
+    assert!(post("/nodes/3/reboot", &[]).await.text.contains("node-2 is rebooting"));
+}

@@ -10,7 +10,7 @@ use crate::model::{
 
 const N1: NodeId = NodeId(1);
 
-fn build(digest: char) -> Source {
+pub(super) fn build(digest: char) -> Source {
     Source::Build {
         context: Artifact::bundle(digest.to_string().repeat(64), 1),
         dockerfile: "Dockerfile".to_owned(),
@@ -38,7 +38,7 @@ impl Cluster {
         cluster
     }
 
-    fn built(&mut self, node: u64, digest: char) {
+    pub(super) fn built(&mut self, node: u64, digest: char) {
         let deployment = *self.state.deployments.keys().next_back().unwrap();
         self.see(NodeId(node), Observation::Built { deployment, image: image(digest) });
     }
