@@ -155,7 +155,7 @@ pub(crate) async fn verify(
         ..VerifyDomainResponse::default()
     };
     let cluster = context.identity.ca_fingerprint().map_err(|e| Status::internal(e.to_string()))?;
-    match resolve(&name, port, cluster).await {
+    match resolve((&name, port), &name, cluster).await {
         Ok(reached) => answer.reached = reached,
         Err(why) => answer.unresolved = why,
     }
@@ -169,16 +169,20 @@ pub(crate) async fn verify(
     Ok(answer)
 }
 
-/// Who answers at each address of a name, or why it has none.
-pub(crate) async fn resolve(name: &str, port: u16, cluster: Fingerprint) -> Result<Vec<Reached>, String> {
-    let found = tokio::time::timeout(LOOKUP, tokio::net::lookup_host((name, port))).await;
+/// Who answers for `host` at each address of a name, or why it has none.
+pub(crate) async fn resolve(
+    name: (&str, u16),
+    host: &str,
+    cluster: Fingerprint,
+) -> Result<Vec<Reached>, String> {
+    let found = tokio::time::timeout(LOOKUP, tokio::net::lookup_host(name)).await;
     let found = found.map_err(|_| "no name server answered in time")?.map_err(|why| why.to_string())?;
     let mut addresses: Vec<SocketAddr> = found.collect();
     addresses.sort();
     addresses.dedup();
     addresses.truncate(ADDRESSES);
     // A host header has an IPv6 address in brackets.
-    let host = if name.contains(':') { format!("[{name}]") } else { name.to_owned() };
+    let host = if host.contains(':') { format!("[{host}]") } else { host.to_owned() };
     Ok(futures_util::future::join_all(addresses.into_iter().map(|address| ask(address, &host, cluster)))
         .await)
 }

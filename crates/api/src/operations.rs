@@ -194,7 +194,7 @@ operations! {
     remove_node: RemoveNodeRequest => NodeChanged, Admin, |_| Cluster, "removing a node", nodes::remove;
     reboot_node: RebootNodeRequest => NodeChanged, Admin, |_| Cluster, "rebooting a node", nodes::reboot;
     // It connects to wherever the domains point.
-    diagnose: DiagnoseRequest => DiagnoseResponse, Deployer, |_| Cluster, "checking the cluster", doctor::diagnose;
+    diagnose: DiagnoseRequest => DiagnoseResponse, Viewer, |_| Cluster, "checking the cluster", doctor::diagnose;
     add_address: AddAddressRequest => AddressChanged, Admin, |_| Cluster, "adding a public address", addresses::add;
     list_addresses: ListAddressesRequest => ListAddressesResponse, Viewer, |_| Cluster, "reading", addresses::list;
     remove_address: RemoveAddressRequest => AddressChanged, Admin, |_| Cluster, "removing a public address", addresses::remove;

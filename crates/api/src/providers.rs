@@ -55,14 +55,19 @@ pub(crate) fn sealed(
     let settings: BTreeMap<_, _> = settings.into_iter().filter(|(_, value)| !value.is_empty()).collect();
     for (name, value) in &settings {
         limits::pem("the setting", value, VALUE_MAX)?;
-        let is_free = provider == "command" && name.bytes().all(|b| b.is_ascii_uppercase() || b == b'_');
+        let is_free = provider == "command"
+            && name.bytes().all(|b| b.is_ascii_uppercase() || b.is_ascii_digit() || b == b'_');
         if !needed.contains(&name.as_str()) && !allowed.contains(&name.as_str()) && !is_free {
             let known = needed.iter().chain(allowed).copied().collect::<Vec<_>>().join(", ");
-            return Err(wrong(format!("{provider} has no setting {name:?}; it has {known}")));
+            let free = if provider == "command" { ", and variables in capital letters" } else { "" };
+            return Err(wrong(format!("{provider} has no setting {name:?}; it has {known}{free}")));
         }
     }
     if let Some(missing) = needed.iter().find(|name| !settings.contains_key(**name)) {
         return Err(wrong(format!("{provider} needs the setting {missing}; write it as {missing}=VALUE")));
+    }
+    if let Some(program) = settings.get("run").filter(|program| !program.starts_with('/')) {
+        return Err(wrong(format!("run must be the absolute path of a program, not {program:?}")));
     }
     let text = serde_json::to_string(&settings).map_err(|why| Status::internal(why.to_string()))?;
     Seal::of(&context.identity).seal(DNS, &text).map_err(|why| Status::internal(why.to_string()))

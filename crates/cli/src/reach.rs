@@ -53,7 +53,7 @@ impl From<ClientError> for Failure {
         match error {
             ClientError::Unreachable { .. } => {
                 Failure::new(Code::Unreachable, format!("no node can be reached: {message}"))
-                    .help("check the network and the endpoints (`temps config show --origin`)")
+                    .help("check the network and the endpoints (`temps config show --origin`), or name another node with --endpoint")
             }
             ClientError::NoQuorum { .. } => {
                 Failure::new(Code::Unreachable, format!("the cluster cannot make changes now: {message}"))

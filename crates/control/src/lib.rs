@@ -30,7 +30,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use temps_core::command::{Command, ENTRY_VERSION, Outcome, Rejection};
-use temps_core::model::{ClusterState, Millis};
+use temps_core::model::{ClusterState, Millis, NodeId};
 use temps_core::plan::{Plan, plan};
 use temps_core::version;
 use temps_ledger::{Ledger, Proposal};
@@ -114,6 +114,10 @@ impl Control {
         let state = self.ledger.state();
         if let Some(command) = lease::liveness(&state, self.ledger.node(), &self.ledger.silence(), self.lease)
         {
+            if let Command::Liveness { lost, back } = &command {
+                let names = |ids: &[NodeId]| ids.iter().map(|id| state.node_name(*id)).collect::<Vec<_>>();
+                warn!(lost = ?names(lost), back = ?names(back), "nodes are lost or back");
+            }
             return Next::Write("liveness", Box::new(command));
         }
         if self.is_upgrade_due(&state) {

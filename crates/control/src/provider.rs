@@ -79,10 +79,9 @@ impl Provider {
         if !program.starts_with('/') {
             return Err(format!("run must be the absolute path of a program, not {program:?}"));
         }
-        let variables = self
-            .settings
-            .iter()
-            .filter(|(name, _)| name.bytes().all(|b| b.is_ascii_uppercase() || b == b'_'));
+        let variables = self.settings.iter().filter(|(name, _)| {
+            name.bytes().all(|b| b.is_ascii_uppercase() || b.is_ascii_digit() || b == b'_')
+        });
         let ran = tokio::process::Command::new(program)
             .args(arguments)
             .envs(variables)

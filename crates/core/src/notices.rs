@@ -117,7 +117,8 @@ fn of_application(state: &ClusterState, event: &Event, notice: &mut Notice) {
         notice.lines.push(format!("Why: {}", outage::cause(state, environment, process)));
         notice.lines.push(format!("Next: temps status {target}, temps logs {target}"));
     } else if let What::AppRecovered { after } = &event.what {
-        notice.title = format!("{subject} serves again, after {}.", text::duration(*after));
+        notice.title =
+            format!("{subject} serves again, {} after the failure was detected.", text::duration(*after));
     } else if let What::OutOfMemory { instance, node } = &event.what {
         notice.title =
             format!("{subject} ran out of memory: {instance} on {} was killed.", state.node_name(*node));

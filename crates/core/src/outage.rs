@@ -97,7 +97,7 @@ pub fn risks(state: &ClusterState, environment: &Environment, release: &Release)
             None if state.nodes.len() == 2 => "it is down until that machine is back (two nodes have no quorum without one)".to_owned(),
             None if process.exclusive => "it is down for up to a minute, as it must never run twice".to_owned(),
             None => format!(
-                "it is down for about 17s (with the default lease) plus the time that it needs to start; avoid that with `temps scale {name}=2 -p {project}`"
+                "it is down for 4s to 17s plus the time that it needs to start; avoid that with `temps scale {name}=2 -p {project}`"
             ),
         };
         format!("{name} has a single instance. If {machine} fails, {cost}")

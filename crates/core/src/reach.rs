@@ -55,7 +55,8 @@ pub fn network_problem(state: &ClusterState, node: &Node) -> Option<String> {
     }
     if node.unreachable {
         let failing = state.up().filter(|other| !reaches(other, node.id)).map(|other| other.name.as_str());
-        return Some(blocked(&failing.collect::<Vec<_>>().join(" and "), &node.edge_peer));
+        let blocked = blocked(&failing.collect::<Vec<_>>().join(" and "), &node.edge_peer);
+        return Some(format!("{blocked}, so its machine is down or a firewall blocks that port"));
     }
     let missed: Vec<_> = missed(state, node).map(|peer| peer.edge_peer.as_str()).collect();
     (!missed.is_empty()).then(|| blocked(&node.name, &missed.join(" and ")))

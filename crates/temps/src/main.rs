@@ -130,10 +130,14 @@ fn block_on(command: impl Future<Output = ExitCode>) -> ExitCode {
     runtime.block_on(command)
 }
 
+/// openraft would warn of every heartbeat to a dead machine. The leader logs once that the node is lost.
+const DEFAULT_LOG: &str = "info,openraft=warn,openraft::core::heartbeat=error,openraft::replication=error,\
+    openraft::engine::handler::replication_handler=error";
+
 /// Structured logs on stderr; `TEMPS_LOG` chooses what, as in `info,temps_edge=debug`.
 fn log_to_stderr() {
     let filter = tracing_subscriber::EnvFilter::try_from_env("TEMPS_LOG")
-        .unwrap_or_else(|_| tracing_subscriber::EnvFilter::new("info,openraft=warn"));
+        .unwrap_or_else(|_| tracing_subscriber::EnvFilter::new(DEFAULT_LOG));
     let colours = std::io::stderr().is_terminal() && std::env::var_os("NO_COLOR").is_none();
     tracing_subscriber::fmt().with_env_filter(filter).with_ansi(colours).with_writer(std::io::stderr).init();
 }

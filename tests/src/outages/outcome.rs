@@ -16,13 +16,14 @@ const PROMPT: Duration = Duration::from_secs(1);
 const OUTAGE: f64 = 10.0;
 
 /// What [`Outcome::cells`] holds.
-const COLUMNS: [&str; 9] = [
+const COLUMNS: [&str; 10] = [
     "fault",
     "machine",
     "failed GETs",
     "slowest GET",
     "failed POSTs",
-    "virtual IP: back after, refused, cut",
+    "virtual IP back after",
+    "virtual IP: refused, cut",
     "single instance: longest gap, failed",
     "on three machines after",
     "notified",
@@ -41,8 +42,8 @@ pub struct Outcome {
     failed_posts: usize,
     /// From the fault until the last POST that failed was sent.
     last_failed_post: f64,
-    /// From the fault until new connections to the virtual IP succeed at once.
-    virtual_ip_back: f64,
+    /// From the fault until new connections to the virtual IP succeed at once, if its holder was lost.
+    virtual_ip_back: Option<f64>,
     /// Connections to the virtual IP that could not be made, and those that were open when it moved.
     virtual_ip_refused: usize,
     virtual_ip_cut: usize,
@@ -79,7 +80,10 @@ impl Outcome {
             posts: posts.len(),
             failed_posts: failed(posts.iter().copied()).count(),
             last_failed_post: since_fault(failed(posts.iter().copied()).map(|shot| shot.sent).max()),
-            virtual_ip_back: since_fault(disturbed.map(|shot| shot.sent).max()),
+            virtual_ip_back: trial
+                .fault
+                .loses_machine()
+                .then(|| since_fault(disturbed.map(|shot| shot.sent).max())),
             virtual_ip_refused: refused,
             virtual_ip_cut: failed(&visits.virtual_ip).count() - refused,
             single_gap: longest_gap(&visits.single).as_secs_f64(),
@@ -144,8 +148,8 @@ impl Outcome {
             ("sending POSTs to what had failed", self.last_failed_post, detection),
             ("spreading out again", self.spread, 60.0),
         ];
-        if fault.loses_machine() {
-            limits.push(("moving the virtual IP", self.virtual_ip_back, 3.0));
+        if let Some(back) = self.virtual_ip_back {
+            limits.push(("moving the virtual IP", back, 3.0));
             limits.push(("replacing the single instance", self.single_gap, 17.0));
         }
         let missed = limits.into_iter().filter(|(_, took, limit)| took > limit);
@@ -182,7 +186,8 @@ impl Outcome {
             format!("{} of {}", self.failed_gets, self.gets),
             format!("{:.1} s", self.slowest_get),
             format!("{} of {}", self.failed_posts, self.posts),
-            format!("{:.1} s, {}, {}", self.virtual_ip_back, self.virtual_ip_refused, self.virtual_ip_cut),
+            self.virtual_ip_back.map_or_else(String::new, |back| format!("{back:.1} s")),
+            format!("{}, {}", self.virtual_ip_refused, self.virtual_ip_cut),
             format!("{:.1} s, {}", self.single_gap, self.single_failed),
             format!("{:.0} s", self.spread),
             notified.join(", "),

@@ -73,6 +73,8 @@ pub(crate) fn addresses(shared: &mut Cluster) -> Result {
     };
     let serves = || browser::get(virtual_ip, "hello.localhost", "/").is_ok_and(|page| page.status == 200);
     check!(serves(), "the virtual IP does not serve");
+    let doctor = cli.run(&["doctor"])?.stdout;
+    check!(!doctor.contains(&format!("{ip} leads to")), "the doctor doubts an address that works: {doctor}");
 
     let drained = holder(&cluster)?;
     let others = [(drained + 1) % 3, (drained + 2) % 3];
@@ -91,6 +93,13 @@ pub(crate) fn addresses(shared: &mut Cluster) -> Result {
     cluster.nodes[lost].power_off()?;
     wait::until("the virtual IP to serve again", LIMIT, serves)?;
     await_records(&[(lost + 1) % 3, (lost + 2) % 3])?;
+    let (next, last) = ((lost + 1) % 3, (lost + 2) % 3);
+    cluster.nodes[next].power_off()?;
+    let doctor = cluster.cli_at(&[last]).run(&["doctor"])?;
+    check!(
+        doctor.code == 9 && doctor.stdout.contains("majority"),
+        "the doctor without a quorum: {doctor:#?}"
+    );
     for node in &cluster.nodes {
         check!(!fs::read_to_string(node.log())?.contains(KEY), "{} logged the key", node.name);
     }

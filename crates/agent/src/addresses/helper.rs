@@ -19,11 +19,12 @@ use super::{Instruction, Status, Wanted, interface, socket_in};
 const TICK: Duration = Duration::from_millis(100);
 /// Interval at which addresses are renewed and announced.
 const RENEW: Duration = Duration::from_secs(2);
-/// For this long after it was taken, an address is announced in every round, as announcements can be lost.
-const EAGER: Duration = Duration::from_secs(2);
+/// For this long after it was taken, an address is announced in every round: announcements can be lost, and the previous
+/// holder still has it.
+const EAGER: Duration = Duration::from_secs(6);
 /// How long an instruction counts as confirmed.
 const CONFIRMED: Duration = Duration::from_millis(1_500);
-/// How long an address that is to move stays, unless its new holder announces it sooner.
+/// How long an address that is to move stays: until the new holder has announced it, and for the responses in progress.
 const HANDOVER: Duration = Duration::from_secs(5);
 /// How long this machine does not offer to hold an address after that has failed.
 const BACKOFF: Duration = Duration::from_secs(10);
@@ -193,9 +194,7 @@ impl Held {
                 }
                 is_confirmed || !is_contested
             }
-            Some(Wanted::Virtual { hold: false, .. }) => {
-                !is_contested && now < *self.released.get_or_insert(now) + HANDOVER
-            }
+            Some(Wanted::Virtual { hold: false, .. }) => now < *self.released.get_or_insert(now) + HANDOVER,
             Some(Wanted::Floating) | None => false,
         }
     }

@@ -28,6 +28,14 @@ pub(super) fn find(ip: IpAddr, name: Option<&str>) -> Result<Interface, String> 
     }
     let contains =
         |(own, mask): &(IpAddr, u128)| own.is_ipv4() == ip.is_ipv4() && (bits(*own) ^ bits(ip)) & mask == 0;
+    // A /31 has neither, and `subnet` leaves out a /32.
+    let is_reserved = |subnet: &(IpAddr, u128)| {
+        let hosts = !subnet.1 & u128::from(u32::MAX);
+        ip.is_ipv4() && contains(subnet) && hosts > 1 && [0, hosts].contains(&(bits(ip) & hosts))
+    };
+    if subnets().any(|(_, subnet)| is_reserved(&subnet)) {
+        return Err(format!("{ip} is the network or broadcast address of its subnet"));
+    }
     let name = name.or_else(|| subnets().find(|(_, subnet)| contains(subnet)).map(|(name, _)| name));
     let name = name
         .ok_or_else(|| format!("none of its interfaces has a subnet with {ip}; name one with --interface"))?;

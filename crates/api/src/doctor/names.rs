@@ -27,11 +27,13 @@ pub(super) async fn dns(context: &ApiContext, state: &ClusterState) -> Answer<Ve
     let edge =
         state.nodes.get(&context.ledger.node()).and_then(|node| node.edge_http.parse::<SocketAddr>().ok());
     let port = edge.map_or(80, |edge| edge.port());
-    let is_public =
-        |name: &String| !name.starts_with("*.") && name != "localhost" && !name.ends_with(".localhost");
-    let all: Vec<_> =
-        state.addresses.keys().cloned().chain(domains::names(state).into_keys()).filter(is_public).collect();
-    let checked: Vec<_> = all.iter().take(NAMES_MAX).map(|name| look_up(name, port, cluster)).collect();
+    let hosts: Vec<_> = domains::names(state).into_keys().filter(|name| !name.starts_with("*.")).collect();
+    let is_public = |name: &&String| *name != "localhost" && !name.ends_with(".localhost");
+    // An edge identifies itself only for the host of an application.
+    let addresses = state.addresses.keys().filter_map(|address| Some((address, hosts.first()?)));
+    let all: Vec<_> = addresses.chain(hosts.iter().filter(is_public).map(|name| (name, name))).collect();
+    let checked: Vec<_> =
+        all.iter().take(NAMES_MAX).map(|(name, host)| look_up((name, port), host, cluster)).collect();
     let mut check = Check::new("dns");
     check.findings = stream::iter(checked).buffered(AT_ONCE).concat().await;
     if all.len() > NAMES_MAX {
@@ -47,10 +49,10 @@ pub(super) async fn dns(context: &ApiContext, state: &ClusterState) -> Answer<Ve
     }))
 }
 
-async fn look_up(name: &str, port: u16, cluster: Fingerprint) -> Vec<Diagnosis> {
+async fn look_up((name, port): (&str, u16), host: &str, cluster: Fingerprint) -> Vec<Diagnosis> {
     let mut check = Check::new("dns");
     let fix = "point its records at the cluster's public address (`temps cluster address list`), and remove all others";
-    match resolve(name, port, cluster).await {
+    match resolve((name, port), host, cluster).await {
         Err(why) => check.problem(format!("{name} has no address: {why}"), fix),
         Ok(reached) => {
             // Only a warning: behind a CDN or NAT, a node cannot see what visitors see.

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 use temps_core::public_addresses::normalise;
+use temps_project::text_file;
 use temps_wire::client::{Api, Client};
 use temps_wire::proto::{AddAddressRequest, ListAddressesRequest, PublicAddress, RemoveAddressRequest};
 use temps_wire::wording::address;
@@ -88,7 +89,11 @@ pub(super) async fn run(console: &mut Console, word: Address) -> Result<Code, Fa
 
 /// The settings of a provider in a file.
 pub(super) fn settings(console: &mut Console, file: &Path) -> Result<BTreeMap<String, String>, Failure> {
-    address::settings(&super::secrets::secret_text(console, Some(file))?).map_err(Failure::usage)
+    let text = text_file::decode(super::secrets::secret_bytes(console, Some(file))?);
+    let text = text.map_err(|why| {
+        Failure::usage(format!("cannot read {}: {why}", escape(&file.display().to_string())))
+    })?;
+    address::settings(&text).map_err(Failure::usage)
 }
 
 async fn add(console: &mut Console, args: Add) -> Result<Code, Failure> {

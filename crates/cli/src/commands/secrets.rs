@@ -95,14 +95,18 @@ pub(super) async fn run(console: &mut Console, word: Secrets) -> Result<Code, Fa
 
 /// A secret from a file, or from stdin. It is taken as it is.
 pub(super) fn secret_text(console: &mut Console, file: Option<&Path>) -> Result<String, Failure> {
-    let bytes = match file.filter(|file| *file != Path::new("-")) {
+    String::from_utf8(secret_bytes(console, file)?).map_err(|_| {
+        Failure::usage("the value is not text in UTF-8").help("encode it first, for example with base64")
+    })
+}
+
+/// The content of a file, or of stdin for `-` or none.
+pub(super) fn secret_bytes(console: &mut Console, file: Option<&Path>) -> Result<Vec<u8>, Failure> {
+    Ok(match file.filter(|file| *file != Path::new("-")) {
         None => console.screen.read_input()?,
         Some(file) => std::fs::read(console.here.join(file)).map_err(|why| {
             Failure::usage(format!("cannot read {}: {why}", escape(&file.display().to_string())))
         })?,
-    };
-    String::from_utf8(bytes).map_err(|_| {
-        Failure::usage("the value is not text in UTF-8").help("encode it first, for example with base64")
     })
 }
 

@@ -35,7 +35,10 @@ pub(super) async fn run(console: &mut Console, args: Status) -> Result<Code, Fai
             async move { api.status(request).await }
         })
         .await?;
-    let problems = problems(&answer);
+    let mut problems = problems(&answer);
+    if answer.environments.is_empty() && !request.environment.is_empty() {
+        problems.push(format!("there is no environment {:?}", request.environment));
+    }
     let code = if args.check && !problems.is_empty() { Code::Unhealthy } else { Code::Live };
     if console.screen.is_json() {
         let all: Vec<_> = answer.environments.iter().map(json::environment).collect();

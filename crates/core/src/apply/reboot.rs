@@ -2,8 +2,8 @@
 
 use super::{Answer, Change, done, unchanged};
 use crate::command::{Reboot, Rejection};
-use crate::drain;
 use crate::model::{ClusterState, MachineEvent, NodeId, NodeStatus, Rebooting, What};
+use crate::{drain, reach};
 
 impl Change<'_> {
     pub(super) fn reboot(&mut self, step: Reboot) -> Answer {
@@ -65,6 +65,16 @@ fn check(state: &ClusterState, id: NodeId, force: bool) -> Result<(), String> {
         if node.status == NodeStatus::Lost {
             return Err(format!("{other} is lost; bring it back or remove it before {name} reboots"));
         }
+    }
+    let mut troubled = state
+        .up()
+        .filter(|node| node.id != id && !force)
+        .filter_map(|node| Some((node, reach::problem(state, node)?)));
+    if let Some((node, problem)) = troubled.next() {
+        return Err(format!(
+            "{} has a problem ({problem}); fix that before {name} reboots, or use --force",
+            node.name
+        ));
     }
     let stuck = drain::stuck(state, id);
     if force || stuck.is_empty() {

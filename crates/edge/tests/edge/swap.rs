@@ -180,7 +180,8 @@ async fn a_table_is_acknowledged_once_another_node_has_what_was_sent_there() {
     // What may still be on its way holds the table back, but no longer than a moment.
     first.serve(3, there(vec![choice(1, 2, 1)], vec![])).await;
     cable.whole.send_replace(false);
-    client.send(format!("GET / HTTP/1.1\r\nHost: {HOST}\r\n\r\n")).await;
+    // A GET would be answered elsewhere.
+    client.send(format!("POST / HTTP/1.1\r\nHost: {HOST}\r\nContent-Length: 0\r\n\r\n")).await;
     // Once a later one is answered, this one has chosen.
     assert_eq!(get(first.http, "b.test", "/").await.status, 404);
     let begun = Instant::now();

@@ -239,7 +239,7 @@ impl Inner {
             Err(RaftError::APIError(LinearizableReadError::ForwardToLeader(to))) => {
                 Try::Elsewhere(to.leader_id.map(NodeId))
             }
-            Err(RaftError::APIError(other)) => Try::Failed(other.to_string()),
+            Err(RaftError::APIError(_)) => Try::Failed("the leader reaches no majority".to_owned()),
             Err(RaftError::Fatal(fatal)) => self.broken(&fatal),
         }
     }

@@ -31,8 +31,42 @@ pub fn settings(text: &str) -> Result<BTreeMap<String, String>, String> {
         let Some((name, value)) = line.split_once('=') else {
             return Err(format!("line {number} of the provider's settings is not NAME=VALUE"));
         };
-        let value = value.trim().trim_matches('"').to_owned();
-        settings.insert(name.trim().to_owned(), value);
+        let name = name.strip_prefix("export ").unwrap_or(name).trim();
+        let value = value_of(name, value.trim()).ok_or_else(|| {
+            format!("line {number} of the provider's settings has a quote that does not end its value")
+        })?;
+        settings.insert(name.to_owned(), value.to_owned());
     }
     Ok(settings)
+}
+
+/// A value without its quotes and its comment. A variable for a program may contain ` #`, so it has a comment only after quotes.
+fn value_of<'a>(name: &str, written: &'a str) -> Option<&'a str> {
+    let Some(quote) = written.chars().next().filter(|first| matches!(first, '"' | '\'')) else {
+        let comment = written.find(" #").filter(|_| name.bytes().any(|b| b.is_ascii_lowercase()));
+        return Some(written[..comment.unwrap_or(written.len())].trim_end());
+    };
+    let inside = &written[1..];
+    let is_end = |at: &usize| inside[at + 1..].trim_start().chars().next().is_none_or(|next| next == '#');
+    inside.match_indices(quote).map(|(at, _)| at).find(is_end).map(|at| &inside[..at])
+}
+
+#[cfg(test)]
+mod tests {
+    use super::settings;
+
+    #[test]
+    fn settings_are_read_as_a_shell_user_writes_them() {
+        for (line, name, value) in [
+            ("\u{feff}token = abc\r\n", "token", "abc"),
+            ("token=abc # of the project", "token", "abc"),
+            ("run=\"/opt/my script\" # mine", "run", "/opt/my script"),
+            ("export KEY='x=y'", "KEY", "x=y"),
+            ("KEY=a #b", "KEY", "a #b"),
+            ("KEY=\"a\"b\"", "KEY", "a\"b"),
+        ] {
+            assert_eq!(settings(line), Ok([(name.to_owned(), value.to_owned())].into()), "{line}");
+        }
+        assert!(settings("# comment\ntoken=\"abc").unwrap_err().starts_with("line 2"));
+    }
 }

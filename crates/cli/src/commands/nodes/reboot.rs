@@ -1,5 +1,6 @@
 //! `temps nodes reboot`: one machine after the other, each drained first.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use serde_json::json;
@@ -34,7 +35,7 @@ pub struct Reboot {
     /// All machines, the leader last
     #[arg(long, conflicts_with = "names")]
     all: bool,
-    /// Even if applications that can run nowhere else, such as those with volumes, are down meanwhile
+    /// Even if another machine has a problem, or applications that can run nowhere else are down meanwhile
     #[arg(long)]
     force: bool,
     /// How long to wait for each machine
@@ -84,7 +85,7 @@ async fn one(client: &Client, screen: &mut Screen, node: &Node, force: bool) -> 
     let (name, request) = (escape(&node.name), RebootNodeRequest { node: node.id, force });
     client.call(|mut api| async move { api.reboot_node(request).await }).await?;
     screen.note(&format!("{name}: draining"));
-    let (mut drained, mut prompted) = (None, false);
+    let (mut drained, mut prompted, mut named) = (None, false, BTreeSet::new());
     loop {
         sleep(POLL).await;
         let request = GetNodeRequest { node: node.id };
@@ -95,6 +96,9 @@ async fn one(client: &Client, screen: &mut Screen, node: &Node, force: bool) -> 
                 detail => detail?,
             };
         let node = node.unwrap_or_default();
+        for address in left.iter().filter(|left| left.state == "moving" && named.insert(left.why.clone())) {
+            screen.note(&format!("{name}: {}", escape(&address.why)));
+        }
         if !node.rebooting {
             let last = events
                 .iter()

@@ -96,7 +96,7 @@ async fn cordoning_says_what_it_means() {
     let seen = user.types("nodes cordon n2").await;
     assert_eq!(seen.out, "n2 is cordoned: no new instances start there, and running ones stay.\n");
     let seen = user.types("nodes uncordon n2").await;
-    assert_eq!(seen.out, "n2 takes new instances again; instances that moved away stay there.\n");
+    assert_eq!(seen.out, "n2 takes new instances again.\n");
     user.town().no_change = true;
     assert_eq!(user.types("nodes cordon n2").await.out, "n2 is cordoned already.\n");
     assert_eq!(user.types("nodes uncordon n2").await.out, "n2 is not cordoned.\n");

@@ -227,7 +227,7 @@ fn data_is_lost_only_by_force() {
     cluster.lose(1);
     assert_eq!(
         cluster.refused(remove(1)),
-        "the volumes of shop (production) are on n1, and the cluster loses them with it; save them, then use --force"
+        "the volumes of shop (production) are on n1, and the cluster loses them with it; save them, then use --force, after which they stay stopped"
     );
     cluster.ok(remove_by_force(1));
     assert_eq!(cluster.state.environments[&EnvironmentId(1)].home, None);

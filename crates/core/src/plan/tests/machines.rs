@@ -11,10 +11,7 @@ use crate::version::{self, ASSETS, MACHINES};
 impl Cluster {
     /// A cluster with a channel for notifications, whose first deployment has succeeded.
     pub(super) fn deployed(spec: Spec) -> Self {
-        let mut cluster = Self::new();
-        if !spec.volumes.is_empty() {
-            (1..=3).for_each(|node| cluster.report(node, |facts| facts.runtime = Some(RuntimeKind::Docker)));
-        }
+        let mut cluster = if spec.volumes.is_empty() { Self::new() } else { Self::with_containers() };
         cluster.deploy_runnable('a', spec);
         cluster.pass(121_000);
         cluster.write(Command::AddChannel(NewChannel {
@@ -33,11 +30,17 @@ impl Cluster {
     pub(super) fn deploy_runnable(&mut self, digest: char, spec: Spec) {
         if self.state.nodes[&NodeId(1)].facts.runtime == Some(RuntimeKind::Docker) {
             self.deploy_as(super::prepare::build(digest), spec);
-            let builder = self.plan().iter().find_map(|step| step.strip_prefix("build on n")?.parse().ok());
-            self.built(builder.unwrap(), digest);
+            self.build_everywhere(digest);
         } else {
             self.deploy_as(bundle(digest), spec);
+            (1..=3).for_each(|node| self.stores(node, digest));
         }
+    }
+
+    /// The image of the last deployment is built, and copied to every node.
+    pub(super) fn build_everywhere(&mut self, digest: char) {
+        let builder = self.plan().iter().find_map(|step| step.strip_prefix("build on n")?.parse().ok());
+        self.built(builder.unwrap(), digest);
         (1..=3).for_each(|node| self.stores(node, digest));
     }
 
@@ -202,6 +205,8 @@ fn a_reboot_that_would_interrupt_an_application_or_cost_the_quorum_is_refused() 
     let mut cluster = Cluster::deployed(database());
     let refusal = cluster.refusal(reboot(1));
     assert!(refusal.contains("shop") && refusal.contains("--force"), "{refusal}");
+    cluster.report(3, |facts| facts.trouble = Some("the disk is full".to_owned()));
+    assert!(cluster.refusal(reboot(2)).contains("n3 has a problem (the disk is full)"));
     cluster.lose(3);
     assert!(cluster.refusal(reboot(2)).contains("n3 is lost"));
 }

@@ -1,6 +1,7 @@
 //! Placement by memory.
 
-use super::{Cluster, bundle, web};
+use super::prepare::build;
+use super::{Cluster, web};
 use crate::capacity::warnings;
 use crate::command::Command;
 use crate::model::{Memory, PreviewRules, Spec};
@@ -9,7 +10,7 @@ use crate::previews::reduce;
 const GIB: u64 = 1 << 30;
 
 fn with_memory(totals: [u64; 3]) -> Cluster {
-    let mut cluster = Cluster::new();
+    let mut cluster = Cluster::with_containers();
     for (node, total) in (1..).zip(totals) {
         cluster.report(node, |facts| facts.memory = Some(Memory { total: total * GIB, low: false }));
     }
@@ -24,7 +25,7 @@ fn needing(instances: u32, memory: u64) -> Spec {
 
 fn deploy(project: &str, environment: &str, spec: Spec) -> Command {
     let (project, environment) = (project.to_owned(), environment.to_owned());
-    Command::Deploy { project, environment, source: bundle('c'), spec, supersede: false }
+    Command::Deploy { project, environment, source: build('c'), spec, supersede: false }
 }
 
 #[test]
@@ -68,7 +69,7 @@ fn a_branch_cannot_block_production_with_its_memory() {
     let mut spec = needing(1, 8);
     reduce(&mut spec, PreviewRules { branch: "greedy".to_owned(), limit: 5, ..PreviewRules::default() });
     cluster.write(deploy("blog", "greedy", spec));
-    cluster.stores(1, 'c');
+    cluster.build_everywhere('c');
     cluster.pass(0);
     assert_eq!(cluster.hosts(), [1]);
     cluster.deploy_runnable('a', needing(1, 4));

@@ -34,7 +34,10 @@ fn an_outage_is_notified_with_its_cause_and_its_end_with_its_length() {
     );
     cluster.now += 4_000;
     cluster.pass(10_000);
-    assert_eq!(cluster.notice_text("app_recovered").trim(), "shop (production) serves again, after 4s.");
+    assert_eq!(
+        cluster.notice_text("app_recovered").trim(),
+        "shop (production) serves again, 4s after the failure was detected."
+    );
 }
 
 #[test]

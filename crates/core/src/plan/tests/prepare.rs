@@ -29,7 +29,7 @@ fn image(digest: char) -> Artifact {
 }
 
 impl Cluster {
-    fn with_containers() -> Self {
+    pub(super) fn with_containers() -> Self {
         let mut cluster = Self::new();
         for node in 1..=3 {
             let facts = NodeFacts { runtime: Some(RuntimeKind::Docker), ..NodeFacts::default() };

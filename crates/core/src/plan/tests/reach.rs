@@ -41,7 +41,7 @@ fn instances_leave_a_node_with_a_blocked_port_and_the_port_is_named() {
     cluster.cannot_reach(3, &[1]);
     assert_eq!(
         cluster.problem_of(1).unwrap(),
-        "n2 and n3 cannot connect to 10.0.0.1:7401 (the TCP port for edges)"
+        "n2 and n3 cannot connect to 10.0.0.1:7401 (the TCP port for edges), so its machine is down or a firewall blocks that port"
     );
     cluster.pass(15_000);
     assert_eq!(cluster.hosts(), [2]);

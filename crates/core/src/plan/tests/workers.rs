@@ -111,7 +111,9 @@ fn all_that_are_unhealthy_are_replaced_one_after_the_other() {
         cluster.leaves(drained.expect("room for the next one"));
     }
     cluster.serve();
-    assert_eq!((cluster.plan(), cluster.serving()), (vec![], vec![3, 4, 5]));
+    assert_eq!(cluster.serving(), [3, 4, 5]);
+    cluster.pass(0);
+    assert_eq!(cluster.hosts(), [1, 2, 3]);
 }
 
 #[test]
