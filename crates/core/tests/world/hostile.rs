@@ -3,13 +3,13 @@
 use rand::Rng;
 use rand::rngs::StdRng;
 use temps_core::command::{
-    Access, Action, Attempt, Command, Lifecycle, NewChannel, NewCode, NotTold, Notify, Observation,
-    SettingsChange,
+    Access, Action, Addresses, Attempt, Command, Lifecycle, NewChannel, NewCode, NotTold, Notify,
+    Observation, Reboot, SettingsChange,
 };
 use temps_core::model::{
-    Cause, ChannelId, Counts, DeploymentId, Endpoint, EnvironmentId, EventId, Exit, Grant, InstanceId,
-    Measured, NodeId, Opaque, PersonId, Phase, Receiver, ReleaseId, Role, Seen, SessionId, Setting, Settings,
-    Strategy, Times, TokenId, Traffic, Value,
+    AddressMethod, Cause, ChannelId, Counts, DeploymentId, Endpoint, EnvironmentId, EventId, Exit, Grant,
+    InstanceId, Measured, Memory, NodeFacts, NodeId, Opaque, PersonId, Phase, Receiver, ReleaseId, Role,
+    Seen, SessionId, Setting, Settings, Strategy, Times, TokenId, Traffic, Value,
 };
 
 fn number(rng: &mut StdRng) -> u64 {
@@ -26,7 +26,12 @@ pub(crate) fn command(rng: &mut StdRng, revision: u64) -> Command {
         9 => Command::Access(access(rng)),
         8 => {
             let node = NodeId(number(rng));
-            match rng.random_range(0..4) {
+            match rng.random_range(0..8) {
+                4 => Command::Reboot(Reboot::Begin { node, force: rng.random() }),
+                5 => {
+                    Command::Reboot([Reboot::Shutdown { node }, Reboot::End { node }][rng.random_range(0..2)])
+                }
+                6 | 7 => Command::Addresses(addresses(rng, node)),
                 0 => Command::CordonNode { node },
                 1 => Command::UncordonNode { node },
                 2 => Command::DrainNode { node },
@@ -60,6 +65,17 @@ pub(crate) fn command(rng: &mut StdRng, revision: u64) -> Command {
             seq: number(rng),
             observations: (0..4).map(|_| observation(rng)).collect(),
         },
+    }
+}
+
+fn addresses(rng: &mut StdRng, node: NodeId) -> Addresses {
+    let (address, epoch) = ("192.0.2.10".to_owned(), number(rng));
+    match rng.random_range(0..5) {
+        0 => Addresses::Add { address, method: AddressMethod::Virtual { interface: None } },
+        1 => Addresses::Remove { address },
+        2 => Addresses::Offer { address, node, offer: Ok(()) },
+        3 => Addresses::Assign { address, epoch, nodes: [node].into() },
+        _ => Addresses::Applied { address, epoch, outcome: Err("\x1b[2J".repeat(500)) },
     }
 }
 
@@ -133,7 +149,13 @@ fn told(rng: &mut StdRng) -> Notify {
 
 fn action(rng: &mut StdRng) -> Action {
     let (deployment, instance) = (DeploymentId(number(rng)), InstanceId(number(rng)));
-    match rng.random_range(0..10) {
+    match rng.random_range(0..12) {
+        10 => Action::Rebalance { instance },
+        11 => match rng.random_range(0..3) {
+            0 => Action::ReportDegraded { node: NodeId(number(rng)) },
+            1 => Action::ReportOverdue { node: NodeId(number(rng)) },
+            _ => Action::ReportRecovered { environment: EnvironmentId(number(rng)) },
+        },
         0 => match rng.random_range(0..4) {
             0 => Action::Begin { deployment },
             1 => Action::Build { deployment, node: NodeId(number(rng)) },
@@ -160,7 +182,13 @@ fn action(rng: &mut StdRng) -> Action {
 
 fn observation(rng: &mut StdRng) -> Observation {
     let instance = InstanceId(number(rng));
-    match rng.random_range(0..6) {
+    match rng.random_range(0..8) {
+        6 => Observation::Hung { instance, hung: rng.random() },
+        7 => Observation::Facts(NodeFacts {
+            unreachable: [NodeId(number(rng)), NodeId(number(rng))].into(),
+            memory: Some(Memory { total: number(rng), low: rng.random() }),
+            ..NodeFacts::default()
+        }),
         0 => Observation::Draining { instance, in_flight: number(rng) },
         1 => Observation::Drained { instance },
         2 => Observation::Cut { instance, in_flight: number(rng) },
