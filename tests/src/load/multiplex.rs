@@ -56,10 +56,14 @@ pub(super) async fn exchange(pool: &Pool, host: &str, number: u64) -> Found<Answ
         *request.uri_mut() = format!("http://{host}{path}").parse().unwrap_or_default();
         request
     };
-    let mut sent = pool.shared.sender(pool).await?.send_request(request()).await;
-    if sent.as_ref().is_err_and(came_too_late) {
-        sent = pool.shared.sender(pool).await?.send_request(request()).await;
-    }
+    let sent = match pool.shared.sender(pool).await?.try_send_request(request()).await {
+        Ok(response) => Ok(response),
+        // It comes back if the connection ended before any of it was written.
+        Err(error) if error.message().is_some() || came_too_late(error.error()) => {
+            pool.shared.sender(pool).await?.send_request(request()).await
+        }
+        Err(error) => Err(error.into_error()),
+    };
     let response = sent.map_err(|error| lost(&error))?;
     let (head, body) = response.into_parts();
     let body = body.collect().await.map_err(|error| lost(&error))?.to_bytes();

@@ -102,7 +102,8 @@ pub(crate) fn hung_engine(cluster: &mut Cluster) -> Result {
     let report = load.stop()?;
     told?;
     check_eq!(deployment.phase, "succeeded", "{}", deployment.story());
-    check_eq!(deployment.count("starting"), 3, "{}", deployment.story());
+    // A start that waits for the engine moves to another node.
+    check_eq!(deployment.count("healthy"), 3, "{}", deployment.story());
     check!(report.is_clean(), "{}\n{}", report.table(), deployment.story());
     cluster.settled("patient", 3, "v2")
 }

@@ -78,15 +78,13 @@ pub(crate) fn addresses(shared: &mut Cluster) -> Result {
 
     let drained = holder(&cluster)?;
     let others = [(drained + 1) % 3, (drained + 2) % 3];
-    let mut drain = cli.start(&["nodes", "drain", &cluster.nodes[drained].name, "-y"])?;
+    cli.text(&["nodes", "drain", &cluster.nodes[drained].name, "--detach"])?;
     await_records(&others)?;
     wait::until("the virtual IP to move", LIMIT, || {
         holder(&cluster).is_ok_and(|node| node != drained) && serves()
     })?;
     let health = browser::get(cluster.nodes[drained].shape.edge, "lb.invalid", "/.well-known/temps/health")?;
     check_eq!(health.status, 503, "the health of a drained node");
-    drain.kill()?;
-    drain.wait()?;
     cli.text(&["nodes", "uncordon", &cluster.nodes[drained].name])?;
 
     let lost = holder(&cluster)?;
@@ -103,6 +101,7 @@ pub(crate) fn addresses(shared: &mut Cluster) -> Result {
     for node in &cluster.nodes {
         check!(!fs::read_to_string(node.log())?.contains(KEY), "{} logged the key", node.name);
     }
+    drop(names);
     cluster.close()
 }
 
