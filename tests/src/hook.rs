@@ -8,6 +8,7 @@ use hyper::Response;
 use serde_json::Value;
 use tokio_util::sync::DropGuard;
 
+use crate::cluster::Cluster;
 use crate::server::serve;
 use crate::trouble::Result;
 
@@ -53,6 +54,18 @@ impl Hook {
             Response::new(Full::default())
         })?;
         Ok(Self { address, told, _ends: ends })
+    }
+
+    /// Starts one that gets all notifications of a cluster.
+    ///
+    /// # Errors
+    /// When it cannot listen, or the cluster refuses the channel.
+    pub fn subscribe(cluster: &Cluster) -> Result<Self> {
+        let hook = Self::start(cluster.outside())?;
+        let url = format!("http://{}/", hook.address);
+        let add = ["notifications", "add", "--type", "webhook", "--name", "hook", "--url", &url];
+        cluster.cli().text(&[&add[..], &["--allow-private", "-y"]].concat())?;
+        Ok(hook)
     }
 
     /// What it was told until now, in order.

@@ -31,11 +31,11 @@ pub enum Fault {
     CablePull,
     /// It sends, and receives nothing.
     OneWayLoss,
-    /// A firewall drops what other edges send it, and meanwhile the single instance is deployed anew.
+    /// A firewall drops what other edges send it, and meanwhile the single instance is redeployed.
     BlockedPort,
     /// Its instances hold their sockets and answer nothing.
     HungInstance,
-    /// Its Docker engine answers nothing, and meanwhile the three instances are deployed anew.
+    /// Its Docker engine stops responding, and meanwhile the three instances are redeployed.
     FrozenEngine,
     /// Somebody runs `reboot` there.
     Reboot,

@@ -42,22 +42,10 @@ impl Site {
             victim: (cluster.leader()? + usize::from(!victim_leads)) % 3,
             virtual_ip: (cluster.switch()?.spare_address(), cluster.nodes[0].shape.edge.port()).into(),
             received: Notes::open(cluster.outside())?,
-            hook: Hook::start(cluster.outside())?,
+            hook: Hook::subscribe(&cluster)?,
             cluster,
         };
-        let (cli, url) = (site.cluster.cli(), format!("http://{}/", site.hook.address));
-        cli.text(&[
-            "notifications",
-            "add",
-            "--type",
-            "webhook",
-            "--name",
-            "hook",
-            "--url",
-            &url,
-            "--allow-private",
-            "-y",
-        ])?;
+        let cli = site.cluster.cli();
         // The watch is over before the fault, so its length makes no difference.
         let first = |project| site.app(project, "v1")?.set("rollback.watch", "1s");
         let triple = site.cluster.deploy_detached(&first(TRIPLE)?)?;

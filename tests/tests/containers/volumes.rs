@@ -68,20 +68,7 @@ pub(crate) fn placed(cluster: &mut Cluster) -> Result {
 pub(crate) fn without_quorum(shared: &mut Cluster) -> Result {
     const LIMIT: Duration = Duration::from_secs(90);
     let mut cluster = Cluster::start_with(shared.ground(), 3, "3s")?;
-    let (cli, hook) = (cluster.cli(), Hook::start(cluster.outside())?);
-    let url = format!("http://{}/", hook.address);
-    cli.text(&[
-        "notifications",
-        "add",
-        "--type",
-        "webhook",
-        "--name",
-        "hook",
-        "--url",
-        &url,
-        "--allow-private",
-        "-y",
-    ])?;
+    let hook = Hook::subscribe(&cluster)?;
     let notified =
         |topic: &str| wait::until(topic, LIMIT, || hook.told().iter().any(|one| one.body["topic"] == topic));
     let app =

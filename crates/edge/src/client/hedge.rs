@@ -111,7 +111,7 @@ impl Hedge<'_> {
         sleep(HUNG_DELAY).await;
         loop {
             let changed = self.worker.changed.notified();
-            if self.worker.table(|table| Some(table.find(name, path)?.hung.contains(&node?))).flatten()
+            if node.and_then(|node| self.worker.route(name, path, |route| route.hung.contains(&node)))
                 == Some(true)
             {
                 return;

@@ -113,11 +113,6 @@ impl Search {
 
     pub(crate) async fn at_peer(&mut self, worker: &Worker, forward: Forward, call: &Call) -> Option<Found> {
         let reply = forward.link.send(call, &forward).await;
-        self.replied(worker, &forward, reply, call)
-    }
-
-    /// Takes in what became of a request at another edge.
-    fn replied(&mut self, worker: &Worker, forward: &Forward, reply: Reply, call: &Call) -> Option<Found> {
         match reply {
             Reply::Sent(Sent::Answered(response, _))
                 if call.may_repeat() && response.headers().get(FAILED).is_some_and(|how| how == ONCE) =>
