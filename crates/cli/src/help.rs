@@ -7,7 +7,7 @@ use clap::builder::StyledStr;
 
 /// Command groups and their headings, in the order used by `--help` and the command reference.
 pub const COMMAND_GROUPS: [(&str, &[&str]); 8] = [
-    ("Get started", &["dev", "login", "import"]),
+    ("Get started", &["dev", "login", "init", "import"]),
     ("Deploy", &["deploy", "deployments", "previews", "repositories", "projects"]),
     ("Configure applications", &["env", "secrets", "domains", "registries", "assets"]),
     ("Operate applications", &["scale", "restart", "stop", "start", "maintenance", "run", "exec"]),
@@ -19,7 +19,7 @@ pub const COMMAND_GROUPS: [(&str, &[&str]); 8] = [
 
 /// Returns `root` with its commands listed under the headings of [`COMMAND_GROUPS`] instead of in one list.
 #[must_use]
-pub fn with_grouped_help(mut root: Command) -> Command {
+pub(crate) fn with_grouped_help(mut root: Command) -> Command {
     let heading_style = *root.get_styles().get_header();
     let mut template = StyledStr::from("{about-with-newline}\n{usage-heading} {usage}\n");
     for (heading, names) in COMMAND_GROUPS {

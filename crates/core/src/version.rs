@@ -8,7 +8,7 @@ mod min_format;
 
 use crate::apply::{has_stale_build_secrets, retires_inherited_secret};
 use crate::command::{Command, LOG_FORMAT, Lifecycle, Rejection};
-use crate::model::{ClusterState, NodeStatus};
+use crate::model::{ClusterState, NodeStatus, Source, Spec};
 use crate::routing::{address, moved_domains, shared_hosts};
 
 /// Log format of the first released version.
@@ -66,7 +66,20 @@ pub fn supported_by(program_version: &str) -> u16 {
     row.map_or(LOG_FORMAT, |(_, format)| *format)
 }
 
-fn major_minor(program: &str) -> Option<(u32, u32)> {
+/// Returns the first program version that supports a log format, as major and minor.
+#[must_use]
+pub fn first_supporting(format: u16) -> Option<(u32, u32)> {
+    FORMATS_BY_VERSION.iter().find(|(_, newest_format)| *newest_format >= format).map(|(version, _)| *version)
+}
+
+/// Returns the oldest log format that can represent a release.
+#[must_use]
+pub fn for_release(source: &Source, spec: &Spec) -> u16 {
+    min_format::for_source(source).max(min_format::for_spec(spec))
+}
+
+#[must_use]
+pub fn major_minor(program: &str) -> Option<(u32, u32)> {
     let mut numbers = program.split(['.', '-', '+']).map(|number| number.parse().ok());
     Some((numbers.next()??, numbers.next()??))
 }

@@ -76,7 +76,11 @@ fn read(path: &Path) -> Result<String, IdentityError> {
 }
 
 pub(crate) fn read_key(path: &Path) -> Result<String, IdentityError> {
-    let is_too_permissive = files::is_accessible_to_others(path)
-        .map_err(|source| IdentityError::File { path: path.to_owned(), source })?;
-    if is_too_permissive { Err(IdentityError::Exposed { path: path.to_owned() }) } else { read(path) }
+    let metadata =
+        std::fs::metadata(path).map_err(|source| IdentityError::File { path: path.to_owned(), source })?;
+    if files::exposed_mode(&metadata).is_some() {
+        Err(IdentityError::Exposed { path: path.to_owned() })
+    } else {
+        read(path)
+    }
 }

@@ -1,5 +1,6 @@
 //! Resolves `[build] context`, which selects an upload directory other than the one containing `temps.toml`.
 
+use crate::directory::with_forward_slashes;
 use crate::file::{BuildRules, DOCKERFILE};
 use crate::{Directory, ProjectError};
 
@@ -25,7 +26,7 @@ pub fn resolve(config_dir: &Directory, build: &mut BuildRules) -> Result<Directo
         && let Ok(relative_path) = config_dir.path().strip_prefix(context_dir.path())
         && config_dir.has_file(DOCKERFILE)
     {
-        build.dockerfile = relative_path.join(DOCKERFILE).to_str().map(str::to_owned);
+        build.dockerfile = with_forward_slashes(relative_path.join(DOCKERFILE)).to_str().map(str::to_owned);
     }
     Ok(context_dir)
 }

@@ -151,6 +151,14 @@ impl Directory {
     }
 }
 
+/// Returns a relative path in the form that nodes use.
+pub(crate) fn with_forward_slashes(path: PathBuf) -> PathBuf {
+    match path.to_str() {
+        Some(text) if cfg!(windows) => text.replace('\\', "/").into(),
+        Some(_) | None => path,
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use std::fs;

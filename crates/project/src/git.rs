@@ -15,6 +15,8 @@ pub use flatten::{FlattenedCommit, ObjectStores, flatten};
 pub const FILES_REF_PREFIX: &str = "refs/temps/files/";
 /// Prefix of the git push option that carries the idempotency key.
 pub const IDEMPOTENCY_KEY_OPTION: &str = "temps-key=";
+/// Separates the entries of `GIT_ALTERNATE_OBJECT_DIRECTORIES`.
+pub const PATH_LIST_SEPARATOR: &str = if cfg!(windows) { ";" } else { ":" };
 /// Maximum length of a commit's subject, author or branch name, in characters.
 const MAX_TEXT_CHARS: usize = 200;
 

@@ -89,14 +89,19 @@ impl SourceTool {
     }
 }
 
+/// Returns the first file in `directory` that can be imported.
+#[must_use]
+pub fn find_source(directory: &Path) -> Option<PathBuf> {
+    KNOWN_FILES.iter().map(|(file, _)| directory.join(file)).find(|file| file.is_file())
+}
+
 /// Imports the file at `path`. If `path` is a directory, imports the first supported file in it.
 ///
 /// # Errors
 /// [`ProjectError`] if no supported file exists, or the file cannot be read.
 pub fn import(path: &Path) -> Result<ImportResult, ProjectError> {
     let source_path = if path.is_dir() {
-        let candidate = KNOWN_FILES.iter().map(|(file, _)| path.join(file)).find(|file| file.is_file());
-        candidate.ok_or_else(|| {
+        find_source(path).ok_or_else(|| {
             let names = KNOWN_FILES.map(|(file, _)| file).join(", ");
             ProjectError::new(format!("there is no configuration file to import in {}", path.display()))
                 .help(format!("looked for: {names}"))

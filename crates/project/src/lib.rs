@@ -13,6 +13,7 @@ pub mod file;
 pub mod frameworks;
 pub mod git;
 pub mod import;
+pub mod init;
 pub mod names;
 pub mod push;
 pub mod text_file;

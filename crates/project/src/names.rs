@@ -1,5 +1,7 @@
 //! Validates names and explains why a name is invalid. The cluster repeats these checks later.
 
+use std::path::Path;
+
 use temps_core::names::{MAX_NAME_LEN, is_valid_name, is_variable_name};
 
 /// Validates a project, environment or process name.
@@ -19,7 +21,7 @@ pub fn check(kind: &str, name: &str) -> Result<(), String> {
     let message = format!(
         "the {kind} name \"{name}\" must be lower-case letters, digits and dashes, with no leading or trailing dash"
     );
-    let suggested_name = suggest_name(name);
+    let suggested_name = slugify(name);
     Err(if suggested_name.is_empty() {
         message
     } else {
@@ -44,14 +46,24 @@ pub fn check_variable_name(name: &str) -> Result<(), String> {
     })
 }
 
-/// Returns a valid name that resembles `name`.
-fn suggest_name(name: &str) -> String {
-    let sanitized_name: String = name
-        .chars()
-        .map(|c| c.to_ascii_lowercase())
-        .map(|c| if c.is_ascii_lowercase() || c.is_ascii_digit() { c } else { '-' })
-        .collect();
-    sanitized_name.trim_matches('-').to_owned()
+/// Returns a project name that resembles the directory's name.
+pub(crate) fn for_directory(directory: &Path) -> String {
+    let absolute_path = directory.canonicalize().unwrap_or_else(|_| directory.to_owned());
+    let name = slugify(&absolute_path.file_name().unwrap_or_default().to_string_lossy());
+    if is_valid_name(&name) { name } else { "my-app".to_owned() }
+}
+
+/// Converts text to a valid name: `My_App` becomes `my-app`.
+pub(crate) fn slugify(text: &str) -> String {
+    let mut name = String::new();
+    for c in text.chars().map(|c| c.to_ascii_lowercase()) {
+        if c.is_ascii_alphanumeric() {
+            name.push(c);
+        } else if !name.ends_with('-') && !name.is_empty() {
+            name.push('-');
+        }
+    }
+    name.chars().take(40).collect::<String>().trim_matches('-').to_owned()
 }
 
 #[cfg(test)]

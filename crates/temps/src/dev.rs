@@ -2,41 +2,32 @@
 //!
 //! Each node is a real server process. This process supervises the servers and restarts them when they exit.
 
+mod node;
+mod ports;
+
 use std::fs;
 use std::io::Write;
-use std::net::TcpListener;
-use std::path::{Path, PathBuf};
-use std::process::{Child, Command, ExitStatus, Stdio};
+use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
 use clap::Args;
-use nix::sys::signal::{Signal, kill};
-use nix::unistd::Pid;
-use temps_agent::runtime::Runtime;
-use temps_agent::runtime::process::{ProcessOptions, ProcessRuntime};
 use temps_identity::token::ApiToken;
 use temps_wire::client::{Client, ClientError};
 use temps_wire::proto::{CreateJoinTokenRequest, CreateSetupCodeRequest, WhoAmIRequest};
 use tokio::signal::unix::{SignalKind, signal};
 
-use crate::server::{REMOVED_EXIT_CODE, admin_token_file, clean_up, edge, supervisor_command};
+use crate::server::{REMOVED_EXIT_CODE, admin_token_file};
+use node::{DevNode, node_id_file, saved_control_port};
+use ports::Reservations;
 
 const START_TIMEOUT: Duration = Duration::from_secs(30);
 /// Interval between checks for exited servers to restart.
 const RESTART_INTERVAL: Duration = Duration::from_secs(1);
-const STOP_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long to wait for a server to write its edge's PID file.
-const EDGE_PID_TIMEOUT: Duration = Duration::from_secs(3);
-/// Grace period for an edge's in-flight requests when the cluster stops.
-const EDGE_STOP_GRACE: Duration = Duration::from_secs(2);
-/// Grace period for an instance to exit when the cluster stops.
-const INSTANCE_STOP_GRACE: Duration = Duration::from_secs(2);
 /// Lifetime of the first admin's setup code.
 const SETUP_CODE_TTL_MS: u64 = 24 * 60 * 60 * 1_000;
 /// Server flag that restores a backup for inspection only.
 const TRIAL_FLAG: &str = "--trial";
-const INSTANCE_PORTS_PER_NODE: u16 = 1_000;
 
 /// Start a temporary cluster on this machine, to try things out.
 #[derive(Debug, Args)]
@@ -50,9 +41,10 @@ pub(crate) struct DevArguments {
     /// Store all data in this directory and reuse it on the next run; defaults to a temporary directory.
     #[arg(long, value_name = "DIR")]
     data_dir: Option<PathBuf>,
-    /// HTTP port of the first node's edge; the other nodes use consecutive ports after it.
-    #[arg(long, default_value_t = 8081)]
-    port: u16,
+    /// HTTP port of the first node's edge; the other nodes use consecutive ports after it. Defaults to
+    /// 8081, or to free ports above it.
+    #[arg(long, value_parser = clap::value_parser!(u16).range(1..))]
+    port: Option<u16>,
     /// Inspect a backup by restoring it to a single node, which starts no applications, sends no
     /// notifications, orders no certificates, and contacts no other machines.
     #[arg(long, value_name = "FILE", requires = "key_file", conflicts_with_all = ["nodes", "data_dir"])]
@@ -94,8 +86,12 @@ pub(crate) fn main(arguments: &DevArguments) -> Result<()> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let bootstrap_flags = arguments.bootstrap_flags()?;
     let node_count = if arguments.restore.is_some() { 1 } else { arguments.nodes };
-    let mut nodes =
-        (1..=node_count).map(|n| DevNode::new(&root, n, arguments)).collect::<Result<Vec<_>>>()?;
+    let names: Vec<_> = (1..=node_count).map(|n| format!("n{n}")).collect();
+    let control_ports: Vec<_> = names.iter().map(|name| saved_control_port(&root.join(name))).collect();
+    let mut reservations = Reservations::default();
+    let ports = reservations.choose(&control_ports, arguments.port)?;
+    let nodes = names.into_iter().zip(ports).map(|(name, ports)| DevNode::new(&root, name, ports, arguments));
+    let mut nodes = nodes.collect::<Result<Vec<_>>>()?;
     let result = runtime.block_on(run(&mut nodes, &bootstrap_flags));
     for node in &mut nodes {
         node.stop();
@@ -174,7 +170,7 @@ async fn start_cluster(nodes: &mut [DevNode], bootstrap_flags: &[String]) -> Res
             let file = token_file.to_string_lossy().into_owned();
             node.start(&["--join".to_owned(), first_node.control_addr(), "--token-file".to_owned(), file])?;
             // Join one at a time so that node IDs match node names.
-            let id_file = node.node_id_file();
+            let id_file = node_id_file(&node.dir);
             node.wait_for("its identity", || id_file.exists()).await?;
         }
     }
@@ -234,154 +230,4 @@ fn print_summary(nodes: &[DevNode], token: &ApiToken, setup_code: &str, is_trial
     )?;
     out.flush()?;
     Ok(())
-}
-
-struct Ports {
-    control: u16,
-    http: u16,
-    peer: u16,
-}
-
-struct DevNode {
-    name: String,
-    dir: PathBuf,
-    ports: Ports,
-    server: Option<Child>,
-    uses_docker: bool,
-    /// Whether the node's data is discarded on exit.
-    is_temporary: bool,
-}
-
-impl DevNode {
-    fn new(root: &Path, n: u16, arguments: &DevArguments) -> Result<Self> {
-        let name = format!("n{n}");
-        let dir = root.join(&name);
-        let config_path = dir.join("server.toml");
-        fs::create_dir_all(&dir)?;
-        let ports = Ports { http: arguments.port + n - 1, control: 7400 + n * 10, peer: 7401 + n * 10 };
-        for port in [ports.http, ports.control, ports.peer] {
-            TcpListener::bind(("127.0.0.1", port))
-                .with_context(|| format!("port {port} is in use; is another `temps dev` running?"))?;
-        }
-        let runtime = if arguments.docker { "docker" } else { "process" };
-        let first_port = 20_000 + (n - 1) * INSTANCE_PORTS_PER_NODE;
-        let text = format!(
-            "name = \"{name}\"\ndata_dir = {:?}\nlisten = \"127.0.0.1:{}\"\nports = \"{first_port}-{}\"\nruntime = \"{runtime}\"\n\n[edge]\nhttp = \"127.0.0.1:{}\"\npeer = \"127.0.0.1:{}\"\nworkers = 1\n",
-            dir.to_string_lossy(),
-            ports.control,
-            first_port + INSTANCE_PORTS_PER_NODE - 1,
-            ports.http,
-            ports.peer,
-        );
-        fs::write(&config_path, text)?;
-        Ok(Self {
-            name,
-            dir,
-            ports,
-            server: None,
-            uses_docker: arguments.docker,
-            is_temporary: arguments.data_dir.is_none(),
-        })
-    }
-
-    fn control_addr(&self) -> String {
-        format!("127.0.0.1:{}", self.ports.control)
-    }
-
-    /// Returns the path of the node ID file, which exists once the node belongs to a cluster.
-    fn node_id_file(&self) -> PathBuf {
-        self.dir.join("identity").join("node.id")
-    }
-
-    fn is_member(&self) -> bool {
-        self.node_id_file().exists()
-    }
-
-    fn start(&mut self, extra_flags: &[String]) -> Result<()> {
-        let log = fs::OpenOptions::new().create(true).append(true).open(self.dir.join("server.log"))?;
-        let mut command = Command::new(std::env::current_exe()?);
-        command.arg("server").arg("--config").arg(self.dir.join("server.toml")).args(extra_flags);
-        command.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log);
-        // Use a separate process group so that Ctrl-C reaches only this process, which then stops the servers
-        // in order.
-        std::os::unix::process::CommandExt::process_group(&mut command, 0);
-        self.server = Some(command.spawn().context("cannot start a server")?);
-        Ok(())
-    }
-
-    fn exit_status(&mut self) -> Result<Option<ExitStatus>> {
-        let Some(server) = &mut self.server else { return Ok(None) };
-        Ok(server.try_wait()?)
-    }
-
-    async fn wait_for(&mut self, description: &str, is_ready: impl Fn() -> bool) -> Result<()> {
-        let deadline = Instant::now() + START_TIMEOUT;
-        while !is_ready() {
-            if let Some(status) = self.exit_status()? {
-                bail!("{} exited ({status}); see {}", self.name, self.dir.join("server.log").display());
-            }
-            ensure!(
-                Instant::now() < deadline,
-                "{} did not write {description} within {} s",
-                self.name,
-                START_TIMEOUT.as_secs()
-            );
-            tokio::time::sleep(Duration::from_millis(50)).await;
-        }
-        Ok(())
-    }
-
-    /// Stops the server, then the edge and instances, which would otherwise keep running.
-    fn stop(&mut self) {
-        if let Some(mut server) = self.server.take() {
-            // If the server has just started, wait for the edge's PID file so that the edge can be stopped
-            // too.
-            let deadline = Instant::now() + EDGE_PID_TIMEOUT;
-            while !self.edge_pid_file().exists()
-                && matches!(server.try_wait(), Ok(None))
-                && Instant::now() < deadline
-            {
-                std::thread::sleep(Duration::from_millis(20));
-            }
-            let pid = i32::try_from(server.id()).unwrap_or(i32::MAX);
-            let _ = kill(Pid::from_raw(pid), Signal::SIGTERM);
-            let deadline = Instant::now() + STOP_TIMEOUT;
-            while matches!(server.try_wait(), Ok(None)) && Instant::now() < deadline {
-                std::thread::sleep(Duration::from_millis(20));
-            }
-            let _ = server.kill();
-            let _ = server.wait();
-        }
-        if let Err(error) = self.stop_edge_and_instances() {
-            let _ = writeln!(std::io::stderr(), "{}: {error:#}", self.name);
-        }
-    }
-
-    fn edge_pid_file(&self) -> PathBuf {
-        self.dir.join("edge.pid")
-    }
-
-    fn stop_edge_and_instances(&self) -> Result<()> {
-        if let Ok(text) = fs::read_to_string(self.edge_pid_file()) {
-            let pid: i32 = text.trim().parse()?;
-            edge::stop(pid, &self.dir, EDGE_STOP_GRACE);
-        }
-        if self.uses_docker {
-            let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-            return runtime.block_on(clean_up(&self.dir.join("server.toml"), self.is_temporary));
-        }
-        let runtime = ProcessRuntime::new(ProcessOptions {
-            data_dir: self.dir.clone(),
-            ports: 0..=0,
-            supervisor: supervisor_command()?,
-        })?;
-        let stop_instances = async {
-            for entry in runtime.list().await? {
-                runtime.stop(entry.instance, INSTANCE_STOP_GRACE).await?;
-                runtime.remove(entry.instance).await?;
-            }
-            Ok(())
-        };
-        tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(stop_instances)
-    }
 }

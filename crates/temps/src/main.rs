@@ -11,8 +11,8 @@ use std::io::{IsTerminal, Write};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
-use clap::error::ErrorKind;
 use clap::{CommandFactory, Parser, Subcommand};
+use temps_cli::{block_on, command_line, parse_args};
 use temps_core::routing::links::HOST_NAME_SUBCOMMAND;
 
 /// Uses mimalloc because the edge allocates for every connection and request; see docs/design/performance.md.
@@ -21,9 +21,6 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 /// Command-line name of [`TopCommand::Supervise`].
 const SUPERVISE_SUBCOMMAND: &str = "supervise";
-
-/// The executable name under which git invokes this binary as a remote helper.
-const GIT_REMOTE_HELPER: &str = "git-remote-temps";
 
 /// Zero-downtime deployments on your own machines.
 #[derive(Debug, Parser)]
@@ -107,45 +104,10 @@ fn main() -> ExitCode {
     }
 }
 
-/// Parses a command line. Builds the help text with its command groups only if help will be printed.
-fn parse_args(args: &[OsString]) -> Result<Arguments, clap::Error> {
-    Arguments::try_parse_from(args).map_err(|error| match error.kind() {
-        ErrorKind::DisplayHelp | ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand => {
-            temps_cli::with_grouped_help(Arguments::command())
-                .try_get_matches_from(args)
-                .err()
-                .unwrap_or(error)
-        }
-        _ => error,
-    })
-}
-
 fn run_address_helper(config: Option<&Path>, data_dir: Option<PathBuf>) -> anyhow::Result<()> {
     log_to_stderr();
     let config_data_dir = config::read(config)?.data_dir();
     temps_agent::host::addresses::run_helper(&data_dir.unwrap_or(config_data_dir)).map_err(anyhow::Error::msg)
-}
-
-/// Returns the command-line arguments, rewritten to `temps git-remote` if git ran this binary for a
-/// `temps://` URL.
-fn command_line() -> Vec<OsString> {
-    let mut args: Vec<OsString> = std::env::args_os().collect();
-    let program = args.first().map(PathBuf::from);
-    if program.is_some_and(|program| program.file_name().is_some_and(|name| name == GIT_REMOTE_HELPER)) {
-        args.splice(..1, ["temps".into(), "git-remote".into()]);
-    }
-    args
-}
-
-fn block_on(command: impl Future<Output = ExitCode>) -> ExitCode {
-    let runtime = match tokio::runtime::Builder::new_current_thread().enable_all().build() {
-        Ok(runtime) => runtime,
-        Err(error) => {
-            let _ = writeln!(std::io::stderr(), "temps: cannot start: {error}");
-            return ExitCode::FAILURE;
-        }
-    };
-    runtime.block_on(command)
 }
 
 /// Default log filter. Silences the warning that openraft logs for every heartbeat to a dead machine, because

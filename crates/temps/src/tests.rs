@@ -3,15 +3,15 @@
 use std::fmt::Write;
 
 use clap::{Arg, Command, CommandFactory};
-use temps_cli::COMMAND_GROUPS;
+use temps_cli::{COMMAND_GROUPS, parse_args};
 
-use super::{Arguments, parse_args};
+use super::Arguments;
 
 const REFERENCE_PATH: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/commands.md");
 
 fn render_help(args: &[&str]) -> String {
     let args: Vec<_> = ["temps"].iter().chain(args).map(Into::into).collect();
-    parse_args(&args).unwrap_err().render().to_string()
+    parse_args::<Arguments>(&args).unwrap_err().render().to_string()
 }
 
 fn visible_subcommands(command: &Command) -> impl Iterator<Item = &Command> {

@@ -12,6 +12,7 @@ mod machines;
 mod quorum;
 mod recovery;
 mod upgrade;
+mod versions;
 mod writes;
 
 use std::process::ExitCode;
@@ -32,6 +33,8 @@ fn main() -> ExitCode {
         (Both, "history_is_linearizable_under_faults", linearizability::history_is_linearizable),
         (Processes, "edges_keep_serving_without_quorum", quorum::serves_without_quorum),
         (Processes, "rolling_upgrade_fails_no_request", upgrade::upgrades_from_each_release),
+        (Processes, "released_clients_work_with_this_cluster", versions::old_clients_work),
+        (Processes, "client_works_with_released_clusters", versions::old_clusters_work),
         (Processes, "recovers_cluster_from_single_surviving_node", recovery::recovers_from_single_survivor),
         (Processes, "a_cluster_is_restored_from_a_backup", recovery::restores_from_backup),
         (Processes, "clock_skew_does_not_affect_deadlines", clocks::deadlines_ignore_clock_skew),

@@ -4,6 +4,7 @@
 
 mod commands;
 mod joining;
+mod startup;
 
 use std::process::ExitCode;
 
@@ -19,5 +20,11 @@ fn main() -> ExitCode {
         (Processes, "errors_have_documented_exit_codes", commands::uses_documented_exit_codes),
         (Processes, "validates_temps_toml_before_upload", commands::rejects_invalid_config),
         (Processes, "secrets_are_not_printed", commands::never_prints_secrets),
+        (
+            Processes,
+            "server_checks_configuration_before_writing",
+            startup::checks_configuration_before_writing,
+        ),
+        (Processes, "two_dev_clusters_run_at_once", startup::runs_two_dev_clusters),
     ])
 }

@@ -4,6 +4,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use serde_json::json;
+use temps_core::version::{LIFECYCLE_FORMAT, PREVIEWS_FORMAT};
 use temps_wire::client::Api;
 use temps_wire::proto::{
     AcmeDns, ClusterStatusRequest, ClusterStatusResponse, CreateJoinTokenRequest, ListDomainsRequest,
@@ -11,7 +12,7 @@ use temps_wire::proto::{
 };
 use temps_wire::wording::machine;
 
-use super::{Console, addresses, authority, nodes, parse_duration, people, recovery_key};
+use super::{Console, addresses, authority, nodes, parse_duration, people, recovery_key, versions};
 use crate::exit::{Code, Failure};
 use crate::json;
 use crate::screen::escape;
@@ -248,6 +249,11 @@ async fn acme(console: &mut Console, args: AcmeArgs) -> Result<Code, Failure> {
             profile: profile.unwrap_or_default(),
             dns,
         };
+        if request.dns.is_some() {
+            versions::require(&console.client()?, PREVIEWS_FORMAT, "DNS validation").await?;
+        } else if !request.external_id.is_empty() || !request.profile.is_empty() {
+            versions::require(&console.client()?, LIFECYCLE_FORMAT, "--eab-kid or --profile").await?;
+        }
         console.client()?.send(&request, Api::set_acme).await?;
     }
     let request = ListDomainsRequest::default();

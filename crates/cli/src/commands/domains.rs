@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 
 use serde_json::{Value, json};
 use temps_core::routing::host;
+use temps_core::version::LIFECYCLE_FORMAT;
 use temps_identity::certificate;
 use temps_project::text_file;
 use temps_wire::client::Api;
@@ -13,7 +14,7 @@ use temps_wire::proto::{
 };
 use temps_wire::wording::responses;
 
-use super::Console;
+use super::{Console, versions};
 use crate::exit::{Code, Failure};
 use crate::json::{text_or_null, time};
 use crate::screen::{Table, escape};
@@ -175,6 +176,9 @@ fn certificate_status(domain: &Domain, acme_enabled: bool) -> String {
 }
 
 async fn remove(console: &mut Console, name: String, certificate_only: bool) -> Result<Code, Failure> {
+    if certificate_only {
+        versions::require(&console.client()?, LIFECYCLE_FORMAT, "removing only the certificate").await?;
+    }
     let request = RemoveDomainRequest { name, certificate_only };
     console.client()?.send(&request, Api::remove_domain).await?;
     if console.screen.is_json() {

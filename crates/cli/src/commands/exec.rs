@@ -9,7 +9,6 @@ use std::sync::{Mutex, PoisonError};
 use serde_json::json;
 use temps_wire::client::{Api, Client, ClientError};
 use temps_wire::proto::{CommandInput, CommandOutput, StartCommand, TerminalSize};
-use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Response, Status, Streaming};
@@ -17,7 +16,7 @@ use tonic::{Response, Status, Streaming};
 use super::Console;
 use super::why::parse_instance_id;
 use crate::exit::{Code, Failure};
-use crate::screen::{RawModeGuard, Screen, terminal_size};
+use crate::screen::{RawModeGuard, ResizeEvents, Screen, terminal_size};
 use crate::settings::Target;
 
 const READ_BUFFER_BYTES: usize = 16 * 1024;
@@ -126,13 +125,13 @@ async fn attach(console: &mut Console, mut start: StartCommand, no_terminal: boo
     let (mut responses, input_tx) = open_stream(&client, start, rpc).await?;
 
     let _raw_mode = if has_terminal { Some(RawModeGuard::enter()?) } else { None };
-    let mut resize_signal = if has_terminal { Some(signal(SignalKind::window_change())?) } else { None };
+    let mut resize_events = if has_terminal { Some(ResizeEvents::new()?) } else { None };
     let resize_tx = input_tx.downgrade();
     forward_input(console.screen.take_input(), input_tx);
     loop {
         let next_resize = async {
-            match &mut resize_signal {
-                Some(resize_signal) => resize_signal.recv().await,
+            match &mut resize_events {
+                Some(resize_events) => resize_events.next().await,
                 None => std::future::pending().await,
             }
         };
@@ -148,7 +147,7 @@ async fn attach(console: &mut Console, mut start: StartCommand, no_terminal: boo
                 Ok(None) => return Err(Failure::other("the connection was lost before the command exited")),
                 Err(status) => return Err(ClientError::from(status).into()),
             },
-            _ = next_resize => if let Some(input_tx) = resize_tx.upgrade() {
+            () = next_resize => if let Some(input_tx) = resize_tx.upgrade() {
                 // If the queue is full, drop this resize; the next one corrects the size.
                 let _ = input_tx.try_send(CommandInput { resized: Some(current_size()), ..CommandInput::default() });
             }

@@ -198,7 +198,9 @@ fn push(args: &GitRemoteArgs, options: &[String], refspecs: &[String]) -> Result
                 .push(format!("+{commit}:{FILES_REF_PREFIX}{}", dst.strip_prefix("refs/").unwrap_or(dst)));
         }
     }
-    let program = std::env::current_exe()?.display().to_string();
+    // Linux needs /proc for `current_exe`. Without it, find the program the way git did.
+    let program =
+        std::env::current_exe().map_or_else(|_| "temps".to_owned(), |path| path.display().to_string());
     let escape_arg = |arg: &str| arg.replace('%', "%%").replace(' ', "% ");
     let address = format!(
         "ext::{} git-remote {} {} %S",
@@ -221,7 +223,7 @@ fn push(args: &GitRemoteArgs, options: &[String], refspecs: &[String]) -> Result
     if !stores.submodule_dirs.is_empty() || stores.scratch_dir.join("objects").exists() {
         let inherited_alternates = std::env::var("GIT_ALTERNATE_OBJECT_DIRECTORIES").unwrap_or_default();
         let paths = [stores.alternates(), inherited_alternates].into_iter().filter(|part| !part.is_empty());
-        git.env("GIT_ALTERNATE_OBJECT_DIRECTORIES", paths.collect::<Vec<_>>().join(":"));
+        git.env("GIT_ALTERNATE_OBJECT_DIRECTORIES", paths.collect::<Vec<_>>().join(git::PATH_LIST_SEPARATOR));
     }
     let retry_marker = scratch_dir.path().join("lost");
     git.env(RETRY_MARKER_VAR, &retry_marker);

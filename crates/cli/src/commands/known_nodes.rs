@@ -13,10 +13,16 @@ use crate::settings::Origin;
 /// Timeout for listing the nodes. It is short because the user's command has already finished.
 const REFRESH_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Fetches the cluster's nodes and caches their endpoints under `context`.
-pub(super) async fn refresh(console: &mut Console, client: &Client, context: &str) {
-    let Ok(Ok(nodes)) = timeout(REFRESH_TIMEOUT, fetch_nodes(client)).await else { return };
+/// Fetches the cluster's nodes and caches their endpoints under `context`. Returns no nodes if that fails.
+pub(super) async fn refresh(console: &mut Console, client: &Client, context: &str) -> Vec<Node> {
+    let nodes = try_fetch_nodes(client).await;
     store(console, context, &nodes);
+    nodes
+}
+
+/// Returns all nodes, or none if the cluster does not respond promptly.
+pub(super) async fn try_fetch_nodes(client: &Client) -> Vec<Node> {
+    timeout(REFRESH_TIMEOUT, fetch_nodes(client)).await.ok().and_then(Result::ok).unwrap_or_default()
 }
 
 /// Caches the endpoints of `nodes`, for commands that have already fetched the node list.

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use serde_json::json;
+use temps_core::version::MACHINES_FORMAT;
 use temps_project::names;
 use temps_wire::client::Api;
 use temps_wire::proto::{
@@ -11,8 +12,8 @@ use temps_wire::proto::{
     StopEnvironmentRequest,
 };
 
-use super::Console;
 use super::deployments::{WaitArgs, wait_for_deployment};
+use super::{Console, versions};
 use crate::exit::{Code, Failure};
 use crate::screen::escape;
 use crate::settings::{ConfirmArgs, PRODUCTION, Target};
@@ -97,6 +98,9 @@ pub(super) async fn stop(console: &mut Console, args: StopArgs) -> Result<Code, 
 
 pub(super) async fn start(console: &mut Console, args: StartArgs) -> Result<Code, Failure> {
     let (project, environment) = (console.project(&args.target)?, console.environment(&args.target)?);
+    if args.empty_volumes {
+        versions::require(&console.client()?, MACHINES_FORMAT, "--empty-volumes").await?;
+    }
     let request = StartEnvironmentRequest { project, environment, empty_volumes: args.empty_volumes };
     let no_change = console.client()?.send(&request, Api::start_environment).await?.no_change;
     let StartEnvironmentRequest { project, environment, .. } = request;

@@ -4,9 +4,9 @@ use std::path::{Path, PathBuf};
 
 use serde_json::json;
 use temps_project::text_file;
-use temps_wire::proto::{WhoAmIRequest, WhoAmIResponse};
+use temps_wire::proto::{Node, WhoAmIRequest, WhoAmIResponse};
 
-use super::{Console, SecretArg, grant, known_nodes};
+use super::{Console, SecretArg, grant, known_nodes, versions};
 use crate::connection;
 use crate::exit::{Code, Failure};
 use crate::json::text_or_null;
@@ -59,7 +59,8 @@ pub(super) async fn login(console: &mut Console, args: LoginArgs) -> Result<Code
     user_config.contexts.insert(context_name.clone(), Context { endpoints: args.endpoints });
     user_config.context = Some(context_name.clone());
     user_config.store(&paths.config)?;
-    known_nodes::refresh(console, &client, &context_name).await;
+    let nodes = known_nodes::refresh(console, &client, &context_name).await;
+    note_version_difference(console, &nodes);
     print_identity(console, &identity, &context_name)
 }
 
@@ -111,7 +112,14 @@ pub(super) async fn whoami(console: &mut Console) -> Result<Code, Failure> {
     let client = console.client()?;
     let identity = client.call(|mut api| async move { api.who_am_i(WhoAmIRequest {}).await }).await?;
     let context = console.settings.context().value;
+    note_version_difference(console, &known_nodes::try_fetch_nodes(&client).await);
     print_identity(console, &identity, &context)
+}
+
+fn note_version_difference(console: &mut Console, nodes: &[Node]) {
+    if let Some(advice) = versions::advice(nodes) {
+        console.screen.note(&format!("note: {advice}"));
+    }
 }
 
 fn print_identity(console: &mut Console, identity: &WhoAmIResponse, context: &str) -> Result<Code, Failure> {

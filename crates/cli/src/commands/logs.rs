@@ -4,11 +4,13 @@ use std::io;
 use std::time::{Duration, Instant};
 
 use serde_json::json;
+use temps_core::version::NETWORK_FORMAT;
 use temps_wire::client::{Api, Client, ClientError};
 use temps_wire::proto::{ExplainInstanceRequest, LogLine, LogsRequest};
 
+use super::known_nodes::try_fetch_nodes;
 use super::why::parse_instance_id;
-use super::{Console, parse_deployment_number};
+use super::{Console, parse_deployment_number, versions};
 use crate::exit::{Code, Failure};
 use crate::screen::{Screen, Tone, escape, escape_bytes};
 use crate::settings::Target;
@@ -70,6 +72,14 @@ pub(super) async fn run(console: &mut Console, args: LogsArgs) -> Result<Code, F
         search: args.search.unwrap_or_default(),
     };
     let client = console.client()?;
+    let has_filter = request.deployment.is_some() || !request.level.is_empty() || !request.search.is_empty();
+    // Logs stay readable during an upgrade, so this is only a warning.
+    if has_filter
+        && let Some(warning) =
+            versions::unsupported(&try_fetch_nodes(&client).await, NETWORK_FORMAT, "filtering logs")
+    {
+        console.screen.warn(&warning);
+    }
     let screen = &mut console.screen;
     tokio::select! {
         biased;

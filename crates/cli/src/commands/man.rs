@@ -1,11 +1,11 @@
 //! `temps man`: manual pages with the same content as `--help`.
 
-use std::fs::{self, Permissions};
+use std::fs;
 use std::io::Write;
-use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
 use clap_mangen::Man as Page;
+use temps_identity::files::FileMode;
 
 use super::Console;
 use crate::exit::{Code, Failure};
@@ -58,7 +58,7 @@ fn write_file(directory: &Path, name: &str, text: &[u8]) -> std::io::Result<()> 
     fs::create_dir_all(directory)?;
     let mut file = tempfile::NamedTempFile::new_in(directory)?;
     file.write_all(text)?;
-    file.as_file().set_permissions(Permissions::from_mode(0o644))?;
+    FileMode::WorldReadable.apply(file.as_file())?;
     file.persist(directory.join(name))?;
     Ok(())
 }

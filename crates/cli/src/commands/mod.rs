@@ -18,6 +18,7 @@ mod exec;
 mod git_remote;
 mod grant;
 mod import;
+mod init;
 mod known_nodes;
 mod lifecycle;
 mod login;
@@ -43,6 +44,7 @@ mod tests;
 mod tokens;
 mod traffic;
 mod usage;
+mod versions;
 mod why;
 
 use std::cell::OnceCell;
@@ -73,6 +75,8 @@ pub enum Commands {
     /// List clusters you are logged in to and switch between them
     #[command(subcommand)]
     Context(context::ContextCommand),
+    /// Write a temps.toml for the project in a directory
+    Init(init::InitArgs),
     /// Generate a temps.toml from a Compose, Kamal, Fly or Heroku config file
     Import(import::ImportArgs),
     /// Deploy a directory or an image without downtime
@@ -234,6 +238,7 @@ impl Console {
                 | Commands::Config(_)
                 | Commands::Completions { .. }
                 | Commands::Man(_)
+                | Commands::Init(_)
                 | Commands::Import(_)
         );
         let code = self.dispatch(command, root).await?;
@@ -251,6 +256,7 @@ impl Console {
             Commands::Whoami => login::whoami(self).await,
             Commands::Context(args) => context::run(self, args),
             Commands::Deploy(args) => deploy::run(self, args).await,
+            Commands::Init(args) => init::run(self, &args),
             Commands::Import(args) => import::run(self, &args),
             Commands::GitRemote(args) => git_remote::run(self, args).await,
             Commands::Deployments(args) => deployments::run(self, args).await,

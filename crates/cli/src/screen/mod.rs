@@ -15,7 +15,7 @@ pub(crate) use temps_core::text::escape::escape_json;
 pub(crate) use colour::{ColourMode, Tone};
 pub(crate) use table::Table;
 pub use temps_core::text::escape::{escape, escape_bytes};
-pub(crate) use terminal::{RawModeGuard, terminal_size};
+pub(crate) use terminal::{RawModeGuard, ResizeEvents, terminal_size};
 
 use crate::exit::{Code, Failure};
 
@@ -71,10 +71,13 @@ impl OutputOptions {
             stdout: io::stdout().is_terminal(),
             stderr: io::stderr().is_terminal(),
         };
+        let has_escape_codes = (is_tty.stdout || is_tty.stderr) && terminal::enable_escape_codes();
         Self {
-            stdout_colours: colour::resolve(choice, is_tty.stdout, &env_var),
-            stderr_colours: colour::resolve(choice, is_tty.stderr, &env_var),
-            can_redraw: is_tty.stderr && env_var("TERM").is_none_or(|term| term != "dumb"),
+            stdout_colours: colour::resolve(choice, is_tty.stdout && has_escape_codes, &env_var),
+            stderr_colours: colour::resolve(choice, is_tty.stderr && has_escape_codes, &env_var),
+            can_redraw: is_tty.stderr
+                && has_escape_codes
+                && env_var("TERM").is_none_or(|term| term != "dumb"),
             is_tty,
             format,
             zone,

@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::fs::File;
 use std::io::{self, Read};
-use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
 use serde::{Deserialize, Serialize};
+use temps_identity::files::exposed_mode;
 
 use super::user_file::write_private_file;
 use crate::exit::{Code, Failure};
@@ -36,8 +36,7 @@ impl Credentials {
         };
         // Check the permissions on the open handle, so that the file cannot be swapped between the check and
         // the read.
-        let mode = file.metadata().map_err(read_error)?.permissions().mode() & 0o777;
-        if mode & 0o077 != 0 {
+        if let Some(mode) = exposed_mode(&file.metadata().map_err(read_error)?) {
             let message = format!(
                 "{} contains tokens but is readable by other users (mode {mode:04o})",
                 path.display()

@@ -7,7 +7,8 @@ use crate::exit::Failure;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct ConfigPaths {
-    /// `TEMPS_CONFIG` if set, otherwise `~/.config/temps/config.toml`.
+    /// `TEMPS_CONFIG` if set, otherwise `~/.config/temps/config.toml`, or `%APPDATA%\temps\config.toml` on
+    /// Windows.
     pub(crate) config: PathBuf,
     /// `credentials.toml`, next to the config file.
     pub(crate) credentials: PathBuf,
@@ -17,13 +18,19 @@ pub(crate) struct ConfigPaths {
 
 impl ConfigPaths {
     pub(crate) fn from_env(variables: &EnvVars) -> Result<Self, Failure> {
-        let config = match (variables.get("TEMPS_CONFIG"), variables.get("HOME")) {
+        // On Windows, `HOME` is set only in some shells, and all of them must find the same login.
+        let (base_variable, file) = if cfg!(windows) {
+            ("APPDATA", r"temps\config.toml")
+        } else {
+            ("HOME", ".config/temps/config.toml")
+        };
+        let config = match (variables.get("TEMPS_CONFIG"), variables.get(base_variable)) {
             (Some(path), _) => PathBuf::from(path),
-            (None, Some(home)) => PathBuf::from(home).join(".config/temps/config.toml"),
+            (None, Some(base)) => PathBuf::from(base).join(file),
             (None, None) => {
-                return Err(Failure::other(
-                    "neither HOME nor TEMPS_CONFIG is set, so settings cannot be stored",
-                ));
+                return Err(Failure::other(format!(
+                    "neither {base_variable} nor TEMPS_CONFIG is set, so settings cannot be stored"
+                )));
             }
         };
         let credentials = config.with_file_name("credentials.toml");

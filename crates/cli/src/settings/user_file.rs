@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 use std::fs;
 use std::io::{self, Write};
-use std::os::unix::fs::DirBuilderExt;
 use std::path::Path;
 
 use serde::{Deserialize, Serialize};
@@ -77,8 +76,10 @@ impl UserConfig {
 
 /// Like [`replace_private_file`], but first creates the parent directory with mode 0700.
 pub(super) fn write_private_file(path: &Path, text: &str) -> Result<(), Failure> {
-    let result = fs::DirBuilder::new().recursive(true).mode(0o700).create(parent_dir(path));
-    result.map_err(|error| write_error(path, &error))?;
+    let mut builder = fs::DirBuilder::new();
+    #[cfg(unix)]
+    std::os::unix::fs::DirBuilderExt::mode(&mut builder, 0o700);
+    builder.recursive(true).create(parent_dir(path)).map_err(|error| write_error(path, &error))?;
     replace_private_file(path, text.as_bytes())
 }
 

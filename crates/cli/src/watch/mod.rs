@@ -204,17 +204,20 @@ pub(crate) async fn get_deployment(client: &Client, number: u64) -> Result<Deplo
     client.call(|mut api| async move { api.get_deployment(GetDeploymentRequest { number }).await }).await
 }
 
-/// Completes when the process receives Ctrl-C or SIGTERM.
+/// Completes when the process receives Ctrl-C, or SIGTERM (Ctrl-Break on Windows).
 pub(crate) async fn wait_for_interrupt() {
-    use tokio::signal::unix::{SignalKind, signal};
-    let Ok(mut sigterm) = signal(SignalKind::terminate()) else { return std::future::pending().await };
+    #[cfg(unix)]
+    let terminate = tokio::signal::unix::signal(tokio::signal::unix::SignalKind::terminate());
+    #[cfg(windows)]
+    let terminate = tokio::signal::windows::ctrl_break();
+    let Ok(mut terminate) = terminate else { return std::future::pending().await };
     tokio::select! {
         result = tokio::signal::ctrl_c() => {
             if result.is_err() {
                 std::future::pending::<()>().await;
             }
         }
-        _ = sigterm.recv() => {}
+        _ = terminate.recv() => {}
     }
 }
 

@@ -137,14 +137,14 @@ fn max_required_format<const N: usize>(features: [(bool, u16); N]) -> u16 {
         .unwrap_or(FIRST_FORMAT)
 }
 
-fn for_source(source: &Source) -> u16 {
+pub(super) fn for_source(source: &Source) -> u16 {
     match source {
         Source::Build { options, .. } => max_required_format([(!options.is_none(), PREVIEWS_FORMAT)]),
         Source::Bundle { .. } | Source::Image { .. } => FIRST_FORMAT,
     }
 }
 
-fn for_spec(spec: &Spec) -> u16 {
+pub(super) fn for_spec(spec: &Spec) -> u16 {
     let Spec {
         processes,
         routes,

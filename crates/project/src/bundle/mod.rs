@@ -5,6 +5,8 @@
 //! machine: entries are sorted, owners are zero, modes are 0755 or 0644 depending on the executable bit, and
 //! the mtime is derived from the contents. A file that grows during packing is truncated to its initial size.
 
+mod checkout;
+mod contents;
 mod dockerignore;
 mod ignore;
 mod link;

@@ -10,6 +10,7 @@ use std::path::Path;
 use sha2::{Digest, Sha256};
 
 use super::BundleError;
+use super::contents::{self, LineEndings};
 use super::progress::ProgressCounter;
 use super::walk::{Entry, EntryKind, is_not_found};
 use crate::Directory;
@@ -41,10 +42,10 @@ pub(super) fn from_contents(
                 hasher.update(b"f-");
                 hasher.update(content);
             }
-            EntryKind::File { executable, bytes } => {
+            EntryKind::File { source, bytes, executable, line_endings } => {
                 hasher.update(if *executable { b"fx" } else { b"f-" });
                 hasher.update(bytes.to_be_bytes());
-                hash_file(root, &entry.path, *bytes, &mut hasher, counter)?;
+                hash_file(root, source, *bytes, *line_endings, &mut hasher, counter)?;
             }
         }
     }
@@ -59,11 +60,12 @@ fn hash_file(
     root: &Directory,
     path: &Path,
     bytes: u64,
+    line_endings: LineEndings,
     hasher: &mut Sha256,
     counter: &mut ProgressCounter<'_, '_>,
 ) -> Result<(), BundleError> {
-    let mut file = match root.open(path) {
-        Ok(file) => file.take(bytes),
+    let mut file = match contents::open(root, path, line_endings) {
+        Ok((file, _)) => file.take(bytes),
         Err(e) if is_not_found(&e) => return Ok(()),
         Err(source) => return Err(BundleError::from_io(root, path, source)),
     };

@@ -10,6 +10,7 @@ use sha2::{Digest, Sha256};
 use tar::{Builder, EntryType, Header};
 use temps_core::text;
 
+use super::contents::{self, LineEndings};
 use super::plan::PackPlan;
 use super::progress::{ProgressCallback, ProgressCounter};
 use super::walk::{Entry, EntryKind, is_not_found, walk};
@@ -129,11 +130,11 @@ fn append_entry(
             header.set_size(content.len() as u64);
             archive.append_data(&mut header, &entry.path, content.as_slice()).map_err(write_error)?;
         }
-        EntryKind::File { bytes, executable } => {
+        EntryKind::File { source, bytes, executable, line_endings } => {
             header.set_entry_type(EntryType::Regular);
             header.set_mode(if *executable { 0o755 } else { 0o644 });
             header.set_size(*bytes);
-            return append_file(archive, header, root, &entry.path, counter);
+            return append_file(archive, header, root, &entry.path, (source, *line_endings), counter);
         }
     }
     Ok(true)
@@ -145,19 +146,20 @@ fn append_file(
     mut header: Header,
     root: &Directory,
     path: &Path,
+    (source, line_endings): (&Path, LineEndings),
     counter: &mut ProgressCounter<'_, '_>,
 ) -> Result<bool, BundleError> {
-    let read_error = |source| BundleError::from_io(root, path, source);
-    let file = match root.open(path) {
-        Ok(file) => file,
+    let read_error = |error| BundleError::from_io(root, source, error);
+    let (file, size_on_disk) = match contents::open(root, source, line_endings) {
+        Ok(opened) => opened,
         Err(e) if is_not_found(&e) => return Ok(false),
         Err(source) => return Err(read_error(source)),
     };
     let size = header.size().map_err(|source| BundleError::Write { source })?;
     // The file may have been truncated since it was listed, as log files often are.
-    let bytes_to_read = size.min(file.metadata().map_err(read_error)?.len());
+    let bytes_to_read = size.min(size_on_disk);
     header.set_size(bytes_to_read);
-    let mut reader = BoundedReader { file: &file, remaining: bytes_to_read, counter, failure: None };
+    let mut reader = BoundedReader { file, remaining: bytes_to_read, counter, failure: None };
     let append_result = archive.append_data(&mut header, path, &mut reader);
     let missing_bytes = reader.remaining;
     match reader.failure {
@@ -171,7 +173,7 @@ fn append_file(
 /// Reads at most the size given in the tar header, even if the file grows. If the file is shorter, the caller
 /// discards the archive.
 struct BoundedReader<'a, 'b, 'c> {
-    file: &'a File,
+    file: Box<dyn Read>,
     remaining: u64,
     counter: &'a mut ProgressCounter<'b, 'c>,
     failure: Option<ReadFailure>,

@@ -52,7 +52,9 @@ impl PackPlan {
         dockerfile: &str,
         default_excludes: &[String],
     ) -> Result<Self, BundleError> {
-        let mut ignore_file = read_optional(root, dockerignore::FILE_NAME)?.unwrap_or_default();
+        let mut ignore_file = read_patterns(root, dockerignore::FILE_NAME)?.unwrap_or_default();
+        // The bundle must not depend on the line endings of the checkout.
+        ignore_file.retain(|byte| *byte != b'\r');
         if !ignore_file.is_empty() && !ignore_file.ends_with(b"\n") {
             ignore_file.push(b'\n');
         }

@@ -9,6 +9,7 @@ use super::pack::pack_with_limit;
 use super::{Bundle, BundleError, PackPlan, pack};
 use crate::Directory;
 
+mod checkouts;
 mod working_dir;
 
 fn project_dir(files: &[(&str, &str)]) -> tempfile::TempDir {

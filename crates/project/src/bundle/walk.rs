@@ -1,23 +1,38 @@
 //! Lists a directory's files in the same order on every machine, skipping files that disappear during the
 //! walk.
 
-use std::io::{Error, ErrorKind};
+use std::collections::BTreeSet;
+use std::ffi::{OsStr, OsString};
+use std::io::{self, Error, ErrorKind};
 use std::path::{Path, PathBuf};
 
-use cap_std::fs::{FileTypeExt, Metadata, PermissionsExt};
+use cap_std::fs::{FileType, Metadata};
 
+use super::checkout::Checkout;
+use super::contents::{self, LineEndings};
 use super::ignore::PathKind;
 use super::plan::{Inclusion, PackPlan, add_generated_files};
 use super::{BundleError, link};
 use crate::Directory;
+use crate::directory::with_forward_slashes;
+
+/// Files that the Finder and Windows Explorer leave in directories.
+const FILE_MANAGER_FILES: [&str; 3] = [".DS_Store", "Thumbs.db", "desktop.ini"];
+/// Start of the `._NAME` files in which macOS stores extended attributes on other file systems.
+const APPLE_DOUBLE_MAGIC: &[u8] = b"\x00\x05\x16\x07";
+/// Maximum length of a symbolic link's target on Linux.
+const MAX_LINK_BYTES: u64 = 4_096;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum EntryKind {
     Directory,
-    /// A regular file and its size in bytes.
     File {
+        /// The path on disk, relative to the root.
+        source: PathBuf,
+        /// The size as it is packed.
         bytes: u64,
         executable: bool,
+        line_endings: LineEndings,
     },
     /// A symbolic link and its target.
     Link(PathBuf),
@@ -28,15 +43,22 @@ pub(super) enum EntryKind {
 /// A file, directory or link to pack.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Entry {
-    /// Relative to the root.
+    /// The path in the archive, with `/` as its separator on every system.
     pub(super) path: PathBuf,
     pub(super) kind: EntryKind,
 }
 
+/// An entry's paths in the archive and on disk, both relative to the root.
+#[derive(Default)]
+struct Location {
+    path: PathBuf,
+    source: PathBuf,
+}
+
 /// A directory on the traversal stack.
 struct StackFrame {
-    /// Paths not visited yet, sorted by name in descending order.
-    unvisited_paths: Vec<PathBuf>,
+    /// Entries not visited yet, sorted by name in descending order.
+    unvisited: Vec<Location>,
     /// Set to the directory's path if archiving the directory is deferred until one of its descendants is
     /// included.
     deferred_path: Option<PathBuf>,
@@ -46,36 +68,44 @@ struct StackFrame {
 /// contents. Generated files come last.
 pub(super) fn walk(root: &Directory, plan: &PackPlan) -> Result<Vec<Entry>, BundleError> {
     let rules = plan.load_rules(root)?;
+    let checkout = Checkout::load(root);
+    let list = |directory: &Location| list_dir(root, &checkout, directory);
     let mut entries = Vec::new();
     // Use an explicit stack so that maliciously deep directories cannot overflow the call stack.
-    let mut stack = vec![StackFrame { unvisited_paths: list_dir(root, Path::new(""))?, deferred_path: None }];
+    let mut stack = vec![StackFrame { unvisited: list(&Location::default())?, deferred_path: None }];
     while let Some(frame) = stack.last_mut() {
-        let Some(path) = frame.unvisited_paths.pop() else {
+        let Some(location) = frame.unvisited.pop() else {
             stack.pop();
             continue;
         };
-        let metadata = match root.symlink_metadata(&path) {
+        let metadata = match root.symlink_metadata(&location.source) {
             Ok(metadata) => metadata,
             Err(error) if is_not_found(&error) => continue,
-            Err(error) => return Err(BundleError::from_io(root, &path, error)),
+            Err(error) => return Err(BundleError::from_io(root, &location.source, error)),
         };
+        if metadata.is_file() && is_system_metadata(root, &location.source) {
+            continue;
+        }
         let path_kind = if metadata.is_dir() { PathKind::Directory } else { PathKind::Other };
-        match rules.classify(&path, path_kind) {
+        match rules.classify(&location.path, path_kind) {
             Inclusion::Exclude => {}
-            Inclusion::Descend => match list_dir(root, &path) {
-                Ok(unvisited_paths) => stack.push(StackFrame { unvisited_paths, deferred_path: Some(path) }),
+            Inclusion::Descend => match list(&location) {
+                Ok(unvisited) => stack.push(StackFrame { unvisited, deferred_path: Some(location.path) }),
                 // Ignore the error, because the directory is excluded anyway.
                 Err(BundleError::PermissionDenied { .. }) => {}
                 Err(error) => return Err(error),
             },
             Inclusion::Include => {
-                let Some(kind) = entry_kind(root, &path, &metadata)? else { continue };
+                let kind = match entry_kind(root, &checkout, &location, &metadata) {
+                    Err(BundleError::Read { source, .. }) if is_not_found(&source) => continue,
+                    kind => kind?,
+                };
                 let parents = stack.iter_mut().filter_map(|frame| frame.deferred_path.take());
                 entries.extend(parents.map(|path| Entry { path, kind: EntryKind::Directory }));
                 if kind == EntryKind::Directory {
-                    stack.push(StackFrame { unvisited_paths: list_dir(root, &path)?, deferred_path: None });
+                    stack.push(StackFrame { unvisited: list(&location)?, deferred_path: None });
                 }
-                entries.push(Entry { path, kind });
+                entries.push(Entry { path: location.path, kind });
             }
         }
     }
@@ -89,44 +119,104 @@ pub(super) fn is_not_found(error: &Error) -> bool {
     matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory)
 }
 
-/// Returns the paths in a directory, sorted by name in descending order.
-fn list_dir(root: &Directory, directory: &Path) -> Result<Vec<PathBuf>, BundleError> {
-    let mut paths: Vec<_> = match root.entry_names(directory) {
-        Ok(names) => names.into_iter().map(|name| directory.join(name)).collect(),
-        Err(error) if is_not_found(&error) && !directory.as_os_str().is_empty() => Vec::new(),
-        Err(error) => return Err(BundleError::from_io(root, directory, error)),
+/// Returns the entries of a directory, sorted by name in descending order.
+fn list_dir(
+    root: &Directory,
+    checkout: &Checkout,
+    directory: &Location,
+) -> Result<Vec<Location>, BundleError> {
+    let names: BTreeSet<_> = match root.entry_names(&directory.source) {
+        Ok(names) => names.into_iter().collect(),
+        Err(error) if is_not_found(&error) && !directory.source.as_os_str().is_empty() => BTreeSet::new(),
+        Err(error) => return Err(BundleError::from_io(root, &directory.source, error)),
     };
-    paths.sort_by(|a, b| b.as_os_str().as_encoded_bytes().cmp(a.as_os_str().as_encoded_bytes()));
-    Ok(paths)
+    let mut taken_names = names.clone();
+    let locate = |name: &OsString| {
+        let committed_name = checkout.committed_name(&directory.path, name);
+        // Some file systems can hold both spellings of a name.
+        let packed_name = if taken_names.insert(committed_name.clone()) { &committed_name } else { name };
+        Location {
+            path: with_forward_slashes(directory.path.join(packed_name)),
+            source: directory.source.join(name),
+        }
+    };
+    let mut locations: Vec<_> = names.iter().map(locate).collect();
+    locations
+        .sort_by(|a, b| b.path.as_os_str().as_encoded_bytes().cmp(a.path.as_os_str().as_encoded_bytes()));
+    Ok(locations)
 }
 
-/// Returns the entry's kind, or `None` for a link that no longer exists.
-fn entry_kind(root: &Directory, path: &Path, metadata: &Metadata) -> Result<Option<EntryKind>, BundleError> {
-    let file_type = metadata.file_type();
-    let special_file_error = |kind| Err(BundleError::SpecialFile { path: path.to_owned(), kind });
+/// Returns whether the operating system created the file for its own use.
+fn is_system_metadata(root: &Directory, path: &Path) -> bool {
+    let name = path.file_name().and_then(OsStr::to_str).unwrap_or_default();
+    FILE_MANAGER_FILES.contains(&name)
+        || (name.starts_with("._") && contents::starts_with(root, path, APPLE_DOUBLE_MAGIC))
+}
+
+fn entry_kind(
+    root: &Directory,
+    checkout: &Checkout,
+    Location { path, source }: &Location,
+    metadata: &Metadata,
+) -> Result<EntryKind, BundleError> {
+    let read_error = |error| BundleError::from_io(root, source, error);
+    let link_to = |target: PathBuf| match link::relative_target(root, source, &target) {
+        Some(target) => Ok(EntryKind::Link(with_forward_slashes(target))),
+        None => Err(BundleError::LinkEscapes { path: path.clone(), target }),
+    };
+    let (file_type, git_file) = (metadata.file_type(), checkout.file(path));
     if file_type.is_dir() {
-        return Ok(Some(EntryKind::Directory));
-    }
-    if file_type.is_file() {
-        let is_executable = metadata.permissions().mode() & 0o111 != 0;
-        return Ok(Some(EntryKind::File { bytes: metadata.len(), executable: is_executable }));
-    }
-    if file_type.is_symlink() {
-        let target = match root.read_link(path) {
-            Ok(target) => target,
-            Err(error) if is_not_found(&error) => return Ok(None),
-            Err(error) => return Err(BundleError::from_io(root, path, error)),
-        };
-        return match link::relative_target(root, path, &target) {
-            Some(target) => Ok(Some(EntryKind::Link(target))),
-            None => Err(BundleError::LinkEscapes { path: path.to_owned(), target }),
-        };
-    }
-    if file_type.is_fifo() {
-        special_file_error("named pipe")
-    } else if file_type.is_socket() {
-        special_file_error("socket")
+        Ok(EntryKind::Directory)
+    } else if file_type.is_symlink() {
+        link_to(root.read_link(source).map_err(read_error)?)
+    } else if !file_type.is_file() {
+        Err(BundleError::SpecialFile { path: path.clone(), kind: special_file_kind(file_type) })
+    } else if git_file.is_emulated_link {
+        let target = root.read(source, MAX_LINK_BYTES).map_err(read_error)?;
+        link_to(String::from_utf8_lossy(&target).into_owned().into())
     } else {
-        special_file_error("device")
+        let (line_endings, bytes) = if git_file.converts_crlf {
+            let (mut reader, _) = contents::open(root, source, LineEndings::Lf).map_err(read_error)?;
+            (LineEndings::Lf, io::copy(&mut reader, &mut io::sink()).map_err(read_error)?)
+        } else {
+            (LineEndings::Unchanged, metadata.len())
+        };
+        // Drives without permissions, such as Windows drives under WSL, report mode 0777 for every file.
+        let mode = unix_mode(metadata).filter(|mode| !(checkout.ignores_modes() && mode & 0o777 == 0o777));
+        let is_program =
+            || [&b"#!"[..], b"\x7fELF"].iter().any(|magic| contents::starts_with(root, source, magic));
+        let executable = match mode {
+            Some(mode) => mode & 0o111 != 0 || git_file.executable == Some(true),
+            None => git_file.executable.unwrap_or_else(is_program),
+        };
+        Ok(EntryKind::File { source: source.clone(), bytes, executable, line_endings })
     }
+}
+
+#[cfg(unix)]
+fn unix_mode(metadata: &Metadata) -> Option<u32> {
+    Some(cap_std::fs::PermissionsExt::mode(&metadata.permissions()))
+}
+
+#[cfg(windows)]
+fn unix_mode(_: &Metadata) -> Option<u32> {
+    None
+}
+
+#[cfg(unix)]
+fn special_file_kind(file_type: FileType) -> &'static str {
+    use cap_std::fs::FileTypeExt;
+
+    if file_type.is_fifo() {
+        "named pipe"
+    } else if file_type.is_socket() {
+        "socket"
+    } else {
+        "device"
+    }
+}
+
+#[cfg(windows)]
+fn special_file_kind(_: FileType) -> &'static str {
+    "device"
 }

@@ -102,11 +102,18 @@ fn marker_files(language: Language) -> &'static [&'static str] {
     }
 }
 
+/// Returns the languages whose marker files are present.
+pub(crate) fn matching_languages(tree: &Tree) -> impl Iterator<Item = Language> {
+    Language::ALL
+        .into_iter()
+        .filter(|language| marker_files(*language).iter().any(|name| tree.has_file(name)))
+}
+
 /// Detects the project's language. `package.json` and `index.html` count only if no backend language matches,
 /// because many backend projects have them for their frontend. Returns an error if several backend languages
 /// match.
 fn detect_language(tree: &Tree) -> Result<(Language, Vec<String>), ProjectError> {
-    let has_marker = |language: &Language| marker_files(*language).iter().any(|marker| tree.has_file(marker));
+    let has_marker = |language: &Language| matching_languages(tree).any(|matching| matching == *language);
     let server_languages =
         [Language::Python, Language::Go, Language::Rust, Language::Ruby, Language::Php, Language::Java];
     let server_languages: Vec<Language> = server_languages.into_iter().filter(has_marker).collect();

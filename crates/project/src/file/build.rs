@@ -104,7 +104,8 @@ impl Builder {
         }
     }
 
-    fn variants() -> Vec<Builder> {
+    #[must_use]
+    pub fn variants() -> Vec<Builder> {
         let mut builders = vec![Builder::Dockerfile];
         builders.extend(Language::ALL.map(Builder::Detected));
         builders.push(Builder::Bundle);

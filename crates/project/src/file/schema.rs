@@ -243,7 +243,11 @@ fn suggest_key(name: &str, keys: &'static [Key]) -> String {
     if let Some(section_name) = section_with_key(name) {
         return format!("`{name}` belongs in {section_name}");
     }
-    format!("known keys: {}", known_keys().collect::<Vec<_>>().join(", "))
+    format!(
+        "known keys: {}; for a key that is newer than temps {}, upgrade temps",
+        known_keys().collect::<Vec<_>>().join(", "),
+        env!("CARGO_PKG_VERSION")
+    )
 }
 
 /// Returns the entry of `known` that is most similar to `word`, or `None` if no entry is similar enough.

@@ -163,7 +163,11 @@ fn suggests_corrections_for_unknown_keys() {
     );
     assert_error(
         "[routes]\nzone = \"x\"\n",
-        "temps.toml:4:1: unknown key `zone` in [routes]\n  |\n4 | zone = \"x\"\n  | ^^^^\n  = known keys: domains, path_prefix, https, hsts, redirect_from, strip_prefix, allow, basic_auth, affinity, compress",
+        concat!(
+            "temps.toml:4:1: unknown key `zone` in [routes]\n  |\n4 | zone = \"x\"\n  | ^^^^\n  = known keys: domains, path_prefix, https, hsts, redirect_from, strip_prefix, allow, basic_auth, affinity, compress; for a key that is newer than temps ",
+            env!("CARGO_PKG_VERSION"),
+            ", upgrade temps"
+        ),
     );
     assert_error(
         "[environments.staging.processes.web]\ninstance = 1\n",

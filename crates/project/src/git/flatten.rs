@@ -6,6 +6,8 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
+use super::PATH_LIST_SEPARATOR;
+
 /// First line of a Git LFS pointer file.
 const LFS_POINTER_HEADER: &str = "version https://git-lfs.github.com/spec/v1";
 /// The file mode that git uses for a submodule (gitlink).
@@ -36,7 +38,7 @@ impl ObjectStores {
     pub fn alternates(&self) -> String {
         let submodule_object_dirs = self.submodule_dirs.iter().map(|module| module.join("objects"));
         let directories = [self.scratch_dir.join("objects")].into_iter().chain(submodule_object_dirs);
-        directories.map(|path| path.display().to_string()).collect::<Vec<_>>().join(":")
+        directories.map(|path| path.display().to_string()).collect::<Vec<_>>().join(PATH_LIST_SEPARATOR)
     }
 
     fn git_command(&self) -> Command {
@@ -67,7 +69,10 @@ impl ObjectStores {
             .git_command()
             .args(arguments)
             .env("GIT_OBJECT_DIRECTORY", self.scratch_dir.join("objects"))
-            .env("GIT_ALTERNATE_OBJECT_DIRECTORIES", format!("{}:{}", repo_objects.trim(), self.alternates()))
+            .env(
+                "GIT_ALTERNATE_OBJECT_DIRECTORIES",
+                [repo_objects.trim(), &self.alternates()].join(PATH_LIST_SEPARATOR),
+            )
             .envs([("GIT_AUTHOR_NAME", "temps"), ("GIT_AUTHOR_EMAIL", "temps@localhost")])
             .envs([("GIT_COMMITTER_NAME", "temps"), ("GIT_COMMITTER_EMAIL", "temps@localhost")])
             .output();

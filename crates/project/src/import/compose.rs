@@ -10,9 +10,10 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use self::service::ServiceRole;
-use super::draft::{Draft, slugify};
+use super::draft::Draft;
 use super::limits::{MAX_NAME_BYTES, MAX_SERVICES, check_depth};
 use super::values::{expand_defaults, to_command_line, to_pairs, to_text};
+use crate::names::slugify;
 
 /// Images of common backing services, such as databases, with their default ports.
 const BACKING_SERVICES: [(&str, u16); 17] = [

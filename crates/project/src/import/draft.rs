@@ -10,6 +10,7 @@ use temps_core::names::{is_valid_name, is_variable_name};
 
 use super::values::{expand_defaults, looks_like_secret};
 use crate::file::Problem;
+use crate::names::{self, slugify};
 
 /// The sections of the file to generate.
 #[derive(Debug, Default, Serialize)]
@@ -119,11 +120,10 @@ impl Draft {
 
     /// Sets and returns the project name, taken from the imported file or else from the directory.
     pub(super) fn resolve_project_name(&mut self, directory: &Path) -> String {
-        let absolute_path = directory.canonicalize().unwrap_or_else(|_| directory.to_owned());
-        let directory_name = absolute_path.file_name().unwrap_or_default().to_string_lossy().into_owned();
         let configured_name = self.project.get("name").map(|name| slugify(name));
-        let names = [configured_name.unwrap_or_default(), slugify(&directory_name), "my-app".to_owned()];
-        let name = names.into_iter().find(|name| is_valid_name(name)).unwrap_or_default();
+        let name = configured_name
+            .filter(|name| is_valid_name(name))
+            .unwrap_or_else(|| names::for_directory(directory));
         self.project.insert("name", name.clone());
         name
     }
@@ -144,17 +144,4 @@ impl Draft {
         self.add_note(format!("`{line}` was skipped: {}.", problem.message));
         Some(format!("{}{}", &text[..start], &text[end..]))
     }
-}
-
-/// Converts text to a valid name: `My_App` becomes `my-app`.
-pub(super) fn slugify(text: &str) -> String {
-    let mut name = String::new();
-    for c in text.chars().map(|c| c.to_ascii_lowercase()) {
-        if c.is_ascii_alphanumeric() {
-            name.push(c);
-        } else if !name.ends_with('-') && !name.is_empty() {
-            name.push('-');
-        }
-    }
-    name.chars().take(40).collect::<String>().trim_matches('-').to_owned()
 }

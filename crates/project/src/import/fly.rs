@@ -2,9 +2,10 @@
 
 use serde_json::{Value, json};
 
-use super::draft::{Draft, slugify};
+use super::draft::Draft;
 use super::limits::check_depth;
 use super::values::{duration_text, to_memory_limit, to_number, to_pairs, to_strings, to_text};
+use crate::names::slugify;
 
 pub(super) fn parse(contents: &str) -> Result<Draft, String> {
     let file: Value = toml::from_str(contents).map_err(|error| error.message().to_owned())?;

@@ -4,9 +4,10 @@ use std::path::Path;
 
 use serde_json::{Value, json};
 
-use super::draft::{Draft, slugify};
+use super::draft::Draft;
 use super::limits::check_depth;
 use super::values::{to_number, to_text};
+use crate::names::slugify;
 use crate::text_file;
 
 pub(super) fn parse(contents: &str, path: &Path, directory: &Path) -> Result<Draft, String> {

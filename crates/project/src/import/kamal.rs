@@ -5,11 +5,12 @@ use std::collections::BTreeMap;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use super::draft::{Draft, slugify};
+use super::draft::Draft;
 use super::limits::check_depth;
 use super::values::{
     duration_text, to_command_line, to_memory_limit, to_number, to_pairs, to_strings, to_text,
 };
+use crate::names::slugify;
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]

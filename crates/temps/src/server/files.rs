@@ -4,9 +4,11 @@ use std::fs::{self, File, OpenOptions};
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, anyhow};
 use nix::fcntl::{Flock, FlockArg};
 use temps_identity::files::FileMode;
+
+const LOCK_FILE: &str = "server.lock";
 
 /// One run of the server. Holds the data directory's lock until dropped.
 pub(crate) struct Boot {
@@ -22,15 +24,10 @@ pub(crate) fn lock_data_dir(data_dir: &Path) -> Result<Boot> {
         .mode(0o700)
         .create(data_dir)
         .with_context(|| format!("cannot create {}", data_dir.display()))?;
-    let path = data_dir.join("server.lock");
+    let path = data_dir.join(LOCK_FILE);
     let file = OpenOptions::new().create(true).truncate(false).write(true).mode(0o600).open(&path);
     let file = file.with_context(|| format!("cannot open {}", path.display()))?;
-    let Ok(lock) = Flock::lock(file, FlockArg::LockExclusiveNonblock) else {
-        bail!(
-            "another server is using {}; stop that server first, or choose another --data-dir",
-            data_dir.display()
-        );
-    };
+    let lock = lock(file, data_dir)?;
     let path = data_dir.join("boot");
     let previous_number = match fs::read_to_string(&path) {
         Ok(text) => text.trim().parse::<u64>().with_context(|| format!("{} is damaged", path.display()))?,
@@ -41,6 +38,20 @@ pub(crate) fn lock_data_dir(data_dir: &Path) -> Result<Boot> {
     replace(&path, number.to_string().as_bytes())?;
     replace(&data_dir.join("server.pid"), std::process::id().to_string().as_bytes())?;
     Ok(Boot { number, _lock: lock })
+}
+
+/// Fails if another server uses the data directory. Writes nothing.
+pub(crate) fn check_unlocked(data_dir: &Path) -> Result<()> {
+    File::open(data_dir.join(LOCK_FILE)).map_or(Ok(()), |file| lock(file, data_dir).map(drop))
+}
+
+fn lock(file: File, data_dir: &Path) -> Result<Flock<File>> {
+    Flock::lock(file, FlockArg::LockExclusiveNonblock).map_err(|_| {
+        anyhow!(
+            "another server is using {}; stop that server first, or choose another --data-dir",
+            data_dir.display()
+        )
+    })
 }
 
 /// Atomically replaces a file. The new file is readable only by its owner.

@@ -6,6 +6,7 @@ pub(crate) mod edge;
 mod files;
 pub(crate) mod membership;
 mod node;
+mod preflight;
 mod publish;
 mod ready;
 mod runtime;
@@ -26,8 +27,8 @@ use tokio::signal::unix::{SignalKind, signal};
 use tracing::{error, info};
 
 use crate::config::{self, Config};
-pub(crate) use crate::server::membership::removal::{REMOVED_EXIT_CODE, RemovedError};
 pub(crate) use files::{admin_token_file, identity_dir};
+pub(crate) use membership::removal::{REMOVED_EXIT_CODE, RemovedError};
 use node::{EdgeSockets, Node};
 pub(crate) use runtime::clean_up;
 
@@ -100,11 +101,9 @@ pub(crate) fn exit_code(error: &anyhow::Error) -> u8 {
         .is_some_and(|cause| matches!(cause, OpenError::NewerVersion { .. }))
     {
         NEWER_DATA_EXIT_CODE
-    } else if error.is::<crate::server::membership::enrollment::NoClusterError>()
-        && ready::is_notification_expected()
-    {
+    } else if error.is::<membership::enrollment::NoClusterError>() && ready::is_notification_expected() {
         // Use a distinct exit code only under a service manager, because existing scripts expect exit code 1.
-        crate::server::membership::enrollment::NO_CLUSTER_EXIT_CODE
+        membership::enrollment::NO_CLUSTER_EXIT_CODE
     } else {
         1
     }
@@ -117,7 +116,7 @@ pub(crate) fn main(mut arguments: ServerArguments) -> Result<()> {
     let mut raw_config = config::read(arguments.config.as_deref())?;
     raw_config.name = arguments.name.take().or(raw_config.name);
     raw_config.data_dir = arguments.data_dir.take().or(raw_config.data_dir);
-    let start_mode = crate::server::membership::enrollment::resolve_start_mode(&arguments, &raw_config)?;
+    let start_mode = membership::enrollment::resolve_start_mode(&arguments, &raw_config)?;
     let config = config::resolve(raw_config)?;
     let lost_nodes = std::mem::take(&mut arguments.without);
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
@@ -137,6 +136,11 @@ async fn run(
     let mut interrupt = signal(SignalKind::interrupt())?;
     let mut system_shutdown = signal(SignalKind::user_defined1())?;
 
+    let was_removed = membership::removal::was_removed(&config.data_dir);
+    if !was_removed {
+        preflight::check(&config, &start_mode, &sockets)?;
+    }
+    let runtime = runtime::select(&config).await?;
     tokio::select! {
         () = temps_raft::wait_for_disk_space(&config.data_dir) => {}
         _ = terminate.recv() => return Ok(()),
@@ -144,20 +148,15 @@ async fn run(
         _ = system_shutdown.recv() => return Ok(()),
     }
     let boot = files::lock_data_dir(&config.data_dir)?;
-    if crate::server::membership::removal::was_removed(&config.data_dir) {
-        let identity =
-            crate::server::membership::enrollment::load_or_create_identity(&config, &StartMode::Existing)
-                .await?;
-        let runtime = runtime::select(&config).await?;
-        return Err(crate::server::membership::removal::stop_node(&config, &identity, &runtime).await);
+    if was_removed {
+        let identity = membership::enrollment::load_or_create_identity(&config, &StartMode::Existing).await?;
+        return Err(membership::removal::stop_node(&config, &identity, &runtime).await);
     }
     let listener = TcpListener::bind(config.listen_addr)
         .await
         .with_context(|| format!("cannot listen on {}", config.listen_addr))?;
-    let runtime = runtime::select(&config).await?;
-    let identity =
-        Arc::new(crate::server::membership::enrollment::load_or_create_identity(&config, &start_mode).await?);
-    crate::server::membership::recovery::recover_without_nodes(&config, &identity, lost_nodes).await?;
+    let identity = Arc::new(membership::enrollment::load_or_create_identity(&config, &start_mode).await?);
+    membership::recovery::recover_without_nodes(&config, &identity, lost_nodes).await?;
     info!(node = %identity.node, name = config.name, listen = %config.listen_addr, "starting node");
 
     let node = Node::open(config, identity, runtime, boot.number, sockets).await?;
@@ -175,7 +174,7 @@ async fn run(
     };
     let result = tokio::select! {
         () = drain_on_reboot => Ok(()),
-        () = crate::server::membership::removal::wait_until_removed(node.ledger.clone(), node.peers.clone()) => return node.stop_after_removal(tasks).await,
+        () = membership::removal::wait_until_removed(node.ledger.clone(), node.peers.clone()) => return node.stop_after_removal(tasks).await,
         _ = terminate.recv() => Ok(()),
         _ = interrupt.recv() => Ok(()),
         reason = fatal_error_rx.wait_for(Option::is_some) => Err(reason.ok().and_then(|w| w.clone()).unwrap_or_default()),
@@ -190,7 +189,7 @@ async fn run(
     node.close(tasks).await;
     if is_powering_off {
         // Let the edge finish its requests while the network is still up.
-        crate::server::membership::removal::stop_edge(&node.config).await?;
+        membership::removal::stop_edge(&node.config).await?;
     }
     drop(boot);
     if let Err(reason) = result {

@@ -122,9 +122,11 @@ impl From<Status> for AttemptFailure {
                 Self::Permanent(ClientError::Conflict { message })
             }
             Code::Unimplemented => Self::Permanent(ClientError::Other {
-                message:
-                    "the node does not support this request; it may be running a different version of temps"
-                        .to_owned(),
+                // Operations are never removed, so it is always the node that is too old.
+                message: format!(
+                    "the node does not support this request, because it runs an older version of temps than this client ({}); upgrade the nodes",
+                    env!("CARGO_PKG_VERSION")
+                ),
             }),
             code @ (Code::Ok
             | Code::Cancelled

@@ -25,7 +25,7 @@ use temps_wire::codec;
 use temps_wire::proto::{Accepted, DeployRequest};
 
 use super::deployments::{WaitArgs, report_no_change, wait_and_print_urls};
-use super::{Console, no_project_error};
+use super::{Console, no_project_error, versions};
 use crate::exit::{Code, Failure};
 use crate::screen::{ConfirmMode, escape};
 use crate::settings::{ConfirmArgs, Target};
@@ -165,6 +165,7 @@ async fn submit(
         () = wait_for_interrupt() => return Err(Failure::new(Code::Interrupted, "interrupted; nothing was deployed")),
         source = prepare_source(console, &client, job) => source?,
     };
+    versions::require_for_release(&client, &source, &job.file.spec).await?;
     let request = DeployRequest { supersede, ..job.request(&source) };
     tokio::select! {
         biased;

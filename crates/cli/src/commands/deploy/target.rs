@@ -16,7 +16,8 @@ pub(super) fn parse_positionals(
     project_flag: Option<&str>,
     is_directory: impl Fn(&str) -> bool,
 ) -> Result<PositionalArgs, String> {
-    let looks_like_path = |arg: &str| arg.contains(['/', '.']) || is_directory(arg);
+    let looks_like_path =
+        |arg: &str| arg.contains(['/', '.', std::path::MAIN_SEPARATOR]) || is_directory(arg);
     let positionals = |project: Option<&str>, path: Option<&str>| PositionalArgs {
         project: project.map(str::to_owned),
         path: PathBuf::from(path.unwrap_or(".")),

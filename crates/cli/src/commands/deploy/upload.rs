@@ -2,7 +2,6 @@
 
 use std::fs::File;
 use std::io;
-use std::os::unix::fs::FileExt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -83,7 +82,12 @@ fn stream_chunks(
 fn read_full(file: &File, buffer: &mut [u8], offset: u64) -> io::Result<usize> {
     let mut bytes_read = 0;
     while bytes_read < buffer.len() {
-        match file.read_at(&mut buffer[bytes_read..], offset + bytes_read as u64) {
+        let (rest, position) = (&mut buffer[bytes_read..], offset + bytes_read as u64);
+        #[cfg(unix)]
+        let result = std::os::unix::fs::FileExt::read_at(file, rest, position);
+        #[cfg(windows)]
+        let result = std::os::windows::fs::FileExt::seek_read(file, rest, position);
+        match result {
             Ok(0) => break,
             Ok(n) => bytes_read += n,
             Err(e) if e.kind() == io::ErrorKind::Interrupted => {}

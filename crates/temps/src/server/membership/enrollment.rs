@@ -136,10 +136,13 @@ fn renew_if_due(identity: NodeIdentity, dir: &Path, now: Millis) -> Result<NodeI
     Ok(renewed_identity)
 }
 
+/// Checks the form of a join token. Only the cluster knows whether the token is still valid.
+pub(crate) fn check_join_token(token: &str) -> Result<()> {
+    let to_error = |error| NoClusterError(format!("the join token cannot be used: {error}")).into();
+    token.parse::<JoinToken>().map(drop).map_err(to_error)
+}
+
 async fn join(config: &Config, dir: &Path, endpoint: &str, token: &str) -> Result<NodeIdentity> {
-    if let Err(error) = token.parse::<JoinToken>() {
-        return Err(NoClusterError(format!("the join token cannot be used: {error}")).into());
-    }
     let (response, key_pem) = send_join_request(config, dir, endpoint, token).await.map_err(|error| {
         // Pass possibly transient errors through unchanged, so that the service manager restarts the server.
         match error.downcast_ref::<ClientError>() {

@@ -30,14 +30,8 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
 /// Restores a backup with this machine as the first node, and returns the node's identity. The identity is
 /// saved only later, by the caller, so an interrupted restore starts over.
 pub(crate) fn restore(config: &Config, new_node: NewNode, options: &RestoreOptions) -> Result<NodeIdentity> {
-    let RestoreOptions { backup, key_file, trial } = options;
-    let backup_path = backup.display();
-    let key_text =
-        text_file::read(key_file).with_context(|| format!("cannot read {}", key_file.display()))?;
-    let key: RecoverySecret = key_text.parse().with_context(|| key_file.display().to_string())?;
-    let file = fs::read(backup).with_context(|| format!("cannot read {backup_path}"))?;
-    let Backup { created_at, ca, mut state, .. } =
-        Backup::read(&file, &key).with_context(|| backup_path.to_string())?;
+    let RestoreOptions { backup, trial, .. } = options;
+    let (Backup { created_at, ca, mut state, .. }, key) = read_backup(options)?;
 
     let id = next_node_id(&state);
     let (csr, key_pem) = generate_csr()?;
@@ -65,9 +59,20 @@ pub(crate) fn restore(config: &Config, new_node: NewNode, options: &RestoreOptio
         &config.advertise_addr,
         &state,
     )?;
-    info!(node = %id, backup = %backup_path, projects = state.projects.len(), "restored a cluster from a backup");
+    info!(node = %id, backup = %backup.display(), projects = state.projects.len(), "restored a cluster from a backup");
     warn_missing_artifacts(&state, id);
     Ok(identity)
+}
+
+/// Returns the decrypted backup and its key.
+pub(crate) fn read_backup(
+    RestoreOptions { backup, key_file, .. }: &RestoreOptions,
+) -> Result<(Backup, RecoverySecret)> {
+    let key_text =
+        text_file::read(key_file).with_context(|| format!("cannot read {}", key_file.display()))?;
+    let key: RecoverySecret = key_text.parse().with_context(|| key_file.display().to_string())?;
+    let file = fs::read(backup).with_context(|| format!("cannot read {}", backup.display()))?;
+    Ok((Backup::read(&file, &key).with_context(|| backup.display().to_string())?, key))
 }
 
 /// Returns whether the data directory holds a trial restore (`--trial`). Such a node starts no applications,
