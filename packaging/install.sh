@@ -2,12 +2,20 @@
 # Installs Temps from packages made by scripts/package.
 #
 #   curl -fsSL URL/install.sh | sh -s -- URL
-#   sh install.sh [--prefix DIRECTORY] URL-OR-DIRECTORY
+#   sh install.sh [--client] [--prefix DIRECTORY] [--signer PUBLIC-KEY] [URL-OR-DIRECTORY]
 #
-# With dpkg and the rights of root (by sudo, if need be) it installs the Debian package, which has the service of a
-# node. Elsewhere, and with --prefix, it unpacks the program, its completions and manual pages below /usr/local, or
-# below ~/.local without these rights. Nothing is installed whose checksum is not that in SHA256SUMS.
+# Linux with glibc gets the full program. With dpkg and root privileges (by sudo, if need be) that is the Debian package,
+# which has the service of a node. Other systems get the client. Archives are unpacked below /usr/local, or below ~/.local
+# without these privileges. Nothing is installed whose checksum is not that in SHA256SUMS.
+#
+#   --client               install only the client
+#   --prefix DIRECTORY     unpack the archive there
+#   --signer PUBLIC-KEY    require that SHA256SUMS is signed with this SSH key, such as 'ssh-ed25519 AAAA...'
 set -eu
+
+# scripts/package fills these in: where the release is served, and the key that signed it.
+release_url='@URL@'
+release_signer='@SIGNER@'
 
 say() { printf '%s\n' "$*"; }
 fail() {
@@ -16,7 +24,7 @@ fail() {
 }
 
 usage() {
-    fail 'usage: sh install.sh [--prefix DIRECTORY] BASE, where BASE is the URL or the directory of the packages'
+    fail 'usage: sh install.sh [--client] [--prefix DIRECTORY] [--signer PUBLIC-KEY] BASE, where BASE is the URL or the directory of the packages'
 }
 
 has() { command -v "$1" >/dev/null 2>&1; }
@@ -46,11 +54,30 @@ choose() {
     [ -n "$package" ] || fail "$base has no package for this machine: SHA256SUMS names no $1VERSION$2"
 }
 
+sha256() { if has sha256sum; then sha256sum; else shasum -a 256; fi; }
+
+# Checks the signature of SHA256SUMS, with the key from --signer or else with that of the release.
+check_signature() {
+    key=${signer:-$release_signer}
+    [ -n "$key" ] || return 0
+    # OpenSSH verifies signatures from version 8.1 on.
+    if ! ssh-keygen -Y verify 2>&1 </dev/null | grep -q 'missing namespace'; then
+        [ -z "$signer" ] || fail '--signer needs ssh-keygen of OpenSSH 8.1 or newer'
+        say 'Checking only checksums. To check their signature too, install OpenSSH 8.1 or newer.'
+        return
+    fi
+    get SHA256SUMS.sig
+    printf 'temps %s\n' "$key" >"$work/signers"
+    ssh-keygen -Y verify -f "$work/signers" -I temps -n temps-release -s "$work/SHA256SUMS.sig" <"$work/SHA256SUMS" >/dev/null 2>&1 ||
+        fail "SHA256SUMS is not signed by $key. Nothing was installed."
+    say 'The signature of SHA256SUMS is valid.'
+}
+
 # Gets the chosen package, and checks it.
 get_package() {
     say "Getting $package from $base"
     get "$package"
-    (cd "$work" && awk -v name="$package" '$2 == name' SHA256SUMS | sha256sum -c - >/dev/null 2>&1) ||
+    grep -qxF "$(sha256 <"$work/$package" | cut -d ' ' -f 1)  $package" "$work/SHA256SUMS" ||
         fail "$package is damaged: its checksum is not that in SHA256SUMS. Nothing was installed; try again."
 }
 
@@ -76,33 +103,47 @@ install_debian() {
 }
 
 install_files() {
-    choose temps- "-linux-$machine.tar.gz"
+    if [ "$system" = windows ]; then
+        has unzip || fail 'there is no unzip, without which the package cannot be unpacked'
+        choose temps-client- -windows-x86_64.zip
+    elif [ "$client" = yes ]; then
+        choose temps-client- "-$system-$machine.tar.gz"
+    else
+        choose temps- "-linux-$machine.tar.gz"
+    fi
     get_package
-    mkdir "$work/files"
-    tar -xzf "$work/$package" -C "$work/files" --strip-components=1 || fail "cannot unpack $package"
+    mkdir "$work/unpacked"
+    case $package in
+        *.zip) unzip -q "$work/$package" -d "$work/unpacked" ;;
+        *) tar -xzf "$work/$package" -C "$work/unpacked" ;;
+    esac || fail "cannot unpack $package"
+    mv "$work"/unpacked/temps-* "$work/files"
     # It says itself which library is missing or too old.
-    version=$("$work/files/bin/temps" --version 2>"$work/why") || {
+    version=$("$work/files/bin/temps$suffix" --version 2>"$work/why") || {
         cat "$work/why" >&2
-        fail 'the program does not run here. It needs the C library glibc, as new as the message above says. Build Temps from source on this system.'
+        [ "$client" = yes ] || fail 'the full program does not run here; it needs glibc 2.28 or newer. To install only the client, pass --client.'
+        fail 'the program does not run here; build Temps from source on this system'
     }
     $as_root mkdir -p "$prefix" || fail "cannot create $prefix"
     # A program that runs cannot be written to, but another can take its place.
-    $as_root rm -f "$prefix/bin/temps" "$prefix/bin/git-remote-temps"
-    $as_root cp -R "$work/files/." "$prefix/" || fail "cannot write to $prefix"
+    $as_root rm -f "$prefix/bin/temps$suffix" "$prefix/bin/git-remote-temps$suffix"
+    $as_root cp -RP "$work/files/." "$prefix/" || fail "cannot write to $prefix"
     say ''
     say "Installed $version in $prefix."
     case :$PATH: in
         *":$prefix/bin:"*) ;;
         *) say "Add $prefix/bin to your PATH." ;;
     esac
-    say 'To try it on this machine:'
-    say '  temps dev'
+    if [ "$client" = no ]; then
+        say 'To try it on this machine:'
+        say '  temps dev'
+    fi
     say 'To use a cluster that runs elsewhere:'
     say '  temps login HOST:7400 --token-stdin'
 }
 
 main() {
-    base='' prefix=''
+    base='' prefix='' signer='' client=no suffix=''
     while [ $# -gt 0 ]; do
         case $1 in
             --prefix)
@@ -110,6 +151,12 @@ main() {
                 prefix=$2
                 shift
                 ;;
+            --signer)
+                [ -n "${2:-}" ] || usage
+                signer=$2
+                shift
+                ;;
+            --client) client=yes ;;
             -*) usage ;;
             *)
                 [ -z "$base" ] || usage
@@ -118,21 +165,32 @@ main() {
         esac
         shift
     done
+    base=${base:-$release_url}
     [ -n "$base" ] || usage
 
-    [ "$(uname -s)" = Linux ] || fail "there are packages for Linux only, not for $(uname -s)"
+    case $(uname -s) in
+        Linux) system=linux ;;
+        Darwin) system=macos client=yes ;;
+        MINGW* | MSYS* | CYGWIN*) system=windows client=yes suffix=.exe prefix=${prefix:-$HOME/.local} ;;
+        *) fail "there are packages for Linux, macOS and Windows, not for $(uname -s)" ;;
+    esac
+    if [ "$client" = no ] && ! getconf GNU_LIBC_VERSION >/dev/null 2>&1; then
+        say 'This system has no glibc, so it gets the client, which cannot run a node.'
+        client=yes
+    fi
     case $(uname -m) in
         x86_64 | amd64) machine=x86_64 debian=amd64 ;;
         aarch64 | arm64) machine=aarch64 debian=arm64 ;;
         *) fail "there are packages for x86_64 and aarch64, not for $(uname -m)" ;;
     esac
-    has sha256sum || fail 'there is no sha256sum, without which the packages cannot be checked'
+    has sha256sum || has shasum || fail 'there is no sha256sum, without which the packages cannot be checked'
 
     umask 022
     work=$(mktemp -d)
     trap 'rm -rf "$work"' EXIT
     trap 'exit 130' INT TERM
     get SHA256SUMS
+    check_signature
 
     as_root=''
     may_be_root=yes
@@ -142,7 +200,7 @@ main() {
     if [ -n "$prefix" ]; then
         as_root=''
         install_files
-    elif [ "$may_be_root" = yes ] && has dpkg; then
+    elif [ "$may_be_root" = yes ] && [ "$client" = no ] && has dpkg; then
         install_debian
     elif [ "$may_be_root" = yes ]; then
         prefix=/usr/local

@@ -10,7 +10,7 @@ jobs:
     steps:
       - uses: actions/checkout@v4
       - run: |
-          curl -fsSL "$PACKAGES/install.sh" | sh -s -- --prefix "$HOME/.local" "$PACKAGES"
+          curl -fsSL "$PACKAGES/install.sh" | sh -s -- --client --prefix "$HOME/.local" "$PACKAGES"
           PATH=$HOME/.local/bin:$PATH temps deploy my-app . -y
         env:
           PACKAGES: https://example.com/temps

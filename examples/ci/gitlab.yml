@@ -11,5 +11,5 @@ deploy:
     TEMPS_ENDPOINTS: n1.example.com:7400,n2.example.com:7400
   script:
     - apt-get update -q && apt-get install -q -y --no-install-recommends ca-certificates curl git
-    - curl -fsSL "$PACKAGES/install.sh" | sh -s -- --prefix "$HOME/.local" "$PACKAGES"
+    - curl -fsSL "$PACKAGES/install.sh" | sh -s -- --client --prefix "$HOME/.local" "$PACKAGES"
     - PATH=$HOME/.local/bin:$PATH temps deploy my-app . -y

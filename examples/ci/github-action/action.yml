@@ -24,7 +24,7 @@ runs:
   steps:
     - shell: sh
       run: |
-        command -v temps || curl -fsSL "$PACKAGES/install.sh" | sh -s -- --prefix "$HOME/.local" "$PACKAGES"
+        command -v temps || curl -fsSL "$PACKAGES/install.sh" | sh -s -- --client --prefix "$HOME/.local" "$PACKAGES"
         PATH=$HOME/.local/bin:$PATH temps deploy "$PROJECT" "./$DIRECTORY" -e "$ENVIRONMENT" -y
       env:
         PACKAGES: ${{ inputs.packages }}
