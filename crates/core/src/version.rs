@@ -12,7 +12,7 @@ use crate::model::{ClusterState, NodeStatus, Source, Spec};
 use crate::routing::{address, moved_domains, shared_hosts};
 
 /// Log format of the first released version.
-pub(crate) const FIRST_FORMAT: u16 = 6;
+pub const FIRST_FORMAT: u16 = 6;
 /// Adds stopping and removing environments, per-environment addresses, and wildcard domains.
 pub const LIFECYCLE_FORMAT: u16 = 7;
 /// Adds the recovery key and cluster recovery.

@@ -23,6 +23,9 @@ const MAX_TEXT_CHARS: usize = 200;
 /// Returns the commit checked out in a directory.
 #[must_use]
 pub fn head_commit(directory: &Path) -> Option<Commit> {
+    if !is_in_checkout(directory) {
+        return None;
+    }
     let mut commit = find_commit(directory, "HEAD")?;
     commit.reference =
         run_for_single_line(directory, &["symbolic-ref", "--short", "-q", "HEAD"]).unwrap_or_default();
@@ -30,6 +33,12 @@ pub fn head_commit(directory: &Path) -> Option<Commit> {
     let changes = run(directory, &["status", "--porcelain", "--untracked-files=no", "--", "."]);
     commit.dirty = changes.is_none_or(|changes| !changes.is_empty());
     Some(commit)
+}
+
+/// Returns whether the directory belongs to a repository that the user checked out. A branch can contain files
+/// that look like a bare repository, whose configuration would make git run the branch's commands.
+pub(crate) fn is_in_checkout(directory: &Path) -> bool {
+    run(directory, &["-c", "safe.bareRepository=explicit", "rev-parse", "--git-dir"]).is_some()
 }
 
 /// Looks up a commit by hash or name in the directory's repository.
@@ -62,6 +71,8 @@ pub fn run(directory: &Path, arguments: &[&str]) -> Option<String> {
     let directory = if directory.as_os_str().is_empty() { Path::new(".") } else { directory };
     let output = Command::new("git")
         .current_dir(directory)
+        // Git before 2.38 does not know `safe.bareRepository`, and a file system monitor is a command.
+        .args(["-c", "core.fsmonitor=false"])
         .args(arguments)
         // Never prompt for a password, and avoid locks that would block other users of the repository.
         .env("GIT_TERMINAL_PROMPT", "0")

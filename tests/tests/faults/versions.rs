@@ -32,6 +32,10 @@ pub(crate) fn old_clusters_work(shared_cluster: &mut Cluster) -> Result {
                 ["upgrade the nodes", "upgrade them first"].iter().any(|text| output.stderr.contains(text));
             check!(output.code == code && names_side, "{args:?}: {output:#?}");
         }
+        let token = cli.json(&["tokens", "create", "ci", "--role", "deployer", "--project", "hello"])?;
+        let limited_cli = Cli { token: token["token"].as_str().unwrap_or_default().to_owned(), ..cli };
+        let output = limited_cli.run(&["deploy", &app, "-y"])?;
+        check!(output.code == 0 && output.stderr.contains("is ignored by temps before 0.9"), "{output:#?}");
         cluster.close()?;
     }
     Ok(())

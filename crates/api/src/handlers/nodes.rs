@@ -211,8 +211,9 @@ pub(crate) async fn list_nodes(
     let redact = |node: proto::Node| match caller.grant.global_role() {
         Some(_) => node,
         None => {
-            let proto::Node { id, name, status, runtime, .. } = node;
-            proto::Node { id, name, status, runtime, ..proto::Node::default() }
+            // A client needs the runtime and the version to decide what it can deploy.
+            let proto::Node { id, name, status, runtime, version, .. } = node;
+            proto::Node { id, name, status, runtime, version, ..proto::Node::default() }
         }
     };
     Ok(ListNodesResponse { nodes: nodes.map(redact).collect() })

@@ -250,9 +250,9 @@ async fn acme(console: &mut Console, args: AcmeArgs) -> Result<Code, Failure> {
             dns,
         };
         if request.dns.is_some() {
-            versions::require(&console.client()?, PREVIEWS_FORMAT, "DNS validation").await?;
+            versions::require(console, PREVIEWS_FORMAT, "DNS validation").await?;
         } else if !request.external_id.is_empty() || !request.profile.is_empty() {
-            versions::require(&console.client()?, LIFECYCLE_FORMAT, "--eab-kid or --profile").await?;
+            versions::require(console, LIFECYCLE_FORMAT, "--eab-kid or --profile").await?;
         }
         console.client()?.send(&request, Api::set_acme).await?;
     }

@@ -177,7 +177,7 @@ fn certificate_status(domain: &Domain, acme_enabled: bool) -> String {
 
 async fn remove(console: &mut Console, name: String, certificate_only: bool) -> Result<Code, Failure> {
     if certificate_only {
-        versions::require(&console.client()?, LIFECYCLE_FORMAT, "removing only the certificate").await?;
+        versions::require(console, LIFECYCLE_FORMAT, "removing only the certificate").await?;
     }
     let request = RemoveDomainRequest { name, certificate_only };
     console.client()?.send(&request, Api::remove_domain).await?;

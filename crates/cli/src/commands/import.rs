@@ -98,11 +98,17 @@ pub(super) fn run(console: &mut Console, args: &ImportArgs) -> Result<Code, Fail
     Ok(Code::Success)
 }
 
-fn write_file(path: &Path, content: &[u8]) -> Result<(), Failure> {
-    let mkdir_result = path.parent().map_or(Ok(()), std::fs::create_dir_all);
-    mkdir_result
-        .and_then(|()| std::fs::write(path, content))
-        .map_err(|error| Failure::other(format!("{}: {error}", path.display())))
+/// Writes a generated file. A `temps.toml` that is a symbolic link is replaced: it came with the project, and
+/// could point anywhere.
+pub(super) fn write_file(path: &Path, content: &[u8]) -> Result<(), Failure> {
+    let write = || {
+        path.parent().map_or(Ok(()), std::fs::create_dir_all)?;
+        if path.ends_with(NAME) && path.is_symlink() {
+            std::fs::remove_file(path)?;
+        }
+        std::fs::write(path, content)
+    };
+    write().map_err(|error| Failure::other(format!("{}: {error}", escape(&path.display().to_string()))))
 }
 
 /// Returns the path of a `temps.toml` next to the imported file. If that file is in Kamal's `config/`

@@ -9,6 +9,7 @@ use temps_project::init::{InitOptions, draft};
 use temps_project::{Directory, import};
 
 use super::Console;
+use super::import::write_file;
 use crate::exit::{Code, Failure};
 use crate::screen::escape;
 
@@ -65,8 +66,7 @@ pub(super) fn run(console: &mut Console, args: &InitArgs) -> Result<Code, Failur
     };
     let file = draft(&directory, options)
         .map_err(|error| import_hint.iter().fold(Failure::from(error), Failure::help))?;
-    std::fs::write(&path, &file.text)
-        .map_err(|error| Failure::other(format!("cannot write {}: {error}", escape(&shown_path))))?;
+    write_file(&path, file.text.as_bytes())?;
     let notes: Vec<_> = file.notes.into_iter().chain(import_hint).collect();
     if console.screen.is_json() {
         console.screen.print_json(&json!({

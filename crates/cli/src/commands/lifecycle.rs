@@ -99,7 +99,7 @@ pub(super) async fn stop(console: &mut Console, args: StopArgs) -> Result<Code, 
 pub(super) async fn start(console: &mut Console, args: StartArgs) -> Result<Code, Failure> {
     let (project, environment) = (console.project(&args.target)?, console.environment(&args.target)?);
     if args.empty_volumes {
-        versions::require(&console.client()?, MACHINES_FORMAT, "--empty-volumes").await?;
+        versions::require(console, MACHINES_FORMAT, "--empty-volumes").await?;
     }
     let request = StartEnvironmentRequest { project, environment, empty_volumes: args.empty_volumes };
     let no_change = console.client()?.send(&request, Api::start_environment).await?.no_change;

@@ -5,9 +5,9 @@
 
 use temps_core::model::{Source, Spec};
 use temps_core::version::{self, first_supporting, major_minor, supported_by};
-use temps_wire::client::Client;
 use temps_wire::proto::Node;
 
+use super::Console;
 use super::known_nodes::fetch_nodes;
 use crate::exit::{Code, Failure};
 use crate::screen::escape;
@@ -15,16 +15,28 @@ use crate::screen::escape;
 const CLIENT_VERSION: &str = env!("CARGO_PKG_VERSION");
 
 /// Fails unless every node supports the log format that came with `feature`.
-pub(super) async fn require(client: &Client, format: u16, feature: &str) -> Result<(), Failure> {
-    match unsupported(&fetch_nodes(client).await?, format, feature) {
-        Some(message) => Err(Failure::new(Code::Conflict, message)),
-        None => Ok(()),
+pub(super) async fn require(console: &mut Console, format: u16, feature: &str) -> Result<(), Failure> {
+    if format == version::FIRST_FORMAT {
+        return Ok(());
     }
+    let nodes = fetch_nodes(&console.client()?).await?;
+    if let Some(message) = unsupported(&nodes, format, feature) {
+        return Err(Failure::new(Code::Conflict, message));
+    }
+    // Older nodes hide their version from tokens that are limited to projects.
+    if let Some((major, minor)) = first_supporting(format)
+        && nodes.iter().any(|node| node.version.is_empty())
+    {
+        console.screen.warn(&format!(
+            "{feature} is ignored by temps before {major}.{minor}, and these older nodes do not show their version to this token; upgrade the nodes"
+        ));
+    }
+    Ok(())
 }
 
 /// Fails unless every node supports all settings of a release.
 pub(super) async fn require_for_release(
-    client: &Client,
+    console: &mut Console,
     source: &Source,
     spec: &Spec,
 ) -> Result<(), Failure> {
@@ -38,7 +50,7 @@ pub(super) async fn require_for_release(
         version::ASSETS_FORMAT => "[assets] or `not_found_limit`",
         _ => "a setting in temps.toml",
     };
-    require(client, format, feature).await
+    require(console, format, feature).await
 }
 
 /// Names the nodes that do not support the log format that came with `feature`, if there are any.

@@ -83,6 +83,9 @@ impl Checkout {
 
     /// Adds the files of the repository or submodule at `prefix`.
     fn add_repository(&mut self, root: &Path, prefix: &Path, depth: usize) {
+        if !git::is_in_checkout(&root.join(prefix)) {
+            return;
+        }
         let config = self.config;
         let mut arguments = vec!["ls-files", "-z", "--stage"];
         if config.uses_crlf() {

@@ -1,6 +1,7 @@
 //! Checks the configuration against this machine before the server writes anything. A mistake in a new node's
 //! configuration therefore leaves no half-created node behind.
 
+use std::io::ErrorKind;
 use std::net::{SocketAddr, TcpListener};
 use std::os::unix::net;
 use std::path::Path;
@@ -26,8 +27,15 @@ pub(super) fn check(
     let mut listeners = Vec::new();
     // The listeners stay open until the end, which detects two settings with the same port.
     let mut listen = |key: &str, address: SocketAddr| {
-        let listener =
-            TcpListener::bind(address).with_context(|| format!("cannot listen on {address} (`{key}`)"))?;
+        let listener = TcpListener::bind(address).map_err(|error| {
+            let hint = match error.kind() {
+                ErrorKind::AddrInUse if key.starts_with("edge.") => {
+                    "; if this machine was a node before, stop its `temps edge` process, which outlives the server"
+                }
+                _ => "",
+            };
+            anyhow!("cannot listen on {address} (`{key}`): {error}{hint}")
+        })?;
         listeners.push(listener);
         Ok(())
     };

@@ -165,7 +165,6 @@ async fn submit(
         () = wait_for_interrupt() => return Err(Failure::new(Code::Interrupted, "interrupted; nothing was deployed")),
         source = prepare_source(console, &client, job) => source?,
     };
-    versions::require_for_release(&client, &source, &job.file.spec).await?;
     let request = DeployRequest { supersede, ..job.request(&source) };
     tokio::select! {
         biased;
@@ -228,12 +227,16 @@ fn current_commit(console: &Console, directory: &Path) -> Option<Commit> {
 
 /// Resolves the image or uploads the directory, and returns the deployment's source.
 async fn prepare_source(console: &mut Console, client: &Client, job: &DeployJob) -> Result<Source, Failure> {
-    if let Some(reference) = &job.image {
-        return image::resolve(console, client, reference).await;
-    }
-    let build_plan = job.build_plan(runtimes::detect(client).await?)?;
-    warnings::warn_about_unused_settings(console, Some(client), job, &build_plan).await;
-    send::pack_and_upload(console, client, job, &build_plan).await
+    let source = match &job.image {
+        Some(reference) => image::resolve(console, client, reference).await?,
+        None => {
+            let build_plan = job.build_plan(runtimes::detect(client).await?)?;
+            warnings::warn_about_unused_settings(console, Some(client), job, &build_plan).await;
+            send::pack_and_upload(console, client, job, &build_plan).await?
+        }
+    };
+    versions::require_for_release(console, &source, &job.file.spec).await?;
+    Ok(source)
 }
 
 /// Returns the error to report if the user presses Ctrl-C after the deploy request is sent but before the

@@ -132,3 +132,20 @@ fn keeps_what_git_did_not_convert() {
     let [crlf, lf, hidden] = ["crlf", "lf", "hidden"].map(|name| digest(&root.path().join(name)).unwrap());
     assert!(crlf != lf && hidden != lf);
 }
+
+#[test]
+fn ignores_repository_that_a_branch_contains() {
+    let root = tempfile::tempdir().unwrap();
+    let (inner, branch, marker) =
+        (root.path().join("inner"), root.path().join("branch"), root.path().join("ran"));
+    commit(&inner, &[("file", "text")]);
+    let command = format!("touch {}; false", marker.display());
+    for (key, value) in [("core.worktree", "."), ("core.filemode", "false"), ("core.fsmonitor", &command)] {
+        run_git(&inner, &["config", "--file", ".git/config", key, value]);
+    }
+    commit(&branch, &[("temps.toml", "")]);
+    fs::rename(inner.join(".git"), branch.join("context")).unwrap();
+    digest(&branch.join("context")).unwrap();
+    assert_eq!(git::head_commit(&branch.join("context")), None);
+    assert!(!marker.exists());
+}
