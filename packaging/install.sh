@@ -15,7 +15,7 @@ set -eu
 
 # scripts/package fills these in: where the release is served, and the key that signed it.
 release_url='@URL@'
-release_signer='@SIGNER@'
+release_signer=''
 
 say() { printf '%s\n' "$*"; }
 fail() {

@@ -10,21 +10,19 @@ permissions:
 
 jobs:
   build:
-    # The packages are also tested here, on the oldest supported Ubuntu.
-    runs-on: ubuntu-22.04
+    runs-on: ubuntu-24.04
     timeout-minutes: 240
-    environment: release
     steps:
       - uses: actions/checkout@v4
         with:
           persist-credentials: false
-      - name: Build, sign and test the packages
+      - name: Build and test the packages
         env:
-          SIGNING_KEY: ${{ secrets.RELEASE_KEY }}
           TEMPS_RELEASE_URL: ${{ github.server_url }}/${{ github.repository }}/releases/download/${{ github.ref_name }}
         run: |
-          export TEMPS_RELEASE_KEY=$RUNNER_TEMP/release-key
-          printf '%s\n' "$SIGNING_KEY" | install -m 600 /dev/stdin "$TEMPS_RELEASE_KEY"
+          # This job runs other people's code as root, so it gets a throwaway key.
+          export TEMPS_RELEASE_KEY=$RUNNER_TEMP/throwaway-key
+          ssh-keygen -q -t ed25519 -N '' -f "$TEMPS_RELEASE_KEY"
           git config --global --add safe.directory "$PWD"
           sudo --preserve-env=HOME,TEMPS_RELEASE_KEY,TEMPS_RELEASE_URL env "PATH=$PATH" ./scripts/release "$GITHUB_REF_NAME"
       - name: Check that the recorded data is in the tagged commit
@@ -83,18 +81,39 @@ jobs:
           brew test local/temps/temps
           ./scripts/client-smoke-test | diff digests/digests -
 
-  publish:
-    needs: client
+  oldest-ubuntu:
+    needs: build
     runs-on: ubuntu-22.04
+    timeout-minutes: 20
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          persist-credentials: false
+      - uses: actions/download-artifact@v4
+      - name: Deploy to a cluster of the full program
+        run: ./scripts/client-test dist script
+
+  publish:
+    needs: [client, oldest-ubuntu]
+    runs-on: ubuntu-24.04
     timeout-minutes: 20
     environment: release
     permissions:
       contents: write
     steps:
-      - uses: actions/download-artifact@v4
+      - uses: actions/checkout@v4
         with:
-          name: dist
+          persist-credentials: false
+      - uses: actions/download-artifact@v4
+      - name: Sign with the release key
+        env:
+          SIGNING_KEY: ${{ secrets.RELEASE_KEY }}
+        run: |
+          printf '%s\n' "$SIGNING_KEY" | install -m 600 /dev/stdin "$RUNNER_TEMP/release-key"
+          ./scripts/sign dist "$RUNNER_TEMP/release-key"
+          rm "$RUNNER_TEMP/release-key"
       - name: Publish on GitHub
+        working-directory: dist
         env:
           GH_TOKEN: ${{ github.token }}
           GH_REPO: ${{ github.repository }}
@@ -102,6 +121,7 @@ jobs:
           gh release create "$GITHUB_REF_NAME" --verify-tag --notes-file NOTES.md \
             --prerelease="${{ contains(github.ref_name, '-') }}" temps* install.sh SHA256SUMS SHA256SUMS.sig
       - name: Publish on npm
+        working-directory: dist
         env:
           NPM_TOKEN: ${{ secrets.NPM_TOKEN }}
           NPM_TAG: ${{ contains(github.ref_name, '-') && 'next' || 'latest' }}
