@@ -28,8 +28,9 @@ enum TopCommand {
     /// Start a temporary cluster (needs the full program for Linux)
     Dev(IgnoredArgs),
     /// Run a cluster node (needs the full program for Linux)
-    #[command(alias = "address-helper")]
     Server(IgnoredArgs),
+    /// Hold a node's virtual IPs (needs the full program for Linux)
+    AddressHelper(IgnoredArgs),
     #[command(flatten)]
     Cli(Box<Commands>),
 }
@@ -54,7 +55,7 @@ fn run() -> ExitCode {
     let Arguments { globals, subcommand } = parse_args(&command_line()).unwrap_or_else(|error| error.exit());
     match subcommand {
         TopCommand::Cli(command) => block_on(crate::run(*command, globals, Arguments::command())),
-        TopCommand::Dev(_) | TopCommand::Server(_) => {
+        TopCommand::Dev(_) | TopCommand::Server(_) | TopCommand::AddressHelper(_) => {
             let message = "this is the client-only program, which cannot run a cluster node";
             report(&full_program_help().lines().fold(Failure::new(Code::Usage, message), Failure::help))
         }
@@ -80,4 +81,19 @@ To try a cluster on any system with Docker, run in that checkout:
   docker compose -f docker-compose.cluster.yml cp node1:/var/lib/temps/admin-token .
   temps login 127.0.0.1:7401 --token-file admin-token"
     )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Arguments, parse_args};
+    use crate::COMMAND_GROUPS;
+
+    #[test]
+    fn help_lists_every_command_once() {
+        let help =
+            parse_args::<Arguments>(&["temps".into(), "--help".into()]).unwrap_err().render().to_string();
+        for name in COMMAND_GROUPS.iter().flat_map(|(_, names)| *names) {
+            assert_eq!(help.matches(&format!("\n  {name} ")).count(), 1, "{name} in {help}");
+        }
+    }
 }

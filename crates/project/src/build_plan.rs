@@ -145,7 +145,9 @@ fn no_dockerfile_error(input: ProjectInput<'_>, path: &str) -> ProjectError {
 
 fn plan_bundle(input: ProjectInput<'_>) -> Result<BuildPlan, ProjectError> {
     if let Some(path) = input.missing_file {
-        return Err(missing_file_error(path));
+        return Err(missing_file_error(path).help("").help(
+            "`temps init` writes one. Deploying without it needs a node that runs containers (see `temps nodes list`)",
+        ));
     }
     match input.file.check_bundle_support() {
         Ok(()) => Ok(BuildPlan::Bundle),

@@ -10,6 +10,10 @@ use cap_std::ambient_authority;
 use cap_std::fs::{Dir, Metadata};
 use temps_core::text;
 
+use crate::git;
+
+const MAX_EMULATED_LINKS: usize = 8;
+
 /// A project directory. If it is opened with [`Directory::confined`], no path can escape the root through
 /// `..` or symbolic links. The same holds for directories derived from it.
 #[derive(Clone, Debug)]
@@ -77,11 +81,36 @@ impl Directory {
         self.metadata(path).is_ok_and(|metadata| metadata.is_file())
     }
 
-    /// Reads a file of at most `limit` bytes.
+    /// Reads a file of at most `limit` bytes. Also follows the symbolic links that git checks out as text files
+    /// on Windows.
     ///
     /// # Errors
     /// The file cannot be read, exceeds the limit, or is outside the root.
     pub fn read(&self, path: impl AsRef<Path>, limit: u64) -> Result<Vec<u8>> {
+        let mut path = path.as_ref().to_owned();
+        for _ in 0..MAX_EMULATED_LINKS {
+            let bytes = self.read_verbatim(&path, limit)?;
+            match self.emulated_link_target(&path, &bytes) {
+                Some(target) => path = target,
+                None => return Ok(bytes),
+            }
+        }
+        Err(Error::other("too many levels of symbolic links"))
+    }
+
+    /// Returns the file that `path` points to, if git checked out a symbolic link as a file with this content.
+    fn emulated_link_target(&self, path: &Path, content: &[u8]) -> Option<PathBuf> {
+        let text =
+            std::str::from_utf8(content).ok().filter(|text| !self.is_confined() && !text.contains('\n'))?;
+        let target = path.parent()?.join(text);
+        // Git runs only for the rare file whose whole content is the path of another.
+        let is_link = self.has_file(&target)
+            && !self.symlink_metadata(path).ok()?.is_symlink()
+            && git::tracks_as_link(&self.path, path);
+        is_link.then_some(target)
+    }
+
+    pub(crate) fn read_verbatim(&self, path: impl AsRef<Path>, limit: u64) -> Result<Vec<u8>> {
         let mut bytes = Vec::new();
         self.open(path)?.take(limit.saturating_add(1)).read_to_end(&mut bytes)?;
         if bytes.len() as u64 > limit {

@@ -41,6 +41,12 @@ pub(crate) fn is_in_checkout(directory: &Path) -> bool {
     run(directory, &["-c", "safe.bareRepository=explicit", "rev-parse", "--git-dir"]).is_some()
 }
 
+/// Returns whether `path`, relative to `directory`, is a symbolic link in git's index.
+pub(crate) fn tracks_as_link(directory: &Path, path: &Path) -> bool {
+    let arguments = ["--literal-pathspecs", "ls-files", "--stage", "--", &path.to_string_lossy()];
+    is_in_checkout(directory) && run(directory, &arguments).is_some_and(|entry| entry.starts_with("120000 "))
+}
+
 /// Looks up a commit by hash or name in the directory's repository.
 #[must_use]
 pub fn find_commit(directory: &Path, name: &str) -> Option<Commit> {

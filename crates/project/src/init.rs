@@ -92,8 +92,10 @@ fn choose_builder(
         volumes: &[],
         options: &BuildOptions::default(),
     };
-    let project = detect::detect(input)
-        .map_err(|error| error.help("`temps init --builder NAME --command COMMAND` writes these settings"))?;
+    let project = detect::detect(input).map_err(|error| match (options.builder, options.command) {
+        (Some(_), Some(_)) => error,
+        _ => error.help("`temps init` takes the builder and the start command as --builder and --command"),
+    })?;
     Ok((Builder::Detected(project.language), project.summary, project.notes))
 }
 

@@ -200,7 +200,8 @@ fn print_summary(nodes: &[DevNode], token: &ApiToken, setup_code: &str, is_trial
     if is_trial {
         writeln!(out, "The backup was restored to a temporary node. Ctrl-C stops and deletes the node.\n")?;
     } else {
-        writeln!(out, "A cluster of {} nodes is running. Ctrl-C stops it.\n", nodes.len())?;
+        let noun = if nodes.len() == 1 { "node" } else { "nodes" };
+        writeln!(out, "A cluster of {} {noun} is running. Ctrl-C stops it.\n", nodes.len())?;
     }
     for node in nodes {
         writeln!(

@@ -124,8 +124,10 @@ pub(crate) fn reports_blocked_port(shared_cluster: &mut Cluster) -> Result {
     let mut cluster = Cluster::start_partitionable(shared_cluster.backend(), "15s")?;
     let cli = cluster.cli();
     check_eq!(cli.text(&["status", "--check"])?.trim(), "ok", "a healthy cluster");
-    let doctor = cli.run(&["doctor"])?;
-    check_eq!(doctor.code, 0, "`temps doctor` on a healthy cluster: {doctor:#?}");
+    // The node that joined last may not have started its edge yet.
+    wait::until("`temps doctor` to pass on a healthy cluster", Duration::from_secs(30), || {
+        cli.text(&["doctor"]).is_ok()
+    })?;
     let mut node = cluster.new_node("n4", "15s")?;
     let (address, firewall_rule) =
         (node.config.peer_addr.to_string(), format!("INPUT -p tcp --dport {}", node.config.peer_addr.port()));

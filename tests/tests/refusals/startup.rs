@@ -32,7 +32,7 @@ pub(crate) fn checks_configuration_before_writing(cluster: &mut Cluster) -> Resu
         (format!("domain = 'a..b'\n{valid}"), bootstrap, "domain = \"a..b\" is invalid"),
         (replace(&listen, &occupied), bootstrap, "(`listen`)"),
         (replace(&http, &occupied), bootstrap, "(`edge.http`)"),
-        (replace(&peer, &listen), bootstrap, "(`edge.peer`)"),
+        (replace(&peer, &listen), bootstrap, "`listen` has the same port"),
         (replace(&"mistaken", &format!("mistaken/{}", "x".repeat(100))), bootstrap, "data_dir is too long"),
         (format!("{valid}access_log = '{missing}/access.log'"), bootstrap, "cannot write edge.access_log"),
         (

@@ -172,7 +172,7 @@ fn entry_kind(
     } else if !file_type.is_file() {
         Err(BundleError::SpecialFile { path: path.clone(), kind: special_file_kind(file_type) })
     } else if git_file.is_emulated_link {
-        let target = root.read(source, MAX_LINK_BYTES).map_err(read_error)?;
+        let target = root.read_verbatim(source, MAX_LINK_BYTES).map_err(read_error)?;
         link_to(String::from_utf8_lossy(&target).into_owned().into())
     } else {
         let (line_endings, bytes) = if git_file.converts_crlf {

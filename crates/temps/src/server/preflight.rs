@@ -24,19 +24,21 @@ pub(super) fn check(
     inherited_sockets: &[(String, TcpListener)],
 ) -> Result<()> {
     files::check_unlocked(&config.data_dir)?;
-    let mut listeners = Vec::new();
+    let mut listeners: Vec<(String, SocketAddr, TcpListener)> = Vec::new();
     // The listeners stay open until the end, which detects two settings with the same port.
     let mut listen = |key: &str, address: SocketAddr| {
         let listener = TcpListener::bind(address).map_err(|error| {
-            let hint = match error.kind() {
-                ErrorKind::AddrInUse if key.starts_with("edge.") => {
-                    "; if this machine was a node before, stop its `temps edge` process, which outlives the server"
+            let same_port = listeners.iter().find(|(_, other, _)| other.port() == address.port());
+            let hint = match (error.kind(), same_port) {
+                (ErrorKind::AddrInUse, Some((other_key, ..))) => format!("; `{other_key}` has the same port"),
+                (ErrorKind::AddrInUse, None) if key.starts_with("edge.") => {
+                    "; if this machine was a node before, stop its `temps edge` process, which outlives the server".to_owned()
                 }
-                _ => "",
+                _ => String::new(),
             };
             anyhow!("cannot listen on {address} (`{key}`): {error}{hint}")
         })?;
-        listeners.push(listener);
+        listeners.push((key.to_owned(), address, listener));
         Ok(())
     };
     let mut results = vec![listen("listen", config.listen_addr)];
@@ -69,9 +71,14 @@ pub(super) fn check(
 
 fn check_start_mode(config: &Config, start_mode: &StartMode) -> Result<()> {
     match start_mode {
-        StartMode::Bootstrap => temps_core::routing::host::normalise(&config.domain)
-            .map(drop)
-            .map_err(|error| anyhow!("domain = {:?} is invalid: {error}", config.domain)),
+        StartMode::Bootstrap => {
+            temps_core::routing::host::normalise(&config.domain).map(drop).map_err(|error| {
+                anyhow!(
+                    "domain = {:?} is invalid: {error}; use a plain host name, such as \"apps.example.com\"",
+                    config.domain
+                )
+            })
+        }
         StartMode::Join { token, .. } => enrollment::check_join_token(token),
         StartMode::Restore(options) => recovery::read_backup(options).map(drop),
         StartMode::Existing => Ok(()),

@@ -48,9 +48,12 @@ fn repository(root: &Path) -> PathBuf {
             ("app/run.bat", "echo\n"),
             ("app/data.raw", "a\r\n"),
             ("app/image", "\0\r\n"),
+            ("app/ignored", "secret\n"),
+            ("app/secret", "excluded\n"),
         ],
     );
     symlink("bin/start", origin.join("app/start")).unwrap();
+    symlink("ignored", origin.join("app/.tempsignore")).unwrap();
     run_git(&origin, &["submodule", "-q", "add", library.to_str().unwrap(), "app/lib"]);
     commit(&origin, &[]);
     origin
