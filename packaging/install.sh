@@ -10,7 +10,7 @@
 #
 #   --client               install only the client
 #   --prefix DIRECTORY     unpack the archive there
-#   --signer PUBLIC-KEY    require that SHA256SUMS is signed with this SSH key, such as 'ssh-ed25519 AAAA...'
+#   --signer PUBLIC-KEY    require that SHA256SUMS is signed with this SSH key, given as 'ssh-ed25519 AAAA...' or as a file
 set -eu
 
 # scripts/package fills these in: where the release is served, and the key that signed it.
@@ -51,7 +51,10 @@ get() {
 # choose BEFORE AFTER: the newest package in SHA256SUMS whose name is BEFORE, a version and AFTER.
 choose() {
     package=$(sed -n "s/^[0-9a-f]\{64\}  \($1[0-9][0-9A-Za-z.~-]*$2\)\$/\1/p" "$work/SHA256SUMS" | sort -V | tail -n 1)
-    [ -n "$package" ] || fail "$base has no package for this machine: SHA256SUMS names no $1VERSION$2"
+    [ -z "$package" ] || return 0
+    hint=''
+    [ "$client" = yes ] || hint='. To install only the client, pass --client.'
+    fail "$base has no package for this machine: SHA256SUMS names no $1VERSION$2$hint"
 }
 
 sha256() { if has sha256sum; then sha256sum; else shasum -a 256; fi; }
@@ -154,6 +157,7 @@ main() {
             --signer)
                 [ -n "${2:-}" ] || usage
                 signer=$2
+                [ ! -f "$signer" ] || signer=$(cat "$signer")
                 shift
                 ;;
             --client) client=yes ;;
