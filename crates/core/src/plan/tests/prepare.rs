@@ -327,6 +327,21 @@ fn image_runs_only_on_matching_architecture() {
 }
 
 #[test]
+fn bundle_runs_on_arm_nodes_if_there_are_no_others() {
+    let placement = |arm_nodes: &[u64]| {
+        let mut cluster = Cluster::new();
+        for node in arm_nodes {
+            let facts = NodeFacts { arch: Some("arm64".to_owned()), ..NodeFacts::default() };
+            cluster.observe(NodeId(*node), Observation::Facts(facts));
+        }
+        cluster.deploy('a');
+        cluster.plan()
+    };
+    assert_eq!(placement(&[1, 2, 3]), ["start 0 on n1", "start 1 on n2", "start 2 on n3"]);
+    assert_eq!(placement(&[1, 2]), ["start 0 on n3", "start 1 on n3", "start 2 on n3"]);
+}
+
+#[test]
 fn nodes_with_instances_prefetch_next_release() {
     let mut cluster = with_first_release();
     cluster.deploy('b');
