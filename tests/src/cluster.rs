@@ -5,7 +5,6 @@ pub mod backend;
 pub mod deployment;
 pub mod engines;
 pub mod node;
-mod repositories;
 pub mod settled;
 mod start;
 

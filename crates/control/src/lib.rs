@@ -9,7 +9,6 @@ mod acme;
 mod backups;
 mod certificates;
 mod dns;
-mod download;
 mod duty;
 mod floating;
 mod forge;
@@ -28,7 +27,6 @@ mod testing;
 
 pub use backups::{BackupEncoder, BackupSaver, DailyBackups};
 pub use certificates::CertificateManager;
-pub use download::{Download, DownloadRequest, public_addresses};
 pub use duty::Duty;
 pub use notify::{Notifier, QuorumAlarm};
 pub use public_addresses::AddressMover;

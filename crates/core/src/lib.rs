@@ -19,7 +19,6 @@ pub mod nodes;
 pub mod notification;
 pub mod plan;
 pub mod previews;
-pub mod pushed_refs;
 pub mod rollout;
 pub mod routing;
 mod state_hash;

@@ -17,10 +17,7 @@ pub enum FileMode {
 
 impl FileMode {
     /// Opens or creates a file, and gives it this mode.
-    ///
-    /// # Errors
-    /// Fails if the file cannot be opened, or the user does not own it.
-    pub fn open(self, options: &mut OpenOptions, path: &Path) -> io::Result<File> {
+    fn open(self, options: &mut OpenOptions, path: &Path) -> io::Result<File> {
         #[cfg(unix)]
         options.mode(self.bits());
         let file = options.open(path)?;

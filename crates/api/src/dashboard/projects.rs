@@ -118,12 +118,7 @@ async fn apply_change(
                 request.retire.push(name);
             } else {
                 let value = fields.raw("value").replace("\r\n", "\n");
-                request.set.push(NewSecret {
-                    name,
-                    value,
-                    file: fields.is_set("file"),
-                    base64: fields.is_set("base64"),
-                });
+                request.set.push(NewSecret { name, value, file: fields.is_set("file") });
             }
             Ok(Operations::set_secrets(context, caller, request).await?.no_change)
         }

@@ -103,7 +103,6 @@ impl QuorumAlarm {
                 resolver: Arc::new(SystemResolver),
                 timeout: ATTEMPT_TIMEOUT,
                 attempts: 0,
-                report: None,
             };
             let id = *id;
             deliveries.spawn(async move {

@@ -103,7 +103,7 @@ impl ApplyContext<'_> {
         }
         self.check_schema(Some(env), &spec)?;
         let (variables, files) = secrets::resolve_values(&spec, &layers);
-        validate::check_basic_auth(&spec, &variables, self.version)?;
+        validate::check_basic_auth(&spec, &variables)?;
         let environment = env.id;
         let release = Release {
             id: ReleaseId(0),

@@ -1,6 +1,5 @@
 //! Parses and formats user-written values, so that `temps.toml` and environment settings share one syntax.
 
-pub mod dns;
 pub mod duration;
 
 use std::fmt;

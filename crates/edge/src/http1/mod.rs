@@ -9,7 +9,6 @@ pub(crate) mod buffered;
 mod encode;
 pub(crate) mod exchange;
 mod framing;
-pub(crate) mod head;
+mod head;
 mod output;
 pub(crate) mod server;
-mod target;

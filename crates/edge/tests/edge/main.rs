@@ -55,8 +55,6 @@ mod link;
 #[cfg(test)]
 mod locality;
 #[cfg(test)]
-mod logins;
-#[cfg(test)]
 mod maintenance;
 #[cfg(test)]
 mod multiplex;
@@ -86,10 +84,6 @@ mod swap;
 #[cfg(test)]
 mod takeover;
 #[cfg(test)]
-mod tolerance;
-#[cfg(test)]
 mod truncation;
 #[cfg(test)]
 mod unread_body;
-#[cfg(test)]
-mod webhooks;
