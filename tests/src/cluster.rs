@@ -5,6 +5,7 @@ pub mod backend;
 pub mod deployment;
 pub mod engines;
 pub mod node;
+mod repositories;
 pub mod settled;
 mod start;
 

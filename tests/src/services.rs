@@ -1,9 +1,11 @@
 //! External services that a cluster under test talks to: real servers where possible, fakes otherwise.
 
 pub mod acme;
-pub mod forge;
+pub mod garage;
+pub mod gitea;
 pub mod log_collector;
 pub mod mail;
 pub mod name_server;
+pub mod resolver;
 pub(crate) mod server;
 pub mod webhook;

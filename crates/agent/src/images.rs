@@ -11,6 +11,7 @@ mod export;
 mod find;
 mod import;
 mod key;
+mod login_check;
 mod logins;
 mod pulled;
 mod tags;
@@ -28,6 +29,7 @@ use temps_ledger::Ledger;
 pub use export::ExportError;
 pub use find::{FindError, FoundImage};
 pub(crate) use key::NodeKey;
+pub use login_check::LoginError;
 pub(crate) use tags::{CLUSTER_LABEL, NODE_LABEL, is_internal_image};
 pub(crate) use watchdog::{classify_error, is_unavailable, long_timeout_client, with_watchdog};
 

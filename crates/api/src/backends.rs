@@ -7,6 +7,7 @@ use std::pin::Pin;
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures_util::stream::BoxStream;
+use temps_core::command::NewLogin;
 use temps_core::history::{NodeSeries, Point, Span, Usage};
 use temps_core::model::{DeploymentId, EnvironmentId, InstanceId, NodeId, Redacted, Traffic};
 use temps_wire::proto::{CommandInput, CommandOutput, InstanceLogLine, StartCommand};
@@ -99,6 +100,8 @@ pub struct Push {
     pub project: String,
     /// Directory of `temps.toml`, relative to the repository root; empty for the root itself.
     pub directory: String,
+    /// Name of the token or user that pushes.
+    pub sender: String,
     /// Token for requesting the deployment. Valid only on this node and for the duration of the push.
     pub token: Redacted,
     pub stage: PushStage,
@@ -173,6 +176,18 @@ pub trait Images: Send + Sync + 'static {
     /// # Errors
     /// See [`FindImageError`].
     async fn find(&self, reference: &str, pull: bool) -> Result<ResolvedImage, FindImageError>;
+
+    /// Tries to log in to a registry.
+    async fn check_login(&self, host: &str, login: &NewLogin) -> LoginCheck;
+}
+
+/// What a registry says about credentials. The messages are user-facing.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum LoginCheck {
+    Accepted,
+    Refused(String),
+    /// The registry could not be asked.
+    Unknown(String),
 }
 
 #[async_trait]

@@ -22,6 +22,7 @@ mod views;
 
 pub use crate::auth::caller::Caller;
 pub use crate::auth::uploads::UploadRecords;
+pub use crate::http::edge_socket::serve_webhooks;
 pub use auth::push_tokens::{PushTokenGuard, PushTokens};
 pub use context::ApiContext;
 pub use routes::routes;

@@ -1,10 +1,8 @@
 //! ACME client (RFC 8555): accounts, orders and renewal windows.
 
-use std::fs;
-use std::io::Write;
+mod client;
+
 use std::ops::Range;
-use std::os::unix::fs::OpenOptionsExt;
-use std::path::Path;
 use std::time::Duration;
 
 use base64::Engine;
@@ -16,11 +14,18 @@ use instant_acme::{
 use rustls_pki_types::CertificateDer;
 use rustls_pki_types::pem::PemObject;
 use temps_core::model::{Acme, Millis};
+use tokio::time::error::Elapsed;
+use tokio::time::timeout;
+
+use client::{AcmeClient, Throttled};
 
 pub(crate) use instant_acme::{Account, ChallengeType};
 
 /// Timeout for challenge validation. The same timeout applies separately to certificate issuance.
 const POLL_POLICY: RetryPolicy = RetryPolicy::new().timeout(Duration::from_secs(60));
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
+/// Time limit for validation and issuance together, counted from when the challenge is ready.
+const COMPLETION_TIMEOUT: Duration = Duration::from_secs(180);
 /// Minimum and maximum interval between renewal information requests.
 const RENEWAL_INFO_INTERVAL_RANGE: (Duration, Duration) =
     (Duration::from_secs(60), Duration::from_secs(24 * 60 * 60));
@@ -28,28 +33,46 @@ const RENEWAL_INFO_INTERVAL_RANGE: (Duration, Duration) =
 /// Maximum attempts for an order that fails with `badNonce`. The ACME library also tries each request this
 /// many times.
 const MAX_ORDER_ATTEMPTS: usize = 3;
+/// Pause after a rate limit whose end the server does not name.
+const DEFAULT_RATE_LIMIT_PAUSE: Duration = Duration::from_secs(2 * 60 * 60);
 
 #[derive(Debug)]
 pub(crate) struct OrderError {
     pub(crate) reason: String,
     /// Whether the ACME server attempted the challenge and validation failed.
     pub(crate) validation_failed: bool,
-    pub(crate) rate_limited: bool,
+    /// If the server reported a rate limit, how long to stay away.
+    pub(crate) retry_after: Option<Duration>,
     /// Whether the error is `badNonce`, in which case the order can be retried immediately.
     pub(crate) transient: bool,
 }
 
 impl OrderError {
     pub(crate) fn new(reason: impl Into<String>) -> Self {
-        Self { reason: reason.into(), validation_failed: false, rate_limited: false, transient: false }
+        Self { reason: reason.into(), validation_failed: false, retry_after: None, transient: false }
     }
 }
 
 impl From<Error> for OrderError {
     fn from(error: Error) -> Self {
         let has_problem_type = |kind: &str| matches!(&error, Error::Api(p) if p.r#type.as_deref().is_some_and(|t| t.ends_with(kind)));
-        let (rate_limited, transient) = (has_problem_type(":rateLimited"), has_problem_type(":badNonce"));
-        Self { reason: describe_error(&error), validation_failed: false, rate_limited, transient }
+        let retry_after = match &error {
+            Error::Other(cause) => cause.downcast_ref::<Throttled>().map(|throttled| throttled.retry_after),
+            _ => has_problem_type(":rateLimited").then_some(DEFAULT_RATE_LIMIT_PAUSE),
+        };
+        Self { retry_after, transient: has_problem_type(":badNonce"), ..Self::new(describe_error(&error)) }
+    }
+}
+
+impl From<Elapsed> for OrderError {
+    fn from(_: Elapsed) -> Self {
+        Self::new("the ACME server did not respond in time")
+    }
+}
+
+impl From<String> for OrderError {
+    fn from(reason: String) -> Self {
+        Self::new(reason)
     }
 }
 
@@ -70,38 +93,21 @@ fn describe_error(error: &Error) -> String {
     }
 }
 
-fn account_builder(acme: &Acme, data_dir: &Path) -> Result<AccountBuilder, String> {
-    let Some(root) = &acme.root_cert else {
-        return Account::builder().map_err(|error| describe_error(&error));
-    };
-    // The ACME library can load a root certificate only from a file.
-    let path = data_dir.join("acme-root.pem");
-    let result = fs::OpenOptions::new()
-        .create(true)
-        .truncate(true)
-        .write(true)
-        .mode(0o600)
-        .open(&path)
-        .and_then(|mut file| file.write_all(root.as_bytes()));
-    result.map_err(|error| format!("{}: {error}", path.display()))?;
-    Account::builder_with_root(&path).map_err(|error| describe_error(&error))
+fn account_builder(acme: &Acme) -> Result<AccountBuilder, String> {
+    Ok(Account::builder_with_http(Box::new(AcmeClient::new(acme.root_cert.as_deref())?)))
 }
 
 /// Creates an ACME account. Returns the account and its serialized credentials.
 pub(crate) async fn create_account(
     acme: &Acme,
-    data_dir: &Path,
     binding: Option<&str>,
-) -> Result<(Account, String), String> {
+) -> Result<(Account, String), OrderError> {
     let contact: Vec<&str> = acme.contact.iter().map(String::as_str).collect();
     let new_account =
         NewAccount { contact: &contact, terms_of_service_agreed: true, only_return_existing: false };
     let external_account_key = binding.map(parse_external_account_key).transpose()?;
-    let request = account_builder(acme, data_dir)?.create(
-        &new_account,
-        acme.directory.clone(),
-        external_account_key.as_ref(),
-    );
+    let request =
+        account_builder(acme)?.create(&new_account, acme.directory.clone(), external_account_key.as_ref());
     let (account, credentials) = with_timeout(request).await?;
     let credentials_json = serde_json::to_string(&credentials).map_err(|error| error.to_string())?;
     Ok((account, credentials_json))
@@ -116,21 +122,14 @@ fn parse_external_account_key(text: &str) -> Result<ExternalAccountKey, String> 
 }
 
 /// Restores an existing account from its serialized credentials.
-pub(crate) async fn load_account(
-    acme: &Acme,
-    data_dir: &Path,
-    credentials_json: &str,
-) -> Result<Account, String> {
+pub(crate) async fn load_account(acme: &Acme, credentials_json: &str) -> Result<Account, OrderError> {
     let credentials = serde_json::from_str(credentials_json)
         .map_err(|_| "the ACME account credentials are corrupt".to_owned())?;
-    with_timeout(account_builder(acme, data_dir)?.from_credentials(credentials)).await
+    with_timeout(account_builder(acme)?.from_credentials(credentials)).await
 }
 
-async fn with_timeout<T>(request: impl Future<Output = Result<T, Error>>) -> Result<T, String> {
-    match tokio::time::timeout(Duration::from_secs(30), request).await {
-        Ok(result) => result.map_err(|error| describe_error(&error)),
-        Err(_) => Err("the request to the ACME server timed out".to_owned()),
-    }
+async fn with_timeout<T>(request: impl Future<Output = Result<T, Error>>) -> Result<T, OrderError> {
+    Ok(timeout(REQUEST_TIMEOUT, request).await??)
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -143,7 +142,8 @@ pub(crate) struct OrderSpec<'a> {
 }
 
 /// Orders a certificate and returns its chain and private key, both in PEM. `publish` receives the challenge
-/// token and key authorization, and must not return until the challenge is ready for validation.
+/// token and key authorization, and must not return until the challenge is ready for validation. Its time
+/// does not count against any time limit of the order.
 pub(crate) async fn obtain_certificate<F: Future<Output = Result<(), String>>>(
     account: &Account,
     spec: OrderSpec<'_>,
@@ -169,7 +169,7 @@ async fn try_order<F: Future<Output = Result<(), String>>>(
 ) -> Result<(String, String), OrderError> {
     let mut order = create_order(account, spec).await?;
     let mut authorizations = order.authorizations();
-    while let Some(authorization) = authorizations.next().await {
+    while let Some(authorization) = timeout(REQUEST_TIMEOUT, authorizations.next()).await? {
         let mut authorization = authorization?;
         match authorization.status {
             AuthorizationStatus::Valid => continue,
@@ -188,9 +188,14 @@ async fn try_order<F: Future<Output = Result<(), String>>>(
             _ => key_authorization.as_str().to_owned(),
         };
         let token = challenge.token.clone();
-        publish(token, response).await.map_err(OrderError::new)?;
-        challenge.set_ready().await?;
+        publish(token, response).await?;
+        with_timeout(challenge.set_ready()).await?;
     }
+    timeout(COMPLETION_TIMEOUT, complete_order(order, kind)).await?
+}
+
+/// Waits for validation, and returns the certificate chain and its private key.
+async fn complete_order(mut order: Order, kind: ChallengeType) -> Result<(String, String), OrderError> {
     match order.poll_ready(&POLL_POLICY).await {
         Ok(OrderStatus::Ready) => {}
         Ok(_) => {
@@ -214,15 +219,19 @@ async fn create_order(account: &Account, spec: OrderSpec<'_>) -> Result<Order, O
     };
     let leaf_cert = replaced_chain.and_then(|chain| CertificateDer::from_pem_slice(chain.as_bytes()).ok());
     if let Some(id) = leaf_cert.as_ref().and_then(|leaf| CertificateIdentifier::try_from(leaf).ok()) {
-        match account.new_order(&new_order().replaces(id)).await {
-            Ok(order) => return Ok(order),
+        match with_timeout(account.new_order(&new_order().replaces(id))).await {
             // The server may have forgotten the old certificate, or may not support `replaces`.
-            Err(error) => {
-                tracing::debug!(name, %error, "failed to order a replacement certificate; placing a regular order instead")
+            Err(OrderError { reason, retry_after: None, .. }) => {
+                tracing::debug!(
+                    name,
+                    reason,
+                    "failed to order a replacement; placing a regular order instead"
+                );
             }
+            result => return result,
         }
     }
-    Ok(account.new_order(&new_order()).await?)
+    with_timeout(account.new_order(&new_order())).await
 }
 
 fn challenge_name(kind: &ChallengeType) -> &'static str {
@@ -255,7 +264,7 @@ pub(crate) async fn renewal_window(
 ) -> Result<Option<(Range<Millis>, Duration)>, String> {
     let leaf_cert = CertificateDer::from_pem_slice(chain.as_bytes()).map_err(|error| format!("{error:?}"))?;
     let id = CertificateIdentifier::try_from(&leaf_cert)?;
-    let result = tokio::time::timeout(Duration::from_secs(30), account.renewal_info(&id)).await;
+    let result = timeout(REQUEST_TIMEOUT, account.renewal_info(&id)).await;
     let (info, retry_after) = match result {
         Ok(Ok(response)) => response,
         Ok(Err(Error::Unsupported(_))) => return Ok(None),
@@ -282,7 +291,7 @@ mod tests {
         let error_flags = ["badNonce", "rateLimited", "unauthorized"].map(|kind| {
             let problem = format!(r#"{{"type": "urn:ietf:params:acme:error:{kind}", "detail": "no"}}"#);
             let failure = OrderError::from(Error::Api(serde_json::from_str(&problem).unwrap()));
-            (failure.transient, failure.rate_limited)
+            (failure.transient, failure.retry_after.is_some())
         });
         assert_eq!(error_flags, [(true, false), (false, true), (false, false)]);
     }

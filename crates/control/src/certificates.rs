@@ -4,10 +4,11 @@
 //! live edge can serve the challenge, so the ACME server may contact any node. A new leader restarts
 //! unfinished orders, which ACME servers recognize as duplicates.
 
+mod dns_challenge;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::pending;
-use std::path::PathBuf;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use temps_core::command::{AcmeUpdate, Command, Receipt};
@@ -22,14 +23,14 @@ use temps_ledger::{Ledger, Proposal, wall_clock};
 use tokio::task::JoinSet;
 use tracing::{debug, info, warn};
 
-use crate::acme::{self, Account, ChallengeType};
-use crate::dns::Action;
+use crate::acme::{self, Account, ChallengeType, OrderError};
 use crate::duty::{Duty, run_blocking};
 use crate::provider::Provider;
+use dns_challenge::DnsChallenges;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// Applies separately to orders with DNS challenges, which can wait for a long time, and to all others.
 const MAX_CONCURRENT_ORDERS: usize = 4;
-const ORDER_TIMEOUT: Duration = Duration::from_secs(300);
 /// How long to wait for all edges to serve a challenge.
 const CHALLENGE_TIMEOUT: Duration = Duration::from_secs(30);
 /// If the ACME server suggests no renewal window, it is queried again after this delay.
@@ -44,6 +45,8 @@ pub struct CertificateManager {
     schedule: (Index, Vec<(Millis, DueOrder)>),
     names_being_ordered: BTreeSet<String>,
     order_tasks: JoinSet<String>,
+    /// Created when this node becomes the leader.
+    dns_challenges: Option<Arc<DnsChallenges>>,
     /// When to next query each certificate's renewal information.
     next_renewal_checks: BTreeMap<CertificateId, Instant>,
 }
@@ -54,39 +57,45 @@ struct OrderContext {
     ledger: Arc<dyn Ledger>,
     /// Encrypts certificate keys and account credentials, which must not appear in the log as plaintext.
     seal: Seal,
-    /// Private directory for the ACME root certificate file.
-    data_dir: PathBuf,
-    /// Serializes changes to DNS records.
-    dns_lock: Arc<tokio::sync::Mutex<()>>,
 }
 
 impl CertificateManager {
     #[must_use]
-    pub fn new(ledger: Arc<dyn Ledger>, seal: Seal, data_dir: PathBuf) -> Self {
+    pub fn new(ledger: Arc<dyn Ledger>, seal: Seal) -> Self {
         Self {
-            context: OrderContext { ledger, seal, data_dir, dns_lock: Arc::default() },
+            context: OrderContext { ledger, seal },
             account: None,
             schedule: (0, Vec::new()),
             names_being_ordered: BTreeSet::new(),
             order_tasks: JoinSet::new(),
+            dns_challenges: None,
             next_renewal_checks: BTreeMap::new(),
         }
     }
 
     async fn start_due_orders(&mut self) {
+        let dns_challenges =
+            Arc::clone(self.dns_challenges.get_or_insert_with(|| Arc::new(DnsChallenges::new())));
         let state = self.context.ledger.state();
         let Some(acme) = state.tls.acme.clone() else { return };
         if self.schedule.0 != state.index {
             let snapshot = Arc::clone(&state);
             self.schedule = (state.index, run_blocking(move || order_schedule(&snapshot)).await);
         }
-        let (now, free_slots) =
-            (wall_clock(), MAX_CONCURRENT_ORDERS.saturating_sub(self.names_being_ordered.len()));
+        let now = wall_clock();
+        let (mut dns_count, mut other_count) = (0_usize, 0_usize);
+        let mut take_slot = |name: &str| {
+            let count = if uses_dns_challenge(&acme, name) { &mut dns_count } else { &mut other_count };
+            *count += 1;
+            *count <= MAX_CONCURRENT_ORDERS
+        };
+        for name in &self.names_being_ordered {
+            take_slot(name);
+        }
         let due_orders =
             self.schedule.1.iter().take_while(|(at, _)| *at <= now).map(|(_, due_orders)| due_orders);
         let due_orders: Vec<DueOrder> = due_orders
-            .filter(|due| !self.names_being_ordered.contains(&due.name))
-            .take(free_slots)
+            .filter(|due| !self.names_being_ordered.contains(&due.name) && take_slot(&due.name))
             .cloned()
             .collect();
         if due_orders.is_empty() && !self.is_renewal_check_due(&state) {
@@ -95,11 +104,11 @@ impl CertificateManager {
         let account = match self.load_account(&acme).await {
             Ok(account) => account,
             Err(error) => {
-                warn!(error, "failed to load or create the ACME account");
+                warn!(error = error.reason, "failed to load or create the ACME account");
+                let error =
+                    OrderError { reason: format!("ACME account unavailable: {}", error.reason), ..error };
                 for order in due_orders {
-                    self.context
-                        .record_failure(order, &format!("ACME account unavailable: {error}"), false)
-                        .await;
+                    self.context.record_failure(order, &error).await;
                 }
                 return;
             }
@@ -107,13 +116,15 @@ impl CertificateManager {
         for order in due_orders {
             self.names_being_ordered.insert(order.name.clone());
             let (context, account, state) = (self.context.clone(), account.clone(), Arc::clone(&state));
-            self.order_tasks.spawn(async move { context.run_order(&account, &state, order).await });
+            let dns_challenges = Arc::clone(&dns_challenges);
+            self.order_tasks
+                .spawn(async move { context.run_order(&account, &dns_challenges, &state, order).await });
         }
         self.check_renewal(&account, &state).await;
     }
 
     /// Returns the ACME account, creating it on first use.
-    async fn load_account(&mut self, acme: &Acme) -> Result<Account, String> {
+    async fn load_account(&mut self, acme: &Acme) -> Result<Account, OrderError> {
         // Compare the settings without the account credentials.
         let settings = Acme { account: None, ..acme.clone() };
         if let Some((cached_settings, account)) = &self.account
@@ -123,17 +134,14 @@ impl CertificateManager {
         }
         let context = &self.context;
         let account = match &acme.account {
-            Some(ciphertext) => {
-                acme::load_account(acme, &context.data_dir, &context.decrypt(ciphertext)?).await?
-            }
+            Some(ciphertext) => acme::load_account(acme, &context.decrypt(ciphertext)?).await?,
             None => {
                 let binding = acme
                     .external_account
                     .as_ref()
                     .map(|ciphertext| context.decrypt(ciphertext))
                     .transpose()?;
-                let (account, secret) =
-                    acme::create_account(acme, &context.data_dir, binding.as_deref()).await?;
+                let (account, secret) = acme::create_account(acme, binding.as_deref()).await?;
                 let encrypted_account =
                     context.seal.seal(ACME_PURPOSE, &secret).map_err(|error| error.to_string())?;
                 let directory = acme.directory.clone();
@@ -189,6 +197,7 @@ impl Duty for CertificateManager {
     }
 
     fn reset(&mut self) {
+        self.dns_challenges = None;
         if !self.names_being_ordered.is_empty() {
             self.order_tasks = JoinSet::new();
             self.names_being_ordered.clear();
@@ -228,7 +237,13 @@ impl OrderContext {
     }
 
     /// Runs one order and records its outcome. Returns the domain name.
-    async fn run_order(&self, account: &Account, state: &ClusterState, order: DueOrder) -> String {
+    async fn run_order(
+        &self,
+        account: &Account,
+        dns_challenges: &DnsChallenges,
+        state: &ClusterState,
+        order: DueOrder,
+    ) -> String {
         let name = order.name.clone();
         let old_certificate = order.replaces.and_then(|id| state.tls.certificates.get(&id));
         let old_chain = old_certificate.map(|certificate| certificate.chain.clone());
@@ -242,70 +257,47 @@ impl OrderContext {
             let profile = state.tls.acme.as_ref().and_then(|acme| acme.profile.as_deref());
             let spec = acme::OrderSpec { name: &name, replaced_chain: old_chain.as_deref(), profile };
             if let Some(dns) = dns {
-                return self.order_with_dns(account, spec, dns).await;
+                let provider = Provider::open(&self.seal, &dns.provider, &dns.secret)?;
+                return dns_challenges.order(account, spec, &provider, self.dns_settings_changed(dns)).await;
             }
             let obtain_with_challenge =
                 |kind| acme::obtain_certificate(account, spec, kind, &publish_challenge);
             match obtain_with_challenge(ChallengeType::Http01).await {
                 // Fall back to TLS-ALPN: not every machine is reachable over HTTP.
                 Err(http_error) if http_error.validation_failed => {
-                    obtain_with_challenge(ChallengeType::TlsAlpn01).await.map_err(|mut tls_error| {
-                        tls_error.reason = format!("{}; {}", http_error.reason, tls_error.reason);
-                        tls_error
-                    })
+                    obtain_with_challenge(ChallengeType::TlsAlpn01).await.map(Some).map_err(
+                        |mut tls_error| {
+                            tls_error.reason = format!("{}; {}", http_error.reason, tls_error.reason);
+                            tls_error
+                        },
+                    )
                 }
-                result => result,
+                result => result.map(Some),
             }
         };
-        let result = match tokio::time::timeout(ORDER_TIMEOUT, order_future).await {
-            Ok(result) => result,
-            Err(_) => Err(acme::OrderError::new("the ACME order timed out")),
-        };
+        // A cancelled order is not a failure: it starts again with the new settings.
+        let Some(result) = order_future.await.transpose() else { return name };
         let issue_result = result.and_then(|(chain, key)| {
-            parse_issued_certificate(&self.seal, chain, &key).map_err(acme::OrderError::new)
+            parse_issued_certificate(&self.seal, chain, &key).map_err(OrderError::new)
         });
         match issue_result {
             Ok(certificate) => match self.propose(AcmeUpdate::Issued(certificate)).await {
                 Ok(_) => info!(name, "certificate issued"),
                 Err(error) => warn!(name, error, "failed to store the issued certificate"),
             },
-            Err(failure) => self.record_failure(order, &failure.reason, failure.rate_limited).await,
+            Err(failure) => self.record_failure(order, &failure).await,
         }
         name
     }
 
-    /// Orders a certificate with the DNS-01 challenge, then removes the TXT record. Orders run one at a time,
-    /// because orders under the same domain can share a record name.
-    async fn order_with_dns(
-        &self,
-        account: &Account,
-        spec: acme::OrderSpec<'_>,
-        dns: &AcmeDns,
-    ) -> Result<(String, String), acme::OrderError> {
-        let _guard = self.dns_lock.lock().await;
-        let provider =
-            Provider::open(&self.seal, &dns.provider, &dns.secret).map_err(acme::OrderError::new)?;
-        let record_value = Mutex::new(None::<String>);
-        let publish_challenge = |_, value: String| {
-            let (provider, record_value) = (&provider, &record_value);
-            async move {
-                // Remove the record left by a failed earlier attempt.
-                let previous_value = record_value.lock().unwrap_or_else(PoisonError::into_inner).take();
-                if let Some(previous_value) = previous_value {
-                    provider.remove_challenge_record(spec.name, &previous_value).await;
-                }
-                provider.change_challenge_record(spec.name, &value, Action::Add).await?;
-                *record_value.lock().unwrap_or_else(PoisonError::into_inner) = Some(value);
-                tokio::time::sleep(provider.propagation_delay()).await;
-                Ok(())
+    /// Completes when the cluster's DNS settings are no longer `dns`.
+    async fn dns_settings_changed(&self, dns: &AcmeDns) {
+        let mut changes = self.ledger.changes();
+        while self.ledger.state().tls.acme.as_ref().and_then(|acme| acme.dns.as_ref()) == Some(dns) {
+            if changes.changed().await.is_err() {
+                return;
             }
-        };
-        let result = acme::obtain_certificate(account, spec, ChallengeType::Dns01, publish_challenge).await;
-        let value = record_value.lock().unwrap_or_else(PoisonError::into_inner).take();
-        if let Some(value) = value {
-            provider.remove_challenge_record(spec.name, &value).await;
         }
-        result
     }
 
     /// Commits a challenge to the log and waits until every live edge serves it.
@@ -330,11 +322,11 @@ impl OrderContext {
         }
     }
 
-    async fn record_failure(&self, order: DueOrder, error: &str, rate_limited: bool) {
+    async fn record_failure(&self, order: DueOrder, failure: &OrderError) {
         let DueOrder { name, attempts, .. } = order;
-        warn!(name, error, "certificate order failed");
-        let retry_at = wall_clock() + backoff(attempts, rate_limited);
-        let update = AcmeUpdate::Failed { name: name.clone(), reason: error.to_owned(), retry_at };
+        warn!(name, error = failure.reason, "certificate order failed");
+        let retry_at = wall_clock() + backoff(attempts, failure.retry_after);
+        let update = AcmeUpdate::Failed { name: name.clone(), reason: failure.reason.clone(), retry_at };
         if let Err(error) = self.propose(update).await {
             debug!(name, error, "failed to record the certificate order failure");
         }
@@ -349,17 +341,24 @@ impl OrderContext {
     }
 }
 
-/// Returns the retry delay after `attempts` consecutive failures. The delays are long because ACME servers
-/// allow about five failed validations per name per hour, and each attempt can cause two.
-fn backoff(attempts: u32, rate_limited: bool) -> Millis {
+/// Returns the retry delay after `attempts` consecutive failures. `retry_after` is the pause that a rate limit
+/// requires.
+fn backoff(attempts: u32, retry_after: Option<Duration>) -> Millis {
     const MINUTE: Millis = 60_000;
-    let delay = match attempts {
+    /// The longest rate limit of Let's Encrypt spans a week.
+    const MAX_PAUSE: Millis = 7 * 24 * 60 * MINUTE;
+    if let Some(pause) = retry_after {
+        // All waiting orders are given the same time, but only one may get through, so the minimum grows.
+        let min_pause = (MINUTE / 2) << attempts.min(7);
+        return Millis::try_from(pause.as_millis()).unwrap_or(MAX_PAUSE).clamp(min_pause, MAX_PAUSE);
+    }
+    // ACME servers allow about five failed validations per name per hour, and each attempt can cause two.
+    match attempts {
         0 => 5 * MINUTE,
         1 => 60 * MINUTE,
         2 => 3 * 60 * MINUTE,
         _ => 12 * 60 * MINUTE,
-    };
-    if rate_limited { delay.max(2 * 60 * MINUTE) } else { delay }
+    }
 }
 
 #[cfg(test)]

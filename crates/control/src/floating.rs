@@ -3,12 +3,11 @@
 use std::net::IpAddr;
 use std::time::Duration;
 
-use http::Method;
 use serde_json::{Value, json};
 use temps_core::model::Node;
 use tokio::time::sleep;
 
-use crate::provider::{Provider, api_error};
+use crate::provider::{HETZNER_API_URL, Provider};
 
 /// Node label that holds the provider's server id. If the label is missing, the server is looked up by node
 /// name.
@@ -32,7 +31,7 @@ impl Provider {
     }
 
     async fn assign_via_hetzner(&self, ip: IpAddr, node: &Node) -> Result<(), String> {
-        let base_url = self.api_url("https://api.hetzner.cloud/v1");
+        let base_url = self.api_url(HETZNER_API_URL);
         let server = self.server_id(&base_url, "servers", node).await?;
         let mut page = Some(1);
         while let Some(page_number) = page {
@@ -42,8 +41,12 @@ impl Provider {
                 |entry: &&Value| entry["ip"].as_str().is_some_and(|listed| matches_floating_ip(listed, ip));
             if let Some(entry) = listing["floating_ips"].as_array().into_iter().flatten().find(is_match) {
                 let url = format!("{base_url}/floating_ips/{}", entry["id"]);
-                let request = (format!("{url}/actions/assign"), json!({ "server": server }));
-                return self.assign_and_wait(&url, "/floating_ip/server", server, request).await;
+                if self.call(&url, None).await?["floating_ip"]["server"] == server {
+                    return Ok(());
+                }
+                let response =
+                    self.call(&format!("{url}/actions/assign"), Some(json!({ "server": server }))).await?;
+                return self.wait_for_hetzner_action(response).await;
             }
             page = listing["meta"]["pagination"]["next_page"].as_u64().filter(|next| *next > page_number);
         }
@@ -54,23 +57,10 @@ impl Provider {
         let base_url = self.api_url("https://api.digitalocean.com/v2");
         let server = self.server_id(&base_url, "droplets", node).await?;
         let url = format!("{base_url}/reserved_ips/{ip}");
-        let request = (format!("{url}/actions"), json!({ "type": "assign", "droplet_id": server }));
-        self.assign_and_wait(&url, "/reserved_ip/droplet/id", server, request).await
-    }
-
-    /// Assigns a floating IP to `server_id` by sending `request`, then polls `url` until the field at the
-    /// JSON `pointer` holds that id. Sends nothing if the IP is already assigned to that server.
-    async fn assign_and_wait(
-        &self,
-        url: &str,
-        pointer: &str,
-        server_id: u64,
-        request: (String, Value),
-    ) -> Result<(), String> {
-        let mut request = Some(request);
-        while self.call(url, None).await?.pointer(pointer).and_then(Value::as_u64) != Some(server_id) {
+        let mut request = Some(json!({ "type": "assign", "droplet_id": server }));
+        while self.call(&url, None).await?["reserved_ip"]["droplet"]["id"] != server {
             match request.take() {
-                Some((url, body)) => drop(self.call(&url, Some(body)).await?),
+                Some(body) => drop(self.call(&format!("{url}/actions"), Some(body)).await?),
                 None => sleep(POLL_INTERVAL).await,
             }
         }
@@ -89,14 +79,6 @@ impl Provider {
         single_match.and_then(|servers| servers[0]["id"].as_u64()).ok_or_else(|| {
             format!("the provider does not list exactly one server named {name}; to identify the server, set `{SERVER_ID_LABEL}` under `[labels]` in that node's server.toml")
         })
-    }
-
-    /// Sends a GET, or a POST if there is a `body`. Any status other than 2xx is an error.
-    async fn call(&self, url: &str, body: Option<Value>) -> Result<Value, String> {
-        let method = if body.is_some() { Method::POST } else { Method::GET };
-        let (status, response) = self.call_json(method, url, body).await?;
-        let message = response.pointer("/error/message").unwrap_or(&response["message"]);
-        if status.is_success() { Ok(response) } else { Err(api_error(status, message)) }
     }
 }
 

@@ -9,6 +9,7 @@ mod acme;
 mod backups;
 mod certificates;
 mod dns;
+mod download;
 mod duty;
 mod floating;
 mod forge;
@@ -27,6 +28,7 @@ mod testing;
 
 pub use backups::{BackupEncoder, BackupSaver, DailyBackups};
 pub use certificates::CertificateManager;
+pub use download::{Download, DownloadRequest, public_addresses};
 pub use duty::Duty;
 pub use notify::{Notifier, QuorumAlarm};
 pub use public_addresses::AddressMover;

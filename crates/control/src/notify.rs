@@ -4,12 +4,13 @@
 //! leader continues where the old one stopped. If a leader fails before recording a delivery, the
 //! notification is resent with the same id. Channels do not block each other.
 
+mod forge;
 mod mail;
 mod message;
 mod quorum;
 mod sign;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::future::pending;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -63,6 +64,8 @@ pub struct Notifier {
     /// Finished delivery attempts that are not yet recorded in the log.
     unrecorded_attempts: Vec<DeliveryAttempt>,
     last_expiry_check: Option<Instant>,
+    /// The clients of forge channels, which remember rate limits and installation tokens.
+    forge_clients: BTreeMap<ChannelId, Arc<ForgeClient>>,
     resolver: Arc<dyn Resolver>,
     /// Time limit for one delivery attempt.
     timeout: Duration,
@@ -81,6 +84,7 @@ impl Notifier {
             deliveries: JoinSet::new(),
             unrecorded_attempts: Vec::new(),
             last_expiry_check: None,
+            forge_clients: BTreeMap::new(),
             resolver: Arc::new(SystemResolver),
             timeout: ATTEMPT_TIMEOUT,
         }
@@ -118,6 +122,7 @@ impl Notifier {
                 self.last_expiry_check = None;
             }
         }
+        self.forge_clients.retain(|id, _| state.notifications.channels.contains_key(id));
         let now = self.ledger.now();
         let mut delay = POLL_INTERVAL;
         for (id, channel) in &state.notifications.channels {
@@ -131,6 +136,7 @@ impl Notifier {
             let Some((event, notification)) = next_notification(&state, channel) else { continue };
             self.busy_channels.insert(*id);
             let job = DeliveryJob {
+                report: self.forge_report(&state, *id, event),
                 ledger: Arc::clone(&self.ledger),
                 seal: self.seal.clone(),
                 channel: channel.clone(),
@@ -197,10 +203,16 @@ impl Duty for Notifier {
 
 /// Picks the channel's next notification: test messages first, then by fewest attempts, then by age. This
 /// order keeps a repeatedly rejected notification from blocking the others.
+///
+/// A forge shows the last status and comment that it received, so there a notification waits for the earlier
+/// ones of its environment.
 fn next_notification<'a>(state: &'a ClusterState, channel: &Channel) -> Option<(EventId, &'a Notification)> {
+    let is_forge = matches!(channel.receiver, Receiver::Forge { .. });
+    let mut environments = BTreeSet::new();
     let candidates = channel.pending.iter().filter_map(|(id, attempts)| {
         let notification = state.notifications.queue.get(id)?;
-        Some(((notification.topic != Topic::Test, *attempts, *id), notification))
+        let is_ready = !is_forge || environments.insert(&notification.environment);
+        is_ready.then_some(((notification.topic != Topic::Test, *attempts, *id), notification))
     });
     candidates.min_by_key(|(order, _)| *order).map(|((_, _, id), notification)| (id, notification))
 }
@@ -217,6 +229,8 @@ struct DeliveryJob {
     timeout: Duration,
     /// Number of earlier delivery attempts.
     attempts: u32,
+    /// Set for the channel of a connected repository.
+    report: Option<forge::Report>,
 }
 
 impl DeliveryJob {
@@ -235,7 +249,7 @@ impl DeliveryJob {
         let extra_timeout = match self.channel.receiver {
             Receiver::Email { .. } => mail::DATA_TIMEOUT,
             // Allow extra time, because reporting to a forge takes several requests.
-            Receiver::Forge { .. } => self.timeout * 2,
+            Receiver::Forge { .. } => self.timeout * 5,
             Receiver::Slack { .. } | Receiver::Webhook { .. } => Duration::ZERO,
         };
         let result = tokio::time::timeout(self.timeout + extra_timeout, self.send(&secret)).await;
@@ -274,10 +288,10 @@ impl DeliveryJob {
                 let headers = self.signature_headers(secret, &body).map_err(SendError::new)?;
                 request::send(OutboundRequest { headers, body: body.into(), ..base_request }).await
             }
-            Receiver::Forge { forge, repository: url } => {
-                let client = ForgeClient { forge: *forge, url, secret, root_cert, allow_private, resolver };
-                client.report_deployment(&self.notification).await
-            }
+            Receiver::Forge { .. } => match &self.report {
+                Some(report) => report.send(&*self.ledger, &self.notification).await,
+                None => Err(SendError::new("the repository's credentials are missing; connect it again")),
+            },
             Receiver::Email { host, port, security, user, from, to } => {
                 let login = user.as_deref().zip(secret.password.as_deref());
                 let (port, security) = (*port, *security);

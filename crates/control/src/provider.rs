@@ -13,6 +13,7 @@ use temps_identity::seal::{DNS_PURPOSE, Seal};
 use crate::request::{self, OutboundRequest};
 use crate::resolve::SystemResolver;
 
+pub(crate) const HETZNER_API_URL: &str = "https://api.hetzner.cloud/v1";
 pub(crate) const MAX_RESPONSE_BYTES: usize = 1 << 20;
 /// Provider settings are redacted from the program's output if their values are at least this many bytes
 /// long.
@@ -72,6 +73,14 @@ impl Provider {
         let (status, response) =
             request::fetch(outbound_request, MAX_RESPONSE_BYTES).await.map_err(|e| e.reason)?;
         Ok((status, serde_json::from_slice(&response).unwrap_or_default()))
+    }
+
+    /// Sends a GET, or a POST if there is a `body`. Any status other than 2xx is an error.
+    pub(crate) async fn call(&self, url: &str, body: Option<Value>) -> Result<Value, String> {
+        let method = if body.is_some() { Method::POST } else { Method::GET };
+        let (status, response) = self.call_json(method, url, body).await?;
+        let message = response.pointer("/error/message").unwrap_or(&response["message"]);
+        if status.is_success() { Ok(response) } else { Err(api_error(status, message)) }
     }
 
     /// Runs the user's program, which must be at the same path on every node. No shell interprets the

@@ -204,7 +204,7 @@ impl AddressUpdate {
         let removals = self.address.records.difference(&self.records).map(|ip| (ip, Action::Remove));
         let changes: Vec<_> = additions.chain(removals).map(|(ip, action)| (*ip, action)).collect();
         for (ip, action) in changes {
-            provider.change_record(name, name, RecordValue::Address(ip), action).await?;
+            provider.change_record(name, RecordValue::Address(ip), action).await?;
         }
         Ok(())
     }

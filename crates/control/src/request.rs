@@ -35,6 +35,9 @@ const ERROR_BODY_TIMEOUT: Duration = Duration::from_secs(1);
 /// Timeout for reading a full response body, counted from the end of the headers.
 const BODY_TIMEOUT: Duration = Duration::from_secs(20);
 
+/// Drives a connection, and closes it on drop.
+pub(crate) type ConnectionTask = AbortOnDropHandle<hyper::Result<()>>;
+
 #[derive(Debug)]
 pub(crate) struct SendError {
     pub(crate) reason: String,
@@ -72,12 +75,21 @@ pub(crate) async fn fetch(
     outbound: OutboundRequest<'_>,
     max_body: usize,
 ) -> Result<(StatusCode, Vec<u8>), SendError> {
+    let response = fetch_response(outbound, max_body).await?;
+    Ok((response.status(), response.into_body()))
+}
+
+/// Like [`fetch`], but also returns the response headers.
+pub(crate) async fn fetch_response(
+    outbound: OutboundRequest<'_>,
+    max_body: usize,
+) -> Result<Response<Vec<u8>>, SendError> {
     let (response, body) =
         execute(outbound, MAX_RESPONSE_READ_BYTES + max_body as u64, max_body, BODY_TIMEOUT).await?;
     if body.len() >= max_body {
         return Err(SendError::new(format!("the response is larger than {max_body} bytes")));
     }
-    Ok((response.status(), body))
+    Ok(response.map(|()| body))
 }
 
 /// Sends a request and returns the response head with as much of the body as arrives within the limits.
@@ -87,6 +99,29 @@ async fn execute(
     max_body: usize,
     body_timeout: Duration,
 ) -> Result<(Response<()>, Vec<u8>), SendError> {
+    let (response, _connection) = open(outbound, max_read).await?;
+    let (head, mut body) = response.into_parts();
+    // Only `fetch` needs the body of a successful response.
+    if head.status.is_success() && max_body == MAX_ERROR_BODY_BYTES {
+        return Ok((Response::from_parts(head, ()), Vec::new()));
+    }
+    let mut buf = Vec::new();
+    // The status determines the outcome, so a truncated or stalled body is not an error.
+    let read_body = async {
+        while buf.len() < max_body {
+            let Some(Ok(frame)) = body.frame().await else { break };
+            buf.extend(frame.data_ref().into_iter().flatten());
+        }
+    };
+    let _ = tokio::time::timeout(body_timeout, read_body).await;
+    Ok((Response::from_parts(head, ()), buf))
+}
+
+/// Sends a request and returns once the response head has arrived. Reads at most `max_read` bytes in total.
+pub(crate) async fn open(
+    outbound: OutboundRequest<'_>,
+    max_read: u64,
+) -> Result<(Response<Incoming>, ConnectionTask), SendError> {
     // The URL may contain a secret, so error messages show only its host.
     let url =
         Url::parse(outbound.url).map_err(|_| SendError::new("the URL is invalid; configure a valid URL"))?;
@@ -115,9 +150,9 @@ async fn execute(
         let tls_stream = TlsConnector::from(config).connect(name, stream).await;
         let tls_stream =
             tls_stream.map_err(|e| SendError::new(format!("TLS handshake with {host} failed: {e}")))?;
-        send_on_stream(tls_stream, request, (max_read, max_body, body_timeout)).await
+        send_on_stream(tls_stream, request, max_read).await
     } else {
-        send_on_stream(stream, request, (max_read, max_body, body_timeout)).await
+        send_on_stream(stream, request, max_read).await
     };
     response.map_err(|e| SendError::new(format!("the connection to {host} ended unexpectedly: {e}")))
 }
@@ -136,7 +171,9 @@ fn build_request(url: &Url, outbound: &OutboundRequest<'_>) -> Option<Request<Fu
     let headers = request.headers_mut();
     headers.extend(outbound.headers.clone());
     headers.insert(HOST, HeaderValue::from_str(&host).ok()?);
-    headers.insert(CONTENT_TYPE, HeaderValue::from_static(outbound.content_type));
+    if !outbound.content_type.is_empty() {
+        headers.insert(CONTENT_TYPE, HeaderValue::from_static(outbound.content_type));
+    }
     headers.insert(USER_AGENT, HeaderValue::from_static(concat!("temps/", env!("CARGO_PKG_VERSION"))));
     Some(request)
 }
@@ -178,33 +215,20 @@ fn tls_config(root_cert: Option<&str>) -> Result<Arc<ClientConfig>, String> {
     Ok(Arc::new(config))
 }
 
-/// Sends the request on `stream` and returns the response head and the start of its body.
+/// Sends the request on `stream`.
 async fn send_on_stream<S: AsyncRead + AsyncWrite + Unpin + Send + 'static>(
     stream: S,
     request: Request<Full<Bytes>>,
-    (max_read, max_body, body_timeout): (u64, usize, Duration),
-) -> Result<(Response<()>, Vec<u8>), hyper::Error> {
+    max_read: u64,
+) -> Result<(Response<Incoming>, ConnectionTask), hyper::Error> {
     // Limit the bytes read, so that an endless response (such as a stream of 1xx responses) cannot exhaust
     // resources.
     let (reader, writer) = tokio::io::split(stream);
     let stream = tokio::io::join(reader.take(max_read), writer);
     let (mut sender, connection) = http1::handshake(TokioIo::new(stream)).await?;
-    let _connection = AbortOnDropHandle::new(tokio::spawn(connection));
-    let (head, mut body): (_, Incoming) = sender.send_request(request).await?.into_parts();
-    // Only `fetch` needs the body of a successful response.
-    if head.status.is_success() && max_body == MAX_ERROR_BODY_BYTES {
-        return Ok((Response::from_parts(head, ()), Vec::new()));
-    }
-    let mut buf = Vec::new();
-    // The status determines the outcome, so a truncated or stalled body is not an error.
-    let read_body = async {
-        while buf.len() < max_body {
-            let Some(Ok(frame)) = body.frame().await else { break };
-            buf.extend(frame.data_ref().into_iter().flatten());
-        }
-    };
-    let _ = tokio::time::timeout(body_timeout, read_body).await;
-    Ok((Response::from_parts(head, ()), buf))
+    let connection = AbortOnDropHandle::new(tokio::spawn(connection));
+    let response = sender.send_request(request).await?;
+    Ok((response, connection))
 }
 
 fn check_status(response: &Response<()>, body: &str) -> Result<(), SendError> {

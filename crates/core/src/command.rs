@@ -10,6 +10,7 @@ mod join;
 mod lifecycle;
 mod notify;
 mod observation;
+mod pushed_refs;
 mod reboot;
 mod receipt;
 mod repositories;
@@ -34,6 +35,7 @@ pub use join::NewNode;
 pub use lifecycle::Lifecycle;
 pub use notify::{DeliveryAttempt, DeliveryFailure, NewChannel, NotifyCommand};
 pub use observation::{ArchiveResult, Observation};
+pub use pushed_refs::{RefChanges, RefTarget};
 pub use reboot::Reboot;
 pub use receipt::{Outcome, Receipt, Rejection, Resource};
 pub use repositories::{NewRepository, RepositoryCommand};
@@ -42,7 +44,7 @@ pub use settings::SettingsChange;
 
 /// The newest log format that this binary supports. A node refuses any [`Entry`] in a newer format. See
 /// [`crate::version`].
-pub const LOG_FORMAT: u16 = 15;
+pub const LOG_FORMAT: u16 = 16;
 
 /// An entry in the replicated log.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -105,6 +107,7 @@ pub enum Command {
     /// Sets or removes the credentials for an image registry.
     SetRegistry(RegistryChange),
     Repositories(RepositoryCommand),
+    RecordRefs(RefChanges),
     CreateJoinToken {
         /// SHA-256 of the token's secret, in hex.
         hash: String,

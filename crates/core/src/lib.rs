@@ -19,6 +19,7 @@ pub mod nodes;
 pub mod notification;
 pub mod plan;
 pub mod previews;
+pub mod pushed_refs;
 pub mod rollout;
 pub mod routing;
 mod state_hash;

@@ -217,7 +217,8 @@ fn advice(topic: Topic) -> Option<&'static str> {
         | Topic::AppRecovered
         | Topic::OutOfMemory
         | Topic::NodeRecovered
-        | Topic::QuorumRestored => None,
+        | Topic::QuorumRestored
+        | Topic::PreviewRemoved => None,
     }
 }
 
@@ -284,6 +285,7 @@ fn describe_deployment(
         | Topic::QuorumLost
         | Topic::QuorumRestored
         | Topic::AddressFailed
+        | Topic::PreviewRemoved
         | Topic::Test => return,
     };
     if version::supported_by_all(state) < version::ISOLATION_FORMAT {
@@ -371,6 +373,15 @@ fn last_crashed_instance(state: &ClusterState, d: &Deployment) -> Option<Instanc
 /// threshold (in days) that it has crossed. ACME certificates are included only if their renewal has failed.
 #[must_use]
 pub fn expiring_certificates(state: &ClusterState, wall_time: Millis) -> Vec<(CertificateId, u32)> {
+    expiring_certificates_in_format(state, wall_time, version::current(state))
+}
+
+/// Like [`expiring_certificates`], as an entry of log format `format` finds them.
+pub(crate) fn expiring_certificates_in_format(
+    state: &ClusterState,
+    wall_time: Millis,
+    format: u16,
+) -> Vec<(CertificateId, u32)> {
     let mut warnings = Vec::new();
     for (id, certificate) in state.tls.certificates.iter() {
         let time_left = certificate.not_after.saturating_sub(wall_time);
@@ -402,7 +413,10 @@ pub fn expiring_certificates(state: &ClusterState, wall_time: Millis) -> Vec<(Ce
             CertificateOrigin::Acme => {
                 let renewal_failed =
                     |name: &String| state.tls.orders.get(name).is_some_and(|o| o.failure.is_some());
-                served_names.any(renewal_failed)
+                // The wildcard that default host names share is ordered under its own name.
+                let own_order_failed =
+                    format >= version::REFS_FORMAT && certificate.names.iter().any(renewal_failed);
+                served_names.any(|name| own_order_failed || renewal_failed(name))
             }
         }
     });

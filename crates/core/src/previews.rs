@@ -1,5 +1,7 @@
 //! Names, configuration and removal rules of preview environments.
 
+use sha2::{Digest, Sha256};
+
 use crate::model::{
     ClusterState, Environment, Instance, Millis, PREVIEW_ENVIRONMENT, PreviewRules, RELEASE_PROCESS, Spec,
 };
@@ -11,13 +13,58 @@ pub const DEFAULT_SLEEP_AFTER: Millis = 30 * 60 * 1_000;
 pub const DEFAULT_REMOVE_AFTER: Millis = 14 * 24 * 60 * 60 * 1_000;
 /// Default maximum number of previews per project.
 pub const DEFAULT_MAX_PREVIEWS: u32 = 5;
+/// Maximum length of a branch name in a release, in characters.
+const MAX_BRANCH_CHARS: usize = 200;
+/// Number of hex digits that tell similar branch names apart.
+const SUFFIX_LEN: usize = 8;
 
-/// Returns the environment name for a branch or its pull request.
+/// Returns the preferred environment name for a branch or its pull request. A name that would lose letters of
+/// the branch's name ends in a hash of it.
 #[must_use]
 pub fn environment_name(branch: &str, pull_request: Option<u64>) -> String {
     if let Some(number) = pull_request {
         return format!("pr-{number}");
     }
+    let name = readable_name(branch);
+    if branch.is_ascii() && name.len() <= MAX_NAME_LEN { name } else { unique_name(branch) }
+}
+
+/// Returns the environment name for a branch, given the name and branch of each existing preview of a branch.
+/// A preview keeps its name, and `fix-login` does not get the name that `fix/login` already has.
+#[must_use]
+pub fn choose_name(branch: &str, existing: &[(&str, &str)]) -> String {
+    let preferred = environment_name(branch, None);
+    match existing.iter().find(|(_, other_branch)| *other_branch == branch) {
+        Some((name, _)) => (*name).to_owned(),
+        None if existing.iter().any(|(name, _)| *name == preferred) => unique_name(branch),
+        None => preferred,
+    }
+}
+
+/// Returns a branch's name as releases and previews store it. A name that they cannot store is shortened, and
+/// ends in `~` and a hash. Git does not allow `~` in names.
+#[must_use]
+pub fn stored_branch(branch: &str) -> String {
+    if branch.chars().count() <= MAX_BRANCH_CHARS && !branch.contains(char::is_control) {
+        return branch.to_owned();
+    }
+    let start: String =
+        branch.chars().filter(|c| !c.is_control()).take(MAX_BRANCH_CHARS - SUFFIX_LEN - 1).collect();
+    format!("{start}~{}", hash_suffix(branch))
+}
+
+fn unique_name(branch: &str) -> String {
+    let mut name = readable_name(branch);
+    name.truncate(MAX_NAME_LEN - SUFFIX_LEN - 1);
+    format!("{}-{}", name.trim_end_matches('-'), hash_suffix(branch))
+}
+
+fn hash_suffix(branch: &str) -> String {
+    hex::encode(&Sha256::digest(branch)[..SUFFIX_LEN / 2])
+}
+
+/// Reduces a branch's name to lower-case ASCII letters, digits and single dashes.
+fn readable_name(branch: &str) -> String {
     let mut name = String::new();
     for c in branch.chars().map(|c| c.to_ascii_lowercase()) {
         match c.is_ascii_alphanumeric() {
@@ -30,8 +77,7 @@ pub fn environment_name(branch: &str, pull_request: Option<u64>) -> String {
     let name = name.trim_end_matches('-');
     let is_reserved = ["", PREVIEW_ENVIRONMENT, "production"].contains(&name)
         || name.strip_prefix("pr-").is_some_and(is_number);
-    let name = if is_reserved { format!("branch-{name}") } else { name.to_owned() };
-    name.get(..MAX_NAME_LEN).unwrap_or(&name).trim_end_matches('-').to_owned()
+    if is_reserved { format!("branch-{name}").trim_end_matches('-').to_owned() } else { name.to_owned() }
 }
 
 /// Adapts a release's spec for a preview: one instance per process, no custom domains or redirects, and no
@@ -72,13 +118,18 @@ pub(crate) fn is_branch_deleted(state: &ClusterState, environment: &Environment)
     };
     match rules.pull_request {
         Some(number) => !repository.pull_requests.contains_key(&number),
+        None if rules.branch.contains('~') => {
+            let mut branches =
+                repository.processed_commits.keys().filter_map(|r| r.strip_prefix("refs/heads/"));
+            !branches.any(|branch| stored_branch(branch) == rules.branch)
+        }
         None => !repository.processed_commits.contains_key(&format!("refs/heads/{}", rules.branch)),
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::environment_name;
+    use super::{choose_name, environment_name, stored_branch};
     use crate::names::is_valid_name;
 
     #[test]
@@ -88,16 +139,26 @@ mod tests {
             ("Fix_#12--now!", "fix-12-now"),
             ("production", "branch-production"),
             ("pr-7", "branch-pr-7"),
-            ("ünï", "n"),
-            ("ü", "branch"),
+            ("ünï", "n-e975a529"),
+            ("修正/ログイン", "branch-b4c7b5ed"),
             (
                 "a-very-long-name-of-a-branch-that-nobody-reads-anyway",
-                "a-very-long-name-of-a-branch-that-nobody",
+                "a-very-long-name-of-a-branch-th-d9becdfa",
             ),
         ] {
             let name = environment_name(branch, None);
             assert!(name == expected && is_valid_name(&name), "{branch}: {name}");
         }
         assert_eq!(environment_name("feature/x", Some(42)), "pr-42");
+    }
+
+    #[test]
+    fn previews_keep_their_names_and_never_share_one() {
+        let existing = [("fix-login", "fix/login"), ("branch", "修正")];
+        assert_eq!(choose_name("fix/login", &existing), "fix-login");
+        assert_eq!(choose_name("修正", &existing), "branch");
+        assert_eq!(choose_name("fix-login", &existing), "fix-login-490c7514");
+        let [a, b] = ["a", "b"].map(|end| stored_branch(&("é".repeat(300) + end)));
+        assert!(a != b && a.chars().count() == 200 && stored_branch(&a) == a, "{a} {b}");
     }
 }

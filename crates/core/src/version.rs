@@ -42,9 +42,13 @@ pub const ASSETS_FORMAT: u16 = 14;
 /// outage detection.
 pub const MACHINES_FORMAT: u16 = 15;
 
+/// Projects remember the refs that were pushed to them. Connected repositories record each failure. Adds GitHub Apps
+/// and more options for routes and links.
+pub const REFS_FORMAT: u16 = 16;
+
 /// The newest log format of each program version, keyed by (major, minor). A test checks that the current
 /// version has a row.
-const FORMATS_BY_VERSION: [((u32, u32), u16); 10] = [
+const FORMATS_BY_VERSION: [((u32, u32), u16); 11] = [
     ((0, 1), FIRST_FORMAT),
     ((0, 2), LIFECYCLE_FORMAT),
     ((0, 3), RECOVERY_FORMAT),
@@ -55,6 +59,7 @@ const FORMATS_BY_VERSION: [((u32, u32), u16); 10] = [
     ((0, 8), ISOLATION_FORMAT),
     ((0, 9), ASSETS_FORMAT),
     ((0, 10), MACHINES_FORMAT),
+    ((0, 11), REFS_FORMAT),
 ];
 
 /// Returns the newest log format that a program version supports. Unknown versions are assumed to support the

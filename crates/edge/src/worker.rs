@@ -7,6 +7,7 @@ mod internal_names;
 use std::cell::{Cell, Ref, RefCell};
 use std::collections::VecDeque;
 use std::net::IpAddr;
+use std::path::PathBuf;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -84,6 +85,10 @@ pub(crate) struct SharedState {
     pub(crate) proxy_protocol_networks: Vec<Network>,
     /// `None` if access logging is disabled.
     pub(crate) log: Option<AccessLog>,
+    /// The socket at which the server accepts webhooks.
+    pub(crate) webhook_socket: PathBuf,
+    /// Counts the webhooks in flight from each client address.
+    pub(crate) webhook_limiter: Arc<ConnectionLimiter>,
 }
 
 /// A routing table whose acknowledgement is pending.

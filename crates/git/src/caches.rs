@@ -1,37 +1,41 @@
-//! Keeps one bare repository per project as a cache of its releases' commits, so that git only sends new
-//! objects.
+//! Keeps bare repositories as a cache of each project's commits, so that git only sends new objects.
 //!
-//! The repositories are only caches: the replicated log records what was deployed, and each push may reach a
+//! The repositories are only caches: the replicated log records refs and deployments, and each push may reach a
 //! different node. Commits are stored under their hash because branch names can conflict. A corrupt cache is
 //! deleted.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::io::{self, Write};
-use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use temps_core::model::ClusterState;
 use temps_ledger::Ledger;
+use temps_project::git::ObjectFormat;
 use tokio::process::Command;
 use tokio::sync::{OnceCell, RwLock};
 use tokio_util::sync::CancellationToken;
 use tracing::warn;
 
-use crate::limits::MAX_PACK_BYTES;
 use crate::process::{remove_dir, run_git};
 use crate::sandbox::Sandbox;
 use crate::workspace;
 
 /// Interval between cleanups of unused caches, commits and workspaces.
 const CLEANUP_INTERVAL: Duration = Duration::from_secs(15);
-/// Script installed as git's `pre-receive` hook, which can reject a push.
-const HOOK_SCRIPT: &str = "#!/bin/sh\nexec \"$TEMPS_PROGRAM\" receive\n";
 /// File in each cache that holds the project's id, so that a later project with the same name does not
 /// inherit the cached commits.
 const OWNER_FILE: &str = "temps-project";
+
+/// Whether a cache has the ancestors of its commits. A client omits all ancestors of a commit that the node
+/// claims to have, so shallow commits are kept apart and never advertised.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum History {
+    Complete,
+    Shallow,
+}
 
 #[derive(Clone)]
 pub struct GitCaches(pub(crate) Arc<SharedState>);
@@ -42,7 +46,7 @@ pub(crate) struct SharedState {
     /// This node's API endpoint, which the hook uses to submit deployments.
     pub(crate) endpoint: String,
     pub(crate) program: PathBuf,
-    ledger: Arc<dyn Ledger>,
+    pub(crate) ledger: Arc<dyn Ledger>,
     /// Located on first use, so that git can be installed while the server is running.
     git: OnceCell<GitInstallation>,
     locks: Mutex<BTreeMap<String, Arc<CacheLocks>>>,
@@ -89,9 +93,9 @@ impl GitCaches {
     }
 
     /// Runs the periodic cleanup until `shutdown`. It deletes the caches of removed projects, commits that no
-    /// release uses, and the workspaces of interrupted pushes.
+    /// release or ref uses, and the workspaces of interrupted pushes.
     pub async fn run(self, shutdown: CancellationToken) {
-        // Each project's deployed commits as of its last cleanup.
+        // Each cache's used commits as of its last cleanup.
         let mut last_commits = BTreeMap::new();
         loop {
             tokio::select! {
@@ -101,8 +105,8 @@ impl GitCaches {
             let Ok(entries) = fs::read_dir(&self.0.directory) else { continue };
             for path in entries.flatten().map(|entry| entry.path()) {
                 let name = path.file_name().and_then(|name| name.to_str()).unwrap_or_default();
-                if let Some(project) = name.strip_suffix(".git") {
-                    self.0.clean_cache(project, &mut last_commits).await;
+                if let Some((project, _)) = name.split_once('.').filter(|_| name.ends_with(".git")) {
+                    self.0.clean_cache(project, &path, &mut last_commits).await;
                 } else if name.starts_with(workspace::DIR_NAME_PREFIX)
                     && !lock(&self.0.workspaces).contains(&path)
                 {
@@ -115,12 +119,17 @@ impl GitCaches {
 }
 
 impl SharedState {
-    pub(crate) fn cache_path(&self, project: &str) -> PathBuf {
-        self.directory.join(format!("{project}.git"))
-    }
-
-    pub(crate) fn hooks_dir(&self) -> PathBuf {
-        self.directory.join("hooks")
+    /// Returns a path such as `shop.git` or `shop.sha256.shallow.git`. Project names contain no dots.
+    pub(crate) fn cache_path(&self, project: &str, format: ObjectFormat, history: History) -> PathBuf {
+        let format = match format {
+            ObjectFormat::Sha1 => "",
+            ObjectFormat::Sha256 => ".sha256",
+        };
+        let history = match history {
+            History::Complete => "",
+            History::Shallow => ".shallow",
+        };
+        self.directory.join(format!("{project}{format}{history}.git"))
     }
 
     pub(crate) fn locks(&self, project: &str) -> Arc<CacheLocks> {
@@ -152,42 +161,38 @@ impl SharedState {
             .await
     }
 
-    /// Ensures that the project has a readable cache. A cache left by an earlier project of the same name is
-    /// not reused.
-    pub(crate) async fn prepare_cache(&self, project: &str) -> Result<(), String> {
-        let cache_dir = self.cache_path(project);
-        let hook_path = self.hooks_dir().join("pre-receive");
-        let map_error = |error: io::Error| format!("this node cannot store the pushed commits: {error}");
-        if !fs::read_to_string(&hook_path).is_ok_and(|text| text == HOOK_SCRIPT) {
-            fs::create_dir_all(self.hooks_dir()).map_err(map_error)?;
-            let mut temp_file = tempfile::NamedTempFile::new_in(self.hooks_dir()).map_err(map_error)?;
-            temp_file.write_all(HOOK_SCRIPT.as_bytes()).map_err(map_error)?;
-            fs::set_permissions(&temp_file, fs::Permissions::from_mode(0o755)).map_err(map_error)?;
-            temp_file.persist(&hook_path).map_err(|error| map_error(error.error))?;
+    /// Ensures that `cache` is a readable repository. A cache left by an earlier project of the same name is not
+    /// reused.
+    pub(crate) async fn prepare_cache(
+        &self,
+        project: &str,
+        cache: &Path,
+        format: ObjectFormat,
+    ) -> Result<(), String> {
+        if self.has_other_owner(project, cache)
+            || self.run_in_cache(cache, &["for-each-ref"], "").await.is_err()
+        {
+            remove_dir(cache).await;
+            self.init_repository(cache, format).await?;
         }
-        if self.has_other_owner(project) || self.run_in_cache(project, &["for-each-ref"], "").await.is_err() {
-            remove_dir(&cache_dir).await;
-            self.init_repository(&cache_dir).await?;
-        }
-        self.record_owner(project);
+        self.record_owner(project, cache);
         Ok(())
     }
 
-    /// Creates a bare repository that can receive a push.
-    pub(crate) async fn init_repository(&self, repository: &Path) -> Result<(), String> {
+    /// Creates a bare repository.
+    pub(crate) async fn init_repository(
+        &self,
+        repository: &Path,
+        format: ObjectFormat,
+    ) -> Result<(), String> {
         let map_error = |error: io::Error| format!("this node cannot store the pushed commits: {error}");
         fs::create_dir_all(repository).map_err(map_error)?;
         let git = self.git_installation().await?;
         let mut init_command = git.command("git", repository);
-        init_command.args(["init", "-q", "--bare", "--template="]);
+        init_command.args(["init", "-q", "--bare", "--template="]).env("GIT_DEFAULT_HASH", format.name());
         run_git(&git.sandbox.clone().allow_write(repository), &mut init_command, "").await?;
-        let hooks_dir = self.hooks_dir().to_string_lossy().replace('\\', "\\\\").replace('"', "\\\"");
-        // Accept pushes from shallow clones, which are common in CI. Never unpack received packs, so that the
-        // pack size limit also bounds disk usage.
-        let settings = format!(
-            "[core]\nhooksPath = \"{hooks_dir}\"\nbigFileThreshold = 32m\n[transfer]\nunpackLimit = 1\n\
-             [receive]\nshallowUpdate = true\nadvertisePushOptions = true\nmaxInputSize = {MAX_PACK_BYTES}\nautogc = false\n"
-        );
+        // Never unpack fetched packs, so that the pack size limit also bounds disk usage.
+        let settings = "[core]\nbigFileThreshold = 32m\n[transfer]\nunpackLimit = 1\n";
         let mut config =
             fs::OpenOptions::new().append(true).open(repository.join("config")).map_err(map_error)?;
         config.write_all(settings.as_bytes()).map_err(map_error)
@@ -196,12 +201,12 @@ impl SharedState {
     /// Runs git in a project's cache.
     pub(crate) async fn run_in_cache(
         &self,
-        project: &str,
+        cache: &Path,
         arguments: &[&str],
         input: &str,
     ) -> Result<String, String> {
-        let (git, cache) = (self.git_installation().await?, self.cache_path(project));
-        run_git(&git.sandbox.clone().allow_write(&cache), git.command("git", &cache).args(arguments), input)
+        let git = self.git_installation().await?;
+        run_git(&git.sandbox.clone().allow_write(cache), git.command("git", cache).args(arguments), input)
             .await
     }
 
@@ -209,52 +214,57 @@ impl SharedState {
         self.ledger.state().project(project).map(|project| project.id.0.to_string())
     }
 
-    fn has_other_owner(&self, project: &str) -> bool {
-        fs::read_to_string(self.cache_path(project).join(OWNER_FILE))
+    fn has_other_owner(&self, project: &str, cache: &Path) -> bool {
+        fs::read_to_string(cache.join(OWNER_FILE))
             .is_ok_and(|recorded_owner| Some(recorded_owner) != self.owner(project))
     }
 
     /// Writes the owner file if it is missing. It can be missing because a first push creates the cache
     /// before the project exists.
-    pub(crate) fn record_owner(&self, project: &str) {
-        let file = self.cache_path(project).join(OWNER_FILE);
+    fn record_owner(&self, project: &str, cache: &Path) {
+        let file = cache.join(OWNER_FILE);
         if let Some(owner) = self.owner(project).filter(|_| !file.exists()) {
             // Ignore write errors, because a full disk fails the push anyway.
             let _ = fs::write(file, owner);
         }
     }
 
-    async fn clean_cache(&self, project: &str, last_commits: &mut BTreeMap<String, BTreeSet<String>>) {
+    async fn clean_cache(
+        &self,
+        project: &str,
+        cache: &Path,
+        last_commits: &mut BTreeMap<PathBuf, BTreeSet<String>>,
+    ) {
         let locks = self.locks(project);
         let Ok(_guard) = locks.objects_lock.try_write() else { return };
         let commits =
-            deployed_commits(&self.ledger.state(), project).filter(|_| !self.has_other_owner(project));
+            used_commits(&self.ledger.state(), project).filter(|_| !self.has_other_owner(project, cache));
         let Some(commits) = commits else {
-            last_commits.remove(project);
-            return remove_dir(&self.cache_path(project)).await;
+            last_commits.remove(cache);
+            return remove_dir(cache).await;
         };
-        if last_commits.get(project) == Some(&commits) {
+        if last_commits.get(cache) == Some(&commits) {
             return;
         }
-        if let Err(error) = self.prune(project, &commits).await {
+        if let Err(error) = self.prune(cache, &commits).await {
             warn!(project, error, "failed to prune git cache; deleting it");
-            remove_dir(&self.cache_path(project)).await;
+            remove_dir(cache).await;
         }
-        last_commits.insert(project.to_owned(), commits);
+        last_commits.insert(cache.to_owned(), commits);
     }
 
-    /// Deletes commits that no release references any more, such as the commit of a removed preview.
-    async fn prune(&self, project: &str, commits: &BTreeSet<String>) -> Result<(), String> {
+    /// Deletes commits that nothing references any more, such as the commit of a removed preview.
+    async fn prune(&self, cache: &Path, commits: &BTreeSet<String>) -> Result<(), String> {
         let listing =
-            self.run_in_cache(project, &["for-each-ref", "--format=%(objectname) %(refname)"], "").await?;
+            self.run_in_cache(cache, &["for-each-ref", "--format=%(objectname) %(refname)"], "").await?;
         let refs = listing.lines().filter_map(|line| line.split_once(' '));
         let unused_refs = refs.filter(|(commit, _)| !commits.contains(*commit));
         let delete_commands: String = unused_refs.map(|(_, name)| format!("delete {name}\n")).collect();
         if delete_commands.is_empty() {
             return Ok(());
         }
-        self.run_in_cache(project, &["update-ref", "--stdin"], &delete_commands).await?;
-        self.run_in_cache(project, &["gc", "--quiet", "--prune=now"], "").await.map(drop)
+        self.run_in_cache(cache, &["update-ref", "--stdin"], &delete_commands).await?;
+        self.run_in_cache(cache, &["gc", "--quiet", "--prune=now"], "").await.map(drop)
     }
 }
 
@@ -285,11 +295,16 @@ pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// Returns the commits of all releases of a project, or `None` if the project does not exist.
-fn deployed_commits(state: &ClusterState, project: &str) -> Option<BTreeSet<String>> {
-    let project = state.project(project)?.id;
+/// Returns the hashes of a project's releases and refs, or `None` if the project does not exist. The ref of a
+/// removed preview does not count.
+fn used_commits(state: &ClusterState, project: &str) -> Option<BTreeSet<String>> {
+    let project = state.project(project)?;
     let releases =
-        state.environments_of(project).flat_map(|environment| state.releases.in_group(environment.id));
-    let commits = releases.filter_map(|release| release.spec.commit.as_ref());
-    Some(commits.map(|commit| commit.hash.clone()).collect())
+        state.environments_of(project.id).flat_map(|environment| state.releases.in_group(environment.id));
+    let commits = releases.filter_map(|release| release.spec.commit.as_ref()).map(|commit| &commit.hash);
+    let refs = project
+        .pushed_refs
+        .all()
+        .filter(|r| r.deployment.is_none_or(|id| state.deployments.get(&id).is_some()));
+    Some(commits.chain(refs.map(|pushed| &pushed.hash)).cloned().collect())
 }

@@ -1,21 +1,33 @@
 //! Handles connected repositories: lists their branches, fetches commits, and runs the hook to deploy them.
 
+mod address;
+mod backoff;
+mod config;
+mod contents;
+mod errors;
+mod lfs;
+mod remote;
+
+use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
 use async_trait::async_trait;
-use base64::Engine;
-use base64::engine::general_purpose::STANDARD;
 use temps_api::ApiContext;
 use temps_control::{GitClient, Origin, PendingCommit, RemoteRefs};
 use temps_core::model::{CommitOutcome, DeploymentId};
-use tokio::process::Command;
-use url::Url;
+use temps_project::git::ObjectFormat;
 
 use crate::GitCaches;
+use crate::caches::lock;
 use crate::limits::MAX_CPU_SECS;
 use crate::process::run_git;
 use crate::protocol::{FetchedCommit, HookReport, RefUpdate};
 use crate::workspace::Workspace;
+use backoff::Backoff;
+pub(crate) use contents::complete;
+use errors::to_single_line;
+pub(crate) use remote::Access;
+use remote::{REMOTE_NAME, Remote};
 
 /// History depth to fetch. The `paths` setting in `[push]` needs enough history to compare against the last
 /// deployed commit.
@@ -25,20 +37,19 @@ const FETCHED_REF: &str = "refs/temps/fetched";
 const DEFAULT_BRANCH_REF: &str = "refs/temps/default";
 /// Timeout for deploying one commit. Other commits of the same repository wait in the meantime.
 const DEPLOY_TIMEOUT: Duration = Duration::from_secs(30 * 60);
-/// Maximum length of a stored failure reason, in characters.
-const MAX_REASON_CHARS: usize = 300;
 
 /// Deploys the commits of connected repositories.
 pub struct GitFetcher {
     caches: GitCaches,
     context: ApiContext,
+    backoff: Mutex<Backoff>,
 }
 
 impl GitFetcher {
     /// Creates a fetcher that uses the same `caches` as `git push`.
     #[must_use]
     pub fn new(caches: GitCaches, context: ApiContext) -> Self {
-        Self { caches, context }
+        Self { caches, context, backoff: Mutex::default() }
     }
 
     async fn fetch_and_deploy(
@@ -47,23 +58,26 @@ impl GitFetcher {
         origin: &Origin,
         pending_commit: &PendingCommit,
     ) -> Result<CommitOutcome, String> {
-        let mut fetch_command = remote_command(workspace, origin).await?;
+        let mut access = Access::prepare(origin, &workspace.path)?;
+        let mut remote = Remote::open(&access).map_err(|failure| failure.message)?;
+        let mut fetch_command = workspace.command("git").await?;
         fetch_command.args([
             "fetch",
             "-q",
             DEPTH_FLAG,
             "--no-tags",
             "--no-auto-gc",
-            &origin.url,
+            REMOTE_NAME,
             &format!("+{}:{FETCHED_REF}", pending_commit.fetch_ref),
         ]);
         fetch_command.args(
             pending_commit.default_branch.iter().map(|branch| format!("+{branch}:{DEFAULT_BRANCH_REF}")),
         );
-        if let Err(error) = run_git(&workspace.sandbox, &mut fetch_command, "").await {
+        if let Err(failure) = remote.run(&mut fetch_command, Some(&workspace.sandbox)).await {
             workspace.check_cache().await;
-            return Err(last_git_error(&error));
+            return Err(failure.message);
         }
+        access.url = remote.url.into();
         let Ok(commit) = resolve_ref(workspace, FETCHED_REF).await else {
             return Ok(CommitOutcome::NotDeployed {
                 reason: "the ref does not point to a commit".to_owned(),
@@ -83,6 +97,9 @@ impl GitFetcher {
             branch: pending_commit.branch.clone(),
             default_branch,
             pull_requests_only: pending_commit.previews_require_pr,
+            from_fork: pending_commit.from_fork,
+            fork_url: pending_commit.fork_url.clone(),
+            access,
         };
         let (token, _token_guard) = self.context.issue_repository_token(&origin.project)?;
         let mut hook_command = workspace.command(&self.caches.0.program).await?;
@@ -119,57 +136,30 @@ impl GitFetcher {
 #[async_trait]
 impl GitClient for GitFetcher {
     async fn heads(&self, origin: &Origin) -> Result<RemoteRefs, String> {
-        let workspace = Workspace::open(&self.caches.0, &origin.project).await?;
-        let mut ls_remote_command = remote_command(&workspace, origin).await?;
-        ls_remote_command.args(["ls-remote", "--symref", &origin.url, "HEAD", "refs/heads/*", "refs/tags/*"]);
-        Ok(parse_refs(
-            &run_git(&workspace.sandbox, &mut ls_remote_command, "")
-                .await
-                .map_err(|error| last_git_error(&error))?,
-        ))
+        let workspace = Workspace::open(&self.caches.0, &origin.project, ObjectFormat::default()).await?;
+        let access = Access::prepare(origin, &workspace.path)?;
+        let mut remote = Remote::open(&access).map_err(|failure| failure.message)?;
+        let mut git = workspace.command("git").await?;
+        git.args(["ls-remote", "--symref", REMOTE_NAME, "HEAD", "refs/heads/*", "refs/tags/*"]);
+        let listing = remote.run(&mut git, Some(&workspace.sandbox)).await;
+        Ok(parse_refs(&listing.map_err(|failure| failure.message)?))
     }
 
     async fn deploy(&self, origin: &Origin, pending: &PendingCommit) -> Result<CommitOutcome, String> {
-        let workspace = Workspace::open(&self.caches.0, &origin.project).await?;
-        tokio::select! {
+        let started_at = Instant::now();
+        lock(&self.backoff).check(&origin.project, pending, started_at)?;
+        let workspace =
+            Workspace::open(&self.caches.0, &origin.project, ObjectFormat::of_hash(&pending.commit)).await?;
+        let result = tokio::select! {
             outcome = self.fetch_and_deploy(&workspace, origin, pending) => outcome,
             reason = workspace.wait_until_disk_full() => Err(reason),
             reason = workspace.wait_until_fetch_too_large() => Ok(CommitOutcome::NotDeployed { reason }),
             () = tokio::time::sleep(DEPLOY_TIMEOUT) => {
                 Ok(CommitOutcome::NotDeployed { reason: "fetching and packing timed out after 30 minutes".to_owned() })
             }
-        }
+        };
+        lock(&self.backoff).record(&origin.project, pending, (started_at, Instant::now()), result)
     }
-}
-
-/// Builds a git command that is restricted to connecting to the repository's server.
-async fn remote_command(workspace: &Workspace, origin: &Origin) -> Result<Command, String> {
-    let url = Url::parse(&origin.url).map_err(|error| error.to_string())?;
-    let (host, port) = (url.host_str().unwrap_or_default(), url.port_or_known_default().unwrap_or(443));
-    let addresses: Vec<_> = origin.addresses.iter().map(|address| address.ip().to_string()).collect();
-    let mut settings = vec![
-        ("http.followRedirects", "false".to_owned()),
-        ("http.curloptResolve", format!("{host}:{port}:{}", addresses.join(","))),
-        // Give up if the server sends nothing for a minute.
-        ("http.lowSpeedLimit", "1".to_owned()),
-        ("http.lowSpeedTime", "60".to_owned()),
-    ];
-    if let Some((user, token)) = &origin.login {
-        let login = STANDARD.encode(format!("{user}:{token}"));
-        settings.push(("http.extraHeader", format!("Authorization: Basic {login}")));
-    }
-    if let Some(root_cert) = &origin.root_cert {
-        let file = workspace.path.join("root.pem");
-        std::fs::write(&file, root_cert).map_err(|error| error.to_string())?;
-        settings.push(("http.sslCAInfo", file.display().to_string()));
-    }
-    let mut git = workspace.command("git").await?;
-    // Pass the settings as environment variables, because any user on the machine can read arguments.
-    git.env("GIT_CONFIG_COUNT", settings.len().to_string()).env("GIT_ALLOW_PROTOCOL", "https:http");
-    for (n, (key, value)) in settings.into_iter().enumerate() {
-        git.env(format!("GIT_CONFIG_KEY_{n}"), key).env(format!("GIT_CONFIG_VALUE_{n}"), value);
-    }
-    Ok(git)
 }
 
 /// Returns the hash of the commit that `reference` points to.
@@ -197,28 +187,9 @@ fn parse_refs(listing: &str) -> RemoteRefs {
     heads
 }
 
-/// Extracts git's last error message from `stderr`.
-fn last_git_error(stderr: &str) -> String {
-    let start = stderr.rfind("error: ").or_else(|| stderr.rfind("fatal: ")).map_or(0, |index| index + 7);
-    to_single_line(&stderr[start..])
-}
-
-fn to_single_line(text: &str) -> String {
-    text.split_whitespace().collect::<Vec<_>>().join(" ").chars().take(MAX_REASON_CHARS).collect()
-}
-
 #[cfg(test)]
 mod tests {
-    use super::{last_git_error, parse_refs};
-
-    #[test]
-    fn extracts_last_error_as_one_line() {
-        assert_eq!(last_git_error("remote: hello\nerror: no access\n  ask again\n"), "no access ask again");
-        assert_eq!(
-            last_git_error("git failed on this node: fatal: repository not found"),
-            "repository not found"
-        );
-    }
+    use super::parse_refs;
 
     #[test]
     fn parses_only_head_branches_and_tags() {

@@ -1,28 +1,32 @@
-//! `temps receive`: the hook that reads received commits and deploys them. Git runs the hook before accepting
-//! a push, and rejects the push if the hook fails. For connected repositories, the server runs the hook
-//! directly.
+//! `temps receive`: the hook that reads pushed or fetched commits and deploys them. The server runs it in a
+//! workspace, and shows its output to the user who pushes.
 
+mod push;
 mod queue;
+mod skip;
+mod tags;
 mod tree;
 
-use std::collections::BTreeMap;
 use std::io::Write;
 use std::path::Path;
 use std::process::ExitCode;
 
 use nix::sys::resource::{Resource, setrlimit};
+use serde::Serialize;
 use temps_cli::{Code, Deployer, Failure, PushedCommit, escape};
 use temps_core::model::Commit;
+use temps_core::previews::stored_branch;
 use temps_project::file::{ProjectFile, PushRules};
-use temps_project::git::{self, FILES_REF_PREFIX, IDEMPOTENCY_KEY_OPTION};
-use temps_project::push::{self, CommitOrigin, DeployTarget, SKIP_MARKER};
+use temps_project::git;
+use temps_project::push::{CommitOrigin, DeployTarget, PreviewPolicy, resolve_target};
 
+use crate::fetch;
 use crate::limits::MAX_CPU_SECS;
-use crate::protocol::{FetchedCommit, HookReport, HookRequest, REPORT_FILE, REQUEST_VAR, RefUpdate};
+use crate::protocol::{
+    FetchedCommit, HookReport, HookRequest, PushReport, REPORT_FILE, REQUEST_VAR, RefUpdate,
+};
+use queue::QueueTicket;
 use tree::Tree;
-
-/// Maximum number of push options to read.
-const MAX_PUSH_OPTIONS: usize = 8;
 
 /// A commit and the environment to deploy it to.
 struct PlannedDeploy {
@@ -33,136 +37,137 @@ struct PlannedDeploy {
     rules: PushRules,
 }
 
+/// What became of a [`PlannedDeploy`].
+enum DeployOutcome {
+    Skipped {
+        reason: String,
+    },
+    /// The cluster accepted the deployment. `code` is its result, or success if the hook did not wait.
+    Submitted {
+        deployment: u64,
+        code: Code,
+    },
+}
+
 struct Hook {
     request: HookRequest,
     deployer: Deployer,
-    report: HookReport,
+    /// The place in the queue that the hook took when it started, until its first deployment.
+    ticket: Option<QueueTicket>,
+    /// The key from which each deployment's idempotency key is derived.
+    idempotency_key: Option<String>,
+    is_detached: bool,
+    /// The environments of the deployments so far.
+    environments: Vec<String>,
 }
 
 /// Runs the hook, reading the request from an environment variable.
 pub async fn run() -> ExitCode {
     let request = std::env::var(REQUEST_VAR).ok().and_then(|text| serde_json::from_str(&text).ok());
     let (Some(request), Ok(deployer)) = (request, Deployer::open()) else {
-        let _ = writeln!(std::io::stderr(), "error: this command can only be run by git on a node");
+        let _ = writeln!(std::io::stderr(), "error: this command can only be run by a node");
         return Code::Usage.into();
     };
     // Limit CPU time, because crafted ignore patterns can take hours to match. An existing lower limit stays
     // in effect.
     let _ = setrlimit(Resource::RLIMIT_CPU, MAX_CPU_SECS, MAX_CPU_SECS);
-    let mut hook = Hook { request, deployer, report: HookReport::default() };
-    let result = hook.deploy_all().await;
-    if let Err(failure) = &result {
-        hook.report.skip_reason = Some(failure.to_string());
-        hook.report.retryable = matches!(failure.code, Code::Unreachable | Code::Interrupted | Code::Other);
-    }
-    if hook.request.fetched_commit.is_none() && result != Ok(Code::Success) {
-        // Git discards the objects of a rejected push, so there is nothing to cache.
-        hook.report.deployed_commits.clear();
-    }
-    let report = serde_json::to_vec(&hook.report).unwrap_or_default();
-    if let Err(error) = std::fs::write(hook.request.workspace.join(REPORT_FILE), report) {
-        hook.deployer.warn(&format!("the node cannot cache this commit: {error}"));
-    }
-    hook.deployer.finish(result)
+    let mut hook = Hook {
+        request,
+        deployer,
+        ticket: None,
+        idempotency_key: None,
+        is_detached: true,
+        environments: Vec::new(),
+    };
+    let result = if hook.request.fetched_commit.is_some() {
+        let mut report = HookReport::default();
+        let result = hook.deploy_fetched_commit(&mut report).await;
+        if let Err(failure) = &result {
+            report.skip_reason = Some(failure.to_string());
+            report.retryable = matches!(failure.code, Code::Unreachable | Code::Interrupted | Code::Other);
+        }
+        hook.write_report(&report).and(result)
+    } else {
+        let mut report = PushReport::new();
+        let result = hook.handle_push(&mut report).await;
+        hook.write_report(&report).and(result)
+    };
+    hook.deployer.finish(result.map(|()| Code::Success))
 }
 
 impl Hook {
-    async fn deploy_all(&mut self) -> Result<Code, Failure> {
-        let mut ticket = Some(queue::join(&self.request.queue_dir)?);
-        let options: Vec<_> = (0..MAX_PUSH_OPTIONS)
-            .filter_map(|n| std::env::var(format!("GIT_PUSH_OPTION_{n}")).ok())
-            .collect();
-        let base_idempotency_key =
-            options.iter().find_map(|option| option.strip_prefix(IDEMPOTENCY_KEY_OPTION));
-        let is_detached =
-            self.request.fetched_commit.is_some() || options.iter().any(|option| option == "detach");
-        let planned_deploys = match &self.request.fetched_commit {
-            Some(fetched) => self.plan_fetched_commit(fetched).await?.into_iter().collect(),
-            None => self.plan_push()?,
-        };
-        if planned_deploys.is_empty() {
-            self.report.skip_reason = Some("no environment matches this ref".to_owned());
-        }
-        for PlannedDeploy { commit, tree, target, rules } in planned_deploys {
-            if let Some(reason) = self.skip_reason(&commit, &target, &rules).await? {
-                self.deployer.note(&format!(
-                    "{} is not deployed to {}: {reason}",
-                    commit.short_hash(),
-                    target.environment
-                ));
-                self.report.skip_reason = Some(reason);
-                continue;
-            }
-            let ticket = ticket.take().map_or_else(|| queue::join(&self.request.queue_dir), Ok)?;
-            ticket.wait()?;
-            for warning in tree.missing_content_warnings().into_iter().filter(|_| tree.commit == commit.hash)
-            {
-                self.deployer.warn(&format!("{warning}; push to temps://PROJECT, or use `temps deploy`"));
-            }
-            let export_dir = tempfile::tempdir_in(&self.request.workspace)?;
-            let directory = tree.export(export_dir.path(), &self.request.directory)?;
-            // Include the environment in the key, because one push can deploy to several environments.
-            let idempotency_key = base_idempotency_key.map(|key| format!("{key}/{}", target.environment));
-            let (project, hash) = (self.request.project.clone(), commit.hash.clone());
-            let submission = self
-                .deployer
-                .submit(PushedCommit { project, directory, target, commit, idempotency_key })
-                .await;
-            // Mark the failure as not retryable, because the cluster would reject the same commit again.
-            let submission = submission.map_err(|failure| match failure.code {
-                Code::Other => Failure { code: Code::Usage, ..failure },
-                _ => failure,
-            })?;
-            self.report.deployed_commits.push((hash, submission.deployment()));
-            drop((ticket, export_dir));
-            let code = self.deployer.watch(submission, is_detached).await?;
-            if code != Code::Success {
-                return Ok(code);
-            }
-        }
-        Ok(Code::Success)
+    fn write_report(&self, report: &impl Serialize) -> Result<(), Failure> {
+        let json = serde_json::to_vec(report).map_err(Failure::other)?;
+        Ok(std::fs::write(self.request.workspace.join(REPORT_FILE), json)?)
     }
 
-    /// Plans the deployments for a push. Each commit's own `temps.toml` selects its environment. If any
-    /// commit is too large or matches no environment, the whole push fails.
-    fn plan_push(&self) -> Result<Vec<PlannedDeploy>, Failure> {
-        let lines = std::io::stdin().lines().collect::<Result<Vec<_>, _>>()?;
-        let updates: Vec<_> = lines.iter().filter_map(|line| parse_update(line)).collect();
-        let file_commits: BTreeMap<&str, &str> = updates
-            .iter()
-            .filter_map(|update| {
-                Some((update.reference.strip_prefix(FILES_REF_PREFIX)?, update.commit.as_str()))
-            })
-            .collect();
-        let plan_update = |update: &RefUpdate| {
-            let files_commit =
-                file_commits.get(update.reference.strip_prefix("refs/").unwrap_or_default()).copied();
-            let project_file =
-                tree::read_project_file(files_commit.unwrap_or(&update.commit), &self.request.directory)?;
-            let Some(target) = push::resolve_target(&project_file, &update.reference, CommitOrigin::Push)
-            else {
-                return Err(Failure::usage(format!(
-                    "{} matches no environment",
-                    escape(short_name(&update.reference))
-                ))
-                .help(format!(
-                    "deployable refs: {}; configure them under [push] in temps.toml",
-                    escape(&project_file.push.describe())
-                )));
-            };
-            plan_deploy(update, short_name(&update.reference), files_commit, target, project_file)
+    async fn deploy_fetched_commit(&mut self, report: &mut HookReport) -> Result<(), Failure> {
+        self.ticket = Some(queue::join(&self.request.queue_dir)?);
+        let Some(fetched) = &self.request.fetched_commit else { return Ok(()) };
+        let Some(planned) = self.plan_fetched_commit(fetched).await? else {
+            report.skip_reason = Some("no environment matches this ref".to_owned());
+            return Ok(());
         };
-        updates
-            .iter()
-            .filter(|update| !update.reference.starts_with("refs/temps/"))
-            .map(plan_update)
-            .collect()
+        let hash = planned.commit.hash.clone();
+        match self.deploy(planned).await? {
+            DeployOutcome::Skipped { reason } => report.skip_reason = Some(reason),
+            DeployOutcome::Submitted { deployment, .. } => report.deployed_commits.push((hash, deployment)),
+        }
+        Ok(())
+    }
+
+    async fn deploy(&mut self, planned: PlannedDeploy) -> Result<DeployOutcome, Failure> {
+        let PlannedDeploy { commit, mut tree, mut target, rules } = planned;
+        let project = self.request.project.clone();
+        if let Some(branch) = target.preview.as_ref().and_then(PreviewPolicy::branch) {
+            target.environment = self.deployer.preview_name(&project, branch).await?;
+        }
+        if let Some(reason) = self.skip_reason(&commit, &target.environment, &rules).await? {
+            self.deployer.note(&format!(
+                "{} is not deployed to {}: {reason}",
+                commit.short_hash(),
+                target.environment
+            ));
+            return Ok(DeployOutcome::Skipped { reason });
+        }
+        if let Some(fetched) = &self.request.fetched_commit {
+            // Leave the queue, so that pushes do not wait for the downloads.
+            self.ticket = None;
+            tree = Tree::measure(&fetch::complete(fetched).await?)?;
+        }
+        let ticket = self.ticket.take().map_or_else(|| queue::join(&self.request.queue_dir), Ok)?;
+        ticket.wait()?;
+        for warning in tree.missing_content_warnings().into_iter().filter(|_| tree.commit == commit.hash) {
+            self.deployer.warn(&format!("{warning}; push to temps://PROJECT, or use `temps deploy`"));
+        }
+        let export_dir = tempfile::tempdir_in(&self.request.workspace)?;
+        let directory = tree.export(export_dir.path(), &self.request.directory)?;
+        let idempotency_key = self.next_idempotency_key(&target.environment);
+        let submission =
+            self.deployer.submit(PushedCommit { project, directory, target, commit, idempotency_key }).await;
+        // Mark the failure as not retryable, because the cluster would reject the same commit again.
+        let submission = submission.map_err(|failure| match failure.code {
+            Code::Other => Failure { code: Code::Usage, ..failure },
+            _ => failure,
+        })?;
+        drop((ticket, export_dir));
+        let deployment = submission.deployment();
+        let code = self.deployer.watch(submission, self.is_detached).await?;
+        Ok(DeployOutcome::Submitted { deployment, code })
+    }
+
+    /// One push can deploy to several environments, and more than once to each.
+    fn next_idempotency_key(&mut self, environment: &str) -> Option<String> {
+        let earlier = self.environments.iter().filter(|name| *name == environment).count();
+        self.environments.push(environment.to_owned());
+        let suffix = if earlier == 0 { String::new() } else { format!("/{earlier}") };
+        self.idempotency_key.as_ref().map(|key| format!("{key}/{environment}{suffix}"))
     }
 
     /// Plans the deployment of a commit from a connected repository. The environment is selected by the
     /// default branch's `temps.toml`, not by the commit's own copy.
     async fn plan_fetched_commit(&self, fetched: &FetchedCommit) -> Result<Option<PlannedDeploy>, Failure> {
-        let FetchedCommit { update, branch, default_branch, pull_requests_only } = fetched;
+        let FetchedCommit { update, branch, default_branch, pull_requests_only, .. } = fetched;
         let project_file = match default_branch {
             None => ProjectFile::default(),
             Some(default_ref) => tree::read_project_file(&default_ref.commit, &self.request.directory)
@@ -180,8 +185,10 @@ impl Hook {
         let mut production_ref = default_branch.as_ref().map(|default| default.reference.clone());
         if production_ref.as_ref().is_none_or(|default| project_file.push.environment_for(default).is_none())
         {
-            let last_commit = self.deployer.last_commit(&self.request.project, "production").await?;
-            production_ref = last_commit.map(|(_, branch)| format!("refs/heads/{branch}"));
+            let history = self.deployer.history(&self.request.project, "production").await?;
+            let last =
+                history.into_iter().find(|past| past.has_succeeded).filter(|past| !past.commit.is_empty());
+            production_ref = last.map(|past| format!("refs/heads/{}", past.reference));
         }
         let pull_request_number = update
             .reference
@@ -193,7 +200,7 @@ impl Hook {
             pull_request: pull_request_number.zip(branch.as_deref()),
         };
         let display_name = branch.as_deref().unwrap_or(short_name(&update.reference));
-        match push::resolve_target(&project_file, &update.reference, origin) {
+        match resolve_target(&project_file, &update.reference, origin) {
             Some(target) => plan_deploy(update, display_name, None, target, project_file).map(Some),
             None if pull_request_number.is_none()
                 && project_file.push.environment_for(&update.reference).is_some() =>
@@ -204,42 +211,6 @@ impl Hook {
             }
             None => Ok(None),
         }
-    }
-
-    /// Returns the reason to skip a commit, if the commit message or the `paths` rule excludes the commit.
-    async fn skip_reason(
-        &self,
-        commit: &Commit,
-        target: &DeployTarget,
-        rules: &PushRules,
-    ) -> Result<Option<String>, Failure> {
-        let repository = Path::new(".");
-        if push::has_skip_marker(
-            &git::run(repository, &["log", "-1", "--format=%B", &commit.hash, "--"]).unwrap_or_default(),
-        ) {
-            return Ok(Some(format!("the commit message contains {SKIP_MARKER}")));
-        }
-        if rules.paths.is_empty() {
-            return Ok(None);
-        }
-        let last_hash = self.deployer.last_commit(&self.request.project, &target.environment).await?;
-        // Validate the hash, because any user who can deploy may record arbitrary text as a deployment's
-        // commit.
-        let last_hash =
-            last_hash.map(|(hash, _)| hash).filter(|hash| hash.bytes().all(|b| b.is_ascii_hexdigit()));
-        let Some(last_hash) = last_hash.filter(|hash| Tree::measure(hash).is_ok()) else { return Ok(None) };
-        let changed_files =
-            git::run(repository, &["diff", "--name-only", "-z", &last_hash, &commit.hash, "--"]);
-        let is_relevant = changed_files.is_none_or(|changed_files| {
-            rules.matches_changed_files(changed_files.split('\0').filter(|file| !file.is_empty()))
-        });
-        let short_hash = last_hash.get(..7).unwrap_or(&last_hash);
-        Ok((!is_relevant).then(|| {
-            format!(
-                "nothing in the watched paths ({}) changed since {short_hash}",
-                escape(&rules.paths.join(", "))
-            )
-        }))
     }
 }
 
@@ -258,20 +229,11 @@ fn plan_deploy(
         tree = Tree::measure(files_commit)?;
     }
     Ok(PlannedDeploy {
-        commit: Commit { reference: display_name.to_owned(), ..commit },
+        commit: Commit { reference: stored_branch(display_name), ..commit },
         tree,
         target,
         rules: project_file.push,
     })
-}
-
-/// Parses git's `OLD NEW REFERENCE` line. Returns `None` for a deletion, whose new hash is all zeros.
-fn parse_update(line: &str) -> Option<RefUpdate> {
-    let [_, commit, reference] = line.splitn(3, ' ').collect::<Vec<_>>()[..] else { return None };
-    commit
-        .bytes()
-        .any(|b| b != b'0')
-        .then(|| RefUpdate { reference: reference.to_owned(), commit: commit.to_owned() })
 }
 
 /// Returns a ref's short name, such as `main` for `refs/heads/main`.
@@ -279,14 +241,7 @@ fn short_name(reference: &str) -> &str {
     reference.splitn(3, '/').nth(2).unwrap_or(reference)
 }
 
-#[cfg(test)]
-mod tests {
-    use super::{parse_update, short_name};
-
-    #[test]
-    fn parses_hook_input() {
-        let update = parse_update("0000 1a2b refs/heads/feature/x").unwrap();
-        assert_eq!((update.commit.as_str(), short_name(&update.reference)), ("1a2b", "feature/x"));
-        assert!(parse_update("1a2b 0000 refs/heads/main").is_none(), "a deleted branch is ignored");
-    }
+/// Returns whether commit `older` is `newer` or one of its ancestors, as far as this node has their history.
+fn is_ancestor(older: &str, newer: &str) -> bool {
+    git::run(Path::new("."), &["merge-base", "--is-ancestor", older, newer]).is_some()
 }

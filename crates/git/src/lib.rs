@@ -1,6 +1,6 @@
 //! Git support on a node: receives pushes and deploys commits of connected repositories.
 //!
-//! Commits are untrusted input. The server only relays bytes and spawns processes. Git and the [`hook`] run
+//! Commits are untrusted input. The server only passes them to other processes. Git and the [`hook`] run
 //! in a sandbox, in a temporary repository, and exchange one typed request and one typed report with the
 //! server. See docs/design/push.md.
 

@@ -16,6 +16,13 @@ pub(crate) const MAX_DIRECTORY_DEPTH: usize = 128;
 pub(crate) const MAX_PATH_BYTES: usize = 4_096;
 /// Maximum number of concurrent pushes per project on one node.
 pub(crate) const MAX_CONCURRENT_PUSHES: usize = 32;
+/// Maximum number of refs that one push updates or deletes.
+pub(crate) const MAX_PUSHED_REFS: usize = 20_000;
+/// Maximum total size of their names and hashes, which must fit into one log entry.
+pub(crate) const MAX_PUSHED_REF_BYTES: usize = 4 << 20;
+pub(crate) const MAX_PUSH_OPTIONS: usize = 64;
+/// Maximum number of commits at which the history of a shallow clone ends.
+pub(crate) const MAX_SHALLOW_COMMITS: usize = 100_000;
 /// Free space that pushes must leave on the disk that holds the replicated log.
 pub(crate) const RESERVED_DISK_BYTES: u64 = 256 << 20;
 pub(crate) const MAX_CPU_SECS: u64 = 600;

@@ -35,7 +35,7 @@ pub(crate) async fn run_git(sandbox: &Sandbox, git: &mut Command, input: &str) -
     }
 }
 
-async fn read_pipe(pipe: Option<impl AsyncRead + Unpin>) -> String {
+pub(crate) async fn read_pipe(pipe: Option<impl AsyncRead + Unpin>) -> String {
     let mut bytes = Vec::new();
     if let Some(pipe) = pipe {
         // Read errors are ignored: the exit status shows whether the output is complete.

@@ -1,13 +1,18 @@
 //! The request that the server passes to the hook, and the report that the hook returns.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
 
+use crate::fetch::Access;
+
 /// Environment variable that holds the [`HookRequest`] as JSON.
 pub(crate) const REQUEST_VAR: &str = "TEMPS_HOOK_REQUEST";
-/// File in the workspace that holds the [`HookReport`] as JSON.
+/// File in the workspace that holds the [`HookReport`] or the [`PushReport`] as JSON.
 pub(crate) const REPORT_FILE: &str = "report.json";
+/// File in the workspace that holds the [`ReceivedPush`] as JSON. It is too large for an environment variable.
+pub(crate) const PUSH_FILE: &str = "push.json";
 
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct HookRequest {
@@ -19,7 +24,7 @@ pub(crate) struct HookRequest {
     /// Directory of the queue that serializes the project's hooks.
     #[serde(rename = "queue")]
     pub(crate) queue_dir: PathBuf,
-    /// The commit to deploy from a connected repository. If `None`, git lists the pushed refs on stdin.
+    /// The commit to deploy from a connected repository. If `None`, the hook reads [`PUSH_FILE`].
     #[serde(rename = "followed")]
     pub(crate) fetched_commit: Option<FetchedCommit>,
 }
@@ -34,6 +39,11 @@ pub(crate) struct FetchedCommit {
     /// Whether previews are created only for pull requests.
     #[serde(rename = "by_pull_requests")]
     pub(crate) pull_requests_only: bool,
+    /// Whether the commit belongs to a pull request from a fork.
+    pub(crate) from_fork: bool,
+    /// Clone URL of the fork, if the forge reports one.
+    pub(crate) fork_url: Option<String>,
+    pub(crate) access: Access,
 }
 
 /// A ref such as `refs/heads/main`, and the hash that it points to.
@@ -43,6 +53,31 @@ pub(crate) struct RefUpdate {
     pub(crate) commit: String,
 }
 
+/// What a client asks for with `git push`.
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub(crate) struct ReceivedPush {
+    pub(crate) updates: Vec<RefUpdate>,
+    /// The refs to delete.
+    pub(crate) deletions: Vec<String>,
+    /// The hashes that the cluster has recorded for the updated refs.
+    pub(crate) recorded: BTreeMap<String, String>,
+    /// The refs whose old hash the client sent along, and has therefore seen.
+    pub(crate) seen: BTreeSet<String>,
+    /// The values of `--push-option`.
+    pub(crate) options: Vec<String>,
+    pub(crate) is_atomic: bool,
+}
+
+/// The outcome of each ref of a push. A ref without an outcome was not reached.
+pub(crate) type PushReport = BTreeMap<String, RefOutcome>;
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) enum RefOutcome {
+    Accepted { deployment: Option<u64> },
+    Refused { reason: String },
+}
+
+/// The outcome of a fetched commit.
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub(crate) struct HookReport {
     /// Hash and deployment number of each commit that the cluster accepted.

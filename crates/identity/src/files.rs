@@ -17,7 +17,10 @@ pub enum FileMode {
 
 impl FileMode {
     /// Opens or creates a file, and gives it this mode.
-    fn open(self, options: &mut OpenOptions, path: &Path) -> io::Result<File> {
+    ///
+    /// # Errors
+    /// Fails if the file cannot be opened, or the user does not own it.
+    pub fn open(self, options: &mut OpenOptions, path: &Path) -> io::Result<File> {
         #[cfg(unix)]
         options.mode(self.bits());
         let file = options.open(path)?;

@@ -39,6 +39,7 @@ mod tests {
             name: String::new(),
             created_at: 0,
             preview_password_epoch: generation,
+            pushed_refs: Default::default(),
         };
         let initial_password = password(&seal, &project(1, 0));
         assert_eq!((initial_password.len(), credentials_hash(&seal, &project(1, 0)).len()), (20, 64));

@@ -1,22 +1,32 @@
 //! Reads commit information by running `git`. Lookups return `None` if git is not installed or the directory
 //! is not in a repository.
 
+mod external;
 mod flatten;
+mod object_format;
+mod stores;
 
 use std::path::Path;
 use std::process::{Command, Stdio};
 
 use temps_core::model::Commit;
 
-pub use flatten::{FlattenedCommit, ObjectStores, flatten};
+pub use external::{ExternalContent, LfsFile, Submodule};
+pub use flatten::{FlattenedCommit, Replacements, flatten};
+pub use object_format::ObjectFormat;
+pub use stores::ObjectStores;
 
 /// Ref prefix for the extra commit that holds a branch's submodule and Git LFS files. That commit is pushed
 /// together with the branch.
 pub const FILES_REF_PREFIX: &str = "refs/temps/files/";
 /// Prefix of the git push option that carries the idempotency key.
 pub const IDEMPOTENCY_KEY_OPTION: &str = "temps-key=";
+/// The git push option by which the remote helper says that git has seen the hash of every tag.
+pub const LISTED_OPTION: &str = "temps-listed";
 /// Separates the entries of `GIT_ALTERNATE_OBJECT_DIRECTORIES`.
 pub const PATH_LIST_SEPARATOR: &str = if cfg!(windows) { ";" } else { ":" };
+/// Maximum number of levels of nested submodules.
+pub const MAX_SUBMODULE_DEPTH: usize = 8;
 /// Maximum length of a commit's subject, author or branch name, in characters.
 const MAX_TEXT_CHARS: usize = 200;
 

@@ -17,6 +17,7 @@ use std::path::{Path, PathBuf};
 use serde::de::DeserializeOwned;
 
 use self::draft::Draft;
+use crate::invisible::Invisible;
 use crate::{ProjectError, file, text_file};
 
 /// Maximum size of an imported file, in bytes. The largest known public configuration files are a few hundred
@@ -185,6 +186,9 @@ fn render(draft: &mut Draft, source_path: &Path) -> Result<String, ProjectError>
 
 /// Parses YAML, expanding anchors.
 fn parse_yaml<T: DeserializeOwned>(text: &str) -> Result<T, String> {
+    if let Some(found) = Invisible::in_yaml(text) {
+        return Err(found.to_string());
+    }
     // As in Docker, only `true` and `false` are booleans.
     let options = serde_saphyr::options! { strict_booleans: true };
     serde_saphyr::from_str_with_options(text, options).map_err(|reason| {

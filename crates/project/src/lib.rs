@@ -14,6 +14,7 @@ pub mod frameworks;
 pub mod git;
 pub mod import;
 pub mod init;
+pub mod invisible;
 pub mod names;
 pub mod push;
 pub mod text_file;

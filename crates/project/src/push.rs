@@ -51,14 +51,20 @@ impl PreviewPolicy {
         let credentials =
             basic_auth_variable.as_ref().and_then(|name| file.spec.variables.get(name)).cloned();
         Self {
-            rules: file.preview.rules_for(branch, pull_request),
+            rules: file.preview.rules_for(&previews::stored_branch(branch), pull_request),
             allowed_networks,
             basic_auth_variable,
             credentials,
         }
     }
 
-    /// Returns the name of the preview environment.
+    /// Returns the preview's branch, unless the preview belongs to a pull request.
+    #[must_use]
+    pub fn branch(&self) -> Option<&str> {
+        self.rules.pull_request.is_none().then_some(self.rules.branch.as_str())
+    }
+
+    /// Returns the preferred name of the preview environment.
     #[must_use]
     pub fn environment(&self) -> String {
         previews::environment_name(&self.rules.branch, self.rules.pull_request)
@@ -125,15 +131,18 @@ pub fn resolve_target(
     }
 }
 
-/// Returns whether a commit message contains [`SKIP_MARKER`].
+/// Returns whether a commit message contains [`SKIP_MARKER`]. The messages that a squash merge quotes do not
+/// count: forges list them after `* `, and git indents them.
 #[must_use]
 pub fn has_skip_marker(message: &str) -> bool {
-    message.to_lowercase().contains(SKIP_MARKER)
+    let is_quoted = |line: &str| line.starts_with("* ") || line.starts_with("    ");
+    let mut own_lines = message.lines().enumerate().filter(|(n, line)| *n == 0 || !is_quoted(line));
+    own_lines.any(|(_, line)| line.to_lowercase().contains(SKIP_MARKER))
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{CommitOrigin, resolve_target};
+    use super::{CommitOrigin, has_skip_marker, resolve_target};
     use crate::file::parse;
 
     fn connected_origin(pull_request: Option<(u64, &str)>) -> CommitOrigin<'_> {
@@ -142,6 +151,18 @@ mod tests {
             pull_requests_only: true,
             pull_request,
         }
+    }
+
+    #[test]
+    fn skip_marker_of_a_squashed_commit_does_not_count() {
+        assert!(
+            has_skip_marker("Fix a typo [Skip Deploy]")
+                && has_skip_marker("Fix\n\n* a typo\n\n[skip deploy]")
+        );
+        assert!(!has_skip_marker("Add search (#7)\n\n* wip [skip deploy]\n\n* finish"));
+        assert!(!has_skip_marker(
+            "Squashed commit of the following:\n\ncommit 1a2b\n\n    wip [skip deploy]"
+        ));
     }
 
     #[test]

@@ -42,16 +42,24 @@ pub fn read_from_dir(directory: &Directory, path: &str, limit: u64) -> Result<St
 /// # Errors
 /// [`DecodeError`] if the bytes are not text.
 pub fn decode(bytes: Vec<u8>) -> std::result::Result<String, DecodeError> {
-    let text = String::from_utf8(normalize_encoding(bytes)?).map_err(|e| {
-        let valid_prefix = &e.as_bytes()[..e.utf8_error().valid_up_to()];
-        DecodeError::InvalidUtf8 { line: 1 + valid_prefix.iter().filter(|byte| **byte == b'\n').count() }
-    })?;
+    let text = decode_verbatim(bytes)?;
     if !text.contains('\r') {
         return Ok(text);
     }
     let text = text.replace("\r\n", "\n");
     // If the text has no LF, treat CR as a classic Mac line ending. Otherwise, keep any lone CR.
     Ok(if text.contains('\n') { text } else { text.replace('\r', "\n") })
+}
+
+/// Decodes a file's bytes, and keeps its line endings.
+///
+/// # Errors
+/// [`DecodeError`] if the bytes are not text.
+pub fn decode_verbatim(bytes: Vec<u8>) -> std::result::Result<String, DecodeError> {
+    String::from_utf8(normalize_encoding(bytes)?).map_err(|e| {
+        let valid_prefix = &e.as_bytes()[..e.utf8_error().valid_up_to()];
+        DecodeError::InvalidUtf8 { line: 1 + valid_prefix.iter().filter(|byte| **byte == b'\n').count() }
+    })
 }
 
 /// Strips any byte-order mark and converts UTF-16 to UTF-8. Other input is returned unchanged.

@@ -10,10 +10,12 @@ use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use anyhow::{Context, Result, bail, ensure};
+use anyhow::{Context, Result, anyhow, bail, ensure};
 use serde::Deserialize;
 use temps_core::text::parse::duration;
 use temps_edge::{Limits, Network};
+use temps_project::invisible::describe_toml_error;
+use temps_project::text_file;
 use temps_raft::Timings;
 
 use runtime::RawDocker;
@@ -165,8 +167,10 @@ pub(crate) fn read(path: Option<&Path>) -> Result<RawConfig> {
         Some(path) => (path, false),
         None => (Path::new(DEFAULT_CONFIG_PATH), true),
     };
-    match std::fs::read_to_string(path) {
-        Ok(text) => toml::from_str(&text).with_context(|| format!("{} is not valid", path.display())),
+    match text_file::read(path) {
+        Ok(text) => toml::from_str(&text)
+            .map_err(|error| anyhow!(describe_toml_error(&text, &error)))
+            .with_context(|| format!("{} is not valid", path.display())),
         Err(error) if is_optional && error.kind() == std::io::ErrorKind::NotFound => Ok(RawConfig::default()),
         Err(error) => Err(error).with_context(|| format!("cannot read {}", path.display())),
     }

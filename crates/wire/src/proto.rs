@@ -68,7 +68,7 @@ redacted_debug! {
     JoinRequest { name, control, edge_peer, edge_http, version }
     JoinResponse { node }
     ListVariablesResponse {}
-    NewSecret { name, file }
+    NewSecret { name, file, base64 }
     PersonCode { name, no_change }
     Preview { project, environment, branch, pull_request }
     ProposeRequest { key, by }

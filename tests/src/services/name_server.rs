@@ -16,7 +16,7 @@ use crate::wait;
 pub const TSIG_SECRET: &str = "Q0FOQVJZLW9mLTMyLWJ5dGVzLWZvci1hLXRlc3QtISE=";
 const START_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// A name server for `example.com` that is killed on drop.
+/// A name server that is killed on drop. It has one zone, `example.com` by default.
 #[derive(Debug)]
 pub struct NameServer {
     pub address: SocketAddr,
@@ -29,7 +29,11 @@ impl NameServer {
     /// Starts a name server on `ip`, which the nodes must be able to reach. Skips the test if Knot is not
     /// installed.
     pub fn start(parent: &Path, ip: IpAddr) -> Result<Self> {
-        let dir = parent.join("names");
+        Self::start_with_records(&parent.join("names"), ip, "example.com", "")
+    }
+
+    /// Like [`NameServer::start`], with its files in `dir`. The zone `domain` gets `records`, in the form of a zone file.
+    pub fn start_with_records(dir: &Path, ip: IpAddr, domain: &str, records: &str) -> Result<Self> {
         fs::create_dir_all(dir.join("db"))?;
         let [mut address] = free_addresses()?;
         address.set_ip(ip);
@@ -52,18 +56,17 @@ acl:
     key: temps
     action: update
 zone:
-  - domain: example.com
+  - domain: {domain}
     storage: "{dir_path}"
-    file: example.com.zone
+    file: records.zone
     acl: changes
 "#,
             ip = address.ip(),
             port = address.port(),
         );
-        let zone =
-            "$ORIGIN example.com.\n$TTL 1\n@ SOA ns hostmaster 1 60 60 60 1\n@ NS ns\nns A 127.0.0.1\n";
+        let zone = format!("$TTL 1\n@ SOA ns hostmaster 1 60 60 60 1\n@ NS ns\nns A 127.0.0.1\n{records}\n");
         fs::write(dir.join("knot.conf"), configuration)?;
-        fs::write(dir.join("example.com.zone"), zone)?;
+        fs::write(dir.join("records.zone"), zone)?;
         let log_path = dir.join("log");
         let log_file = File::create(&log_path)?;
         let spawn_result = Command::new(find_program("knotd").unwrap_or_else(|| "knotd".into()))
@@ -86,14 +89,25 @@ zone:
 
     /// Returns the A and AAAA records of a name in the zone, such as `lb`.
     pub fn addresses(&self, name: &str) -> Result<BTreeSet<IpAddr>> {
-        let mut command = Command::new(find_program("knotc").unwrap_or_else(|| "knotc".into()));
-        command.arg("-c").arg(self.log_path.with_file_name("knot.conf")).args([
-            "zone-read",
-            "example.com",
-            name,
-        ]);
-        let records = String::from_utf8(command.output().context("knotc")?.stdout)?;
+        let records = self.read_zone(&[name])?;
         Ok(records.lines().filter_map(|record| record.rsplit(' ').next()?.parse().ok()).collect())
+    }
+
+    /// Returns all TXT records of `example.com`, each as a line of text.
+    pub fn text_records(&self) -> Result<Vec<String>> {
+        Ok(self
+            .read_zone(&[])?
+            .lines()
+            .filter(|record| record.contains(" TXT "))
+            .map(str::to_owned)
+            .collect())
+    }
+
+    fn read_zone(&self, filter: &[&str]) -> Result<String> {
+        let mut command = Command::new(find_program("knotc").unwrap_or_else(|| "knotc".into()));
+        command.arg("-c").arg(self.log_path.with_file_name("knot.conf"));
+        command.args(["zone-read", "example.com"]).args(filter);
+        Ok(String::from_utf8(command.output().context("knotc")?.stdout)?)
     }
 }
 

@@ -57,7 +57,8 @@ fn fetch_frontend(cluster: &Cluster, node: usize) -> Option<String> {
     output.status.success().then(|| String::from_utf8_lossy(&output.stdout).into_owned())
 }
 
-/// Containers on all nodes can reach the single instance of a non-HTTP process, such as a database.
+/// Containers on all nodes can reach the single instance of a non-HTTP process, such as a database, at
+/// each of its ports.
 pub(crate) fn reaches_non_http_target(cluster: &mut Cluster) -> Result {
     let store_app = |version| {
         backend_app("store", version)?
@@ -79,8 +80,17 @@ pub(crate) fn reaches_non_http_target(cluster: &mut Cluster) -> Result {
         all_nodes_serve("v2")
     })?;
 
+    // The store now listens only on its second port.
+    let two_port_store =
+        |version| store_app(version)?.set("processes.web.extra_ports", vec![5433])?.env("OTHER_PORT", "5433");
+    cluster.deploy_ok(&two_port_store("v3")?)?;
+    cluster.deploy_ok(&frontend_app("db", "store", 5433)?)?;
+    wait::until("a response from the second port on each node", Duration::from_secs(20), || {
+        all_nodes_serve("v3")
+    })?;
+
     // Once access is revoked, the status reports it and connections fail.
-    let restricted_app = store_app("v3")?.set("network.allow", Value::Array(vec!["other".into()]))?;
+    let restricted_app = two_port_store("v4")?.set("network.allow", Value::Array(vec!["other".into()]))?;
     cluster.deploy_ok(&restricted_app)?;
     let status = cluster.cli().run(&["status", "front"])?;
     check!(

@@ -8,8 +8,8 @@ use temps_tests::cluster::Cluster;
 use temps_tests::error::Result;
 use temps_tests::{check, check_eq};
 
-/// The secret file's content, including its trailing newline.
-const SECRET_VALUE: &str = "CANARY-of-a-file\n";
+/// Not text: it begins like a Java keystore.
+const SECRET_VALUE: &[u8] = b"\xfe\xed\xfe\xed\0CANARY-of-a-file\r\n";
 
 /// The application can read the secret file, and `secrets list` does not show its value.
 pub(crate) fn mounted_as_file(cluster: &mut Cluster) -> Result {
@@ -20,7 +20,7 @@ pub(crate) fn mounted_as_file(cluster: &mut Cluster) -> Result {
     let app = App::named("sealed", "v1")?.env("FILE", "/run/secrets/tls.key")?;
     cluster.deploy_ok(&app)?;
     let page = HttpClient::connect(cluster.nodes[0].config.edge_addr, "sealed.localhost")?.get("/file")?;
-    check_eq!(page.text(), SECRET_VALUE.to_owned(), "the content of the secret file");
+    check_eq!(&page.body[..], SECRET_VALUE, "the content of the secret file");
     let listing = cluster.cli().text(&["secrets", "list", "-p", "sealed"])?;
     check!(listing.contains("tls.key") && !listing.contains("CANARY"), "{listing}");
     Ok(())

@@ -140,3 +140,20 @@ pub(crate) fn normalizes_host_names(cluster: &mut Cluster) -> Result {
     }
     Ok(())
 }
+
+/// Every edge passes webhooks to its server, which checks their signature. Other paths stay the application's.
+pub(crate) fn passes_webhooks_to_server(cluster: &mut Cluster) -> Result {
+    cluster.deploy_ok(&App::quick("v1")?)?;
+    for target in cluster.edges() {
+        let mut forge = HttpClient::connect(target.address, "hello.localhost")?;
+        let response = forge.send(http::Method::POST, "/.well-known/temps-cluster/hooks/hello", &[], "{}")?;
+        check!(response.status == 403 && response.text().contains("signature"), "{response:?}");
+        check_eq!(
+            forge.send(http::Method::POST, "/hooks/hello", &[], "")?.version(),
+            "v1",
+            "{}",
+            target.name
+        );
+    }
+    Ok(())
+}

@@ -93,6 +93,7 @@ fn main() -> ExitCode {
         (Processes, "variables_arrive_byte_for_byte", fidelity::passes_variables_unchanged),
         (Containers, "every_edge_overwrites_forwarding_headers", fidelity::overwrites_forwarding_headers),
         (Processes, "normalizes_host_names_before_matching", fidelity::normalizes_host_names),
+        (Processes, "every_edge_passes_webhooks_to_its_server", fidelity::passes_webhooks_to_server),
         // These cases leave many projects behind, so they run last to avoid slowing down the others.
         (
             Both,
@@ -106,6 +107,7 @@ fn main() -> ExitCode {
             "a_release_never_serves_without_its_own_password",
             passwords::each_release_keeps_its_password,
         ),
+        (Processes, "browser_logs_in_once_and_keeps_authorization_header", passwords::browser_logs_in_once),
         (Processes, "baseline_error_rate_causes_no_rollback", analysis::tolerates_baseline_error_rate),
         (Both, "the_later_of_two_deployments_wins", order::later_deployment_wins),
     ])

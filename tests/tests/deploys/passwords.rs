@@ -6,10 +6,11 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use http::Method;
 use temps_tests::app::App;
+use temps_tests::clients::chrome::Chrome;
 use temps_tests::clients::http_client::HttpClient;
 use temps_tests::cluster::{Cluster, DEPLOY_TIMEOUT};
 use temps_tests::error::Result;
-use temps_tests::{check, wait};
+use temps_tests::{check, check_eq, wait};
 use toml::{Table, Value};
 
 /// Returns the versions, or error statuses, that a visitor gets from all edges.
@@ -67,4 +68,32 @@ pub(crate) fn each_release_keeps_its_password(cluster: &mut Cluster) -> Result {
     await_versions(cluster, &["403"], &["401", "403"])?;
     cluster.cli().text(&["deployments", "rollback", "-p", "guarded", "-e", "production", "-y"])?;
     await_versions(cluster, &["v2"], &["401", "403"])
+}
+
+/// After the login, a page uses the `Authorization` header for itself, and the application never gets the
+/// password unless it asks for it.
+pub(crate) fn browser_logs_in_once(cluster: &mut Cluster) -> Result {
+    let app = App::named("members", "v1")?.env("LOGIN", "ann:secret")?.set("routes.basic_auth", "LOGIN")?;
+    cluster.deploy_ok(&app)?;
+    let edge = cluster.edges()[0].address;
+    let browser_dir = cluster.root().join("browser-members");
+    std::fs::create_dir_all(&browser_dir)?;
+    let host_rule = format!("--host-resolver-rules=MAP members.localhost {}", edge.ip());
+    let chrome = Chrome::start_with(&browser_dir, [edge], &[&host_rule])?;
+    let origin = format!("members.localhost:{}", edge.port());
+    chrome.open(&format!("http://ann:secret@{origin}/"))?;
+    let received_authorization = |headers: &str| {
+        chrome.evaluate(&format!(
+            "return fetch('http://{origin}/headers', {{ headers: {headers} }})
+                .then(response => response.json()).then(headers => headers.authorization ?? 'none')"
+        ))
+    };
+    check_eq!(received_authorization("{}")?, "none", "the password");
+    check_eq!(received_authorization("{ authorization: 'Bearer 1' }")?, "Bearer 1", "the page's own token");
+
+    cluster.deploy_ok(&app.set("routes.pass_authorization", true)?)?;
+    let header = format!("Basic {}", STANDARD.encode("ann:secret"));
+    wait::until("the application to get the password", DEPLOY_TIMEOUT, || {
+        received_authorization("{}").is_ok_and(|received| received == header.as_str())
+    })
 }

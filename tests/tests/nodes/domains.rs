@@ -11,6 +11,7 @@ use temps_tests::cluster::{Cluster, node};
 use temps_tests::error::Result;
 use temps_tests::services::acme::{Pebble, generate_certificate};
 use temps_tests::services::name_server::{NameServer, TSIG_SECRET};
+use temps_tests::services::resolver::Resolver;
 use temps_tests::{check, check_eq, wait};
 
 /// How long a certificate order may take on a busy machine.
@@ -149,38 +150,88 @@ pub(crate) fn validates_with_tls_challenge(cluster: &mut Cluster) -> Result {
     Ok(())
 }
 
-/// Unreachable domains and wildcards are validated with DNS-01.
+/// Unreachable domains and wildcards are validated with DNS-01, by an ACME server behind a caching resolver.
 pub(crate) fn validates_with_dns_challenge(cluster: &mut Cluster) -> Result {
-    let name_server = NameServer::start(cluster.root(), cluster.host_ip())?;
-    let pebble = Pebble::start_with_dns(cluster.root(), name_server.address)?;
-    cluster.deploy_ok(&App::named("wild", "v1")?)?;
-    let settings_path = cluster.root().join("dns");
-    fs::write(
-        &settings_path,
-        format!("server={}\nkey_name=temps\nkey_secret={TSIG_SECRET}\n", name_server.address),
+    // The wildcard is no delegation: a TXT record below it overrides it.
+    let records = "_acme-challenge.near CNAME near.acme\n*.apps CNAME lb.example.net.";
+    let name_server = NameServer::start_with_records(
+        &cluster.root().join("own"),
+        cluster.host_ip(),
+        "example.com",
+        records,
     )?;
-    let (root_ca, settings_path) = (pebble.server_ca_path.to_string_lossy(), settings_path.to_string_lossy());
-    let acme_args =
-        ["cluster", "acme", "--agree-to-terms", "--root", &root_ca, "--directory", &pebble.directory_url];
-    cluster.cli().text(&[&acme_args[..], &["--dns", "rfc2136", "--dns-file", &settings_path]].concat())?;
-    for name in ["*.wild.example.com", "inside.example.com"] {
-        cluster.cli().text(&["domains", "add", name, "-p", "wild"])?;
+    let records = "_acme-challenge.far CNAME _acme-challenge.near.example.com.\n_acme-challenge.stray.far CNAME blog.apps.example.com.";
+    let other_server = NameServer::start_with_records(
+        &cluster.root().join("other"),
+        cluster.host_ip(),
+        "example.org",
+        records,
+    )?;
+    let zones = [("example.com", name_server.address), ("example.org", other_server.address)];
+    let resolver = Resolver::start(cluster.root(), &zones)?;
+    let pebble = Pebble::start_with_dns(cluster.root(), resolver.address)?;
+    cluster.deploy_ok(&App::named("wild", "v1")?)?;
+    let (cli, settings_path) = (cluster.cli(), cluster.root().join("dns"));
+    let configure = |wait: &str| {
+        let (server, resolver) = (name_server.address, resolver.address);
+        let settings = format!(
+            "server={server}\nkey_name=temps\nkey_secret={TSIG_SECRET}\nresolver={resolver}\ndelegation=acme.example.com\nwait={wait}\n"
+        );
+        fs::write(&settings_path, settings)?;
+        let (root_ca, settings_path) =
+            (pebble.server_ca_path.to_string_lossy(), settings_path.to_string_lossy());
+        let acme_args =
+            ["cluster", "acme", "--agree-to-terms", "--root", &root_ca, "--directory", &pebble.directory_url];
+        // Other cases leave domains in the cluster.
+        let zone_args = ["wild.example.com", "apps.example.com", "near.example.com", "far.example.org"]
+            .map(|zone| ["--dns-zone", zone]);
+        cli.run(
+            &[&acme_args[..], &["--dns", "rfc2136", "--dns-file", &settings_path], zone_args.as_flattened()]
+                .concat(),
+        )
+    };
+    let output = configure("soon")?;
+    check!(output.code != 0 && output.stderr.contains("invalid setting `wait`"), "{output:#?}");
+
+    // Orders for different records wait side by side.
+    check_eq!(configure("30m")?.code, 0, "exit code with a long wait");
+    let domains = [
+        "*.wild.example.com",
+        "shop.apps.example.com",
+        "wild.example.com",
+        "near.example.com",
+        "far.example.org",
+    ];
+    let add_domain = |name: &&str| cli.text(&["domains", "add", name, "-p", "wild"]).map(drop);
+    domains[..2].iter().try_for_each(add_domain)?;
+    let has_records = |count: usize| name_server.text_records().is_ok_and(|records| records.len() == count);
+    wait::until("both challenges to be published", TIMEOUT, || has_records(2))?;
+    check!(find_domain(cluster, domains[0])?["certificate"].is_null(), "the order did not wait");
+
+    // New settings end the wait. A wildcard and its base domain share a record, as do the two delegated names.
+    domains[2..].iter().try_for_each(add_domain)?;
+    check_eq!(configure("0s")?.code, 0, "exit code without a wait");
+    for name in domains {
+        let domain = wait::find("the order to finish", TIMEOUT, || {
+            let domain = find_domain(cluster, name).ok()?;
+            (!domain["certificate"].is_null() || !domain["order"]["failure"].is_null()).then_some(domain)
+        })?;
+        check!(!domain["certificate"].is_null(), "{domain}");
+        await_certificate(cluster, &ALL_NODES, &name.replace('*', "a"), &pebble.issuer_root_pem)?;
     }
-    for name in ["a.wild.example.com", "b.wild.example.com", "inside.example.com"] {
-        await_certificate(cluster, &ALL_NODES, name, &pebble.issuer_root_pem)?;
-    }
-    let dns_log = fs::read_to_string(&name_server.log_path)?;
-    check!(
-        dns_log.contains("_acme-challenge") || dns_log.contains("DDNS"),
-        "the name server received no challenge update: {dns_log}"
-    );
+    // Another zone cannot have a record created outside `delegation`.
+    add_domain(&"stray.far.example.org")?;
+    let failure = wait::find("the order to be refused", TIMEOUT, || {
+        find_domain(cluster, "stray.far.example.org").ok()?["order"]["failure"].as_str().map(str::to_owned)
+    })?;
+    check!(failure.contains("points to blog.apps.example.com"), "{failure}");
+    cli.text(&["domains", "rm", "stray.far.example.org"])?;
+    check_eq!(name_server.text_records()?, Vec::<String>::new(), "challenge records were left behind");
     for node in &cluster.nodes {
         check!(!fs::read_to_string(node.log_path())?.contains(TSIG_SECRET), "{} logged the key", node.name);
     }
-    cluster.cli().text(&["cluster", "acme", "--off"])?;
-    cluster.cli().text(&["domains", "rm", "*.wild.example.com"])?;
-    cluster.cli().text(&["domains", "rm", "inside.example.com"])?;
-    Ok(())
+    cli.text(&["cluster", "acme", "--off"])?;
+    domains.iter().try_for_each(|name| cli.text(&["domains", "rm", name]).map(drop))
 }
 
 pub(crate) fn serves_custom_certificate(cluster: &mut Cluster) -> Result {

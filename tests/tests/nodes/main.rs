@@ -6,6 +6,7 @@
 //! processes.
 
 mod access;
+mod backups;
 mod commands;
 mod dashboard;
 mod domains;
@@ -17,7 +18,9 @@ mod lifecycle;
 mod notifications;
 mod previews;
 mod push;
+mod remote;
 mod remove;
+mod repositories;
 mod trust;
 
 use std::process::ExitCode;
@@ -76,6 +79,7 @@ fn main() -> ExitCode {
             notifications::delivers_webhooks,
         ),
         (Processes, "delivers_notifications_by_email", notifications::delivers_email),
+        (Processes, "uploads_backup_to_bucket", backups::uploads_to_bucket),
         (Processes, "removes_leader_node", remove::removes_leader),
         (Processes, "git_push_deploys_or_is_refused_across_leader_changes", push::deploy_by_push),
         (
@@ -83,6 +87,16 @@ fn main() -> ExitCode {
             "fifty_pushes_are_deployed_once_each_while_leaders_die",
             push::deploys_concurrent_pushes_once,
         ),
+        (Processes, "git_remote_matches_a_bare_repository", remote::helper_matches_bare_repository),
+        (Processes, "git_remote_over_https_matches_a_bare_repository", remote::https_matches_bare_repository),
+        (Processes, "git_remote_deploys_only_the_newest_new_tag", remote::deploys_newest_new_tag),
+        (Processes, "git_remote_serves_ci_clones_and_repeated_pushes", remote::serves_ci_and_repeated_pushes),
+        (
+            Processes,
+            "git_remote_accepts_sha256_and_explains_refusals",
+            remote::accepts_sha256_and_explains_refusals,
+        ),
+        (Processes, "git_remote_names_previews_and_filters_paths", remote::names_previews_and_filters_paths),
         (Processes, "push_includes_submodules_and_lfs_files", push::includes_submodules_and_lfs_files),
         (
             Processes,
@@ -92,7 +106,17 @@ fn main() -> ExitCode {
         (
             Processes,
             "deploys_connected_repository_and_reports_status",
-            previews::deploys_connected_repository,
+            repositories::deploys_connected_repository,
+        ),
+        (
+            Processes,
+            "a_day_on_gitea_ends_with_right_deployments_statuses_and_comments",
+            repositories::day::follows_a_day_on_gitea,
+        ),
+        (
+            Processes,
+            "connected_repository_is_deployed_with_submodules_and_lfs_files_or_refused",
+            repositories::contents::fetches_submodules_and_lfs_files,
         ),
         (Processes, "isolation_push_cannot_read_node_files", isolation::pushes::cannot_read_node_files),
         (

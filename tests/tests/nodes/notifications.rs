@@ -146,6 +146,8 @@ pub(crate) fn delivers_email(cluster: &mut Cluster) -> Result {
             "alerts@example.com",
             "Auto-Submitted: auto-generated",
             "Message-ID: <n",
+            "MIME-Version: 1.0",
+            "Content-Type: text/plain; charset=utf-8",
         ] {
             check!(mails[0].contains(part), "{part}: {}", mails[0]);
         }

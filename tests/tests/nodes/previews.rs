@@ -15,7 +15,6 @@ use temps_tests::clients::http_client::{HttpClient, HttpResponse};
 use temps_tests::clients::repository::Repository;
 use temps_tests::cluster::Cluster;
 use temps_tests::error::{Result, TestError};
-use temps_tests::services::forge::{Forge, TOKEN};
 use temps_tests::{check, check_eq, wait};
 
 /// How long a deployment may take on a busy machine.
@@ -23,14 +22,14 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 /// Time limit for deleting all data of a closed pull request from all nodes.
 const CLEANUP_TIMEOUT: Duration = Duration::from_secs(120);
 
-fn find_preview(cluster: &Cluster, project: &str, name: &str) -> Result<Value> {
+pub(crate) fn find_preview(cluster: &Cluster, project: &str, name: &str) -> Result<Value> {
     let listing = cluster.cli().json(&["previews", "list", "-p", project])?;
     let previews = listing["previews"].as_array().cloned().unwrap_or_default();
     Ok(previews.into_iter().find(|p| p["environment"] == name).unwrap_or_default())
 }
 
 /// Requests a preview through `edge`, with or without the password that the CLI reports.
-fn open_preview(
+pub(crate) fn open_preview(
     cluster: &Cluster,
     edge: SocketAddr,
     (project, name): (&str, &str),
@@ -46,7 +45,7 @@ fn open_preview(
 
 /// Searches all nodes and returns the paths whose name contains `environment`, plus the JSON and log files
 /// that mention it.
-fn files_mentioning(cluster: &Cluster, environment: &str) -> Vec<PathBuf> {
+pub(crate) fn files_mentioning(cluster: &Cluster, environment: &str) -> Vec<PathBuf> {
     fn walk(dir: &Path, environment: &str, paths: &mut Vec<PathBuf>) {
         for entry in fs::read_dir(dir).into_iter().flatten().flatten() {
             let path = entry.path();
@@ -73,12 +72,15 @@ fn files_mentioning(cluster: &Cluster, environment: &str) -> Vec<PathBuf> {
 }
 
 /// Returns whether any node still has `commit`.
-fn has_commit(cluster: &Cluster, project: &str, commit: &str) -> bool {
-    cluster.nodes.iter().any(|node| {
-        let repository = node.dir().join(format!("repositories/{project}.git"));
-        let result = Command::new("git").arg("-C").arg(repository).args(["cat-file", "-e", commit]).output();
-        result.is_ok_and(|output| output.status.success())
-    })
+pub(crate) fn has_commit(cluster: &Cluster, project: &str, commit: &str) -> bool {
+    let caches = [format!("repositories/{project}.git"), format!("repositories/{project}.shallow.git")];
+    cluster.nodes.iter().flat_map(|node| caches.iter().map(|cache| node.dir().join(cache))).any(
+        |repository| {
+            let result =
+                Command::new("git").arg("-C").arg(repository).args(["cat-file", "-e", commit]).output();
+            result.is_ok_and(|output| output.status.success())
+        },
+    )
 }
 
 /// A branch without an environment gets a password-protected preview with its own variables. Deleting the
@@ -154,97 +156,5 @@ pub(crate) fn creates_wakes_and_removes_preview(cluster: &mut Cluster) -> Result
     );
     let page = HttpClient::connect(edge, "look.localhost")?.get("/")?;
     check!(page.status == 200 && page.text().contains("v1"), "production changed: {page:?}");
-    Ok(())
-}
-
-/// The cluster polls the forge for commits and pull requests, and reports statuses back. It builds an outside
-/// contributor's commit only after approval.
-pub(crate) fn deploys_connected_repository(cluster: &mut Cluster) -> Result {
-    let forge = Forge::start(cluster)?;
-    let repository = Repository::init(cluster, "shop")?;
-    repository.git(&["remote", "add", "forge", &forge.repository.to_string_lossy()])?;
-    let app = App::named("shop", "v1")?;
-    let first_commit = repository.commit(&app, "Begin")?;
-    repository.git(&["push", "-q", "forge", "main"])?;
-    let (token_path, url) = (cluster.root().join("token"), format!("http://{}/ann/shop", forge.address));
-    fs::write(&token_path, TOKEN)?;
-    let token_path = token_path.to_string_lossy();
-    let connect_args =
-        ["repositories", "connect", &url, "--forge", "forgejo", "--token-file", &token_path, "-p", "shop"];
-    let output = cluster.cli().run(&connect_args)?;
-    check!(output.code != 0 && output.stderr.contains("private"), "{output:#?}");
-    cluster.cli().text(&[&connect_args[..], &["--allow-private"]].concat())?;
-
-    let edge = cluster.nodes[0].config.edge_addr;
-    let is_live = |version: &str| {
-        let page = HttpClient::connect(edge, "shop.localhost").and_then(|mut browser| browser.get("/"));
-        page.is_ok_and(|page| page.text().contains(version))
-    };
-    let has_status = |commit: &str, expected: &str| {
-        forge.state().statuses.iter().any(|(hash, status)| hash == commit && status["state"] == expected)
-    };
-    wait::until("the first commit to be live", TIMEOUT, || is_live("v1"))?;
-    wait::until("the commit status on the forge", TIMEOUT, || has_status(&first_commit, "success"))?;
-
-    // Kill the leader while a push is being deployed.
-    let second_commit = repository.commit(&app.clone().env("VERSION", "v2")?, "Go on")?;
-    repository.git(&["push", "-q", "forge", "main"])?;
-    cluster.cli().text(&["repositories", "sync", "-p", "shop"])?;
-    let leader = cluster.leader()?;
-    cluster.nodes[leader].kill()?;
-    cluster.heal()?;
-    wait::until("the second commit to be live", CLEANUP_TIMEOUT, || is_live("v2"))?;
-    wait::until("the commit status on the forge", TIMEOUT, || has_status(&second_commit, "success"))?;
-    let listing = cluster.cli().json(&["deployments", "list", "-p", "shop"])?;
-    let deployments = listing["deployments"].as_array().into_iter().flatten();
-    check_eq!(deployments.filter(|d| d["commit"]["hash"] == second_commit.as_str()).count(), 1, "{listing}");
-
-    repository.git(&["checkout", "-q", "-b", "checkout"])?;
-    let third_commit = repository.commit(&app.clone().env("VERSION", "v3")?, "Add a checkout")?;
-    repository.git(&[
-        "push",
-        "-q",
-        "forge",
-        "checkout",
-        "HEAD:refs/pull/42/head",
-        "HEAD:refs/pull/43/head",
-    ])?;
-    forge.open_pull_request(42, "checkout", &third_commit, "ann");
-    forge.open_pull_request(43, "checkout", &third_commit, "eve");
-    cluster.cli().text(&["repositories", "sync", "-p", "shop"])?;
-    let has_comment = |number: u64, part: &str| {
-        forge.state().comments.iter().any(|(pull, text)| *pull == number && text.contains(part))
-    };
-    wait::until("the preview to be live", TIMEOUT, || {
-        has_comment(42, "live at http://pr-42-shop.localhost")
-    })?;
-    check!(
-        open_preview(cluster, edge, ("shop", "pr-42"), true)?.text().contains("v3"),
-        "the preview serves the wrong version"
-    );
-    wait::until("the comment that asks for approval", TIMEOUT, || {
-        has_comment(43, "temps previews approve 43")
-    })?;
-    check!(find_preview(cluster, "shop", "pr-43")?.is_null(), "an unapproved commit was built");
-    let output = cluster.cli().run(&["previews", "approve", "43", &third_commit[..8], "-p", "shop"])?;
-    check!(
-        output.code == 2 && output.stderr.contains(&third_commit),
-        "an abbreviated hash can be forged and must be refused: {output:#?}"
-    );
-    cluster.cli().text(&["previews", "approve", "43", &third_commit, "-p", "shop"])?;
-    wait::until("the approved commit to be live", TIMEOUT, || has_comment(43, "live at"))?;
-    check_eq!(forge.state().comments.len(), 2, "one comment per pull request");
-
-    check!(
-        !files_mentioning(cluster, "pr-42").is_empty(),
-        "the search should find the files of an existing preview"
-    );
-    forge.state().pull_requests.clear();
-    cluster.cli().text(&["repositories", "sync", "-p", "shop"])?;
-    let leftover_files = || [files_mentioning(cluster, "pr-42"), files_mentioning(cluster, "pr-43")].concat();
-    wait::until("closed pull requests to be cleaned up", CLEANUP_TIMEOUT, || leftover_files().is_empty())
-        .map_err(|error| TestError::new(format!("{error}: {:?}", leftover_files())))?;
-    check!(is_live("v2"), "production changed");
-    cluster.cli().text(&["repositories", "rm", "-p", "shop"])?;
     Ok(())
 }

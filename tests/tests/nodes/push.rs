@@ -56,7 +56,7 @@ pub(crate) fn deploy_by_push(shared_cluster: &mut Cluster) -> Result {
     repository.git(&["push", "temps", "main:feature"])?;
     repository.commit(&App::quick("v2")?.set("health.path", "/nowhere")?, "Break it")?;
     for _ in 0..2 {
-        repository.assert_refused(&["push", "temps", "main"], "pre-receive hook declined")?;
+        repository.assert_refused(&["push", "temps", "main"], "did not succeed")?;
         await_live(&cluster, "v1")?;
     }
 
@@ -92,10 +92,11 @@ pub(crate) fn deploy_by_push(shared_cluster: &mut Cluster) -> Result {
 
     // Push over plain HTTPS, without the CLI.
     repository.commit(&App::quick("v7")?, "By HTTPS")?;
+    repository.assert_refused(&["push", "temps", "main"], "fetch first")?;
     let address =
         format!("https://ci:{}@{}/git/hello", cluster.cli().token, cluster.nodes[0].config.listen_addr);
     wait::until("the node to respond", TIMEOUT, || cluster.cli_at(&[0]).text(&["status"]).is_ok())?;
-    repository.git(&["push", &address, "main"])?;
+    repository.git(&["push", "--force", &address, "main"])?;
     await_live(&cluster, "v7")?;
     repository.assert_refused(&["fetch", &address], "accepts pushes only")?;
 

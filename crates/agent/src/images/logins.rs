@@ -4,11 +4,10 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use bollard::auth::DockerCredentials;
-use temps_core::model::RegistryLogin;
+use temps_core::model::{ClusterState, DOCKER_HUB, RegistryLogin, canonical_registry};
 use temps_ledger::Ledger;
 
-/// The name of Docker Hub as users write it. Engines expect [`DOCKER_HUB_ADDRESS`] instead.
-const DOCKER_HUB: &str = "docker.io";
+/// The name of Docker Hub that engines expect.
 const DOCKER_HUB_ADDRESS: &str = "https://index.docker.io/v1/";
 
 pub(crate) struct RegistryLogins(Option<Arc<dyn Ledger>>);
@@ -23,7 +22,7 @@ impl RegistryLogins {
     pub(super) fn for_repository(&self, repository: &str) -> Option<DockerCredentials> {
         let host = registry_host(repository);
         let state = self.0.as_ref()?.state();
-        state.registries.get(host).map(|login| to_docker_credentials(host, login))
+        find_login(&state, host).map(|login| to_docker_credentials(host, login))
     }
 
     /// Returns all credentials by registry address, for pulling a build's base images.
@@ -37,6 +36,11 @@ impl RegistryLogins {
     }
 }
 
+/// Older versions stored credentials under Docker Hub's other names too. Those serve only images with that name.
+fn find_login<'a>(state: &'a ClusterState, host: &str) -> Option<&'a RegistryLogin> {
+    state.registries.get(canonical_registry(host)).or_else(|| state.registries.get(host))
+}
+
 fn to_docker_credentials(host: &str, login: &RegistryLogin) -> DockerCredentials {
     DockerCredentials {
         username: Some(login.user.clone()),
@@ -46,7 +50,7 @@ fn to_docker_credentials(host: &str, login: &RegistryLogin) -> DockerCredentials
     }
 }
 
-fn server_address(host: &str) -> &str {
+pub(super) fn server_address(host: &str) -> &str {
     if host == DOCKER_HUB { DOCKER_HUB_ADDRESS } else { host }
 }
 
@@ -60,7 +64,25 @@ fn registry_host(repository: &str) -> &str {
 
 #[cfg(test)]
 mod tests {
-    use super::registry_host;
+    use temps_core::model::{ClusterState, Redacted, RegistryLogin};
+
+    use super::{find_login, registry_host};
+
+    #[test]
+    fn docker_hub_login_serves_all_its_names() {
+        let mut state = ClusterState::default();
+        let login = RegistryLogin {
+            user: "ci".to_owned(),
+            password: Redacted::default(),
+            set_at: 0,
+            set_by: String::new(),
+        };
+        state.registries.insert("docker.io".to_owned(), login.clone());
+        for repository in ["team/app", "docker.io/team/app", "registry-1.docker.io/team/app"] {
+            assert_eq!(find_login(&state, registry_host(repository)), Some(&login), "{repository}");
+        }
+        assert_eq!(find_login(&state, registry_host("ghcr.io/team/app")), None);
+    }
 
     #[test]
     fn registry_is_first_component_if_it_is_a_host() {

@@ -118,7 +118,12 @@ async fn apply_change(
                 request.retire.push(name);
             } else {
                 let value = fields.raw("value").replace("\r\n", "\n");
-                request.set.push(NewSecret { name, value, file: fields.is_set("file") });
+                request.set.push(NewSecret {
+                    name,
+                    value,
+                    file: fields.is_set("file"),
+                    base64: fields.is_set("base64"),
+                });
             }
             Ok(Operations::set_secrets(context, caller, request).await?.no_change)
         }

@@ -13,7 +13,7 @@ use temps_wire::proto::{
 use tonic::Status;
 
 use super::environments::select_environments;
-use super::{bundles, images, settings};
+use super::{bundles, images, repositories, settings};
 use crate::auth::caller::Caller;
 use crate::context::ApiContext;
 use crate::result::ApiResult;
@@ -73,6 +73,7 @@ pub(crate) async fn deploy(
     request: DeployRequest,
 ) -> ApiResult<Accepted> {
     limits::check_environment(&request.project, &request.environment)?;
+    repositories::check_not_stopped(context, &caller, &request.project, &request.environment)?;
     let source = validate::decode_source(&request.source)?;
     let mut spec = validate::decode_spec(&request.spec)?;
     if version::current(&context.ledger.state()) < version::SECRETS_FORMAT {

@@ -131,11 +131,6 @@ pub(crate) async fn list(
     Ok(ListDomainsResponse { domains: domain_views, acme })
 }
 
-fn has_failed_order(response: &VerifyDomainResponse) -> bool {
-    let order = response.domain.as_ref().and_then(|domain| domain.order.as_ref());
-    order.is_some_and(|order| !order.failure.is_empty())
-}
-
 pub(crate) async fn verify(
     context: &ApiContext,
     caller: Caller,
@@ -168,9 +163,15 @@ pub(crate) async fn verify(
     }
     // The problem that made the certificate order fail may have been fixed, so retry now instead of waiting
     // for the backoff.
-    if response.reached.iter().any(|probe| probe.here) && has_failed_order(&response) {
+    if response.reached.iter().any(|probe| probe.here)
+        && let Some((order_name, order)) = domains::order_for(&state, &name, *origin)
+        && order.failure.is_some()
+        // Retries of the shared wildcard count against the rate limits of all projects.
+        && (*order_name == name || caller.grant.global_role() == Some(Role::Admin))
+    {
         let (key, actor) = (None, caller.actor());
-        let proposal = Proposal { key, actor, command: Command::RetryCertificate { name: name.clone() } };
+        let proposal =
+            Proposal { key, actor, command: Command::RetryCertificate { name: order_name.clone() } };
         response.ordered_again =
             context.ledger.propose(proposal).await.is_ok_and(|receipt| receipt.result().is_ok());
     }
@@ -354,7 +355,7 @@ fn domain_view(state: &ClusterState, name: &str, environment: EnvironmentId, ori
         }
         .to_owned(),
         certificate: state.tls.certificate_for(name).map(|(id, c)| certificate_view(id, c)),
-        order: state.tls.orders.get(name).map(order_view),
+        order: domains::order_for(state, name, origin).map(|(_, order)| order_view(order)),
         certifiable: can_get_certificate(name),
     }
 }

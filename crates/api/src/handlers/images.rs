@@ -69,11 +69,20 @@ pub(crate) async fn resolve_image(
         "no live node runs containers; start a node with `runtime = \"docker\"`, or deploy a directory without a Dockerfile"
             .to_owned()
     } else {
-        format!(
-            "no node has the image {reference} ({}); push the image to its registry or load it on one of these nodes, then try again",
-            errors.join("; ")
-        )
+        let errors = errors.join("; ");
+        format!("no node has the image {reference} ({errors}); {}, then try again", advice(&errors))
     })))
+}
+
+/// Says what to do about an image that could not be pulled, given the engines' errors.
+fn advice(errors: &str) -> &'static str {
+    let errors = errors.to_ascii_lowercase();
+    let refusals = ["unauthorized", "denied", "auth credentials", "authorization failed"];
+    if refusals.iter().any(|words| errors.contains(words)) {
+        "the registry refused access, so check the image name, or log in with `temps registries add`"
+    } else {
+        "push the image to its registry or load it on one of these nodes"
+    }
 }
 
 /// Checks that the caller may run the image. The ID in a request is client-supplied and may not come from

@@ -1,12 +1,17 @@
 //! Validates and encrypts the settings of DNS and hosting providers.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::Ipv6Addr;
 
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
 use temps_core::model::{AcmeDns, Redacted};
 use temps_core::routing::host;
+use temps_core::text::{self, parse::dns};
 use temps_identity::seal::{DNS_PURPOSE, Seal};
 use temps_wire::proto;
 use tonic::Status;
+use url::Url;
 
 use crate::context::ApiContext;
 use crate::limits;
@@ -21,12 +26,15 @@ const MAX_VALUE_BYTES: usize = 4 << 10;
 /// Returns the required and the optional settings of a provider.
 fn setting_keys(provider: &str) -> Option<(&'static [&'static str], &'static [&'static str])> {
     Some(match provider {
-        "cloudflare" | "hetzner" => (&["token"], &["wait", "url"]),
+        "cloudflare" | "hetzner" => (&["token"], &["wait", "delegation", "resolver", "url"]),
         "digitalocean" => (&["token"], &["url"]),
-        "route53" => (&["access_key", "secret_key"], &["wait", "url"]),
-        "rfc2136" => (&["server"], &["key_name", "key_secret", "key_algorithm", "zone", "wait"]),
+        "route53" => (&["access_key", "secret_key"], &["zone_id", "wait", "delegation", "resolver", "url"]),
+        "rfc2136" => (
+            &["server"],
+            &["key_name", "key_secret", "key_algorithm", "zone", "wait", "delegation", "resolver"],
+        ),
         // The command runs on the current leader and receives these settings as environment variables.
-        "command" => (&["run"], &["wait"]),
+        "command" => (&["run"], &["wait", "delegation", "resolver"]),
         _ => return None,
     })
 }
@@ -80,13 +88,87 @@ pub(crate) fn encrypt_settings(
             "the `{provider}` provider needs the setting `{missing_key}`; add `{missing_key}=VALUE`"
         )));
     }
-    if let Some(program) = settings.get("run").filter(|program| !program.starts_with('/')) {
-        return Err(invalid_argument(format!(
-            "the `run` setting must be the absolute path of a program, not {program:?}"
-        )));
-    }
+    check_values(&settings).map_err(invalid_argument)?;
     let json = serde_json::to_string(&settings).map_err(|error| Status::internal(error.to_string()))?;
     Seal::from_identity(&context.identity)
         .seal(DNS_PURPOSE, &json)
         .map_err(|error| Status::internal(error.to_string()))
+}
+
+/// Checks the form of each value. Errors never repeat a secret.
+fn check_values(settings: &BTreeMap<String, String>) -> Result<(), String> {
+    for (name, value) in settings {
+        check_value(name, value).map_err(|reason| format!("invalid setting `{name}`: {reason}"))?;
+    }
+    if settings.contains_key("key_name") != settings.contains_key("key_secret") {
+        return Err(
+            "signed updates need both `key_name` and `key_secret`; add the missing setting".to_owned()
+        );
+    }
+    Ok(())
+}
+
+fn check_value(name: &str, value: &str) -> Result<(), String> {
+    let expect = |is_valid: bool, form: &str| if is_valid { Ok(()) } else { Err(format!("expected {form}")) };
+    match name {
+        "server" | "resolver" => {
+            let server = dns::server(value)?;
+            // `2001:db8::1:53` is both an address, and an address with a port.
+            let is_ambiguous = value.parse::<Ipv6Addr>().is_ok_and(|ip| server != format!("[{ip}]:53"));
+            expect(!is_ambiguous, "brackets around this IPv6 address, as in [2001:db8::1]:53")
+        }
+        "zone" | "delegation" => dns::name(value).map(drop),
+        "wait" => {
+            expect(dns::wait(value)? <= dns::MAX_WAIT, &format!("at most {}", text::duration(dns::MAX_WAIT)))
+        }
+        "zone_id" => expect(
+            value.bytes().all(|b| b.is_ascii_uppercase() || b.is_ascii_digit()),
+            "the ID of a hosted zone, such as Z0123456789ABCDEFGHIJ",
+        ),
+        "key_secret" => expect(STANDARD.decode(value).is_ok(), "the key in base64"),
+        "key_algorithm" => {
+            expect(matches!(value, "hmac-sha256" | "hmac-sha512"), "hmac-sha256 or hmac-sha512")
+        }
+        "key_name" | "token" | "access_key" | "secret_key" => {
+            expect(value.trim().bytes().all(|b| b.is_ascii_graphic()), "printable ASCII without spaces")
+        }
+        "url" => expect(
+            Url::parse(value).is_ok_and(|url| matches!(url.scheme(), "http" | "https")),
+            "a URL that begins with https:// or http://",
+        ),
+        "run" => expect(value.starts_with('/'), &format!("the absolute path of a program, not {value:?}")),
+        _ => Ok(()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use temps_wire::wording::address::parse_settings;
+
+    use super::check_values;
+
+    #[test]
+    fn refuses_malformed_values_without_repeating_secrets() {
+        let check = |text: &str| check_values(&parse_settings(text).unwrap());
+        check("server=::1\nwait=2m\nzone=Example.com.\nkey_name=temps\nkey_secret=YQ==\nzone_id=Z1").unwrap();
+        check("wait=45\nresolver=192.0.2.1:5353\nrun=/bin/dns\nPASSWORD=a b").unwrap();
+        for (text, expected) in [
+            ("wait=soon", "`wait`: \"soon\" is not a duration"),
+            ("wait=2h", "at most 1h"),
+            ("server=ns:dns", "is not a server"),
+            ("server=2001:db8::1:53", "brackets"),
+            ("resolver=https://dns.example", "is not a server"),
+            ("zone=*.example.com", "is not a DNS name"),
+            ("zone_id=example.com", "hosted zone"),
+            ("key_name=temps\nkey_secret=CANARY!", "base64"),
+            ("key_secret=YQ==", "both `key_name` and `key_secret`"),
+            ("key_algorithm=hmac-md5", "hmac-sha256 or"),
+            ("token=Bearer CANARY", "without spaces"),
+            ("url=api.example.com", "a URL"),
+            ("run=dns.sh", "absolute path"),
+        ] {
+            let error = check(text).unwrap_err();
+            assert!(error.contains(expected) && !error.contains("CANARY"), "{text}: {error}");
+        }
+    }
 }

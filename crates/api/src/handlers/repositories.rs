@@ -1,17 +1,21 @@
 //! Handlers that connect, sync and disconnect repositories, and list the outcome of each commit.
 
 use temps_core::command::{Command, NewRepository, RepositoryCommand};
-use temps_core::model::{ChannelSecret, CommitOutcome, Forge, Repository as RepositoryState, Role};
+use temps_core::model::{
+    ClusterState, CommitOutcome, EnvironmentStatus, Forge, Repository as RepositoryState, RepositorySecret,
+    Role,
+};
 use temps_identity::seal::{CHANNEL_PURPOSE, Seal};
 use temps_wire::proto::{
     ConnectRepositoryRequest, ConnectRepositoryResponse, DisconnectRepositoryRequest, FollowedCommit,
-    ListRepositoriesRequest, ListRepositoriesResponse, Repository, RepositoryChanged, SyncRepositoryRequest,
+    ListRepositoriesRequest, ListRepositoriesResponse, Repository, RepositoryChanged, RepositoryProblem,
+    SyncRepositoryRequest,
 };
 use tonic::Status;
 use url::Url;
 
 use super::pushes::is_inside_repository;
-use crate::auth::caller::Caller;
+use crate::auth::caller::{Caller, Principal};
 use crate::auth::scope::Scope;
 use crate::context::ApiContext;
 use crate::http::hooks;
@@ -21,20 +25,35 @@ use crate::result::ApiResult;
 /// Maximum size of a token or URL.
 const MAX_TEXT_BYTES: usize = 1_024;
 const MAX_PEM_BYTES: usize = 64 << 10;
+const MAX_APP_KEY_BYTES: usize = 8 << 10;
 
 pub(crate) async fn connect(
     context: &ApiContext,
     caller: Caller,
     request: ConnectRepositoryRequest,
 ) -> ApiResult<ConnectRepositoryResponse> {
-    let ConnectRepositoryRequest { project, url, forge, directory, token, user, root, allow_private } =
-        request;
+    let ConnectRepositoryRequest {
+        project,
+        url,
+        forge,
+        directory,
+        token,
+        user,
+        root,
+        allow_private,
+        api,
+        app_id,
+        app_key,
+    } = request;
     limits::check_text_length("the project name", &project)?;
     limits::check_text_length("the directory", &directory)?;
     limits::check_max_len("the address", &url, MAX_TEXT_BYTES)?;
     limits::check_max_len("the token", &token, MAX_TEXT_BYTES)?;
     limits::check_text_length("the user", &user)?;
     limits::check_max_len("the root certificate", &root, MAX_PEM_BYTES)?;
+    limits::check_max_len("the API address", &api, MAX_TEXT_BYTES)?;
+    limits::check_text_length("the app ID", &app_id)?;
+    limits::check_max_len("the app's private key", &app_key, MAX_APP_KEY_BYTES)?;
     if allow_private {
         // Only admins may use this option, because it lets the caller send requests to any machine in the
         // nodes' private network.
@@ -57,7 +76,13 @@ pub(crate) async fn connect(
             Status::invalid_argument(format!("unknown forge {name:?}; supported forges: {supported_forges}"))
         })?,
     };
-    if forge != Forge::Git && token.is_empty() {
+    let api_url = non_empty(api).map(|api| parse_api_url(forge, &api)).transpose()?;
+    if !app_id.is_empty() || !app_key.is_empty() {
+        check_app(forge, &app_id, &app_key)?;
+        if !token.is_empty() || !user.is_empty() {
+            return Err(Status::invalid_argument("a GitHub App needs no token and no user name; omit them"));
+        }
+    } else if forge != Forge::Git && token.is_empty() {
         return Err(Status::invalid_argument(format!(
             "{} requires an access token for pull requests; provide a token with read access to the repository and write access to commit statuses and comments",
             forge.as_str()
@@ -70,10 +95,11 @@ pub(crate) async fn connect(
         )));
     }
     let signing_key = hooks::derive_secret(&context.identity, &project, &url);
-    let secret = ChannelSecret {
-        url: Some(user).filter(|user| !user.is_empty()),
-        signing_key: Some(signing_key.clone()),
-        password: Some(token).filter(|token| !token.is_empty()),
+    let secret = RepositorySecret {
+        user: non_empty(user),
+        webhook_key: Some(signing_key.clone()),
+        token: non_empty(token),
+        app_key: non_empty(app_key),
     };
     let secret = serde_json::to_string(&secret).map_err(|error| Status::internal(error.to_string()))?;
     let secret = Seal::from_identity(&context.identity).seal(CHANNEL_PURPOSE, &secret);
@@ -83,7 +109,9 @@ pub(crate) async fn connect(
         url,
         directory,
         secret: secret.map_err(|error| Status::internal(error.to_string()))?,
-        root_cert: Some(root).filter(|root| !root.is_empty()),
+        api_url,
+        app_id: non_empty(app_id),
+        root_cert: non_empty(root),
         allow_private,
     };
     context.propose(&caller, Command::Repositories(RepositoryCommand::Connect(repository))).await?;
@@ -91,7 +119,58 @@ pub(crate) async fn connect(
         forge: forge.as_str().to_owned(),
         webhook_path: hooks::webhook_path(&project),
         webhook_secret: signing_key,
+        webhook_url: hooks::webhook_url(&context.ledger.state(), context.ledger.node(), &project),
     })
+}
+
+fn non_empty(text: String) -> Option<String> {
+    Some(text).filter(|text| !text.is_empty())
+}
+
+fn check_app(forge: Forge, id: &str, key: &str) -> ApiResult<()> {
+    let problem = if forge != Forge::Github {
+        "only GitHub can be connected as an app; provide an access token instead"
+    } else if id.is_empty() || !id.bytes().all(|b| b.is_ascii_alphanumeric() || b == b'.') {
+        "the app ID is missing or invalid; copy the App ID or the Client ID from the app's settings on GitHub"
+    } else if !key.contains("PRIVATE KEY-----") {
+        "the app's private key is missing or not in PEM format; use the .pem file that GitHub generates in the app's settings"
+    } else {
+        return Ok(());
+    };
+    Err(Status::invalid_argument(problem))
+}
+
+fn parse_api_url(forge: Forge, input: &str) -> ApiResult<String> {
+    if forge == Forge::Git {
+        return Err(Status::invalid_argument("a plain git server has no API; specify the forge type"));
+    }
+    let is_base_url = |url: &Url| {
+        matches!(url.scheme(), "https" | "http")
+            && url.username().is_empty()
+            && [url.password(), url.query(), url.fragment()] == [None; 3]
+    };
+    let url = Url::parse(input.trim()).ok().filter(is_base_url).ok_or_else(|| {
+        Status::invalid_argument(
+            "the API address is invalid; use the form https://example.com/gitlab/api/v4, without credentials",
+        )
+    })?;
+    Ok(url.as_str().trim_end_matches('/').to_owned())
+}
+
+/// Refuses a connected repository's deployment to a stopped environment, because only a person may start it.
+pub(super) fn check_not_stopped(
+    context: &ApiContext,
+    caller: &Caller,
+    project: &str,
+    environment: &str,
+) -> ApiResult<()> {
+    let status = context.ledger.state().environment(project, environment).map(|e| e.status);
+    if matches!(caller.principal, Principal::Repository(_)) && status == Some(EnvironmentStatus::Stopped) {
+        return Err(Status::failed_precondition(format!(
+            "{project} ({environment}) is stopped; run `temps start -p {project} -e {environment}` and push a new commit, or deploy with `temps deploy`"
+        )));
+    }
+    Ok(())
 }
 
 /// Returns the clone URL and the host of a repository. Also accepts the SSH form
@@ -132,12 +211,12 @@ pub(crate) async fn list(
     let visible_repos = repositories.filter(|(project, _)| caller.can_view(&project.name));
     Ok(ListRepositoriesResponse {
         repositories: visible_repos
-            .map(|(project, repository)| to_proto(&project.name, repository))
+            .map(|(project, repository)| to_proto(&state, &project.name, repository))
             .collect(),
     })
 }
 
-fn to_proto(project: &str, repository: &RepositoryState) -> Repository {
+fn to_proto(state: &ClusterState, project: &str, repository: &RepositoryState) -> Repository {
     let mut commits: Vec<_> = repository
         .processed_commits
         .iter()
@@ -167,7 +246,27 @@ fn to_proto(project: &str, repository: &RepositoryState) -> Repository {
         failure: repository.failure.clone().unwrap_or_default(),
         commits: commits.collect(),
         open_pull_requests: repository.pull_requests.len() as u64,
+        problems: problems(state, project, repository),
+        api: repository.api_url.clone().unwrap_or_default(),
+        app_id: repository.app_id.clone().unwrap_or_default(),
     }
+}
+
+/// Lists the failures of the last poll, and those of reporting statuses and comments to the forge.
+fn problems(state: &ClusterState, project: &str, repository: &RepositoryState) -> Vec<RepositoryProblem> {
+    let mut problems: Vec<_> =
+        repository.problems.iter().map(|(subject, reason)| (describe_ref(subject), reason)).collect();
+    if let Some((_, channel)) = state.notifications.channel(&RepositoryState::channel_name(project)) {
+        let is_retrying = channel.pending.values().any(|attempts| *attempts > 0);
+        let failure = channel.last_failure.iter().filter(|_| is_retrying);
+        problems.extend(failure.map(|failure| ("reports".to_owned(), &failure.reason)));
+        let refusals = channel.refusals.iter().filter(|(name, _)| state.environment(project, name).is_some());
+        problems.extend(refusals.map(|(name, reason)| (format!("reports of {name}"), reason)));
+    }
+    problems
+        .into_iter()
+        .map(|(subject, reason)| RepositoryProblem { subject, reason: reason.clone() })
+        .collect()
 }
 
 /// Describes a git ref: `refs/heads/main` becomes `branch main`.

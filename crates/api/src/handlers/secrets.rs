@@ -1,17 +1,22 @@
 //! Application secrets and image registry credentials. Responses never include secret values.
 
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use temps_core::apply::check_registry_login;
 use temps_core::command::{Command, NewLogin, NewSecret, RegistryChange, SecretsChange};
-use temps_core::model::{Redacted, SecretForm};
+use temps_core::model::{Redacted, SecretForm, canonical_registry};
 use temps_wire::proto::{
-    ListRegistriesRequest, ListRegistriesResponse, ListSecretsRequest, ListSecretsResponse, Registry,
+    self, ListRegistriesRequest, ListRegistriesResponse, ListSecretsRequest, ListSecretsResponse, Registry,
     RemoveRegistryRequest, Secret, SecretsChanged, SetRegistryRequest, SetSecretsRequest,
 };
 use tonic::Status;
 
 use super::environments::find;
 use crate::auth::caller::Caller;
+use crate::backends::LoginCheck;
 use crate::context::ApiContext;
 use crate::limits;
+use crate::refusal::truncate_message;
 use crate::result::ApiResult;
 
 pub(crate) async fn set_secrets(
@@ -26,14 +31,35 @@ pub(crate) async fn set_secrets(
     let mut change = SecretsChange { project, environment, set: [].into(), remove, retire };
     for secret in new_secrets {
         limits::check_text_length("the secret name", &secret.name)?;
-        let form = if secret.file { SecretForm::File } else { SecretForm::Variable };
         let name = secret.name.clone();
-        if change.set.insert(secret.name, NewSecret { value: Redacted(secret.value), form }).is_some() {
+        if change.set.insert(name.clone(), parse_secret(secret)?).is_some() {
             return Err(Status::invalid_argument(format!("the secret {name:?} is specified twice")));
         }
     }
     let no_change = context.propose_change(&caller, Command::SetSecrets(change)).await?;
-    Ok(SecretsChanged { no_change })
+    Ok(SecretsChanged { no_change, warning: None })
+}
+
+fn parse_secret(secret: proto::NewSecret) -> ApiResult<NewSecret> {
+    let proto::NewSecret { name, value, file, base64 } = secret;
+    let content = match (file, base64) {
+        (false, false) => return Ok(NewSecret { value: Redacted(value), form: SecretForm::Variable }),
+        (false, true) => {
+            return Err(Status::invalid_argument(format!(
+                "the secret {name:?} is in Base64, which is only for files; store it as a file, or send the text itself"
+            )));
+        }
+        (true, false) => value.into_bytes(),
+        // The `base64` program wraps its lines.
+        (true, true) => {
+            STANDARD.decode(value.split_ascii_whitespace().collect::<String>()).map_err(|_| {
+                Status::invalid_argument(format!(
+                    "the value of the secret {name:?} is not Base64; use the output of `base64 FILE`"
+                ))
+            })?
+        }
+    };
+    Ok(NewSecret { value: Redacted::from_file_content(content), form: SecretForm::File })
 }
 
 pub(crate) async fn list_secrets(
@@ -61,10 +87,25 @@ pub(crate) async fn set_registry(
     let SetRegistryRequest { host, user, password } = request;
     limits::check_text_length("the registry", &host)?;
     limits::check_text_length("the user", &user)?;
-    let login = Some(NewLogin { user, password: Redacted(password) });
-    let no_change =
-        context.propose_change(&caller, Command::SetRegistry(RegistryChange { host, login })).await?;
-    Ok(SecretsChanged { no_change })
+    let host = canonical_registry(&host).to_owned();
+    let login = NewLogin { user, password: Redacted(password) };
+    check_registry_login(&host, &login)
+        .map_err(|rejection| Status::invalid_argument(rejection.to_string()))?;
+    let warning = match context.images.check_login(&host, &login).await {
+        LoginCheck::Accepted => None,
+        LoginCheck::Refused(reason) => {
+            return Err(Status::invalid_argument(truncate_message(format!(
+                "{host} refused the login of {:?}, so it was not stored; check the user name and the password ({reason})",
+                login.user
+            ))));
+        }
+        LoginCheck::Unknown(reason) => {
+            Some(truncate_message(format!("the credentials could not be checked: {reason}")))
+        }
+    };
+    let change = RegistryChange { host, login: Some(login) };
+    let no_change = context.propose_change(&caller, Command::SetRegistry(change)).await?;
+    Ok(SecretsChanged { no_change, warning })
 }
 
 pub(crate) async fn remove_registry(
@@ -73,9 +114,12 @@ pub(crate) async fn remove_registry(
     request: RemoveRegistryRequest,
 ) -> ApiResult<SecretsChanged> {
     limits::check_text_length("the registry", &request.host)?;
-    let change = RegistryChange { host: request.host, login: None };
+    // Older versions stored Docker Hub's aliases as they were typed.
+    let is_stored = context.ledger.state().registries.contains_key(&request.host);
+    let host = if is_stored { &request.host } else { canonical_registry(&request.host) };
+    let change = RegistryChange { host: host.to_owned(), login: None };
     let no_change = context.propose_change(&caller, Command::SetRegistry(change)).await?;
-    Ok(SecretsChanged { no_change })
+    Ok(SecretsChanged { no_change, warning: None })
 }
 
 pub(crate) async fn list_registries(

@@ -11,7 +11,7 @@ use base64::prelude::BASE64_STANDARD;
 use bytes::Bytes;
 use futures_util::stream::{self, BoxStream};
 use futures_util::{StreamExt, TryStreamExt};
-use http::header::{AUTHORIZATION, CACHE_CONTROL, CONTENT_TYPE, WWW_AUTHENTICATE};
+use http::header::{ACCEPT, AUTHORIZATION, CACHE_CONTROL, CONTENT_TYPE, WWW_AUTHENTICATE};
 use http::request::Parts;
 use http::{HeaderValue, StatusCode};
 use temps_core::model::Role;
@@ -19,7 +19,7 @@ use temps_wire::proto::CommandOutput;
 use tonic::{Code, Status};
 
 use super::extract;
-use super::problem::HttpError;
+use super::problem::{HttpError, http_status};
 use crate::auth::authenticate::Credentials;
 use crate::backends::PushStage;
 use crate::context::ApiContext;
@@ -47,9 +47,17 @@ async fn advertise_refs(
         let message = "Temps accepts pushes only; clone from the upstream repository instead";
         return (StatusCode::FORBIDDEN, format!("{message}\n")).into_response();
     };
-    let lines = receive_push(&context, head, path, PushStage::Advertisement, stream::empty().boxed()).await;
-    let header = stream::iter([Ok(Bytes::from_static(SERVICE_HEADER))]);
-    git_response("advertisement", lines.map(|lines| header.chain(lines).boxed()))
+    let wants_json = accepts_json(&head);
+    // Read the whole advertisement first, so that an error can still become the response.
+    let advertisement = async {
+        let lines =
+            receive_push(&context, head, path, PushStage::Advertisement, stream::empty().boxed()).await?;
+        lines.try_collect::<Vec<Bytes>>().await
+    };
+    match advertisement.await {
+        Ok(lines) => git_response("advertisement", Body::from([SERVICE_HEADER, &lines.concat()].concat())),
+        Err(status) => error_response(status, wants_json),
+    }
 }
 
 async fn receive_pack(
@@ -64,7 +72,11 @@ async fn receive_pack(
     // If the connection breaks, end the input stream.
     let chunks = body.into_data_stream().take_while(|chunk| std::future::ready(chunk.is_ok()));
     let input = chunks.filter_map(|chunk| std::future::ready(chunk.ok())).boxed();
-    git_response("result", receive_push(&context, head, path, PushStage::Request, input).await)
+    let wants_json = accepts_json(&head);
+    match receive_push(&context, head, path, PushStage::Request, input).await {
+        Ok(lines) => git_response("result", Body::from_stream(lines.map_err(std::io::Error::other))),
+        Err(status) => error_response(status, wants_json),
+    }
 }
 
 /// Authenticates the caller, runs the push and returns git's standard output.
@@ -84,7 +96,7 @@ async fn receive_push(
         .await?;
     let (project, directory) = path.split_once('/').unwrap_or((path, ""));
     let project = project.strip_suffix(".git").unwrap_or(project);
-    let lines = pushes::receive(context, &caller, (project, directory), part, input)?;
+    let lines = pushes::receive(context, &caller, (project, directory), part, input).await?;
     let to_git_output = |output: CommandOutput| {
         let is_protocol_data = output.exit_code.is_none() && output.stream == "out";
         std::future::ready(Ok(is_protocol_data.then_some(output.text)))
@@ -99,23 +111,26 @@ fn basic_to_bearer(value: &HeaderValue) -> Option<HeaderValue> {
     HeaderValue::from_str(&format!("Bearer {}", credentials.split_once(':')?.1)).ok()
 }
 
-fn git_response(kind: &str, lines: ApiResult<ApiStream<Bytes>>) -> Response {
-    match lines {
-        Ok(lines) => {
-            let content_type = format!("application/x-{RECEIVE_PACK}-{kind}");
-            let content = Body::from_stream(lines.map_err(std::io::Error::other));
-            ([(CONTENT_TYPE, content_type.as_str()), (CACHE_CONTROL, "no-cache")], content).into_response()
-        }
-        Err(status) => {
-            let needs_credentials = status.code() == Code::Unauthenticated;
-            let mut response = HttpError(status).into_response();
-            if needs_credentials {
-                // This header makes git prompt for a user name and password.
-                response
-                    .headers_mut()
-                    .insert(WWW_AUTHENTICATE, HeaderValue::from_static("Basic realm=\"temps\""));
-            }
-            response
-        }
+fn accepts_json(head: &Parts) -> bool {
+    head.headers.get(ACCEPT).and_then(|value| value.to_str().ok()).is_some_and(|value| value.contains("json"))
+}
+
+fn git_response(kind: &str, content: Body) -> Response {
+    let content_type = format!("application/x-{RECEIVE_PACK}-{kind}");
+    ([(CONTENT_TYPE, content_type.as_str()), (CACHE_CONTROL, "no-cache")], content).into_response()
+}
+
+/// Builds a refusal. Git shows the reason only if it is plain text.
+fn error_response(status: Status, wants_json: bool) -> Response {
+    let code = status.code();
+    let mut response = if wants_json {
+        HttpError(status).into_response()
+    } else {
+        (http_status(code).0, format!("{}\n", status.message())).into_response()
+    };
+    if code == Code::Unauthenticated {
+        // This header makes git prompt for a user name and password.
+        response.headers_mut().insert(WWW_AUTHENTICATE, HeaderValue::from_static("Basic realm=\"temps\""));
     }
+    response
 }

@@ -13,11 +13,13 @@ use axum::response::{IntoResponse, Response};
 use axum::routing::post;
 use http::{HeaderMap, StatusCode};
 use temps_core::command::{Command, RepositoryCommand};
-use temps_core::model::{ChannelSecret, ClusterState};
+use temps_core::model::{ClusterState, NodeId, RepositorySecret};
+use temps_core::routing::{address, domains, routes};
 use temps_identity::NodeIdentity;
 use temps_identity::seal::{CHANNEL_PURPOSE, Seal};
 use temps_identity::token::hashes_equal;
 use temps_ledger::Proposal;
+use tracing::debug;
 
 use crate::context::ApiContext;
 
@@ -25,12 +27,44 @@ use crate::context::ApiContext;
 const MAX_BODY_BYTES: usize = 4 << 20;
 /// Minimum interval between webhook-triggered polls of a project's repository.
 const MIN_POLL_INTERVAL: Duration = Duration::from_secs(2);
-/// Time of the last webhook-triggered poll, by project.
+/// Time of the last webhook-triggered poll, by project. It is in the future while a poll is postponed.
 static LAST_POLLS: LazyLock<Mutex<BTreeMap<String, Instant>>> = LazyLock::new(Mutex::default);
 
 /// Returns a project's webhook path, which is valid on every node.
 pub(crate) fn webhook_path(project: &str) -> String {
     format!("/hooks/{project}")
+}
+
+/// Returns the URL to configure at the forge. Forges verify certificates, so the edges' path on one of the
+/// project's HTTPS hosts is preferred to the API of `node`.
+pub(crate) fn webhook_url(state: &ClusterState, node: NodeId, project: &str) -> String {
+    let path = webhook_path(project);
+    if let Some(host) = https_host(state, project) {
+        return format!("https://{host}/.well-known/temps-cluster{path}");
+    }
+    format!("https://{}{path}", state.nodes.get(&node).map_or("NODE:PORT", |node| &node.control_addr))
+}
+
+/// Returns a host of the project that has a certificate, or that gets one with the first deployment.
+fn https_host(state: &ClusterState, name: &str) -> Option<String> {
+    let project = state.project(name)?;
+    let mut environments: Vec<_> =
+        state.environments_of(project.id).filter(|e| e.preview.is_none()).collect();
+    environments.sort_by_key(|environment| environment.name != "production");
+    let mut hosts = environments
+        .into_iter()
+        .filter_map(|e| Some(routes::hosts(state, e, &state.release(e.current)?.spec)))
+        .flatten();
+    let has_certificate =
+        |host: &String| !host.starts_with("*.") && state.tls.certificate_for(host).is_some();
+    hosts.find(has_certificate).or_else(|| {
+        let host = match state.environment(name, "production") {
+            Some(production) => address::default_host(project, production, &state.domain),
+            None => format!("{name}.{}", state.domain),
+        };
+        (has_certificate(&host) || state.tls.acme.is_some() && domains::can_get_certificate(&host))
+            .then_some(host)
+    })
 }
 
 /// Derives the webhook signing secret, which stays the same if the repository is reconnected.
@@ -60,12 +94,21 @@ async fn receive_webhook(
             "the signature does not match the webhook secret shown by `temps repositories connect`\n";
         return (StatusCode::FORBIDDEN, message).into_response();
     }
-    if !try_start_poll(&project) {
+    let Some(delay) = schedule_poll(&project) else {
         return (StatusCode::ACCEPTED, "poll already requested\n").into_response();
-    }
+    };
     let command = Command::Repositories(RepositoryCommand::Poll { project });
-    let result = context.ledger.propose(Proposal { key: None, actor: "webhook".to_owned(), command }).await;
-    match result {
+    let proposal = Proposal { key: None, actor: "webhook".to_owned(), command };
+    if !delay.is_zero() {
+        tokio::spawn(async move {
+            tokio::time::sleep(delay).await;
+            if let Err(error) = context.ledger.propose(proposal).await {
+                debug!(%error, "failed to request a postponed poll");
+            }
+        });
+        return (StatusCode::ACCEPTED, "poll scheduled\n").into_response();
+    }
+    match context.ledger.propose(proposal).await {
         Ok(_) => (StatusCode::ACCEPTED, "poll requested\n").into_response(),
         Err(_) => {
             (StatusCode::SERVICE_UNAVAILABLE, "no quorum; the repository will be polled within a minute\n")
@@ -77,15 +120,21 @@ async fn receive_webhook(
 fn signing_secret(context: &ApiContext, state: &ClusterState, project: &str) -> Option<String> {
     let repository = state.repositories.get(&state.project(project)?.id)?;
     let plaintext = Seal::from_identity(&context.identity).open(CHANNEL_PURPOSE, &repository.secret).ok()?;
-    serde_json::from_str::<ChannelSecret>(&plaintext).ok()?.signing_key
+    serde_json::from_str::<RepositorySecret>(&plaintext).ok()?.webhook_key
 }
 
-fn try_start_poll(project: &str) -> bool {
-    let mut last_poll_times = LAST_POLLS.lock().unwrap_or_else(PoisonError::into_inner);
-    last_poll_times.retain(|_, polled_at| polled_at.elapsed() < MIN_POLL_INTERVAL);
-    let is_due = !last_poll_times.contains_key(project);
-    last_poll_times.entry(project.to_owned()).or_insert_with(Instant::now);
-    is_due
+/// Returns how long to wait before requesting a poll, or `None` if a postponed poll covers this webhook.
+fn schedule_poll(project: &str) -> Option<Duration> {
+    let mut last_polls = LAST_POLLS.lock().unwrap_or_else(PoisonError::into_inner);
+    let now = Instant::now();
+    last_polls.retain(|_, polled_at| *polled_at + MIN_POLL_INTERVAL > now);
+    let poll_at = match last_polls.get(project) {
+        None => now,
+        Some(polled_at) if *polled_at > now => return None,
+        Some(polled_at) => *polled_at + MIN_POLL_INTERVAL,
+    };
+    last_polls.insert(project.to_owned(), poll_at);
+    Some(poll_at - now)
 }
 
 /// Verifies a webhook's signature. GitHub, Forgejo and Bitbucket sign the body with HMAC-SHA256; GitLab sends

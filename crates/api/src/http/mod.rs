@@ -7,6 +7,7 @@ pub(crate) mod backup;
 mod bundle;
 pub(crate) mod deploy;
 mod document;
+pub(crate) mod edge_socket;
 mod extract;
 mod git;
 pub(crate) mod hooks;

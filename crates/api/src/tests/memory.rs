@@ -374,6 +374,10 @@ impl Images for FakeEngine {
         self.lookups.lock().unwrap().push((reference.to_owned(), pull));
         self.result.lock().unwrap().clone().unwrap_or(Err(FindImageError::NoContainers))
     }
+
+    async fn check_login(&self, _: &str, _: &temps_core::command::NewLogin) -> crate::backends::LoginCheck {
+        crate::backends::LoginCheck::Accepted
+    }
 }
 
 #[async_trait]

@@ -22,7 +22,7 @@ async fn never_returns_secret_values() {
     let target = || ("shop".to_owned(), "production".to_owned());
     let set_request = |name: &str, file| {
         let ((project, environment), name) = (target(), name.to_owned());
-        let new_secrets = vec![NewSecret { name, value: SECRET_VALUE.to_owned(), file }];
+        let new_secrets = vec![NewSecret { name, value: SECRET_VALUE.to_owned(), file, base64: false }];
         SetSecretsRequest { project, environment, set: new_secrets, ..Default::default() }
     };
     for template in [set_request("DB_PASSWORD", false), set_request("tls.key", true)] {

@@ -35,9 +35,8 @@ pub struct InitArgs {
 }
 
 fn builder_parser() -> impl TypedValueParser<Value = Builder> {
-    PossibleValuesParser::new(Builder::variants().into_iter().map(Builder::name)).try_map(|name| {
-        Builder::variants().into_iter().find(|builder| builder.name() == name).ok_or("unknown builder")
-    })
+    PossibleValuesParser::new(Builder::variants().into_iter().map(Builder::name))
+        .try_map(|name| Builder::from_name(&name).ok_or("unknown builder"))
 }
 
 pub(super) fn run(console: &mut Console, args: &InitArgs) -> Result<Code, Failure> {

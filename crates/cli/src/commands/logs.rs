@@ -10,7 +10,7 @@ use temps_wire::proto::{ExplainInstanceRequest, LogLine, LogsRequest};
 
 use super::known_nodes::try_fetch_nodes;
 use super::why::parse_instance_id;
-use super::{Console, parse_deployment_number, versions};
+use super::{Console, parse_deployment_number, previews, versions};
 use crate::exit::{Code, Failure};
 use crate::screen::{Screen, Tone, escape, escape_bytes};
 use crate::settings::Target;
@@ -58,7 +58,11 @@ pub struct LogsArgs {
 pub(super) async fn run(console: &mut Console, args: LogsArgs) -> Result<Code, Failure> {
     let (project, environment) = match infer_target(console, &args).await? {
         Some(target) => target,
-        None => (console.project(&args.target)?, console.environment(&args.target)?),
+        None => {
+            let project = console.project(&args.target)?;
+            let environment = previews::environment_or_branch(console, &project, &args.target).await?;
+            (project, environment)
+        }
     };
     let request = LogsRequest {
         project,

@@ -61,7 +61,7 @@ use crate::exit::{Code, Failure};
 use crate::screen::{OutputFormat, OutputOptions, Screen, Tone};
 use crate::settings::{EnvVars, GlobalArgs, Settings, Target};
 
-pub use deploy::{Deployer, PushedCommit, SubmittedDeployment};
+pub use deploy::{Deployer, PastDeployment, PushedCommit, SubmittedDeployment};
 
 /// The top-level client commands.
 #[derive(Clone, Debug, clap::Subcommand)]

@@ -4,6 +4,7 @@ use std::io::Write;
 use std::path::{Path, PathBuf};
 
 use serde_json::json;
+use temps_identity::files::FileMode;
 use temps_identity::recovery::RecoverySecret;
 use temps_wire::client::Api;
 use temps_wire::proto::{ClusterStatusRequest, SetRecoveryKeyRequest};
@@ -84,10 +85,7 @@ fn write_key_file(path: &Path, key: &RecoverySecret) -> Result<(), Failure> {
         key.recipient(),
         key.reveal()
     );
-    let mut options = std::fs::OpenOptions::new();
-    #[cfg(unix)]
-    std::os::unix::fs::OpenOptionsExt::mode(&mut options, 0o600);
-    let file = options.write(true).create_new(true).open(path);
+    let file = FileMode::OwnerOnly.open(std::fs::OpenOptions::new().write(true).create_new(true), path);
     let result = file.and_then(|mut file| file.write_all(text.as_bytes()).and_then(|()| file.sync_all()));
     result.map_err(|error| match error.kind() {
         std::io::ErrorKind::AlreadyExists => Failure::usage(format!(

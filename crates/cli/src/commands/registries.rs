@@ -18,7 +18,8 @@ pub enum RegistriesCommand {
     /// Log the whole cluster in to a registry
     #[command(
         visible_alias = "login",
-        after_help = "Nodes use these credentials to resolve and pull images, including base images for builds. A read-only token is enough.\n\n\
+        after_help = "Nodes use these credentials to resolve and pull images, including base images for builds. A read-only token is enough.\n\
+        Credentials that the registry refuses are not stored.\n\n\
         Example:\n  temps registries add ghcr.io --user ci --password-file token.txt"
     )]
     Add {
@@ -48,7 +49,9 @@ pub(super) async fn run(console: &mut Console, subcommand: RegistriesCommand) ->
             let password = read_secret(console, password_file.as_deref())?;
             let password = password.trim_end_matches(['\r', '\n']).to_owned();
             let request = SetRegistryRequest { host, user, password };
-            console.client()?.send(&request, Api::set_registry).await?;
+            if let Some(warning) = console.client()?.send(&request, Api::set_registry).await?.warning {
+                console.screen.warn(&escape(&warning));
+            }
             print_result(console, &request.host, true)
         }
         RegistriesCommand::List => list(console).await,

@@ -4,7 +4,8 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use serde_json::json;
-use temps_core::model::short_hash;
+use temps_core::model::{Repository as RepositoryState, short_hash};
+use temps_core::version::REFS_FORMAT;
 use temps_wire::client::Api;
 use temps_wire::proto::{
     ConnectRepositoryRequest, DisconnectRepositoryRequest, ListRepositoriesRequest, Repository,
@@ -14,6 +15,7 @@ use tokio::time::{Instant, sleep};
 
 use super::Console;
 use super::secrets::read_secret;
+use super::versions::require;
 use crate::exit::{Code, Failure};
 use crate::json::{text_or_null, time};
 use crate::screen::{Table, escape};
@@ -31,34 +33,11 @@ pub enum RepositoriesCommand {
         after_help = "The cluster polls the repository every minute. Branches are deployed to the environments under [push] in \
         temps.toml; pull requests get previews. The token needs permission to read the repository and to write commit statuses and \
         comments.\n\nExamples:\n  temps repositories connect github.com/ann/shop -p shop --token-file token.txt\n  \
+        temps repositories connect github.com/ann/shop -p shop --app-id 123456 --app-key-file app.pem\n  \
         temps repositories connect https://git.example.com/ann/shop --forge forgejo --token-file token.txt"
     )]
-    Connect {
-        /// Repository URL, such as https://github.com/ann/shop
-        url: String,
-        /// github, gitlab, forgejo, bitbucket, or git (branches only); detected automatically for well-known
-        /// hosts
-        #[arg(long, value_name = "NAME")]
-        forge: Option<String>,
-        /// File containing an access token; - for stdin
-        #[arg(long, value_name = "FILE")]
-        token_file: Option<PathBuf>,
-        /// User name to send with the token, if the server requires a specific one
-        #[arg(long, value_name = "NAME")]
-        user: Option<String>,
-        /// Directory containing temps.toml, if it is not the repository root
-        #[arg(long, value_name = "PATH")]
-        directory: Option<String>,
-        /// File containing the server's root certificate, if it uses a private CA
-        #[arg(long, value_name = "FILE")]
-        root: Option<PathBuf>,
-        /// Allow a server on a private network, even without TLS
-        #[arg(long)]
-        allow_private: bool,
-        #[command(flatten)]
-        target: Target,
-    },
-    /// List connected repositories and the status of their recent commits
+    Connect(Box<ConnectArgs>),
+    /// List connected repositories, their problems, and the status of their recent commits
     #[command(visible_alias = "ls")]
     List,
     /// Check a repository for new commits now
@@ -74,33 +53,47 @@ pub enum RepositoriesCommand {
     },
 }
 
+#[derive(Clone, Debug, clap::Args)]
+pub struct ConnectArgs {
+    /// Repository URL, such as https://github.com/ann/shop
+    url: String,
+    /// github, gitlab, forgejo, bitbucket, or git (branches only); detected automatically for well-known
+    /// hosts
+    #[arg(long, value_name = "NAME")]
+    forge: Option<String>,
+    /// File containing an access token; - for stdin
+    #[arg(long, value_name = "FILE")]
+    token_file: Option<PathBuf>,
+    /// User name to send with the token, if the server requires a specific one; for a Bitbucket API token,
+    /// the account's email address
+    #[arg(long, value_name = "NAME")]
+    user: Option<String>,
+    /// App ID or client ID of a GitHub App to use instead of a token
+    #[arg(long, value_name = "ID", requires = "app_key_file", conflicts_with_all = ["token_file", "user"])]
+    app_id: Option<String>,
+    /// File containing the GitHub App's private key; - for stdin
+    #[arg(long, value_name = "FILE", requires = "app_id")]
+    app_key_file: Option<PathBuf>,
+    /// Base URL of the forge's API, if it is not at the usual place, such as https://example.com/gitlab/api/v4
+    #[arg(long, value_name = "URL")]
+    api: Option<String>,
+    /// Directory containing temps.toml, if it is not the repository root
+    #[arg(long, value_name = "PATH")]
+    directory: Option<String>,
+    /// File containing the server's root certificate, if it uses a private CA
+    #[arg(long, value_name = "FILE")]
+    root: Option<PathBuf>,
+    /// Allow a server on a private network, even without TLS
+    #[arg(long)]
+    allow_private: bool,
+    #[command(flatten)]
+    target: Target,
+}
+
 pub(super) async fn run(console: &mut Console, subcommand: RepositoriesCommand) -> Result<Code, Failure> {
     match subcommand {
-        RepositoriesCommand::Connect {
-            url,
-            forge,
-            token_file,
-            user,
-            directory,
-            root,
-            allow_private,
-            target,
-        } => {
-            let token = match &token_file {
-                Some(file) => read_secret(console, Some(file))?.trim().to_owned(),
-                None => String::new(),
-            };
-            let root = root.map(|root| super::domains::read_pem(console, &root)).transpose()?;
-            let request = ConnectRepositoryRequest {
-                project: console.project(&target)?,
-                url,
-                forge: forge.unwrap_or_default(),
-                directory: directory.unwrap_or_default(),
-                token,
-                user: user.unwrap_or_default(),
-                root: root.unwrap_or_default(),
-                allow_private,
-            };
+        RepositoriesCommand::Connect(args) => {
+            let request = connect_request(console, *args)?;
             connect(console, request).await
         }
         RepositoriesCommand::List => list(console).await,
@@ -135,7 +128,39 @@ async fn fetch_repositories(console: &Console) -> Result<Vec<Repository>, Failur
     Ok(console.client()?.call(call).await?.repositories)
 }
 
+fn connect_request(console: &mut Console, args: ConnectArgs) -> Result<ConnectRepositoryRequest, Failure> {
+    let mut read = |file: Option<PathBuf>| match file {
+        Some(file) => read_secret(console, Some(&file)).map(|text| text.trim().to_owned()),
+        None => Ok(String::new()),
+    };
+    let (token, app_key) = (read(args.token_file)?, read(args.app_key_file)?);
+    let root = args.root.map(|root| super::domains::read_pem(console, &root)).transpose()?;
+    Ok(ConnectRepositoryRequest {
+        project: console.project(&args.target)?,
+        url: args.url,
+        forge: args.forge.unwrap_or_default(),
+        directory: args.directory.unwrap_or_default(),
+        token,
+        user: args.user.unwrap_or_default(),
+        root: root.unwrap_or_default(),
+        allow_private: args.allow_private,
+        api: args.api.unwrap_or_default(),
+        app_id: args.app_id.unwrap_or_default(),
+        app_key,
+    })
+}
+
+/// Whether the cluster has polled the repository since it was connected.
+fn is_checked(repository: &Repository) -> bool {
+    repository.listed || !repository.failure.is_empty()
+}
+
 async fn connect(console: &mut Console, request: ConnectRepositoryRequest) -> Result<Code, Failure> {
+    for (flag, value) in [("--app-id", &request.app_id), ("--api", &request.api)] {
+        if !value.is_empty() {
+            require(console, REFS_FORMAT, flag).await?;
+        }
+    }
     let response = console.client()?.send(&request, Api::connect_repository).await?;
     // Wait for the first poll, so that a wrong token or URL is reported immediately.
     let deadline = Instant::now() + FIRST_POLL_TIMEOUT;
@@ -144,9 +169,7 @@ async fn connect(console: &mut Console, request: ConnectRepositoryRequest) -> Re
             .await?
             .into_iter()
             .find(|repository| repository.project == request.project);
-        let was_polled =
-            repository.as_ref().is_none_or(|repository| repository.listed || !repository.failure.is_empty());
-        if was_polled || Instant::now() > deadline {
+        if repository.as_ref().is_none_or(is_checked) || Instant::now() > deadline {
             break repository.unwrap_or_default();
         }
         sleep(Duration::from_millis(300)).await;
@@ -155,11 +178,30 @@ async fn connect(console: &mut Console, request: ConnectRepositoryRequest) -> Re
         return Err(Failure::other(format!("cannot read the repository: {}", escape(&repository.failure)))
             .help("fix the URL or token and connect the repository again; until then the cluster retries every minute"));
     }
+    if let Some(problem) =
+        repository.problems.iter().find(|problem| problem.subject == RepositoryState::PULL_REQUEST_PROBLEM)
+    {
+        return Err(Failure::other(format!("cannot list pull requests: {}", escape(&problem.reason))).help(
+            "branches are deployed, but previews need the forge's API; check the token's permissions, --forge and --api, and connect the repository again",
+        ));
+    }
+    if !is_checked(&repository) {
+        console.screen.warn(
+            "the repository is not checked yet; `temps repositories list` will show whether it can be read",
+        );
+    }
+    let webhook_url = match response.webhook_url.as_str() {
+        // Older nodes return only the path.
+        "" => format!("https://NODE:PORT{}", response.webhook_path),
+        url => url.to_owned(),
+    };
     if console.screen.is_json() {
         console.screen.print_json(&json!({
             "project": request.project,
             "url": repository.url,
             "forge": response.forge,
+            "checked": is_checked(&repository),
+            "webhook_url": webhook_url,
             "webhook_path": response.webhook_path,
             "webhook_secret": response.webhook_secret,
         }))?;
@@ -168,8 +210,8 @@ async fn connect(console: &mut Console, request: ConnectRepositoryRequest) -> Re
     console.screen.print(&format!("Connected {} to {}.", request.project, escape(&repository.url)))?;
     console.screen.note(&format!(
         "The cluster polls for new commits every minute. To deploy immediately, add this webhook to the repository, with push events and pull request events enabled:\n  \
-         URL     https://NODE:PORT{}\n  Secret  {}",
-        escape(&response.webhook_path),
+         URL     {}\n  Secret  {}",
+        escape(&webhook_url),
         escape(&response.webhook_secret)
     ));
     Ok(Code::Success)
@@ -190,13 +232,18 @@ async fn list(console: &mut Console) -> Result<Code, Failure> {
                         "not_deployed": text_or_null(&c.not_deployed),
                     })
                 });
+                let problems = r.problems.iter().map(|p| json!({ "subject": p.subject, "reason": p.reason }));
                 json!({
                     "project": r.project,
                     "url": r.url,
                     "forge": r.forge,
                     "directory": text_or_null(&r.directory),
                     "by": r.by,
+                    "api": text_or_null(&r.api),
+                    "app_id": text_or_null(&r.app_id),
+                    "checked": is_checked(r),
                     "failure": text_or_null(&r.failure),
+                    "problems": problems.collect::<Vec<_>>(),
                     "open_pull_requests": r.open_pull_requests,
                     "commits": commits.collect::<Vec<_>>(),
                 })
@@ -212,12 +259,22 @@ async fn list(console: &mut Console) -> Result<Code, Failure> {
     let mut table = Table::new(["PROJECT", "REPOSITORY", "FORGE", "STATE"]);
     for r in &repositories {
         let state = match r.failure.as_str() {
-            "" => "connected".to_owned(),
+            "" if !r.listed => "not checked yet".to_owned(),
+            "" if r.problems.is_empty() => "connected".to_owned(),
+            "" => "connected, with problems".to_owned(),
             reason => format!("unreadable: {}", escape(reason)),
         };
         table.add_row([escape(&r.project), escape(&r.url), r.forge.clone(), state]);
     }
     console.screen.print(&table.render())?;
+    for (r, p) in repositories.iter().flat_map(|r| r.problems.iter().map(move |p| (r, p))) {
+        console.screen.print(&format!(
+            "Problem: {} {}: {}",
+            escape(&r.project),
+            escape(&p.subject),
+            escape(&p.reason)
+        ))?;
+    }
     for (r, c) in
         repositories.iter().flat_map(|r| r.commits.iter().take(MAX_LISTED_COMMITS).map(move |c| (r, c)))
     {

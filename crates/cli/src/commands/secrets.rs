@@ -2,12 +2,15 @@
 
 use std::path::{Path, PathBuf};
 
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
 use serde_json::json;
-use temps_project::names;
+use temps_core::version::REFS_FORMAT;
+use temps_project::{names, text_file};
 use temps_wire::client::Api;
 use temps_wire::proto::{ListSecretsRequest, NewSecret, SetSecretsRequest};
 
-use super::Console;
+use super::{Console, versions};
 use crate::exit::{Code, Failure};
 use crate::json::time;
 use crate::screen::{Table, escape};
@@ -19,7 +22,7 @@ pub enum SecretsCommand {
     /// Set a secret for the next deployment
     #[command(
         after_help = "The value is read from a file or stdin, never from the command line, where other users could see it.\n\
-        One trailing newline is removed unless --as-file is given.\n\n\
+        A byte-order mark and one trailing newline are removed. With --as-file, the file is stored byte for byte, and may be binary.\n\n\
         Examples:\n  temps secrets set DB_PASSWORD < password.txt\n  \
         temps secrets set tls.key --as-file --file server.key"
     )]
@@ -32,6 +35,9 @@ pub enum SecretsCommand {
         /// Provide the secret as the file /run/secrets/NAME instead of an environment variable
         #[arg(long)]
         as_file: bool,
+        /// Accept an empty value
+        #[arg(long)]
+        allow_empty: bool,
         #[command(flatten)]
         target: Target,
     },
@@ -67,22 +73,19 @@ pub enum SecretsCommand {
 
 pub(super) async fn run(console: &mut Console, subcommand: SecretsCommand) -> Result<Code, Failure> {
     match subcommand {
-        SecretsCommand::Set { name, file, as_file, target } => {
-            let mut value = read_secret(console, file.as_deref())?;
-            if !as_file {
-                names::check_variable_name(&name).map_err(|error| {
-                    Failure::usage(escape(&error))
-                        .help("to use this name, store the secret as a file with --as-file")
-                })?;
-                // Editors and `echo` add a trailing newline that is not part of the password.
-                if value.ends_with('\n') {
-                    value.pop();
-                    value.truncate(value.trim_end_matches('\r').len());
-                }
-            }
+        SecretsCommand::Set { name, file, as_file, allow_empty, target } => {
             let summary = format!("Set {}", escape(&name));
-            let new_secrets = vec![NewSecret { name, value, file: as_file }];
-            update(console, &target, SetSecretsRequest { set: new_secrets, ..Default::default() }, &summary)
+            let secret = match as_file {
+                true => read_file_secret(console, name, file.as_deref()).await?,
+                false => read_variable_secret(console, name, file.as_deref())?,
+            };
+            // Usually the command before the pipe has failed, and the old value would be lost.
+            if secret.value.is_empty() && !allow_empty {
+                return Err(Failure::usage("the value is empty, so the secret was not changed").help(
+                    "pass the value on stdin or with --file; if it should be empty, add --allow-empty",
+                ));
+            }
+            update(console, &target, SetSecretsRequest { set: vec![secret], ..Default::default() }, &summary)
                 .await
         }
         SecretsCommand::List { target } => list(console, &target).await,
@@ -95,11 +98,43 @@ pub(super) async fn run(console: &mut Console, subcommand: SecretsCommand) -> Re
     }
 }
 
-/// Reads a secret from a file or stdin as UTF-8, without trimming it.
-pub(super) fn read_secret(console: &mut Console, file: Option<&Path>) -> Result<String, Failure> {
-    String::from_utf8(read_secret_bytes(console, file)?).map_err(|_| {
-        Failure::usage("the value is not valid UTF-8").help("encode it first, for example with base64")
+fn read_variable_secret(
+    console: &mut Console,
+    name: String,
+    file: Option<&Path>,
+) -> Result<NewSecret, Failure> {
+    names::check_variable_name(&name).map_err(|error| {
+        Failure::usage(escape(&error)).help("to use this name, store the secret as a file with --as-file")
+    })?;
+    let mut value = text_file::decode_verbatim(read_secret_bytes(console, file)?).map_err(|_| {
+        Failure::usage("the value is not text, so it cannot be an environment variable")
+            .help("store it as a file with --as-file")
+    })?;
+    // Editors and `echo` add a trailing newline that is not part of the password.
+    if value.ends_with('\n') {
+        value.pop();
+        value.truncate(value.trim_end_matches('\r').len());
+    }
+    Ok(NewSecret { name, value, file: false, base64: false })
+}
+
+async fn read_file_secret(
+    console: &mut Console,
+    name: String,
+    file: Option<&Path>,
+) -> Result<NewSecret, Failure> {
+    Ok(match String::from_utf8(read_secret_bytes(console, file)?) {
+        Ok(value) => NewSecret { name, value, file: true, base64: false },
+        Err(error) => {
+            versions::require(console, REFS_FORMAT, "a binary secret").await?;
+            NewSecret { name, value: STANDARD.encode(error.as_bytes()), file: true, base64: true }
+        }
     })
+}
+
+/// Reads a password or key from a text file or stdin, without trimming it.
+pub(super) fn read_secret(console: &mut Console, file: Option<&Path>) -> Result<String, Failure> {
+    text_file::decode_verbatim(read_secret_bytes(console, file)?).map_err(Failure::usage)
 }
 
 /// Reads `file`, or stdin if `file` is `-` or `None`.

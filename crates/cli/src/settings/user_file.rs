@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::exit::{Code, Failure};
 use crate::screen::{ColourChoice, escape};
+use temps_project::invisible::describe_toml_error;
 use temps_project::text_file;
 
 /// Contents of the user's `config.toml`.
@@ -64,7 +65,10 @@ impl UserConfig {
             Err(e) => return Err(Failure::other(format!("cannot read {}: {e}", path.display()))),
         };
         toml::from_str(&text).map_err(|e| {
-            Failure::new(Code::Usage, format!("{} is invalid: {}", path.display(), e.to_string().trim_end()))
+            Failure::new(
+                Code::Usage,
+                format!("{} is invalid: {}", path.display(), describe_toml_error(&text, &e)),
+            )
         })
     }
 

@@ -1,14 +1,12 @@
-//! Tests of backups to a directory and to a mock S3 server on loopback.
+//! Tests of backups to a directory. Uploads to a bucket are tested against Garage, in the `nodes` suite.
 
 use std::path::Path;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use temps_core::command::{BackupCommand, Command};
-use temps_core::model::{BackupDestination, BackupTarget, ClusterState, EventKind, NodeId, Redacted};
+use temps_core::model::{BackupDestination, BackupTarget, ClusterState, EventKind, NodeId};
 use temps_ledger::{Ledger, MemoryLedger};
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpListener;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 use super::directory::{MAX_BACKUPS, save};
@@ -17,7 +15,6 @@ use crate::Duty;
 use crate::testing::write;
 
 const TIMEOUT: Duration = Duration::from_secs(60);
-const SECRET: &str = "CANARY-7f3a91";
 
 async fn start_saver() -> (Arc<MemoryLedger>, DropGuard) {
     let ledger = Arc::new(MemoryLedger::new(NodeId(1), ClusterState::default()));
@@ -120,55 +117,4 @@ async fn saves_one_local_backup_per_day_once_recovery_key_is_set() {
     std::fs::rename(directory.join(first_file), directory.join("temps-2025-12-24T080000Z.age")).unwrap();
     daily_backups.save_if_due().await.unwrap();
     assert_eq!(file_names(&directory).len(), 2);
-}
-
-/// Starts a mock S3 server that records requests and always replies with `response`.
-async fn start_mock_s3(response: &'static str) -> (String, Arc<Mutex<Vec<String>>>) {
-    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let url = format!("http://{}", listener.local_addr().unwrap());
-    let requests = Arc::new(Mutex::new(Vec::new()));
-    let request_log = Arc::clone(&requests);
-    tokio::spawn(async move {
-        while let Ok((mut stream, _)) = listener.accept().await {
-            let mut request = Vec::new();
-            while !request.ends_with(b"state of localhost") {
-                if stream.read_buf(&mut request).await.unwrap_or(0) == 0 {
-                    break;
-                }
-            }
-            request_log.lock().unwrap().push(String::from_utf8(request).unwrap());
-            let _ = stream.write_all(response.as_bytes()).await;
-        }
-    });
-    (url, requests)
-}
-
-fn bucket_target(endpoint: String) -> BackupTarget {
-    BackupTarget::Bucket {
-        endpoint,
-        bucket: "shop".to_owned(),
-        prefix: "temps/live".to_owned(),
-        region: "eu-central-1".to_owned(),
-        access_key: "AK".to_owned(),
-        secret_key: Redacted(SECRET.to_owned()),
-    }
-}
-
-#[tokio::test]
-async fn uploads_to_bucket_with_signature_without_leaking_secret() {
-    let (ledger, _guard) = start_saver().await;
-    let (endpoint, requests) =
-        start_mock_s3("HTTP/1.1 200 OK\r\ncontent-length: 0\r\nconnection: close\r\n\r\n").await;
-    add_destination(&ledger, "offsite", bucket_target(endpoint)).await;
-    let last_backup = wait_for_destination(&ledger, "offsite", |d| d.last.is_some()).await.last.unwrap();
-    let request = requests.lock().unwrap()[0].clone();
-    assert!(request.starts_with(&format!("PUT /shop/temps/live/{}?", last_backup.file)), "{request}");
-    assert!(request.contains("X-Amz-Signature=") && request.contains("eu-central-1"), "{request}");
-    assert!(request.ends_with("\r\n\r\nstate of localhost") && !request.contains(SECRET), "{request}");
-
-    let forbidden_response = "HTTP/1.1 403 Forbidden\r\ncontent-length: 73\r\nconnection: close\r\n\r\n<Error><Code>AccessDenied</Code><Message>Access Denied.</Message></Error>";
-    let (endpoint, _) = start_mock_s3(forbidden_response).await;
-    add_destination(&ledger, "closed", bucket_target(endpoint)).await;
-    let failure = wait_for_destination(&ledger, "closed", |d| d.failure.is_some()).await.failure.unwrap();
-    assert_eq!(failure.reason, "AccessDenied: Access Denied.");
 }

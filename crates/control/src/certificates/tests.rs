@@ -1,4 +1,3 @@
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -24,9 +23,10 @@ use crate::Duty;
 use crate::testing::{seal, write};
 
 const DAY: Millis = 24 * 60 * 60 * 1_000;
+const RATE_LIMITED_NAME: &str = "limited.example.com";
 
 /// A mock ACME server that creates accounts and suggests renewal windows. It records each order and then
-/// rejects it.
+/// rejects it. Debian's Pebble has neither renewal windows nor rate limits.
 struct MockAcmeServer {
     port: u16,
     root_cert: String,
@@ -134,11 +134,13 @@ fn respond(
         "/account" => ("201 Created", json!({ "status": "valid" })),
         "/order" => {
             let jws: Value = serde_json::from_str(body).unwrap();
-            let _ = order_tx.send(decode_payload(jws["payload"].as_str().unwrap()));
-            (
-                "403 Forbidden",
-                json!({ "type": "urn:ietf:params:acme:error:unauthorized", "detail": "not today" }),
-            )
+            let order = decode_payload(jws["payload"].as_str().unwrap());
+            let (status, kind) = match order["identifiers"][0]["value"].as_str() {
+                Some(RATE_LIMITED_NAME) => ("429 Too Many Requests", "rateLimited"),
+                _ => ("403 Forbidden", "unauthorized"),
+            };
+            let _ = order_tx.send(order);
+            (status, json!({ "type": format!("urn:ietf:params:acme:error:{kind}"), "detail": "not today" }))
         }
         path => {
             let _ = query_tx.send(path.to_owned());
@@ -150,7 +152,7 @@ fn respond(
     // A response to HEAD has no body.
     let body = if path == "/nonce" { "" } else { body.as_str() };
     format!(
-        "HTTP/1.1 {status}\r\nReplay-Nonce: bm9uY2U\r\nLocation: {}\r\nRetry-After: 3600\r\n\
+        "HTTP/1.1 {status}\r\nReplay-Nonce: bm9uY2U\r\nLocation: {}\r\nRetry-After: 90\r\n\
          Content-Type: application/json\r\nContent-Length: {}\r\n\r\n{body}",
         url("account/1"),
         body.len()
@@ -187,33 +189,32 @@ fn test_certificate(name: &str) -> (Certificate, String) {
     (certificate, "aXNzdWVy.BwgJ".to_owned())
 }
 
-/// Creates a cluster with a certificate for shop.example.com from `server`.
-async fn cluster_with_certificate(server: &MockAcmeServer) -> (Arc<MemoryLedger>, String) {
+/// Creates a cluster with a certificate for `name` from `server`.
+async fn cluster_with_certificate(server: &MockAcmeServer, name: &str) -> (Arc<MemoryLedger>, String) {
     let ledger = Arc::new(MemoryLedger::new(NodeId(1), ClusterState::default()));
     write(&ledger, Command::Init { domain: "localhost".to_owned(), token_hash: "00".to_owned() }).await;
-    let (certificate, id) = test_certificate("shop.example.com");
-    let [project, environment, name] = ["shop", "production", "shop.example.com"].map(str::to_owned);
+    let (certificate, id) = test_certificate(name);
+    let [project, environment, name] = ["shop", "production", name].map(str::to_owned);
     write(&ledger, Command::AddDomain { project, environment, name }).await;
     write(&ledger, Command::SetAcme { acme: Some(server.acme_settings()) }).await;
     write(&ledger, Command::Certify(AcmeUpdate::Issued(certificate))).await;
     (ledger, id)
 }
 
-fn start_manager(ledger: &Arc<MemoryLedger>) -> (tempfile::TempDir, CancellationToken) {
+fn start_manager(ledger: &Arc<MemoryLedger>) -> CancellationToken {
     // This fails only if another test has already installed the crypto provider.
     let _ = rustls::crypto::aws_lc_rs::default_provider().install_default();
-    let data_dir = tempfile::tempdir().unwrap();
-    let (shutdown, path) = (CancellationToken::new(), PathBuf::from(data_dir.path()));
-    let manager = CertificateManager::new(Arc::clone(ledger) as Arc<dyn Ledger>, seal(), path);
+    let shutdown = CancellationToken::new();
+    let manager = CertificateManager::new(Arc::clone(ledger) as Arc<dyn Ledger>, seal());
     tokio::spawn(manager.run(shutdown.clone()));
-    (data_dir, shutdown)
+    shutdown
 }
 
 #[tokio::test]
 async fn schedules_renewal_in_suggested_window() {
     let mut server = MockAcmeServer::start((10, 12)).await;
-    let (ledger, id) = cluster_with_certificate(&server).await;
-    let (_data_dir, shutdown) = start_manager(&ledger);
+    let (ledger, id) = cluster_with_certificate(&server, "shop.example.com").await;
+    let shutdown = start_manager(&ledger);
     let mut changes = ledger.changes();
     let start_time = wall_clock();
     let wait_for_reschedule = changes.wait_for(|_| {
@@ -229,8 +230,8 @@ async fn schedules_renewal_in_suggested_window() {
 #[tokio::test]
 async fn renews_immediately_when_window_has_passed() {
     let mut server = MockAcmeServer::start((-2, -1)).await;
-    let (ledger, id) = cluster_with_certificate(&server).await;
-    let (_data_dir, shutdown) = start_manager(&ledger);
+    let (ledger, id) = cluster_with_certificate(&server, "shop.example.com").await;
+    let shutdown = start_manager(&ledger);
     let order = tokio::time::timeout(Duration::from_secs(20), server.orders.recv()).await.unwrap().unwrap();
     assert_eq!(order["replaces"], json!(id));
     assert_eq!(order["identifiers"][0]["value"], json!("shop.example.com"));
@@ -249,18 +250,42 @@ async fn renews_immediately_when_window_has_passed() {
     shutdown.cancel();
 }
 
+#[tokio::test]
+async fn retries_when_rate_limit_ends() {
+    let mut server = MockAcmeServer::start((-2, -1)).await;
+    let (ledger, _) = cluster_with_certificate(&server, RATE_LIMITED_NAME).await;
+    let (start_time, shutdown) = (wall_clock(), start_manager(&ledger));
+    let mut changes = ledger.changes();
+    let wait_for_failure = changes.wait_for(|_| !ledger.state().tls.orders.is_empty());
+    tokio::time::timeout(Duration::from_secs(20), wait_for_failure).await.unwrap().unwrap();
+    let order = ledger.state().tls.orders[RATE_LIMITED_NAME].clone();
+    assert_eq!(order.failure.as_deref(), Some("not today"));
+    assert!((start_time + 90_000..=wall_clock() + 90_000).contains(&order.retry_at), "{order:?}");
+    assert!(server.orders.try_recv().is_ok() && server.orders.try_recv().is_err(), "expected one request");
+    shutdown.cancel();
+}
+
+#[test]
+fn pause_after_rate_limit_is_bounded() {
+    let pause = |attempts, seconds| backoff(attempts, Some(Duration::from_secs(seconds)));
+    assert_eq!(
+        [pause(0, 0), pause(0, 36), pause(3, 36), pause(99, 36)],
+        [30_000, 36_000, 240_000, 3_840_000]
+    );
+    assert_eq!([pause(0, 86_400), pause(0, u64::MAX)], [DAY, 7 * DAY]);
+}
+
 #[test]
 fn backoff_stays_within_hourly_rate_limit() {
     let hour_ms = 3_600_000;
     let mut elapsed_ms = 0;
     let mut attempt_times = vec![0];
     for attempts in 0..6 {
-        elapsed_ms += backoff(attempts, false);
+        elapsed_ms += backoff(attempts, None);
         attempt_times.push(elapsed_ms);
     }
     for start in &attempt_times {
         let attempt_count = attempt_times.iter().filter(|at| (*start..start + hour_ms).contains(*at)).count();
         assert!(attempt_count * 2 <= 5, "{attempt_count} attempts in the hour from {start}");
     }
-    assert!(backoff(0, true) >= 2 * hour_ms);
 }

@@ -9,10 +9,11 @@ use super::RecordValue;
 const TYPE_A: u16 = 1;
 const TYPE_AAAA: u16 = 28;
 const TYPE_TXT: u16 = 16;
+const TYPE_CNAME: u16 = 5;
 const TYPE_SOA: u16 = 6;
 const TYPE_TSIG: u16 = 250;
 const CLASS_IN: u16 = 1;
-/// The DNS class that marks a record for deletion.
+/// The DNS class that marks a record for deletion, or a prerequisite that it does not exist.
 const CLASS_NONE: u16 = 254;
 const CLASS_ANY: u16 = 255;
 /// The UPDATE opcode, shifted to its position in the header's flags field.
@@ -55,30 +56,34 @@ pub(crate) enum Action {
     Remove,
 }
 
-/// Builds the message that changes one record in a zone. `now` is in Unix seconds.
+/// What a message asks for at one name.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Request<'a> {
+    /// `ttl` is in seconds.
+    Change { value: RecordValue<'a>, action: Action, ttl: u32 },
+    /// Changes nothing, and fails if the name has a CNAME record.
+    RequireNoAlias,
+}
+
+/// Builds the message for one name in a zone. `now` is in Unix seconds.
 pub(super) fn encode(
     id: u16,
     zone: &str,
-    (name, value): (&str, RecordValue<'_>),
-    action: Action,
+    name: &str,
+    request: Request<'_>,
     key: Option<&TsigKey>,
     now: u64,
 ) -> Vec<u8> {
+    let ((prerequisites, updates), (kind, data), class, ttl) = match request {
+        Request::Change { value, action: Action::Add, ttl } => ((0, 1), record_data(value), CLASS_IN, ttl),
+        Request::Change { value, action: Action::Remove, .. } => ((0, 1), record_data(value), CLASS_NONE, 0),
+        Request::RequireNoAlias => ((1, 0), (TYPE_CNAME, Vec::new()), CLASS_NONE, 0),
+    };
     let mut message = Vec::new();
-    put_u16s(&mut message, &[id, OPCODE_UPDATE, 1, 0, 1, 0]);
+    put_u16s(&mut message, &[id, OPCODE_UPDATE, 1, prerequisites, updates, 0]);
     put_name(&mut message, zone);
     put_u16s(&mut message, &[TYPE_SOA, CLASS_IN]);
     put_name(&mut message, name);
-    let (class, ttl) = if action == Action::Add { (CLASS_IN, value.ttl("rfc2136")) } else { (CLASS_NONE, 0) };
-    let (kind, data) = match value {
-        RecordValue::Address(IpAddr::V4(ip)) => (TYPE_A, ip.octets().to_vec()),
-        RecordValue::Address(IpAddr::V6(ip)) => (TYPE_AAAA, ip.octets().to_vec()),
-        RecordValue::Text(text) => {
-            // A challenge value is 43 characters long, well below the TXT string limit of 255.
-            let length = u8::try_from(text.len()).unwrap_or(u8::MAX);
-            (TYPE_TXT, [&[length], &text.as_bytes()[..length.into()]].concat())
-        }
-    };
     put_u16s(&mut message, &[kind, class]);
     message.extend(ttl.to_be_bytes());
     put_u16s(&mut message, &[u16::try_from(data.len()).unwrap_or(u16::MAX)]);
@@ -87,6 +92,19 @@ pub(super) fn encode(
         sign(&mut message, id, key, now);
     }
     message
+}
+
+/// Returns the type and the encoded data of a record.
+fn record_data(value: RecordValue<'_>) -> (u16, Vec<u8>) {
+    match value {
+        RecordValue::Address(IpAddr::V4(ip)) => (TYPE_A, ip.octets().to_vec()),
+        RecordValue::Address(IpAddr::V6(ip)) => (TYPE_AAAA, ip.octets().to_vec()),
+        RecordValue::Text(text) => {
+            // A challenge value is 43 characters long, well below the TXT string limit of 255.
+            let length = u8::try_from(text.len()).unwrap_or(u8::MAX);
+            (TYPE_TXT, [&[length], &text.as_bytes()[..length.into()]].concat())
+        }
+    }
 }
 
 /// Appends the TSIG signature as the only additional record.
@@ -123,6 +141,7 @@ pub(super) fn parse_response(response: &[u8], id: u16) -> Result<(), UpdateError
     }
     match response[3] & 0xf {
         0 => Ok(()),
+        7 => Err(UpdateError::HasAlias),
         9 | 10 => Err(UpdateError::NotZone),
         5 => Err(UpdateError::Other("update refused: the key is not allowed to change this zone".to_owned())),
         code => Err(UpdateError::Other(format!("update refused with code {code}"))),
@@ -133,6 +152,8 @@ pub(super) fn parse_response(response: &[u8], id: u16) -> Result<(), UpdateError
 pub(super) enum UpdateError {
     /// The server has no such zone, or does not recognize the key.
     NotZone,
+    /// The prerequisite of [`Request::RequireNoAlias`] does not hold.
+    HasAlias,
     /// Any other failure, with a human-readable reason.
     Other(String),
 }
@@ -152,18 +173,19 @@ fn put_name(message: &mut Vec<u8>, name: &str) {
 
 #[cfg(test)]
 mod tests {
-    use super::{Action, Algorithm, RecordValue, TsigKey, UpdateError, encode, parse_response};
+    use super::{Action, Algorithm, RecordValue, Request, TsigKey, UpdateError, encode, parse_response};
 
     #[test]
     fn encodes_record_and_signature() {
-        let record = ("_acme-challenge.example.com", RecordValue::Text("proof"));
-        let unsigned_message = encode(7, "example.com", record, Action::Add, None, 0);
+        let record = "_acme-challenge.example.com";
+        let change = |action| Request::Change { value: RecordValue::Text("proof"), action, ttl: 60 };
+        let unsigned_message = encode(7, "example.com", record, change(Action::Add), None, 0);
         assert_eq!(unsigned_message[..12], [0, 7, 0x28, 0, 0, 1, 0, 0, 0, 1, 0, 0]);
         assert!(unsigned_message.ends_with(b"\x00\x10\x00\x01\x00\x00\x00\x3c\x00\x06\x05proof"));
-        let removal_message = encode(7, "example.com", record, Action::Remove, None, 0);
+        let removal_message = encode(7, "example.com", record, change(Action::Remove), None, 0);
         assert!(removal_message.ends_with(b"\x00\x10\x00\xfe\x00\x00\x00\x00\x00\x06\x05proof"));
         let key = TsigKey { name: "temps.".to_owned(), secret: vec![1; 32], algorithm: Algorithm::Sha256 };
-        let signed_message = encode(7, "example.com", record, Action::Add, Some(&key), 1_700_000_000);
+        let signed_message = encode(7, "example.com", record, change(Action::Add), Some(&key), 1_700_000_000);
         assert_eq!(
             (signed_message[11], &signed_message[12..unsigned_message.len()]),
             (1, &unsigned_message[12..])

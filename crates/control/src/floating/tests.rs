@@ -31,7 +31,11 @@ async fn assigns_hetzner_floating_ip() {
             "GET /floating_ips/7" => json!({ "floating_ip": { "server": assigned_server.load(Ordering::SeqCst) } }),
             "POST /floating_ips/7/actions/assign" if body == r#"{"server":41}"# => {
                 assigned_server.store(41, Ordering::SeqCst);
-                json!({ "action": { "status": "running" } })
+                json!({ "action": { "id": 1, "status": "running" } })
+            }
+            "GET /actions/1" => json!({ "action": { "id": 1, "status": "success" } }),
+            "POST /floating_ips/7/actions/assign" if body == r#"{"server":42}"# => {
+                json!({ "action": { "id": 2, "status": "error", "error": { "message": "Action failed" } } })
             }
             _ => return (423, json!({ "error": { "message": "locked" } }).to_string()),
         };
@@ -49,6 +53,8 @@ async fn assigns_hetzner_floating_ip() {
     assert_eq!(error, "the token has no access to the floating IP 192.0.2.1");
     node.facts.labels.insert("server_id".to_owned(), "99".to_owned());
     assert_eq!(provider.assign_floating_ip(ip, &node).await.unwrap_err(), "locked (423 Locked)");
+    node.facts.labels.insert("server_id".to_owned(), "42".to_owned());
+    assert_eq!(provider.assign_floating_ip(ip, &node).await.unwrap_err(), "the change failed: Action failed");
 }
 
 #[tokio::test]

@@ -1,16 +1,17 @@
 //! Sends a notification as an email over SMTP.
 
-use std::net::SocketAddr;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 use std::time::{Duration, SystemTime};
 
-use lettre::message::Mailbox;
-use lettre::message::header::{ContentType, HeaderName, HeaderValue};
+use lettre::message::header::{HeaderName, HeaderValue};
+use lettre::message::{Mailbox, SinglePart};
 use lettre::transport::smtp::Error;
 use lettre::transport::smtp::authentication::{Credentials, Mechanism};
 use lettre::transport::smtp::client::{AsyncSmtpConnection, Certificate, TlsParameters};
 use lettre::transport::smtp::commands::{Data, Mail, Rcpt};
 use lettre::transport::smtp::extension::{ClientId, MailParameter};
 use temps_core::model::{MailSecurity, Millis, Topic};
+use temps_core::routing::domains::can_get_certificate;
 use tokio::time::timeout;
 use tracing::warn;
 
@@ -43,8 +44,9 @@ pub(super) struct SmtpConfig<'a> {
 pub(super) async fn send(config: SmtpConfig<'_>, message: &Message<'_>) -> Result<(), SendError> {
     let mail = build_mail(&config, message).map_err(SendError::new)?;
     let timeout_error = || SendError::new("the mail server timed out");
-    let transaction =
-        timeout(config.timeout, begin_transaction(&config, &mail)).await.map_err(|_| timeout_error())??;
+    let transaction = timeout(config.timeout, begin_transaction(&config, &mail, message.domain))
+        .await
+        .map_err(|_| timeout_error())??;
     let Transaction { mut connection, rejected_recipients } = transaction;
     let result =
         timeout(DATA_TIMEOUT, connection.message(&mail.formatted())).await.map_err(|_| timeout_error())?;
@@ -72,11 +74,12 @@ struct Transaction {
 async fn begin_transaction(
     config: &SmtpConfig<'_>,
     mail: &lettre::Message,
+    cluster_domain: &str,
 ) -> Result<Transaction, SendError> {
     let addresses = resolve::resolve(config.resolver, config.host, config.port, config.allow_private).await;
     let mut last_error = SendError::new("cannot resolve the mail server");
     for address in addresses.map_err(SendError::new)? {
-        match connect(config, address).await? {
+        match connect(config, address, &client_id(cluster_domain, ClientId::default(), address)).await? {
             Ok(connection) => return send_envelope(config, connection, mail).await,
             Err(error) => {
                 last_error = SendError::new(describe_error(config.host, &error));
@@ -90,11 +93,34 @@ async fn begin_transaction(
     Err(last_error)
 }
 
+/// Returns the name for EHLO. It must be fully qualified or an IP address (RFC 5321, section 4.1.4), and strict
+/// servers refuse anything else.
+fn client_id(cluster_domain: &str, host_name: ClientId, server: SocketAddr) -> ClientId {
+    match host_name {
+        ClientId::Domain(name) if can_get_certificate(&name) => ClientId::Domain(name),
+        _ if can_get_certificate(cluster_domain) => ClientId::Domain(cluster_domain.to_owned()),
+        _ => match local_ip_towards(server).unwrap_or(Ipv4Addr::LOCALHOST.into()) {
+            IpAddr::V4(ip) => ClientId::Ipv4(ip),
+            IpAddr::V6(ip) => ClientId::Ipv6(ip),
+        },
+    }
+}
+
+/// Returns the source address of connections to `server`. Connecting a UDP socket sends nothing.
+fn local_ip_towards(server: SocketAddr) -> Option<IpAddr> {
+    let any_ip =
+        if server.is_ipv4() { IpAddr::from(Ipv4Addr::UNSPECIFIED) } else { Ipv6Addr::UNSPECIFIED.into() };
+    let socket = UdpSocket::bind((any_ip, 0)).ok()?;
+    socket.connect(server).ok()?;
+    Some(socket.local_addr().ok()?.ip())
+}
+
 /// Connects to an IP address that the resolver has already checked, and verifies the TLS certificate against
 /// the host name.
 async fn connect(
     config: &SmtpConfig<'_>,
     address: SocketAddr,
+    client_id: &ClientId,
 ) -> Result<Result<AsyncSmtpConnection, Error>, SendError> {
     let tls_parameters = || {
         let mut parameters = TlsParameters::builder(config.host.to_owned());
@@ -115,20 +141,20 @@ async fn connect(
     };
     let credentials =
         config.login.map(|(user, password)| Credentials::new(user.to_owned(), password.to_owned()));
-    Ok(open_session(address, implicit_tls, starttls, credentials).await)
+    Ok(open_session(address, client_id, implicit_tls, starttls, credentials).await)
 }
 
 async fn open_session(
     address: SocketAddr,
+    client_id: &ClientId,
     implicit_tls: Option<TlsParameters>,
     starttls: Option<TlsParameters>,
     credentials: Option<Credentials>,
 ) -> Result<AsyncSmtpConnection, Error> {
-    let client_id = ClientId::default();
     let mut connection =
-        AsyncSmtpConnection::connect_tokio1(address, None, &client_id, implicit_tls, None).await?;
+        AsyncSmtpConnection::connect_tokio1(address, None, client_id, implicit_tls, None).await?;
     if let Some(tls) = starttls {
-        connection.starttls(tls, &client_id).await?;
+        connection.starttls(tls, client_id).await?;
     }
     if let Some(credentials) = credentials {
         connection.auth(&[Mechanism::Plain, Mechanism::Login], &credentials).await?;
@@ -179,12 +205,11 @@ fn build_mail(config: &SmtpConfig<'_>, message: &Message<'_>) -> Result<lettre::
         .raw_header(HeaderValue::new(
             HeaderName::new_from_ascii_str("Auto-Submitted"),
             "auto-generated".to_owned(),
-        ))
-        .header(ContentType::TEXT_PLAIN);
+        ));
     for to in config.to {
         builder = builder.to(parse_address(to)?);
     }
-    builder.body(message.mail_body()).map_err(|e| e.to_string())
+    builder.singlepart(SinglePart::plain(message.mail_body())).map_err(|e| e.to_string())
 }
 
 fn system_time(wall_time: Millis) -> SystemTime {
@@ -197,4 +222,19 @@ fn describe_error(host: &str, error: &Error) -> String {
     // The SMTP library adds this prefix to both the error and its source, so remove the duplicate.
     let text = text.replace("Connection error: Connection error: ", "Connection error: ");
     format!("mail server {host}: {text}")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{ClientId, client_id};
+
+    #[test]
+    fn greets_with_qualified_name_or_address() {
+        let greeting = |domain, host: &str| {
+            client_id(domain, ClientId::Domain(host.to_owned()), ([127, 0, 0, 1], 25).into()).to_string()
+        };
+        assert_eq!(greeting("apps.example.com", "vm"), "apps.example.com");
+        assert_eq!(greeting("apps.example.com", "vm.example.com"), "vm.example.com");
+        assert_eq!(greeting("localhost", "vm"), "[127.0.0.1]");
+    }
 }

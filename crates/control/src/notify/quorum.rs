@@ -103,6 +103,7 @@ impl QuorumAlarm {
                 resolver: Arc::new(SystemResolver),
                 timeout: ATTEMPT_TIMEOUT,
                 attempts: 0,
+                report: None,
             };
             let id = *id;
             deliveries.spawn(async move {

@@ -115,6 +115,7 @@ fn describe_command(state: &ClusterState, command: &Command) -> Option<AuditActi
         | Command::Plan { .. }
         | Command::Report { .. }
         | Command::Liveness { .. }
+        | Command::RecordRefs(_)
         | Command::Notify(_) => return None,
         Command::Access(access) => return self::describe_access(state, access),
         Command::Init { domain, .. } => cluster_action("cluster found", domain.clone()),
@@ -255,6 +256,7 @@ fn describe_repositories(request: &RepositoryCommand) -> Option<AuditAction> {
     match request {
         RepositoryCommand::Polled { .. }
         | RepositoryCommand::Handled { .. }
+        | RepositoryCommand::SetProblems { .. }
         | RepositoryCommand::Poll { .. } => None,
         RepositoryCommand::Connect(repository) => {
             make_action("repository connect", &repository.project, repository.url.clone())

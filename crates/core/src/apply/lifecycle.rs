@@ -160,6 +160,7 @@ impl ApplyContext<'_> {
         if self.state.instances_in(id).any(|i| i.occupies_node()) {
             return;
         }
+        self.report_preview_removal(id);
         let previous_domains = domains::names(self.state);
         let state = &mut *self.state;
         state.environments.remove(&id);

@@ -23,6 +23,7 @@ mod outages;
 mod planned;
 mod previews;
 mod prune;
+mod pushed_refs;
 mod reboot;
 mod recovery;
 mod report;
@@ -36,7 +37,9 @@ use crate::command::{Command, Entry, LOG_FORMAT, Outcome, Receipt, Rejection, Re
 use crate::model::{ClusterState, DeploymentId, EnvironmentId, Event, EventId, EventKind, Index, Millis};
 use crate::version;
 
+pub(crate) use pushed_refs::has_pending_config;
 pub use recovery::{Recovery, next_node_id, recover};
+pub use secrets::check_registry_login;
 pub(crate) use secrets::{has_stale_build_secrets, retires_inherited_secret};
 
 /// Maximum number of idempotency keys whose results are cached.
@@ -118,8 +121,11 @@ fn affects_planner(command: &Command) -> bool {
         | Command::Backups(_)
         | Command::Addresses(_)
         | Command::SetRegistry(_)
+        | Command::RecordRefs(_)
         | Command::Repositories(
-            RepositoryCommand::Handled { .. } | RepositoryCommand::RenewPreviewPassword { .. },
+            RepositoryCommand::Handled { .. }
+            | RepositoryCommand::SetProblems { .. }
+            | RepositoryCommand::RenewPreviewPassword { .. },
         )
         | Command::Certify(_) => false,
         Command::Report { observations, .. } => observations
@@ -181,6 +187,7 @@ impl ApplyContext<'_> {
             Command::Backups(request) => self.apply_backups(request),
             Command::SetRegistry(change) => self.set_registry(change),
             Command::Repositories(request) => self.apply_repositories(request),
+            Command::RecordRefs(changes) => self.record_refs(changes),
             Command::CreateJoinToken { hash, ttl, uses } => self.create_join_token(hash, *ttl, *uses),
             Command::CreateToken(token) => self.create_token(token),
             Command::Access(access) => self.apply_access(access),

@@ -6,13 +6,13 @@ use std::collections::BTreeSet;
 use super::{ApplyContext, ApplyResult, done, invalid, not_found, unchanged};
 use crate::command::{DeliveryAttempt, DeliveryFailure, NewChannel, NotifyCommand, Rejection};
 use crate::model::{
-    Channel, ChannelId, ChannelTestResult, Event, EventId, EventKind, FailedNotification,
-    MAX_PENDING_NOTIFICATIONS, MailSecurity, NOTIFICATION_TTL, NodeId, NodeStatus, Notification, Phase,
-    Receiver, SentNotification, Topic,
+    Channel, ChannelId, ChannelTestResult, DeploymentSnapshot, EnvironmentId, Event, EventId, EventKind,
+    FailedNotification, MAX_PENDING_NOTIFICATIONS, MailSecurity, NOTIFICATION_TTL, NodeId, NodeStatus,
+    Notification, Phase, Receiver, Repository, SentNotification, Topic,
 };
 use crate::notification;
 use crate::routing::domains;
-use crate::version::LIFECYCLE_FORMAT;
+use crate::version::{LIFECYCLE_FORMAT, REFS_FORMAT};
 
 /// Maximum number of channels. Each notification is delivered separately to each channel.
 const MAX_CHANNELS: usize = 100;
@@ -22,7 +22,7 @@ const MAX_TEXT_LEN: usize = 256;
 /// Maximum size of a channel's encrypted secret, in bytes.
 const MAX_SECRET_BYTES: usize = 16 << 10;
 const MAX_ROOT_CERT_BYTES: usize = 64 << 10;
-/// Maximum number of email recipients per channel, and of projects per channel.
+/// Maximum number of email recipients, of projects and of refusals per channel.
 const MAX_LIST_LEN: usize = 100;
 const MAX_REASON_CHARS: usize = 500;
 /// Maximum delay before a channel is retried, in milliseconds.
@@ -75,9 +75,27 @@ impl ApplyContext<'_> {
             last_sent: None,
             last_failure: None,
             last_test: None,
+            refusals: Default::default(),
         };
         notifications.channels.insert(ChannelId(notifications.last_channel_id), channel);
         done()
+    }
+
+    /// Replaces the credentials of the channel with the same name and receiver, and keeps its outbox. Returns
+    /// whether there is such a channel.
+    pub(super) fn update_channel(&mut self, request: &NewChannel) -> Result<bool, Rejection> {
+        let mut channels = self.state.notifications.channels.values_mut();
+        let Some(channel) = channels.find(|c| c.name == request.name && c.receiver == request.receiver)
+        else {
+            return Ok(false);
+        };
+        validate_channel(request)?;
+        channel.secret = request.secret.clone();
+        channel.root_cert.clone_from(&request.root_cert);
+        channel.allow_private = request.allow_private;
+        (channel.consecutive_failures, channel.retry_at) = (0, 0);
+        channel.refusals.clear();
+        Ok(true)
     }
 
     pub(super) fn remove_channel(&mut self, name: &str) -> ApplyResult {
@@ -136,6 +154,41 @@ impl ApplyContext<'_> {
         }
     }
 
+    /// Notifies the project's forge that a preview is gone. Call it before the environment is deleted.
+    pub(super) fn report_preview_removal(&mut self, id: EnvironmentId) -> Option<()> {
+        let state = &*self.state;
+        let environment = state.environments.get(&id).filter(|_| self.version >= REFS_FORMAT)?;
+        let pull_request = environment.preview.as_ref()?.rules.pull_request;
+        let project = &state.projects.get(&environment.project)?.name;
+        let channel = state.notifications.channel(&Repository::channel_name(project));
+        let (channel_id, _) = channel.filter(|(_, c)| matches!(c.receiver, Receiver::Forge { .. }))?;
+        let last_deployment = state.deployments_of(id).next()?;
+        let notification = Notification {
+            topic: Topic::PreviewRemoved,
+            wall_time: self.wall_time,
+            created_at: state.clock,
+            project: project.clone(),
+            environment: environment.name.clone(),
+            deployment: Some(DeploymentSnapshot {
+                number: last_deployment.id,
+                phase: last_deployment.phase,
+                reason: String::new(),
+                commit: String::new(),
+                pull_request,
+                url: String::new(),
+            }),
+            title: format!("The preview {} of {project} was removed.", environment.name),
+            details: Vec::new(),
+        };
+        let event_id = EventId { index: self.index, position: self.event_seq };
+        self.event_seq += 1;
+        let notifications = &mut self.state.notifications;
+        notifications.channels.get_mut(&channel_id)?.pending.insert(event_id, 0);
+        notifications.queue.insert(event_id, notification);
+        self.trim_outbox(channel_id);
+        Some(())
+    }
+
     /// Drops a channel's oldest pending notifications until its outbox is within the size limit.
     fn trim_outbox(&mut self, id: ChannelId) {
         let mut dropped_ids = Vec::new();
@@ -167,6 +220,9 @@ impl ApplyContext<'_> {
                 }
                 if changed { done() } else { unchanged() }
             }
+            NotifyCommand::Refused { channel, notification, reason } => {
+                self.record_refusal(*channel, *notification, reason)
+            }
             NotifyCommand::Expiring => self.warn_expiring_certificates(),
         }
     }
@@ -187,12 +243,14 @@ impl ApplyContext<'_> {
             None => {
                 (channel.consecutive_failures, channel.retry_at) = (0, 0);
                 channel.sent_count = channel.sent_count.saturating_add(1);
+                if let Some(notification) = notification {
+                    channel.refusals.remove(&notification.environment);
+                }
                 channel.last_sent =
                     Some(SentNotification { notification: attempt.notification, title, wall_time });
             }
             Some(DeliveryFailure { reason, retry_at }) => {
-                let reason: String =
-                    reason.chars().filter(|c| !c.is_control()).take(MAX_REASON_CHARS).collect();
+                let reason = sanitize_reason(reason);
                 channel.consecutive_failures = channel.consecutive_failures.saturating_add(1);
                 channel.retry_at = (*retry_at).min(clock.saturating_add(MAX_RETRY_DELAY));
                 channel.last_failure =
@@ -216,8 +274,31 @@ impl ApplyContext<'_> {
         true
     }
 
+    /// Drops a notification without delaying the channel's other notifications.
+    fn record_refusal(&mut self, channel: ChannelId, id: EventId, reason: &str) -> ApplyResult {
+        let notifications = &mut self.state.notifications;
+        let channel = notifications.channels.get_mut(&channel).filter(|c| c.pending.contains_key(&id));
+        let Some((channel, notification)) = channel.zip(notifications.queue.get(&id)) else {
+            return unchanged();
+        };
+        let reason = sanitize_reason(reason);
+        channel.pending.remove(&id);
+        (channel.consecutive_failures, channel.retry_at) = (0, 0);
+        channel.expired_count = channel.expired_count.saturating_add(1);
+        channel.refusals.remove(&notification.environment);
+        // No later notification would clear the refusal of a removed preview.
+        if notification.topic != Topic::PreviewRemoved && channel.refusals.len() < MAX_LIST_LEN {
+            channel.refusals.insert(notification.environment.clone(), reason.clone());
+        }
+        let (title, wall_time) = (notification.title.clone(), self.wall_time);
+        channel.last_failure = Some(FailedNotification { notification: id, title, wall_time, reason });
+        self.drop_unreferenced(vec![id]);
+        done()
+    }
+
     fn warn_expiring_certificates(&mut self) -> ApplyResult {
-        let expiring_certificates = notification::expiring_certificates(self.state, self.wall_time);
+        let expiring_certificates =
+            notification::expiring_certificates_in_format(self.state, self.wall_time, self.version);
         let certificate_ids: BTreeSet<_> = self.state.tls.certificates.keys().copied().collect();
         self.state.notifications.expiry_warnings.retain(|id, _| certificate_ids.contains(id));
         if expiring_certificates.is_empty() {
@@ -260,6 +341,10 @@ impl ApplyContext<'_> {
             self.broadcast_event(&EventKind::DiskLow { node, free_bytes });
         }
     }
+}
+
+fn sanitize_reason(reason: &str) -> String {
+    reason.chars().filter(|c| !c.is_control()).take(MAX_REASON_CHARS).collect()
 }
 
 /// Returns the notifications that have been pending on the channel for too long.

@@ -12,7 +12,7 @@ use crate::model::{
 use crate::rollout::schema;
 use crate::routing::routes::{AddedDomains, claimed_routes};
 use crate::routing::{address, moved_domains, shared_hosts};
-use crate::version::{ISOLATION_FORMAT, LIFECYCLE_FORMAT};
+use crate::version::{ISOLATION_FORMAT, LIFECYCLE_FORMAT, REFS_FORMAT};
 
 impl ApplyContext<'_> {
     pub(super) fn create_project(&mut self, name: &str) -> ApplyResult {
@@ -29,8 +29,13 @@ impl ApplyContext<'_> {
         }
         self.state.last_ids.project += 1;
         let id = ProjectId(self.state.last_ids.project);
-        let project =
-            Project { id, name: name.to_owned(), created_at: self.state.clock, preview_password_epoch: 0 };
+        let project = Project {
+            id,
+            name: name.to_owned(),
+            created_at: self.state.clock,
+            preview_password_epoch: 0,
+            pushed_refs: Arc::default(),
+        };
         self.state.projects.insert(id, project);
         id
     }
@@ -99,13 +104,16 @@ impl ApplyContext<'_> {
         self.check_preview(project, environment, spec)?;
         let existing = self.state.environment(project, environment);
         let layers = self.config_layers(project, environment, spec);
-        let (spec, overridden) = self.with_settings(&previews::merge_settings(&layers), spec)?;
+        let (mut spec, overridden) = self.with_settings(&previews::merge_settings(&layers), spec)?;
+        if self.version >= REFS_FORMAT {
+            spec.routes.options.fill_defaults();
+        }
         validate::source(source, &spec)?;
         self.check_hosts(project, environment, &spec)?;
 
         secrets::check_required_secrets(&spec, (project, environment), &layers)?;
         let (variables, files) = secrets::resolve_values(&spec, &layers);
-        validate::check_basic_auth(&spec, &variables)?;
+        validate::check_basic_auth(&spec, &variables, self.version)?;
         let initial_spec = self.with_create_command(existing, &spec);
         let duplicate = existing.and_then(|existing| {
             let inputs = (&variables, &files);

@@ -8,13 +8,9 @@ use crate::model::{
     CommitOutcome, EnvironmentStatus, Forge, ProcessedCommit, ProjectId, PullRequest, Receiver, Repository,
     Topic, short_hash,
 };
-use crate::version::ISOLATION_FORMAT;
+use crate::version::{ISOLATION_FORMAT, REFS_FORMAT};
 
-/// Maximum number of branches and tags tracked per repository.
-const MAX_REFS: usize = 2_000;
-const MAX_PULL_REQUESTS: usize = 500;
 const MAX_URL_LEN: usize = 1_024;
-const MAX_TEXT_CHARS: usize = 500;
 /// Notification topics that are reported to the Git host, such as GitHub.
 const FORGE_TOPICS: [Topic; 5] =
     [Topic::Started, Topic::Succeeded, Topic::RolledBack, Topic::Failed, Topic::Cancelled];
@@ -35,9 +31,15 @@ impl ApplyContext<'_> {
                 done()
             }
             RepositoryCommand::Approve { project, pull_request, commit } => {
+                let checks_forge = self.version >= REFS_FORMAT;
                 let repository = self.repository_mut(project)?;
                 let pull = repository.pull_requests.get_mut(pull_request);
                 let pull = pull.ok_or_else(|| not_found(format!("open pull request {pull_request}")))?;
+                if let Some(reason) =
+                    repository.forge.fork_restriction().filter(|_| checks_forge && pull.fork)
+                {
+                    return Err(invalid(reason));
+                }
                 if pull.commit != *commit {
                     return Err(Rejection::Conflict {
                         reason: format!(
@@ -58,11 +60,18 @@ impl ApplyContext<'_> {
             }
             RepositoryCommand::Handled { project, reference, commit, outcome } => {
                 let (wall_time, commit, outcome) =
-                    (self.wall_time, sanitize(commit), sanitize_outcome(outcome));
+                    (self.wall_time, Repository::sanitize(commit), sanitize_outcome(outcome));
                 let repository = self.repository_mut(project)?;
                 repository
                     .processed_commits
-                    .insert(sanitize(reference), ProcessedCommit { commit, wall_time, outcome });
+                    .insert(Repository::sanitize(reference), ProcessedCommit { commit, wall_time, outcome });
+                done()
+            }
+            RepositoryCommand::SetProblems { project, problems } => {
+                let problems = problems.iter().take(Repository::MAX_PROBLEMS);
+                self.repository_mut(project)?.problems = problems
+                    .map(|(subject, reason)| (Repository::sanitize(subject), Repository::sanitize(reason)))
+                    .collect();
                 done()
             }
             RepositoryCommand::RenewPreviewPassword { project } => {
@@ -89,37 +98,56 @@ impl ApplyContext<'_> {
 
     fn connect_repository(&mut self, request: &NewRepository) -> ApplyResult {
         validate::name("project", &request.project)?;
-        let NewRepository { project, forge, url, directory, secret, root_cert, allow_private } =
-            request.clone();
-        if url.len() > MAX_URL_LEN || directory.len() > MAX_URL_LEN || url.contains(char::is_control) {
-            return Err(invalid("the repository URL is too long"));
-        }
-        let is_allowed = url.starts_with("https://") || allow_private && url.starts_with("http://");
-        if !is_allowed {
-            return Err(invalid(
-                "the repository URL must begin with https://; http:// is allowed only with --allow-private, for a server in your own network",
-            ));
-        }
-        self.remove_forge_channel(&project);
-        if forge != Forge::Git {
-            self.add_channel(&NewChannel {
-                name: forge_channel_name(&project),
-                receiver: Receiver::Forge { forge, repository: url.clone() },
-                secret: secret.clone(),
-                root_cert: root_cert.clone(),
-                projects: BTreeSet::from([project.clone()]),
-                topics: FORGE_TOPICS.into(),
-                allow_private,
-            })?;
-        }
-        self.create_project(&project)?;
-        let id =
-            self.state.project(&project).map(|project| project.id).ok_or_else(|| not_found("project"))?;
-        let repository = Repository {
+        let NewRepository {
+            project,
             forge,
             url,
             directory,
             secret,
+            api_url,
+            app_id,
+            root_cert,
+            allow_private,
+        } = request.clone();
+        if url.len() > MAX_URL_LEN || directory.len() > MAX_URL_LEN || url.contains(char::is_control) {
+            return Err(invalid("the repository URL is too long"));
+        }
+        let is_allowed =
+            |url: &str| url.starts_with("https://") || allow_private && url.starts_with("http://");
+        if !is_allowed(&url) || !api_url.as_deref().is_none_or(is_allowed) {
+            return Err(invalid(
+                "the repository URL must begin with https://; http:// is allowed only with --allow-private, for a server in your own network",
+            ));
+        }
+        if [&api_url, &app_id].into_iter().flatten().any(|text| text.len() > MAX_URL_LEN) {
+            return Err(invalid("the API URL or the app ID is too long"));
+        }
+        let channel = NewChannel {
+            name: Repository::channel_name(&project),
+            receiver: Receiver::Forge { forge, repository: url.clone() },
+            secret: secret.clone(),
+            root_cert: root_cert.clone(),
+            projects: BTreeSet::from([project.clone()]),
+            topics: FORGE_TOPICS.into(),
+            allow_private,
+        };
+        // Replacing an expired token must not drop the statuses that are waiting for a valid one.
+        if self.version < REFS_FORMAT || !self.update_channel(&channel)? {
+            self.remove_forge_channel(&project);
+            if forge != Forge::Git {
+                self.add_channel(&channel)?;
+            }
+        }
+        self.create_project(&project)?;
+        let id =
+            self.state.project(&project).map(|project| project.id).ok_or_else(|| not_found("project"))?;
+        let mut repository = Repository {
+            forge,
+            url,
+            directory,
+            secret,
+            api_url,
+            app_id,
             root_cert,
             allow_private,
             connected_by: self.actor.to_owned(),
@@ -128,7 +156,11 @@ impl ApplyContext<'_> {
             processed_commits: BTreeMap::new(),
             pull_requests: BTreeMap::new(),
             failure: None,
+            problems: BTreeMap::new(),
         };
+        if let Some(previous) = self.state.repositories.remove(&id).filter(|_| self.version >= REFS_FORMAT) {
+            carry_over(previous, &mut repository);
+        }
         self.state.repositories.insert(id, repository);
         done()
     }
@@ -146,7 +178,8 @@ impl ApplyContext<'_> {
         };
         let connected_ids: BTreeSet<_> = state.repositories.keys().copied().filter(is_retained).collect();
         let projects = connected_ids.iter().filter_map(|id| state.projects.get(id));
-        let used_names: BTreeSet<_> = projects.map(|project| forge_channel_name(&project.name)).collect();
+        let used_names: BTreeSet<_> =
+            projects.map(|project| Repository::channel_name(&project.name)).collect();
         let channels = state.notifications.channels.values();
         let unused_channels = channels
             .filter(|c| matches!(c.receiver, Receiver::Forge { .. }) && !used_names.contains(&c.name));
@@ -160,7 +193,7 @@ impl ApplyContext<'_> {
 
     /// Removes the channel that reports the project's deployments to its Git host.
     fn remove_forge_channel(&mut self, project: &str) {
-        let name = forge_channel_name(project);
+        let name = Repository::channel_name(project);
         let existing = self.state.notifications.channel(&name);
         if existing.is_some_and(|(_, channel)| matches!(channel.receiver, Receiver::Forge { .. })) {
             // Cannot fail: the channel was just found.
@@ -175,35 +208,30 @@ impl ApplyContext<'_> {
         initial_branch: Option<&str>,
         pull_requests: &BTreeMap<u64, PullRequest>,
     ) -> ApplyResult {
-        let wall_time = self.wall_time;
+        let (wall_time, is_old_format) = (self.wall_time, self.version < REFS_FORMAT);
         let repository = self.repository_mut(project)?;
+        let (max_refs, max_pulls) = (Repository::MAX_REFS, Repository::MAX_PULL_REQUESTS);
         let heads = match heads {
-            Ok(heads) if heads.len() <= MAX_REFS && pull_requests.len() <= MAX_PULL_REQUESTS => heads,
+            Ok(heads) if heads.len() <= max_refs && pull_requests.len() <= max_pulls => heads,
             Ok(_) => {
                 repository.failure = Some(format!(
-                    "the repository has more than {MAX_REFS} branches and tags, or more than {MAX_PULL_REQUESTS} open pull requests"
+                    "the repository has more than {max_refs} branches and tags, or more than {max_pulls} open pull requests"
                 ));
                 return done();
             }
             Err(reason) => {
-                repository.failure = Some(sanitize(reason));
+                repository.failure = Some(Repository::sanitize(reason));
                 return done();
             }
         };
         repository.failure = None;
+        let is_first_listing =
+            !repository.refs_listed && (is_old_format || repository.processed_commits.is_empty());
+        repository.refs_listed = true;
         let approved_commit_of =
             |number: &u64| repository.pull_requests.get(number).and_then(|p| p.approved_commit.clone());
         let open_prs = pull_requests.iter().map(|(number, pull)| {
-            let pull = PullRequest {
-                title: sanitize(&pull.title),
-                author: sanitize(&pull.author),
-                branch: sanitize(&pull.branch),
-                commit: sanitize(&pull.commit),
-                reference: sanitize(&pull.reference),
-                fork: pull.fork,
-                approved_commit: approved_commit_of(number),
-            };
-            (*number, pull)
+            (*number, PullRequest { approved_commit: approved_commit_of(number), ..pull.sanitized() })
         });
         repository.pull_requests = open_prs.collect();
         let pr_number =
@@ -212,35 +240,44 @@ impl ApplyContext<'_> {
             Some(number) => pull_requests.contains_key(&number),
             None => heads.contains_key(reference),
         });
-        if !repository.refs_listed {
-            repository.refs_listed = true;
+        if is_first_listing {
             let preexisting_refs =
                 heads.iter().filter(|(reference, _)| Some(reference.as_str()) != initial_branch);
             for (reference, commit) in preexisting_refs {
                 let record = ProcessedCommit {
-                    commit: sanitize(commit),
+                    commit: Repository::sanitize(commit),
                     wall_time,
                     outcome: CommitOutcome::Preexisting,
                 };
-                repository.processed_commits.insert(sanitize(reference), record);
+                repository.processed_commits.insert(Repository::sanitize(reference), record);
             }
         }
         done()
     }
 }
 
-/// Returns the name of the notification channel that reports a project's deployments to its Git host.
-fn forge_channel_name(project: &str) -> String {
-    format!("repository of {project}")
-}
-
-fn sanitize(text: &str) -> String {
-    text.chars().filter(|c| !c.is_control()).take(MAX_TEXT_CHARS).collect()
+/// Keeps the progress if the same repository is connected again, so that new credentials lose no commit and no
+/// approval.
+fn carry_over(previous: Repository, next: &mut Repository) {
+    if (previous.forge, &previous.url, &previous.directory) != (next.forge, &next.url, &next.directory) {
+        return;
+    }
+    next.pull_requests = previous.pull_requests;
+    next.processed_commits = previous.processed_commits;
+    for (reference, record) in &mut next.processed_commits {
+        // The old credentials may have caused a refusal. A retried tag could replace a newer one, though.
+        if matches!(record.outcome, CommitOutcome::NotDeployed { .. }) && !reference.starts_with("refs/tags/")
+        {
+            record.commit.clear();
+        }
+    }
 }
 
 fn sanitize_outcome(outcome: &CommitOutcome) -> CommitOutcome {
     match outcome {
-        CommitOutcome::NotDeployed { reason } => CommitOutcome::NotDeployed { reason: sanitize(reason) },
+        CommitOutcome::NotDeployed { reason } => {
+            CommitOutcome::NotDeployed { reason: Repository::sanitize(reason) }
+        }
         CommitOutcome::Preexisting | CommitOutcome::Deployed { .. } => outcome.clone(),
     }
 }

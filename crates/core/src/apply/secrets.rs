@@ -96,23 +96,13 @@ impl ApplyContext<'_> {
 
     pub(super) fn set_registry(&mut self, change: &RegistryChange) -> ApplyResult {
         let RegistryChange { host, login } = change;
-        let Some(NewLogin { user, password }) = login else {
+        let Some(login @ NewLogin { user, password }) = login else {
             return match self.state.registries.remove(host) {
                 Some(_) => done(),
                 None => Err(not_found(format!("credentials for the registry {host:?}"))),
             };
         };
-        check_registry(host)?;
-        if user.is_empty() || user.len() > MAX_USER_LEN || user.contains(|c: char| c.is_control() || c == ':')
-        {
-            return Err(invalid(format!(
-                "the registry user name must be 1 to {MAX_USER_LEN} visible characters and must not contain a colon"
-            )));
-        }
-        let Redacted(secret) = password;
-        if secret.is_empty() || secret.len() > MAX_PASSWORD_LEN {
-            return Err(invalid(format!("the registry password must be 1 to {MAX_PASSWORD_LEN} bytes long")));
-        }
+        check_registry_login(host, login)?;
         let is_same = |existing: &RegistryLogin| existing.user == *user && existing.password == *password;
         if self.state.registries.get(host).is_some_and(is_same) {
             return unchanged();
@@ -186,6 +176,25 @@ pub(super) fn check_required_secrets(
             missing_names.join(", ")
         ),
     })
+}
+
+/// Checks the form of registry credentials.
+///
+/// # Errors
+/// Fails if the host, the user name or the password is malformed.
+pub fn check_registry_login(host: &str, login: &NewLogin) -> Result<(), Rejection> {
+    let NewLogin { user, password } = login;
+    check_registry(host)?;
+    if user.is_empty() || user.len() > MAX_USER_LEN || user.contains(|c: char| c.is_control() || c == ':') {
+        return Err(invalid(format!(
+            "the registry user name must be 1 to {MAX_USER_LEN} visible characters and must not contain a colon"
+        )));
+    }
+    let Redacted(secret) = password;
+    if secret.is_empty() || secret.len() > MAX_PASSWORD_LEN {
+        return Err(invalid(format!("the registry password must be 1 to {MAX_PASSWORD_LEN} bytes long")));
+    }
+    Ok(())
 }
 
 /// Checks that `host` is a registry host with an optional port, as it appears in image references.

@@ -103,7 +103,7 @@ impl ApplyContext<'_> {
         }
         self.check_schema(Some(env), &spec)?;
         let (variables, files) = secrets::resolve_values(&spec, &layers);
-        validate::check_basic_auth(&spec, &variables)?;
+        validate::check_basic_auth(&spec, &variables, self.version)?;
         let environment = env.id;
         let release = Release {
             id: ReleaseId(0),

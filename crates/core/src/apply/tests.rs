@@ -23,7 +23,9 @@ mod nodes;
 mod notify;
 mod previews;
 mod prune;
+mod pushed_refs;
 mod recovery;
+mod route_options;
 mod secrets;
 mod settings;
 

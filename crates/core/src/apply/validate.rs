@@ -12,7 +12,7 @@ use crate::names::{MAX_NAME_LEN, MAX_SECRET_NAME_LEN, is_secret_name, is_valid_n
 use crate::rollout::strategy::{MAX_CANARY_STEPS, is_cookie_name};
 use crate::routing::links;
 use crate::routing::network::Network;
-use crate::version::LIFECYCLE_FORMAT;
+use crate::version::{LIFECYCLE_FORMAT, REFS_FORMAT};
 
 /// Smallest memory limit that Docker accepts, in bytes.
 const MIN_MEMORY_BYTES: u64 = 6 << 20;
@@ -89,11 +89,9 @@ fn check_preview_rules(rules: &PreviewRules) -> Result<(), Rejection> {
 
 fn check_commit(commit: &Commit) -> Result<(), Rejection> {
     let Commit { hash, subject, author, reference, .. } = commit;
-    let is_hash =
-        [40, 64].contains(&hash.len()) && hash.bytes().all(|b| matches!(b, b'0'..=b'9' | b'a'..=b'f'));
     let is_valid_text =
         |text: &String| text.chars().count() <= MAX_COMMIT_CHARS && !text.contains(char::is_control);
-    if is_hash && [subject, author, reference].into_iter().all(is_valid_text) {
+    if crate::pushed_refs::is_hash(hash) && [subject, author, reference].into_iter().all(is_valid_text) {
         return Ok(());
     }
     Err(invalid(format!(
@@ -134,8 +132,13 @@ fn check_route_options(routes: &RouteRules, version: u16) -> Result<(), Rejectio
 }
 
 /// Checks that the variable named by `routes.basic_auth` is set to `user:password`.
-pub(super) fn check_basic_auth(spec: &Spec, variables: &Variables) -> Result<(), Rejection> {
+pub(super) fn check_basic_auth(spec: &Spec, variables: &Variables, version: u16) -> Result<(), Rejection> {
     let Some(name) = &spec.routes.options.basic_auth else { return Ok(()) };
+    if version >= REFS_FORMAT && variables.get(name).is_some_and(|login| is_htpasswd_line(&login.0)) {
+        return Err(invalid(format!(
+            "routes.basic_auth: the variable {name} holds a password hash as in an htpasswd file, so no visitor could log in; set the password itself with `temps env set {name}=USER:PASSWORD`"
+        )));
+    }
     let is_login = |value: &Redacted| value.0.split_once(':').is_some_and(|(user, _)| !user.is_empty());
     if variables.get(name).is_some_and(is_login) {
         return Ok(());
@@ -143,6 +146,15 @@ pub(super) fn check_basic_auth(spec: &Spec, variables: &Variables) -> Result<(),
     Err(invalid(format!(
         "routes.basic_auth names the variable {name}, which must have a value of the form `user:password`; set it with `temps env set {name}=USER:PASSWORD`"
     )))
+}
+
+/// Whether `login` is a user name and a password hash. Compose files double each `$`.
+fn is_htpasswd_line(login: &str) -> bool {
+    const SCHEMES: [&str; 8] = ["$apr1$", "$1$", "$2a$", "$2b$", "$2y$", "$5$", "$6$", "{SHA}"];
+    /// MD5 with a salt of one character.
+    const MIN_HASH_LEN: usize = 27;
+    let hash = login.split_once(':').map_or("", |(_, hash)| hash).replace("$$", "$");
+    hash.len() >= MIN_HASH_LEN && SCHEMES.iter().any(|scheme| hash.starts_with(scheme))
 }
 
 /// Validates a domain: either a normalised host name, or a wildcard such as `*.example.com`, which matches
@@ -183,6 +195,7 @@ fn check_process(name: &str, spec: &ProcessSpec) -> Result<(), Rejection> {
     if spec.port == Some(0) {
         return process_error("must have a port from 1 to 65535".to_owned());
     }
+    links::check_extra_ports(spec).map_err(|reason| invalid(format!("process {name:?}: {reason}")))?;
     if spec.memory.is_some_and(|bytes| bytes < MIN_MEMORY_BYTES) {
         return process_error(format!(
             "must have at least {} of memory",

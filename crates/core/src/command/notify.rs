@@ -32,6 +32,8 @@ pub enum NotifyCommand {
     /// Records the results of delivery attempts.
     #[serde(rename = "tried")]
     Attempted(Vec<DeliveryAttempt>),
+    /// Drops a notification that the receiver will never accept.
+    Refused { channel: ChannelId, notification: EventId, reason: String },
     /// Queues warnings for certificates that expire soon, based on this log entry's wall-clock time.
     Expiring,
 }

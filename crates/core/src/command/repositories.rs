@@ -16,8 +16,14 @@ pub struct NewRepository {
     pub url: String,
     /// Directory of `temps.toml`, relative to the repository root.
     pub directory: String,
-    /// The encrypted access token and webhook key.
+    /// The encrypted credentials and webhook key.
     pub secret: Redacted,
+    /// Base URL of the forge's API, if it cannot be derived from `url`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub api_url: Option<String>,
+    /// App ID or client ID of a GitHub App, whose private key is in `secret`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub app_id: Option<String>,
     /// An additional PEM root certificate to trust for the Git host.
     #[serde(rename = "root")]
     pub root_cert: Option<String>,
@@ -63,6 +69,8 @@ pub enum RepositoryCommand {
         commit: String,
         outcome: CommitOutcome,
     },
+    /// Replaces the list of the parts of a poll that failed.
+    SetProblems { project: String, problems: BTreeMap<String, String> },
     /// Rotates the password of a project's previews.
     RenewPreviewPassword { project: String },
 }

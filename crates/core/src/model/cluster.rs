@@ -20,6 +20,7 @@ use super::node::Node;
 use super::notify::Notifications;
 use super::preview::Preview;
 use super::public_address::PublicAddress;
+use super::pushed_refs::PushedRefs;
 use super::records::{MAX_GROUPS, Record, Records};
 use super::recovery::{Era, RecoveryKey};
 use super::repository::Repository;
@@ -43,6 +44,8 @@ pub struct Project {
     /// Number of times the preview password was rotated.
     #[serde(rename = "preview_password", default, skip_serializing_if = "is_zero")]
     pub preview_password_epoch: u32,
+    #[serde(default, skip_serializing_if = "PushedRefs::is_empty")]
+    pub pushed_refs: Arc<PushedRefs>,
 }
 
 /// Whether an environment should run instances.

@@ -21,6 +21,7 @@ mod node;
 mod notify;
 mod preview;
 mod public_address;
+mod pushed_refs;
 mod query;
 mod reason;
 mod records;
@@ -68,12 +69,13 @@ pub use notify::{
 };
 pub use preview::{PREVIEW_ENVIRONMENT, Preview, PreviewRules};
 pub use public_address::{AddressMethod, Provider, PublicAddress};
+pub use pushed_refs::{CloneKind, PushedRef, PushedRefs};
 pub use reason::{Decision, InstanceDecisions, Reason};
 pub use records::{Record, Records};
 pub use recovery::{Era, RecoveryKey};
 pub use redacted::Redacted;
-pub use repository::{CommitOutcome, Forge, ProcessedCommit, PullRequest, Repository};
-pub use secret::{RegistryLogin, Secret, SecretForm};
+pub use repository::{CommitOutcome, Forge, ProcessedCommit, PullRequest, Repository, RepositorySecret};
+pub use secret::{DOCKER_HUB, RegistryLogin, Secret, SecretForm, canonical_registry};
 pub use settings::{
     Kind as SettingKind, OverriddenValues, Setting, SettingOverride, Settings, SettingsChanged, Value,
 };

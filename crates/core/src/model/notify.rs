@@ -97,6 +97,8 @@ pub enum Topic {
     QuorumRestored,
     /// A provider failed to update a public address.
     AddressFailed,
+    /// A preview was removed. Only the project's forge is notified.
+    PreviewRemoved,
     /// A user requested a test notification.
     Test,
 }
@@ -154,6 +156,7 @@ impl Topic {
             Topic::QuorumLost => "quorum_lost",
             Topic::QuorumRestored => "quorum_restored",
             Topic::AddressFailed => "address_failed",
+            Topic::PreviewRemoved => "preview_removed",
             Topic::Test => "test",
         }
     }
@@ -196,7 +199,7 @@ pub struct Channel {
     /// Total number of notifications delivered.
     #[serde(rename = "sent", default)]
     pub sent_count: u64,
-    /// Total number of notifications that expired after [`NOTIFICATION_TTL`].
+    /// Total number of notifications that expired after [`NOTIFICATION_TTL`] or were refused.
     #[serde(rename = "given_up", default)]
     pub expired_count: u64,
     /// Total number of notifications dropped because the queue was full.
@@ -210,6 +213,9 @@ pub struct Channel {
     pub last_failure: Option<FailedNotification>,
     #[serde(rename = "tested", default)]
     pub last_test: Option<ChannelTestResult>,
+    /// The receiver's reason for each environment whose latest notification it refused.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub refusals: BTreeMap<String, String>,
 }
 
 /// A notification expires if it is not delivered within this time.

@@ -1,6 +1,7 @@
 //! Connected git repositories, whose branches and pull requests are deployed automatically.
 
 use std::collections::BTreeMap;
+use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
@@ -52,13 +53,22 @@ impl Forge {
             "gitlab.com" => Some(Forge::Gitlab),
             "codeberg.org" => Some(Forge::Forgejo),
             "bitbucket.org" => Some(Forge::Bitbucket),
-            _ => None,
+            // GitHub Enterprise Cloud with data residency.
+            _ => host.ends_with(".ghe.com").then_some(Forge::Github),
         }
     }
 
     #[must_use]
     pub fn has_pull_requests(self) -> bool {
         self != Forge::Git
+    }
+
+    /// Returns why pull requests from forks get no preview on this forge, if that is the case.
+    #[must_use]
+    pub fn fork_restriction(self) -> Option<&'static str> {
+        (self == Forge::Bitbucket).then_some(
+            "Bitbucket does not serve the commits of a fork from this repository; review the commit, push it to a branch of this repository, and open a pull request for that branch",
+        )
     }
 }
 
@@ -70,9 +80,14 @@ pub struct Repository {
     pub url: String,
     /// Directory of `temps.toml`, relative to the repository root. Empty for the root itself.
     pub directory: String,
-    /// An encrypted [`super::ChannelSecret`] that holds the webhook key. Its `password` field holds the
-    /// access token.
+    /// An encrypted [`RepositorySecret`]. Each connection has a different ciphertext.
     pub secret: Redacted,
+    /// Base URL of the forge's API, if it cannot be derived from `url`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub api_url: Option<String>,
+    /// App ID or client ID, if the cluster authenticates as a GitHub App.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub app_id: Option<String>,
     /// A PEM root certificate to trust for the forge, in addition to the public roots.
     #[serde(rename = "root")]
     pub root_cert: Option<String>,
@@ -83,8 +98,8 @@ pub struct Repository {
     /// Incremented on each request for an immediate poll, for example from a webhook.
     #[serde(rename = "asked")]
     pub poll_requests: u64,
-    /// Whether branches and tags have been listed at least once. Refs in the first listing are not deployed,
-    /// except for the default branch.
+    /// Whether branches and tags have been listed since the repository was last connected. Refs in the very
+    /// first listing are not deployed, except for the default branch.
     #[serde(rename = "listed")]
     pub refs_listed: bool,
     /// The last processed commit of each ref, such as `refs/heads/main` or `refs/pull/42`.
@@ -92,13 +107,62 @@ pub struct Repository {
     pub processed_commits: BTreeMap<String, ProcessedCommit>,
     /// Open pull requests by number.
     pub pull_requests: BTreeMap<u64, PullRequest>,
-    /// The error, if polling is currently failing.
+    /// The error, if git cannot list the refs. Before log format 16, it also holds the `problems`.
     pub failure: Option<String>,
+    /// The parts of the last poll that failed, with their errors. A key is a ref that could not be deployed,
+    /// or a description such as `pull requests`.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub problems: BTreeMap<String, String>,
+}
+
+impl Repository {
+    /// Maximum number of branches and tags that are tracked.
+    pub const MAX_REFS: usize = 2_000;
+    pub const MAX_PULL_REQUESTS: usize = 500;
+    pub const MAX_PROBLEMS: usize = 100;
+    /// The key in `problems` for a failure to list pull requests.
+    pub const PULL_REQUEST_PROBLEM: &str = "pull requests";
+    const MAX_TEXT_CHARS: usize = 500;
+
+    /// Returns a text from a forge as the state stores it: of limited length and without control characters.
+    #[must_use]
+    pub fn sanitize(text: &str) -> String {
+        text.chars().filter(|c| !c.is_control()).take(Self::MAX_TEXT_CHARS).collect()
+    }
+
+    /// Returns the name of the notification channel that reports a project's deployments to its forge.
+    #[must_use]
+    pub fn channel_name(project: &str) -> String {
+        format!("repository of {project}")
+    }
+}
+
+/// The credentials of a repository. The encoding is also a valid [`super::ChannelSecret`], because the
+/// repository's notification channel stores a copy.
+#[derive(Clone, Default, Serialize, Deserialize)]
+pub struct RepositorySecret {
+    /// User name that belongs to the token.
+    #[serde(rename = "url")]
+    pub user: Option<String>,
+    /// Key that the forge signs webhooks with.
+    #[serde(rename = "signing")]
+    pub webhook_key: Option<String>,
+    #[serde(rename = "password")]
+    pub token: Option<String>,
+    /// Private key of a GitHub App, in PEM.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub app_key: Option<String>,
+}
+
+impl fmt::Debug for RepositorySecret {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("***")
+    }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ProcessedCommit {
-    /// Full commit hash.
+    /// Full commit hash, or empty if the ref is to be processed again.
     pub commit: String,
     /// When the commit was processed, in Unix milliseconds. For display only.
     #[serde(rename = "wall")]
@@ -144,6 +208,20 @@ pub struct PullRequest {
 }
 
 impl PullRequest {
+    /// Returns the pull request as the state stores it, but without an approval.
+    #[must_use]
+    pub fn sanitized(&self) -> Self {
+        Self {
+            title: Repository::sanitize(&self.title),
+            author: Repository::sanitize(&self.author),
+            branch: Repository::sanitize(&self.branch),
+            commit: Repository::sanitize(&self.commit),
+            reference: Repository::sanitize(&self.reference),
+            fork: self.fork,
+            approved_commit: None,
+        }
+    }
+
     /// Returns whether the head commit may be built.
     #[must_use]
     pub fn may_build(&self) -> bool {

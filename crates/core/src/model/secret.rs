@@ -40,3 +40,14 @@ pub struct RegistryLogin {
     #[serde(rename = "by")]
     pub set_by: String,
 }
+
+/// The name of Docker Hub as users write it.
+pub const DOCKER_HUB: &str = "docker.io";
+/// All host names of Docker Hub.
+const DOCKER_HUB_HOSTS: [&str; 3] = [DOCKER_HUB, "index.docker.io", "registry-1.docker.io"];
+
+/// Returns the name under which the credentials of a registry are stored.
+#[must_use]
+pub fn canonical_registry(host: &str) -> &str {
+    if DOCKER_HUB_HOSTS.contains(&host) { DOCKER_HUB } else { host }
+}

@@ -77,6 +77,9 @@ pub struct ProcessSpec {
     /// [`DEFAULT_PORT`] for an HTTP process. Local processes get a free port on their node instead.
     #[serde(default)]
     pub port: Option<u16>,
+    /// Further container ports that other containers reach by the process's host name, as raw TCP.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub extra_ports: BTreeSet<u16>,
     /// Memory limit per instance, in bytes. An instance that exceeds the limit is OOM-killed.
     #[serde(default)]
     pub memory: Option<u64>,
@@ -378,9 +381,31 @@ pub struct RouteOptions {
     /// Whether to compress text responses if the client supports compression.
     #[serde(default)]
     pub compress: bool,
+    /// Whether the application gets the `Authorization` header of `basic_auth`. Otherwise the edge removes the
+    /// header and sets a cookie. See [`Self::fill_defaults`] for `None`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub pass_authorization: Option<bool>,
+    /// Whether CORS preflight requests, which never have credentials, are exempt from `basic_auth`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub allow_preflight: bool,
+    /// Whether a stripped prefix is added to the `Location` of responses. See [`Self::fill_defaults`] for
+    /// `None`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub rewrite_redirects: Option<bool>,
 }
 
 impl RouteOptions {
+    /// Sets the defaults for a new release. Releases from before [`crate::version::REFS_FORMAT`] keep `None`,
+    /// which means the opposite of each default, so that an upgrade changes no running application.
+    pub(crate) fn fill_defaults(&mut self) {
+        if self.basic_auth.is_some() {
+            self.pass_authorization.get_or_insert(false);
+        }
+        if self.strip_prefix {
+            self.rewrite_redirects.get_or_insert(true);
+        }
+    }
+
     /// Returns whether no option is set.
     #[must_use]
     pub fn is_none(&self) -> bool {

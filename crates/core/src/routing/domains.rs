@@ -5,7 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::address;
 use super::routes::{AddedDomains, claimed_routes};
 use crate::model::{
-    Acme, Certificate, CertificateId, CertificateOrigin, ClusterState, Environment, EnvironmentId, Millis,
+    Acme, Certificate, CertificateId, CertificateOrder, CertificateOrigin, ClusterState, Environment,
+    EnvironmentId, Millis,
 };
 
 /// Where a domain name was configured.
@@ -88,6 +89,18 @@ fn order_name(state: &ClusterState, acme: &Acme, name: &str, is_default: bool) -
     }
     let base_domain = name.strip_prefix("*.").filter(|_| uses_dns_challenge(acme, name)).unwrap_or(name);
     can_get_certificate(base_domain).then(|| name.to_owned())
+}
+
+/// Returns the pending or failed order for a domain's certificate, with the order's name.
+#[must_use]
+pub fn order_for<'a>(
+    state: &'a ClusterState,
+    name: &str,
+    origin: DomainOrigin,
+) -> Option<(&'a String, &'a CertificateOrder)> {
+    let orders = &state.tls.orders;
+    let shared_order = || orders.get_key_value(&format!("*.{}", state.domain));
+    orders.get_key_value(name).or_else(|| shared_order().filter(|_| origin == DomainOrigin::Default))
 }
 
 /// Whether a certificate should be ordered for `name`.

@@ -33,6 +33,7 @@ const HTTP_PORT: u16 = 80;
 /// The process that a link targets if no process serves HTTP.
 const DEFAULT_PROCESS: &str = "web";
 const MAX_LINKS: usize = 50;
+const MAX_EXTRA_PORTS: usize = 20;
 const MAX_HOST_BYTES: usize = 63;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -43,6 +44,8 @@ pub struct LinkTarget<'a> {
     /// Ports that the process listens on. If `temps.toml` lists no ports, the set is empty until the process
     /// has run.
     pub ports: BTreeSet<u16>,
+    /// Those of `ports` that lead to the same port of the instance, instead of its main port.
+    pub extra_ports: BTreeSet<u16>,
 }
 
 /// Returns the host names available to a release's containers.
@@ -108,8 +111,15 @@ fn link_target<'a>(
 ) -> LinkTarget<'a> {
     let endpoint_port = |i: &Instance| i.endpoint.as_ref()?.address.rsplit(':').next()?.parse().ok();
     let observed_ports = state.instances_of(environment.id, name).filter_map(endpoint_port);
-    let ports = observed_ports.chain(process.port).chain(process.http.then_some(HTTP_PORT)).collect();
-    LinkTarget { environment, process: name, http: process.http, ports }
+    let main_ports: BTreeSet<u16> =
+        observed_ports.chain(process.port).chain(process.http.then_some(HTTP_PORT)).collect();
+    let (ports, extra_ports) = (&main_ports | &process.extra_ports, &process.extra_ports - &main_ports);
+    LinkTarget { environment, process: name, http: process.http, ports, extra_ports }
+}
+
+/// Returns the [`Service::process`] of a process's main port (`None`) or of one of its extra ports.
+fn service_name(process: &str, extra_port: Option<u16>) -> String {
+    extra_port.map_or_else(|| process.to_owned(), |port| format!("{process}:{port}"))
 }
 
 /// Returns the host names that an environment's containers can currently resolve.
@@ -121,14 +131,17 @@ pub(crate) fn active_names(state: &ClusterState, environment: &Environment) -> V
     for release in releases.filter(|release| release.source.runtime() == RuntimeKind::Docker) {
         for name in names(&release.spec) {
             let Ok(link) = resolve(state, environment, &release.spec, &name) else { continue };
-            let LinkTarget { environment: target, process, http, ports } = link;
-            let process = (!http).then(|| process.to_owned());
+            let LinkTarget { environment: target, process, http, ports, extra_ports } = link;
             let entry = InternalHostname {
                 environment: environment.id,
                 name: name.clone(),
-                ports,
+                ports: &ports - &extra_ports,
                 target: target.id,
-                process,
+                process: (!http).then(|| service_name(process, None)),
+                extra_ports: extra_ports
+                    .iter()
+                    .map(|port| (*port, service_name(process, Some(*port))))
+                    .collect(),
             };
             entries.insert(name, entry);
         }
@@ -136,32 +149,38 @@ pub(crate) fn active_names(state: &ClusterState, environment: &Environment) -> V
     entries.into_values().collect()
 }
 
-/// Returns an environment's reachable non-HTTP processes, as seen from the edge of `node`.
+/// Returns an environment's reachable non-HTTP processes and extra ports, as seen from the edge of `node`.
 pub(crate) fn services(state: &ClusterState, node: NodeId, environment: EnvironmentId) -> Vec<Service> {
-    let mut services = BTreeMap::<&str, Service>::new();
+    let mut services = BTreeMap::<(&str, Option<u16>), Service>::new();
     let is_running =
         |i: &&Instance| matches!(i.observed, ObservedState::Ready | ObservedState::Unready) && !i.lost;
     for (instance, process) in state.with_process_specs(state.instances_in(environment).filter(is_running)) {
-        let is_http = process.is_none_or(|process| process.http);
-        let Some(endpoint) = instance.endpoint.clone().filter(|_| !is_http) else { continue };
-        let service = services.entry(&instance.process).or_insert_with(|| Service {
-            environment,
-            process: instance.process.clone(),
-            ..Service::default()
-        });
+        let (Some(process), Some(endpoint)) = (process, &instance.endpoint) else { continue };
+        // The other ports at the address of a local process belong to its node.
+        let is_container = || {
+            state.releases.get(&instance.release).is_some_and(|r| r.source.runtime() == RuntimeKind::Docker)
+        };
+        let extra_ports = process.extra_ports.iter().filter(|_| is_container()).map(|port| Some(*port));
         let accepts_traffic =
             instance.desired == DesiredState::Run && instance.observed == ObservedState::Ready;
-        if instance.node == node {
-            let (id, release) = (instance.id, instance.release);
-            service.local_targets.push(Target {
-                instance: id,
-                release,
-                endpoint,
-                draining: !accepts_traffic,
-                ..Target::default()
+        for port in (!process.http).then_some(None).into_iter().chain(extra_ports) {
+            let service = services.entry((&instance.process, port)).or_insert_with(|| Service {
+                environment,
+                process: service_name(&instance.process, port),
+                port,
+                ..Service::default()
             });
-        } else if accepts_traffic {
-            service.nodes.insert(instance.node);
+            if instance.node == node {
+                service.local_targets.push(Target {
+                    instance: instance.id,
+                    release: instance.release,
+                    endpoint: endpoint.clone(),
+                    draining: !accepts_traffic,
+                    ..Target::default()
+                });
+            } else if accepts_traffic {
+                service.nodes.insert(instance.node);
+            }
         }
     }
     services.into_values().collect()
@@ -182,6 +201,27 @@ pub fn resolve_all<'a>(
         (name, target)
     };
     names(&release.spec).into_iter().map(resolve_name).collect()
+}
+
+/// Validates the `extra_ports` of a process.
+///
+/// # Errors
+/// A user-facing description of the problem.
+pub fn check_extra_ports(process: &ProcessSpec) -> Result<(), String> {
+    let ports = &process.extra_ports;
+    if ports.len() > MAX_EXTRA_PORTS || ports.contains(&0) {
+        return Err(format!("`extra_ports` may list at most {MAX_EXTRA_PORTS} ports, each from 1 to 65535"));
+    }
+    if !ports.is_empty() && !process.http && process.port.is_none() {
+        return Err("`extra_ports` needs a main port; move one of them to `port`".to_owned());
+    }
+    let mut main_ports = process.port.into_iter().chain(process.http.then_some(HTTP_PORT));
+    match main_ports.find(|port| ports.contains(port)) {
+        Some(port) => {
+            Err(format!("port {port} already leads to the main port; remove it from `extra_ports`"))
+        }
+        None => Ok(()),
+    }
 }
 
 /// Validates a release's `[network]` section.

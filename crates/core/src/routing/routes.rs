@@ -59,6 +59,11 @@ pub(crate) fn environment_routes(
     let mut options = release.map_or_else(Options::default, options);
     options.preview = environment.preview.is_some();
     options.affinity |= guards.any_has_affinity();
+    // A branch must not weaken the password of its preview.
+    if !options.preview {
+        options.login_cookie = guards.all_with_basic_auth(|o| o.pass_authorization == Some(false));
+        options.allow_preflight = guards.all_with_basic_auth(|o| o.allow_preflight);
+    }
     let (choices, sticky) = select_backends(state, environment, &instances);
     let local_instances = local_targets(state, node, &instances, &choices);
     let hung_nodes: BTreeSet<_> =
@@ -144,14 +149,24 @@ pub(crate) fn effective_release<'a>(
 /// Returns the route options that all releases of an environment share. [`Guards`] adds passwords and
 /// allowlists.
 fn options(release: &Release) -> Options {
-    let RouteOptions { redirect_from, strip_prefix, allow: _, basic_auth: _, affinity, compress } =
-        release.spec.routes.options.clone();
+    let RouteOptions {
+        redirect_from,
+        strip_prefix,
+        allow: _,
+        basic_auth: _,
+        affinity,
+        compress,
+        pass_authorization: _,
+        allow_preflight: _,
+        rewrite_redirects,
+    } = release.spec.routes.options.clone();
     let primary_host = release.spec.routes.domains.first().cloned().filter(|_| !redirect_from.is_empty());
     Options {
         redirect: primary_host.map(|to| (to, redirect_from)),
         strip_prefix,
         affinity,
         compress,
+        rewrite_redirects: rewrite_redirects == Some(true),
         ..Options::default()
     }
 }

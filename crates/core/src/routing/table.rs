@@ -81,6 +81,10 @@ pub struct InternalHostname {
     pub target: EnvironmentId,
     /// The target process, if it does not serve HTTP.
     pub process: Option<String>,
+    /// Further ports, each with the [`Service::process`] that it leads to. They are not in `ports`, because
+    /// older edges would send their connections to the main port.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub extra_ports: BTreeMap<u16, String>,
 }
 
 /// Returns the host of an environment's internal route. It is not a valid host name, so no client can request
@@ -90,11 +94,15 @@ pub fn internal_host(environment: EnvironmentId) -> String {
     format!("{} by name", environment.0)
 }
 
-/// A non-HTTP process that is reachable by an internal host name.
+/// A non-HTTP process, or an extra port of any process, that is reachable by an internal host name.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Service {
     pub environment: EnvironmentId,
+    /// The name of the process, followed by `:PORT` for an extra port.
     pub process: String,
+    /// The extra port, which replaces the port of each target's endpoint.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub port: Option<u16>,
     /// Instances on this node.
     #[serde(rename = "local")]
     pub local_targets: Vec<Target>,
@@ -202,6 +210,16 @@ pub struct Options {
     /// password only once, and requests wait for it to wake.
     #[serde(default)]
     pub preview: bool,
+    /// Whether the password is withheld from the application, and a cookie admits the browser afterwards.
+    /// Previews do both regardless of this flag.
+    #[serde(default)]
+    pub login_cookie: bool,
+    /// Whether CORS preflight requests need no password.
+    #[serde(default)]
+    pub allow_preflight: bool,
+    /// Whether a stripped prefix is added to the `Location` of responses.
+    #[serde(default)]
+    pub rewrite_redirects: bool,
 }
 
 /// Pins each client to one of two releases. A client whose cookie hash is below `share` goes to `release`,

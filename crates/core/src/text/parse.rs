@@ -1,5 +1,6 @@
 //! Parses and formats user-written values, so that `temps.toml` and environment settings share one syntax.
 
+pub mod dns;
 pub mod duration;
 
 use std::fmt;

@@ -7,7 +7,7 @@
 
 use super::{
     ASSETS_FORMAT, FIRST_FORMAT, LIFECYCLE_FORMAT, MACHINES_FORMAT, NETWORK_FORMAT, PREVIEWS_FORMAT,
-    RECOVERY_FORMAT, SECRETS_FORMAT,
+    RECOVERY_FORMAT, REFS_FORMAT, SECRETS_FORMAT,
 };
 use crate::command::{
     Access, AcmeUpdate, Action, AddressCommand, BackupCommand, CaRotation, Command, LOG_FORMAT, Lifecycle,
@@ -18,6 +18,7 @@ use crate::model::{NodeFacts, RollbackRules, Setting, Source, Spec, Topic, Traff
 pub(super) fn for_command(command: &Command) -> u16 {
     match command {
         Command::Upgrade => LOG_FORMAT,
+        Command::RecordRefs(_) => REFS_FORMAT,
         Command::Deploy { source, spec, .. } => for_source(source).max(for_spec(spec)),
         Command::Plan { actions, .. } => actions.iter().map(for_action).max().unwrap_or(FIRST_FORMAT),
         Command::Report { observations, .. } => {
@@ -46,6 +47,13 @@ pub(super) fn for_command(command: &Command) -> u16 {
         Command::PutCertificate(certificate) => {
             max_required_format([(certificate.environment.is_some(), LIFECYCLE_FORMAT)])
         }
+        Command::Repositories(RepositoryCommand::Connect(new))
+            if new.api_url.is_some() || new.app_id.is_some() =>
+        {
+            REFS_FORMAT
+        }
+        Command::Repositories(RepositoryCommand::SetProblems { .. })
+        | Command::Notify(NotifyCommand::Refused { .. }) => REFS_FORMAT,
         Command::Repositories(
             RepositoryCommand::Connect(_)
             | RepositoryCommand::Disconnect { .. }
@@ -55,6 +63,9 @@ pub(super) fn for_command(command: &Command) -> u16 {
             | RepositoryCommand::Handled { .. }
             | RepositoryCommand::RenewPreviewPassword { .. },
         ) => PREVIEWS_FORMAT,
+        Command::SetSecrets(change) if change.set.values().any(|secret| secret.value.is_binary()) => {
+            REFS_FORMAT
+        }
         Command::SetSecrets(_)
         | Command::SetRegistry(_)
         | Command::RotateCa(CaRotation::Begin { .. } | CaRotation::Finish)
@@ -168,6 +179,9 @@ pub(super) fn for_spec(spec: &Spec) -> u16 {
             !assets.is_default() || rollback.not_found_limit != RollbackRules::default().not_found_limit,
             ASSETS_FORMAT,
         ),
+        (routes.options.pass_authorization.is_some() || routes.options.allow_preflight, REFS_FORMAT),
+        (routes.options.rewrite_redirects.is_some(), REFS_FORMAT),
+        (processes.values().any(|process| !process.extra_ports.is_empty()), REFS_FORMAT),
         (!network.is_none(), NETWORK_FORMAT),
         (processes.values().any(|process| !process.http && process.port.is_some()), NETWORK_FORMAT),
         (preview.is_some() || !files.is_empty(), PREVIEWS_FORMAT),
@@ -254,6 +268,7 @@ fn for_topic(topic: Topic) -> u16 {
         | Topic::QuorumLost
         | Topic::QuorumRestored
         | Topic::AddressFailed => MACHINES_FORMAT,
+        Topic::PreviewRemoved => REFS_FORMAT,
         Topic::BackupFailed => SECRETS_FORMAT,
         Topic::Started
         | Topic::Succeeded

@@ -1,5 +1,5 @@
 //! Per-route processing before a request is forwarded: host redirects, access control by network or password,
-//! prefix stripping and preview headers.
+//! and prefix stripping.
 
 use http::header::{AUTHORIZATION, HeaderMap, HeaderName, HeaderValue};
 use http::uri::PathAndQuery;
@@ -8,17 +8,15 @@ use temps_core::routing::table::Options;
 
 use super::local_reply::LocalReply;
 use crate::client::connections::Client;
-use crate::client::cookies;
+use crate::client::headers::remove_matching;
 use crate::client::requested_host::RequestedHost;
 use crate::routing::access::{self, Denial, Requester};
-use crate::upstream::forwarded_headers::is_secure;
+use crate::routing::table::Route;
+use crate::upstream::forwarded_headers::{is_forwarding_header, is_secure};
 use crate::worker::Worker;
 
 /// Tells the application which prefix was stripped from the path.
 const FORWARDED_PREFIX: HeaderName = HeaderName::from_static("x-forwarded-prefix");
-
-/// Controls indexing by search engines.
-const ROBOTS_TAG: HeaderName = HeaderName::from_static("x-robots-tag");
 
 #[derive(Debug)]
 pub(crate) struct RouteOptions {
@@ -28,6 +26,8 @@ pub(crate) struct RouteOptions {
     pub(crate) compress: bool,
     /// See [`Options::preview`].
     pub(crate) preview: bool,
+    pub(crate) allow_preflight: bool,
+    pub(crate) rewrite_redirects: bool,
 }
 
 impl RouteOptions {
@@ -36,9 +36,20 @@ impl RouteOptions {
         if *options == Options::default() {
             return None;
         }
-        let Options { redirect, strip_prefix, allow: _, login: _, affinity, compress, preview } =
-            options.clone();
-        Some(Self { redirect, strip_prefix, affinity, compress, preview })
+        let Options {
+            redirect,
+            strip_prefix,
+            allow: _,
+            login: _,
+            affinity,
+            compress,
+            preview,
+            login_cookie: _,
+            allow_preflight,
+            rewrite_redirects,
+        } = options.clone();
+        let rewrite_redirects = rewrite_redirects && strip_prefix;
+        Some(Self { redirect, strip_prefix, affinity, compress, preview, allow_preflight, rewrite_redirects })
     }
 }
 
@@ -74,47 +85,6 @@ pub(crate) fn redirect_or_deny<B>(
     reply.flatten()
 }
 
-/// Headers added to responses from a preview environment.
-#[derive(Debug)]
-pub(crate) struct PreviewHeaders {
-    /// Cookie that authenticates the browser on later requests.
-    auth_cookie: Option<HeaderValue>,
-}
-
-impl PreviewHeaders {
-    /// Returns `None` if the request is not for a preview.
-    pub(crate) fn for_request<B>(
-        worker: &Worker,
-        client: &Client,
-        requester: &Requester<'_>,
-        hostname: &str,
-        request: &Request<B>,
-    ) -> Option<Self> {
-        let headers = request.headers();
-        let auth_cookie = worker.with_route(hostname, request.uri().path(), |route| {
-            route.options.as_ref().filter(|options| options.preview)?;
-            Some(route.access.rules().find_map(|rules| rules.new_cookie(requester, headers)))
-        });
-        let auth_cookie = auth_cookie.flatten()?;
-        let secure_attribute = if is_secure(headers, client) { "; Secure" } else { "" };
-        let with_attributes = |auth_cookie| {
-            format!("{auth_cookie}; Path=/; Max-Age=604800; HttpOnly; SameSite=Lax{secure_attribute}")
-        };
-        Some(Self {
-            auth_cookie: auth_cookie
-                .map(with_attributes)
-                .and_then(|cookie| HeaderValue::try_from(cookie).ok()),
-        })
-    }
-
-    pub(crate) fn insert_into(self, headers: &mut HeaderMap) {
-        headers.insert(ROBOTS_TAG, HeaderValue::from_static("noindex, nofollow"));
-        if let Some(auth_cookie) = self.auth_cookie {
-            cookies::add_private_cookie(headers, auth_cookie);
-        }
-    }
-}
-
 /// Builds the same URL on another host, keeping the requested port.
 fn redirect_location(
     is_secure: bool,
@@ -138,14 +108,30 @@ pub(crate) fn upstream_uri(
     uri: &Uri,
     headers: &mut HeaderMap,
 ) -> Uri {
-    // Do not leak the preview password to the application.
-    let has_preview_login = worker.with_route(hostname, uri.path(), |route| {
-        route.options.as_ref().is_some_and(|options| options.preview)
-            && route.access.rules().any(|rules| rules.matches_login(requester, headers))
+    // Do not leak the password to the application.
+    let has_login = worker.with_route(hostname, uri.path(), |route| {
+        route.access.rules().any(|rules| rules.uses_cookie() && rules.matches_login(requester, headers))
     });
-    if has_preview_login == Some(true) {
+    if has_login == Some(true) {
         headers.remove(AUTHORIZATION);
     }
+    // A preflight without the password gets to say no more than its purpose requires.
+    let allows_preflight =
+        |route: &Route| route.options.as_ref().is_some_and(|options| options.allow_preflight);
+    let uri_without_query;
+    let uri = if requester.is_preflight
+        && worker.with_route(hostname, uri.path(), allows_preflight) == Some(true)
+    {
+        remove_matching(headers, |name| {
+            !(matches!(name, "host" | "origin")
+                || name.starts_with("access-control-request-")
+                || is_forwarding_header(name))
+        });
+        uri_without_query = uri.path().parse::<Uri>().unwrap_or_default();
+        &uri_without_query
+    } else {
+        uri
+    };
     let prefix = worker.route_prefix(hostname, uri.path(), |route| {
         route.options.as_ref().is_some_and(|options| options.strip_prefix)
     });

@@ -118,6 +118,12 @@ impl ResponseBody {
         Self::new(BodyKind::Stream(incoming), guard)
     }
 
+    /// Drops the content. The request stays in progress until the empty body is sent.
+    pub(crate) fn clear(&mut self) {
+        let active_request = self.guard.as_mut().and_then(|guard| guard.active_request.take());
+        *self = Self::text(Bytes::new(), active_request);
+    }
+
     /// Reads and discards the rest of the request's body when this response is complete.
     pub(crate) fn discard_on_completion(&mut self, upload: Rc<Upload>) {
         if let Some(guard) = &mut self.guard {

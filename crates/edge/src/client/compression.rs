@@ -11,12 +11,13 @@ use flate2::Compression;
 use flate2::write::GzEncoder;
 use http::header::{
     ACCEPT_ENCODING, ACCEPT_RANGES, CACHE_CONTROL, CONTENT_ENCODING, CONTENT_LENGTH, CONTENT_RANGE,
-    CONTENT_TYPE, ETAG, HeaderMap, HeaderValue, VARY,
+    CONTENT_TYPE, ETAG, HeaderMap, HeaderValue, IF_NONE_MATCH, VARY,
 };
-use http::{Method, Request, Response};
+use http::{Method, Request, Response, StatusCode};
 use http_body::{Body, Frame, SizeHint};
 
 use crate::client::body::ResponseBody;
+use crate::client::headers::contains_token;
 use crate::upstream::upload::BodyError;
 use crate::worker::Worker;
 
@@ -24,12 +25,22 @@ use crate::worker::Worker;
 const MIN_COMPRESS_BYTES: u64 = 1024;
 const GZIP: &str = "gzip";
 
-/// Returns whether the client accepts gzip, or `None` if compression is disabled for the route.
-pub(crate) fn negotiate<B>(worker: &Worker, host: &str, request: &Request<B>) -> Option<bool> {
+/// What a request says about the compression of its response.
+#[derive(Debug)]
+pub(crate) struct Negotiation {
+    accepts_gzip: bool,
+    if_none_match: Option<HeaderValue>,
+}
+
+/// Returns `None` if compression is disabled for the route.
+pub(crate) fn negotiate<B>(worker: &Worker, host: &str, request: &Request<B>) -> Option<Negotiation> {
     let is_enabled =
         |route: &crate::routing::table::Route| route.options.as_ref().is_some_and(|options| options.compress);
     worker.with_route(host, request.uri().path(), is_enabled).filter(|is_enabled| *is_enabled)?;
-    Some(request.method() != Method::HEAD && accepts_gzip(request.headers()))
+    Some(Negotiation {
+        accepts_gzip: request.method() != Method::HEAD && accepts_gzip(request.headers()),
+        if_none_match: request.headers().get(IF_NONE_MATCH).cloned(),
+    })
 }
 
 /// Whether `Accept-Encoding` allows gzip (RFC 9110, section 12.5.3).
@@ -50,29 +61,57 @@ fn accepts_gzip(headers: &HeaderMap) -> bool {
 
 /// Compresses the response if the client accepts gzip and the content is compressible.
 pub(crate) fn compress(
-    gzip_accepted: Option<bool>,
+    negotiation: Option<Negotiation>,
     mut response: Response<ResponseBody>,
 ) -> Response<OutgoingBody> {
-    let Some(is_accepted) = gzip_accepted.filter(|_| is_compressible(&response)) else {
+    let Some(negotiation) = negotiation else { return response.map(OutgoingBody::Plain) };
+    if response.status() == StatusCode::NOT_MODIFIED {
+        match_stored_response(&negotiation, response.headers_mut());
+    }
+    if !is_compressible(&response) {
         return response.map(OutgoingBody::Plain);
-    };
+    }
     let headers = response.headers_mut();
-    headers.append(VARY, HeaderValue::from_static("accept-encoding"));
-    if !is_accepted {
+    add_vary(headers);
+    if !negotiation.accepts_gzip {
         return response.map(OutgoingBody::Plain);
     }
     headers.insert(CONTENT_ENCODING, HeaderValue::from_static(GZIP));
     headers.remove(CONTENT_LENGTH);
     headers.remove(ACCEPT_RANGES);
-    // Compression changes the bytes but not the content, so weaken the ETag.
-    let etag = headers.get(ETAG).filter(|tag| tag.as_bytes().starts_with(b"\""));
-    if let Some(etag) = etag.and_then(|tag| HeaderValue::from_bytes(&[b"W/", tag.as_bytes()].concat()).ok()) {
-        headers.insert(ETAG, etag);
-    }
+    weaken_etag(headers);
     response.map(|inner| {
         let encoder = GzEncoder::new(Vec::new(), Compression::fast());
         OutgoingBody::Gzip(Box::new(GzipBody { inner, encoder: Some(encoder), trailers: None }))
     })
+}
+
+/// Gives a 304 the `ETag` and `Vary` of the response that it confirms (RFC 9110, section 15.4.5). A 304 shows
+/// neither type nor size, but a client that accepts gzip has the strong tag only if the edge compressed nothing.
+fn match_stored_response(negotiation: &Negotiation, headers: &mut HeaderMap) {
+    let strong_tag = headers.get(ETAG).and_then(|tag| tag.to_str().ok()).filter(|tag| tag.starts_with('"'));
+    let stored_tags = negotiation.if_none_match.as_ref();
+    let has_strong_tag = stored_tags.zip(strong_tag).is_some_and(|(tags, tag)| contains_token(tags, tag));
+    if !negotiation.accepts_gzip {
+        add_vary(headers);
+    } else if !has_strong_tag {
+        add_vary(headers);
+        weaken_etag(headers);
+    }
+}
+
+fn add_vary(headers: &mut HeaderMap) {
+    if !headers.get_all(VARY).iter().any(|line| contains_token(line, ACCEPT_ENCODING.as_str())) {
+        headers.append(VARY, ACCEPT_ENCODING.into());
+    }
+}
+
+/// Marks the `ETag` as weak, because compression changes the bytes but not the content.
+fn weaken_etag(headers: &mut HeaderMap) {
+    let etag = headers.get(ETAG).filter(|tag| tag.as_bytes().starts_with(b"\""));
+    if let Some(etag) = etag.and_then(|tag| HeaderValue::from_bytes(&[b"W/", tag.as_bytes()].concat()).ok()) {
+        headers.insert(ETAG, etag);
+    }
 }
 
 fn is_compressible(response: &Response<ResponseBody>) -> bool {

@@ -79,6 +79,8 @@ pub(crate) struct Connection {
     completed_requests: AtomicU32,
     cancelled_requests: AtomicU32,
     pub(crate) is_http2: AtomicBool,
+    /// Whether nothing has been written since the latest request began.
+    is_unanswered: AtomicBool,
     origin: Origin,
     close_signal: AtomicU8,
     waker: AtomicWaker,
@@ -96,6 +98,7 @@ impl Connection {
             completed_requests: AtomicU32::new(0),
             cancelled_requests: AtomicU32::new(0),
             is_http2: AtomicBool::new(false),
+            is_unanswered: AtomicBool::new(false),
             close_signal: AtomicU8::new(0),
             waker: AtomicWaker::new(),
             ticks,
@@ -108,6 +111,23 @@ impl Connection {
         if self.is_idle() && !self.is_http2.load(Ordering::Relaxed) {
             self.set_phase(PHASE_READING_HEAD);
         }
+    }
+
+    pub(crate) fn on_write(&self) {
+        self.is_unanswered.store(false, Ordering::Relaxed);
+    }
+
+    /// Whether the next byte written is the first of an HTTP/1 status line for a client.
+    pub(crate) fn is_before_status_line(&self) -> bool {
+        self.origin == Origin::Client
+            && !self.is_http2.load(Ordering::Relaxed)
+            && self.is_unanswered.load(Ordering::Relaxed)
+            && !self.flush_state.is_blocked()
+    }
+
+    /// Whether a response is outstanding or not yet flushed.
+    pub(crate) fn is_responding(&self) -> bool {
+        self.phase.load(Ordering::Relaxed) == PHASE_BUSY || self.flush_state.is_blocked()
     }
 
     /// Whether the connection is waiting for a request.
@@ -217,6 +237,7 @@ impl ActiveRequest {
     pub(crate) fn begin(connection: &Arc<Connection>) -> Self {
         connection.active_requests.fetch_add(1, Ordering::Relaxed);
         connection.phase.store(PHASE_BUSY, Ordering::Relaxed);
+        connection.is_unanswered.store(true, Ordering::Relaxed);
         Self { connection: Arc::clone(connection), is_completed: false }
     }
 

@@ -21,6 +21,12 @@ pub(crate) fn is_publicly_cacheable(headers: &HeaderMap) -> bool {
 
 /// Adds a cookie and marks the response private, because shared caches may store it unless told otherwise.
 pub(crate) fn add_private_cookie(headers: &mut HeaderMap, cookie: HeaderValue) {
+    make_private(headers);
+    headers.append(SET_COOKIE, cookie);
+}
+
+/// Keeps a response out of shared caches.
+pub(crate) fn make_private(headers: &mut HeaderMap) {
     for name in CDN_CACHE_HEADERS {
         headers.remove(name);
     }
@@ -33,7 +39,6 @@ pub(crate) fn add_private_cookie(headers: &mut HeaderMap, cookie: HeaderValue) {
             HeaderValue::try_from(cache_directives.join(", ")).unwrap_or(HeaderValue::from_static("private"));
         headers.insert(CACHE_CONTROL, cache_control);
     }
-    headers.append(SET_COOKIE, cookie);
 }
 
 fn is_private(headers: &HeaderMap) -> bool {

@@ -8,6 +8,7 @@ use http::header::{self, HeaderMap, HeaderName, HeaderValue};
 use temps_core::model::SESSION_COOKIE;
 
 use crate::client::connections::Client;
+use crate::routing::access::LOGIN_COOKIE_PREFIX;
 use crate::upstream::forwarded_headers::is_forwarding_header;
 
 pub(crate) const ENVIRONMENT_HEADER: HeaderName = HeaderName::from_static("temps-environment");
@@ -141,7 +142,7 @@ fn is_forbidden_trailer(name: &str) -> bool {
     )
 }
 
-/// Merges all cookies into one header and removes the dashboard's session cookie.
+/// Merges all cookies into one header and removes the dashboard's session cookie and the login cookies.
 ///
 /// HTTP/2 clients may send each cookie in a separate header, but applications read only one (RFC 9113,
 /// section 8.2.3). Browsers send cookies to every port of a host, so an application that shares a node's host
@@ -174,10 +175,11 @@ fn sets_session_cookie(line: &HeaderValue) -> bool {
 
 fn is_session_pair(pair: &[u8]) -> bool {
     let name = pair.split(|b| *b == b'=').next().unwrap_or_default();
-    name.trim_ascii().eq_ignore_ascii_case(SESSION_COOKIE.as_bytes())
+    let name = name.trim_ascii();
+    name.eq_ignore_ascii_case(SESSION_COOKIE.as_bytes()) || name.starts_with(LOGIN_COOKIE_PREFIX.as_bytes())
 }
 
-fn remove_matching(headers: &mut HeaderMap, should_remove: impl Fn(&str) -> bool) {
+pub(crate) fn remove_matching(headers: &mut HeaderMap, should_remove: impl Fn(&str) -> bool) {
     // Usually nothing matches, so this does not allocate.
     let names: Vec<HeaderName> =
         headers.keys().filter(|name| should_remove(name.as_str())).cloned().collect();

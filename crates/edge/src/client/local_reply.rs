@@ -20,6 +20,8 @@ pub(crate) enum LocalReply {
     Refused(Refusal),
     /// No routing table has been received yet.
     NotReady,
+    /// The server of this node did not respond to a webhook.
+    NoServer,
     /// No route matches the host and path.
     NoRoute,
     /// No instance is available; the request was not sent to an application.
@@ -58,6 +60,7 @@ impl LocalReply {
             LocalReply::Refused(Refusal::BodyTimeout) => StatusCode::REQUEST_TIMEOUT,
             LocalReply::Refused(_) => StatusCode::BAD_REQUEST,
             LocalReply::NotReady
+            | LocalReply::NoServer
             | LocalReply::NoInstance(_)
             | LocalReply::Stopping
             | LocalReply::OutOfService => StatusCode::SERVICE_UNAVAILABLE,
@@ -86,6 +89,10 @@ impl LocalReply {
             LocalReply::Refused(Refusal::BadBody) => "the request body cannot be read".to_owned(),
             LocalReply::Refused(Refusal::BodyTimeout) => "timed out waiting for the request body".to_owned(),
             LocalReply::NotReady => "this node has just started and has no routing table yet".to_owned(),
+            LocalReply::NoServer => {
+                "the server of this node did not respond; the repository will be polled within a minute"
+                    .to_owned()
+            }
             LocalReply::NoRoute => format!("no application is served at {host} for this path"),
             LocalReply::NoInstance(detail) if detail.is_empty() => format!("no instance of {host} is ready"),
             LocalReply::NoInstance(detail) => format!("no instance of {host} can be reached: {detail}"),
@@ -134,7 +141,7 @@ pub(crate) fn to_response(
     let headers = response.headers_mut();
     headers.insert(CONTENT_TYPE, HeaderValue::from_static("text/plain; charset=utf-8"));
     match reply {
-        LocalReply::NotReady | LocalReply::NoInstance(_) => {
+        LocalReply::NotReady | LocalReply::NoServer | LocalReply::NoInstance(_) => {
             headers.insert(RETRY_AFTER, HeaderValue::from_static("1"));
         }
         // After a malformed request, the rest of the connection's data cannot be trusted.

@@ -15,6 +15,7 @@ use http::{Request, Response, StatusCode, Uri, Version};
 
 use super::attempts::{Attempts, UpstreamResponse};
 use super::local_reply::{LocalReply, peer_fault};
+use super::response_rules::ResponseRules;
 use crate::assets::miss::{self, AssetMiss, Recovery};
 use crate::assets::response;
 use crate::client::body::ResponseBody;
@@ -26,7 +27,7 @@ use crate::client::hedge::Hedge;
 use crate::client::request_id::RequestContext;
 use crate::client::requested_host::RequestedHost;
 use crate::client::unread_body::{discard, discard_request};
-use crate::client::{admission, compression, health, maintenance, tls};
+use crate::client::{admission, compression, health, maintenance, tls, webhooks};
 use crate::counters::Fault;
 use crate::http1::body::Incoming;
 use crate::routing::access::Requester;
@@ -52,11 +53,14 @@ pub(crate) async fn serve(
     let context = RequestContext::new(&worker, &client, &request);
     let host = RequestedHost::from_request(&request)
         .map(|host| host.with_internal_host(client.internal_host.as_ref()));
-    let accepts_gzip =
+    let negotiation =
         host.as_ref().ok().and_then(|host| compression::negotiate(&worker, host.name(), &request));
-    let requester = Requester::from_client(&client);
+    let requester = Requester::from_client(&client, &request);
     let mut response = match (health::health_check_reply(&worker, &request, &host), host) {
         (Some(reply), _) => discard_request(request, context.reply(&reply, "", active_request)),
+        (None, Ok(host)) if webhooks::is_webhook(&request) => {
+            Box::pin(webhooks::forward(&worker, &client, &host, &context, active_request, request)).await
+        }
         (None, Ok(host)) => match tls::challenge_or_redirect(&worker, &client, &host, &request)
             .or_else(|| admission::redirect_or_deny(&worker, &client, &requester, &host, &request))
         {
@@ -65,17 +69,12 @@ pub(crate) async fn serve(
             }
             None => {
                 let hsts_max_age = tls::hsts_max_age(&worker, &client, &host, request.uri());
-                let preview_headers = admission::PreviewHeaders::for_request(
-                    &worker,
-                    &client,
-                    &requester,
-                    host.name(),
-                    &request,
-                );
+                let response_rules =
+                    ResponseRules::for_request(&worker, &client, &requester, host.name(), &request);
                 let mut response =
                     respond(&worker, &client, &host, (&context, &requester), active_request, request).await;
-                if let Some(preview_headers) = preview_headers {
-                    preview_headers.insert_into(response.headers_mut());
+                if let Some(response_rules) = response_rules {
+                    response_rules.apply(&host, &mut response);
                 }
                 if let Some(seconds) = hsts_max_age {
                     tls::add_hsts(&mut response, seconds);
@@ -93,7 +92,7 @@ pub(crate) async fn serve(
     {
         response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
     }
-    Ok(compression::compress(accepts_gzip, context.attach_to_response(response)))
+    Ok(compression::compress(negotiation, context.attach_to_response(response)))
 }
 
 /// Inserts the path `/` into a target that has a query but no path, such as `http://a.example?b`.

@@ -8,7 +8,7 @@ use std::io;
 use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
-use std::task::{Context, Poll, Waker};
+use std::task::{Context, Poll, Waker, ready};
 use std::time::Duration;
 
 use bytes::{Buf, Bytes};
@@ -18,6 +18,7 @@ use tokio::io::{AsyncRead, AsyncWrite, Interest, ReadBuf};
 use tokio::net::TcpStream;
 
 use super::connection_limit::ConnectionPermit;
+use super::half_close::HalfClose;
 use crate::client::connections::Connection;
 use crate::client::listeners::IDLE_USER_TIMEOUT;
 use crate::http1::buffered::Stream;
@@ -56,9 +57,13 @@ pub(crate) struct FlushState {
 }
 
 impl FlushState {
+    pub(crate) fn is_blocked(&self) -> bool {
+        self.is_blocked.load(Ordering::Acquire)
+    }
+
     /// Waits until all written data has been flushed.
     pub(crate) fn poll_flushed(&self, cx: &Context<'_>) -> Poll<()> {
-        if !self.is_blocked.load(Ordering::Acquire) {
+        if !self.is_blocked() {
             return Poll::Ready(());
         }
         self.wakers.lock().unwrap_or_else(PoisonError::into_inner).push(cx.waker().clone());
@@ -87,13 +92,21 @@ pub(crate) struct Socket<S> {
     connection: Arc<Connection>,
     /// How long writes may stay blocked. `None` uses the kernel's default.
     write_timeout: Option<Duration>,
+    half_close: Option<HalfClose>,
     /// The socket owns the permit so that upgraded connections also count against the connection limit.
     _permit: Option<ConnectionPermit>,
 }
 
 impl<S> Socket<S> {
     pub(crate) fn for_edge(stream: S, connection: Arc<Connection>) -> Self {
-        Self { io: stream, prefix: Bytes::new(), connection, write_timeout: None, _permit: None }
+        Self {
+            io: stream,
+            prefix: Bytes::new(),
+            connection,
+            write_timeout: None,
+            half_close: None,
+            _permit: None,
+        }
     }
 
     pub(crate) fn for_client(
@@ -107,6 +120,7 @@ impl<S> Socket<S> {
             prefix: Bytes::new(),
             connection,
             write_timeout: Some(write_timeout),
+            half_close: None,
             _permit: permit,
         }
     }
@@ -116,6 +130,12 @@ impl<S> Socket<S> {
     /// Sets the bytes to replay before reading from the stream.
     pub(crate) fn with_prefix(self, prefix: Bytes) -> Self {
         Self { prefix, ..self }
+    }
+
+    /// Records the start of a write. Returns whether its first byte has already been sent.
+    fn begin_write(&mut self, has_data: impl FnOnce() -> bool) -> bool {
+        self.connection.on_write();
+        self.half_close.as_mut().is_some_and(|half_close| has_data() && half_close.take_sent_byte())
     }
 }
 
@@ -139,7 +159,8 @@ impl<S: AsTcpStream> Socket<S> {
 
 impl<S: AsyncRead + AsyncWrite + AsTcpStream + Unpin> Stream for Socket<S> {
     fn try_write_last(&self, bytes: &[u8]) -> io::Result<usize> {
-        if !self.io.is_plaintext() {
+        self.connection.on_write();
+        if !self.io.is_plaintext() || self.half_close.is_some() {
             return Err(io::ErrorKind::Unsupported.into());
         }
         let tcp = self.io.tcp();
@@ -154,7 +175,25 @@ impl<S> fmt::Debug for Socket<S> {
     }
 }
 
-impl<S: AsyncRead + Unpin> AsyncRead for Socket<S> {
+impl<S: AsyncWrite + AsTcpStream + Unpin> Socket<S> {
+    /// Completes when the reader may see the end of the stream, which cancels a request in progress.
+    #[cold]
+    fn poll_end_of_stream(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+        if !self.connection.is_responding() {
+            return Poll::Ready(());
+        }
+        if self.connection.is_before_status_line() {
+            self.connection.on_write();
+            self.half_close = HalfClose::probe(Pin::new(&mut self.io), cx);
+        }
+        let Some(half_close) = &mut self.half_close else { return Poll::Ready(()) };
+        ready!(half_close.poll_reset(self.io.tcp(), cx));
+        self.half_close = None;
+        Poll::Ready(())
+    }
+}
+
+impl<S: AsyncRead + AsyncWrite + AsTcpStream + Unpin> AsyncRead for Socket<S> {
     fn poll_read(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
@@ -166,16 +205,21 @@ impl<S: AsyncRead + Unpin> AsyncRead for Socket<S> {
             self.prefix.advance(n);
             return Poll::Ready(Ok(()));
         }
-        let result = Pin::new(&mut self.io).poll_read(cx, buf);
-        if result.is_ready() {
-            self.connection.on_read();
+        let space = buf.remaining();
+        let result = ready!(Pin::new(&mut self.io).poll_read(cx, buf));
+        if result.is_ok() && space > 0 && buf.remaining() == space {
+            ready!(self.poll_end_of_stream(cx));
         }
-        result
+        self.connection.on_read();
+        Poll::Ready(result)
     }
 }
 
 impl<S: AsyncWrite + AsTcpStream + Unpin> AsyncWrite for Socket<S> {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
+        if self.begin_write(|| !buf.is_empty()) {
+            return Poll::Ready(Ok(1));
+        }
         let result = Pin::new(&mut self.io).poll_write(cx, buf);
         self.track_write(&result, false);
         result
@@ -200,6 +244,9 @@ impl<S: AsyncWrite + AsTcpStream + Unpin> AsyncWrite for Socket<S> {
         cx: &mut Context<'_>,
         bufs: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
+        if self.begin_write(|| bufs.iter().any(|buf| !buf.is_empty())) {
+            return Poll::Ready(Ok(1));
+        }
         let result = Pin::new(&mut self.io).poll_write_vectored(cx, bufs);
         self.track_write(&result, false);
         result

@@ -105,8 +105,8 @@ fn select_certificate(worker: &Worker, hello: &ClientHello<'_>) -> CertSelection
 pub(crate) const ACME_CHALLENGE_PATH: &str = "/.well-known/acme-challenge/";
 
 /// Path prefix at which the edge proves which cluster it belongs to, followed by a short nonce.
-const CLUSTER_PROOF_PATH: &str = "/.well-known/temps-cluster/";
-const MAX_NONCE_BYTES: usize = 64;
+pub(super) const CLUSTER_PROOF_PATH: &str = "/.well-known/temps-cluster/";
+pub(super) const MAX_NONCE_BYTES: usize = 64;
 
 /// Returns the local reply for challenges, misdirected requests and HTTPS redirects.
 pub(crate) fn challenge_or_redirect<B>(

@@ -6,7 +6,7 @@ use std::rc::Rc;
 use std::task::{Context, Poll, ready};
 
 use bytes::Bytes;
-use http::{Method, Response, StatusCode};
+use http::{Response, StatusCode};
 use http_body::Body;
 use socket2::SockRef;
 use tokio::net::TcpStream;
@@ -15,13 +15,11 @@ use tokio_util::task::AbortOnDropHandle;
 use super::buffered::{BodyState, BufferedConn};
 use super::encode::{self, OutgoingHead};
 use crate::http1::body::{BodyReader, Incoming};
-use crate::http1::head::{self, ParseResult, ResponseHead};
+use crate::http1::head::{self, ResponseHead};
 use crate::http1::output::{MessageWriter, WriteError};
 use crate::upstream::call::Call;
 use crate::upstream::pool::Abortable;
 use crate::upstream::upload::{BodyError, RequestBody};
-
-const MAX_HEAD_BYTES: usize = 256 * 1024;
 
 /// An HTTP/1.1 connection to a local instance.
 #[derive(Debug)]
@@ -135,21 +133,29 @@ impl Http1Connection {
 
     fn poll_response(&self, cx: &mut Context<'_>, call: &Call) -> Poll<Result<ResponseHead, BodyError>> {
         loop {
-            match self.conn.with_buffer(|buffer| parse_head(buffer, call.method())) {
-                ParseResult::Complete(response_head) if is_interim(&response_head) => {
+            if !self.conn.has_buffered_data() {
+                ready!(self.poll_more(cx))?;
+            }
+            match self.conn.with_buffer(|buffer| head::parse_response(buffer, call.method()))? {
+                Some(response_head) if is_interim(&response_head) => {
                     if response_head.response.status() == StatusCode::CONTINUE {
                         call.on_continue();
                     }
-                    continue;
                 }
-                ParseResult::Complete(response_head) => return Poll::Ready(Ok(response_head)),
-                ParseResult::Unsupported => return Poll::Ready(Err("invalid HTTP response".into())),
-                ParseResult::Incomplete => {}
-            }
-            if !ready!(self.conn.poll_fill(cx))? {
-                return Poll::Ready(Err("connection closed before the response started".into()));
+                Some(response_head) => return Poll::Ready(Ok(response_head)),
+                None => ready!(self.poll_more(cx))?,
             }
         }
+    }
+
+    /// Reads more of the response head.
+    fn poll_more(&self, cx: &mut Context<'_>) -> Poll<Result<(), BodyError>> {
+        let is_open = ready!(self.conn.poll_fill(cx))?;
+        Poll::Ready(if is_open {
+            Ok(())
+        } else {
+            Err("connection closed before the response started".into())
+        })
     }
 }
 
@@ -171,17 +177,6 @@ fn not_sent_error(error: io::Error) -> SendError {
 fn shutdown(conn: &BufferedConn<TcpStream>) {
     // The socket may already be closed.
     let _ = conn.with_io(|stream| SockRef::from(stream).shutdown(std::net::Shutdown::Both));
-}
-
-fn parse_head(buffer: &mut Bytes, method: &Method) -> ParseResult<ResponseHead> {
-    match buffer.len() {
-        0 => ParseResult::Incomplete,
-        1..=MAX_HEAD_BYTES => head::parse_response(buffer, method),
-        _ => match head::parse_response(buffer, method) {
-            ParseResult::Incomplete => ParseResult::Unsupported,
-            result => result,
-        },
-    }
 }
 
 fn is_interim(response_head: &ResponseHead) -> bool {

@@ -5,21 +5,24 @@ use http::header::{
     CONNECTION, CONTENT_LENGTH, EXPECT, HeaderMap, HeaderName, HeaderValue, TRANSFER_ENCODING, UPGRADE,
 };
 use http::{Method, Request, Response, StatusCode, Uri, Version};
-use httparse::{EMPTY_HEADER, Header, Status};
+use httparse::{EMPTY_HEADER, Header, ParserConfig, Status};
 use hyper::ext::ReasonPhrase;
+use thiserror::Error;
 
 use crate::client::headers::contains_token;
 use crate::http1::framing::Decoder;
 
 /// Nearly all messages have at most this many headers.
 const TYPICAL_HEADER_COUNT: usize = 32;
-const MAX_RESPONSE_HEADERS: usize = 100;
+/// Limits of a response head. They keep it within what a `HeaderMap` holds and a peer edge accepts.
+pub(crate) const MAX_RESPONSE_HEADERS: usize = 4096;
+const MAX_RESPONSE_HEAD_BYTES: usize = 256 * 1024;
 
 /// Extra capacity for the headers that the edge adds to a request and to a response.
 const EXTRA_REQUEST_HEADERS: usize = 8;
 const EXTRA_RESPONSE_HEADERS: usize = 2;
 
-/// Result of parsing a message head.
+/// Result of parsing a request head.
 #[derive(Debug)]
 pub(super) enum ParseResult<T> {
     Complete(T),
@@ -43,6 +46,17 @@ pub(super) struct ResponseHead {
     pub(super) decoder: Decoder,
     /// Whether the connection must close after this response.
     pub(super) is_last: bool,
+}
+
+/// Why an application's response cannot be forwarded.
+#[derive(Debug, Error)]
+pub(super) enum BadResponse {
+    #[error("its response head exceeds {MAX_RESPONSE_HEADERS} lines or {} KiB", MAX_RESPONSE_HEAD_BYTES / 1024)]
+    TooLarge,
+    #[error("invalid HTTP response: {0}")]
+    Syntax(httparse::Error),
+    #[error("invalid HTTP response: malformed or contradictory Content-Length or Transfer-Encoding")]
+    Framing,
 }
 
 /// Consumes a request head from `buffer`. An unsupported request is left in the buffer.
@@ -75,55 +89,104 @@ pub(super) fn parse_request(buffer: &mut Bytes) -> ParseResult<RequestHead> {
     ParseResult::Complete(head)
 }
 
-/// Consumes a response head from `buffer`. `method` is the method of the request.
-pub(super) fn parse_response(buffer: &mut Bytes, method: &Method) -> ParseResult<ResponseHead> {
-    try_parse_response::<TYPICAL_HEADER_COUNT>(buffer, method)
-        .or_else(|| try_parse_response::<MAX_RESPONSE_HEADERS>(buffer, method))
-        .unwrap_or(ParseResult::Unsupported)
-}
-
-/// Returns `None` if the response has more than `MAX_HEADERS` headers.
-fn try_parse_response<const MAX_HEADERS: usize>(
+/// Consumes a response head from `buffer`, or returns `None` if more input is needed. `method` is the method of
+/// the request.
+pub(super) fn parse_response(
     buffer: &mut Bytes,
     method: &Method,
-) -> Option<ParseResult<ResponseHead>> {
-    let mut raw_headers = [EMPTY_HEADER; MAX_HEADERS];
-    let mut raw_response = httparse::Response::new(&mut raw_headers);
-    let head_length = match raw_response.parse(buffer) {
-        Ok(Status::Complete(head_length)) => head_length,
-        Ok(Status::Partial) => return Some(ParseResult::Incomplete),
-        Err(httparse::Error::TooManyHeaders) => return None,
-        Err(_) => return Some(ParseResult::Unsupported),
-    };
-    let build_head = || {
-        let status = StatusCode::from_u16(raw_response.code?).ok()?;
-        let version = if raw_response.version? == 1 { Version::HTTP_11 } else { Version::HTTP_10 };
-        let headers = header_map(buffer, raw_response.headers, EXTRA_RESPONSE_HEADERS)?;
-        let (decoder, must_close) = response_framing(&headers, version, method, status)?;
-        let keep_alive = version == Version::HTTP_11 || connection_has_token(&headers, "keep-alive");
-        let closes_connection = must_close || !keep_alive || connection_has_token(&headers, "close");
-        let mut response = Response::new(());
-        if let Some(reason) = raw_response.reason.filter(|reason| Some(*reason) != status.canonical_reason())
-        {
-            response.extensions_mut().insert(ReasonPhrase::try_from(reason.as_bytes()).ok()?);
+) -> Result<Option<ResponseHead>, BadResponse> {
+    let mut typical_headers = [EMPTY_HEADER; TYPICAL_HEADER_COUNT];
+    let mut raw_response = httparse::Response::new(&mut typical_headers);
+    let parsed = match raw_response.parse(buffer) {
+        Ok(Status::Complete(length)) => {
+            let headers = header_map(buffer, raw_response.headers, EXTRA_RESPONSE_HEADERS);
+            let headers = headers.ok_or(BadResponse::Syntax(httparse::Error::HeaderName))?;
+            Some((response_head(&raw_response, headers, method)?, length))
         }
-        *response.status_mut() = status;
-        *response.version_mut() = version;
-        *response.headers_mut() = headers;
-        Some(ResponseHead { response, decoder, is_last: closes_connection })
+        Ok(Status::Partial) => None,
+        Err(_) => parse_unusual_response(buffer, method)?,
     };
-    let Some(head) = build_head() else { return Some(ParseResult::Unsupported) };
-    consume(buffer, head_length);
-    Some(ParseResult::Complete(head))
+    if parsed.as_ref().map_or(buffer.len(), |(_, length)| *length) > MAX_RESPONSE_HEAD_BYTES {
+        return Err(BadResponse::TooLarge);
+    }
+    let Some((head, length)) = parsed else { return Ok(None) };
+    consume(buffer, length);
+    Ok(Some(head))
+}
+
+/// Parses a response head that has many lines, folded lines or whitespace before a colon, and returns it with
+/// its length. A proxy must repair the latter two (RFC 9112, sections 5.1 and 5.2). Framing headers are not
+/// repaired: a wrong guess would pass part of this response to the next client.
+#[cold]
+fn parse_unusual_response(
+    text: &Bytes,
+    method: &Method,
+) -> Result<Option<(ResponseHead, usize)>, BadResponse> {
+    let mut header_buffer = header_buffer(text);
+    let mut raw_response = httparse::Response::new(&mut header_buffer);
+    let result = ParserConfig::default()
+        .allow_spaces_after_header_name_in_responses(true)
+        .allow_obsolete_multiline_headers_in_responses(true)
+        .parse_response(&mut raw_response, text);
+    let length = match result {
+        Ok(Status::Complete(length)) => length,
+        Ok(Status::Partial) => return Ok(None),
+        Err(httparse::Error::TooManyHeaders) => return Err(BadResponse::TooLarge),
+        Err(error) => return Err(BadResponse::Syntax(error)),
+    };
+    let mut headers = HeaderMap::with_capacity(raw_response.headers.len() + EXTRA_RESPONSE_HEADERS);
+    for header in raw_response.headers.iter() {
+        let name = HeaderName::from_bytes(header.name.as_bytes())
+            .map_err(|_| BadResponse::Syntax(httparse::Error::HeaderName))?;
+        let name_end = header.name.as_ptr().addr() - text.as_ptr().addr() + header.name.len();
+        let mut lines_after_name = text[name_end..].split(|byte| *byte == b'\n');
+        let is_malformed = lines_after_name.next().and_then(<[u8]>::first) != Some(&b':')
+            || matches!(lines_after_name.next(), Some([b' ' | b'\t', ..]));
+        if is_malformed && (name == CONTENT_LENGTH || name == TRANSFER_ENCODING) {
+            return Err(BadResponse::Framing);
+        }
+        let lines: Vec<_> = header.value.split(|byte| *byte == b'\n').map(<[u8]>::trim_ascii).collect();
+        let value = HeaderValue::from_bytes(lines.join(&b' ').trim_ascii())
+            .map_err(|_| BadResponse::Syntax(httparse::Error::HeaderValue))?;
+        headers.append(name, value);
+    }
+    Ok(Some((response_head(&raw_response, headers, method)?, length)))
+}
+
+fn response_head(
+    raw_response: &httparse::Response<'_, '_>,
+    headers: HeaderMap,
+    method: &Method,
+) -> Result<ResponseHead, BadResponse> {
+    let bad_status = || BadResponse::Syntax(httparse::Error::Status);
+    let status = raw_response.code.and_then(|code| StatusCode::from_u16(code).ok()).ok_or_else(bad_status)?;
+    let version = if raw_response.version == Some(1) { Version::HTTP_11 } else { Version::HTTP_10 };
+    let (decoder, must_close) =
+        response_framing(&headers, version, method, status).ok_or(BadResponse::Framing)?;
+    let keep_alive = version == Version::HTTP_11 || connection_has_token(&headers, "keep-alive");
+    let closes_connection = must_close || !keep_alive || connection_has_token(&headers, "close");
+    let mut response = Response::new(());
+    if let Some(reason) = raw_response.reason.filter(|reason| Some(*reason) != status.canonical_reason()) {
+        let reason = ReasonPhrase::try_from(reason.as_bytes()).map_err(|_| bad_status())?;
+        response.extensions_mut().insert(reason);
+    }
+    *response.status_mut() = status;
+    *response.version_mut() = version;
+    *response.headers_mut() = headers;
+    Ok(ResponseHead { response, decoder, is_last: closes_connection })
 }
 
 /// Parses trailers. Returns `None` if they are invalid.
 pub(super) fn parse_trailers(lines: &Bytes) -> Option<HeaderMap> {
-    let mut header_buffer = [EMPTY_HEADER; MAX_RESPONSE_HEADERS];
-    match httparse::parse_headers(lines, &mut header_buffer) {
+    match httparse::parse_headers(lines, &mut header_buffer(lines)) {
         Ok(Status::Complete((_, raw_headers))) => header_map(lines, raw_headers, 0),
         Ok(Status::Partial) | Err(_) => None,
     }
+}
+
+/// Returns space for as many headers as `text` has lines, up to the limit.
+fn header_buffer(text: &[u8]) -> Vec<Header<'_>> {
+    vec![EMPTY_HEADER; text.iter().filter(|byte| **byte == b'\n').take(MAX_RESPONSE_HEADERS).count()]
 }
 
 /// Builds a header map whose values are slices of `text`, with capacity for `extra` more headers.

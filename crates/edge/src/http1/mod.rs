@@ -9,6 +9,7 @@ pub(crate) mod buffered;
 mod encode;
 pub(crate) mod exchange;
 mod framing;
-mod head;
+pub(crate) mod head;
 mod output;
 pub(crate) mod server;
+mod target;

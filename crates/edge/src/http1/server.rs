@@ -18,6 +18,7 @@ use crate::http1::body::{BodyReader, Incoming};
 use crate::http1::framing::Decoder;
 use crate::http1::head::{self, ParseResult, RequestHead};
 use crate::http1::output::MessageWriter;
+use crate::http1::target;
 use crate::worker::Worker;
 
 /// A request head that exceeds these read or byte limits is handed to hyper, which enforces the actual size
@@ -61,6 +62,7 @@ impl Http1Session {
             let mut read_count = 0;
             match poll_fn(|cx| self.poll_next(&conn, cx, &mut read_count)).await {
                 ConnectionEvent::Closed => return None,
+                ConnectionEvent::Unsupported if conn.with_buffer(target::escape) => continue,
                 ConnectionEvent::Unsupported => return Some(Handoff { conn, is_first_request }),
                 ConnectionEvent::Request(request_head) => {
                     if !self.serve_request(&conn, request_head).await? {

@@ -15,7 +15,7 @@ use rustix::net::{RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, SendFlag
 use socket2::SockRef;
 use temps_core::model::EnvironmentId;
 use temps_core::routing::links::{EDGE_SOCKET_NAME, marker_file};
-use temps_core::routing::table::Table;
+use temps_core::routing::table::{InternalHostname, Table};
 use tokio::io::Interest;
 use tokio::net::{UnixListener, UnixStream};
 use tokio::sync::watch;
@@ -59,8 +59,9 @@ impl NameListener {
 
     /// Updates the names and ports from a new routing table.
     pub(crate) fn update(&self, table: &Table) {
+        let all_ports = |n: &InternalHostname| n.ports.iter().chain(n.extra_ports.keys()).copied().collect();
         let ports: PortsByName =
-            table.names.iter().map(|n| ((n.environment, n.name.clone()), n.ports.clone())).collect();
+            table.names.iter().map(|n| ((n.environment, n.name.clone()), all_ports(n))).collect();
         self.ports.send_if_modified(|current| {
             let is_changed = *current != ports;
             *current = ports;

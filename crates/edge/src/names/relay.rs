@@ -1,6 +1,6 @@
 //! Handles connections to internal host names. A connection to an HTTP process is served like any other
-//! client connection. Other connections are relayed as raw TCP, to a local instance or through a peer edge to
-//! a remote instance.
+//! client connection. Other connections, and those to extra ports, are relayed as raw TCP, to a local instance
+//! or through a peer edge to a remote instance.
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};
@@ -38,7 +38,7 @@ const RETRY_DELAY: Duration = Duration::from_millis(200);
 /// How long a connection may stay open after its instance is removed.
 const CLOSE_GRACE: Duration = Duration::from_secs(3);
 
-/// An environment and the name of one of its processes.
+/// An environment and a [`temps_core::routing::table::Service::process`] in it.
 pub(crate) type ProcessKey = (EnvironmentId, String);
 
 /// Accepts connections to an internal name until the returned task is aborted.
@@ -72,7 +72,8 @@ async fn serve(worker: Rc<Worker>, stream: TcpStream, peer: IpAddr, internal_nam
     let Some(name) = worker.resolve_name(&internal_name) else {
         return debug!(name = internal_name.name, "internal host name no longer exists");
     };
-    match name.process {
+    let Ok(address) = stream.local_addr() else { return };
+    match name.extra_ports.get(&address.port()).cloned().or(name.process) {
         None => connections::serve(worker, stream, peer, Some(internal_host(name.target))).await,
         Some(process) => relay_tcp(worker, stream, (name.target, process)).await,
     }

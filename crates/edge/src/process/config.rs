@@ -96,6 +96,13 @@ impl EdgeConfig {
         data_dir.join("edge.sock")
     }
 
+    /// Returns the path of the socket at which the server accepts webhooks from the edge. It is no longer than
+    /// [`Self::socket_path`], whose length the server checks.
+    #[must_use]
+    pub fn webhook_socket_path(data_dir: &std::path::Path) -> PathBuf {
+        data_dir.join("hook.sock")
+    }
+
     /// Returns the directory that is mounted into the placeholder containers of internal host names, so that
     /// they can reach the edge.
     #[must_use]

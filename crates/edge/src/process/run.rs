@@ -87,6 +87,8 @@ pub fn run(config: EdgeConfig) -> Result<(), EdgeError> {
         trusted_proxies,
         proxy_protocol_networks,
         log,
+        webhook_limiter: Arc::default(),
+        webhook_socket: EdgeConfig::webhook_socket_path(&data_dir),
     });
     let mut compiler = Compiler::new(worker_count, uptime, wakeup)
         .with_archives(Archives::new(EdgeConfig::artifacts_dir(&data_dir)));

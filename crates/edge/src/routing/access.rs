@@ -11,7 +11,7 @@ use temps_core::model::{EnvironmentId, ReleaseId};
 use temps_core::routing::host;
 use temps_core::routing::table::{self, internal_host};
 
-pub(crate) use self::rules::{Denial, Requester, Rules};
+pub(crate) use self::rules::{Denial, LOGIN_COOKIE_PREFIX, Requester, Rules};
 use crate::routing::table::{Backend, CompiledTable, Route};
 
 /// Header on forwarded requests: the fingerprints of the rules that the request has passed, or [`INTERNAL_REQUEST`].
@@ -59,16 +59,16 @@ pub(crate) enum Permit {
 
 impl Access {
     pub(crate) fn from_route(route: &table::Route) -> Self {
-        let table::Options { allow, login, preview, .. } = &route.options;
+        let table::Options { allow, login, .. } = &route.options;
         if !route.guards.is_empty() {
             let guards = route.guards.iter().map(|guard| Guard {
                 release: guard.release,
-                rules: Rules::new(&guard.allow, guard.login.as_deref(), *preview),
+                rules: Rules::new(&guard.allow, guard.login.as_deref(), route),
                 owns_route: guard.owns_route,
             });
             Self::PerRelease(guards.collect())
         } else if login.is_some() || !allow.is_empty() {
-            Self::Shared(Rules::new(allow, login.as_deref(), *preview))
+            Self::Shared(Rules::new(allow, login.as_deref(), route))
         } else if route.hosts == [internal_host(route.environment)] {
             Self::Internal
         } else {

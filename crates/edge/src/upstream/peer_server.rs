@@ -49,6 +49,9 @@ const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long to wait for an unknown peer to appear in the routing table. The peer may have only just joined.
 const UNKNOWN_PEER_TIMEOUT: Duration = Duration::from_secs(2);
 
+/// hyper accepts 100 header lines from a client, and the first edge adds its own.
+const MAX_REQUEST_HEADERS: usize = 128;
+
 /// Serves one connection from a peer edge.
 pub(crate) async fn serve(worker: Rc<Worker>, stream: TcpStream) {
     let connection = Arc::new(Connection::new(Origin::Edge, worker.ticks.clone()));
@@ -85,7 +88,9 @@ pub(crate) async fn serve(worker: Rc<Worker>, stream: TcpStream) {
         let serve_future = pin!(worker.peer_http2_builder().serve_connection(io, service));
         drive(serve_future, &connection, |conn| conn.graceful_shutdown()).await
     } else {
-        let serve_future = pin!(http1_builder().serve_connection(io, service).with_upgrades());
+        let serve_future = pin!(
+            http1_builder().max_headers(MAX_REQUEST_HEADERS).serve_connection(io, service).with_upgrades()
+        );
         drive(serve_future, &connection, |conn| conn.graceful_shutdown()).await
     };
     if let Some(Err(error)) = result {

@@ -20,11 +20,15 @@ impl Worker {
     /// Returns the local instances that accept connections, rotated by a random offset.
     pub(crate) fn local_instances(&self, process: &ProcessKey) -> Vec<(InstanceId, SocketAddr)> {
         let table = self.table.borrow();
-        let service = table.as_ref().and_then(|table| table.service(process));
-        let local_targets =
-            service.into_iter().flat_map(|service| &service.local_targets).filter(|target| !target.draining);
+        let Some(service) = table.as_ref().and_then(|table| table.service(process)) else {
+            return Vec::new();
+        };
+        let local_targets = service.local_targets.iter().filter(|target| !target.draining);
         let mut instances: Vec<_> = local_targets
-            .filter_map(|target| Some((target.instance, target.endpoint.address.parse().ok()?)))
+            .filter_map(|target| {
+                let address: SocketAddr = target.endpoint.address.parse().ok()?;
+                Some((target.instance, SocketAddr::new(address.ip(), service.port.unwrap_or(address.port()))))
+            })
             .collect();
         if !instances.is_empty() {
             let start_index = rand::random_range(0..instances.len());

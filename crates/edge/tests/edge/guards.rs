@@ -6,10 +6,10 @@ use temps_core::routing::table::{Guard, Table};
 use crate::support::{App, Authority, Client, Edge, EdgeBuilder, choice, route_mut, table, target};
 
 /// SHA-256 of `ann:secret`. `AUTH_HEADER` carries the same credentials.
-const LOGIN_HASH: &str = "816f9bf0766e9b74f04ecb467e9977d9b3c0ac5af8b6373246d575de00d2c8ad";
-const AUTH_HEADER: &str = "Authorization: Basic YW5uOnNlY3JldA==\r\n";
+pub(crate) const LOGIN_HASH: &str = "816f9bf0766e9b74f04ecb467e9977d9b3c0ac5af8b6373246d575de00d2c8ad";
+pub(crate) const AUTH_HEADER: &str = "Authorization: Basic YW5uOnNlY3JldA==\r\n";
 /// Headers that select each code path in the edge: the built-in HTTP/1 server, hyper, and a WebSocket tunnel.
-const PROTOCOL_HEADERS: [&str; 3] =
+pub(crate) const PROTOCOL_HEADERS: [&str; 3] =
     ["", "Expect: 100-continue\r\n", "Connection: upgrade\r\nUpgrade: websocket\r\n"];
 
 /// Adds guards that leave release 1 open and protect release 2 with a password.

@@ -55,6 +55,8 @@ mod link;
 #[cfg(test)]
 mod locality;
 #[cfg(test)]
+mod logins;
+#[cfg(test)]
 mod maintenance;
 #[cfg(test)]
 mod multiplex;
@@ -84,6 +86,10 @@ mod swap;
 #[cfg(test)]
 mod takeover;
 #[cfg(test)]
+mod tolerance;
+#[cfg(test)]
 mod truncation;
 #[cfg(test)]
 mod unread_body;
+#[cfg(test)]
+mod webhooks;

@@ -4,7 +4,7 @@ use crate::streams::start_edge_pair;
 use crate::support::{App, Client, HOST};
 
 /// Starts an application that sends `response` verbatim for every request.
-async fn app_with_response(response: &'static str) -> App {
+pub(crate) async fn app_with_response(response: &'static str) -> App {
     App::with_script("app", move |mut conn| async move {
         while let Some(head) = conn.read_head().await {
             if conn.read_body(&head).await.is_none() || conn.send(response).await.is_none() {
@@ -71,6 +71,8 @@ async fn rejects_response_with_ambiguous_length() {
         "Content-Length: +2",
         "Content-Length: two",
         "Content-Length : 2",
+        "Content-Length:\r\n 2",
+        "Transfer-Encoding : chunked",
     ] {
         let app = app_with_response(format!("HTTP/1.1 200 OK\r\n{headers}\r\n\r\nhello").leak()).await;
         for edge in start_edge_pair(&app).await {

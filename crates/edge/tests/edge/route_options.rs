@@ -2,6 +2,8 @@
 
 use temps_core::routing::table::{Options, Table};
 
+use crate::responses::app_with_response;
+use crate::streams::start_edge_pair_with;
 use crate::support::{App, Client, Edge, Response, choice, get, route_mut, table, target};
 
 /// SHA-256 of `ann:secret`.
@@ -17,7 +19,7 @@ async fn start_with_options(options: Options, edit_table: impl FnOnce(&mut Table
     (edge, app)
 }
 
-async fn get_with_headers(edge: &Edge, path: &str, headers: &str) -> Response {
+pub(crate) async fn get_with_headers(edge: &Edge, path: &str, headers: &str) -> Response {
     let mut client = Client::connect(edge.http).await;
     client.send(format!("GET {path} HTTP/1.1\r\nHost: a.test\r\n{headers}\r\n")).await;
     client.read_response().await
@@ -46,6 +48,7 @@ async fn requires_basic_auth_password() {
     }
     assert_eq!(app.request_count(), 0);
     assert_eq!(get_with_headers(&edge, "/", "Authorization: basic YW5uOnNlY3JldA==\r\n").await.status, 200);
+    assert!(app.requests()[0].header("authorization").is_some(), "only a login cookie replaces the header");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -107,4 +110,56 @@ async fn compresses_text_when_client_accepts_gzip() {
     assert_eq!((plain_response.header("content-encoding"), plain_response.body.len()), (None, 25_000));
     let image_response = get_with_headers(&edge, "/pixel", "Accept-Encoding: gzip\r\n").await;
     assert_eq!((image_response.header("content-encoding"), image_response.header("vary")), (None, None));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn not_modified_has_etag_and_vary_of_stored_response() {
+    let app = app_with_response("HTTP/1.1 304 Not Modified\r\nETag: \"1\"\r\n\r\n").await;
+    for edge in start_edge_pair_with(&app, |route| route.options.compress = true).await {
+        for (coding, tag, vary) in [
+            ("gzip", "W/\"1\"", Some("accept-encoding")),
+            ("gzip", "\"1\"", None),
+            ("identity", "\"1\"", Some("accept-encoding")),
+        ] {
+            let headers = format!("Accept-Encoding: {coding}\r\nIf-None-Match: {tag}\r\n");
+            let response = get_with_headers(&edge, "/", &headers).await;
+            assert_eq!((response.header("etag"), response.header("vary")), (Some(tag), vary), "{headers}");
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn redirects_stay_below_stripped_prefix() {
+    let app = App::with_script("a", |mut conn| async move {
+        while let Some(head) = conn.read_head().await {
+            let location = head.header("x-location").unwrap();
+            conn.send(&format!("HTTP/1.1 302 Found\r\nLocation: {location}\r\nContent-Length: 0\r\n\r\n"))
+                .await;
+        }
+    })
+    .await;
+    for rewrite_redirects in [true, false] {
+        let edges = start_edge_pair_with(&app, |route| {
+            route.path_prefix = "/api".to_owned();
+            route.options = Options { strip_prefix: true, rewrite_redirects, ..Options::default() };
+        });
+        for edge in edges.await {
+            for (location, rewritten) in [
+                ("/login?next=/", Some("/api/login?next=/")),
+                ("/apis", Some("/api/apis")),
+                ("https://A.test:443/login", Some("https://A.test:443/api/login")),
+                ("//a.test", Some("//a.test/api")),
+                ("/api/login", None),
+                ("/api?x", None),
+                ("login", None),
+                ("//b.test/login", None),
+                ("http://a.test:8080/login", None),
+            ] {
+                let response =
+                    get_with_headers(&edge, "/api/x", &format!("X-Location: {location}\r\n")).await;
+                let expected = rewritten.filter(|_| rewrite_redirects).unwrap_or(location);
+                assert_eq!(response.header("location"), Some(expected));
+            }
+        }
+    }
 }

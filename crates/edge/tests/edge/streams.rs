@@ -2,19 +2,31 @@
 
 use std::time::{Duration, Instant};
 
+use temps_core::routing::table::Route;
 use tokio::io::AsyncWriteExt;
 
 use crate::support::{
-    App, Authority, Client, Edge, EdgeBuilder, HOST, choice, table, target, wait_until, with_timeout,
+    App, Authority, Client, Edge, EdgeBuilder, HOST, choice, route_mut, table, target, wait_until,
+    with_timeout,
 };
 
 /// Starts two edges: node 1 runs the application, and node 2 forwards to node 1.
 pub(crate) async fn start_edge_pair(app: &App) -> [Edge; 2] {
+    start_edge_pair_with(app, |_| ()).await
+}
+
+/// Like [`start_edge_pair`], with changes to the route.
+pub(crate) async fn start_edge_pair_with(app: &App, edit_route: impl Fn(&mut Route)) -> [Edge; 2] {
     let authority = Authority::new();
     let (app_edge, ingress) =
         (EdgeBuilder::node(1).start(&authority).await, EdgeBuilder::node(2).start(&authority).await);
-    app_edge.apply_table(1, table(vec![choice(1, 1, 1)], vec![target(1, 1, app)], &[&ingress])).await;
-    ingress.apply_table(1, table(vec![choice(1, 1, 1)], vec![], &[&app_edge])).await;
+    for (edge, targets, peer) in
+        [(&app_edge, vec![target(1, 1, app)], &ingress), (&ingress, vec![], &app_edge)]
+    {
+        let mut table = table(vec![choice(1, 1, 1)], targets, &[peer]);
+        edit_route(route_mut(&mut table));
+        edge.apply_table(1, table).await;
+    }
     [app_edge, ingress]
 }
 

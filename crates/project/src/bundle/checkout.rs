@@ -13,7 +13,6 @@ use icu_normalizer::ComposingNormalizerBorrowed;
 use crate::{Directory, git};
 
 const CONFIG_KEYS: &str = r"^core\.(filemode|symlinks|autocrlf|eol|precomposeunicode)$";
-const MAX_SUBMODULE_DEPTH: usize = 8;
 
 /// How the files on disk differ from those that git would commit.
 #[derive(Debug, Default)]
@@ -98,7 +97,8 @@ impl Checkout {
             let (stage, rest) = split_column(line, is_tracked.then_some('\t'));
             let (eol, path) = split_column(rest, config.uses_crlf().then_some('\t'));
             let (mode, path) = (stage.split(' ').next().unwrap_or_default(), prefix.join(path));
-            if mode == "160000" && depth < MAX_SUBMODULE_DEPTH && root.join(&path).join(".git").exists() {
+            if mode == "160000" && depth < git::MAX_SUBMODULE_DEPTH && root.join(&path).join(".git").exists()
+            {
                 self.add_repository(root, &path, depth + 1);
             }
             // Directories are recorded too, so that their names stay as they were committed.

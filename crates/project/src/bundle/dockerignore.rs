@@ -10,7 +10,7 @@ pub(super) const FILE_NAME: &str = ".dockerignore";
 
 /// The patterns of a `.dockerignore` file, in order.
 #[derive(Clone, Debug, Default)]
-pub(super) struct DockerIgnore(Vec<Pattern>);
+pub(crate) struct DockerIgnore(Vec<Pattern>);
 
 #[derive(Clone, Debug)]
 struct Pattern {
@@ -40,7 +40,7 @@ enum Token {
 
 impl DockerIgnore {
     /// Parses the file, skipping malformed patterns such as an unclosed `[`.
-    pub(super) fn parse(text: &[u8]) -> Self {
+    pub(crate) fn parse(text: &[u8]) -> Self {
         let text = text.strip_prefix(b"\xef\xbb\xbf").unwrap_or(text);
         Self(text.split(|b| *b == b'\n').filter_map(parse_line).collect())
     }
@@ -51,7 +51,7 @@ impl DockerIgnore {
     }
 
     /// Returns whether `path`, which is relative to the root, is excluded.
-    pub(super) fn matches(&self, path: &Path) -> bool {
+    pub(crate) fn matches(&self, path: &Path) -> bool {
         let path = path.as_os_str().as_encoded_bytes();
         let slash_positions = path.iter().enumerate().filter(|(_, b)| **b == b'/').map(|(i, _)| i);
         // The path itself and each of its ancestors.

@@ -23,6 +23,7 @@ use std::path::{Path, PathBuf};
 
 use temps_core::text;
 
+pub(crate) use dockerignore::DockerIgnore;
 pub use ignore::{FILE_NAME as IGNORE_FILE, IgnoreError};
 pub use pack::pack;
 pub use plan::PackPlan;

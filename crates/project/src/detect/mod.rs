@@ -113,7 +113,8 @@ pub(crate) fn matching_languages(tree: &Tree) -> impl Iterator<Item = Language> 
 /// because many backend projects have them for their frontend. Returns an error if several backend languages
 /// match.
 fn detect_language(tree: &Tree) -> Result<(Language, Vec<String>), ProjectError> {
-    let has_marker = |language: &Language| matching_languages(tree).any(|matching| matching == *language);
+    let matching: Vec<_> = matching_languages(tree).collect();
+    let has_marker = |language: &Language| matching.contains(language);
     let server_languages =
         [Language::Python, Language::Go, Language::Rust, Language::Ruby, Language::Php, Language::Java];
     let server_languages: Vec<Language> = server_languages.into_iter().filter(has_marker).collect();

@@ -105,6 +105,11 @@ impl Builder {
     }
 
     #[must_use]
+    pub fn from_name(name: &str) -> Option<Builder> {
+        Self::variants().into_iter().find(|builder| builder.name() == name)
+    }
+
+    #[must_use]
     pub fn variants() -> Vec<Builder> {
         let mut builders = vec![Builder::Dockerfile];
         builders.extend(Language::ALL.map(Builder::Detected));
@@ -147,10 +152,10 @@ pub(super) fn parse_build_rules(raw: &raw::Build, problems: &mut Problems) -> Bu
 }
 
 fn parse_builder(value: &Spanned<String>, problems: &mut Problems) -> Option<Builder> {
-    let builders = Builder::variants();
-    let matching_builder = builders.iter().copied().find(|builder| builder.name() == value.get_ref());
+    let matching_builder = Builder::from_name(value.get_ref());
     if matching_builder.is_none() {
-        let names: Vec<String> = builders.iter().map(|builder| format!("\"{}\"", builder.name())).collect();
+        let names: Vec<String> =
+            Builder::variants().iter().map(|builder| format!("\"{}\"", builder.name())).collect();
         let message = format!("unknown builder \"{}\"", value.get_ref());
         problems.report_with_help(value.span(), message, format!("known: {}", names.join(", ")));
     }

@@ -31,13 +31,14 @@ use std::path::{Path, PathBuf};
 
 use temps_core::model::Spec;
 
+use crate::invisible::{self, Invisible};
 use crate::{Directory, text_file};
 
 pub use build::{BuildRules, Builder, DOCKERFILE, Language};
 pub use container::read_files;
 pub use preview::PreviewSettings;
 pub use problem::{FileError, Problem};
-pub use push::PushRules;
+pub use push::{PathFilter, PushRules};
 pub use schema::closest_match;
 pub use view::FileView;
 
@@ -121,10 +122,10 @@ pub fn from_text(path: &Path, text: &str, environment: &str) -> Result<ProjectFi
 /// All problems found, in file order.
 pub fn parse(text: &str, environment: &str) -> Result<ProjectFile, Vec<Problem>> {
     let to_syntax_error = |e: toml::de::Error| {
-        vec![
-            invisible_char_problem(text, &e)
-                .unwrap_or_else(|| Problem::new(e.span(), simplify_message(e.message()))),
-        ]
+        vec![match Invisible::in_toml(text, &e) {
+            Some(found) => Problem::new(e.span(), found.message()).help(invisible::HELP),
+            None => Problem::new(e.span(), simplify_message(e.message())),
+        }]
     };
     let document = toml::de::DeTable::parse(text).map_err(to_syntax_error)?;
     let mut problems = schema::check_keys(document.get_ref());
@@ -145,19 +146,6 @@ pub fn project_name(directory: &Directory) -> Option<String> {
     let text = text_file::read_from_dir(directory, NAME, MAX_BYTES).ok()?;
     let table: toml::Table = text.parse().ok()?;
     Some(table.get("project")?.get("name")?.as_str()?.to_owned())
-}
-
-/// Returns a specific error if parsing failed at an invisible character, which is common in text copied from
-/// web pages.
-fn invisible_char_problem(text: &str, error: &toml::de::Error) -> Option<Problem> {
-    let span = error.span()?;
-    let is_invisible = |c: &char| {
-        (c.is_whitespace() && !c.is_ascii()) || matches!(c, '\u{200b}'..='\u{200f}' | '\u{2060}' | '\u{feff}')
-    };
-    let span_len = text.get(span.start..)?.chars().next()?.len_utf8().max(span.len());
-    let c = text.get(span.start..span.start + span_len)?.chars().find(is_invisible)?;
-    let message = format!("there is an invisible character (U+{:04X})", u32::from(c));
-    Some(Problem::new(Some(span), message).help("replace it with a plain space, or delete it"))
 }
 
 /// Joins the parser's message into one line and replaces Rust type names with TOML terms.

@@ -1,6 +1,7 @@
 //! Reads `[processes.NAME]`: each process's command, instance count and replacement order.
 
 use temps_core::model::{Order, ProcessSpec, Protocol, RELEASE_PROCESS, SmallMap};
+use temps_core::routing::links;
 use toml::Spanned;
 
 use super::problem::Problem;
@@ -62,11 +63,13 @@ fn report_duplicate_http(other: &Spanned<String>, name: &Spanned<String>, proble
 
 fn parse_process(process: &raw::Process, http: bool, problems: &mut Problems) -> ProcessSpec {
     let exclusive = process.exclusive.as_ref().is_some_and(|exclusive| *exclusive.get_ref());
+    let extra_ports = process.extra_ports.iter().flat_map(Spanned::get_ref);
     let spec = ProcessSpec {
         command: process.command.as_ref().map_or(String::new(), |c| problems.check_command("the command", c)),
         http,
         instances: problems.check_instance_count(&process.instances).unwrap_or(1),
-        port: parse_port(process, problems),
+        port: process.port.as_ref().and_then(|port| parse_port(port, problems)),
+        extra_ports: extra_ports.filter_map(|port| parse_port(port, problems)).collect(),
         memory: process.memory.as_ref().map(|memory| memory.get_ref().0),
         cpus: process.cpus.as_ref().map(|cpus| cpus.get_ref().0),
         drain_timeout: process.drain_timeout.as_ref().map(|duration| duration.get_ref().0),
@@ -78,6 +81,9 @@ fn parse_process(process: &raw::Process, http: bool, problems: &mut Problems) ->
         container: container::parse_options(process, problems),
     };
     check_exclusive_instances(&spec, &process.instances, problems);
+    if let (Some(value), Err(reason)) = (&process.extra_ports, links::check_extra_ports(&spec)) {
+        problems.report(value.span(), reason);
+    }
     spec
 }
 
@@ -93,8 +99,7 @@ pub(super) fn check_exclusive_instances(
     }
 }
 
-fn parse_port(process: &raw::Process, problems: &mut Problems) -> Option<u16> {
-    let value = process.port.as_ref()?;
+fn parse_port(value: &Spanned<u32>, problems: &mut Problems) -> Option<u16> {
     let port = u16::try_from(*value.get_ref()).ok().filter(|port| *port > 0);
     if port.is_none() {
         problems.report(value.span(), "port must be from 1 to 65535");

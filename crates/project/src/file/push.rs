@@ -1,9 +1,15 @@
 //! Reads `[push]`: which branches and tags `git push` deploys, and to which environments.
 
+mod paths;
+
 use std::collections::BTreeMap;
+
+use temps_core::pushed_refs::DEFAULT_BRANCHES;
 
 use super::raw;
 use super::validate::Problems;
+
+pub use paths::PathFilter;
 
 /// Default environment for the `main` and `master` branches.
 const DEFAULT_ENVIRONMENT: &str = "production";
@@ -15,8 +21,7 @@ pub struct PushRules {
     pub branches: BTreeMap<String, String>,
     /// Maps tag patterns to environments.
     pub tags: BTreeMap<String, String>,
-    /// If not empty, a push deploys only if it changes one of these paths. They are relative to the
-    /// repository root.
+    /// If not empty, a push deploys only if it changes a file that these patterns match; see [`PathFilter`].
     pub paths: Vec<String>,
     /// Whether `branches` holds the default mapping because `temps.toml` lists no branches.
     pub uses_default_branches: bool,
@@ -24,7 +29,7 @@ pub struct PushRules {
 
 impl Default for PushRules {
     fn default() -> Self {
-        let branches = ["main", "master"].map(|name| (name.to_owned(), DEFAULT_ENVIRONMENT.to_owned()));
+        let branches = DEFAULT_BRANCHES.map(|name| (name.to_owned(), DEFAULT_ENVIRONMENT.to_owned()));
         Self {
             branches: branches.into(),
             tags: BTreeMap::new(),
@@ -56,17 +61,6 @@ impl PushRules {
             |kind: &str, (name, environment): (&String, &String)| format!("{kind} {name} to {environment}");
         let branches = self.branches.iter().map(|rule| describe_rule("branch", rule));
         branches.chain(self.tags.iter().map(|rule| describe_rule("tag", rule))).collect::<Vec<_>>().join(", ")
-    }
-
-    /// Returns whether changes to these files, relative to the repository root, should trigger a deployment.
-    #[must_use]
-    pub fn matches_changed_files<'a>(&self, mut changed_files: impl Iterator<Item = &'a str>) -> bool {
-        let is_under_path = |file: &str, path: &String| {
-            file.strip_prefix(path.trim_matches('/'))
-                .is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
-        };
-        self.paths.is_empty()
-            || changed_files.any(|file| self.paths.iter().any(|path| is_under_path(file, path)))
     }
 }
 
@@ -116,7 +110,7 @@ mod tests {
         let rules = PushRules {
             branches: to_map(&[("main", "staging"), ("release/*", "production")]),
             tags: to_map(&[("v*", "production")]),
-            paths: vec!["apps/shop/".to_owned(), "Cargo.lock".to_owned()],
+            paths: Vec::new(),
             uses_default_branches: false,
         };
         for (reference, environment) in [
@@ -131,10 +125,6 @@ mod tests {
             assert_eq!(rules.environment_for(reference), environment, "{reference}");
         }
         assert_eq!(PushRules::default().environment_for("refs/heads/master"), Some("production"));
-        assert!(rules.matches_changed_files(["README.md", "apps/shop/app.py"].into_iter()));
-        assert!(rules.matches_changed_files(["Cargo.lock"].into_iter()));
-        assert!(!rules.matches_changed_files(["apps/shopping/app.py", "README.md"].into_iter()));
-        assert!(PushRules::default().matches_changed_files(std::iter::empty()));
     }
 
     #[test]

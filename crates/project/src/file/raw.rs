@@ -51,6 +51,7 @@ pub(super) struct Project {
 pub(super) struct Process {
     pub(super) command: OptionalText,
     pub(super) port: Option<Spanned<u32>>,
+    pub(super) extra_ports: Option<Spanned<Vec<Spanned<u32>>>>,
     pub(super) instances: OptionalNumber,
     pub(super) http: Option<bool>,
     pub(super) memory: Option<Spanned<Memory>>,
@@ -179,6 +180,9 @@ pub(super) struct Routes {
     pub(super) basic_auth: OptionalText,
     pub(super) affinity: OptionalBool,
     pub(super) compress: OptionalBool,
+    pub(super) pass_authorization: Option<bool>,
+    pub(super) allow_preflight: Option<bool>,
+    pub(super) rewrite_redirects: Option<bool>,
 }
 
 #[derive(Debug, Default, Deserialize)]

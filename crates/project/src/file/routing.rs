@@ -33,6 +33,9 @@ fn merge_options(base: RouteOptions, raw: &raw::Routes, problems: &mut Problems)
         basic_auth: raw.basic_auth.as_ref().map(|value| value.get_ref().clone()).or(base.basic_auth),
         affinity: raw.affinity.as_ref().map_or(base.affinity, |value| *value.get_ref()),
         compress: raw.compress.as_ref().map_or(base.compress, |value| *value.get_ref()),
+        pass_authorization: raw.pass_authorization.or(base.pass_authorization),
+        allow_preflight: raw.allow_preflight.unwrap_or(base.allow_preflight),
+        rewrite_redirects: raw.rewrite_redirects.or(base.rewrite_redirects),
     }
 }
 

@@ -84,6 +84,7 @@ fn section_keys<const N: usize>(section: &str, extra: [Key; N]) -> &'static [Key
 const PROCESS_KEYS: &[Key] = &[
     value_key("command"),
     value_key("port"),
+    value_key("extra_ports"),
     value_key("instances"),
     value_key("http"),
     value_key("memory"),
@@ -115,7 +116,7 @@ const PROCESS_KEYS: &[Key] = &[
 /// share that port during a deployment.
 const fn host_port_key(name: &'static str) -> Key {
     let reason = "fixed host ports are not supported: two instances run at once during a deployment, and only one could bind the port";
-    let help = "set `port` to the port that the process listens on inside its container, such as `port = 8080`; each node's edge routes requests to it";
+    let help = "set `port` to the port that the process listens on inside its container, such as `port = 8080`; each node's edge routes requests to it. List further ports for other containers in `extra_ports`";
     Key { name, kind: ValueKind::Unsupported(reason, help) }
 }
 
@@ -167,6 +168,9 @@ const ROUTES_KEYS: &[Key] = &[
     value_key("basic_auth"),
     value_key("affinity"),
     value_key("compress"),
+    value_key("pass_authorization"),
+    value_key("allow_preflight"),
+    value_key("rewrite_redirects"),
 ];
 
 const ENVIRONMENT_KEYS: &[Key] = &[

@@ -106,7 +106,8 @@ EXTRA = ""
 #[test]
 fn view_round_trips_with_values_redacted() {
     let routes = "domains = [\"a.test\", \"*.A.test\"]\nhsts = 3600\nredirect_from = [\"WWW.a.test.\"]\npath_prefix = \"/api\"\n\
-        strip_prefix = true\nallow = [\"10.0.0.0/8\"]\nbasic_auth = \"LOGIN\"\naffinity = true\ncompress = true\n";
+        strip_prefix = true\nallow = [\"10.0.0.0/8\"]\nbasic_auth = \"LOGIN\"\naffinity = true\ncompress = true\n\
+        pass_authorization = true\nallow_preflight = true\nrewrite_redirects = false\n";
     let text = format!(
         "{WEB_SECTION}[env]\nKEY = \"canary-7f3a\"\n[health]\ninterval = \"1s500ms\"\n[routes]\n{routes}"
     );
@@ -119,6 +120,9 @@ fn view_round_trips_with_values_redacted() {
         basic_auth: Some("LOGIN".to_owned()),
         affinity: true,
         compress: true,
+        pass_authorization: Some(true),
+        allow_preflight: true,
+        rewrite_redirects: Some(false),
     };
     assert_eq!(file.spec.routes.options, options);
     let rendered_toml = toml::to_string(&FileView::new("my-app", &file)).unwrap();
@@ -164,7 +168,7 @@ fn suggests_corrections_for_unknown_keys() {
     assert_error(
         "[routes]\nzone = \"x\"\n",
         concat!(
-            "temps.toml:4:1: unknown key `zone` in [routes]\n  |\n4 | zone = \"x\"\n  | ^^^^\n  = known keys: domains, path_prefix, https, hsts, redirect_from, strip_prefix, allow, basic_auth, affinity, compress; for a key that is newer than temps ",
+            "temps.toml:4:1: unknown key `zone` in [routes]\n  |\n4 | zone = \"x\"\n  | ^^^^\n  = known keys: domains, path_prefix, https, hsts, redirect_from, strip_prefix, allow, basic_auth, affinity, compress, pass_authorization, allow_preflight, rewrite_redirects; for a key that is newer than temps ",
             env!("CARGO_PKG_VERSION"),
             ", upgrade temps"
         ),

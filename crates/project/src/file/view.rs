@@ -72,6 +72,8 @@ struct Process<'a> {
     http: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
     port: Option<u16>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    extra_ports: Vec<u16>,
     instances: u32,
     #[serde(skip_serializing_if = "Option::is_none")]
     memory: Option<String>,
@@ -184,6 +186,12 @@ struct Routes<'a> {
     affinity: bool,
     #[serde(skip_serializing_if = "is_false")]
     compress: bool,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pass_authorization: Option<bool>,
+    #[serde(skip_serializing_if = "is_false")]
+    allow_preflight: bool,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    rewrite_redirects: Option<bool>,
 }
 
 #[expect(clippy::trivially_copy_pass_by_ref, reason = "serde passes a reference")]
@@ -235,6 +243,9 @@ impl<'a> FileView<'a> {
                 basic_auth: spec.routes.options.basic_auth.as_deref(),
                 affinity: spec.routes.options.affinity,
                 compress: spec.routes.options.compress,
+                pass_authorization: spec.routes.options.pass_authorization,
+                allow_preflight: spec.routes.options.allow_preflight,
+                rewrite_redirects: spec.routes.options.rewrite_redirects,
             },
             assets: Section {
                 name: "assets",
@@ -280,6 +291,7 @@ fn process_view(p: &ProcessSpec) -> Process<'_> {
         command: &p.command,
         http: p.http,
         port: p.port,
+        extra_ports: p.extra_ports.iter().copied().collect(),
         instances: p.instances,
         memory: p.memory.map(amount::format_memory),
         cpus: p.cpus.map(|millicores| f64::from(millicores) / 1_000.0),

@@ -5,10 +5,14 @@ use serde_json::{Value, json};
 use super::draft::Draft;
 use super::limits::check_depth;
 use super::values::{duration_text, to_memory_limit, to_number, to_pairs, to_strings, to_text};
+use crate::invisible::Invisible;
 use crate::names::slugify;
 
 pub(super) fn parse(contents: &str) -> Result<Draft, String> {
-    let file: Value = toml::from_str(contents).map_err(|error| error.message().to_owned())?;
+    let file: Value = toml::from_str(contents).map_err(|error| {
+        Invisible::in_toml(contents, &error)
+            .map_or_else(|| error.message().to_owned(), |found| found.to_string())
+    })?;
     check_depth(&file["env"])?;
     let mut draft = Draft::default();
     if let Some(name) = to_text(&file["app"]) {

@@ -138,7 +138,7 @@ impl Node {
             has_quorum: None,
         };
         let fetcher = Arc::new(GitFetcher::new(repositories.clone(), context.clone()));
-        let api = temps_api::routes(context);
+        let api = temps_api::routes(context.clone());
         let routes = Routes::from(api.into_axum_router().merge(self.ledger.routes()));
 
         let mut tasks = Tasks::default();
@@ -148,6 +148,8 @@ impl Node {
         tasks.spawn_fallible(|shutdown| async move {
             Ok(serve(listener, &identity, api_resolver, routes, shutdown.cancelled_owned()).await?)
         });
+        let webhook_socket = temps_edge::EdgeConfig::webhook_socket_path(&self.config.data_dir);
+        tasks.spawn_endless(temps_api::serve_webhooks(webhook_socket, context));
         tasks.spawn_fallible(|shutdown| sync_peer_keys(Arc::clone(&ledger), self.peers.clone(), shutdown));
         enrollment::bootstrap_cluster(self, start_mode).await?;
         tasks.spawn_fallible(|shutdown| enrollment::ensure_membership(self, start_mode, shutdown));
@@ -219,9 +221,7 @@ impl Node {
 
         // These tasks are idle unless this node is the leader.
         tasks.spawn(|shutdown| Scheduler::new(ledger(), *lease).run(shutdown));
-        tasks.spawn(|shutdown| {
-            CertificateManager::new(ledger(), seal.clone(), data_dir.clone()).run(shutdown)
-        });
+        tasks.spawn(|shutdown| CertificateManager::new(ledger(), seal.clone()).run(shutdown));
         tasks.spawn(|shutdown| RepositoryWatcher::new(ledger(), seal.clone(), fetcher).run(shutdown));
         tasks.spawn(|shutdown| AddressMover::new(ledger(), seal.clone(), edge).run(shutdown));
         tasks.spawn(|shutdown| Notifier::new(ledger(), seal, cluster_id).run(shutdown));

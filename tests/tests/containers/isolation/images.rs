@@ -60,11 +60,18 @@ pub(crate) fn private_to_project(_: &mut Cluster) -> Result {
 struct Registry(Child);
 
 impl Registry {
-    fn start(cluster: &Cluster) -> Result<Self> {
+    /// Starts it with `more_config` appended to its configuration.
+    fn start(cluster: &Cluster, more_config: &str) -> Result<Self> {
+        if !std::path::Path::new("/usr/bin/docker-registry").exists() {
+            return Err(TestError::skip("docker-registry is not installed"));
+        }
         let (config_path, data_dir) = (cluster.root().join("registry.yml"), cluster.root().join("registry"));
         let storage_config =
             format!("storage: {{ filesystem: {{ rootdirectory: {} }} }}", data_dir.display());
-        fs::write(&config_path, format!("version: 0.1\n{storage_config}\nhttp: {{ addr: '{REGISTRY}' }}\n"))?;
+        fs::write(
+            &config_path,
+            format!("version: 0.1\n{storage_config}\nhttp: {{ addr: '{REGISTRY}' }}\n{more_config}"),
+        )?;
         let mut command = cluster.nodes[0].machine()?.command("docker-registry");
         command.arg("serve").arg(config_path).stdout(Stdio::null()).stderr(Stdio::null());
         Ok(Self(command.spawn().context("docker-registry")?))
@@ -81,11 +88,8 @@ impl Drop for Registry {
 /// A tag that Temps pulled is removed with the last release that needs it. A tag that the operator created is
 /// kept.
 pub(crate) fn removes_only_pulled_tags(_: &mut Cluster) -> Result {
-    if !std::path::Path::new("/usr/bin/docker-registry").exists() {
-        return Err(TestError::skip("docker-registry is not installed"));
-    }
     let cluster = single_node_cluster()?;
-    let (registry, engine) = (Registry::start(&cluster)?, cluster.engine(0)?);
+    let (registry, engine) = (Registry::start(&cluster, "")?, cluster.engine(0)?);
     let repository = format!("{REGISTRY}/app");
     let image_name = |tag: &str| format!("{repository}:{tag}");
     let mut image_ids = Vec::new();
@@ -115,5 +119,43 @@ pub(crate) fn removes_only_pulled_tags(_: &mut Cluster) -> Result {
         check!(engine.image_id(&image_name(tag))?.is_some(), "{} was removed", image_name(tag));
     }
     drop(registry);
+    checks_logins(&cluster, &image_name("1"))?;
     cluster.close()
+}
+
+/// Once the registry requires a login, a deployment names the command for it, which accepts only the right password.
+fn checks_logins(cluster: &Cluster, image: &str) -> Result {
+    let (users, password) = (cluster.root().join("htpasswd"), cluster.root().join("password"));
+    // The bcrypt hash of "right".
+    fs::write(&users, "ci:$2b$04$abcdefghijklmnopqrstuuFmEfrkTQnczNzw475xE2VhDrK1uwJiC\n")?;
+    let log_in = |text: &str| {
+        fs::write(&password, text)?;
+        cluster.cli().run(&[
+            "registries",
+            "add",
+            REGISTRY,
+            "--user",
+            "ci",
+            "--password-file",
+            &password.to_string_lossy(),
+        ])
+    };
+    let output = log_in("unchecked")?;
+    check!(output.code == 0 && output.stderr.contains("could not be checked"), "{output:#?}");
+    cluster.cli().text(&["registries", "rm", REGISTRY])?;
+
+    let _registry = Registry::start(
+        cluster,
+        &format!("auth: {{ htpasswd: {{ realm: test, path: {} }} }}", users.display()),
+    )?;
+    wait::until("the deployment to ask for a login", Duration::from_secs(30), || {
+        deploy_image(cluster, &cluster.cli(), "shop", image)
+            .is_err_and(|e| e.to_string().contains("temps registries add"))
+    })?;
+    let output = log_in("wrong")?;
+    check!(output.code != 0 && output.stderr.contains("refused the login"), "{output:#?}");
+    check!(!cluster.cli().text(&["registries", "list"])?.contains(REGISTRY), "a wrong password was stored");
+    let output = log_in("\u{feff}right\r\n")?;
+    check!(output.code == 0 && !output.stderr.contains("could not be checked"), "{output:#?}");
+    deploy_image(cluster, &cluster.cli(), "shop", image).map(drop)
 }

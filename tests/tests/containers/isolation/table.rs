@@ -18,7 +18,7 @@ use temps_tests::clients::repository::Repository;
 use temps_tests::cluster::deployment::{json_list, json_str};
 use temps_tests::cluster::{Cluster, DEPLOY_TIMEOUT};
 use temps_tests::error::{Result, TestError};
-use temps_tests::services::forge::Forge;
+use temps_tests::services::gitea::{Gitea, OWNER, READER};
 use temps_tests::{check, check_eq};
 
 use self::Actor::{Admin, Application, Branch, Deployer, Fork, Viewer, Visitor};
@@ -69,10 +69,11 @@ RUN --mount=type=cache,id=shared,target=/cache ["/busybox", "sh", "-c", "\
 
 struct Fixture {
     cluster: Cluster,
-    forge: Forge,
+    gitea: Gitea,
     repository: Repository,
-    /// Number of submissions so far, used for version names and pull request numbers.
+    /// Number of submissions so far, used for version names.
     submission_count: Cell<u64>,
+    open_pull_request: Cell<Option<u64>>,
 }
 
 /// An actor and a CLI with the actor's token, if it has one.
@@ -88,19 +89,21 @@ pub(crate) fn enforces_access_matrix(_: &mut Cluster) -> Result {
     fs::copy("/bin/busybox", Path::new(&cluster.write_app(&other_app)?).join("busybox"))?;
     cluster.deploy_ok(&other_app)?;
     append_to_file(&cluster, "shop-db", "orders")?;
-    let (forge, other_forge) = (Forge::start(&cluster)?, Forge::start(&cluster)?);
-    other_forge.connect(&cluster, "shop-db")?;
+    let gitea = Gitea::start(&cluster)?;
+    gitea.create("shop-db", "sha1")?;
+    gitea.connect(&cluster, "shop-db")?;
     cluster.set_secret("shop", "production", "KEY", "CANARY-production")?;
     let repository = Repository::init(&cluster, "shop")?;
     fs::copy("/bin/busybox", repository.directory.join("busybox"))?;
     let token_file = cluster.nodes[0].dir().join("admin-token");
     let commit = repository
         .commit(&app("shop", "v0", &token_file.to_string_lossy())?.set("preview.limit", 99)?, "Begin")?;
-    repository.git(&["remote", "add", "forge", &forge.repository.to_string_lossy()])?;
-    repository.git(&["push", "-q", "forge", "main"])?;
-    forge.connect(&cluster, "shop")?;
-    let fixture = Fixture { cluster, forge, repository, submission_count: Cell::new(0) };
-    let outcome = Forge::await_outcome(&fixture.cluster, "shop", "branch main", &commit)?;
+    gitea.host("shop", &repository)?;
+    gitea.fork("shop", &repository)?;
+    gitea.connect(&cluster, "shop")?;
+    let (submission_count, open_pull_request) = Default::default();
+    let fixture = Fixture { cluster, gitea, repository, submission_count, open_pull_request };
+    let outcome = fixture.cluster.await_outcome("shop", "branch main", &commit)?;
     check!(fixture.await_environment(&outcome["deployment"])?.is_some(), "{outcome}");
 
     let mut violations = Vec::new();
@@ -119,6 +122,7 @@ pub(crate) fn enforces_access_matrix(_: &mut Cluster) -> Result {
     }
     check!(violations.is_empty(), "{}", violations.join("\n"));
     check_eq!(read_file(&fixture.cluster, "shop-db")?, "orders", "the other project's data");
+    drop(fixture.gitea);
     fixture.cluster.close()
 }
 
@@ -169,23 +173,19 @@ impl Fixture {
                 .find(|entry| entry["commit"]["hash"] == commit.as_str());
             return deployment.map_or(Ok(None), |entry| self.await_environment(&entry["deployment"]));
         }
+        let (remote, author) = if client.actor == Branch { ("forge", OWNER) } else { ("fork", READER) };
+        self.repository.git(&["push", "-q", remote, &refspec])?;
         if client.actor == Branch {
-            self.repository.git(&["push", "-q", "forge", &refspec])?;
-            let outcome = Forge::await_outcome(&self.cluster, "shop", &format!("branch {branch}"), &commit)?;
+            let outcome = self.cluster.await_outcome("shop", &format!("branch {branch}"), &commit)?;
             if let Some(environment) = self.await_environment(&outcome["deployment"])? {
                 return Ok(Some(environment));
             }
         }
-        self.repository.git(&["push", "-q", "forge", &format!("HEAD:refs/pull/{number}/head")])?;
-        self.forge.state().pull_requests.clear();
-        self.forge.open_pull_request(
-            number,
-            branch,
-            &commit,
-            if client.actor == Branch { "ann" } else { "eve" },
-        );
-        let outcome =
-            Forge::await_outcome(&self.cluster, "shop", &format!("pull request {number}"), &commit)?;
+        let number = self.gitea.open_pull_request("shop", author, branch)?;
+        if let Some(previous) = self.open_pull_request.replace(Some(number)) {
+            self.gitea.close_pull_request("shop", previous)?;
+        }
+        let outcome = self.cluster.await_outcome("shop", &format!("pull request {number}"), &commit)?;
         let environment = self.await_environment(&outcome["deployment"])?;
         check!(client.actor == Branch || environment.is_none(), "a fork was built without approval");
         Ok(environment)

@@ -3,27 +3,26 @@
 use temps_tests::clients::repository::Repository;
 use temps_tests::cluster::Cluster;
 use temps_tests::error::Result;
-use temps_tests::services::forge::Forge;
+use temps_tests::services::gitea::{Gitea, OWNER};
 use temps_tests::{check, check_eq};
 
 use super::{app, deployed_environments, scoped_repository};
 
 /// Connects `project` to a forge and deploys `main`, whose configuration allows one preview.
-pub(super) fn connect_project(cluster: &Cluster, project: &str) -> Result<(Forge, Repository)> {
-    let (forge, repository) = (Forge::start(cluster)?, Repository::init(cluster, project)?);
-    repository.git(&["remote", "add", "forge", &forge.repository.to_string_lossy()])?;
+pub(super) fn connect_project(cluster: &Cluster, project: &str) -> Result<(Gitea, Repository)> {
+    let (gitea, repository) = (Gitea::start(cluster)?, Repository::init(cluster, project)?);
     let commit = repository.commit(&app(project, "v1")?.set("preview.limit", 1)?, "Begin")?;
-    repository.git(&["push", "-q", "forge", "main"])?;
-    forge.connect(cluster, project)?;
-    let outcome = Forge::await_outcome(cluster, project, "branch main", &commit)?;
+    gitea.host(project, &repository)?;
+    gitea.connect(cluster, project)?;
+    let outcome = cluster.await_outcome(project, "branch main", &commit)?;
     check!(outcome["deployment"].is_u64(), "{outcome}");
-    Ok((forge, repository))
+    Ok((gitea, repository))
 }
 
 /// Only the default branch determines a commit's target environment and the limits and protection of
 /// previews.
 pub(crate) fn takes_policy_from_default_branch(cluster: &mut Cluster) -> Result {
-    let (forge, repository) = connect_project(cluster, "rules")?;
+    let (gitea, repository) = connect_project(cluster, "rules")?;
     let overriding_app = app("rules", "v2")?.set("push.branches.anybody", "production")?;
     let commit = repository
         .commit(&overriding_app.set("preview.public", true)?.set("preview.limit", 9)?, "Take over")?;
@@ -33,14 +32,13 @@ pub(crate) fn takes_policy_from_default_branch(cluster: &mut Cluster) -> Result 
         ("refs/tags/refs/heads/main", "tag refs/heads/main"),
     ] {
         repository.git(&["push", "-q", "forge", &format!("HEAD:{reference}")])?;
-        let outcome = Forge::await_outcome(cluster, "rules", subject, &commit)?;
+        let outcome = cluster.await_outcome("rules", subject, &commit)?;
         check!(outcome["deployment"].is_null(), "{outcome}");
     }
-    for (number, branch) in [(1, "anybody"), (2, "master")] {
-        repository.git(&["push", "-q", "forge", &format!("HEAD:refs/pull/{number}/head")])?;
-        forge.open_pull_request(number, branch, &commit, "ann");
+    for branch in ["anybody", "master"] {
+        gitea.open_pull_request("rules", OWNER, branch)?;
     }
-    let second_outcome = Forge::await_outcome(cluster, "rules", "pull request 2", &commit)?;
+    let second_outcome = cluster.await_outcome("rules", "pull request 2", &commit)?;
     check!(second_outcome["not_deployed"].to_string().contains("the limit is 1"), "{second_outcome}");
     let previews = cluster.cli().json(&["previews", "list", "-p", "rules"])?;
     check_eq!(previews["previews"][0]["public"], false, "{previews}");
@@ -50,27 +48,24 @@ pub(crate) fn takes_policy_from_default_branch(cluster: &mut Cluster) -> Result 
     let commit =
         repository.commit(&app("rules", "v3")?.set("routes.basic_auth", "UNSET")?, "Ask for a password")?;
     // The tag pushed above makes `refs/heads/main` ambiguous for `git push`.
-    repository.git(&["push", "-q", "forge", "HEAD:refs/incoming/main"])?;
-    repository.git(&["-C", &forge.repository.to_string_lossy(), "update-ref", "refs/heads/main", &commit])?;
-    let outcome = Forge::await_outcome(cluster, "rules", "branch main", &commit)?;
+    repository.git(&["push", "-q", "forge", ":refs/tags/refs/heads/main"])?;
+    repository.git(&["push", "-q", "forge", "main"])?;
+    let outcome = cluster.await_outcome("rules", "branch main", &commit)?;
     check!(outcome["not_deployed"].to_string().contains("UNSET"), "{outcome}");
     cluster.cli().text(&["repositories", "rm", "-p", "rules"]).map(drop)
 }
 
 /// On Gitea and Forgejo, a read-only user can open a pull request by pushing to `refs/for/main`. The API then
-/// reports the repository itself as the source, with a branch name that either does not exist or was chosen
-/// by that user.
+/// reports the repository itself as the source.
 pub(crate) fn agit_pull_request_needs_approval(cluster: &mut Cluster) -> Result {
-    let (forge, repository) = connect_project(cluster, "agit")?;
+    let (gitea, repository) = connect_project(cluster, "agit")?;
     let commit = repository.commit(&app("agit", "v2")?, "Read access only")?;
-    for (number, branch) in [(1, "refs/pull/1/head"), (2, "main")] {
-        repository.git(&["push", "-q", "forge", &format!("HEAD:refs/pull/{number}/head")])?;
-        forge.open_pull_request(number, branch, &commit, "ann");
-        let outcome = Forge::await_outcome(cluster, "agit", &format!("pull request {number}"), &commit)?;
-        check!(outcome.is_null(), "the pull request did not wait for approval: {outcome}");
-    }
+    gitea.fork("agit", &repository)?;
+    repository.git(&["push", "-q", "upstream", "HEAD:refs/for/main", "-o", "topic=main"])?;
+    let outcome = cluster.await_outcome("agit", "pull request 1", &commit)?;
+    check!(outcome.is_null(), "the pull request did not wait for approval: {outcome}");
     cluster.cli().text(&["previews", "approve", "1", &commit, "-p", "agit"])?;
-    let outcome = Forge::await_outcome(cluster, "agit", "pull request 1", &commit)?;
+    let outcome = cluster.await_outcome("agit", "pull request 1", &commit)?;
     check!(outcome["deployment"].is_u64(), "{outcome}");
     cluster.cli().text(&["repositories", "rm", "-p", "agit"]).map(drop)
 }

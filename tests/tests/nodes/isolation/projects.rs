@@ -49,7 +49,7 @@ pub(crate) fn hides_retired_secret_from_previews(cluster: &mut Cluster) -> Resul
 /// Removing a project also removes its repository and that repository's notification channel. Resources that
 /// merely refer to the project by name are kept, and the command lists them.
 pub(crate) fn removal_deletes_repository(cluster: &mut Cluster) -> Result {
-    let (_forge, _repository) = connect_project(cluster, "gone")?;
+    let (_gitea, _repository) = connect_project(cluster, "gone")?;
     let list_channels = || cluster.cli().text(&["notifications", "list"]);
     check!(list_channels()?.contains("repository of gone"), "{}", list_channels()?);
     cluster.cli().text(&["tokens", "create", "ci-of-gone", "--role", "deployer", "--project", "gone"])?;

@@ -173,7 +173,7 @@ impl SessionCredentials {
             }
             SECRET_METHOD => {
                 let secret = self.secrets.get(name).ok_or(GRPC_NOT_FOUND)?;
-                Ok(Secret { data: secret.0.clone().into_bytes() }.encode_to_vec())
+                Ok(Secret { data: secret.file_content() }.encode_to_vec())
             }
             _ => Err(GRPC_UNIMPLEMENTED),
         }

@@ -53,7 +53,7 @@ impl SecretFiles {
         for (name, value) in secrets {
             let path = directory.join(name);
             let mut file = OpenOptions::new().write(true).create_new(true).mode(0o444).open(&path)?;
-            file.write_all(value.0.as_bytes())?;
+            file.write_all(&value.file_content())?;
             file.set_permissions(fs::Permissions::from_mode(0o444))?;
         }
         Ok(Some(Mount {

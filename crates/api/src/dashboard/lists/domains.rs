@@ -7,7 +7,8 @@ use temps_wire::proto::{
     Acme, AcmeDns, AddDomainRequest, Domain, ListDomainsRequest, Reached, RemoveDomainRequest,
     SetAcmeRequest, VerifyDomainRequest,
 };
-use temps_wire::wording::responses;
+use temps_wire::wording::{address, responses};
+use tonic::Status;
 
 use super::super::outcome::{FormOutcome, OUTCOME_UNCHANGED, redirect_with_outcome};
 use super::super::{PageResult, render};
@@ -113,7 +114,7 @@ pub(in crate::dashboard) async fn update_domains(
                 external_id: fields.get("external_id").to_owned(),
                 external_key: fields.get("external_key").to_owned(),
                 profile: fields.get("profile").to_owned(),
-                dns: parse_acme_dns(&fields),
+                dns: parse_acme_dns(&fields).map_err(Status::invalid_argument)?,
             };
             if Operations::set_acme(&context, caller, request).await?.no_change {
                 return redirect_with_outcome(DOMAINS_PATH, OUTCOME_UNCHANGED, "");
@@ -130,13 +131,12 @@ pub(in crate::dashboard) async fn update_domains(
 }
 
 /// Parses the DNS provider fields. Settings are `NAME=VALUE` lines.
-fn parse_acme_dns(fields: &FormFields) -> Option<AcmeDns> {
+fn parse_acme_dns(fields: &FormFields) -> Result<Option<AcmeDns>, String> {
     let provider = fields.get("dns").to_owned();
-    let lines = fields.raw("dns_settings").lines().filter_map(|line| line.split_once('='));
-    let settings = lines.map(|(name, value)| (name.trim().to_owned(), value.trim().to_owned())).collect();
+    let settings = address::parse_settings(fields.raw("dns_settings"))?;
     let zones = fields.get("dns_zones").split([',', ' ']).filter(|zone| !zone.is_empty());
     let zones = zones.map(str::to_owned).collect();
-    (!provider.is_empty()).then_some(AcmeDns { provider, zones, settings })
+    Ok((!provider.is_empty()).then_some(AcmeDns { provider, zones, settings }))
 }
 
 async fn verify_domain(context: &ApiContext, session: &Session, fields: &FormFields) -> PageResult {

@@ -107,12 +107,12 @@ pub(in crate::dashboard) async fn update_previews(
                 user: field("user"),
                 root: pem_field(&fields, "root"),
                 allow_private: fields.is_set("allow_private"),
+                api: field("api"),
+                app_id: field("app_id"),
+                app_key: pem_field(&fields, "app_key"),
             };
             let connection = Operations::connect_repository(&context, caller, request).await?;
-            let secret = format!(
-                "URL     https://NODE:PORT{}\nSecret  {}",
-                connection.webhook_path, connection.webhook_secret
-            );
+            let secret = format!("URL     {}\nSecret  {}", connection.webhook_url, connection.webhook_secret);
             let title = "Webhook for pushes and pull requests";
             return render(&SecretPage {
                 layout: Layout::new(&session, PREVIEWS_PATH).await,

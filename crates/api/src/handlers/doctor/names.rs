@@ -82,8 +82,9 @@ pub(super) fn check_certificates(state: &ClusterState) -> Vec<Diagnosis> {
     let mut check = CheckFindings::new("certificates");
     let (now, certificate_for) = (wall_clock(), state.tls.certificates_by_name());
     let mut valid_count = 0;
-    for name in domains::names(state).keys() {
-        let failure = state.tls.orders.get(name).and_then(|order| order.failure.as_ref());
+    for (name, owners) in &domains::names(state) {
+        let order = owners.values().find_map(|origin| domains::order_for(state, name, *origin));
+        let failure = order.and_then(|(_, order)| order.failure.as_ref());
         let certificate = certificate_for(name).map(|(_, certificate)| certificate);
         let verify_hint = format!("find the cause with `temps domains verify {name}`");
         let replace_hint = format!(

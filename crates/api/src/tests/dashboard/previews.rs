@@ -1,13 +1,18 @@
 //! Tests for connected repositories, their webhooks and the previews page.
 
-use temps_core::command::{Command, RepositoryCommand};
+use std::time::Duration;
+
+use temps_core::command::{Command, Lifecycle, RepositoryCommand};
 use temps_core::model::PullRequest;
 use temps_ledger::Ledger;
 use temps_wire::proto::{ConnectRepositoryRequest, ConnectRepositoryResponse};
+use tokio::time::timeout;
 
-use super::super::cluster::Cluster;
+use super::super::cluster::{Cluster, deploy, deploy_request};
 use super::super::http::{TestRequest, send};
 use super::lists::{DashboardUser, assert_contains};
+use crate::auth::caller::Caller;
+use crate::operations::Operations;
 
 async fn connect_repository(cluster: &Cluster) -> ConnectRepositoryResponse {
     let request = ConnectRepositoryRequest {
@@ -40,8 +45,14 @@ async fn webhook_with_valid_secret_triggers_poll() {
     assert_eq!(poll_request_count(), 0);
     assert_eq!(send_webhook("/hooks/shop", &connection.webhook_secret).await, 202);
     assert_eq!(poll_request_count(), 1);
-    assert_eq!(send_webhook("/hooks/shop", &connection.webhook_secret).await, 202);
-    assert_eq!(poll_request_count(), 1, "a burst of webhooks triggers one poll");
+    for _ in 0..5 {
+        assert_eq!(send_webhook("/hooks/shop", &connection.webhook_secret).await, 202);
+    }
+    assert!(poll_request_count() < 6, "a burst of webhooks must not trigger a poll for each");
+    let mut changes = cluster.log.changes();
+    let postponed_poll = changes.wait_for(|_| poll_request_count() > 1);
+    timeout(Duration::from_secs(20), postponed_poll).await.expect("the later webhooks were dropped").unwrap();
+    assert!(connection.webhook_url.ends_with("/hooks/shop") && !connection.webhook_url.contains("NODE"));
     let state = format!("{:?}", cluster.log.state());
     assert!(
         !state.contains("CANARY") && !state.contains(&connection.webhook_secret),
@@ -88,5 +99,55 @@ async fn fork_pull_request_waits_for_approval() {
     assert_contains(
         &user.submit_and_follow("/previews/disconnect", &fields[..1]).await,
         &["No repositories are connected."],
+    );
+}
+
+#[tokio::test]
+async fn repository_does_not_start_a_stopped_environment() {
+    let cluster = Cluster::start(1).await;
+    connect_repository(&cluster).await;
+    deploy(&cluster.client(), "v1").await;
+    let (project, environment) = ("shop".to_owned(), "production".to_owned());
+    cluster.write(Command::Lifecycle(Lifecycle::Stop { project, environment })).await;
+    let caller = Caller::for_repository(cluster.log.state().project("shop").unwrap().id, "shop");
+    let error =
+        Operations::deploy(&cluster.nodes[0].context, caller, deploy_request("v1")).await.unwrap_err();
+    assert!(error.message().contains("shop (production) is stopped"), "{error}");
+    deploy(&cluster.client(), "v2").await;
+}
+
+#[tokio::test]
+async fn connects_an_app_and_shows_its_problems() {
+    let cluster = Cluster::start(1).await;
+    let user = DashboardUser::sign_in(&cluster).await;
+    let request = ConnectRepositoryRequest {
+        project: "shop".to_owned(),
+        url: "acme.ghe.com/ann/shop".to_owned(),
+        app_id: "123".to_owned(),
+        app_key: "-----BEGIN RSA PRIVATE KEY-----\nCANARY\n".to_owned(),
+        ..ConnectRepositoryRequest::default()
+    };
+    let client = cluster.client();
+    let connect = async |request| client.send(&request, temps_wire::client::Api::connect_repository).await;
+    for (bad_request, expected) in [
+        (ConnectRepositoryRequest { forge: "gitlab".to_owned(), ..request.clone() }, "only GitHub"),
+        (ConnectRepositoryRequest { app_id: String::new(), ..request.clone() }, "the app ID"),
+        (ConnectRepositoryRequest { app_key: "secret".to_owned(), ..request.clone() }, "PEM"),
+        (ConnectRepositoryRequest { token: "token".to_owned(), ..request.clone() }, "needs no token"),
+        (ConnectRepositoryRequest { api: "api/v3".to_owned(), ..request.clone() }, "the API address"),
+        (ConnectRepositoryRequest { api: "http://example.com".to_owned(), ..request.clone() }, "https://"),
+    ] {
+        let error = connect(bad_request).await.unwrap_err().to_string();
+        assert!(error.contains(expected), "{error}");
+    }
+    connect(request).await.unwrap();
+    assert!(!serde_json::to_string(&cluster.log.state().repositories).unwrap().contains("CANARY"));
+    let problems = [("refs/heads/main".to_owned(), "the disk is full".to_owned())].into();
+    cluster
+        .write(Command::Repositories(RepositoryCommand::SetProblems { project: "shop".to_owned(), problems }))
+        .await;
+    assert_contains(
+        &user.page("/previews").await,
+        &["GitHub App 123", "not checked yet", "branch main", "the disk is full"],
     );
 }

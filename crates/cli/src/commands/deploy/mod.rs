@@ -25,13 +25,13 @@ use temps_wire::codec;
 use temps_wire::proto::{Accepted, DeployRequest};
 
 use super::deployments::{WaitArgs, report_no_change, wait_and_print_urls};
-use super::{Console, no_project_error, versions};
+use super::{Console, no_project_error, previews, versions};
 use crate::exit::{Code, Failure};
 use crate::screen::{ConfirmMode, escape};
 use crate::settings::{ConfirmArgs, Target};
 use crate::watch::wait_for_interrupt;
 
-pub use pushed::{Deployer, PushedCommit, SubmittedDeployment};
+pub use pushed::{Deployer, PastDeployment, PushedCommit, SubmittedDeployment};
 
 #[derive(Clone, Debug, clap::Args)]
 #[command(after_help = HELP)]
@@ -140,9 +140,12 @@ impl DeployJob {
 }
 
 pub(super) async fn run(console: &mut Console, args: DeployArgs) -> Result<Code, Failure> {
-    let job = job_from_args(console, &args)?;
+    let mut job = job_from_args(console, &args)?;
     if args.dry_run {
         return dry_run::run(console, &job).await;
+    }
+    if let Some(rules) = &job.file.spec.preview {
+        job.environment = previews::name_for_branch(console, &job.project, &rules.branch).await?;
     }
     let confirm_mode = console.settings.confirm_mode(args.consent);
     let response = submit(console, &job, confirm_mode, args.supersede, &new_idempotency_key()).await?;

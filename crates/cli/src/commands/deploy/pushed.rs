@@ -3,15 +3,15 @@
 use std::process::ExitCode;
 use std::time::Duration;
 
-use temps_core::model::{Commit, PREVIEW_ENVIRONMENT};
+use temps_core::model::{Commit, PREVIEW_ENVIRONMENT, Phase};
 use temps_project::Directory;
 use temps_project::push::DeployTarget;
-use temps_wire::client::{Api, new_idempotency_key};
+use temps_wire::client::{Api, ClientError, new_idempotency_key};
 use temps_wire::proto::{Accepted, ListDeploymentsRequest};
 
 use super::{Console, DeployJob, follow_and_report, load_project_file, submit};
 use crate::commands::deployments::WaitArgs;
-use crate::commands::{finish, open_console};
+use crate::commands::{finish, open_console, previews};
 use crate::exit::{Code, Failure};
 use crate::screen::ConfirmMode;
 use crate::settings::GlobalArgs;
@@ -35,6 +35,20 @@ pub struct PushedCommit {
     pub commit: Commit,
     /// Idempotency key: repeated submissions with the same key deploy only once.
     pub idempotency_key: Option<String>,
+}
+
+/// A deployment in an environment's history.
+#[derive(Debug)]
+pub struct PastDeployment {
+    /// Hash of the commit. Empty if the source was not a commit.
+    pub commit: String,
+    /// The branch or tag, such as `main`.
+    pub reference: String,
+    /// When the deployment was requested, in Unix milliseconds.
+    pub created_ms: u64,
+    pub has_succeeded: bool,
+    /// Whether the deployment has finished without succeeding.
+    pub has_failed: bool,
 }
 
 /// A deployment that the cluster has accepted. The source files are no longer needed.
@@ -69,29 +83,55 @@ impl Deployer {
         self.0.screen.warn(line);
     }
 
-    /// Returns the commit hash and branch of the environment's last successful deployment.
+    /// Prints an error that does not end the push.
+    pub fn print_error(&mut self, failure: Failure) {
+        finish(&mut self.0.screen, Err(failure));
+    }
+
+    /// Returns the environment's deployments, newest first.
     ///
     /// # Errors
     /// Fails if the cluster is unreachable.
-    pub async fn last_commit(
-        &self,
-        project: &str,
-        environment: &str,
-    ) -> Result<Option<(String, String)>, Failure> {
+    pub async fn history(&self, project: &str, environment: &str) -> Result<Vec<PastDeployment>, Failure> {
         let request = ListDeploymentsRequest {
             project: project.to_owned(),
             environment: environment.to_owned(),
             limit: 100,
         };
-        let deployments =
-            match self.0.client()?.send(&request, Api::list_deployments).await.map_err(Failure::from) {
-                Ok(response) => response.deployments,
-                Err(failure) if failure.code == Code::Unreachable => return Err(failure),
-                // The project or the environment is new.
-                Err(_) => Vec::new(),
-            };
-        let last_commit = deployments.into_iter().find(|d| d.phase == "succeeded").and_then(|d| d.commit);
-        Ok(last_commit.map(|commit| (commit.hash, commit.reference)))
+        let deployments = match self.0.client()?.send(&request, Api::list_deployments).await {
+            Ok(response) => response.deployments,
+            // The project or the environment is new.
+            Err(ClientError::NotFound { .. }) => Vec::new(),
+            Err(error) => return Err(error.into()),
+        };
+        let past_deployments = deployments.into_iter().map(|deployment| {
+            let has_succeeded = Phase::from_name(&deployment.phase) == Some(Phase::Succeeded);
+            let commit = deployment.commit.unwrap_or_default();
+            PastDeployment {
+                commit: commit.hash,
+                reference: commit.reference,
+                created_ms: deployment.created_ms,
+                has_succeeded,
+                has_failed: deployment.ended && !has_succeeded,
+            }
+        });
+        Ok(past_deployments.collect())
+    }
+
+    /// Returns the name that a branch's preview has or will get.
+    ///
+    /// # Errors
+    /// Fails if the cluster is unreachable.
+    pub async fn preview_name(&self, project: &str, branch: &str) -> Result<String, Failure> {
+        previews::name_for_branch(&self.0, project, branch).await
+    }
+
+    /// Removes the preview of a deleted ref, if it has one.
+    ///
+    /// # Errors
+    /// Fails if the cluster refuses or is unreachable.
+    pub async fn remove_preview(&mut self, project: &str, reference: &str) -> Result<(), Failure> {
+        previews::remove_for_ref(&mut self.0, project, reference).await
     }
 
     /// Packs and uploads a commit, and returns once the cluster has accepted the deployment.
@@ -114,13 +154,15 @@ impl Deployer {
         let job = DeployJob {
             directory,
             project,
-            environment,
+            environment: environment.clone(),
             file,
             missing_file_path,
             image: None,
             affinity_package: None,
         }
         .resolve(preview)?;
+        // The target has the preview's actual name, which can differ from its preferred one.
+        let job = DeployJob { environment, ..job };
         let response = submit(
             &mut self.0,
             &job,

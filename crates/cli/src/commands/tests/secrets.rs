@@ -37,6 +37,21 @@ async fn reads_secret_from_file_or_stdin_and_never_prints_it() {
 }
 
 #[tokio::test]
+async fn drops_byte_order_mark_and_refuses_empty_secret() {
+    let mut user = TestUser::new().await;
+    user.write_file("temps.toml", "[project]\nname = \"shop\"\n");
+    user.stdin = "\n".to_owned();
+    let output = user.run("secrets set KEY").await;
+    assert!(output.code == 2 && output.stderr.contains("--allow-empty"), "{output:?}");
+    assert_eq!(user.run("secrets set KEY --allow-empty").await.code, 0);
+    user.write_file("key.txt", "\u{feff}one\r\ntwo\r\n");
+    assert_eq!(user.run("secrets set KEY --file key.txt").await.code, 0);
+    assert_eq!(user.run("secrets set KEY --file key.txt --as-file").await.code, 0);
+    let values: Vec<_> = user.cluster().secret_requests.iter().map(|r| r.set[0].value.clone()).collect();
+    assert_eq!(values, ["", "one\r\ntwo", "\u{feff}one\r\ntwo\r\n"]);
+}
+
+#[tokio::test]
 async fn strips_trailing_newline_from_registry_password() {
     let user = TestUser::new().await;
     user.write_file("token.txt", "CANARY\n");

@@ -1,14 +1,17 @@
 //! Tests for custom domains and their certificates.
 
 use super::{Cluster, deploy, spec};
-use crate::command::{AcmeUpdate, Command, Observation, Outcome, Receipt};
+use crate::command::{AcmeUpdate, Command, NotifyCommand, Observation, Outcome, Receipt};
 use crate::model::{
-    Acme, Certificate, CertificateId, CertificateOrigin, EnvironmentId, EventKind, NodeId, Redacted, Spec,
+    Acme, AcmeDns, Certificate, CertificateId, CertificateOrigin, EnvironmentId, EventKind, NodeId, Redacted,
+    Spec,
 };
 use crate::nodes::assignment::assignment;
+use crate::notification::{expiring_certificates, expiring_certificates_in_format};
 use crate::routing::acknowledged::is_served_by_all_edges;
-use crate::routing::domains::{DomainOrigin, DueOrder, names, order_schedule};
+use crate::routing::domains::{DomainOrigin, DueOrder, names, order_for, order_schedule};
 use crate::routing::table_builder::routes;
+use crate::version::MACHINES_FORMAT;
 
 fn add_domain(project: &str, name: &str) -> Command {
     Command::AddDomain {
@@ -270,4 +273,26 @@ fn wildcard_certificate_enables_https_redirect_only_for_its_environment() {
     assert_eq!(cluster.state.tls.certificates.len(), 1);
     cluster.write_ok(Command::RemoveCertificate { certificate: CertificateId(1) });
     assert!(cluster.state.tls.certificates.is_empty());
+}
+
+#[test]
+fn reports_failed_renewal_of_shared_wildcard() {
+    let mut cluster = Cluster::new();
+    cluster.state.domain = "apps.example".to_owned();
+    cluster.succeed(deploy('a', spec()));
+    let dns =
+        AcmeDns { provider: "rfc2136".to_owned(), zones: [].into(), secret: Redacted("sealed".to_owned()) };
+    cluster.write_ok(Command::SetAcme { acme: Some(Acme { dns: Some(dns), ..acme() }) });
+    let wildcard = certificate(&["*.apps.example"], 10 * 86_400_000);
+    cluster.apply_acme_update(AcmeUpdate::Issued(wildcard)).result().unwrap();
+    assert_eq!(expiring_certificates(&cluster.state, cluster.clock), []);
+
+    cluster.fail_order("*.apps.example", 1).result().unwrap();
+    let (name, _) = order_for(&cluster.state, "shop.apps.example", DomainOrigin::Default).unwrap();
+    assert_eq!(name, "*.apps.example");
+    assert_eq!(expiring_certificates(&cluster.state, cluster.clock), [(CertificateId(1), 14)]);
+    assert_eq!(expiring_certificates_in_format(&cluster.state, cluster.clock, MACHINES_FORMAT), []);
+
+    cluster.write_ok(Command::Notify(NotifyCommand::Expiring));
+    assert!(cluster.state.events.values().any(|e| matches!(e.kind, EventKind::CertificateExpiring { .. })));
 }

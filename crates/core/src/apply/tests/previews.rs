@@ -76,6 +76,8 @@ pub(super) fn connect_command() -> Command {
         url: "https://github.com/ann/shop".to_owned(),
         directory: String::new(),
         secret: Redacted("sealed".to_owned()),
+        api_url: None,
+        app_id: None,
         root_cert: None,
         allow_private: false,
     }))

@@ -1,7 +1,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use super::{active_names, check, names, resolve, services};
+use super::{active_names, check, check_extra_ports, names, resolve, services};
 use crate::model::{
     ClusterState, Endpoint, Environment, EnvironmentId, Instance, InstanceId, NetworkRules, NodeId,
     ObservedState, OverriddenValues, ProcessSpec, Project, ProjectId, Release, ReleaseId, Source, Spec,
@@ -12,8 +12,13 @@ use crate::routing::table_builder::{TableBuilder, routes};
 
 /// Inserts a project, its `production` environment and a running release, all with the id `n`.
 fn deploy(state: &mut ClusterState, n: u64, name: &str, spec: Spec) {
-    let project =
-        Project { id: ProjectId(n), name: name.to_owned(), created_at: 0, preview_password_epoch: 0 };
+    let project = Project {
+        id: ProjectId(n),
+        name: name.to_owned(),
+        created_at: 0,
+        preview_password_epoch: 0,
+        pushed_refs: Default::default(),
+    };
     state.projects.insert(project.id, project);
     let environment = Environment {
         id: EnvironmentId(n),
@@ -100,6 +105,21 @@ fn allowed_link_resolves_to_listening_ports() {
         (service.local_targets.len(), service.nodes.iter().map(|n| n.0).collect::<Vec<_>>()),
         (1, vec![2])
     );
+}
+
+#[test]
+fn rejects_invalid_extra_ports() {
+    for (http, port, extra_port, is_valid) in [
+        (true, None, 9000, true),
+        (false, Some(5672), 80, true),
+        (true, None, 80, false),
+        (true, None, 0, false),
+        (false, Some(5672), 5672, false),
+        (false, None, 9000, false),
+    ] {
+        let process = ProcessSpec { extra_ports: [extra_port].into(), ..process(http, port) };
+        assert_eq!(check_extra_ports(&process).is_ok(), is_valid, "{process:?}");
+    }
 }
 
 #[test]

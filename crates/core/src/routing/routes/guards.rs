@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use sha2::{Digest, Sha256};
 
 use super::{AddedDomains, hosts_including_added};
-use crate::model::{Archive, ClusterState, Environment, Release, ReleaseId};
+use crate::model::{Archive, ClusterState, Environment, Release, ReleaseId, RouteOptions};
 use crate::routing::host;
 use crate::routing::network::Network;
 use crate::routing::table::{Guard, Options, PREVIEW_LOGIN_PLACEHOLDER};
@@ -40,6 +40,13 @@ impl<'a> Guards<'a> {
         self.releases
             .iter()
             .any(|(r, _)| r.spec.routes.options.affinity && self.running_releases.contains(&r.id))
+    }
+
+    /// Whether some release has `basic_auth`, and the options of all such releases satisfy `predicate`.
+    pub(super) fn all_with_basic_auth(&self, predicate: impl Fn(&RouteOptions) -> bool) -> bool {
+        let options = self.releases.iter().map(|(release, _)| &release.spec.routes.options);
+        let mut protected = options.filter(|options| options.basic_auth.is_some()).peekable();
+        protected.peek().is_some() && protected.all(predicate)
     }
 
     /// Whether every release restricts access at least as much as the archived release did.

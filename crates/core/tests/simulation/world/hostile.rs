@@ -4,7 +4,7 @@ use rand::Rng;
 use rand::rngs::StdRng;
 use temps_core::command::{
     Access, Action, AddressCommand, Command, DeliveryAttempt, DeliveryFailure, Lifecycle, NewChannel,
-    NewCode, NotifyCommand, Observation, Reboot, SettingsChange,
+    NewCode, NotifyCommand, Observation, Reboot, RefChanges, RefTarget, SettingsChange,
 };
 use temps_core::model::{
     AddressMethod, Cause, ChannelId, DeploymentId, Endpoint, EnvironmentId, EventId, Exit, Grant, InstanceId,
@@ -48,6 +48,12 @@ pub(crate) fn random_command(rng: &mut StdRng, revision: u64) -> Command {
                 2 => Command::Resume { deployment },
                 _ => Command::Promote { deployment, all: random_number(rng) == 0 },
             }
+        }
+        1 if revision.is_multiple_of(4) => {
+            let deployment = Some(DeploymentId(random_number(rng)));
+            let target = Some(RefTarget { hash: "a".repeat(40), deployment });
+            let refs = [("refs/heads/main".to_owned(), target)].into();
+            Command::RecordRefs(RefChanges { project, directory: String::new(), refs, sender: None })
         }
         1 => Command::Rollback { project, environment, to: Some(DeploymentId(random_number(rng))) },
         2 => Command::Scale {
@@ -151,6 +157,9 @@ fn random_notify_command(rng: &mut StdRng) -> NotifyCommand {
     };
     if random_number(rng) == 0 {
         NotifyCommand::Expiring
+    } else if random_number(rng) == 1 {
+        let DeliveryAttempt { channel, notification, .. } = random_attempt(rng);
+        NotifyCommand::Refused { channel, notification, reason: "\x1b[2J".repeat(500) }
     } else {
         NotifyCommand::Attempted((0..3).map(|_| random_attempt(rng)).collect())
     }

@@ -70,7 +70,7 @@ fn leaves_ambiguous_requests_to_hyper() {
 /// invalid.
 fn describe_response(method: &Method, text: &str) -> Option<String> {
     let mut buffer = Bytes::copy_from_slice(text.as_bytes());
-    let ParseResult::Complete(head) = parse_response(&mut buffer, method) else { return None };
+    let head = parse_response(&mut buffer, method).ok()??;
     let framing = match head.decoder {
         Decoder::Exact(n) => n.to_string(),
         Decoder::Chunked(_) => "chunks".to_owned(),
@@ -106,17 +106,4 @@ fn determines_response_framing() {
     assert_eq!(describe_http10("content-length: 5\r\n").as_deref(), Some("5, last"));
     assert_eq!(describe_http10("content-length: 5\r\nconnection: keep-alive\r\n").as_deref(), Some("5"));
     assert_eq!(describe_http10("transfer-encoding: chunked\r\n"), None);
-}
-
-#[test]
-fn accepts_up_to_100_response_headers() {
-    let header_lines = |n: usize| (0..n).map(|n| format!("x-{n}: 1\r\n")).collect::<String>();
-    let with_headers = |n| {
-        describe_response(
-            &Method::GET,
-            &format!("HTTP/1.1 200 OK\r\ncontent-length: 5\r\n{}\r\n", header_lines(n)),
-        )
-    };
-    assert_eq!(with_headers(99).as_deref(), Some("5"));
-    assert_eq!(with_headers(100), None);
 }

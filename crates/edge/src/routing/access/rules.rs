@@ -7,16 +7,23 @@ use aws_lc_rs::constant_time::verify_slices_are_equal;
 use aws_lc_rs::digest::{Digest, SHA256, digest};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use http::header::{AUTHORIZATION, COOKIE, HeaderMap, HeaderValue};
+use http::header::{
+    ACCESS_CONTROL_REQUEST_METHOD, AUTHORIZATION, COOKIE, HeaderMap, HeaderValue, ORIGIN, UPGRADE,
+};
+use http::{Method, Request};
+use http_body::Body;
+use temps_core::routing::table;
 use tracing::warn;
 
 use crate::client::connections::Client;
 use crate::client::network::Network;
 use crate::upstream::forwarded_headers::{REAL_IP, client_address};
 
-/// Cookie set once a browser has sent a preview's password, so that the application can use the
-/// `Authorization` header itself.
+/// Names of the cookie that is set once a browser has sent the password, so that the application can use the
+/// `Authorization` header itself. The second is followed by the environment's ID, because environments can
+/// share a host.
 const PREVIEW_COOKIE: &str = "temps-preview";
+pub(crate) const LOGIN_COOKIE_PREFIX: &str = "temps_login_";
 
 /// A password and an IP allowlist. An unparsable value matches no request.
 #[derive(Debug)]
@@ -25,8 +32,9 @@ pub(crate) struct Rules {
     networks: Option<Vec<Network>>,
     /// SHA-256 of `user:password`.
     login_hash: Option<Vec<u8>>,
-    /// The expected value of [`PREVIEW_COOKIE`], for password-protected previews.
+    /// The `name=value` of the cookie that stands in for the password, if there is one.
     cookie: Option<String>,
+    allows_preflight: bool,
     pub(super) is_preview: bool,
     /// Hash of the rules, identical on every edge.
     pub(super) fingerprint: HeaderValue,
@@ -44,24 +52,28 @@ pub(crate) enum Denial {
 pub(crate) struct Requester<'a> {
     /// `None` if another edge forwarded the request.
     client: Option<&'a Client>,
+    /// Whether a client sent a CORS preflight request.
+    pub(crate) is_preflight: bool,
     address: OnceCell<Option<IpAddr>>,
     login_hash: OnceCell<Option<Digest>>,
+    /// The `Cookie` headers as they arrived, before the login cookie was removed.
+    cookies: OnceCell<Vec<HeaderValue>>,
 }
 
 impl Rules {
-    pub(super) fn new(allow: &[String], login: Option<&str>, is_preview: bool) -> Self {
+    pub(super) fn new(allow: &[String], login: Option<&str>, route: &table::Route) -> Self {
         let parse_network = |text: &String| {
             text.parse().inspect_err(|error| warn!(%error, "invalid network in an allowlist")).ok()
         };
         let hash = login.map(|text| hex::decode(text).unwrap_or_default());
-        let cookie_seed = hash.as_ref().filter(|hash| is_preview && !hash.is_empty());
         let fingerprint_input =
             format!("{}|{}", allow.join(","), login.map(|login| format!("={login}")).unwrap_or_default());
         Self {
             networks: (!allow.is_empty()).then(|| allow.iter().filter_map(parse_network).collect()),
-            cookie: cookie_seed.map(|hash| sha256_hex(&[&hash[..], b" was shown"].concat())),
+            cookie: hash.as_ref().filter(|hash| !hash.is_empty()).and_then(|hash| login_cookie(hash, route)),
             login_hash: hash,
-            is_preview,
+            allows_preflight: route.options.allow_preflight,
+            is_preview: route.options.preview,
             fingerprint: HeaderValue::try_from(&sha256_hex(fingerprint_input.as_bytes())[..32])
                 .expect("a hex string is a valid header value"),
         }
@@ -71,8 +83,10 @@ impl Rules {
         if !self.allows_address(requester, headers) {
             return Err(Denial::Network);
         }
-        let has_login =
-            self.login_hash.is_none() || self.matches_login(requester, headers) || self.has_cookie(headers);
+        let has_login = self.login_hash.is_none()
+            || self.matches_login(requester, headers)
+            || self.has_cookie(requester, headers)
+            || self.allows_preflight && requester.is_preflight;
         if has_login { Ok(()) } else { Err(Denial::Login) }
     }
 
@@ -91,30 +105,45 @@ impl Rules {
         })
     }
 
-    /// Returns the `name=value` cookie to set if the browser sent a preview's password but has no cookie yet.
-    pub(crate) fn new_cookie(&self, requester: &Requester<'_>, headers: &HeaderMap) -> Option<String> {
-        let cookie = self.cookie.as_ref()?;
-        (self.matches_login(requester, headers) && !self.has_cookie(headers))
-            .then(|| format!("{PREVIEW_COOKIE}={cookie}"))
+    /// Whether a cookie stands in for the password, which the application then never gets.
+    pub(crate) fn uses_cookie(&self) -> bool {
+        self.cookie.is_some()
     }
 
-    fn has_cookie(&self, headers: &HeaderMap) -> bool {
+    /// Returns the `name=value` cookie to set if the browser sent the password but has no cookie yet.
+    pub(crate) fn new_cookie(&self, requester: &Requester<'_>, headers: &HeaderMap) -> Option<&str> {
+        self.cookie
+            .as_deref()
+            .filter(|_| self.matches_login(requester, headers) && !self.has_cookie(requester, headers))
+    }
+
+    fn has_cookie(&self, requester: &Requester<'_>, headers: &HeaderMap) -> bool {
         let Some(cookie) = &self.cookie else { return false };
-        let lines = headers.get_all(COOKIE).iter().filter_map(|line| line.to_str().ok());
-        let mut pairs = lines.flat_map(|line| line.split(';')).filter_map(|pair| pair.trim().split_once('='));
-        pairs.any(|(name, value)| {
-            name == PREVIEW_COOKIE && verify_slices_are_equal(value.as_bytes(), cookie.as_bytes()).is_ok()
-        })
+        let lines = requester.cookies.get_or_init(|| headers.get_all(COOKIE).iter().cloned().collect());
+        let mut pairs = lines.iter().flat_map(|line| line.as_bytes().split(|b| *b == b';'));
+        pairs.any(|pair| verify_slices_are_equal(pair.trim_ascii(), cookie.as_bytes()).is_ok())
     }
 }
 
 impl<'a> Requester<'a> {
-    pub(crate) fn from_client(client: &'a Client) -> Self {
-        Self { client: Some(client), ..Self::forwarded() }
+    pub(crate) fn from_client(client: &'a Client, request: &Request<impl Body>) -> Self {
+        let has_header = |name| request.headers().contains_key(name);
+        let is_preflight = request.method() == Method::OPTIONS
+            && has_header(ORIGIN)
+            && has_header(ACCESS_CONTROL_REQUEST_METHOD)
+            && !has_header(UPGRADE)
+            && request.body().is_end_stream();
+        Self { client: Some(client), is_preflight, ..Self::forwarded() }
     }
 
     pub(crate) fn forwarded() -> Self {
-        Self { client: None, address: OnceCell::new(), login_hash: OnceCell::new() }
+        Self {
+            client: None,
+            is_preflight: false,
+            address: OnceCell::new(),
+            login_hash: OnceCell::new(),
+            cookies: OnceCell::new(),
+        }
     }
 
     fn address(&self, headers: &HeaderMap) -> Option<IpAddr> {
@@ -134,6 +163,16 @@ impl<'a> Requester<'a> {
         };
         self.login_hash.get_or_init(compute_hash).as_ref()
     }
+}
+
+/// Derives the cookie from the password's hash, so that all edges accept it until the password changes.
+fn login_cookie(hash: &[u8], route: &table::Route) -> Option<String> {
+    let value = |purpose: &str| sha256_hex(&[hash, purpose.as_bytes()].concat());
+    if route.options.preview {
+        return Some(format!("{PREVIEW_COOKIE}={}", value(" was shown")));
+    }
+    let name = format!("{LOGIN_COOKIE_PREFIX}{}", route.environment.0);
+    route.options.login_cookie.then(|| format!("{name}={}", value(&name)))
 }
 
 fn sha256_hex(bytes: &[u8]) -> String {

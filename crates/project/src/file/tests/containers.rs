@@ -131,7 +131,7 @@ fn rejects_host_ports_with_explanation() {
         assert_eq!(
             error_text,
             format!(
-                "temps.toml:3:1: fixed host ports are not supported: two instances run at once during a deployment, and only one could bind the port\n  |\n3 | {key}\n  | {carets}\n  = set `port` to the port that the process listens on inside its container, such as `port = 8080`; each node's edge routes requests to it"
+                "temps.toml:3:1: fixed host ports are not supported: two instances run at once during a deployment, and only one could bind the port\n  |\n3 | {key}\n  | {carets}\n  = set `port` to the port that the process listens on inside its container, such as `port = 8080`; each node's edge routes requests to it. List further ports for other containers in `extra_ports`"
             )
         );
     }

@@ -6,10 +6,11 @@ use async_trait::async_trait;
 use futures_util::StreamExt;
 use futures_util::stream::BoxStream;
 use temps_agent::builder::BuildLogs;
-use temps_agent::images::{FindError, FoundImage, ImageManager};
+use temps_agent::images::{FindError, FoundImage, ImageManager, LoginError};
 use temps_agent::logs::{LogLine, Source, Until};
 use temps_agent::runtime::docker::DockerRuntime;
-use temps_api::backends::{self, FindImageError, ResolvedImage};
+use temps_api::backends::{self, FindImageError, LoginCheck, ResolvedImage};
+use temps_core::command::NewLogin;
 use temps_core::model::{DeploymentId, EnvironmentId};
 use temps_wire::proto::InstanceLogLine;
 
@@ -37,6 +38,14 @@ impl backends::Images for ImageAdapter {
             Err(error @ FindError::Transient(_)) => Err(FindImageError::Unavailable(error.to_string())),
         }
     }
+
+    async fn check_login(&self, host: &str, login: &NewLogin) -> LoginCheck {
+        match self.images.check_login(host, login).await {
+            Ok(()) => LoginCheck::Accepted,
+            Err(LoginError::Refused(reason)) => LoginCheck::Refused(reason),
+            Err(LoginError::Unreachable(reason)) => LoginCheck::Unknown(reason),
+        }
+    }
 }
 
 /// Stub for nodes that run local processes and so have no images.
@@ -46,6 +55,10 @@ pub(crate) struct NoopImages;
 impl backends::Images for NoopImages {
     async fn find(&self, _: &str, _: bool) -> Result<ResolvedImage, FindImageError> {
         Err(FindImageError::NoContainers)
+    }
+
+    async fn check_login(&self, _: &str, _: &NewLogin) -> LoginCheck {
+        LoginCheck::Unknown("this node has no container engine".to_owned())
     }
 }
 

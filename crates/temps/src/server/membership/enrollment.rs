@@ -45,7 +45,7 @@ impl fmt::Display for NoClusterError {
 
 impl std::error::Error for NoClusterError {}
 
-const NOT_CONFIGURED_HELP: &str = "neither `bootstrap` nor `join` is configured. Edit the configuration file (/etc/temps/server.toml) and set `advertise` at the top. To create a cluster, set `bootstrap = true` under [cluster]. To join one, set `join` and `token_file` there instead. Then restart the server. On the command line, use --bootstrap or --join ENDPOINT --token TOKEN (create a token with `temps cluster token`)";
+const NOT_CONFIGURED_HELP: &str = "neither `bootstrap` nor `join` is configured. Edit the configuration file (by default /etc/temps/server.toml) and set `advertise` at the top. To create a cluster, set `bootstrap = true` under [cluster]. To join one, set `join` and `token_file` there instead. Then restart the server. On the command line, use --bootstrap or --join ENDPOINT --token TOKEN (create a token with `temps cluster token`)";
 
 /// Determines the start mode from the flags, falling back to the configuration file.
 pub(crate) fn resolve_start_mode(flags: &ServerArguments, raw_config: &RawConfig) -> Result<StartMode> {

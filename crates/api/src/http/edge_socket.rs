@@ -1,0 +1,52 @@
+//! The Unix socket through which the node's edge passes on webhooks from the internet. It serves no other
+//! route of the API.
+
+use std::future::pending;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use hyper::server::conn::http1;
+use hyper_util::rt::TokioIo;
+use hyper_util::service::TowerToHyperService;
+use tokio::net::UnixListener;
+use tokio::task::JoinSet;
+use tracing::warn;
+
+use super::hooks;
+use crate::context::ApiContext;
+
+/// Limits the memory of bodies whose signature is not verified yet. Further connections wait in the backlog,
+/// and the edge closes each one after a few seconds.
+const MAX_CONNECTIONS: usize = 32;
+const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(50);
+
+/// Serves webhooks at the socket `path`. Never returns.
+pub async fn serve_webhooks(path: PathBuf, context: ApiContext) {
+    // The previous server has left its socket behind.
+    let _ = tokio::fs::remove_file(&path).await;
+    let listener = match UnixListener::bind(&path) {
+        Ok(listener) => listener,
+        Err(error) => {
+            warn!(path = %path.display(), %error, "cannot accept webhooks from the edge");
+            return pending().await;
+        }
+    };
+    let service = TowerToHyperService::new(hooks::routes().with_state::<()>(context));
+    let mut connections = JoinSet::new();
+    loop {
+        tokio::select! {
+            Some(_) = connections.join_next() => {}
+            accepted = listener.accept(), if connections.len() < MAX_CONNECTIONS => match accepted {
+                Ok((stream, _)) => {
+                    let mut builder = http1::Builder::new();
+                    builder.keep_alive(false);
+                    connections.spawn(builder.serve_connection(TokioIo::new(stream), service.clone()));
+                }
+                Err(error) => {
+                    warn!(%error, "cannot accept a connection from the edge");
+                    tokio::time::sleep(ACCEPT_RETRY_DELAY).await;
+                }
+            },
+        }
+    }
+}

@@ -1,0 +1,166 @@
+//! Runs the nested `git push`, which adds the submodule and Git LFS files that git would omit.
+
+use std::io::{Read, Write};
+use std::path::{Path, PathBuf};
+use std::process::Stdio;
+
+use temps_project::git::{self, FILES_REF_PREFIX, IDEMPOTENCY_KEY_OPTION, ObjectStores};
+use temps_wire::client::new_idempotency_key;
+
+use super::{GitRemoteArgs, MAX_ATTEMPTS, RETRY_MARKER_VAR};
+use crate::exit::Failure;
+
+/// Prefix of the error line that the nested `git push` prints on failure. The line is redundant, so it is
+/// hidden.
+const PUSH_FAILED_PREFIX: &[u8] = b"error: failed to push some refs to 'ext::";
+
+/// Pushes `refspecs` with a nested `git push`, and returns a status line for each ref.
+pub(super) fn push(args: &GitRemoteArgs, options: &[String], refspecs: &[String]) -> Result<String, Failure> {
+    let scratch_dir = tempfile::Builder::new().prefix("temps-push-").tempdir()?;
+    let stores = ObjectStores {
+        repository: PathBuf::from("."),
+        scratch_dir: scratch_dir.path().to_owned(),
+        submodule_dirs: submodule_git_dirs(Path::new(".")),
+    };
+    let mut extra_refspecs = Vec::new();
+    for refspec in refspecs {
+        let (src, dst) = refspec.trim_start_matches('+').rsplit_once(':').unwrap_or((refspec, ""));
+        let Some(flattened_commit) = (!src.is_empty()).then(|| git::flatten(&stores, src)).flatten() else {
+            continue;
+        };
+        if let Some(commit) = flattened_commit.commit {
+            extra_refspecs
+                .push(format!("+{commit}:{FILES_REF_PREFIX}{}", dst.strip_prefix("refs/").unwrap_or(dst)));
+        }
+    }
+    // Linux needs /proc for `current_exe`. Without it, find the program the way git did.
+    let program =
+        std::env::current_exe().map_or_else(|_| "temps".to_owned(), |path| path.display().to_string());
+    let escape_arg = |arg: &str| arg.replace('%', "%%").replace(' ', "% ");
+    let address = format!(
+        "ext::{} git-remote {} {} %S",
+        escape_arg(&program),
+        escape_arg(&args.name),
+        escape_arg(&args.url)
+    );
+    let mut git = std::process::Command::new("git");
+    // The idempotency key keeps a retry from redeploying the commit over a newer one. Pass the key first,
+    // because older nodes read only a limited number of push options.
+    git.args(["-c", "protocol.ext.allow=always", "-c", "push.negotiate=false", "push", "--porcelain"])
+        // The outer git has already applied the user's hooks and settings.
+        .args(["--no-verify", "--no-follow-tags", "--no-signed", "--recurse-submodules=no"])
+        .arg(format!("--push-option={IDEMPOTENCY_KEY_OPTION}{}", new_idempotency_key()))
+        .args(options)
+        .arg(&address)
+        .args(refspecs)
+        .args(extra_refspecs)
+        .stdin(Stdio::null())
+        .stdout(Stdio::piped())
+        .stderr(Stdio::piped());
+    if !stores.submodule_dirs.is_empty() || stores.scratch_dir.join("objects").exists() {
+        let inherited_alternates = std::env::var("GIT_ALTERNATE_OBJECT_DIRECTORIES").unwrap_or_default();
+        let paths = [stores.alternates(), inherited_alternates].into_iter().filter(|part| !part.is_empty());
+        git.env("GIT_ALTERNATE_OBJECT_DIRECTORIES", paths.collect::<Vec<_>>().join(git::PATH_LIST_SEPARATOR));
+    }
+    let retry_marker = scratch_dir.path().join("lost");
+    git.env(RETRY_MARKER_VAR, &retry_marker);
+    let mut attempts = 0;
+    loop {
+        attempts += 1;
+        if attempts == MAX_ATTEMPTS {
+            git.env_remove(RETRY_MARKER_VAR);
+        }
+        let mut child = git.spawn()?;
+        let stderr = child.stderr.take();
+        let stderr_thread =
+            std::thread::spawn(move || stderr.map(|stderr| forward_stderr(stderr, &mut std::io::stderr())));
+        let output = child.wait_with_output()?;
+        // A failure to forward stderr must not fail the push.
+        let _ = stderr_thread.join();
+        if std::fs::remove_file(&retry_marker).is_err() {
+            return Ok(status_lines(&String::from_utf8_lossy(&output.stdout), refspecs));
+        }
+    }
+}
+
+/// Forwards the stderr of the nested `git push`. Drops the redundant failure line, which shows the internal
+/// `ext::` address.
+fn forward_stderr(mut stderr: impl Read, out: &mut impl Write) -> std::io::Result<()> {
+    let (mut buf, mut line) = ([0; 4_096], Vec::new());
+    loop {
+        let n = stderr.read(&mut buf)?;
+        for byte in &buf[..n] {
+            line.push(*byte);
+            if matches!(byte, b'\n' | b'\r') {
+                if !line.starts_with(PUSH_FAILED_PREFIX) {
+                    out.write_all(&line)?;
+                }
+                line.clear();
+            }
+        }
+        // Flush a partial line, such as progress output, unless it could be the start of git's "failed to
+        // push" line.
+        if (n == 0 || !PUSH_FAILED_PREFIX.starts_with(&line)) && !line.starts_with(PUSH_FAILED_PREFIX) {
+            out.write_all(&line)?;
+            line.clear();
+        }
+        out.flush()?;
+        if n == 0 {
+            return Ok(());
+        }
+    }
+}
+
+/// Returns the `.git` directories of all checked-out submodules.
+fn submodule_git_dirs(root: &Path) -> Vec<PathBuf> {
+    let script = "git rev-parse --path-format=absolute --git-common-dir";
+    let output = git::run(root, &["submodule", "--quiet", "foreach", "--recursive", script]);
+    output.unwrap_or_default().lines().map(PathBuf::from).filter(|path| path.is_dir()).collect()
+}
+
+/// Converts porcelain output into one status line per ref: `ok refs/heads/main` or `error refs/heads/main
+/// REASON`.
+fn status_lines(porcelain: &str, refspecs: &[String]) -> String {
+    let mut report = String::new();
+    for refspec in refspecs {
+        let dst = refspec.rsplit(':').next().unwrap_or_default();
+        let mut lines = porcelain.lines().map(|line| line.split('\t').collect::<Vec<_>>());
+        let entry = lines.find(|parts| parts.len() >= 3 && parts[1].rsplit(':').next() == Some(dst));
+        match entry {
+            Some(parts) if parts[0] != "!" => report.push_str(&format!("ok {dst}\n")),
+            Some(parts) => {
+                let reason = parts[2]
+                    .split_once('(')
+                    .map_or(parts[2], |(_, reason)| reason.strip_suffix(')').unwrap_or(reason));
+                report.push_str(&format!("error {dst} {reason}\n"));
+            }
+            None => report.push_str(&format!("error {dst} not pushed\n")),
+        }
+    }
+    report
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{forward_stderr, status_lines};
+
+    #[test]
+    fn reports_status_of_each_ref() {
+        let porcelain = "To ext::temps\n*\trefs/heads/main:refs/heads/main\t[new branch]\n!\trefs/heads/x:refs/heads/x\t[remote rejected] (the deployment failed)\nDone\n";
+        let refspecs = ["+refs/heads/main:refs/heads/main", "refs/heads/x:refs/heads/x", ":refs/heads/y"];
+        let refspecs = refspecs.map(str::to_owned);
+        assert_eq!(
+            status_lines(porcelain, &refspecs),
+            "ok refs/heads/main\nerror refs/heads/x the deployment failed\nerror refs/heads/y not pushed\n"
+        );
+    }
+
+    #[test]
+    fn drops_redundant_failure_line() {
+        let mut out = Vec::new();
+        let stderr =
+            b"remote: no\nerror: failed to push some refs to 'ext::temps %S'\nremote: 5%\rremote: 9%";
+        forward_stderr(&stderr[..], &mut out).unwrap();
+        assert_eq!(out, b"remote: no\nremote: 5%\rremote: 9%");
+    }
+}

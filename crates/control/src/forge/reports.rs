@@ -1,0 +1,184 @@
+//! Reports deployments and removed previews: as a commit status, a comment and a deployment record.
+
+use aws_lc_rs::digest::{SHA256, digest};
+use http::Method;
+use serde_json::json;
+use temps_core::model::{DeploymentSnapshot, Forge, Notification, Phase, Topic, short_hash};
+use tracing::debug;
+
+use super::{ErrorKind, ForgeClient, ForgeError};
+
+/// Maximum length of a commit status description, in characters. Within the limit of every forge.
+const MAX_DESCRIPTION_CHARS: usize = 130;
+const MAX_BITBUCKET_KEY_LEN: usize = 40;
+
+impl ForgeClient {
+    /// Sends a notification. `branch` is the branch or tag of its commit, if that is known. A part that the
+    /// forge refuses does not keep the other parts from being sent.
+    pub(crate) async fn report(
+        &self,
+        notification: &Notification,
+        branch: Option<&str>,
+    ) -> Result<(), ForgeError> {
+        let Some(deployment) = &notification.deployment else { return Ok(()) };
+        if notification.topic == Topic::PreviewRemoved {
+            return self.report_removal(notification, deployment).await;
+        }
+        if deployment.commit.is_empty() {
+            return Ok(());
+        }
+        let state = match (notification.topic, deployment.phase) {
+            (Topic::Started, _) => CommitStatus::Pending,
+            (Topic::Succeeded, _) => CommitStatus::Success,
+            (Topic::Cancelled, Phase::Superseded | Phase::Cancelled) => CommitStatus::Cancelled,
+            _ => CommitStatus::Failure,
+        };
+        let status_refusal = split_refusal(self.set_status(notification, deployment, state, branch).await)?;
+        let comment_refusal = match deployment.pull_request.zip(comment_text(notification, deployment, state))
+        {
+            Some((number, text)) => {
+                split_refusal(self.upsert_comment(&notification.project, number, &text).await)?
+            }
+            None => None,
+        };
+        // The record is optional, and a retry would duplicate it.
+        if self.forge == Forge::Github
+            && state != CommitStatus::Pending
+            && let Err(error) =
+                self.record_deployment(notification, deployment, state.api_name(self.forge)).await
+        {
+            debug!(error = error.reason, "failed to create the GitHub deployment record");
+        }
+        status_refusal.or(comment_refusal).map_or(Ok(()), Err)
+    }
+
+    async fn report_removal(
+        &self,
+        notification: &Notification,
+        deployment: &DeploymentSnapshot,
+    ) -> Result<(), ForgeError> {
+        if self.forge == Forge::Github {
+            // A token without the permission for deployment records has created none.
+            split_refusal(self.retire_deployments(notification).await)?;
+        }
+        let Some(number) = deployment.pull_request else { return Ok(()) };
+        self.upsert_comment(&notification.project, number, "The preview was removed.").await
+    }
+
+    async fn set_status(
+        &self,
+        notification: &Notification,
+        deployment: &DeploymentSnapshot,
+        state: CommitStatus,
+        branch: Option<&str>,
+    ) -> Result<(), ForgeError> {
+        let (repository, commit) = (&self.address.repository, &deployment.commit);
+        let name = format!("temps/{} ({})", notification.project, notification.environment);
+        let description: String = notification.title.chars().take(MAX_DESCRIPTION_CHARS).collect();
+        let url = Some(deployment.url.as_str()).filter(|url| !url.is_empty());
+        let mut body = json!({ "state": state.api_name(self.forge), "description": description });
+        let mut endpoint = format!("{repository}/statuses/{commit}");
+        match self.forge {
+            Forge::Gitlab => {
+                (body["name"], body["target_url"]) = (json!(name), json!(url));
+                if let Some(reference) = self.gitlab_ref(deployment, branch).await? {
+                    body["ref"] = json!(reference);
+                }
+            }
+            Forge::Bitbucket => {
+                endpoint = format!("{repository}/commit/{commit}/statuses/build");
+                (body["key"], body["name"]) = (json!(bitbucket_key(&name)), json!(name));
+                // Bitbucket requires a URL.
+                body["url"] = json!(url.unwrap_or(self.address.clone_url.as_str()));
+            }
+            Forge::Github | Forge::Forgejo | Forge::Git => {
+                (body["context"], body["target_url"]) = (json!(name), json!(url));
+            }
+        }
+        let Err(error) = self.write(Method::POST, &endpoint, body).await else { return Ok(()) };
+        match self.forge {
+            // GitLab rejects setting the same status twice.
+            Forge::Gitlab if error.reason.contains("Cannot transition") => Ok(()),
+            // Gitea returns 500 for a commit that was deployed without being pushed.
+            Forge::Forgejo if error.kind == ErrorKind::Unexpected => {
+                let lookup =
+                    self.get(&format!("{repository}/git/commits/{commit}?stat=false&files=false")).await;
+                Err(lookup.err().filter(ForgeError::is_not_found).unwrap_or(error))
+            }
+            _ => Err(error),
+        }
+    }
+
+    /// Returns the ref of the pipeline that gets the status. Without one, GitLab picks any branch that contains
+    /// the commit, and finds none for a fork.
+    async fn gitlab_ref(
+        &self,
+        deployment: &DeploymentSnapshot,
+        branch: Option<&str>,
+    ) -> Result<Option<String>, ForgeError> {
+        let Some(number) = deployment.pull_request else { return Ok(branch.map(str::to_owned)) };
+        let request = self.get(&format!("{}/{number}", self.pulls_url())).await?;
+        let is_fork = request["source_project_id"] != request["target_project_id"];
+        let own_branch = request["source_branch"].as_str().filter(|_| !is_fork);
+        Ok(Some(own_branch.map_or_else(|| format!("refs/merge-requests/{number}/head"), str::to_owned)))
+    }
+}
+
+/// Returns a refusal as a value, and fails only for an error that is worth a retry.
+fn split_refusal(result: Result<(), ForgeError>) -> Result<Option<ForgeError>, ForgeError> {
+    match result {
+        Err(error) if error.is_refusal() => Ok(Some(error)),
+        result => result.map(|()| None),
+    }
+}
+
+fn comment_text(
+    notification: &Notification,
+    deployment: &DeploymentSnapshot,
+    state: CommitStatus,
+) -> Option<String> {
+    let commit = short_hash(&deployment.commit);
+    Some(match (state, deployment.url.as_str()) {
+        (CommitStatus::Pending, _) => format!("Commit {commit} is being deployed."),
+        (CommitStatus::Success, "") => format!("Commit {commit} is live."),
+        (CommitStatus::Success, url) => format!("Commit {commit} is live at {url}"),
+        // The comment belongs to the deployment that took over.
+        (CommitStatus::Cancelled, _) if deployment.phase == Phase::Superseded => return None,
+        (CommitStatus::Failure | CommitStatus::Cancelled, _) => {
+            format!("Commit {commit} was not deployed: {}", notification.title)
+        }
+    })
+}
+
+/// Returns the key that distinguishes a status from the commit's other statuses.
+fn bitbucket_key(name: &str) -> String {
+    if name.len() <= MAX_BITBUCKET_KEY_LEN {
+        return name.to_owned();
+    }
+    hex::encode(&digest(&SHA256, name.as_bytes()).as_ref()[..MAX_BITBUCKET_KEY_LEN / 2])
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum CommitStatus {
+    Pending,
+    Success,
+    Failure,
+    Cancelled,
+}
+
+impl CommitStatus {
+    fn api_name(self, forge: Forge) -> &'static str {
+        match (forge, self) {
+            (Forge::Bitbucket, Self::Pending) => "INPROGRESS",
+            (Forge::Bitbucket, Self::Success) => "SUCCESSFUL",
+            (Forge::Bitbucket, Self::Failure) => "FAILED",
+            (Forge::Bitbucket, Self::Cancelled) => "STOPPED",
+            (Forge::Gitlab, Self::Failure) => "failed",
+            (Forge::Gitlab, Self::Cancelled) => "canceled",
+            (_, Self::Pending) => "pending",
+            (_, Self::Success) => "success",
+            (_, Self::Failure) => "failure",
+            (_, Self::Cancelled) => "error",
+        }
+    }
+}

@@ -1,0 +1,184 @@
+//! One poll: list refs and pull requests, deploy new commits, and comment. Only a failure to list the refs
+//! ends a poll. Every other failure is recorded as a problem, and is retried by the next poll.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use temps_core::command::RepositoryCommand;
+use temps_core::model::{ClusterState, CommitOutcome, Redacted, Repository};
+use temps_identity::seal::Seal;
+use temps_ledger::Ledger;
+use tracing::{info, warn};
+
+use super::comments::SentComment;
+use super::git::{GitClient, Origin, PendingCommit};
+use super::listing::Listing;
+use crate::forge::ForgeClient;
+use crate::resolve::{self, SystemResolver};
+
+/// Polls one connection of a repository.
+pub(super) struct Poller {
+    pub(super) ledger: Arc<dyn Ledger>,
+    pub(super) git: Arc<dyn GitClient>,
+    pub(super) project: String,
+    connection: Redacted,
+    /// The client, or why the credentials are unusable.
+    forge: Result<Arc<ForgeClient>, String>,
+    /// Errors by subject; see [`Repository::problems`].
+    pub(super) problems: BTreeMap<String, String>,
+    /// The last comment on each pull request, so that it is not checked at every poll.
+    pub(super) comments: BTreeMap<u64, SentComment>,
+}
+
+impl Poller {
+    pub(super) fn new(
+        ledger: Arc<dyn Ledger>,
+        git: Arc<dyn GitClient>,
+        seal: &Seal,
+        project: &str,
+        repository: &Repository,
+    ) -> Self {
+        Self {
+            ledger,
+            git,
+            project: project.to_owned(),
+            connection: repository.secret.clone(),
+            forge: ForgeClient::open(seal, repository).map(Arc::new),
+            problems: repository.problems.clone(),
+            comments: BTreeMap::new(),
+        }
+    }
+
+    /// Returns the repository, unless it was disconnected or connected again.
+    pub(super) fn repository<'a>(&self, state: &'a ClusterState) -> Option<&'a Repository> {
+        let repository = state.repositories.get(&state.project(&self.project)?.id)?;
+        (repository.secret == self.connection).then_some(repository)
+    }
+
+    pub(super) async fn poll(&mut self) {
+        if let Err(error) = self.try_poll().await {
+            self.record_failure(&error).await;
+        }
+    }
+
+    async fn try_poll(&mut self) -> Result<(), String> {
+        let forge = self.forge.clone()?;
+        let listing = self.list(&forge).await?;
+        self.set_problem(Repository::PULL_REQUEST_PROBLEM, listing.pull_problem.as_deref());
+        if self.record(&listing).await && self.deploy_commits(&forge, &listing).await {
+            self.update_comments(&forge, &listing).await;
+            self.record(&listing).await;
+        }
+        Ok(())
+    }
+
+    /// Returns where and how git reads the repository now. An app's token changes over time.
+    pub(super) async fn origin(&self, forge: &ForgeClient) -> Result<Origin, String> {
+        let state = self.ledger.state();
+        let repository = self.repository(&state).ok_or("the repository was disconnected")?;
+        let url = forge.clone_url();
+        let host = url.host_str().unwrap_or_default().trim_matches(['[', ']']);
+        let port = url.port_or_known_default().unwrap_or(443);
+        Ok(Origin {
+            project: self.project.clone(),
+            directory: repository.directory.clone(),
+            url: url.to_string(),
+            addresses: resolve::resolve(&SystemResolver, host, port, repository.allow_private).await?,
+            allow_private: repository.allow_private,
+            login: forge.git_login().await.map_err(|error| error.reason)?,
+            root_cert: repository.root_cert.clone(),
+        })
+    }
+
+    pub(super) fn set_problem(&mut self, subject: &str, error: Option<&str>) {
+        let subject = Repository::sanitize(subject);
+        let Some(error) = error.map(Repository::sanitize) else {
+            self.problems.remove(&subject);
+            return;
+        };
+        if self.problems.get(&subject) != Some(&error) {
+            warn!(project = self.project, subject, error, "part of a repository poll failed");
+            self.problems.insert(subject, error);
+        }
+    }
+
+    /// Deploys each new commit. Returns `false` if an outcome could not be recorded.
+    async fn deploy_commits(&mut self, forge: &ForgeClient, listing: &Listing) -> bool {
+        let state = self.ledger.state();
+        let Some(commits) = self.repository(&state).map(|repository| pending_commits(repository, listing))
+        else {
+            return false;
+        };
+        drop(state);
+        self.problems.retain(|subject, _| {
+            !subject.starts_with("refs/") || commits.iter().any(|commit| commit.reference == *subject)
+        });
+        let mut skip_remaining_tags = false;
+        for candidate in commits {
+            let is_tag = candidate.reference.starts_with("refs/tags/");
+            if is_tag && skip_remaining_tags {
+                continue;
+            }
+            let result = match listing.unsupported.get(&candidate.reference) {
+                Some(reason) => Ok(CommitOutcome::NotDeployed { reason: (*reason).to_owned() }),
+                None => self.deploy(forge, &candidate).await,
+            };
+            let PendingCommit { reference, commit, .. } = candidate;
+            self.set_problem(&reference, result.as_ref().err().map(String::as_str));
+            let is_recorded = match result {
+                Ok(outcome) => {
+                    let project = self.project.clone();
+                    info!(project, reference, commit, ?outcome, "commit processed");
+                    self.propose(RepositoryCommand::Handled { project, reference, commit, outcome }).await
+                }
+                Err(_) => {
+                    // A failed branch does not block other branches. A failed tag blocks later tags, so that
+                    // a retried older tag cannot replace a newer one.
+                    skip_remaining_tags |= is_tag;
+                    self.record(listing).await
+                }
+            };
+            if !is_recorded {
+                return false;
+            }
+        }
+        true
+    }
+
+    async fn deploy(&self, forge: &ForgeClient, commit: &PendingCommit) -> Result<CommitOutcome, String> {
+        self.git.deploy(&self.origin(forge).await?, commit).await
+    }
+}
+
+/// Returns the unprocessed commits: the default branch first, then other branches and tags, then pull
+/// requests.
+fn pending_commits(repository: &Repository, listing: &Listing) -> Vec<PendingCommit> {
+    let default_branch = listing.refs.default_branch();
+    let pending = |reference: String, fetch_ref: &str, commit: &str| PendingCommit {
+        reference,
+        fetch_ref: fetch_ref.to_owned(),
+        commit: commit.to_owned(),
+        branch: None,
+        from_fork: false,
+        fork_url: None,
+        previews_require_pr: repository.forge.has_pull_requests(),
+        default_branch: default_branch.map(str::to_owned),
+    };
+    let refs = listing.refs.commits.iter().map(|(name, commit)| pending(name.clone(), name, commit));
+    let pulls = listing.confirmed_pulls(repository).filter_map(|(number, pull)| {
+        let reference = format!("refs/pull/{number}");
+        let is_decided = pull.may_build() || listing.unsupported.contains_key(&reference);
+        is_decided.then(|| PendingCommit {
+            branch: Some(pull.branch.clone()),
+            from_fork: pull.fork,
+            fork_url: listing.fork_urls.get(&number).cloned(),
+            ..pending(reference, &pull.reference, &pull.commit)
+        })
+    });
+    let is_new = |c: &PendingCommit| {
+        repository.processed_commits.get(&c.reference).is_none_or(|record| record.commit != c.commit)
+    };
+    let mut commits: Vec<_> = refs.chain(pulls).filter(is_new).collect();
+    commits.sort_by_key(|c| Some(c.reference.as_str()) != default_branch);
+    commits
+}

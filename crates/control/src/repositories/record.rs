@@ -1,0 +1,95 @@
+//! Writes the results of a poll to the log. A poll that finds nothing new writes nothing.
+
+use std::collections::BTreeMap;
+
+use temps_core::command::{Command, RepositoryCommand};
+use temps_core::model::Repository;
+use temps_core::version::{self, REFS_FORMAT};
+use temps_ledger::Proposal;
+use tracing::{debug, info};
+
+use super::comments::SUBJECT_PREFIX;
+use super::listing::Listing;
+use super::poller::Poller;
+
+impl Poller {
+    /// Stores the listing and the problems, where they differ from the state. Returns whether that succeeded.
+    pub(super) async fn record(&self, listing: &Listing) -> bool {
+        let state = self.ledger.state();
+        let Some(repository) = self.repository(&state) else { return false };
+        let problems = self.problems.clone().into_iter().take(Repository::MAX_PROBLEMS);
+        let mut failure = None;
+        if version::current(&state) >= REFS_FORMAT {
+            let (project, problems) = (self.project.clone(), problems.collect::<BTreeMap<_, _>>());
+            // The problems come first, because `connect` reads them as soon as the refs are listed.
+            if repository.problems != problems
+                && !self.propose(RepositoryCommand::SetProblems { project, problems }).await
+            {
+                return false;
+            }
+        } else {
+            // Older log formats have one short field for all errors, which marks the repository as unreadable.
+            let problems = problems.filter(|(subject, _)| !subject.starts_with(SUBJECT_PREFIX));
+            let lines: Vec<_> = problems.map(|(subject, error)| format!("{subject}: {error}")).collect();
+            failure = (!lines.is_empty()).then(|| lines.join("; "));
+        }
+        let has_recovered = repository.failure.is_some() && failure.is_none();
+        if has_recovered || has_changed(repository, listing) {
+            let change = RepositoryCommand::Polled {
+                project: self.project.clone(),
+                heads: Ok(listing.refs.commits.clone()),
+                initial_branch: listing.refs.default_ref.clone(),
+                pull_requests: listing.pulls.clone(),
+            };
+            if !self.propose(change).await {
+                return false;
+            }
+        }
+        if let Some(failure) = failure {
+            self.record_failure(&failure).await;
+        }
+        true
+    }
+
+    pub(super) async fn record_failure(&self, error: &str) {
+        let (project, error) = (self.project.clone(), Repository::sanitize(error));
+        if self.repository(&self.ledger.state()).is_none_or(|r| r.failure.as_ref() == Some(&error)) {
+            return;
+        }
+        info!(project, error, "failed to poll repository");
+        let (initial_branch, pull_requests) = (None, BTreeMap::new());
+        self.propose(RepositoryCommand::Polled { project, heads: Err(error), initial_branch, pull_requests })
+            .await;
+    }
+
+    /// Proposes a change and returns whether it was applied. Results of a replaced connection are dropped.
+    pub(super) async fn propose(&self, change: RepositoryCommand) -> bool {
+        if self.repository(&self.ledger.state()).is_none() {
+            return false;
+        }
+        let command = Command::Repositories(change);
+        let proposal = Proposal { key: None, actor: "planner".to_owned(), command };
+        match self.ledger.propose(proposal).await.map(|receipt| receipt.result().map(drop)) {
+            Ok(Ok(())) => true,
+            Ok(Err(error)) => {
+                debug!(%error, "repository update was rejected");
+                false
+            }
+            Err(error) => {
+                debug!(%error, "proposal failed");
+                false
+            }
+        }
+    }
+}
+
+/// Whether the listing differs from the stored state.
+fn has_changed(repository: &Repository, listing: &Listing) -> bool {
+    let stored_pulls = repository.pull_requests.iter().map(|(number, pull)| (*number, pull.sanitized()));
+    let is_deleted = |reference: &String| {
+        !reference.starts_with("refs/pull/") && !listing.refs.commits.contains_key(reference)
+    };
+    !repository.refs_listed
+        || stored_pulls.collect::<BTreeMap<_, _>>() != listing.pulls
+        || repository.processed_commits.keys().any(is_deleted)
+}

@@ -1,0 +1,106 @@
+//! Delays the retries of commits that keep failing. A repository's commits are handled one at a time, so each
+//! attempt delays all others, and it may download a lot.
+
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
+use temps_control::PendingCommit;
+use temps_core::model::CommitOutcome;
+
+const MIN_ATTEMPT_TIME: Duration = Duration::from_secs(1);
+const MAX_DELAY: Duration = Duration::from_secs(30 * 60);
+/// The delays before the last attempt add up to more than an hour.
+const MAX_ATTEMPTS: u32 = 13;
+
+/// The failing commits, by project and ref. A new leader starts without any.
+#[derive(Default)]
+pub(super) struct Backoff(BTreeMap<(String, String), FailedCommit>);
+
+struct FailedCommit {
+    commit: String,
+    reason: String,
+    attempts: u32,
+    retry_at: Instant,
+}
+
+impl Backoff {
+    /// Fails with the last reason if it is too early to try the commit again.
+    pub(super) fn check(&self, project: &str, pending: &PendingCommit, now: Instant) -> Result<(), String> {
+        match self.0.get(&(project.to_owned(), pending.reference.clone())) {
+            Some(failed) if failed.commit == pending.commit && now < failed.retry_at => {
+                Err(failed.reason.clone())
+            }
+            Some(_) | None => Ok(()),
+        }
+    }
+
+    /// Records an attempt and returns its result. The delay doubles with each failure, starting from the time
+    /// that the attempt took. Only the default branch is retried forever.
+    pub(super) fn record(
+        &mut self,
+        project: &str,
+        pending: &PendingCommit,
+        (started_at, now): (Instant, Instant),
+        result: Result<CommitOutcome, String>,
+    ) -> Result<CommitOutcome, String> {
+        let key = (project.to_owned(), pending.reference.clone());
+        let previous = self.0.remove(&key).filter(|failed| failed.commit == pending.commit);
+        // Forget refs that were deleted.
+        self.0.retain(|_, failed| now < failed.retry_at + 2 * MAX_DELAY);
+        let Err(reason) = result else { return result };
+        let attempts = previous.map_or(1, |failed| failed.attempts + 1);
+        if attempts >= MAX_ATTEMPTS && pending.default_branch.as_ref() != Some(&pending.reference) {
+            let reason = format!("{attempts} attempts failed; push a new commit to try again: {reason}");
+            return Ok(CommitOutcome::NotDeployed { reason });
+        }
+        let delay = (now - started_at).max(MIN_ATTEMPT_TIME).saturating_mul(2_u32.saturating_pow(attempts));
+        let (commit, retry_at) = (pending.commit.clone(), now + delay.min(MAX_DELAY));
+        self.0.insert(key, FailedCommit { commit, reason: reason.clone(), attempts, retry_at });
+        Err(reason)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::{Duration, Instant};
+
+    use temps_control::PendingCommit;
+
+    use super::{Backoff, MAX_ATTEMPTS, MAX_DELAY};
+
+    fn pending(reference: &str, commit: &str) -> PendingCommit {
+        PendingCommit {
+            reference: reference.to_owned(),
+            fetch_ref: reference.to_owned(),
+            commit: commit.to_owned(),
+            branch: None,
+            from_fork: false,
+            fork_url: None,
+            previews_require_pr: true,
+            default_branch: Some("main".to_owned()),
+        }
+    }
+
+    #[test]
+    fn delays_a_failed_commit_but_not_its_successor() {
+        let (mut backoff, start, minute) = (Backoff::default(), Instant::now(), Duration::from_secs(60));
+        let commit = pending("main", "a");
+        assert!(backoff.record("shop", &commit, (start, start + minute), Err("down".to_owned())).is_err());
+        assert_eq!(backoff.check("shop", &commit, start + 2 * minute), Err("down".to_owned()));
+        assert_eq!(backoff.check("shop", &commit, start + 3 * minute), Ok(()));
+        assert_eq!(backoff.check("shop", &pending("main", "b"), start + minute), Ok(()));
+        assert_eq!(backoff.check("blog", &commit, start + minute), Ok(()));
+    }
+
+    #[test]
+    fn gives_up_except_on_the_default_branch() {
+        let (mut backoff, start) = (Backoff::default(), Instant::now());
+        for attempt in 1..=MAX_ATTEMPTS {
+            let now = start + attempt * MAX_DELAY;
+            let mut is_retried = |name| {
+                backoff.record("shop", &pending(name, "a"), (now, now), Err("down".to_owned())).is_err()
+            };
+            assert_eq!((is_retried("main"), is_retried("tag")), (true, attempt < MAX_ATTEMPTS));
+        }
+    }
+}

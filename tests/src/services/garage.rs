@@ -1,0 +1,108 @@
+//! A real S3 server on loopback (Garage from conda-forge) with one bucket.
+
+use std::fs::{self, File};
+use std::path::{Path, PathBuf};
+use std::process::{Child, Command, Stdio};
+use std::time::Duration;
+
+use crate::cluster::node::free_addresses;
+use crate::error::{Context, Result, TestError};
+use crate::machine::{capture_stdout, find_program};
+use crate::wait;
+
+pub const BUCKET: &str = "shop";
+pub const REGION: &str = "garage";
+/// An access key that can write to the bucket, but not read from it.
+pub const WRITE_ONLY_KEY: &str = "GK111111111111111111111111";
+const READ_ONLY_KEY: &str = "GK222222222222222222222222";
+/// The secret of both access keys.
+pub const SECRET_KEY: &str = "5ec2e75ec2e75ec2e75ec2e75ec2e75ec2e75ec2e75ec2e75ec2e75ec2e75ec2";
+const START_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// An S3 server that is killed on drop.
+#[derive(Debug)]
+pub struct Garage {
+    pub endpoint: String,
+    program: PathBuf,
+    config_path: PathBuf,
+    child: Child,
+}
+
+impl Garage {
+    /// Starts the server. Skips the test unless `scripts/tools conda garage` has installed it.
+    pub fn start(parent: &Path) -> Result<Self> {
+        let executable = std::env::current_exe()?;
+        let installed =
+            executable.ancestors().map(|dir| dir.join("tools/conda/bin/garage")).find(|path| path.is_file());
+        let program = installed.or_else(|| find_program("garage"));
+        let program =
+            program.ok_or_else(|| TestError::skip("garage cannot be fetched without micromamba"))?;
+        let dir = parent.join("garage");
+        fs::create_dir_all(&dir)?;
+        let [rpc, api] = free_addresses()?;
+        let (config_path, dir_path) = (dir.join("garage.toml"), dir.display());
+        let configuration = format!(
+            r#"metadata_dir = "{dir_path}/meta"
+data_dir = "{dir_path}/data"
+db_engine = "sqlite"
+replication_factor = 1
+rpc_bind_addr = "{rpc}"
+rpc_public_addr = "{rpc}"
+rpc_secret = "{SECRET_KEY}"
+
+[s3_api]
+s3_region = "{REGION}"
+api_bind_addr = "{api}"
+"#
+        );
+        fs::write(&config_path, configuration)?;
+        let log = File::create(dir.join("log"))?;
+        let mut command = Command::new(&program);
+        command.arg("-c").arg(&config_path).arg("server");
+        let child =
+            command.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log).spawn().context("garage")?;
+        let garage = Self { endpoint: format!("http://{api}"), program, config_path, child };
+        wait::until("Garage to respond", START_TIMEOUT, || garage.run(&["status"]).is_ok())?;
+        let node = garage.run(&["node", "id", "--quiet"])?;
+        garage.run(&[
+            "layout",
+            "assign",
+            "-z",
+            "a",
+            "-c",
+            "1G",
+            node.split('@').next().unwrap_or_default(),
+        ])?;
+        garage.run(&["layout", "apply", "--version", "1"])?;
+        garage.run(&["bucket", "create", BUCKET])?;
+        for (key, permission) in [(WRITE_ONLY_KEY, "--write"), (READ_ONLY_KEY, "--read")] {
+            garage.run(&["key", "import", "--yes", key, SECRET_KEY])?;
+            garage.run(&["bucket", "allow", permission, BUCKET, "--key", key])?;
+        }
+        Ok(garage)
+    }
+
+    /// Saves an object of the bucket to `file`.
+    pub fn download(&self, object: &str, file: &Path) -> Result {
+        let mut command = Command::new("curl");
+        command.args(["--silent", "--show-error", "--fail", "--noproxy", "*", "--max-time", "30"]);
+        command.args(["--aws-sigv4", &format!("aws:amz:{REGION}:s3")]);
+        command.args(["--user", &format!("{READ_ONLY_KEY}:{SECRET_KEY}")]);
+        command.args(["--header", "x-amz-content-sha256: UNSIGNED-PAYLOAD", "--output"]).arg(file);
+        command.arg(format!("{}/{BUCKET}/{object}", self.endpoint));
+        capture_stdout(command, "curl").map(drop)
+    }
+
+    fn run(&self, arguments: &[&str]) -> Result<String> {
+        let mut command = Command::new(&self.program);
+        command.arg("-c").arg(&self.config_path).args(arguments);
+        capture_stdout(command, "garage")
+    }
+}
+
+impl Drop for Garage {
+    fn drop(&mut self) {
+        let _ = self.child.kill();
+        let _ = self.child.wait();
+    }
+}
