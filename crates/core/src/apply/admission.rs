@@ -44,18 +44,17 @@ impl ApplyContext<'_> {
                 }
             }));
         }
-        let required_labels = &spec.placement.required_labels;
-        if !nodes().any(|n| n.can_run(runtime) && n.has_labels(required_labels)) {
+        let eligible_nodes = || nodes().filter(|n| n.is_suitable(runtime, spec));
+        if eligible_nodes().next().is_none() {
             return Err(invalid(format!(
                 "no node has the labels listed in placement.require ({}); the nodes are: {}",
-                format_labels(required_labels),
+                format_labels(&spec.placement.required_labels),
                 nodes()
                     .map(|n| format!("{} ({})", n.name, format_labels(&n.facts.labels)))
                     .collect::<Vec<_>>()
                     .join(", "),
             )));
         }
-        let eligible_nodes = || nodes().filter(|n| n.can_run(runtime) && n.has_labels(required_labels));
         if eligible_nodes().all(|n| n.cordoned) {
             let names: Vec<_> = eligible_nodes().map(|n| n.name.as_str()).collect();
             return Err(invalid(format!(
@@ -92,11 +91,7 @@ impl ApplyContext<'_> {
         runtime: RuntimeKind,
         (spec, scale): (&Spec, &BTreeMap<String, u32>),
     ) -> Result<(), Rejection> {
-        let eligible_nodes = self
-            .state
-            .nodes
-            .values()
-            .filter(|n| n.can_run(runtime) && n.has_labels(&spec.placement.required_labels));
+        let eligible_nodes = self.state.nodes.values().filter(|n| n.is_suitable(runtime, spec));
         let mut nodes: Vec<_> = eligible_nodes.collect();
         if !spec.volumes.is_empty() {
             let free_memory = |n: &&&Node| {
@@ -130,9 +125,8 @@ impl ApplyContext<'_> {
         let upload_bytes = source.uploaded_artifact().map_or(0, |a| a.bytes.saturating_mul(2));
         let needed_bytes = upload_bytes.saturating_add(image_bytes).saturating_add(DISK_HEADROOM);
         let is_full = |n: &&Node| n.facts.free_disk.is_some_and(|free| free < needed_bytes);
-        let eligible_nodes = self.state.up_nodes().filter(|n| {
-            !n.cordoned && n.can_run(source.runtime()) && n.has_labels(&spec.placement.required_labels)
-        });
+        let eligible_nodes =
+            self.state.up_nodes().filter(|n| !n.cordoned && n.is_suitable(source.runtime(), spec));
         let full_nodes: Vec<_> = eligible_nodes.filter(is_full).collect();
         let Some(full_node) = full_nodes.first() else { return Ok(()) };
         let describe_free_disk =

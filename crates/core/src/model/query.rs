@@ -32,6 +32,11 @@ impl Node {
     pub fn has_labels(&self, labels: &BTreeMap<String, String>) -> bool {
         labels.iter().all(|(name, value)| self.facts.labels.get(name) == Some(value))
     }
+
+    /// Returns whether the node has the runtime and the labels that a release needs.
+    pub(crate) fn is_suitable(&self, runtime: RuntimeKind, spec: &Spec) -> bool {
+        self.can_run(runtime) && self.has_labels(&spec.placement.required_labels)
+    }
 }
 
 impl Environment {

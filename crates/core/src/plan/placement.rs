@@ -7,7 +7,7 @@ use super::evict::should_evict;
 use super::goal::{Goal, occupies_slot};
 use crate::command::Action;
 use crate::model::{
-    Artifact, ArtifactKind, ClusterState, Environment, InstanceGroup, Node, NodeId, Release, ReleaseId,
+    ArtifactKind, ClusterState, Environment, InstanceGroup, Node, NodeId, Release, ReleaseId,
 };
 use crate::nodes::capacity;
 
@@ -89,20 +89,17 @@ pub(super) fn candidate_nodes<'a>(
 ) -> impl Iterator<Item = &'a Node> {
     let has_volumes = !release.spec.volumes.is_empty();
     let is_blocked = has_volumes && environment.volumes_lost.is_some();
-    let is_suitable = move |n: &Node| {
-        n.can_run(release.source.runtime()) && n.has_labels(&release.spec.placement.required_labels)
-    };
+    let is_suitable = move |n: &Node| n.is_suitable(release.source.runtime(), &release.spec);
     // A bundle does not state its architecture. It counts as x86-64, unless no suitable node is.
-    let runs_anywhere = move |artifact: &Artifact| {
-        matches!(artifact.kind, ArtifactKind::Bundle)
-            && !state.nodes.values().any(|n| is_suitable(n) && n.matches_arch(artifact))
-    };
+    let artifact = release.artifact.as_ref().filter(|artifact| {
+        !matches!(artifact.kind, ArtifactKind::Bundle)
+            || state.nodes.values().any(|n| is_suitable(n) && n.matches_arch(artifact))
+    });
     let eligible_nodes = move || {
         state
             .up_nodes()
             .filter(move |n| !is_blocked && !n.cordoned && n.facts.problem.is_none())
-            .filter(move |n| is_suitable(n))
-            .filter(move |n| release.artifact.as_ref().is_none_or(|a| n.matches_arch(a) || runs_anywhere(a)))
+            .filter(move |n| is_suitable(n) && artifact.is_none_or(|artifact| n.matches_arch(artifact)))
     };
     let least_loaded_node = || {
         let process_memory = |name: &String| {
