@@ -189,7 +189,10 @@ impl Inner {
             // instead.
             return zero_if_within_lease(self.lease, self.receiver.since_leader_contact());
         }
-        let mut contact_ages: Vec<_> = self.time_since_contact().into_values().collect();
+        let voters: Vec<_> =
+            self.raft.metrics().borrow_watched().membership_config.membership().voter_ids().collect();
+        let voter_contacts = self.time_since_contact().into_iter().filter(|(id, _)| voters.contains(&id.0));
+        let mut contact_ages: Vec<_> = voter_contacts.map(|(_, age)| age).collect();
         contact_ages.sort_unstable();
         // Number of peers that this node needs for a majority.
         let peers_needed = contact_ages.len().div_ceil(2);

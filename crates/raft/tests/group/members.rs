@@ -1,5 +1,7 @@
 //! Tests members that join, leave, change address or lose their disk.
 
+use std::time::Duration;
+
 use temps_core::model::NodeId;
 use temps_ledger::Ledger;
 use temps_raft::{MemberError, OpenError};
@@ -33,6 +35,20 @@ async fn does_not_add_unreachable_node() {
     assert!(matches!(result, Err(MemberError::NotReady { .. })), "{result:?}");
     put_project(cluster.node(1), "shop").await.unwrap();
     assert_eq!(cluster.node(1).status().members.len(), 1);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn silent_learner_does_not_cost_the_quorum() {
+    let mut cluster = Cluster::new(1).await;
+    cluster.start(2).await.unwrap();
+    cluster.net.time_out_calls("append");
+    let (leader, address) = (cluster.node(1), address(2));
+    let silence = || leader.status().members.get(&NodeId(2)).and_then(|member| member.since_contact);
+    tokio::select! {
+        result = leader.add_member(NodeId(2), &address) => panic!("the learner caught up: {result:?}"),
+        () = eventually("the learner is silent", || silence() > Some(Duration::from_secs(2))) => {}
+    }
+    assert_eq!(leader.time_without_quorum(), Duration::ZERO);
 }
 
 #[tokio::test(flavor = "multi_thread")]
