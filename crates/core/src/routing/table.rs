@@ -181,6 +181,9 @@ pub struct Guard {
     pub allow: Vec<String>,
     /// See [`Options::login`].
     pub login: Option<String>,
+    /// See [`Options::login_cookie`].
+    #[serde(default)]
+    pub login_cookie: bool,
     /// Whether the release's domains and path prefix cover the route. A request must pass at least one guard
     /// that has this flag set.
     pub owns_route: bool,

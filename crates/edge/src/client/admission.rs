@@ -1,7 +1,7 @@
 //! Per-route processing before a request is forwarded: host redirects, access control by network or password,
 //! and prefix stripping.
 
-use http::header::{AUTHORIZATION, HeaderMap, HeaderName, HeaderValue};
+use http::header::{HeaderMap, HeaderName, HeaderValue};
 use http::uri::PathAndQuery;
 use http::{Request, Uri};
 use temps_core::routing::table::Options;
@@ -108,13 +108,6 @@ pub(crate) fn upstream_uri(
     uri: &Uri,
     headers: &mut HeaderMap,
 ) -> Uri {
-    // Do not leak the password to the application.
-    let has_login = worker.with_route(hostname, uri.path(), |route| {
-        route.access.rules().any(|rules| rules.uses_cookie() && rules.matches_login(requester, headers))
-    });
-    if has_login == Some(true) {
-        headers.remove(AUTHORIZATION);
-    }
     // A preflight without the password gets to say no more than its purpose requires.
     let allows_preflight =
         |route: &Route| route.options.as_ref().is_some_and(|options| options.allow_preflight);

@@ -123,8 +123,12 @@ async fn respond(
     let mut headers = parts.headers;
     let options = sanitize_request(&mut headers, client);
     insert_forwarding_headers(&mut headers, client, &host.header, &context.id);
+    let withheld_from = worker.with_route(host.name(), parts.uri.path(), |route| {
+        route.access.withhold_password(requester, &mut headers)
+    });
     let uri = admission::upstream_uri(worker, requester, host.name(), &parts.uri, &mut headers);
     let mut call = Call::new(parts.method, &uri, headers, incoming, &options, upgrade);
+    call.password_withheld_from = withheld_from.unwrap_or_default();
     let session = Session::from_request(worker, host.name(), &parts.uri, &call.headers);
     call.client = session.map(|session| session.client);
     call.is_logged = session.is_some();

@@ -80,14 +80,17 @@ impl Http1Connection {
     /// Sends a request and waits for the response head.
     pub(crate) async fn send(&self, call: &Call) -> Result<Response<Incoming>, SendError> {
         let mut body = call.body();
-        let request_head = OutgoingHead {
-            method: call.method(),
-            path: call.path(),
-            headers: &call.headers,
-            size: (!matches!(body, RequestBody::Empty)).then(|| body.size_hint()),
-            expects_continue: call.begin_expect_continue(),
+        let mut writer = {
+            let headers = call.instance_headers();
+            let request_head = OutgoingHead {
+                method: call.method(),
+                path: call.path(),
+                headers: &headers,
+                size: (!matches!(body, RequestBody::Empty)).then(|| body.size_hint()),
+                expects_continue: call.begin_expect_continue(),
+            };
+            MessageWriter::new(|out| encode::write_request_head(out, &request_head))
         };
-        let mut writer = MessageWriter::new(|out| encode::write_request_head(out, &request_head));
         // Write only the head first, so that the request body is still unconsumed if that write fails.
         let result = std::future::poll_fn(|cx| writer.poll_write(&self.conn, cx)).await;
         if let Err(error) = result {

@@ -6,7 +6,7 @@
 
 mod rules;
 
-use http::header::{HeaderMap, HeaderName, HeaderValue};
+use http::header::{AUTHORIZATION, HeaderMap, HeaderName, HeaderValue};
 use temps_core::model::{EnvironmentId, ReleaseId};
 use temps_core::routing::host;
 use temps_core::routing::table::{self, internal_host};
@@ -59,16 +59,16 @@ pub(crate) enum Permit {
 
 impl Access {
     pub(crate) fn from_route(route: &table::Route) -> Self {
-        let table::Options { allow, login, .. } = &route.options;
+        let table::Options { allow, login, login_cookie, .. } = &route.options;
         if !route.guards.is_empty() {
             let guards = route.guards.iter().map(|guard| Guard {
                 release: guard.release,
-                rules: Rules::new(&guard.allow, guard.login.as_deref(), route),
+                rules: Rules::new(&guard.allow, guard.login.as_deref(), guard.login_cookie, route),
                 owns_route: guard.owns_route,
             });
             Self::PerRelease(guards.collect())
         } else if login.is_some() || !allow.is_empty() {
-            Self::Shared(Rules::new(allow, login.as_deref(), route))
+            Self::Shared(Rules::new(allow, login.as_deref(), *login_cookie, route))
         } else if route.hosts == [internal_host(route.environment)] {
             Self::Internal
         } else {
@@ -84,6 +84,30 @@ impl Access {
             Self::PerRelease(guards) => (None, &guards[..]),
         };
         shared_rules.into_iter().chain(guards.iter().map(|guard| &guard.rules))
+    }
+
+    /// Removes the password from a request, unless some release has `pass_authorization` for it. In that case,
+    /// returns the releases that must not get it.
+    pub(crate) fn withhold_password(
+        &self,
+        requester: &Requester<'_>,
+        headers: &mut HeaderMap,
+    ) -> Vec<ReleaseId> {
+        let matching_rules = || self.rules().filter(|rules| rules.matches_login(requester, headers));
+        if !matching_rules().any(Rules::uses_cookie) {
+            return Vec::new();
+        }
+        if let Self::PerRelease(guards) = self
+            && !matching_rules().all(Rules::uses_cookie)
+        {
+            return guards
+                .iter()
+                .filter(|guard| guard.rules.uses_cookie())
+                .map(|guard| guard.release)
+                .collect();
+        }
+        headers.remove(AUTHORIZATION);
+        Vec::new()
     }
 
     /// Returns the [`PASSED_RULES`] header value for a request with this permit.
@@ -216,6 +240,23 @@ impl ForwardedAccess {
                 });
                 Permit::for_releases(allowed_releases, &route.backends)
             }
+        }
+    }
+
+    /// See [`Access::withhold_password`]. The sender leaves the password in the request if any release gets it.
+    pub(crate) fn withhold_password(
+        &self,
+        table: &CompiledTable,
+        environment: EnvironmentId,
+        headers: &mut HeaderMap,
+    ) -> Vec<ReleaseId> {
+        match table.routes(environment).last() {
+            Some(route)
+                if headers.contains_key(AUTHORIZATION) && !self.is_internal(table, environment, headers) =>
+            {
+                route.access.withhold_password(&self.requester, headers)
+            }
+            Some(_) | None => Vec::new(),
         }
     }
 

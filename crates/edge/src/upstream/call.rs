@@ -1,15 +1,16 @@
 //! A client request prepared for sending, and possibly resending, to an instance or a peer edge.
 
+use std::borrow::Cow;
 use std::cell::Cell;
 use std::rc::Rc;
 use std::sync::Arc;
 
-use http::header::{CONTENT_LENGTH, HOST, HeaderMap, HeaderValue, TRANSFER_ENCODING};
+use http::header::{AUTHORIZATION, CONTENT_LENGTH, HOST, HeaderMap, HeaderValue, TRANSFER_ENCODING};
 use http::uri::{Authority, PathAndQuery, Scheme};
 use http::{Method, Request, Uri, Version};
 use http_body::Body;
 use hyper::upgrade::OnUpgrade;
-use temps_core::model::NodeId;
+use temps_core::model::{NodeId, ReleaseId};
 use temps_core::routing::host;
 
 use crate::client::headers::{
@@ -41,6 +42,10 @@ pub(crate) struct Call {
     pub(crate) is_logged: bool,
     /// The client's identity, if the route uses session affinity.
     pub(crate) client: Option<affinity::AffinityClient>,
+    /// Releases that must not get the `Authorization` header, while others do.
+    pub(crate) password_withheld_from: Vec<ReleaseId>,
+    /// Whether the current attempt goes to one of those releases.
+    withholds_password: Cell<bool>,
 }
 
 impl Call {
@@ -71,6 +76,8 @@ impl Call {
             retries: Cell::new(0),
             is_logged: false,
             client: None,
+            password_withheld_from: Vec::new(),
+            withholds_password: Cell::new(false),
             path: origin_form(uri),
             upgrade: upgrade.filter(|_| options.upgrade.is_some()),
             method,
@@ -97,6 +104,8 @@ impl Call {
             retries: Cell::new(self.retries() + 1),
             is_logged: self.is_logged,
             client: self.client,
+            password_withheld_from: self.password_withheld_from.clone(),
+            withholds_password: Cell::new(false),
         })
     }
 
@@ -138,6 +147,20 @@ impl Call {
         self.path.path_and_query().map_or("/", PathAndQuery::as_str)
     }
 
+    /// Starts an attempt at a local instance of `release`.
+    pub(crate) fn begin_attempt(&self, release: ReleaseId) {
+        self.withholds_password.set(self.password_withheld_from.contains(&release));
+    }
+
+    /// Returns the headers for the instance of the current attempt.
+    pub(crate) fn instance_headers(&self) -> Cow<'_, HeaderMap> {
+        let mut headers = Cow::Borrowed(&self.headers);
+        if self.withholds_password.get() {
+            headers.to_mut().remove(AUTHORIZATION);
+        }
+        headers
+    }
+
     /// Returns a new reader that starts at the beginning of the body.
     pub(crate) fn body(&self) -> RequestBody {
         self.upload.as_ref().map_or(RequestBody::Empty, Upload::new_reader)
@@ -163,7 +186,7 @@ impl Call {
     /// Builds an upgrade request for a local instance.
     pub(crate) fn to_instance_tunnel(&self) -> Request<RequestBody> {
         self.start_body();
-        self.build_request(self.path.clone())
+        self.build_request(self.path.clone(), self.instance_headers().into_owned())
     }
 
     /// Builds a request for a local HTTP/2 instance. The start of the body is buffered for replay, because
@@ -177,7 +200,7 @@ impl Call {
         });
         let uri =
             authority.map_or_else(|| self.path.clone(), |name| absolute_uri(&self.path, Scheme::HTTP, &name));
-        let mut request = self.build_request(uri);
+        let mut request = self.build_request(uri, self.instance_headers().into_owned());
         request.headers_mut().remove(TRANSFER_ENCODING);
         request.headers_mut().remove(HOST);
         request
@@ -197,7 +220,8 @@ impl Call {
     /// Builds a request for a peer edge.
     pub(crate) fn to_peer(&self, authority: &Authority, forward: &Forward) -> Request<RequestBody> {
         self.start_body();
-        let mut request = self.build_request(absolute_uri(&self.path, Scheme::HTTPS, authority));
+        let mut request =
+            self.build_request(absolute_uri(&self.path, Scheme::HTTPS, authority), self.headers.clone());
         let headers = request.headers_mut();
         headers.remove(TRANSFER_ENCODING);
         if let Some(host) = headers.remove(HOST) {
@@ -236,14 +260,14 @@ impl Call {
         request
     }
 
-    fn build_request(&self, uri: Uri) -> Request<RequestBody> {
+    fn build_request(&self, uri: Uri, headers: HeaderMap) -> Request<RequestBody> {
         let body = self.body();
         let is_chunked = !body.is_end_stream() && body.size_hint().exact().is_none();
         let mut request = Request::new(body);
         *request.method_mut() = self.method.clone();
         *request.uri_mut() = uri;
         *request.version_mut() = Version::HTTP_11;
-        *request.headers_mut() = self.headers.clone();
+        *request.headers_mut() = headers;
         if is_chunked && self.upgrade.is_none() {
             request.headers_mut().insert(TRANSFER_ENCODING, HeaderValue::from_static("chunked"));
         }

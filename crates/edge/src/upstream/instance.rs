@@ -171,6 +171,7 @@ pub(crate) enum SendResult {
 /// on a new connection. If that connection cannot be opened, the request may have crashed the instance.
 pub(crate) async fn send(lease: &Lease, call: &Call, retries: &ShardedCounter) -> SendResult {
     let pool = &lease.pool;
+    call.begin_attempt(pool.instance.release);
     if pool.instance.protocol == Protocol::Http2 {
         return Box::pin(multiplex::send(lease, call, retries)).await;
     }

@@ -140,7 +140,10 @@ async fn handle_request(
     let is_logged = headers.contains_key(ANSWERED_BY);
     let options = sanitize_peer_request(&mut headers);
     headers.insert(HOST, host);
-    let call = Call::new(parts.method, &parts.uri, headers, incoming.into(), &options, upgrade);
+    let withheld_from =
+        worker.with_table(|table| forwarded_access.withhold_password(table, environment, &mut headers));
+    let mut call = Call::new(parts.method, &parts.uri, headers, incoming.into(), &options, upgrade);
+    call.password_withheld_from = withheld_from.unwrap_or_default();
 
     let id = call.headers.get(REQUEST_ID).cloned();
     let mut exclusions = Exclusions::default();

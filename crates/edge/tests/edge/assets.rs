@@ -164,7 +164,7 @@ async fn retries_missing_assets_but_not_pages_on_other_release() {
     apply_tables(2, 0, vec![]).await;
     assert_eq!(count_hits("GET /old.js", "").await, 0);
     let guard =
-        |release, login| Guard { release: ReleaseId(release), login, owns_route: true, allow: vec![] };
+        |release, login| Guard { release: ReleaseId(release), login, owns_route: true, ..Guard::default() };
     apply_tables(3, 1, vec![guard(1, Some("0".repeat(64))), guard(2, None)]).await;
     assert_eq!(count_hits("GET /old.js", "").await, 0);
 }

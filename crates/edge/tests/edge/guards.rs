@@ -15,7 +15,7 @@ pub(crate) const PROTOCOL_HEADERS: [&str; 3] =
 /// Adds guards that leave release 1 open and protect release 2 with a password.
 fn with_guards(mut table: Table) -> Table {
     let guard =
-        |release, login| Guard { release: ReleaseId(release), login, owns_route: true, allow: vec![] };
+        |release, login| Guard { release: ReleaseId(release), login, owns_route: true, ..Guard::default() };
     route_mut(&mut table).guards = vec![guard(1, None), guard(2, Some(LOGIN_HASH.to_owned()))];
     route_mut(&mut table).options.affinity = true;
     table

@@ -1,12 +1,13 @@
 //! Tests of the cookie that stands in for a password, and of CORS preflights.
 
-use temps_core::routing::table::Options;
+use temps_core::model::ReleaseId;
+use temps_core::routing::table::{Guard, Options};
 
 use crate::guards::{AUTH_HEADER, LOGIN_HASH, PROTOCOL_HEADERS};
 use crate::responses::app_with_response;
 use crate::route_options::get_with_headers;
 use crate::streams::start_edge_pair_with;
-use crate::support::{App, Client, Edge, HOST};
+use crate::support::{App, Authority, Client, Edge, EdgeBuilder, HOST, choice, route_mut, table, target};
 
 async fn start_protected(app: &App, login_hash: &str, allow_preflight: bool) -> [Edge; 2] {
     start_edge_pair_with(app, |route| {
@@ -43,6 +44,46 @@ async fn cookie_replaces_password_and_frees_authorization_header() {
     assert_eq!(get_with_headers(&edges[0], "/api", "Cookie: temps_login_1=\r\n").await.status, 401);
     let [edge_with_new_password, _] = &start_protected(&app, &"0".repeat(64), false).await;
     assert_eq!(get_with_headers(edge_with_new_password, "/api", &headers).await.status, 401);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn password_reaches_only_the_release_that_asks_for_it() {
+    let authority = Authority::new();
+    let (ingress, app_edge) =
+        (EdgeBuilder::node(1).start(&authority).await, EdgeBuilder::node(2).start(&authority).await);
+    let response = "HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n";
+    let (cookie_app, password_app) = (app_with_response(response).await, app_with_response(response).await);
+    let guard = |release, login_cookie| Guard {
+        release: ReleaseId(release),
+        login: Some(LOGIN_HASH.to_owned()),
+        login_cookie,
+        owns_route: true,
+        allow: vec![],
+    };
+    // Each table gives all traffic to one release.
+    for (index, app, weights) in [(1, &cookie_app, (1, 0)), (2, &password_app, (0, 1))] {
+        let local_targets = vec![target(1, 1, &cookie_app), target(2, 2, &password_app)];
+        for (edge, targets, peer) in [(&ingress, vec![], &app_edge), (&app_edge, local_targets, &ingress)] {
+            let mut table = table(vec![choice(1, 2, weights.0), choice(2, 2, weights.1)], targets, &[peer]);
+            route_mut(&mut table).guards = vec![guard(1, true), guard(2, false)];
+            edge.apply_table(index, table).await;
+        }
+        for (edge, protocol) in
+            [&ingress, &app_edge].into_iter().flat_map(|e| PROTOCOL_HEADERS.map(|p| (e, p)))
+        {
+            let response = get_with_headers(edge, "/", &format!("{protocol}{AUTH_HEADER}")).await;
+            let has_password = app.requests().pop().unwrap().header("authorization").is_some();
+            assert_eq!((response.status, has_password), (200, index == 2), "{protocol}");
+
+            // The cookie admits a request only to the release that uses it.
+            let (cookie, _) = response.header("set-cookie").unwrap().split_once("; ").unwrap();
+            let headers = format!("{protocol}Cookie: {cookie}\r\nAuthorization: Bearer 1\r\n");
+            assert_eq!(get_with_headers(edge, "/", &headers).await.status, 200, "{protocol}");
+            let authorization = cookie_app.requests().pop().unwrap().header("authorization");
+            assert_eq!(authorization.as_deref(), Some("Bearer 1"), "{protocol}");
+        }
+    }
+    assert_eq!((cookie_app.request_count(), password_app.request_count()), (18, 6));
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -46,6 +46,17 @@ fn new_defaults_start_with_the_next_deployment_and_can_be_turned_off() {
 }
 
 #[test]
+fn each_release_keeps_its_own_treatment_of_the_password() {
+    let (mut cluster, mut spec) = (Cluster::new(), protected_spec("ann:secret"));
+    cluster.succeed(deploy('a', spec.clone()));
+    spec.routes.options.pass_authorization = Some(true);
+    cluster.write_ok(deploy('b', spec));
+    let table = routes(&cluster.state, NodeId(1));
+    let guards = &table.routes.iter().next().unwrap().guards;
+    assert_eq!(guards.iter().map(|guard| guard.login_cookie).collect::<Vec<_>>(), [true, false]);
+}
+
+#[test]
 fn rejects_password_hash_as_login() {
     let mut cluster = Cluster::new();
     for login in ["ann:$apr1$H6uskkkW$IgXLP6ewTrSuBkTrqE8wj/", "ann:$$apr1$$H6uskkkW$$IgXLP6ewTrSuBkTrqE8wj/"]

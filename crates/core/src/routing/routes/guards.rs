@@ -70,7 +70,9 @@ impl<'a> Guards<'a> {
         added: &AddedDomains<'_>,
         (host, prefix): (&str, &str),
     ) -> Vec<Guard> {
-        if self.releases.is_sorted_by(|(_, a), (_, b)| (&a.allow, &a.login) == (&b.allow, &b.login)) {
+        if self.releases.is_sorted_by(|(_, a), (_, b)| {
+            (&a.allow, &a.login, a.login_cookie) == (&b.allow, &b.login, b.login_cookie)
+        }) {
             return Vec::new();
         }
         let guards = self.releases.iter().map(|(release, guard)| {
@@ -125,5 +127,8 @@ pub(crate) fn guard(environment: &Environment, release: &Release) -> Guard {
         .as_ref()
         .map(hash)
         .or_else(|| is_private.then(|| PREVIEW_LOGIN_PLACEHOLDER.to_owned()));
-    Guard { release: release.id, allow: options.allow.clone(), login, owns_route: true }
+    let login_cookie = environment.preview.is_none()
+        && options.basic_auth.is_some()
+        && options.pass_authorization == Some(false);
+    Guard { release: release.id, allow: options.allow.clone(), login, login_cookie, owns_route: true }
 }

@@ -61,7 +61,12 @@ pub(crate) struct Requester<'a> {
 }
 
 impl Rules {
-    pub(super) fn new(allow: &[String], login: Option<&str>, route: &table::Route) -> Self {
+    pub(super) fn new(
+        allow: &[String],
+        login: Option<&str>,
+        uses_cookie: bool,
+        route: &table::Route,
+    ) -> Self {
         let parse_network = |text: &String| {
             text.parse().inspect_err(|error| warn!(%error, "invalid network in an allowlist")).ok()
         };
@@ -70,7 +75,10 @@ impl Rules {
             format!("{}|{}", allow.join(","), login.map(|login| format!("={login}")).unwrap_or_default());
         Self {
             networks: (!allow.is_empty()).then(|| allow.iter().filter_map(parse_network).collect()),
-            cookie: hash.as_ref().filter(|hash| !hash.is_empty()).and_then(|hash| login_cookie(hash, route)),
+            cookie: hash
+                .as_ref()
+                .filter(|hash| !hash.is_empty() && (uses_cookie || route.options.preview))
+                .map(|hash| login_cookie(hash, route)),
             login_hash: hash,
             allows_preflight: route.options.allow_preflight,
             is_preview: route.options.preview,
@@ -166,13 +174,13 @@ impl<'a> Requester<'a> {
 }
 
 /// Derives the cookie from the password's hash, so that all edges accept it until the password changes.
-fn login_cookie(hash: &[u8], route: &table::Route) -> Option<String> {
+fn login_cookie(hash: &[u8], route: &table::Route) -> String {
     let value = |purpose: &str| sha256_hex(&[hash, purpose.as_bytes()].concat());
     if route.options.preview {
-        return Some(format!("{PREVIEW_COOKIE}={}", value(" was shown")));
+        return format!("{PREVIEW_COOKIE}={}", value(" was shown"));
     }
     let name = format!("{LOGIN_COOKIE_PREFIX}{}", route.environment.0);
-    route.options.login_cookie.then(|| format!("{name}={}", value(&name)))
+    format!("{name}={}", value(&name))
 }
 
 fn sha256_hex(bytes: &[u8]) -> String {
