@@ -24,6 +24,7 @@ use tokio::net::TcpStream;
 use tracing::debug;
 
 use super::connection_limit::ConnectionPermit;
+use super::half_close::HiddenEnd;
 use crate::client::certificates::ServerCert;
 use crate::client::network::Network;
 use crate::client::socket::{AsTcpStream, FlushState, Socket};
@@ -86,6 +87,7 @@ pub(crate) struct Connection {
     waker: AtomicWaker,
     ticks: TickClock,
     pub(crate) flush_state: FlushState,
+    pub(super) hidden_end: HiddenEnd,
 }
 
 impl Connection {
@@ -103,6 +105,7 @@ impl Connection {
             waker: AtomicWaker::new(),
             ticks,
             flush_state: FlushState::default(),
+            hidden_end: HiddenEnd::default(),
         }
     }
 
@@ -229,7 +232,7 @@ const SHUTDOWN_IDLE_TICKS: u32 = 20;
 /// Marks a request as in progress on its connection until dropped.
 #[derive(Debug)]
 pub(crate) struct ActiveRequest {
-    connection: Arc<Connection>,
+    pub(super) connection: Arc<Connection>,
     is_completed: bool,
 }
 

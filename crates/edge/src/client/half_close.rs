@@ -2,15 +2,26 @@
 //!
 //! Both look like the end of the stream, but only a client that has left resets the connection when it gets
 //! data. So the edge sends the first byte of the response early: every status line starts with `H`. Without a
-//! reset, the end of the stream is hidden until the response has been sent.
+//! reset, the end of the stream is hidden until the response has been sent. Only a request body that is still
+//! incomplete learns of it.
 
+use std::io;
 use std::pin::Pin;
-use std::task::{Context, Poll};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
+use bytes::Bytes;
+use futures_util::task::AtomicWaker;
+use http_body::{Body, Frame};
 use tokio::io::AsyncWrite;
 use tokio::net::TcpStream;
 use tokio::time::{Instant, Sleep, sleep};
+
+use super::connections::{ActiveRequest, Connection};
+use crate::http1::body::Incoming;
+use crate::upstream::upload::BodyError;
 
 /// Interval between checks for a reset. A socket at the end of its stream is always readable, so the reset
 /// wakes no task.
@@ -46,5 +57,52 @@ impl HalfClose {
             self.timer.as_mut().reset(Instant::now() + CHECK_INTERVAL);
         }
         Poll::Pending
+    }
+}
+
+/// Signals that a connection's socket is hiding the end of its stream.
+#[derive(Debug, Default)]
+pub(super) struct HiddenEnd {
+    is_reached: AtomicBool,
+    waker: AtomicWaker,
+}
+
+impl HiddenEnd {
+    pub(super) fn mark_reached(&self) {
+        if !self.is_reached.swap(true, Ordering::AcqRel) {
+            self.waker.wake();
+        }
+    }
+
+    fn poll_reached(&self, cx: &Context<'_>) -> Poll<()> {
+        self.waker.register(cx.waker());
+        if self.is_reached.load(Ordering::Acquire) { Poll::Ready(()) } else { Poll::Pending }
+    }
+}
+
+/// The body of an HTTP/1 request. It fails if the client stops sending before the body is complete.
+#[derive(Debug)]
+pub(crate) struct WatchedBody {
+    pub(crate) body: Incoming,
+    connection: Arc<Connection>,
+}
+
+impl WatchedBody {
+    pub(super) fn wrap(body: Incoming, request: &ActiveRequest) -> Incoming {
+        if body.is_end_stream() || request.is_http2() {
+            return body;
+        }
+        Incoming::Watched(Box::new(Self { body, connection: Arc::clone(&request.connection) }))
+    }
+
+    pub(crate) fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, BodyError>>> {
+        let result = Pin::new(&mut self.body).poll_frame(cx);
+        if result.is_ready() {
+            return result;
+        }
+        // Both servers pass on all that they have received before they read the socket again, so a body that
+        // waits at the end of the stream is truncated.
+        ready!(self.connection.hidden_end.poll_reached(cx));
+        Poll::Ready(Some(Err(io::Error::from(io::ErrorKind::UnexpectedEof).into())))
     }
 }

@@ -11,7 +11,7 @@ pub(crate) mod connections;
 pub(crate) mod cookies;
 pub(crate) mod deferred_error;
 pub(crate) mod deliver;
-mod half_close;
+pub(crate) mod half_close;
 pub(crate) mod headers;
 pub(crate) mod health;
 pub(crate) mod hedge;

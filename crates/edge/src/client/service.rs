@@ -14,6 +14,7 @@ use http::uri::PathAndQuery;
 use http::{Request, Response, StatusCode, Uri, Version};
 
 use super::attempts::{Attempts, UpstreamResponse};
+use super::half_close::WatchedBody;
 use super::local_reply::{LocalReply, peer_fault};
 use super::response_rules::ResponseRules;
 use crate::assets::miss::{self, AssetMiss, Recovery};
@@ -46,8 +47,9 @@ pub(crate) async fn serve(
     worker: Rc<Worker>,
     client: Rc<Client>,
     active_request: ActiveRequest,
-    mut request: Request<Incoming>,
+    request: Request<Incoming>,
 ) -> Result<Response<OutgoingBody>, Infallible> {
+    let mut request = request.map(|body| WatchedBody::wrap(body, &active_request));
     add_root_path(request.uri_mut());
     let version = request.version();
     let context = RequestContext::new(&worker, &client, &request);

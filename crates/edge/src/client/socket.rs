@@ -187,6 +187,7 @@ impl<S: AsyncWrite + AsTcpStream + Unpin> Socket<S> {
             self.half_close = HalfClose::probe(Pin::new(&mut self.io), cx);
         }
         let Some(half_close) = &mut self.half_close else { return Poll::Ready(()) };
+        self.connection.hidden_end.mark_reached();
         ready!(half_close.poll_reset(self.io.tcp(), cx));
         self.half_close = None;
         Poll::Ready(())

@@ -9,6 +9,7 @@ use bytes::Bytes;
 use http_body::{Body, Frame, SizeHint};
 
 use super::buffered::{BodyState, BufferedConn};
+use crate::client::half_close::WatchedBody;
 use crate::http1::framing::{DecodeResult, Decoder};
 use crate::upstream::upload::BodyError;
 
@@ -16,6 +17,7 @@ use crate::upstream::upload::BodyError;
 pub(crate) enum Incoming {
     Hyper(hyper::body::Incoming),
     FastPath(BodyReader),
+    Watched(Box<WatchedBody>),
 }
 
 impl From<hyper::body::Incoming> for Incoming {
@@ -37,6 +39,7 @@ impl Body for Incoming {
                 Pin::new(incoming).poll_frame(cx).map(|frame| frame.map(|frame| frame.map_err(Into::into)))
             }
             Self::FastPath(reader) => reader.poll(cx).map(Result::transpose),
+            Self::Watched(watched) => watched.poll(cx),
         }
     }
 
@@ -44,6 +47,7 @@ impl Body for Incoming {
         match self {
             Self::Hyper(incoming) => incoming.is_end_stream(),
             Self::FastPath(reader) => reader.decoder.is_done(),
+            Self::Watched(watched) => watched.body.is_end_stream(),
         }
     }
 
@@ -53,6 +57,7 @@ impl Body for Incoming {
             Self::FastPath(reader) => {
                 reader.decoder.exact_length().map_or_else(SizeHint::default, SizeHint::with_exact)
             }
+            Self::Watched(watched) => watched.body.size_hint(),
         }
     }
 }

@@ -96,6 +96,34 @@ async fn responds_to_client_that_has_finished_sending() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn rejects_request_that_ends_in_the_middle_of_its_body() {
+    let app = App::with_script("app", |mut conn| async move {
+        while let Some(head) = conn.read_head().await {
+            if conn.read_body(&head).await.is_some() {
+                conn.respond("200 OK", "").await;
+            }
+        }
+    })
+    .await;
+    let edges = start_edge_pair(&app).await;
+    for edge in &edges {
+        for (rest, status) in [
+            ("Content-Length: 9\r\n\r\nabc", 400),
+            ("Expect: x\r\nContent-Length: 9\r\n\r\nabc", 400),
+            ("Transfer-Encoding: chunked\r\n\r\n3\r\nabc\r\n", 400),
+            ("Transfer-Encoding: chunked\r\n\r\n3\r\nabc\r\n0\r\n\r\n", 200),
+        ] {
+            let mut client = Client::connect(edge.http).await;
+            client.send(format!("POST / HTTP/1.1\r\nHost: {HOST}\r\n{rest}")).await;
+            client.stream.shutdown().await.unwrap();
+            let text = String::from_utf8(client.read_to_end().await).unwrap();
+            assert!(text.starts_with(&format!("HTTP/1.1 {status} ")), "{rest:?}: {text}");
+            wait_until("the request has ended", || edges[0].in_flight(1) == 0).await;
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn cancels_request_of_client_that_has_left() {
     let app = App::start("app").await;
     let edges = start_edge_pair(&app).await;
