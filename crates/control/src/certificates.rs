@@ -21,6 +21,7 @@ use temps_identity::certificate::{self, CertificateInfo};
 use temps_identity::seal::{ACME_PURPOSE, CERT_KEY_PURPOSE, Seal};
 use temps_ledger::{Ledger, Proposal, wall_clock};
 use tokio::task::JoinSet;
+use tokio_util::sync::CancellationToken;
 use tracing::{debug, info, warn};
 
 use crate::acme::{self, Account, ChallengeType, OrderError};
@@ -44,7 +45,8 @@ pub struct CertificateManager {
     /// The log index at which the schedule was computed, and the due time of each certificate order.
     schedule: (Index, Vec<(Millis, DueOrder)>),
     names_being_ordered: BTreeSet<String>,
-    order_tasks: JoinSet<String>,
+    /// Each task returns its domain name and its [`OrderContext::deposed`].
+    order_tasks: JoinSet<(String, CancellationToken)>,
     /// Created when this node becomes the leader.
     dns_challenges: Option<Arc<DnsChallenges>>,
     /// When to next query each certificate's renewal information.
@@ -57,13 +59,15 @@ struct OrderContext {
     ledger: Arc<dyn Ledger>,
     /// Encrypts certificate keys and account credentials, which must not appear in the log as plaintext.
     seal: Seal,
+    /// Cancelled when this node loses the leadership under which the order started.
+    deposed: CancellationToken,
 }
 
 impl CertificateManager {
     #[must_use]
     pub fn new(ledger: Arc<dyn Ledger>, seal: Seal) -> Self {
         Self {
-            context: OrderContext { ledger, seal },
+            context: OrderContext { ledger, seal, deposed: CancellationToken::new() },
             account: None,
             schedule: (0, Vec::new()),
             names_being_ordered: BTreeSet::new(),
@@ -117,8 +121,10 @@ impl CertificateManager {
             self.names_being_ordered.insert(order.name.clone());
             let (context, account, state) = (self.context.clone(), account.clone(), Arc::clone(&state));
             let dns_challenges = Arc::clone(&dns_challenges);
-            self.order_tasks
-                .spawn(async move { context.run_order(&account, &dns_challenges, &state, order).await });
+            self.order_tasks.spawn(async move {
+                let name = context.run_order(&account, &dns_challenges, &state, order).await;
+                (name, context.deposed)
+            });
         }
         self.check_renewal(&account, &state).await;
     }
@@ -199,7 +205,8 @@ impl Duty for CertificateManager {
     fn reset(&mut self) {
         self.dns_challenges = None;
         if !self.names_being_ordered.is_empty() {
-            self.order_tasks = JoinSet::new();
+            // The tasks run on until they have removed their DNS records.
+            std::mem::take(&mut self.context.deposed).cancel();
             self.names_being_ordered.clear();
             self.next_renewal_checks.clear();
         }
@@ -207,7 +214,8 @@ impl Duty for CertificateManager {
 
     async fn task_finished(&mut self) {
         match self.order_tasks.join_next().await {
-            Some(Ok(name)) => drop(self.names_being_ordered.remove(&name)),
+            Some(Ok((_, deposed))) if deposed.is_cancelled() => {}
+            Some(Ok((name, _))) => drop(self.names_being_ordered.remove(&name)),
             // If an order's task panicked, the order stays in `names_being_ordered` until leadership changes.
             Some(Err(_)) => {}
             None => pending().await,
@@ -218,6 +226,11 @@ impl Duty for CertificateManager {
 fn acme_certificates(state: &ClusterState) -> impl Iterator<Item = (CertificateId, &Certificate)> {
     let certificates = state.tls.certificates.iter().map(|(id, certificate)| (*id, certificate));
     certificates.filter(|(_, certificate)| certificate.origin == CertificateOrigin::Acme)
+}
+
+fn has_due_dns_order(state: &ClusterState) -> bool {
+    let (Some(acme), now) = (&state.tls.acme, wall_clock()) else { return false };
+    order_schedule(state).iter().any(|(at, order)| *at <= now && uses_dns_challenge(acme, &order.name))
 }
 
 /// Parses and validates a newly issued certificate chain and private key (both PEM), and encrypts the key.
@@ -258,25 +271,31 @@ impl OrderContext {
             let spec = acme::OrderSpec { name: &name, replaced_chain: old_chain.as_deref(), profile };
             if let Some(dns) = dns {
                 let provider = Provider::open(&self.seal, &dns.provider, &dns.secret)?;
-                return dns_challenges.order(account, spec, &provider, self.dns_settings_changed(dns)).await;
+                let cancelled = async {
+                    self.deposed.run_until_cancelled(self.dns_settings_changed(dns)).await;
+                };
+                return dns_challenges
+                    .order(account, spec, &provider, cancelled, self.successor_finished())
+                    .await;
             }
-            let obtain_with_challenge =
-                |kind| acme::obtain_certificate(account, spec, kind, &publish_challenge);
+            let obtain_with_challenge = |kind| {
+                let order = acme::obtain_certificate(account, spec, kind, &publish_challenge);
+                async move { self.deposed.run_until_cancelled(order).await.transpose() }
+            };
             match obtain_with_challenge(ChallengeType::Http01).await {
                 // Fall back to TLS-ALPN: not every machine is reachable over HTTP.
                 Err(http_error) if http_error.validation_failed => {
-                    obtain_with_challenge(ChallengeType::TlsAlpn01).await.map(Some).map_err(
-                        |mut tls_error| {
-                            tls_error.reason = format!("{}; {}", http_error.reason, tls_error.reason);
-                            tls_error
-                        },
-                    )
+                    obtain_with_challenge(ChallengeType::TlsAlpn01).await.map_err(|mut tls_error| {
+                        tls_error.reason = format!("{}; {}", http_error.reason, tls_error.reason);
+                        tls_error
+                    })
                 }
-                result => result.map(Some),
+                result => result,
             }
         };
-        // A cancelled order is not a failure: it starts again with the new settings.
-        let Some(result) = order_future.await.transpose() else { return name };
+        // A cancelled order is not a failure: it starts again with the new settings, or on the new leader.
+        let result = order_future.await.transpose().filter(|_| !self.deposed.is_cancelled());
+        let Some(result) = result else { return name };
         let issue_result = result.and_then(|(chain, key)| {
             parse_issued_certificate(&self.seal, chain, &key).map_err(OrderError::new)
         });
@@ -297,6 +316,18 @@ impl OrderContext {
             if changes.changed().await.is_err() {
                 return;
             }
+        }
+    }
+
+    /// On a deposed leader, waits until no DNS order is due. The new leader may be given the same challenge,
+    /// whose record must then stay, and providers refuse concurrent changes to a zone.
+    async fn successor_finished(&self) {
+        while self.deposed.is_cancelled() {
+            let state = self.ledger.state();
+            if !run_blocking(move || has_due_dns_order(&state)).await {
+                return;
+            }
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 

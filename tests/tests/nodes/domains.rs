@@ -8,11 +8,11 @@ use serde_json::Value;
 use temps_tests::app::App;
 use temps_tests::clients::http_client::{HttpClient, get};
 use temps_tests::cluster::{Cluster, node};
-use temps_tests::error::Result;
+use temps_tests::error::{Result, TestError};
 use temps_tests::services::acme::{Pebble, generate_certificate};
 use temps_tests::services::name_server::{NameServer, TSIG_SECRET};
 use temps_tests::services::resolver::Resolver;
-use temps_tests::{check, check_eq, wait};
+use temps_tests::{check, check_eq, faults, wait};
 
 /// How long a certificate order may take on a busy machine.
 const TIMEOUT: Duration = Duration::from_secs(90);
@@ -208,6 +208,9 @@ pub(crate) fn validates_with_dns_challenge(cluster: &mut Cluster) -> Result {
     wait::until("both challenges to be published", TIMEOUT, || has_records(2))?;
     check!(find_domain(cluster, domains[0])?["certificate"].is_null(), "the order did not wait");
 
+    // A leader that is deposed removes its records, too.
+    depose_leader(cluster)?;
+
     // New settings end the wait. A wildcard and its base domain share a record, as do the two delegated names.
     domains[2..].iter().try_for_each(add_domain)?;
     check_eq!(configure("0s")?.code, 0, "exit code without a wait");
@@ -226,12 +229,26 @@ pub(crate) fn validates_with_dns_challenge(cluster: &mut Cluster) -> Result {
     })?;
     check!(failure.contains("points to blog.apps.example.com"), "{failure}");
     cli.text(&["domains", "rm", "stray.far.example.org"])?;
-    check_eq!(name_server.text_records()?, Vec::<String>::new(), "challenge records were left behind");
+    wait::until("all challenge records to be removed", TIMEOUT, || has_records(0))?;
     for node in &cluster.nodes {
         check!(!fs::read_to_string(node.log_path())?.contains(TSIG_SECRET), "{} logged the key", node.name);
     }
     cli.text(&["cluster", "acme", "--off"])?;
     domains.iter().try_for_each(|name| cli.text(&["domains", "rm", name]).map(drop))
+}
+
+/// Suspends the leader until another node has taken over.
+fn depose_leader(cluster: &Cluster) -> Result {
+    let leader = cluster.leader()?;
+    let pid = cluster.nodes[leader].server_pid().ok_or_else(|| TestError::new("the leader has no server"))?;
+    let others: Vec<_> = ALL_NODES.into_iter().filter(|node| *node != leader).collect();
+    let sees_successor = |nodes: &[usize]| cluster.leader_seen_by(nodes).is_some_and(|node| node != leader);
+    faults::freeze(pid)?;
+    let election = wait::until("a new leader", TIMEOUT, || sees_successor(&others));
+    faults::thaw(pid)?;
+    election?;
+    wait::until("the old leader to follow", TIMEOUT, || sees_successor(&[leader]))?;
+    wait::until("all nodes to be up", TIMEOUT, || cluster.up_node_count() == ALL_NODES.len())
 }
 
 pub(crate) fn serves_custom_certificate(cluster: &mut Cluster) -> Result {

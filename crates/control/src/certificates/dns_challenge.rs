@@ -43,13 +43,14 @@ impl DnsChallenges {
     }
 
     /// Returns the certificate chain and its private key, or `None` if `cancelled` completes first. Removes
-    /// the TXT record whatever the outcome.
+    /// the TXT record whatever the outcome, once `may_remove` completes.
     pub(super) async fn order(
         &self,
         account: &Account,
         spec: OrderSpec<'_>,
         provider: &Provider,
         cancelled: impl Future<Output = ()>,
+        may_remove: impl Future<Output = ()>,
     ) -> Result<Option<(String, String)>, OrderError> {
         let mut cancelled = pin!(cancelled);
         let prepare = async {
@@ -70,6 +71,7 @@ impl DnsChallenges {
             () = &mut cancelled => Ok(None),
             result = acme::obtain_certificate(account, spec, ChallengeType::Dns01, publish) => result.map(Some),
         };
+        may_remove.await;
         challenge.withdraw().await;
         result
     }

@@ -143,7 +143,9 @@ pub(super) fn parse_response(response: &[u8], id: u16) -> Result<(), UpdateError
         0 => Ok(()),
         7 => Err(UpdateError::HasAlias),
         9 | 10 => Err(UpdateError::NotZone),
-        5 => Err(UpdateError::Other("update refused: the key is not allowed to change this zone".to_owned())),
+        5 => Err(UpdateError::Other(
+            "update refused: the key is wrong, or the key or this address may not change the zone".to_owned(),
+        )),
         code => Err(UpdateError::Other(format!("update refused with code {code}"))),
     }
 }
