@@ -154,6 +154,7 @@ impl<'a> ViewBuilder<'a> {
                 Ok(link) => proto::HostName {
                     name,
                     project: project_and_environment(self.state, Some(link.environment)).0,
+                    environment: link.environment.name.clone(),
                     process: link.process.to_owned(),
                     ports: link.ports.into_iter().map(u32::from).collect(),
                     problem: String::new(),

@@ -89,6 +89,9 @@ pub(crate) fn reaches_non_http_target(cluster: &mut Cluster) -> Result {
         all_nodes_serve("v3")
     })?;
 
+    let refusal = cluster.cli().run(&["projects", "rm", "store", "-e", "production"])?;
+    check!(refusal.stderr.contains("breaks the links from front (production)"), "{refusal:?}");
+
     // Once access is revoked, the status reports it and connections fail.
     let restricted_app = two_port_store("v4")?.set("network.allow", Value::Array(vec!["other".into()]))?;
     cluster.deploy_ok(&restricted_app)?;

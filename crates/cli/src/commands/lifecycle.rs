@@ -19,6 +19,8 @@ use crate::screen::escape;
 use crate::settings::{ConfirmArgs, PRODUCTION, Target};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
+/// How many linking environments the confirmation of a removal names.
+const MAX_NAMED_LINKS: usize = 10;
 
 #[derive(Clone, Debug, clap::Args)]
 #[command(
@@ -140,7 +142,9 @@ pub(super) async fn remove(console: &mut Console, args: RemoveArgs) -> Result<Co
     let environments = fetch_environments(console, &project, environment.as_deref()).await?;
     let subject =
         environment.as_ref().map_or_else(|| format!("project {project}"), |e| format!("{project} ({e})"));
-    let question = removal_prompt(&subject, &environments);
+    let all_environments = fetch_environments(console, "", None).await?;
+    let link_warning = link_warning(&all_environments, &project, environment.as_deref());
+    let question = format!("{link_warning}{}", removal_prompt(&subject, &environments));
     match environments.iter().any(|e| e.environment == PRODUCTION && e.release.is_some()) {
         true => console.screen.confirm_by_name(&question, &project, confirm_mode)?,
         false => console.screen.confirm(&question, confirm_mode)?,
@@ -208,6 +212,33 @@ fn describe_volume(project: &str, volume: &RemainingVolume) -> String {
     }
 }
 
+/// Returns a sentence that names the environments of other projects whose links the removal would break, or
+/// nothing if there are none.
+fn link_warning(all_environments: &[EnvironmentStatus], project: &str, environment: Option<&str>) -> String {
+    let has_link = |source: &&EnvironmentStatus| {
+        source.project != project
+            && source.names.iter().any(|name| {
+                // Older nodes do not report the target's environment, which usually has the source's name.
+                let target =
+                    if name.environment.is_empty() { &source.environment } else { &name.environment };
+                name.project == project && environment.is_none_or(|removed| removed == target.as_str())
+            })
+    };
+    let mut sources: Vec<_> = all_environments
+        .iter()
+        .filter(has_link)
+        .map(|e| format!("{} ({})", e.project, e.environment))
+        .collect();
+    if sources.is_empty() {
+        return String::new();
+    }
+    if sources.len() > MAX_NAMED_LINKS {
+        let unnamed_count = sources.split_off(MAX_NAMED_LINKS).len();
+        sources.push(format!("and {unnamed_count} more"));
+    }
+    format!("This breaks the links from {}. ", escape(&sources.join(", ")))
+}
+
 /// Builds the confirmation prompt, which lists everything that would be removed.
 fn removal_prompt(subject: &str, environments: &[EnvironmentStatus]) -> String {
     let describe = |e: &EnvironmentStatus| {
@@ -226,7 +257,12 @@ fn removal_prompt(subject: &str, environments: &[EnvironmentStatus]) -> String {
     } else {
         format!(" ({})", escape(&descriptions.join("; ")))
     };
-    format!("Permanently remove {subject}{details} with its releases, history, variables and certificates?")
+    // The volumes of a preview are deleted with it.
+    let volumes =
+        if environments.iter().any(|e| !e.preview) { "Any volumes stay on their nodes. " } else { "" };
+    format!(
+        "{volumes}Permanently remove {subject}{details} with its releases, history, variables and certificates?"
+    )
 }
 
 async fn fetch_environments(

@@ -1,7 +1,7 @@
 //! Tests for stopping, starting, restarting and removing applications.
 
 use clap::Parser;
-use temps_wire::proto::EnvironmentStatus;
+use temps_wire::proto::{EnvironmentStatus, HostName};
 
 use super::{Cli, TestUser, detail, success_events};
 
@@ -53,6 +53,32 @@ async fn removing_project_requires_confirmation() {
     let output = user.run("projects rm my-app -y").await;
     assert_eq!((output.code, output.stdout.as_str()), (0, "Removed project my-app.\n"), "{output:?}");
     assert_eq!(user.cluster().lifecycle_calls, ["remove_environment staging", "remove_project my-app"]);
+}
+
+#[tokio::test]
+async fn removal_names_linking_projects_before_confirmation() {
+    let user = TestUser::new().await;
+    let linking = |project: &str, name: &str, target: &str| {
+        let link =
+            HostName { project: "my-app".to_owned(), environment: target.to_owned(), ..HostName::default() };
+        EnvironmentStatus { project: project.to_owned(), names: vec![link], ..environment(name) }
+    };
+    user.cluster().environments = vec![
+        linking("my-app", "production", "production"),
+        linking("shop", "production", "production"),
+        linking("shop", "pr-1", "preview"),
+        linking("blog", "staging", ""),
+    ];
+    for (arguments, sources) in [
+        ("", "shop (production), shop (pr-1), blog (staging)"),
+        (" -e preview", "shop (pr-1)"),
+        (" -e staging", "blog (staging)"),
+    ] {
+        let output = user.run(&format!("projects rm my-app{arguments}")).await;
+        let warning = format!("This breaks the links from {sources}. Any volumes stay on their nodes.");
+        assert!(output.code == 2 && output.stderr.contains(&warning), "{output:?}");
+    }
+    assert!(user.cluster().lifecycle_calls.is_empty());
 }
 
 #[tokio::test]
