@@ -1,8 +1,8 @@
 //! API client for forges (Git hosts such as GitHub): lists open pull requests, sets commit statuses, and
 //! maintains one comment per preview.
 //!
-//! What a client remembers (rate limits, ETags, installation tokens) only saves requests. A new leader starts
-//! without it.
+//! What a client remembers (rate limits, ETags, installation tokens, its account) only saves requests. A new
+//! leader starts without it.
 
 mod address;
 mod app;
@@ -42,6 +42,8 @@ pub(crate) struct ForgeClient {
     user: Option<String>,
     token: Option<String>,
     app: Option<GithubApp>,
+    /// The name under which the forge shows this client's comments, once it is known.
+    account: std::sync::Mutex<Option<String>>,
     root_cert: Option<String>,
     allow_private: bool,
     rate_limit: RateLimit,
@@ -64,6 +66,8 @@ pub(crate) enum ErrorKind {
     RateLimited(Duration),
     /// The forge would refuse the same request again.
     Refused(StatusCode),
+    /// The status and the comment have arrived, but GitHub did not accept the deployment record.
+    Unrecorded,
 }
 
 impl ForgeError {
@@ -94,6 +98,7 @@ impl ForgeClient {
             address,
             connection: repository.secret.clone(),
             app: app.map(|(id, key)| GithubApp::new(id, key)).transpose()?,
+            account: std::sync::Mutex::default(),
             user: secret.user,
             token: secret.token,
             root_cert: repository.root_cert.clone(),
@@ -110,6 +115,10 @@ impl ForgeClient {
 
     pub(crate) fn clone_url(&self) -> &url::Url {
         &self.address.clone_url
+    }
+
+    pub(crate) fn server_path(&self) -> &str {
+        &self.address.server_path
     }
 
     /// Returns the user name and password for git, if the repository has credentials.

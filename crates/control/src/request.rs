@@ -12,6 +12,8 @@ use http_body_util::{BodyExt, Full};
 use hyper::body::Incoming;
 use hyper::client::conn::http1;
 use hyper_util::rt::TokioIo;
+use jiff::Timestamp;
+use jiff::fmt::rfc2822::DateTimeParser;
 use rustls::crypto::aws_lc_rs::default_provider;
 use rustls::{ClientConfig, RootCertStore};
 use rustls_pki_types::pem::PemObject;
@@ -157,6 +159,15 @@ pub(crate) async fn open(
     response.map_err(|e| SendError::new(format!("the connection to {host} ended unexpectedly: {e}")))
 }
 
+/// Parses `Retry-After`, which holds a number of seconds or a date.
+pub(crate) fn retry_after(headers: &HeaderMap, now: Timestamp) -> Option<Duration> {
+    let text = headers.get(RETRY_AFTER)?.to_str().ok()?;
+    text.parse().map(Duration::from_secs).ok().or_else(|| {
+        let time = DateTimeParser::new().parse_timestamp(text).ok()?;
+        Some(Duration::try_from(time.duration_since(now)).unwrap_or_default())
+    })
+}
+
 fn build_request(url: &Url, outbound: &OutboundRequest<'_>) -> Option<Request<Full<Bytes>>> {
     let target = match url.query() {
         Some(query) => format!("{}?{query}", url.path()),
@@ -243,9 +254,7 @@ fn check_status(response: &Response<()>, body: &str) -> Result<(), SendError> {
     }
     let body: String = body.chars().filter(|c| !c.is_control()).collect();
     let detail = if body.trim().is_empty() { String::new() } else { format!(": {}", body.trim()) };
-    let retry_after =
-        response.headers().get(RETRY_AFTER).and_then(|retry_after| retry_after.to_str().ok()?.parse().ok());
     let is_throttled = matches!(status, StatusCode::TOO_MANY_REQUESTS | StatusCode::SERVICE_UNAVAILABLE);
-    let retry_after = retry_after.filter(|_| is_throttled).map(Duration::from_secs);
+    let retry_after = retry_after(response.headers(), Timestamp::now()).filter(|_| is_throttled);
     Err(SendError { reason: format!("the server returned {status}{detail}"), retry_after })
 }

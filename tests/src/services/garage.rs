@@ -5,9 +5,10 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
+use super::conda;
 use crate::cluster::node::free_addresses;
-use crate::error::{Context, Result, TestError};
-use crate::machine::{capture_stdout, find_program};
+use crate::error::{Context, Result};
+use crate::machine::capture_stdout;
 use crate::wait;
 
 pub const BUCKET: &str = "shop";
@@ -31,12 +32,7 @@ pub struct Garage {
 impl Garage {
     /// Starts the server. Skips the test unless `scripts/tools conda garage` has installed it.
     pub fn start(parent: &Path) -> Result<Self> {
-        let executable = std::env::current_exe()?;
-        let installed =
-            executable.ancestors().map(|dir| dir.join("tools/conda/bin/garage")).find(|path| path.is_file());
-        let program = installed.or_else(|| find_program("garage"));
-        let program =
-            program.ok_or_else(|| TestError::skip("garage cannot be fetched without micromamba"))?;
+        let program = conda::find_program("garage")?;
         let dir = parent.join("garage");
         fs::create_dir_all(&dir)?;
         let [rpc, api] = free_addresses()?;

@@ -17,6 +17,7 @@ use http::Method;
 use nix::unistd::Uid;
 use serde_json::{Value, json};
 
+use super::conda;
 use crate::clients::http_client::{self, HttpClient};
 use crate::cluster::Cluster;
 use crate::cluster::deployment::json_str;
@@ -40,8 +41,7 @@ pub struct Gitea {
     pub proxy: Proxy,
     /// Gitea's own address, behind the proxy.
     address: SocketAddr,
-    /// The directory of `gitea`, and of a `git` that is new enough for SHA-256 repositories.
-    bin_dir: PathBuf,
+    program: PathBuf,
     dir: PathBuf,
     user: User,
     child: Option<Child>,
@@ -87,21 +87,17 @@ impl User {
 impl Gitea {
     /// Starts a server that the cluster's nodes can reach. Skips the test if Gitea is not installed.
     pub fn start(cluster: &Cluster) -> Result<Self> {
-        let current_exe = std::env::current_exe()?;
-        let mut bin_dirs = current_exe.ancestors().map(|dir| dir.join("tools/conda/bin"));
-        let bin_dir = bin_dirs.find(|dir| dir.join("gitea").is_file()).ok_or_else(|| {
-            TestError::skip("gitea cannot be fetched without micromamba (scripts/tools conda gitea)")
-        })?;
+        let program = conda::find_program("gitea")?;
         let dir = tempfile::Builder::new().prefix("gitea-").tempdir_in(cluster.root())?.keep();
         let [address] = free_addresses()?;
         let proxy = Proxy::start(cluster.host_ip(), address)?;
         fs::write(dir.join("app.ini"), config(address, proxy.address))?;
-        let user = User::find(&bin_dir.join("gitea"), &dir)?;
+        let user = User::find(&program, &dir)?;
         if user == User::Nobody {
             chown(&dir, Some(NOBODY), Some(NOBODY))?;
             chown(dir.join("app.ini"), Some(NOBODY), Some(NOBODY))?;
         }
-        let mut gitea = Self { proxy, address, bin_dir, dir, user, child: None };
+        let mut gitea = Self { proxy, address, program, dir, user, child: None };
         gitea.resume()?;
         gitea.create_users()?;
         Ok(gitea)
@@ -143,7 +139,7 @@ impl Gitea {
             let output = command.output()?;
             check!(output.status.success(), "{output:?}");
         }
-        // These are the scopes that docs/repositories.md asks for.
+        // These are the scopes that docs/repositories.md requires.
         let request = json!({ "name": "temps", "scopes": ["write:repository", "write:issue"] });
         let token = self.api(OWNER, Method::POST, &format!("users/{OWNER}/tokens"), &request)?;
         Ok(fs::write(self.token_path(), json_str(&token, "sha1"))?)
@@ -156,12 +152,14 @@ impl Gitea {
     }
 
     fn command(&self) -> Command {
-        let mut command = self.user.command(&self.bin_dir.join("gitea"));
+        // This directory has a `git` that is new enough for SHA-256 repositories.
+        let bin_dir = self.program.with_file_name("");
+        let mut command = self.user.command(&self.program);
         command.arg("--config").arg(self.dir.join("app.ini")).arg("--work-path").arg(&self.dir);
         command
             .env_clear()
             .env("HOME", &self.dir)
-            .env("PATH", format!("{}:/usr/bin:/bin", self.bin_dir.display()));
+            .env("PATH", format!("{}:/usr/bin:/bin", bin_dir.display()));
         command.current_dir(&self.dir).stdin(Stdio::null());
         command
     }
@@ -184,7 +182,7 @@ impl Drop for Gitea {
     }
 }
 
-/// Returns `app.ini`. It switches off everything that would contact other servers.
+/// Returns `app.ini`. It switches off everything that would contact other servers, except webhooks.
 fn config(address: SocketAddr, public_address: SocketAddr) -> String {
     let (ip, port) = (address.ip(), address.port());
     format!(
@@ -196,6 +194,7 @@ fn config(address: SocketAddr, public_address: SocketAddr) -> String {
          [cron.update_checker]\nENABLED = false\n\
          [actions]\nENABLED = false\n\
          [indexer]\nISSUE_INDEXER_TYPE = db\n\
+         [webhook]\nALLOWED_HOST_LIST = loopback,private\n\
          [queue]\nTYPE = channel\n"
     )
 }

@@ -17,6 +17,7 @@ mod misc;
 mod nodes;
 mod notifications;
 mod other_tools;
+mod repositories;
 mod secrets;
 mod settings;
 mod variable_values;

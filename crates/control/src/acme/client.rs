@@ -6,18 +6,18 @@ use std::pin::Pin;
 use std::time::Duration;
 
 use bytes::Bytes;
-use http::header::RETRY_AFTER;
-use http::{HeaderMap, Request, StatusCode};
+use http::{Request, StatusCode};
 use hyper_rustls::{HttpsConnector, HttpsConnectorBuilder};
 use hyper_util::client::legacy::Client;
 use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::rt::TokioExecutor;
 use instant_acme::{BodyWrapper, BytesResponse, Error, HttpClient, Problem};
 use jiff::Timestamp;
-use jiff::fmt::rfc2822::DateTimeParser;
 use rustls::{ClientConfig, RootCertStore};
 use rustls_pki_types::CertificateDer;
 use rustls_pki_types::pem::PemObject;
+
+use crate::request::retry_after;
 
 pub(super) struct AcmeClient(Client<HttpsConnector<HttpConnector>, BodyWrapper<Bytes>>);
 
@@ -61,7 +61,8 @@ impl HttpClient for AcmeClient {
             let status = response.parts.status;
             let is_throttled =
                 matches!(status, StatusCode::TOO_MANY_REQUESTS | StatusCode::SERVICE_UNAVAILABLE);
-            let Some(retry_after) = retry_after(&response.parts.headers).filter(|_| is_throttled) else {
+            let delay = retry_after(&response.parts.headers, Timestamp::now());
+            let Some(retry_after) = delay.filter(|_| is_throttled) else {
                 return Ok(response);
             };
             let body = response.body.into_bytes().await.unwrap_or_default();
@@ -79,12 +80,3 @@ impl fmt::Display for Throttled {
 }
 
 impl std::error::Error for Throttled {}
-
-/// Parses `Retry-After`, which holds a number of seconds or a date.
-fn retry_after(headers: &HeaderMap) -> Option<Duration> {
-    let text = headers.get(RETRY_AFTER)?.to_str().ok()?;
-    text.parse().map(Duration::from_secs).ok().or_else(|| {
-        let time = DateTimeParser::new().parse_timestamp(text).ok()?;
-        Some(Duration::try_from(time.duration_since(Timestamp::now())).unwrap_or_default())
-    })
-}

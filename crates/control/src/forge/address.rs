@@ -5,6 +5,8 @@ use url::Url;
 
 pub(super) struct Address {
     pub(super) clone_url: Url,
+    /// The path that the forge runs below, such as `/gitea`. Empty if there is none, or if it is unknown.
+    pub(super) server_path: String,
     /// Base URL of the API, such as `https://api.github.com`.
     pub(super) api: String,
     /// The repository in the API, such as `https://api.github.com/repos/ann/shop`.
@@ -18,14 +20,14 @@ impl Address {
         let full_path = clone_url.path().trim_end_matches('/');
         let full_path = full_path.strip_suffix(".git").unwrap_or(full_path).to_owned();
         // A server can be below a path. GitLab has nested groups, so only its API address shows where that
-        // path ends. On the other forges, a repository is the last two segments.
+        // path ends. A plain git server has any layout. Elsewhere, a repository is the last two segments.
         let prefix = match (forge, api) {
             (Forge::Gitlab, Some(api)) => {
                 let api = Url::parse(api).ok()?;
                 let prefix = api.path().strip_suffix("/api/v4").unwrap_or_default();
                 if full_path.starts_with(&format!("{prefix}/")) { prefix.to_owned() } else { String::new() }
             }
-            (Forge::Gitlab, None) => String::new(),
+            (Forge::Gitlab, None) | (Forge::Git, _) => String::new(),
             (_, _) => full_path.rsplitn(3, '/').nth(2).unwrap_or_default().to_owned(),
         };
         let path = full_path.get(prefix.len()..)?.trim_start_matches('/');
@@ -50,15 +52,26 @@ impl Address {
             // GitLab serves git only below this name.
             clone_url.set_path(&format!("{full_path}.git"));
         }
-        Some(Self { clone_url, api, repository })
+        Some(Self { clone_url, server_path: prefix, api, repository })
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use temps_core::model::Forge::{Bitbucket, Forgejo, Github, Gitlab};
+    use temps_core::model::Forge::{Bitbucket, Forgejo, Git, Github, Gitlab};
 
     use super::Address;
+
+    #[test]
+    fn finds_the_path_that_the_forge_runs_below() {
+        let gitlab_api = Some("https://a.test/x/api/v4");
+        for (forge, api, expected) in
+            [(Forgejo, None, "/x/y"), (Gitlab, gitlab_api, "/x"), (Gitlab, None, ""), (Git, None, "")]
+        {
+            let address = Address::new(forge, "https://a.test/x/y/ann/shop", api).unwrap();
+            assert_eq!(address.server_path, expected, "{forge:?}");
+        }
+    }
 
     #[test]
     fn derives_git_and_api_addresses() {

@@ -73,6 +73,11 @@ impl GithubApp {
         self.lock().take_if(|(token, _)| token == rejected_token);
     }
 
+    #[cfg(test)]
+    pub(super) fn age_token(&self, by: Duration) {
+        self.lock().as_mut().unwrap().1 -= by;
+    }
+
     fn lock(&self) -> MutexGuard<'_, Option<(String, Instant)>> {
         self.token.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -93,6 +98,7 @@ impl GithubApp {
             }
             result => result?.body,
         };
+        client.set_account(installation["app_slug"].as_str().map(|slug| format!("{slug}[bot]")));
         let id = installation["id"].as_u64();
         let id = id.ok_or_else(|| ForgeError::temporary("the response has no installation ID"))?;
         let url = format!("{}/app/installations/{id}/access_tokens", client.address.api);

@@ -5,9 +5,9 @@ use std::time::{Duration, Instant};
 
 use http::{HeaderMap, StatusCode};
 use jiff::Timestamp;
-use jiff::fmt::rfc2822::DateTimeParser;
 
 use super::{ErrorKind, ForgeError};
+use crate::request;
 
 /// The pause if the forge names no time, as GitHub recommends.
 const DEFAULT_PAUSE_SECS: i64 = 60;
@@ -32,29 +32,27 @@ impl RateLimit {
 
     /// Starts a pause if the response asks for one, or has used up the quota. `message` is the error text.
     pub(super) fn observe(&self, status: StatusCode, headers: &HeaderMap, message: &str) {
-        let now = Timestamp::now().as_second();
+        let now = Timestamp::now();
         let Some(seconds) = requested_pause(status, headers, message, now) else { return };
         let seconds = seconds.clamp(1, MAX_PAUSE_SECS);
-        let end = Timestamp::from_second(now + seconds).unwrap_or_default();
+        let end = Timestamp::from_second(now.as_second() + seconds).unwrap_or_default();
         let reason = format!("the forge's rate limit pauses requests until {end}");
         let until = Instant::now() + Duration::from_secs(seconds.unsigned_abs());
         *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Some((until, reason));
     }
 }
 
-/// Returns the seconds to wait. `now` is in Unix seconds.
-fn requested_pause(status: StatusCode, headers: &HeaderMap, message: &str, now: i64) -> Option<i64> {
+/// Returns the seconds to wait.
+fn requested_pause(status: StatusCode, headers: &HeaderMap, message: &str, now: Timestamp) -> Option<i64> {
     let header = |name: &str| headers.get(name)?.to_str().ok();
     // GitHub's headers have the prefix, GitLab's do not.
     let quota = |name: &str| header(&format!("x-ratelimit-{name}")).or(header(&format!("ratelimit-{name}")));
     let until_reset = quota("reset")
         .filter(|_| quota("remaining") == Some("0"))
-        .and_then(|reset| Some(reset.parse::<i64>().ok()?.saturating_sub(now)))
+        .and_then(|reset| Some(reset.parse::<i64>().ok()?.saturating_sub(now.as_second())))
         .filter(|seconds| *seconds > 0);
-    let retry_after = header("retry-after").and_then(|value| {
-        let date = || DateTimeParser::new().parse_timestamp(value).ok();
-        value.parse().ok().or_else(|| Some(date()?.as_second() - now))
-    });
+    let retry_after =
+        request::retry_after(headers, now).map(|delay| i64::try_from(delay.as_secs()).unwrap_or(i64::MAX));
     let is_limited = status == StatusCode::TOO_MANY_REQUESTS
         || status == StatusCode::FORBIDDEN && message.to_ascii_lowercase().contains("rate limit");
     let may_name_pause =
@@ -65,11 +63,13 @@ fn requested_pause(status: StatusCode, headers: &HeaderMap, message: &str, now: 
 #[cfg(test)]
 mod tests {
     use http::{HeaderMap, HeaderName, StatusCode};
+    use jiff::Timestamp;
 
     use super::requested_pause;
 
     #[test]
     fn reads_the_pause_of_each_forge() {
+        let now = Timestamp::from_second(1_000).unwrap();
         for (status, headers, message, expected) in [
             (403, "retry-after=600", "", Some(600)),
             (403, "x-ratelimit-remaining=0;x-ratelimit-reset=1300", "", Some(300)),
@@ -89,7 +89,7 @@ mod tests {
             let pairs = headers.split(';').filter_map(|pair| pair.split_once('='));
             let map: HeaderMap =
                 pairs.map(|(name, value)| (HeaderName::from_static(name), value.parse().unwrap())).collect();
-            let pause = requested_pause(StatusCode::from_u16(status).unwrap(), &map, message, 1_000);
+            let pause = requested_pause(StatusCode::from_u16(status).unwrap(), &map, message, now);
             assert_eq!(pause, expected, "{status} {headers}");
         }
     }

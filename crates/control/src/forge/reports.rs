@@ -4,7 +4,6 @@ use aws_lc_rs::digest::{SHA256, digest};
 use http::Method;
 use serde_json::json;
 use temps_core::model::{DeploymentSnapshot, Forge, Notification, Phase, Topic, short_hash};
-use tracing::debug;
 
 use super::{ErrorKind, ForgeClient, ForgeError};
 
@@ -41,15 +40,13 @@ impl ForgeClient {
             }
             None => None,
         };
-        // The record is optional, and a retry would duplicate it.
-        if self.forge == Forge::Github
-            && state != CommitStatus::Pending
-            && let Err(error) =
-                self.record_deployment(notification, deployment, state.api_name(self.forge)).await
-        {
-            debug!(error = error.reason, "failed to create the GitHub deployment record");
-        }
-        status_refusal.or(comment_refusal).map_or(Ok(()), Err)
+        let record_failure = if self.forge == Forge::Github && state != CommitStatus::Pending {
+            let state = state.api_name(self.forge);
+            split_record_failure(self.record_deployment(notification, deployment, state).await)?
+        } else {
+            None
+        };
+        status_refusal.or(comment_refusal).or(record_failure).map_or(Ok(()), Err)
     }
 
     async fn report_removal(
@@ -57,12 +54,15 @@ impl ForgeClient {
         notification: &Notification,
         deployment: &DeploymentSnapshot,
     ) -> Result<(), ForgeError> {
-        if self.forge == Forge::Github {
-            // A token without the permission for deployment records has created none.
-            split_refusal(self.retire_deployments(notification).await)?;
+        let record_failure = if self.forge == Forge::Github {
+            split_record_failure(self.retire_deployments(notification).await)?
+        } else {
+            None
+        };
+        if let Some(number) = deployment.pull_request {
+            self.upsert_comment(&notification.project, number, "The preview was removed.").await?;
         }
-        let Some(number) = deployment.pull_request else { return Ok(()) };
-        self.upsert_comment(&notification.project, number, "The preview was removed.").await
+        record_failure.map_or(Ok(()), Err)
     }
 
     async fn set_status(
@@ -129,6 +129,19 @@ fn split_refusal(result: Result<(), ForgeError>) -> Result<Option<ForgeError>, F
     match result {
         Err(error) if error.is_refusal() => Ok(Some(error)),
         result => result.map(|()| None),
+    }
+}
+
+/// Like [`split_refusal`], for deployment records. An unexpected error is not worth a retry either, because
+/// each attempt may add a record.
+fn split_record_failure(result: Result<(), ForgeError>) -> Result<Option<ForgeError>, ForgeError> {
+    let Err(ForgeError { reason, kind }) = result else { return Ok(None) };
+    let reason = format!("cannot write the deployment record: {reason}");
+    match kind {
+        ErrorKind::Temporary | ErrorKind::RateLimited(_) => Err(ForgeError { reason, kind }),
+        ErrorKind::Unexpected | ErrorKind::Refused(_) | ErrorKind::Unrecorded => {
+            Ok(Some(ForgeError { reason, kind: ErrorKind::Unrecorded }))
+        }
     }
 }
 

@@ -2,6 +2,7 @@
 //! black-box tests cover Gitea with the real server.
 
 mod app;
+pub(crate) mod old_format;
 mod reports;
 
 use std::collections::BTreeSet;

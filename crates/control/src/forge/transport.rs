@@ -57,6 +57,10 @@ impl ForgeClient {
         Ok(self.call(ApiRequest { method, url, body: Some(body), etag: None }).await?.body)
     }
 
+    pub(super) async fn delete(&self, url: &str) -> Result<(), ForgeError> {
+        self.call(ApiRequest { method: Method::DELETE, url, body: None, etag: None }).await.map(drop)
+    }
+
     pub(super) async fn page(&self, url: &str) -> Result<Page, ForgeError> {
         self.page_if_changed(url, None).await?.ok_or_else(not_a_list)
     }

@@ -6,6 +6,7 @@ use temps_core::command::{Command, NotifyCommand};
 use temps_core::model::{ChannelId, ClusterState, EventId, Notification, Receiver};
 use temps_core::version::{self, REFS_FORMAT};
 use temps_ledger::{Ledger, Proposal};
+use tracing::warn;
 
 use super::Notifier;
 use crate::forge::{ErrorKind, ForgeClient};
@@ -54,13 +55,18 @@ impl Report {
             ErrorKind::Unexpected => {
                 blocking_attempts.is_some_and(|attempts| attempts >= MAX_BLOCKING_ATTEMPTS)
             }
-            ErrorKind::Refused(_) => true,
+            ErrorKind::Refused(_) | ErrorKind::Unrecorded => true,
             ErrorKind::RateLimited(pause) => {
                 return Err(SendError { retry_after: Some(pause), ..SendError::new(error.reason) });
             }
         };
         if gives_up && version::current(&ledger.state()) >= REFS_FORMAT {
             return self.record_refusal(ledger, error.reason).await;
+        }
+        if error.kind == ErrorKind::Unrecorded {
+            // Retries would repeat the status for a day.
+            warn!(project = notification.project, error = error.reason, "a report is incomplete");
+            return Ok(());
         }
         // Older log formats cannot record a refusal. It stays visible as a failure until it blocks a later one.
         if gives_up && blocking_attempts.is_some() { Ok(()) } else { Err(SendError::new(error.reason)) }

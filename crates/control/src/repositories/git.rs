@@ -15,6 +15,8 @@ pub struct Origin {
     pub directory: String,
     /// Clone URL, without credentials.
     pub url: String,
+    /// The path that the forge runs below, such as `/gitea`, or empty.
+    pub server_path: String,
     /// User name and token, if the repository requires them.
     pub login: Option<(String, String)>,
     /// Additional root certificate in PEM for verifying the git server.
@@ -69,6 +71,8 @@ pub struct PendingCommit {
     pub previews_require_pr: bool,
     /// Full ref name of the branch whose `temps.toml` selects the target environment.
     pub default_branch: Option<String>,
+    /// Whether a user or a webhook asked for this poll, which shortens the delay after a failure.
+    pub is_requested: bool,
 }
 
 /// Git operations that the poller runs on this node.

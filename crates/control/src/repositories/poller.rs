@@ -24,6 +24,8 @@ pub(super) struct Poller {
     connection: Redacted,
     /// The client, or why the credentials are unusable.
     forge: Result<Arc<ForgeClient>, String>,
+    /// [`Repository::poll_requests`] when commits were last deployed.
+    served_requests: Option<u64>,
     /// Errors by subject; see [`Repository::problems`].
     pub(super) problems: BTreeMap<String, String>,
     /// The last comment on each pull request, so that it is not checked at every poll.
@@ -44,6 +46,7 @@ impl Poller {
             project: project.to_owned(),
             connection: repository.secret.clone(),
             forge: ForgeClient::open(seal, repository).map(Arc::new),
+            served_requests: None,
             problems: repository.problems.clone(),
             comments: BTreeMap::new(),
         }
@@ -83,6 +86,7 @@ impl Poller {
             project: self.project.clone(),
             directory: repository.directory.clone(),
             url: url.to_string(),
+            server_path: forge.server_path().to_owned(),
             addresses: resolve::resolve(&SystemResolver, host, port, repository.allow_private).await?,
             allow_private: repository.allow_private,
             login: forge.git_login().await.map_err(|error| error.reason)?,
@@ -105,10 +109,11 @@ impl Poller {
     /// Deploys each new commit. Returns `false` if an outcome could not be recorded.
     async fn deploy_commits(&mut self, forge: &ForgeClient, listing: &Listing) -> bool {
         let state = self.ledger.state();
-        let Some(commits) = self.repository(&state).map(|repository| pending_commits(repository, listing))
-        else {
-            return false;
-        };
+        let Some(repository) = self.repository(&state) else { return false };
+        // The first poll counts as requested, because it may have a new token.
+        let requests = repository.poll_requests;
+        let is_requested = self.served_requests.replace(requests) != Some(requests);
+        let commits = pending_commits(repository, listing, is_requested);
         drop(state);
         self.problems.retain(|subject, _| {
             !subject.starts_with("refs/") || commits.iter().any(|commit| commit.reference == *subject)
@@ -152,7 +157,7 @@ impl Poller {
 
 /// Returns the unprocessed commits: the default branch first, then other branches and tags, then pull
 /// requests.
-fn pending_commits(repository: &Repository, listing: &Listing) -> Vec<PendingCommit> {
+fn pending_commits(repository: &Repository, listing: &Listing, is_requested: bool) -> Vec<PendingCommit> {
     let default_branch = listing.refs.default_branch();
     let pending = |reference: String, fetch_ref: &str, commit: &str| PendingCommit {
         reference,
@@ -163,6 +168,7 @@ fn pending_commits(repository: &Repository, listing: &Listing) -> Vec<PendingCom
         fork_url: None,
         previews_require_pr: repository.forge.has_pull_requests(),
         default_branch: default_branch.map(str::to_owned),
+        is_requested,
     };
     let refs = listing.refs.commits.iter().map(|(name, commit)| pending(name.clone(), name, commit));
     let pulls = listing.confirmed_pulls(repository).filter_map(|(number, pull)| {

@@ -3,9 +3,9 @@
 use url::Url;
 
 /// Resolves `address`, which the repository at `parent` names. `server` is any address on the connected
-/// repository's server. The result has no credentials, and is either on that server or uses HTTPS. Returns
-/// `None` for a local path or any other address that cannot be fetched.
-pub(super) fn resolve(address: &str, parent: &Url, server: &Url) -> Option<Url> {
+/// repository's server, whose web pages are below `server_path`. The result has no credentials, and is either on
+/// that server or uses HTTPS. Returns `None` for a local path or any other address that cannot be fetched.
+pub(super) fn resolve(address: &str, parent: &Url, server: &Url, server_path: &str) -> Option<Url> {
     let mut url = if address.starts_with("./") || address.starts_with("../") {
         // Git treats the parent's address as a directory.
         Url::parse(&format!("{}/", base(parent))).ok()?.join(address).ok()?
@@ -15,12 +15,15 @@ pub(super) fn resolve(address: &str, parent: &Url, server: &Url) -> Option<Url> 
         let (host, path) = address.split_once(':').filter(|(_, path)| !path.starts_with(':'))?;
         Url::parse(&format!("ssh://{host}/{}", path.trim_start_matches('/'))).ok()?
     };
-    match url.scheme() {
-        "http" | "https" => {}
-        // The port of these protocols says nothing about the web server.
-        "ssh" | "git+ssh" | "git" => url.set_port(None).ok()?,
+    let prefix = match url.scheme() {
+        "http" | "https" => "",
+        // These protocols know neither the web server's port nor its path.
+        "ssh" | "git+ssh" | "git" => {
+            url.set_port(None).ok()?;
+            server_path
+        }
         _ => return None,
-    }
+    };
     if url.query().is_some() || url.fragment().is_some() {
         return None;
     }
@@ -34,7 +37,7 @@ pub(super) fn resolve(address: &str, parent: &Url, server: &Url) -> Option<Url> 
         other.set_port(port).ok()?;
         other
     };
-    resolved.set_path(url.path());
+    resolved.set_path(&format!("{}{}", if is_on_server { prefix } else { "" }, url.path()));
     Some(resolved)
 }
 
@@ -53,6 +56,21 @@ mod tests {
     use url::Url;
 
     use super::resolve;
+
+    #[test]
+    fn adds_the_path_of_the_forge_to_its_ssh_addresses() {
+        let server = Url::parse("https://git.example/gitea/ann/shop").unwrap();
+        let library = "https://git.example/gitea/ann/lib.git";
+        for (address, expected) in [
+            ("git@git.example:ann/lib.git", library),
+            ("ssh://git@git.example:2222/ann/lib.git", library),
+            ("../lib.git", library),
+            (library, library),
+            ("git@other.example:bob/lib.git", "https://other.example/bob/lib.git"),
+        ] {
+            assert_eq!(resolve(address, &server, &server, "/gitea").unwrap().as_str(), expected, "{address}");
+        }
+    }
 
     #[test]
     fn maps_addresses_to_the_server_or_to_https() {
@@ -79,11 +97,15 @@ mod tests {
             ("--upload-pack=true", None),
             ("", None),
         ] {
-            assert_eq!(resolve(address, &server, &server).as_ref().map(Url::as_str), expected, "{address}");
+            assert_eq!(
+                resolve(address, &server, &server, "").as_ref().map(Url::as_str),
+                expected,
+                "{address}"
+            );
         }
         let parent = Url::parse("https://other.example/bob/lib").unwrap();
         assert_eq!(
-            resolve("../inner", &parent, &server).unwrap().as_str(),
+            resolve("../inner", &parent, &server, "").unwrap().as_str(),
             "https://other.example/bob/inner"
         );
     }

@@ -21,13 +21,22 @@ struct FailedCommit {
     reason: String,
     attempts: u32,
     retry_at: Instant,
+    /// When a requested poll may try again. The pause is as long as the last attempt, so that frequent webhooks
+    /// cannot keep the repository busy with this commit.
+    early_retry_at: Instant,
+}
+
+impl FailedCommit {
+    fn is_due(&self, pending: &PendingCommit, now: Instant) -> bool {
+        now >= self.retry_at || pending.is_requested && now >= self.early_retry_at
+    }
 }
 
 impl Backoff {
     /// Fails with the last reason if it is too early to try the commit again.
     pub(super) fn check(&self, project: &str, pending: &PendingCommit, now: Instant) -> Result<(), String> {
         match self.0.get(&(project.to_owned(), pending.reference.clone())) {
-            Some(failed) if failed.commit == pending.commit && now < failed.retry_at => {
+            Some(failed) if failed.commit == pending.commit && !failed.is_due(pending, now) => {
                 Err(failed.reason.clone())
             }
             Some(_) | None => Ok(()),
@@ -35,7 +44,7 @@ impl Backoff {
     }
 
     /// Records an attempt and returns its result. The delay doubles with each failure, starting from the time
-    /// that the attempt took. Only the default branch is retried forever.
+    /// that the attempt took. Only the default branch is retried forever. An early attempt does not count.
     pub(super) fn record(
         &mut self,
         project: &str,
@@ -48,6 +57,14 @@ impl Backoff {
         // Forget refs that were deleted.
         self.0.retain(|_, failed| now < failed.retry_at + 2 * MAX_DELAY);
         let Err(reason) = result else { return result };
+        let early_retry_at = now + (now - started_at);
+        let previous = match previous {
+            Some(failed) if started_at < failed.retry_at => {
+                self.0.insert(key, FailedCommit { reason: reason.clone(), early_retry_at, ..failed });
+                return Err(reason);
+            }
+            previous => previous,
+        };
         let attempts = previous.map_or(1, |failed| failed.attempts + 1);
         if attempts >= MAX_ATTEMPTS && pending.default_branch.as_ref() != Some(&pending.reference) {
             let reason = format!("{attempts} attempts failed; push a new commit to try again: {reason}");
@@ -55,7 +72,8 @@ impl Backoff {
         }
         let delay = (now - started_at).max(MIN_ATTEMPT_TIME).saturating_mul(2_u32.saturating_pow(attempts));
         let (commit, retry_at) = (pending.commit.clone(), now + delay.min(MAX_DELAY));
-        self.0.insert(key, FailedCommit { commit, reason: reason.clone(), attempts, retry_at });
+        self.0
+            .insert(key, FailedCommit { commit, reason: reason.clone(), attempts, retry_at, early_retry_at });
         Err(reason)
     }
 }
@@ -78,6 +96,7 @@ mod tests {
             fork_url: None,
             previews_require_pr: true,
             default_branch: Some("main".to_owned()),
+            is_requested: false,
         }
     }
 
@@ -90,6 +109,22 @@ mod tests {
         assert_eq!(backoff.check("shop", &commit, start + 3 * minute), Ok(()));
         assert_eq!(backoff.check("shop", &pending("main", "b"), start + minute), Ok(()));
         assert_eq!(backoff.check("blog", &commit, start + minute), Ok(()));
+    }
+
+    #[test]
+    fn requested_poll_retries_early_without_using_up_attempts() {
+        let (mut backoff, start, second) = (Backoff::default(), Instant::now(), Duration::from_secs(1));
+        let (commit, down) = (pending("tag", "a"), || Err("down".to_owned()));
+        let requested = PendingCommit { is_requested: true, ..commit.clone() };
+        assert!(backoff.record("shop", &commit, (start, start + 100 * second), down()).is_err());
+        assert!(backoff.check("shop", &requested, start + 199 * second).is_err());
+        for attempt in 0..2 * MAX_ATTEMPTS {
+            let now = start + (200 + attempt) * second;
+            assert!(backoff.check("shop", &commit, now).is_err());
+            assert_eq!(backoff.check("shop", &requested, now), Ok(()));
+            assert!(backoff.record("shop", &requested, (now, now), down()).is_err());
+        }
+        assert_eq!(backoff.check("shop", &commit, start + 300 * second), Ok(()));
     }
 
     #[test]

@@ -265,7 +265,7 @@ impl Contents<'_> {
     }
 
     fn resolve(&self, address: &str, parent: &Level) -> Result<Url, Failure> {
-        resolve(address, &parent.url, &self.root.url).ok_or_else(|| {
+        resolve(address, &parent.url, &self.root.url, &self.fetched.access.server_path).ok_or_else(|| {
             Failure::usage("its address is not supported; use a relative, HTTPS or SSH address")
         })
     }

@@ -31,6 +31,9 @@ const MAX_STDERR_BYTES: u64 = 1 << 20;
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct Access {
     pub(super) url: String,
+    /// See [`Origin::server_path`].
+    #[serde(default)]
+    pub(super) server_path: String,
     /// Value of the `Authorization` header.
     authorization: Option<Redacted>,
     root_cert_file: Option<PathBuf>,
@@ -59,6 +62,7 @@ impl Access {
         let login = origin.login.as_ref().map(|(user, token)| STANDARD.encode(format!("{user}:{token}")));
         Ok(Self {
             url: origin.url.clone(),
+            server_path: origin.server_path.clone(),
             authorization: login.map(|login| Redacted(format!("Basic {login}"))),
             root_cert_file: origin.root_cert.is_some().then_some(root_cert_file),
             addresses: origin.addresses.clone(),

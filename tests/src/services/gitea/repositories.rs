@@ -57,11 +57,19 @@ impl Gitea {
         self.call(Method::PATCH, name, "", settings).map(drop)
     }
 
-    /// Connects a repository to the project of the same name.
-    pub fn connect(&self, cluster: &Cluster, name: &str) -> Result {
+    /// Connects a repository to the project of the same name, and returns the secret for webhooks.
+    pub fn connect(&self, cluster: &Cluster, name: &str) -> Result<String> {
         let (url, token_path) = (self.url(name), self.token_path());
         let flags = ["--forge", "gitea", "--allow-private", "--token-file", &token_path, "-p", name];
-        cluster.cli().text(&[&["repositories", "connect", &url][..], &flags].concat()).map(drop)
+        let response = cluster.cli().json(&[&["repositories", "connect", &url][..], &flags].concat())?;
+        Ok(json_str(&response, "webhook_secret"))
+    }
+
+    /// Sends the repository's pushes and pull requests to `url`.
+    pub fn add_webhook(&self, name: &str, url: &str, secret: &str) -> Result {
+        let webhook = json!({ "type": "gitea", "active": true, "events": ["push", "pull_request"],
+                              "config": { "url": url, "content_type": "json", "secret": secret } });
+        self.call(Method::POST, name, "/hooks", &webhook).map(drop)
     }
 
     /// Opens a pull request from a branch of the author's repository, and returns its number.
@@ -92,6 +100,12 @@ impl Gitea {
         let combined = self.call(Method::GET, name, &format!("/commits/{commit}/status"), &Value::Null)?;
         let describe = |status| format!("{}: {}", json_str(status, "context"), json_str(status, "status"));
         Ok(json_list(&combined, "statuses").iter().map(describe).collect())
+    }
+
+    /// Comments on a pull request as the reader.
+    pub fn add_comment(&self, name: &str, number: u64, text: &str) -> Result {
+        let path = format!("repos/{OWNER}/{name}/issues/{number}/comments");
+        self.api(READER, Method::POST, &path, &json!({ "body": text })).map(drop)
     }
 
     /// Returns the texts of a pull request's comments.

@@ -3,6 +3,7 @@
 use std::fs;
 use std::path::PathBuf;
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 use serde_json::json;
 use temps_tests::clients::repository::Repository;
@@ -16,6 +17,10 @@ use super::{app, await_deployed, await_success, production_version};
 use crate::previews::{files_mentioning, find_preview, has_commit, open_preview};
 
 const PROJECT: &str = "day";
+/// A reader's comment that looks like the cluster's. The owner's token would be allowed to edit it.
+const FORGED_COMMENT: &str = "**Preview of day**\n\nThis one is mine.";
+/// Shorter than the interval between polls.
+const WEBHOOK_TIMEOUT: Duration = Duration::from_secs(40);
 
 struct Day<'a> {
     cluster: &'a mut Cluster,
@@ -23,27 +28,37 @@ struct Day<'a> {
     /// The repository's current name on Gitea.
     name: &'static str,
     repository: Repository,
+    webhook_secret: String,
     /// Each commit that was deployed, with its environment, oldest first.
     deployed: Vec<(String, String)>,
 }
 
 pub(crate) fn follows_a_day_on_gitea(cluster: &mut Cluster) -> Result {
     let (gitea, repository) = (Gitea::start(cluster)?, Repository::init(cluster, PROJECT)?);
-    let mut day = Day { cluster, gitea, name: PROJECT, repository, deployed: Vec::new() };
+    let mut day = Day {
+        cluster,
+        gitea,
+        name: PROJECT,
+        repository,
+        webhook_secret: String::new(),
+        deployed: Vec::new(),
+    };
     day.connect_and_push()?;
     day.open_pull_requests()?;
     day.push_to_pull_requests()?;
     day.lose_the_forge()?;
     day.rename_and_merge()?;
     day.end_pull_requests()?;
-    day.check_the_result()
+    day.check_the_result()?;
+    day.push_while_stopped()?;
+    day.disconnect()
 }
 
 impl Day<'_> {
     fn connect_and_push(&mut self) -> Result {
         let commit = self.commit("v1")?;
         self.gitea.host(PROJECT, &self.repository)?;
-        self.gitea.connect(self.cluster, PROJECT)?;
+        self.webhook_secret = self.gitea.connect(self.cluster, PROJECT)?;
         self.await_production(&commit, "v1")?;
 
         // The request for "pending" fails. Its retry must not overwrite "success".
@@ -66,6 +81,7 @@ impl Day<'_> {
         let commit = self.commit_on("idea", "v4")?;
         self.repository.git(&["push", "-q", "fork", "idea"])?;
         self.gitea.open_pull_request(PROJECT, READER, "idea")?;
+        self.gitea.add_comment(PROJECT, 2, FORGED_COMMENT)?;
         self.await_approval_request(2, &commit)?;
         check!(find_preview(self.cluster, PROJECT, "pr-2")?.is_null(), "an unapproved commit was built");
         let output = self.cluster.cli().run(&["previews", "approve", "2", &commit[..8], "-p", PROJECT])?;
@@ -174,9 +190,37 @@ impl Day<'_> {
             await_success(&self.gitea, self.name, commit, &format!("{PROJECT} ({environment})"))?;
         }
         for (number, text) in [(1, "was removed"), (2, "was removed"), (3, "previews approve 3")] {
-            let comments = self.gitea.comments(self.name, number)?;
+            let mut comments = self.gitea.comments(self.name, number)?;
+            let has_forged_comment = comments.iter().any(|comment| comment == FORGED_COMMENT);
+            check_eq!(has_forged_comment, number == 2, "the reader's comment on {number}: {comments:?}");
+            comments.retain(|comment| comment != FORGED_COMMENT);
             check!(comments.len() == 1 && comments[0].contains(text), "pull request {number}: {comments:?}");
         }
+        Ok(())
+    }
+
+    /// Gitea's webhook announces a commit through an edge, and the commit does not start production.
+    fn push_while_stopped(&self) -> Result {
+        let (cli, edge) = (self.cluster.cli(), self.cluster.nodes[0].config.edge_addr);
+        // This postpones the next regular poll by a minute.
+        cli.text(&["repositories", "sync", "-p", PROJECT])?;
+        let url = format!("http://{edge}/.well-known/temps-cluster/hooks/{PROJECT}");
+        self.gitea.add_webhook(self.name, &url, &self.webhook_secret)?;
+        cli.text(&["stop", "-p", PROJECT, "-y"])?;
+        wait::until("production to stop", DEPLOY_TIMEOUT, || self.cluster.app_pids(PROJECT).is_empty())?;
+        let commit = self.commit("v9")?;
+        self.repository.git(&["push", "-q", "forge", "main"])?;
+        let outcome = wait::find("the webhook to trigger a poll", WEBHOOK_TIMEOUT, || {
+            let repository = self.cluster.repository(PROJECT);
+            json_list(&repository, "commits").iter().find(|entry| entry["commit"] == commit.as_str()).cloned()
+        })?;
+        check!(json_str(&outcome, "not_deployed").contains("is stopped"), "{outcome}");
+        check!(self.cluster.app_pids(PROJECT).is_empty(), "the commit started production");
+        Ok(())
+    }
+
+    fn disconnect(&self) -> Result {
+        let cli = self.cluster.cli();
         cli.text(&["repositories", "rm", "-p", PROJECT])?;
         let channels = cli.text(&["notifications", "list"])?;
         check!(!channels.contains("repository of day"), "{channels}");

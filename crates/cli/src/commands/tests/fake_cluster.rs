@@ -13,6 +13,7 @@ mod lifecycle;
 mod node;
 mod nodes;
 mod notifications;
+mod repositories;
 mod secrets;
 mod settings;
 mod state;

@@ -1,7 +1,8 @@
 //! Tests of the GitHub App login.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
+use std::time::Duration;
 
 use aws_lc_rs::encoding::{AsDer, Pkcs8V1Der};
 use aws_lc_rs::rsa::KeySize;
@@ -13,10 +14,21 @@ use serde_json::{Value, json};
 use temps_core::model::{Forge, RepositorySecret};
 
 use super::{client, github_pull, open_numbers, respond};
+use crate::forge::ForgeClient;
 use crate::mock::MockHttpServer;
 
 /// Length of what PKCS #8 puts before an RSA key in PKCS #1, the format that GitHub generates.
 const PKCS8_HEADER_LEN: usize = 26;
+
+fn pem(label: &str, der: &[u8]) -> RepositorySecret {
+    let app_key = format!("-----BEGIN {label}-----\n{}\n-----END {label}-----", STANDARD.encode(der));
+    RepositorySecret { app_key: Some(app_key), ..RepositorySecret::default() }
+}
+
+async fn app_client(mock: &MockHttpServer) -> ForgeClient {
+    let der: Pkcs8V1Der<'_> = RsaKeyPair::generate(KeySize::Rsa2048).unwrap().as_der().unwrap();
+    client(Forge::Github, mock, &pem("PRIVATE KEY", der.as_ref())).await
+}
 
 fn is_valid_jwt(jwt: &str, public_key: &[u8]) -> bool {
     let Some((message, signature)) = jwt.rsplit_once('.') else { return false };
@@ -35,10 +47,6 @@ fn is_valid_jwt(jwt: &str, public_key: &[u8]) -> bool {
 async fn uses_one_installation_token_for_git_and_the_api_until_it_is_rejected() {
     let key = RsaKeyPair::generate(KeySize::Rsa2048).unwrap();
     let der: Pkcs8V1Der<'_> = key.as_der().unwrap();
-    let pem = |label: &str, der: &[u8]| RepositorySecret {
-        app_key: Some(format!("-----BEGIN {label}-----\n{}\n-----END {label}-----", STANDARD.encode(der))),
-        ..RepositorySecret::default()
-    };
     let public_key = key.public_key().as_ref().to_vec();
     // The number of the only valid token.
     let generation = Arc::new(AtomicU32::new(1));
@@ -69,4 +77,50 @@ async fn uses_one_installation_token_for_git_and_the_api_until_it_is_rejected() 
     let error =
         client(Forge::Github, &mock, &pem("PRIVATE KEY", der.as_ref())).await.git_login().await.unwrap_err();
     assert!(error.reason.contains("not installed") && !error.is_refusal(), "{error:?}");
+}
+
+#[tokio::test]
+async fn renews_the_installation_token_before_it_expires() {
+    let (issued, is_down) = (AtomicU32::new(0), Arc::new(AtomicBool::new(false)));
+    let fails = Arc::clone(&is_down);
+    let mock = MockHttpServer::start(move |request, _| match request.ends_with("/access_tokens") {
+        _ if fails.load(Ordering::Relaxed) => (502, String::new()),
+        true => {
+            let number = issued.fetch_add(1, Ordering::Relaxed) + 1;
+            (201, json!({ "token": format!("ghs_{number}") }).to_string())
+        }
+        false => (200, json!({ "id": 7 }).to_string()),
+    })
+    .await;
+    let client = app_client(&mock).await;
+    client.git_login().await.unwrap();
+    for (minutes_later, is_github_down, expected) in [
+        (20, false, Some("ghs_1")),
+        (6, false, Some("ghs_2")),
+        (50, true, Some("ghs_2")),
+        (6, true, None),
+        (0, false, Some("ghs_3")),
+    ] {
+        client.app.as_ref().unwrap().age_token(Duration::from_secs(minutes_later * 60));
+        is_down.store(is_github_down, Ordering::Relaxed);
+        let token = client.git_login().await.ok().flatten().map(|(_, token)| token);
+        assert_eq!(token.as_deref(), expected, "{minutes_later} minutes later");
+    }
+}
+
+#[tokio::test]
+async fn recognizes_the_comment_of_its_bot() {
+    let mock = MockHttpServer::start(|request, _| {
+        let comment = |id: u64, login: &str| json!({ "id": id, "user": { "login": login }, "body": "**Preview of shop**" });
+        let body = match request.rsplit('/').next().unwrap() {
+            "installation" => json!({ "id": 7, "app_slug": "deploys" }),
+            "access_tokens" => json!({ "token": "ghs_1" }),
+            _ => json!([comment(4, "deploys"), comment(5, "deploys[bot]")]),
+        };
+        (200, body.to_string())
+    })
+    .await;
+    app_client(&mock).await.upsert_comment("shop", 1, "Hello").await.unwrap();
+    let lines: Vec<_> = mock.requests().into_iter().skip(3).map(|(line, _)| line).collect();
+    assert_eq!(lines, ["PATCH /api/v3/repos/ann/shop/issues/comments/5"]);
 }

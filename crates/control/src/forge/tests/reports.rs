@@ -30,12 +30,33 @@ fn notification(topic: Topic, project: &str, pull_request: Option<u64>) -> Notif
 /// Returns the request lines and bodies of everything but reads.
 fn writes(mock: &MockHttpServer) -> Vec<(String, Value)> {
     let requests = mock.requests().into_iter().filter(|(line, _)| !line.starts_with("GET"));
-    requests.map(|(line, body)| (line, serde_json::from_str(&body).unwrap())).collect()
+    requests.map(|(line, body)| (line, serde_json::from_str(&body).unwrap_or_default())).collect()
+}
+
+fn account(forge: Forge, name: &str) -> Value {
+    match forge {
+        Forge::Gitlab => json!({ "username": name }),
+        Forge::Bitbucket => json!({ "uuid": format!("{{{name}}}"), "display_name": "Ann" }),
+        _ => json!({ "login": name }),
+    }
+}
+
+fn comment(forge: Forge, id: u64, author: &str, text: &str) -> Value {
+    let author = account(forge, author);
+    match forge {
+        Forge::Gitlab => json!({ "id": id, "author": author, "body": text }),
+        Forge::Bitbucket => json!({ "id": id, "user": author, "content": { "raw": text } }),
+        _ => json!({ "id": id, "user": author, "body": text }),
+    }
+}
+
+fn comment_page(forge: Forge, comments: &[Value], next: Option<&str>) -> Value {
+    if forge == Forge::Bitbucket { json!({ "values": comments, "next": next }) } else { json!(comments) }
 }
 
 #[tokio::test]
 async fn sets_the_status_and_updates_a_comment_on_a_later_page() {
-    for (forge, repository, status, state, comment) in [
+    for (forge, repository, status, state, edit) in [
         (Forge::Github, GITHUB_REPO, "statuses/6dcb09b", "success", "PATCH issues/comments/7"),
         (
             Forge::Gitlab,
@@ -56,15 +77,12 @@ async fn sets_the_status_and_updates_a_comment_on_a_later_page() {
             let (id, text, next) = match request.line.split_once('?') {
                 Some((_, "page=2")) => (7, "**Preview of shop**\n\nCommit 1234567 is live.", None),
                 Some((path, _)) if !path.contains("deployments") => (6, "Nice!", Some("?page=2")),
-                _ => return respond(200, &gitlab_pull(42, "ann"), &[]),
+                Some(_) => return respond(200, &json!([]), &[]),
+                None if request.line.ends_with("/user") => return respond(200, &account(forge, "ann"), &[]),
+                None => return respond(200, &gitlab_pull(42, "ann"), &[]),
             };
             let link = next.map_or(String::new(), |next| format!("<{next}>; rel=\"next\""));
-            let page = match forge {
-                Forge::Bitbucket => {
-                    json!({ "values": [{ "id": id, "content": { "raw": text } }], "next": next })
-                }
-                _ => json!([{ "id": id, "body": text }]),
-            };
+            let page = comment_page(forge, &[comment(forge, id, "ann", text)], next);
             respond(200, &page, &[("link", &link)])
         })
         .await;
@@ -75,7 +93,7 @@ async fn sets_the_status_and_updates_a_comment_on_a_later_page() {
             (&writes[0].0, &writes[0].1["state"]),
             (&format!("POST {repository}/{status}"), &json!(state))
         );
-        assert_eq!(writes[1].0, comment.replace(' ', &format!(" {repository}/")));
+        assert_eq!(writes[1].0, edit.replace(' ', &format!(" {repository}/")));
         assert!(writes[1].1.to_string().contains("live at https://preview.example.com/"), "{writes:?}");
     }
 }
@@ -114,14 +132,15 @@ async fn gives_each_environment_its_own_bitbucket_key() {
 #[tokio::test]
 async fn marks_a_removed_preview_as_inactive_on_github() {
     let mock = MockHttpServer::start(|request, _| {
-        let body = match request.split_once("/shop/").unwrap().1 {
+        let body = match request.split_once("/shop/").map_or("user", |(_, path)| path) {
+            "user" => account(Forge::Github, "ann"),
             "deployments?environment=shop+%28pr-42%29&per_page=20" => {
                 json!([{ "id": 3 }, { "id": 2 }, { "id": 1 }])
             }
             "deployments/3/statuses?per_page=1" => json!([{ "state": "failure" }]),
             "deployments/2/statuses?per_page=1" => json!([{ "state": "success" }]),
             "deployments/1/statuses?per_page=1" => json!([{ "state": "inactive" }]),
-            _ => json!([{ "id": 7, "body": "**Preview of shop**\n\nCommit 1234567 is live." }]),
+            _ => json!([comment(Forge::Github, 7, "ann", "**Preview of shop**\n\nCommit 1234567 is live.")]),
         };
         (200, body.to_string())
     })
@@ -138,13 +157,41 @@ async fn marks_a_removed_preview_as_inactive_on_github() {
 }
 
 #[tokio::test]
-async fn skips_a_strangers_comment_with_the_same_heading() {
-    let mock = MockHttpServer::start(|request, _| match request.rsplit('/').next().unwrap() {
-        "5" => (403, json!({ "message": "403 Forbidden" }).to_string()),
-        _ => (200, json!([9, 7, 5].map(|id| json!({ "id": id, "body": "**Preview of shop**" }))).to_string()),
-    })
-    .await;
-    client(Forge::Gitlab, &mock, &token("t0ken")).await.upsert_comment("shop", 1, "Hello").await.unwrap();
-    let writes = writes(&mock);
-    assert!(writes.len() == 2 && writes[1].0.ends_with("/notes/7"), "{writes:?}");
+async fn ignores_a_strangers_comments_with_the_same_heading() {
+    for forge in [Forge::Github, Forge::Gitlab, Forge::Forgejo, Forge::Bitbucket] {
+        // Whether the token may look up its account, the author of comment 7, and the expected writes.
+        for (has_lookup, author, expected) in [
+            (true, "ann", &["edit 7"][..]),
+            (true, "eve", &["POST"][..]),
+            (false, "ann", &["POST", "DELETE 9", "edit 7"][..]),
+            (false, "eve", &["POST"][..]),
+        ] {
+            let mock = MockHttpServer::start(move |request, _| {
+                let body = match (request.ends_with("/user"), request.starts_with("GET")) {
+                    (true, _) if has_lookup => account(forge, "ann"),
+                    (true, _) => return (403, json!({ "message": "Forbidden" }).to_string()),
+                    (false, true) => {
+                        let copies =
+                            (1..7).map(|id| comment(forge, id, "eve", "**Preview of shop**\n\nHello"));
+                        let last = comment(forge, 7, author, "**Preview of shop**\n\nOutdated");
+                        comment_page(forge, &copies.chain([last]).collect::<Vec<_>>(), None)
+                    }
+                    (false, false) => comment(forge, 9, "ann", ""),
+                };
+                (200, body.to_string())
+            })
+            .await;
+            client(forge, &mock, &token("t0ken")).await.upsert_comment("shop", 1, "Hello").await.unwrap();
+            let describe = |(line, _): (String, Value)| {
+                let id = line.rsplit('/').next().unwrap();
+                match line.split(' ').next().unwrap() {
+                    "POST" => "POST".to_owned(),
+                    "DELETE" => format!("DELETE {id}"),
+                    _ => format!("edit {id}"),
+                }
+            };
+            let writes: Vec<_> = writes(&mock).into_iter().map(describe).collect();
+            assert_eq!(writes, expected, "{forge:?} {has_lookup} {author}");
+        }
+    }
 }

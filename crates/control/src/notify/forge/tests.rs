@@ -10,6 +10,7 @@ use temps_core::model::{Channel, DeploymentId, Forge, Phase};
 use temps_ledger::{Ledger, MemoryLedger};
 use tokio_util::sync::CancellationToken;
 
+use crate::forge::tests::old_format::OldFormatLedger;
 use crate::forge::tests::{connect, deploy, respond, token};
 use crate::mock::MockHttpServer;
 use crate::testing::{bootstrap_ledger, seal, write};
@@ -27,7 +28,7 @@ async fn succeed(ledger: &MemoryLedger, command: Command) {
 }
 
 /// Runs a notifier until the forge's channel satisfies `is_done`.
-async fn notify_until(ledger: &Arc<MemoryLedger>, is_done: impl Fn(&Channel) -> bool) -> Channel {
+async fn notify_until(ledger: &Arc<impl Ledger>, is_done: impl Fn(&Channel) -> bool) -> Channel {
     let channel = || ledger.state().notifications.channels.values().next().unwrap().clone();
     let notifier = Notifier::new(ledger.clone(), seal(), "abc".to_owned());
     let mut changes = ledger.changes();
@@ -123,4 +124,40 @@ async fn report_that_keeps_failing_gives_way_to_later_ones() {
     write(&ledger, Command::Notify(NotifyCommand::Attempted(vec![attempt; 8]))).await;
     notify_until(&ledger, |channel| channel.pending.is_empty()).await;
     assert_eq!(sent(&mock, "/statuses/a", "state"), ["pending", "success"]);
+}
+
+#[tokio::test]
+async fn deployment_record_is_retried_after_an_outage_and_its_refusal_is_shown() {
+    let has_failed = AtomicBool::new(false);
+    let mock = MockHttpServer::start(move |request, _| match request.ends_with("/deployments") {
+        true if has_failed.swap(true, Ordering::Relaxed) => (403, json!({ "message": "no" }).to_string()),
+        true => (502, String::new()),
+        false => (200, "[]".to_owned()),
+    })
+    .await;
+    let ledger = bootstrap_ledger().await;
+    write(&ledger, connect(Forge::Github, &mock, &token("t0ken"))).await;
+    succeed(&ledger, deploy("a", None)).await;
+    let channel = notify_until(&ledger, |channel| channel.pending.is_empty()).await;
+    assert_eq!(sent(&mock, "/deployments", "ref").len(), 2);
+    assert!(channel.refusals["production"].contains("deployment record: the token lacks permission"));
+}
+
+#[tokio::test]
+async fn refusals_block_no_report_in_the_older_log_format() {
+    let mock = MockHttpServer::start(|request, _| {
+        match request.contains("/statuses/a") || request.contains("/deployments") {
+            true => (403, json!({ "message": "no" }).to_string()),
+            false => (200, "[]".to_owned()),
+        }
+    })
+    .await;
+    let ledger = bootstrap_ledger().await;
+    write(&ledger, connect(Forge::Github, &mock, &token("t0ken"))).await;
+    succeed(&ledger, deploy("a", None)).await;
+    succeed(&ledger, deploy("b", Some(42))).await;
+    let channel = notify_until(&OldFormatLedger::new(ledger), |channel| channel.pending.len() == 1).await;
+    assert_eq!(sent(&mock, "/statuses/a", "state")[..2], ["pending", "success"]);
+    assert_eq!(sent(&mock, "/statuses/b", "state"), ["pending", "success"]);
+    assert!(channel.last_failure.unwrap().reason.starts_with("the token lacks permission"));
 }

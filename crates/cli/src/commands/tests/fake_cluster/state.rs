@@ -3,12 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use temps_wire::proto::{
-    AddBackupPlaceRequest, AddDomainRequest, AddNotificationRequest, BuildLogRequest, CoveredSetting,
-    DeployRequest, DeploymentDetail, DeploymentPreview, EnvironmentStatus, Event, EventId, GetHistoryRequest,
-    GetHistoryResponse, GetSettingsResponse, InstanceStory, ListAssetsResponse, LogLine, Maintenance,
-    NodeDetail, Notification, PromoteRequest, PurgeAssetsRequest, PurgeAssetsResponse, RecoveryKey,
-    RemoveNodeRequest, ResolveImageResponse, RollbackRequest, ScaleRequest, SetAcmeRequest,
-    SetRegistryRequest, SetSecretsRequest, SetSettingsRequest, UsageHistory,
+    AddBackupPlaceRequest, AddDomainRequest, AddNotificationRequest, BuildLogRequest,
+    ConnectRepositoryRequest, CoveredSetting, DeployRequest, DeploymentDetail, DeploymentPreview,
+    EnvironmentStatus, Event, EventId, GetHistoryRequest, GetHistoryResponse, GetSettingsResponse,
+    InstanceStory, ListAssetsResponse, LogLine, Maintenance, NodeDetail, Notification, PromoteRequest,
+    PurgeAssetsRequest, PurgeAssetsResponse, RecoveryKey, RemoveNodeRequest, ResolveImageResponse,
+    RollbackRequest, ScaleRequest, SetAcmeRequest, SetRegistryRequest, SetSecretsRequest, SetSettingsRequest,
+    UsageHistory,
 };
 use tonic::Status;
 
@@ -23,6 +24,7 @@ pub(in crate::commands::tests) struct FakeCluster {
     pub(in crate::commands::tests) recovery_key: Option<RecoveryKey>,
     pub(in crate::commands::tests) secret_requests: Vec<SetSecretsRequest>,
     pub(in crate::commands::tests) registries: Vec<SetRegistryRequest>,
+    pub(in crate::commands::tests) repositories: Vec<ConnectRepositoryRequest>,
     pub(in crate::commands::tests) backup_destinations: Vec<AddBackupPlaceRequest>,
     /// Method name and idempotency key of every mutating call, in order.
     pub(in crate::commands::tests) mutating_calls: Vec<(&'static str, String)>,
