@@ -156,7 +156,15 @@ fn has_valid_signature(headers: &HeaderMap, body: &[u8], secret: &str) -> bool {
 mod tests {
     use http::{HeaderMap, HeaderName, HeaderValue};
 
-    use super::has_valid_signature;
+    use super::{MIN_POLL_INTERVAL, has_valid_signature, schedule_poll};
+
+    #[test]
+    fn postpones_the_poll_for_a_webhook_that_follows_another() {
+        let [first, second, third] = ["burst"; 3].map(schedule_poll);
+        assert!(first.is_some_and(|delay| delay.is_zero()));
+        assert!(second.is_some_and(|delay| !delay.is_zero() && delay <= MIN_POLL_INTERVAL));
+        assert_eq!(third, None, "the postponed poll covers it");
+    }
 
     /// Uses the example from GitHub's documentation on validating webhook deliveries.
     #[test]
