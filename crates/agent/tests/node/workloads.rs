@@ -74,6 +74,7 @@ async fn release_command_runs_once_before_first_instance() {
     spec_with_migration.release = Some(ReleaseCommand {
         command: format!("sleep 0.3; {}", command_that_appends("migrate", &order_file)),
         timeout: 20_000,
+        keep_entrypoint: false,
     });
     let id = cluster.deploy("one", spec_with_migration).await;
     assert_eq!(cluster.wait_until_finished(id).await.phase, Phase::Succeeded, "{:?}", cluster.timeline(id));
@@ -93,8 +94,11 @@ async fn failed_release_command_changes_nothing_and_reports_reason() {
     assert_eq!(cluster.wait_until_finished(first_deployment).await.phase, Phase::Succeeded);
     let original_instances = cluster.serving_instances();
     let mut spec_with_migration = spec(SERVE_COMMAND, 1, &[]);
-    spec_with_migration.release =
-        Some(ReleaseCommand { command: "echo no such table; exit 4".to_owned(), timeout: 20_000 });
+    spec_with_migration.release = Some(ReleaseCommand {
+        command: "echo no such table; exit 4".to_owned(),
+        timeout: 20_000,
+        keep_entrypoint: false,
+    });
     let second_deployment = cluster.deploy("two", spec_with_migration).await;
     let deployment = cluster.wait_until_finished(second_deployment).await;
     assert!(deployment.phase.is_terminal() && deployment.phase != Phase::Succeeded);
@@ -116,7 +120,7 @@ async fn release_command_survives_server_restart() {
         command_that_appends("begin", &order_file),
         command_that_appends("end", &order_file)
     );
-    spec_with_migration.release = Some(ReleaseCommand { command, timeout: 20_000 });
+    spec_with_migration.release = Some(ReleaseCommand { command, timeout: 20_000, keep_entrypoint: false });
     let id = cluster.deploy("one", spec_with_migration).await;
     wait_until_true("the release command starts", || order_file.exists()).await;
     cluster.kill_agent().await;

@@ -86,10 +86,15 @@ impl ApplyContext<'_> {
             return spec;
         };
         spec.release = Some(match spec.release.take() {
-            Some(ReleaseCommand { command, timeout }) => {
-                ReleaseCommand { command: format!("( {create_command}\n) && ( {command}\n)"), timeout }
+            Some(release) => {
+                // The shell that runs such a command has the entry point as its arguments.
+                let entrypoint = if release.keep_entrypoint { "\"$@\" " } else { "" };
+                let command = format!("( {create_command}\n) && ( {entrypoint}{}\n)", release.command);
+                ReleaseCommand { command, ..release }
             }
-            None => ReleaseCommand { command: create_command, timeout: CREATE_TIMEOUT },
+            None => {
+                ReleaseCommand { command: create_command, timeout: CREATE_TIMEOUT, keep_entrypoint: false }
+            }
         });
         spec
     }

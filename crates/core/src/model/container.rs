@@ -32,6 +32,9 @@ pub struct ContainerOptions {
     /// Overrides the image's entry point. An empty list clears it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub entrypoint: Option<Vec<String>>,
+    /// Whether the command is always appended to the entry point, as in `docker run`.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub keep_entrypoint: bool,
     /// User to run as: `1000`, `1000:1000` or `www-data`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub user: Option<String>,

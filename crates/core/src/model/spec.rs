@@ -145,6 +145,9 @@ pub struct ReleaseCommand {
     /// Same syntax as [`ProcessSpec::command`], but never empty.
     pub command: String,
     pub timeout: Millis,
+    /// See [`ContainerOptions::keep_entrypoint`].
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub keep_entrypoint: bool,
 }
 
 /// The database schema versions that a release provides and supports.

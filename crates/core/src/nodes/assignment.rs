@@ -9,10 +9,10 @@ use self::artifacts::ArtifactSelector;
 use crate::assets::{self, ArchiveTask};
 use crate::changes::ChangeTracker;
 use crate::model::{
-    Artifact, ClusterState, DeployRules, Deployment, DeploymentId, Environment, EnvironmentId,
-    EnvironmentStatus, Health, Index, InjectedFiles, Instance, InstanceId, Millis, NodeId,
-    PREVIEW_ENVIRONMENT, Phase, ProcessSpec, RELEASE_PROCESS, Records, Release, ReleaseId, Source, Spec,
-    Variables,
+    Artifact, ClusterState, ContainerOptions, DeployRules, Deployment, DeploymentId, Environment,
+    EnvironmentId, EnvironmentStatus, Health, Index, InjectedFiles, Instance, InstanceId, Millis, NodeId,
+    PREVIEW_ENVIRONMENT, Phase, ProcessSpec, RELEASE_PROCESS, Records, Release, ReleaseCommand, ReleaseId,
+    Source, Spec, Variables,
 };
 use crate::routing::acknowledged::{awaited_index, withdrawn_everywhere};
 use crate::routing::links;
@@ -328,8 +328,9 @@ pub fn process_spec(release: &Release, name: &str) -> Option<ProcessSpec> {
     if name != RELEASE_PROCESS {
         return release.spec.processes.get(name).cloned();
     }
-    let command = release.spec.release.as_ref()?.command.clone();
-    Some(ProcessSpec { command, instances: 1, ..ProcessSpec::default() })
+    let ReleaseCommand { command, keep_entrypoint, .. } = release.spec.release.clone()?;
+    let container = ContainerOptions { keep_entrypoint, ..ContainerOptions::default() };
+    Some(ProcessSpec { command, container, instances: 1, ..ProcessSpec::default() })
 }
 
 /// Returns the time between sending the stop signal and killing a process. A non-HTTP process has no drain

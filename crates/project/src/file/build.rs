@@ -203,5 +203,6 @@ pub(super) fn parse_release_command(
         problems.report_with_help(raw.span(), "[release] has no command", help);
         return None;
     };
-    Some(ReleaseCommand { command: problems.check_command("the release command", command), timeout })
+    let command = problems.check_command("the release command", command);
+    Some(ReleaseCommand { command, timeout, keep_entrypoint: raw.get_ref().keep_entrypoint })
 }

@@ -41,6 +41,7 @@ pub(super) fn parse_options(raw: &raw::Process, problems: &mut Problems) -> Cont
     });
     let options = ContainerOptions {
         entrypoint,
+        keep_entrypoint: raw.keep_entrypoint,
         user: raw.user.as_ref().map(|user| user.get_ref().clone()),
         cap_add,
         cap_drop,

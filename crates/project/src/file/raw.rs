@@ -63,6 +63,7 @@ pub(super) struct Process {
     pub(super) check: OptionalText,
     pub(super) protocol: OptionalText,
     pub(super) entrypoint: Option<Spanned<CommandLine>>,
+    pub(super) keep_entrypoint: bool,
     pub(super) user: OptionalText,
     pub(super) cap_add: OptionalList,
     pub(super) cap_drop: OptionalList,
@@ -91,6 +92,7 @@ pub(super) struct Build {
 #[serde(deny_unknown_fields, default)]
 pub(super) struct Release {
     pub(super) command: OptionalText,
+    pub(super) keep_entrypoint: bool,
     pub(super) timeout: OptionalDuration,
 }
 

@@ -97,6 +97,8 @@ struct Process<'a> {
 struct Container<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
     entrypoint: Option<&'a [String]>,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    keep_entrypoint: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
     user: Option<&'a str>,
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
@@ -151,6 +153,8 @@ struct Schema {
 struct Release<'a> {
     command: &'a str,
     timeout: String,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    keep_entrypoint: bool,
 }
 
 #[derive(Debug, Serialize)]
@@ -228,10 +232,11 @@ impl<'a> FileView<'a> {
                 provides: schema.provides,
                 requires: format!("{}..{}", schema.min, schema.max),
             }),
-            release: spec
-                .release
-                .as_ref()
-                .map(|release| Release { command: &release.command, timeout: format(release.timeout) }),
+            release: spec.release.as_ref().map(|release| Release {
+                command: &release.command,
+                timeout: format(release.timeout),
+                keep_entrypoint: release.keep_entrypoint,
+            }),
             routes: Routes {
                 domains: &spec.routes.domains,
                 path_prefix: &spec.routes.path_prefix,
@@ -315,6 +320,7 @@ fn container_view(options: &ContainerOptions) -> Container<'_> {
     };
     Container {
         entrypoint: options.entrypoint.as_deref(),
+        keep_entrypoint: options.keep_entrypoint,
         user: options.user.as_deref(),
         cap_add: &options.cap_add,
         cap_drop: &options.cap_drop,

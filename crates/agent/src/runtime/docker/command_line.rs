@@ -27,6 +27,24 @@ pub(super) fn to_argv(line: &str) -> Option<Vec<String>> {
     )
 }
 
+/// Returns the argv that runs `program` with the arguments in `line`.
+///
+/// If the line needs a shell, the shell runs first and has `program` as `"$@"`. That is put in front of the
+/// line, unless the line starts with a subshell.
+pub(super) fn append_to(program: &[String], line: &str) -> Vec<String> {
+    if let Some(arguments) = shlex::split(line).filter(|_| !needs_shell(line)) {
+        return program.iter().cloned().chain(arguments).collect();
+    }
+    let line = line.trim_start();
+    let prefix = match (is_simple_command(line), line.starts_with('(')) {
+        (true, _) => "exec \"$@\" ",
+        (false, false) => "\"$@\" ",
+        (false, true) => "",
+    };
+    let shell = ["/bin/sh", "-c", &format!("{prefix}{line}"), "sh"].map(str::to_owned);
+    shell.into_iter().chain(program.iter().cloned()).collect()
+}
+
 /// Returns whether the line runs exactly one program, regardless of how the shell expands its arguments.
 fn is_simple_command(line: &str) -> bool {
     let has_no_operators =

@@ -15,7 +15,7 @@ use super::container::{
     STOP_GRACE_LABEL,
 };
 use super::defaults::{base_host_config, volume_labels};
-use super::entrypoint::{has_init, resolve_invocation};
+use super::entrypoint::{has_init, resolve_process};
 use super::network::SharedResources;
 use crate::runtime::{InstanceJob, PYTHON_UNBUFFERED};
 
@@ -57,7 +57,7 @@ pub(super) fn container_request(
     let endpoint_port = port.or_else(|| exposed_port(config));
     let stop_seconds = task.stop_grace.div_ceil(1_000);
     let options = &task.process.container;
-    let invocation = resolve_invocation(config, options, to_argv(&task.process.command));
+    let invocation = resolve_process(config, options, &task.process.command);
     let has_init = has_init(config, &invocation);
     ContainerCreateBody {
         image: Some(image.to_owned()),

@@ -2,10 +2,12 @@
 //!
 //! In many images, the entrypoint is a wrapper script that prepares the container and then runs its
 //! arguments. Such an entrypoint is kept. In other images, the entrypoint is the application itself and would
-//! treat the command as its arguments. Such an entrypoint is replaced.
+//! treat the command as its arguments. Such an entrypoint is replaced, unless `keep_entrypoint` is set.
 
 use bollard::models::ImageConfig;
 use temps_core::model::ContainerOptions;
+
+use super::command_line::{append_to, to_argv};
 
 /// Init programs, which only supervise the command that follows them.
 const INIT_PROGRAMS: [&str; 7] =
@@ -20,6 +22,21 @@ const INTERPRETERS: [&str; 9] = ["bun", "deno", "java", "node", "nodejs", "php",
 pub(super) struct Invocation {
     pub(super) entrypoint: Option<Vec<String>>,
     pub(super) cmd: Option<Vec<String>>,
+}
+
+/// Chooses the entrypoint and command for a process with the command line `line`, which may be empty.
+pub(super) fn resolve_process(image: &ImageConfig, options: &ContainerOptions, line: &str) -> Invocation {
+    let argv = to_argv(line);
+    let entrypoint = options.entrypoint.as_ref().or(image.entrypoint.as_ref());
+    let kept_program = entrypoint.filter(|_| options.keep_entrypoint && argv.is_some());
+    match kept_program.map(Vec::as_slice) {
+        // An init runs any command, and no shell may take PID 1 from it.
+        Some([init]) if PID1_PROGRAMS.contains(&basename(init)) => resolve_invocation(image, options, argv),
+        Some(program @ [first, ..]) if !first.is_empty() => {
+            Invocation { entrypoint: Some(append_to(program, line)), cmd: None }
+        }
+        _ => resolve_invocation(image, options, argv),
+    }
 }
 
 /// Chooses the entrypoint and command for the user's command `argv`, if there is one.
@@ -90,7 +107,7 @@ mod tests {
     use bollard::models::ImageConfig;
     use temps_core::model::ContainerOptions;
 
-    use super::{has_init, resolve_invocation};
+    use super::{has_init, resolve_invocation, resolve_process};
 
     fn parse_argv(text: &str) -> Option<Vec<String>> {
         (!text.is_empty()).then(|| text.split(' ').map(str::to_owned).collect())
@@ -124,6 +141,25 @@ mod tests {
                 "{image_entrypoint} | {command}"
             );
         }
+    }
+
+    #[test]
+    fn keep_entrypoint_appends_the_command() {
+        let image = ImageConfig { entrypoint: parse_argv("echo tool"), ..ImageConfig::default() };
+        let options = ContainerOptions { keep_entrypoint: true, ..ContainerOptions::default() };
+        for (line, expected) in [
+            ("export 'a  $B'", "tool export a  $B\n"),
+            ("/bin/sh -c 'a; b'", "tool /bin/sh -c a; b\n"),
+            ("serve --token \"$TOKEN\"", "tool serve --token x; y\n"),
+            ("migrate && \"$@\" seed", "tool migrate\ntool seed\n"),
+            ("( echo create\n) && ( \"$@\" migrate\n)", "create\ntool migrate\n"),
+        ] {
+            let argv = resolve_process(&image, &options, line).entrypoint.unwrap();
+            let output = std::process::Command::new(&argv[0]).args(&argv[1..]).env("TOKEN", "x; y").output();
+            assert_eq!(String::from_utf8_lossy(&output.unwrap().stdout), expected, "{line}");
+        }
+        assert_eq!(resolve_process(&image, &options, "").entrypoint, None);
+        assert_eq!(resolve_process(&ImageConfig::default(), &options, "a b").cmd, parse_argv("a b"));
     }
 
     #[test]

@@ -181,7 +181,8 @@ fn repairs_previous_release_during_build() {
 }
 
 fn spec_with_release_command() -> crate::model::Spec {
-    let release = Some(ReleaseCommand { command: "./migrate".to_owned(), timeout: 60_000 });
+    let release =
+        Some(ReleaseCommand { command: "./migrate".to_owned(), timeout: 60_000, keep_entrypoint: false });
     crate::model::Spec { release, ..web_spec(1) }
 }
 

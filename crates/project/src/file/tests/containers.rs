@@ -1,6 +1,7 @@
 //! Tests for container and build settings.
 
-use temps_core::model::{Order, Placement, ProcessSpec, ReleaseCommand};
+use temps_core::model::{NodeId, Order, Placement, ProcessSpec, ReleaseCommand, Source};
+use temps_core::version;
 
 use super::{WEB_SECTION, assert_error_line, parse_error, parse_ok};
 use crate::file::{BuildRules, Builder, FileView, Language, ProjectFile};
@@ -70,7 +71,10 @@ fn parses_container_settings() {
     assert_eq!(spec.processes["worker"], expected_worker);
     let clock = &spec.processes["clock"];
     assert_eq!((clock.exclusive, clock.order, clock.instances), (true, Order::StopFirst, 1));
-    assert_eq!(spec.release, Some(ReleaseCommand { command: "./migrate up".to_owned(), timeout: 600_000 }));
+    assert_eq!(
+        spec.release,
+        Some(ReleaseCommand { command: "./migrate up".to_owned(), timeout: 600_000, keep_entrypoint: false })
+    );
     assert_eq!(spec.volumes, [("data".to_owned(), "/var/lib/app".to_owned())].into());
     let required_labels =
         [("disk", "ssd"), ("gpu.model", "h100")].map(|(k, v)| (k.to_owned(), v.to_owned())).into();
@@ -85,6 +89,20 @@ fn parses_container_settings() {
         (staging_spec.placement.topology_key.as_str(), staging_spec.placement.required_labels.len()),
         ("zone", 0)
     );
+}
+
+#[test]
+fn keep_entrypoint_needs_a_new_log_format_and_round_trips() {
+    let source = Source::Image { reference: "tool:1".to_owned(), id: String::new(), node: NodeId(1) };
+    for section in ["processes.web", "release"] {
+        let file =
+            parse_ok(&format!("[{section}]\ncommand = 'serve'\nkeep_entrypoint = true\n"), "production");
+        assert_eq!(version::for_release(&source, &file.spec), version::REFS_FORMAT, "{section}");
+        assert_eq!(
+            parse_ok(&toml::to_string(&FileView::new("my-app", &file)).unwrap(), "production").spec,
+            file.spec
+        );
+    }
 }
 
 #[test]
