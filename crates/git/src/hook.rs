@@ -1,12 +1,15 @@
 //! `temps receive`: the hook that reads pushed or fetched commits and deploys them. The server runs it in a
 //! workspace, and shows its output to the user who pushes.
 
+mod branches;
 mod push;
 mod queue;
 mod skip;
 mod tags;
 mod tree;
+mod version;
 
+use std::collections::BTreeSet;
 use std::io::Write;
 use std::path::Path;
 use std::process::ExitCode;
@@ -59,6 +62,8 @@ struct Hook {
     is_detached: bool,
     /// The environments of the deployments so far.
     environments: Vec<String>,
+    /// The warnings about `temps.toml` so far, which the refs of a push would repeat.
+    warnings: BTreeSet<String>,
 }
 
 /// Runs the hook, reading the request from an environment variable.
@@ -78,6 +83,7 @@ pub async fn run() -> ExitCode {
         idempotency_key: None,
         is_detached: true,
         environments: Vec::new(),
+        warnings: BTreeSet::new(),
     };
     let result = if hook.request.fetched_commit.is_some() {
         let mut report = HookReport::default();
@@ -96,6 +102,12 @@ pub async fn run() -> ExitCode {
 }
 
 impl Hook {
+    fn warn_once(&mut self, warning: &str) {
+        if self.warnings.insert(warning.to_owned()) {
+            self.deployer.warn(warning);
+        }
+    }
+
     fn write_report(&self, report: &impl Serialize) -> Result<(), Failure> {
         let json = serde_json::to_vec(report).map_err(Failure::other)?;
         Ok(std::fs::write(self.request.workspace.join(REPORT_FILE), json)?)

@@ -3,6 +3,7 @@
 
 use temps_core::model::{PreviewRules, Redacted};
 use temps_core::previews;
+use temps_core::pushed_refs::{BRANCH_PREFIX, is_valid_name};
 
 use crate::file::ProjectFile;
 
@@ -131,6 +132,33 @@ pub fn resolve_target(
     }
 }
 
+/// Returns a warning for each pattern that cannot mean what it appears to. These are no errors, because the
+/// file's other rules work.
+#[must_use]
+pub fn rule_warnings(file: &ProjectFile) -> Vec<String> {
+    let mut warnings = Vec::new();
+    for pattern in file.push.branches.keys().chain(file.push.tags.keys()).chain(&file.preview.branches) {
+        let problem = if pattern.escape_debug().to_string().contains("\\u{") {
+            "contains an invisible character; type it again"
+        } else if pattern.starts_with("refs/") {
+            "is compared with short names, such as `main`; remove its prefix"
+        } else if !is_valid_name(&format!("{BRANCH_PREFIX}{}", pattern.replace('*', "x"))) {
+            "matches no name that git allows; the only wildcard is `*`"
+        } else {
+            continue;
+        };
+        warnings.push(format!("the branch or tag {pattern:?} in temps.toml {problem}"));
+    }
+    for pattern in &file.push.paths {
+        if pattern.trim_start_matches('!').split('/').any(|part| part == "..") {
+            warnings.push(format!(
+                "{pattern:?} in `paths` under [push] starts at the top of the repository; write it without `..`"
+            ));
+        }
+    }
+    warnings
+}
+
 /// Returns whether a commit message contains [`SKIP_MARKER`]. The messages that a squash merge quotes do not
 /// count: forges list them after `* `, and git indents them.
 #[must_use]
@@ -142,7 +170,7 @@ pub fn has_skip_marker(message: &str) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use super::{CommitOrigin, has_skip_marker, resolve_target};
+    use super::{CommitOrigin, has_skip_marker, resolve_target, rule_warnings};
     use crate::file::parse;
 
     fn connected_origin(pull_request: Option<(u64, &str)>) -> CommitOrigin<'_> {
@@ -163,6 +191,24 @@ mod tests {
         assert!(!has_skip_marker(
             "Squashed commit of the following:\n\ncommit 1a2b\n\n    wip [skip deploy]"
         ));
+    }
+
+    #[test]
+    fn warns_about_misleading_patterns() {
+        for (rule, expected) in [
+            ("branches = { 'main\u{a0}' = 'production' }", Some("invisible")),
+            ("branches = { 'main ' = 'production' }", Some("git allows")),
+            ("branches = { 'refs/heads/main' = 'production' }", Some("short names")),
+            ("tags = { 'v[0-9]*' = 'production' }", Some("git allows")),
+            ("paths = ['../../packages']", Some("without `..`")),
+            ("branches = { 'größe/*' = 'staging' }\ntags = { 'v*.*' = 'production' }", None),
+        ] {
+            let warnings = rule_warnings(&parse(&format!("[push]\n{rule}"), "preview").unwrap()).concat();
+            assert!(
+                expected.map_or(warnings.is_empty(), |text| warnings.contains(text)),
+                "{rule}: {warnings}"
+            );
+        }
     }
 
     #[test]

@@ -159,7 +159,7 @@ pub(crate) fn deploys_newest_new_tag(cluster: &mut Cluster) -> Result {
         ("empty untagged; git push temps main", "v10"),
         // A tag that was never pushed.
         ("git push --tags temps", "v10"),
-        // An old tag on another branch, whose name is no plain version.
+        // An old pre-release on another branch.
         (
             "git tag v1.0-rc1 $(GIT_COMMITTER_DATE=2020-01-01T00:00:00 git commit-tree -p v1.1 -m side v1.1^{tree})
              git push --tags temps",
@@ -169,11 +169,16 @@ pub(crate) fn deploys_newest_new_tag(cluster: &mut Cluster) -> Result {
         ("git push --no-follow-tags temps :v1.9 :v1.10; git push temps main", "v10"),
         ("git tag v2.0 v1.9^{}; git push temps v2.0", "v9"),
         ("git tag -f v2.0 v1.10^{}; git push --force temps v2.0", "v10"),
+        (
+            "git tag v3.0 v1.9^{}; git tag -am rc v3.0-rc.1; git tag v3.1 $(git commit-tree -p HEAD -m '[skip deploy]' HEAD^{tree})
+             git push temps v3.0 v3.0-rc.1 v3.1",
+            "v9",
+        ),
     ];
     check_steps(cluster, &repository, "tags", &steps)?;
     let listing = cluster.cli().json(&["deployments", "list", "-p", "tags", "-e", "production"])?;
     let tags = json_list(&listing, "deployments").iter().map(|d| json_str(&d["commit"], "reference"));
-    check_eq!(tags.collect::<Vec<_>>(), ["v2.0", "v2.0", "v1.10"], "{listing}");
+    check_eq!(tags.collect::<Vec<_>>(), ["v3.0", "v2.0", "v2.0", "v1.10"], "{listing}");
     Ok(())
 }
 
@@ -201,9 +206,22 @@ pub(crate) fn serves_ci_and_repeated_pushes(cluster: &mut Cluster) -> Result {
     for remote in ["temps".to_owned(), https_url(cluster, &cluster.cli().token, "again")] {
         cluster.cli().text(&["deployments", "rollback", "-p", "again", "-y"])?;
         check_eq!(live_version(cluster, "again")?, "v5", "after the rollback");
-        check_steps(cluster, &repository, "again", &[(&format!("git push {remote} main"), "v6")])?;
+        if remote == "temps" {
+            repository.assert_refused(&["push", "temps", "main~1:main"], "non-fast-forward")?;
+            repository.assert_refused(
+                &["push", "--force-with-lease", "temps", "main"],
+                "without --force-with-lease",
+            )?;
+        }
+        let output = run(&repository, &format!("git push {remote} main 2>&1"))?;
+        check_eq!(live_version(cluster, "again")?, "v6", "{output}");
+        check!(remote != "temps" || !output.contains("[new branch]"), "{output}");
     }
-    Ok(())
+    let steps = [
+        ("git branch master main~1; git push --all temps", "v6"),
+        ("git branch -f master main; version v7; git push --all temps; git push --all temps", "v7"),
+    ];
+    check_steps(cluster, &repository, "again", &steps)
 }
 
 pub(crate) fn accepts_sha256_and_explains_refusals(cluster: &mut Cluster) -> Result {
@@ -269,6 +287,15 @@ pub(crate) fn names_previews_and_filters_paths(cluster: &mut Cluster) -> Result 
         let output = run(&repository, &format!("{change}; git add .; empty change; git push temps main"))?;
         check_eq!(output.contains("Deployment complete"), is_deployed, "{change}\n{output}");
     }
+    let app = app.set("push.paths", vec!["pages", "pgaes"])?;
+    repository.commit(&app, "Mistype a path")?;
+    let output = run(&repository, "git push temps main main:refs/for/main 2>&1")?;
+    check!(
+        output.contains("\"pgaes\" in `paths`") && output.contains("Not deploying refs/for/main"),
+        "{output}"
+    );
+    let output = run(&repository, "git push --dry-run temps main:refs/heads/fix-login/more 2>&1")?;
+    check!(output.contains("cannot store both"), "{output}");
     repository.commit(&app.set("push.paths", vec!["src"])?, "Watch nothing")?;
     repository.assert_refused(&["push", "temps", "main"], "matches no file")
 }

@@ -89,11 +89,21 @@ pub(super) async fn run(console: &mut Console, args: GitRemoteArgs) -> Result<Co
                 console.screen.write_stdout(if options.set(rest) { b"ok\n" } else { b"unsupported\n" })?
             }
             "push" => refspecs.push(rest.to_owned()),
-            "" if refspecs.is_empty() => return Ok(Code::Success),
+            "" if refspecs.is_empty() => {
+                if let Some(name) = remote_refs.hidden_at_head() {
+                    console.screen.note(&format!(
+                        "To deploy the commit of {} again, push it without --force-with-lease.",
+                        escape(name)
+                    ));
+                }
+                return Ok(Code::Success);
+            }
             "" => {
                 let refspecs = std::mem::take(&mut refspecs);
                 let report = push(console, (&args, project), &options, &remote_refs, &refspecs).await?;
                 console.screen.write_stdout(format!("{report}\n").as_bytes())?;
+                // The list is outdated. Git asks for it again before another push.
+                remote_refs = RemoteRefs::default();
             }
             other => {
                 return Err(Failure::other(format!("git sent the unsupported command `{}`", escape(other))));
@@ -104,6 +114,7 @@ pub(super) async fn run(console: &mut Console, args: GitRemoteArgs) -> Result<Co
 
 fn fetch_error() -> Failure {
     Failure::usage("Temps only accepts pushes; fetch from the upstream repository instead")
+        .help("to leave this remote out of `git fetch --all`, run `git config remote.NAME.skipFetchAll true`")
 }
 
 /// Handles a batch of `push` commands, and returns a status line for each ref.
@@ -120,6 +131,8 @@ async fn push(
         let is_forced = source.is_empty() || source.starts_with('+') || options.leased_refs.contains(name);
         if is_forced || remote_refs.is_fast_forward(source, name) {
             allowed.push((refspec, source, name));
+        } else if remote_refs.has_commit(name) {
+            report.push_str(&format!("error {name} non-fast forward\n"));
         } else {
             console.screen.note(&format!(
                 "The remote's {} has commits that this push would drop. Pull them from your upstream repository, or replace them with --force.",
@@ -139,13 +152,22 @@ async fn push(
                 Err(failure) => format!("error {name} {}\n", escape(&failure.message)),
             });
         } else {
+            if let Some(other) = remote_refs.conflict(name)
+                && !source.is_empty()
+                && !refspecs.contains(&format!(":{other}"))
+            {
+                let (name, other, remote) = (escape(name), escape(other), escape(&args.name));
+                console.screen.warn(&format!(
+                    "`git fetch` cannot store both {name} and {other}; if the latter is obsolete, run `git push {remote} :{other}`"
+                ));
+            }
             forwarded.push(refspec.clone());
         }
     }
     if !forwarded.is_empty() {
         let mut flags = options.flags();
         flags.extend(remote_refs.is_recorded.then(|| format!("--push-option={}", git::LISTED_OPTION)));
-        report.push_str(&nested::push(args, &flags, &forwarded)?);
+        report.push_str(&nested::push(args, &flags, &forwarded, remote_refs)?);
     }
     Ok(report)
 }

@@ -8,13 +8,18 @@ use temps_cli::{Code, Failure, escape};
 use temps_core::pushed_refs::{BRANCH_PREFIX, TAG_PREFIX};
 use temps_project::file::ProjectFile;
 use temps_project::git::{self, FILES_REF_PREFIX, IDEMPOTENCY_KEY_OPTION, LISTED_OPTION};
-use temps_project::push::{CommitOrigin, resolve_target};
+use temps_project::push::{CommitOrigin, SKIP_MARKER, resolve_target, rule_warnings};
 
-use super::{DeployOutcome, Hook, PlannedDeploy, plan_deploy, queue, short_name, tags, tree};
+use super::branches::{self, Branch};
+use super::{
+    DeployOutcome, Hook, PlannedDeploy, is_ancestor, plan_deploy, queue, short_name, skip, tags, tree,
+};
 use crate::protocol::{PUSH_FILE, PushReport, ReceivedPush, RefOutcome, RefUpdate};
 
 /// Maximum number of refs that one message names.
 const MAX_LISTED_REFS: usize = 5;
+
+type PlannedBranch<'a> = (&'a RefUpdate, PlannedDeploy);
 
 /// A push and the outcomes of its refs so far.
 struct Progress<'a> {
@@ -55,13 +60,16 @@ impl Hook {
         });
         let mut progress =
             Progress { push: &push, file_commits: file_commits.collect(), report, has_refusal: false };
-        let branches = self.plan_branches(&mut progress);
+        let (branches_by_environment, previews) = self.plan_branches(&mut progress);
         let tags_by_environment = self.group_tags(&mut progress);
         // A deletion frees a preview's name and its place under the limit, but cannot be undone.
         if !push.is_atomic {
             self.delete_refs(&mut progress).await;
         }
-        for (update, planned) in branches {
+        for (environment, group) in branches_by_environment {
+            self.deploy_one_branch(&mut progress, &environment, group).await;
+        }
+        for (update, planned) in previews {
             self.deploy_ref(&mut progress, update, Ok(planned)).await;
         }
         for (environment, tags) in tags_by_environment {
@@ -96,20 +104,80 @@ impl Hook {
         }
     }
 
-    /// Plans the deployment of each branch, with previews last.
-    fn plan_branches<'a>(&mut self, progress: &mut Progress<'a>) -> Vec<(&'a RefUpdate, PlannedDeploy)> {
-        let (push, mut branches) = (progress.push, Vec::new());
+    /// Plans the deployment of each branch. Returns the branches of each environment, and those of previews.
+    fn plan_branches<'a>(
+        &mut self,
+        progress: &mut Progress<'a>,
+    ) -> (BTreeMap<String, Vec<PlannedBranch<'a>>>, Vec<PlannedBranch<'a>>) {
+        let (push, mut groups, mut previews) = (progress.push, BTreeMap::<_, Vec<_>>::new(), Vec::new());
         for update in push.updates.iter().filter(|update| update.reference.starts_with(BRANCH_PREFIX)) {
             match self.plan_ref(progress, update) {
-                Ok(planned) => branches.push((update, planned)),
+                Ok(planned) if planned.target.preview.is_some() => previews.push((update, planned)),
+                Ok(planned) => {
+                    groups.entry(planned.target.environment.clone()).or_default().push((update, planned))
+                }
                 Err(failure) => self.fail(progress, &update.reference, failure),
             }
         }
-        branches.sort_by_key(|(_, planned)| planned.target.preview.is_some());
-        branches
+        (groups, previews)
     }
 
-    fn plan_ref(&self, progress: &Progress<'_>, update: &RefUpdate) -> Result<PlannedDeploy, Failure> {
+    async fn deploy_one_branch(
+        &mut self,
+        progress: &mut Progress<'_>,
+        environment: &str,
+        group: Vec<PlannedBranch<'_>>,
+    ) {
+        let (push, project) = (progress.push, self.request.project.clone());
+        let last = match self.deployer.history(&project, environment).await {
+            Ok(history) => history.into_iter().find(|past| !past.has_failed),
+            Err(failure) => {
+                group.iter().for_each(|(update, _)| progress.refuse(&update.reference, &failure.message));
+                return self.deployer.print_error(failure);
+            }
+        };
+        let is_alone = push.updates.iter().filter(|u| u.reference.starts_with(BRANCH_PREFIX)).count() == 1;
+        let (mut candidates, mut plans, mut stale) = (Vec::new(), Vec::new(), Vec::new());
+        for (update, planned) in group {
+            progress.accept(&update.reference, None);
+            let is_unchanged = push.recorded.get(&update.reference) == Some(&update.commit);
+            let branch = Branch {
+                name: short_name(&update.reference),
+                commit: &update.commit,
+                is_unchanged,
+                is_alone,
+            };
+            if last.as_ref().is_some_and(|last| branches::is_stale(branch, last, is_ancestor)) {
+                stale.push(update);
+            } else {
+                candidates.push(branch);
+                plans.push((update, planned));
+            }
+        }
+        if let Some(last) = &last {
+            let reason = format!(
+                "{environment} runs {}; {}",
+                escape(&last.reference),
+                rollback_hint(&project, environment)
+            );
+            self.note_not_deployed(&stale, &reason);
+        }
+        if plans.is_empty() {
+            return;
+        }
+        let Some(position) = branches::choose(&candidates, is_ancestor) else {
+            let reason = format!(
+                "several branches deploy to {environment}, and none contains the others; push only one"
+            );
+            return plans.iter().for_each(|(update, _)| progress.refuse(&update.reference, &reason));
+        };
+        let (chosen, planned) = plans.remove(position);
+        let others: Vec<_> = plans.into_iter().map(|(update, _)| update).collect();
+        let reason = format!("{} takes precedence for {environment}", escape(short_name(&chosen.reference)));
+        self.deploy_instead_of(progress, (chosen, Ok(planned)), &others, &reason).await;
+    }
+
+    fn plan_ref(&mut self, progress: &Progress<'_>, update: &RefUpdate) -> Result<PlannedDeploy, Failure> {
         let (name, project_file) = (short_name(&update.reference), self.project_file(progress, update)?);
         let Some(target) = resolve_target(&project_file, &update.reference, CommitOrigin::Push) else {
             return Err(Failure::usage(format!("{} matches no environment", escape(name))).help(format!(
@@ -120,11 +188,11 @@ impl Hook {
         plan_deploy(update, name, progress.files_commit(update), target, project_file)
     }
 
-    fn project_file(&self, progress: &Progress<'_>, update: &RefUpdate) -> Result<ProjectFile, Failure> {
-        tree::read_project_file(
-            progress.files_commit(update).unwrap_or(&update.commit),
-            &self.request.directory,
-        )
+    fn project_file(&mut self, progress: &Progress<'_>, update: &RefUpdate) -> Result<ProjectFile, Failure> {
+        let commit = progress.files_commit(update).unwrap_or(&update.commit);
+        let file = tree::read_project_file(commit, &self.request.directory)?;
+        rule_warnings(&file).iter().for_each(|warning| self.warn_once(warning));
+        Ok(file)
     }
 
     /// Groups the new tags by environment, and accepts the refs that deploy nothing.
@@ -137,7 +205,8 @@ impl Hook {
             if name.starts_with(FILES_REF_PREFIX) || push.recorded.get(name) == Some(&update.commit) {
                 continue;
             }
-            match name.starts_with(TAG_PREFIX).then(|| self.project_file(progress, update)).transpose() {
+            let file = name.starts_with(TAG_PREFIX).then(|| self.project_file(progress, update));
+            match file.transpose() {
                 Ok(file) => match file.as_ref().and_then(|file| file.push.environment_for(name)) {
                     Some(environment) => groups.entry(environment.to_owned()).or_default().push(update),
                     None => without_rule.push(update),
@@ -195,9 +264,11 @@ impl Hook {
                 Some(_) | None => new_tags.push(tag),
             }
         }
-        let hint =
-            format!("to go back, run `temps deployments rollback -p {project} -e {environment} --to COMMIT`");
+        let hint = rollback_hint(&project, environment);
         self.note_not_deployed(&seen, &format!("deployed to {environment} before; {hint}"));
+        let (marked, new_tags): (Vec<_>, Vec<_>) =
+            new_tags.into_iter().partition(|tag| skip::is_marked(&tag.commit));
+        self.note_not_deployed(&marked, &format!("the commit message contains {SKIP_MARKER}"));
         let Some(newest) = tags::newest(&new_tags) else { return };
         if !is_forced(newest) && tags::is_superseded(newest, &history, is_alone) {
             let reason = format!(
@@ -206,14 +277,24 @@ impl Hook {
             return self.note_not_deployed(&new_tags, &reason);
         }
         let old: Vec<_> = new_tags.into_iter().filter(|tag| tag.reference != newest.reference).collect();
-        let newest_name = escape(short_name(&newest.reference));
-        self.note_not_deployed(&old, &format!("{newest_name} is newer"));
+        let reason = format!("{} is newer", escape(short_name(&newest.reference)));
         let planned = self.plan_ref(progress, newest);
-        self.deploy_ref(progress, newest, planned).await;
-        // One of the older tags may be the one to deploy instead, so git must be able to send them again.
-        if matches!(progress.report.get(&newest.reference), Some(RefOutcome::Refused { .. })) {
-            for tag in old {
-                progress.refuse(&tag.reference, &format!("{newest_name} is newer, and was not deployed"));
+        self.deploy_instead_of(progress, (newest, planned), &old, &reason).await;
+    }
+
+    async fn deploy_instead_of(
+        &mut self,
+        progress: &mut Progress<'_>,
+        (chosen, planned): (&RefUpdate, Result<PlannedDeploy, Failure>),
+        others: &[&RefUpdate],
+        reason: &str,
+    ) {
+        self.note_not_deployed(others, reason);
+        self.deploy_ref(progress, chosen, planned).await;
+        // One of the others may be the one to deploy instead, so git must be able to send them again.
+        if matches!(progress.report.get(&chosen.reference), Some(RefOutcome::Refused { .. })) {
+            for other in others {
+                progress.refuse(&other.reference, &format!("{reason}, and was not deployed"));
             }
         }
     }
@@ -263,7 +344,7 @@ impl Hook {
 
     fn note_not_deployed(&mut self, refs: &[&RefUpdate], reason: &str) {
         let names: Vec<_> =
-            refs.iter().take(MAX_LISTED_REFS).map(|r| escape(short_name(&r.reference))).collect();
+            refs.iter().take(MAX_LISTED_REFS).map(|r| escape(display_name(&r.reference))).collect();
         let more = match refs.len() - names.len() {
             0 => String::new(),
             count => format!(" and {count} more"),
@@ -272,6 +353,15 @@ impl Hook {
             self.deployer.note(&format!("Not deploying {}{more}: {reason}", names.join(", ")));
         }
     }
+}
+
+/// Shortens only the names of branches and tags, so that `refs/for/main` does not read as `main`.
+fn display_name(reference: &str) -> &str {
+    reference.strip_prefix(BRANCH_PREFIX).or(reference.strip_prefix(TAG_PREFIX)).unwrap_or(reference)
+}
+
+fn rollback_hint(project: &str, environment: &str) -> String {
+    format!("to go back, run `temps deployments rollback -p {project} -e {environment} --to COMMIT`")
 }
 
 /// Returns the pushed commits that are not ancestors of other pushed commits.

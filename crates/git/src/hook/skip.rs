@@ -15,27 +15,41 @@ use super::tree::Tree;
 impl Hook {
     /// Returns the reason to skip a commit, if any. Fails if `paths` would skip every commit.
     pub(super) async fn skip_reason(
-        &self,
+        &mut self,
         commit: &Commit,
         environment: &str,
         rules: &PushRules,
     ) -> Result<Option<String>, Failure> {
-        let message = git::run(Path::new("."), &["log", "-1", "--format=%B", &commit.hash, "--"]);
-        if has_skip_marker(&message.unwrap_or_default()) {
+        if is_marked(&commit.hash) {
             return Ok(Some(format!("the commit message contains {SKIP_MARKER}")));
         }
         if rules.paths.is_empty() {
             return Ok(None);
+        }
+        let submodules = submodule_paths(&commit.hash);
+        // Git lists a submodule as one entry, without its files.
+        let selects = |filter: &PathFilter, path: &str| {
+            filter.matches(path) || submodules.contains(path) && filter.may_match_below(path)
+        };
+        let files = git::run(Path::new("."), &["ls-tree", "-r", "--name-only", "-z", &commit.hash]);
+        let selects_nothing = |filter: &PathFilter| {
+            files
+                .as_ref()
+                .is_some_and(|files| !files.split_terminator('\0').any(|path| selects(filter, path)))
+        };
+        for pattern in rules.paths.iter().filter(|pattern| !pattern.starts_with('!')) {
+            if selects_nothing(&PathFilter::new(std::slice::from_ref(pattern))) {
+                self.warn_once(&format!(
+                    "{pattern:?} in `paths` under [push] matches no file; paths start at the top of the repository"
+                ));
+            }
         }
         let filter = PathFilter::new(&rules.paths);
         let mut history = self.deployer.history(&self.request.project, environment).await?;
         history.retain(|past| !past.has_failed);
         // Compare with the last successful deployment, and with those that may yet replace it.
         let Some(position) = history.iter().position(|past| past.has_succeeded) else { return Ok(None) };
-        let submodules = submodule_paths(&commit.hash);
-        // Git lists a submodule as one entry, without its files.
-        let is_watched =
-            |path: &str| filter.matches(path) || submodules.contains(path) && filter.may_match_below(path);
+        let is_watched = |path: &str| selects(&filter, path);
         // The same commit is pushed again to apply changed variables or settings.
         if history[position].commit == commit.hash
             || history[..=position].iter().any(|past| may_differ(&is_watched, &past.commit, &commit.hash))
@@ -43,8 +57,7 @@ impl Hook {
             return Ok(None);
         }
         let paths = escape(&rules.paths.join(", "));
-        if any_file_matches(&is_watched, &["ls-tree", "-r", "--name-only", "-z", &commit.hash]) == Some(false)
-        {
+        if selects_nothing(&filter) {
             return Err(Failure::usage(format!("`paths` in [push] ({paths}) matches no file of the commit"))
                 .help(
                     "write the paths from the top of the repository, such as \"apps/shop\" or \"**/*.js\"",
@@ -55,22 +68,23 @@ impl Hook {
     }
 }
 
+/// Returns whether the message of a commit, or of a tag's commit, asks not to deploy it.
+pub(super) fn is_marked(hash: &str) -> bool {
+    git::run(Path::new("."), &["log", "-1", "--format=%B", hash, "--"])
+        .is_some_and(|text| has_skip_marker(&text))
+}
+
 /// Returns whether a watched file differs between two commits, or this node cannot tell.
 fn may_differ(is_watched: &dyn Fn(&str) -> bool, deployed: &str, pushed: &str) -> bool {
     // Without `--no-renames`, git would list only the new path of a file that moved.
     let diff = ["diff", "--name-only", "--no-renames", "-z", deployed, pushed, "--"];
     deployed.is_empty()
         || Tree::measure(deployed).is_err()
-        || any_file_matches(is_watched, &diff) != Some(false)
+        || git::run(Path::new("."), &diff).is_none_or(|files| files.split_terminator('\0').any(is_watched))
 }
 
 fn submodule_paths(commit: &str) -> BTreeSet<String> {
     let listing = git::run(Path::new("."), &["ls-tree", "-r", "-d", "-z", commit]).unwrap_or_default();
     let entries = listing.split('\0').filter(|entry| entry.starts_with("160000 "));
     entries.filter_map(|entry| Some(entry.split_once('\t')?.1.to_owned())).collect()
-}
-
-/// Runs a git command that lists files. Returns `None` if it fails.
-fn any_file_matches(is_watched: &dyn Fn(&str) -> bool, arguments: &[&str]) -> Option<bool> {
-    Some(git::run(Path::new("."), arguments)?.split_terminator('\0').any(is_watched))
 }

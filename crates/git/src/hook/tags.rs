@@ -9,6 +9,7 @@ use std::path::Path;
 use temps_cli::PastDeployment;
 use temps_project::git;
 
+use super::version::compare_versions;
 use super::{is_ancestor, short_name};
 use crate::protocol::RefUpdate;
 
@@ -21,12 +22,14 @@ pub(super) fn last_deployment<'a>(
     last.filter(|past| commit_of(tag).as_ref() == Some(&past.commit))
 }
 
-/// Returns the highest version if all names are versions, and otherwise the tag that was created last.
+/// Returns the highest version if all names are versions. Among the rest, returns the tag that was created last.
 pub(super) fn newest<'a>(tags: &[&'a RefUpdate]) -> Option<&'a RefUpdate> {
     let first = tags.first()?;
     let compare = |a: &RefUpdate, b: &RefUpdate| compare_versions(&a.reference, &b.reference);
+    let mut tags = tags.to_vec();
     if tags.iter().all(|tag| compare(tag, first).is_some()) {
-        return tags.iter().copied().max_by(|a, b| compare(a, b).unwrap_or(Ordering::Equal));
+        let highest = tags.iter().copied().max_by(|a, b| compare(a, b).unwrap_or(Ordering::Equal))?;
+        tags.retain(|tag| compare(tag, highest) == Some(Ordering::Equal));
     }
     let dated: Vec<_> = tags.iter().map(|tag| (created_ms(tag), *tag)).collect();
     let last_date = dated.iter().map(|(date, _)| *date).max()?;
@@ -71,38 +74,4 @@ fn created_ms(tag: &RefUpdate) -> u64 {
     let signature = headers.find(|line| line.starts_with("tagger ") || line.starts_with("committer "));
     let seconds = signature.and_then(|line| line.rsplit(' ').nth(1)?.parse::<u64>().ok());
     seconds.unwrap_or(0).saturating_mul(1_000)
-}
-
-/// Compares names such as `v1.9` and `v1.10`. Returns `None` unless both are the same prefix followed by numbers.
-fn compare_versions(a: &str, b: &str) -> Option<Ordering> {
-    fn parse(name: &str) -> Option<(&str, Vec<u64>)> {
-        let (prefix, numbers) = name.split_at(name.find(|c: char| c.is_ascii_digit())?);
-        Some((
-            prefix,
-            numbers.split(['.', '-', '_']).map(|number| number.parse().ok()).collect::<Option<_>>()?,
-        ))
-    }
-    let ((prefix_a, numbers_a), (prefix_b, numbers_b)) = (parse(a)?, parse(b)?);
-    (prefix_a == prefix_b).then(|| numbers_a.cmp(&numbers_b))
-}
-
-#[cfg(test)]
-mod tests {
-    use std::cmp::Ordering::{Greater, Less};
-
-    use super::compare_versions;
-
-    #[test]
-    fn compares_only_versions_of_one_scheme() {
-        for (a, b, expected) in [
-            ("v1.9", "v1.10", Some(Less)),
-            ("v1.2.1", "v1.2", Some(Greater)),
-            ("release-2026-01-31", "release-2025-12-01", Some(Greater)),
-            ("v2.0-rc1", "v2.0", None),
-            ("shop-1", "blog-2", None),
-            ("v1", "main", None),
-        ] {
-            assert_eq!(compare_versions(a, b), expected, "{a} {b}");
-        }
-    }
 }

@@ -7,6 +7,7 @@ use std::process::Stdio;
 use temps_project::git::{self, FILES_REF_PREFIX, IDEMPOTENCY_KEY_OPTION, ObjectStores};
 use temps_wire::client::new_idempotency_key;
 
+use super::refs::RemoteRefs;
 use super::{GitRemoteArgs, MAX_ATTEMPTS, RETRY_MARKER_VAR};
 use crate::exit::Failure;
 
@@ -15,7 +16,12 @@ use crate::exit::Failure;
 const PUSH_FAILED_PREFIX: &[u8] = b"error: failed to push some refs to 'ext::";
 
 /// Pushes `refspecs` with a nested `git push`, and returns a status line for each ref.
-pub(super) fn push(args: &GitRemoteArgs, options: &[String], refspecs: &[String]) -> Result<String, Failure> {
+pub(super) fn push(
+    args: &GitRemoteArgs,
+    options: &[String],
+    refspecs: &[String],
+    remote_refs: &RemoteRefs,
+) -> Result<String, Failure> {
     let scratch_dir = tempfile::Builder::new().prefix("temps-push-").tempdir()?;
     let stores = ObjectStores {
         repository: PathBuf::from("."),
@@ -25,6 +31,11 @@ pub(super) fn push(args: &GitRemoteArgs, options: &[String], refspecs: &[String]
     let mut extra_refspecs = Vec::new();
     for refspec in refspecs {
         let (src, dst) = refspec.trim_start_matches('+').rsplit_once(':').unwrap_or((refspec, ""));
+        // The node can see that `master` is behind `main` only if it has both commits. It records no ref with
+        // this prefix.
+        if let Some(hash) = remote_refs.default_branch_ahead(src, dst) {
+            extra_refspecs.push(format!("+{hash}:{FILES_REF_PREFIX}ahead/{dst}"));
+        }
         let Some(flattened_commit) = (!src.is_empty()).then(|| git::flatten(&stores, src)).flatten() else {
             continue;
         };
@@ -78,7 +89,7 @@ pub(super) fn push(args: &GitRemoteArgs, options: &[String], refspecs: &[String]
         // A failure to forward stderr must not fail the push.
         let _ = stderr_thread.join();
         if std::fs::remove_file(&retry_marker).is_err() {
-            return Ok(status_lines(&String::from_utf8_lossy(&output.stdout), refspecs));
+            return Ok(status_lines(&String::from_utf8_lossy(&output.stdout), refspecs, remote_refs));
         }
     }
 }
@@ -120,14 +131,16 @@ fn submodule_git_dirs(root: &Path) -> Vec<PathBuf> {
 
 /// Converts porcelain output into one status line per ref: `ok refs/heads/main` or `error refs/heads/main
 /// REASON`.
-fn status_lines(porcelain: &str, refspecs: &[String]) -> String {
+fn status_lines(porcelain: &str, refspecs: &[String], remote_refs: &RemoteRefs) -> String {
     let mut report = String::new();
     for refspec in refspecs {
-        let dst = refspec.rsplit(':').next().unwrap_or_default();
+        let (src, dst) = refspec.rsplit_once(':').unwrap_or(("", refspec));
         let mut lines = porcelain.lines().map(|line| line.split('\t').collect::<Vec<_>>());
         let entry = lines.find(|parts| parts.len() >= 3 && parts[1].rsplit(':').next() == Some(dst));
         match entry {
-            Some(parts) if parts[0] != "!" => report.push_str(&format!("ok {dst}\n")),
+            Some(parts) if parts[0] != "!" => {
+                report.push_str(&format!("ok {dst}\n{}", remote_refs.status_options(src, dst)))
+            }
             Some(parts) => {
                 let reason = parts[2]
                     .split_once('(')
@@ -142,7 +155,7 @@ fn status_lines(porcelain: &str, refspecs: &[String]) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::{forward_stderr, status_lines};
+    use super::{RemoteRefs, forward_stderr, status_lines};
 
     #[test]
     fn reports_status_of_each_ref() {
@@ -150,7 +163,7 @@ mod tests {
         let refspecs = ["+refs/heads/main:refs/heads/main", "refs/heads/x:refs/heads/x", ":refs/heads/y"];
         let refspecs = refspecs.map(str::to_owned);
         assert_eq!(
-            status_lines(porcelain, &refspecs),
+            status_lines(porcelain, &refspecs, &RemoteRefs::default()),
             "ok refs/heads/main\nerror refs/heads/x the deployment failed\nerror refs/heads/y not pushed\n"
         );
     }

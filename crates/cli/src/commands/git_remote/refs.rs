@@ -51,14 +51,16 @@ impl RemoteRefs {
                 !has_parent && resolve(hash).is_none()
             }
         };
+        let is_detached = is_detached();
         let mut refs = Self { format, is_recorded: listing.is_recorded, ..Self::default() };
         for (name, ListedRef { hash, is_redeployable }) in listing.refs {
             let hash = hash
                 .filter(|hash| ObjectFormat::of_hash(hash) == format)
                 .filter(|hash| !name.starts_with(BRANCH_PREFIX) || !lacks_history(hash));
             // Git would report "up to date" for a commit that the environment does not run.
-            let may_push_again =
-                hash == head || local.get(name.as_str()).is_none_or(|own| Some(*own) == hash.as_deref());
+            // A lease needs the hash, so show it if the likely source is another commit.
+            let source = local.get(name.as_str()).copied().or(head.as_deref().filter(|_| is_detached));
+            let may_push_again = hash == head || source.is_none() || source == hash.as_deref();
             if is_redeployable && may_push_again {
                 refs.hidden.insert(name.clone());
             }
@@ -81,8 +83,46 @@ impl RemoteRefs {
     /// Returns whether moving `name` to `source` keeps its commits. Git leaves this check to the helper if the
     /// local repository lacks the ref's commit.
     pub(super) fn is_fast_forward(&self, source: &str, name: &str) -> bool {
-        let hash = self.hashes.get(name).and_then(Option::as_deref);
-        hash.is_none_or(|hash| run_git(&["merge-base", "--is-ancestor", hash, source]).is_some())
+        self.hash(name).is_none_or(|hash| run_git(&["merge-base", "--is-ancestor", hash, source]).is_some())
+    }
+
+    /// Returns whether the local repository has the commit of `name`.
+    pub(super) fn has_commit(&self, name: &str) -> bool {
+        self.hash(name).and_then(resolve).is_some()
+    }
+
+    /// If `name` is one of the default branches, returns the commit of the other one if it contains `source`.
+    pub(super) fn default_branch_ahead(&self, source: &str, name: &str) -> Option<&str> {
+        let branch = name.strip_prefix(BRANCH_PREFIX).filter(|branch| DEFAULT_BRANCHES.contains(branch))?;
+        let other = DEFAULT_BRANCHES.into_iter().find(|other| *other != branch)?;
+        let hash = self.hash(&format!("{BRANCH_PREFIX}{other}"))?;
+        run_git(&["merge-base", "--is-ancestor", source, hash]).map(|_| hash)
+    }
+
+    /// Returns a ref that cannot be in one repository with `name`, as with `fix` and `fix/login`.
+    pub(super) fn conflict(&self, name: &str) -> Option<&str> {
+        let is_below = |a: &str, b: &str| a.strip_prefix(b).is_some_and(|rest| rest.starts_with('/'));
+        let mut names = self.hashes.keys().map(String::as_str).filter(|other| self.hash(other).is_some());
+        names.find(|other| is_below(name, other) || is_below(other, name))
+    }
+
+    /// Returns the lines that follow `ok`, without which git reports a hidden branch as new.
+    pub(super) fn status_options(&self, source: &str, name: &str) -> String {
+        let Some(hash) = self.hash(name).filter(|_| !source.is_empty() && self.hidden.contains(name)) else {
+            return String::new();
+        };
+        let is_forced = !self.is_fast_forward(source.trim_start_matches('+'), name);
+        format!("option old-oid {hash}\n{}", if is_forced { "option forced-update\n" } else { "" })
+    }
+
+    /// Returns a hidden branch whose commit is checked out. Git rejects every lease on it.
+    pub(super) fn hidden_at_head(&self) -> Option<&str> {
+        let head = resolve("HEAD")?;
+        self.hidden.iter().map(String::as_str).find(|name| self.hash(name) == Some(head.as_str()))
+    }
+
+    fn hash(&self, name: &str) -> Option<&str> {
+        self.hashes.get(name)?.as_deref()
     }
 }
 
@@ -130,12 +170,16 @@ pub(super) async fn request_listing(
 async fn list_names(console: &Console, project: &str) -> Result<RefListing, Failure> {
     let previews = previews::branch_previews(console, project).await.unwrap_or_default();
     // With a branch checked out, git resolves `HEAD:main` by itself.
-    let is_detached = run_git(&["symbolic-ref", "-q", "HEAD"]).is_none();
+    let is_detached = is_detached();
     let defaults = DEFAULT_BRANCHES.into_iter().filter(|_| is_detached);
     let branches = previews.iter().map(|preview| preview.branch.as_str()).chain(defaults);
     let names = branches.map(|branch| format!("{BRANCH_PREFIX}{branch}"));
     let refs = names.filter(|name| pushed_refs::is_valid_name(name)).map(|name| (name, ListedRef::default()));
     Ok(RefListing { is_recorded: false, refs: refs.collect() })
+}
+
+fn is_detached() -> bool {
+    run_git(&["symbolic-ref", "-q", "HEAD"]).is_none()
 }
 
 fn local_format() -> Option<ObjectFormat> {
