@@ -6,6 +6,7 @@
 pub mod docker;
 pub mod exec;
 pub mod process;
+mod variables;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;

@@ -5,6 +5,7 @@
 use std::path::{Component, Path};
 
 use temps_core::model::{Artifact, ArtifactKind, ClusterState, Millis, Source, Spec};
+use temps_core::names::is_variable_name;
 use tonic::Status;
 
 use crate::context::ApiContext;
@@ -31,6 +32,12 @@ pub(crate) fn decode_spec(encoded: &[u8]) -> ApiResult<Spec> {
             "the settings cannot be read: {e}; use a `temps` CLI that matches the cluster's version"
         ))
     })?;
+    // The value is probably the login itself, so it must reach neither the log nor the error.
+    if spec.routes.options.basic_auth.as_deref().is_some_and(|name| !is_variable_name(name)) {
+        return Err(Status::invalid_argument(
+            "routes.basic_auth must be the name of a variable, not the login itself; write `basic_auth = \"LOGIN\"`, and run `temps env set LOGIN=USER:PASSWORD`",
+        ));
+    }
     check_names("process name", spec.processes.keys())?;
     check_names("variable name", spec.variables.keys())?;
     check_names("domain", spec.routes.domains.iter())?;
@@ -165,10 +172,21 @@ fn invalid_argument(message: String) -> Status {
 
 #[cfg(test)]
 mod tests {
-    use temps_core::model::{Artifact, ArtifactKind, NodeId, Source};
+    use temps_core::model::{Artifact, ArtifactKind, NodeId, Source, Spec};
     use temps_wire::codec;
 
-    use super::decode_source;
+    use super::{decode_source, decode_spec};
+
+    #[test]
+    fn rejects_a_login_in_place_of_a_variable_without_repeating_it() {
+        let mut spec = Spec::default();
+        spec.routes.options.basic_auth = Some("anna:canary".to_owned());
+        let error = decode_spec(&codec::encode(&spec)).unwrap_err();
+        assert!(
+            error.message().contains("name of a variable") && !error.message().contains("canary"),
+            "{error}"
+        );
+    }
 
     fn bundle_of_size(bytes: u64) -> Artifact {
         Artifact { digest: "a".repeat(64), bytes, kind: ArtifactKind::Bundle }

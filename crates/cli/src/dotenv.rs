@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use crate::screen::escape;
-use temps_project::names;
+use temps_project::{invisible, names};
 
 /// An invalid or ambiguous line in a `.env` file.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -51,7 +51,8 @@ pub(crate) fn parse(text: &str) -> Result<BTreeMap<String, String>, ParseError> 
         let mut rest = &trimmed_text[content.len()..];
         if !content.is_empty() && !content.starts_with('#') {
             let Some((key, _)) = content.split_once('=') else {
-                return Err(parse_error("write KEY=VALUE".to_owned()));
+                let reason = invisible::describe_first(content);
+                return Err(parse_error(reason.unwrap_or_else(|| "write KEY=VALUE".to_owned())));
             };
             // A quoted value may span several lines.
             let raw_value = trimmed_text[key.len() + 1..].trim_start_matches(WHITESPACE);
@@ -76,6 +77,10 @@ pub(crate) fn parse(text: &str) -> Result<BTreeMap<String, String>, ParseError> 
 
 fn end_of_line(text: &str) -> usize {
     text.find('\n').unwrap_or(text.len())
+}
+
+fn before_comment(text: &str) -> &str {
+    text.split_once('#').map_or(text, |(before, _)| before)
 }
 
 fn strip_export(key: &str) -> &str {
@@ -106,6 +111,9 @@ fn parse_value<'a>(key: &str, input: &'a str) -> Result<(String, &'a str), Strin
     if !trailing_text.is_empty()
         && (trailing_text.len() == line_tail.len() || !trailing_text.starts_with('#'))
     {
+        if let Some(description) = invisible::describe_first(before_comment(trailing_text)) {
+            return Err(format!("after the value of {key}, {description}"));
+        }
         return Err(format!(
             "the value of {key} is followed by text after its closing quote (`{quote}`); to add a comment, put a space before the `#`"
         ));
@@ -116,6 +124,11 @@ fn parse_value<'a>(key: &str, input: &'a str) -> Result<(String, &'a str), Strin
 /// Parses an unquoted value: the rest of the line, up to a comment.
 fn parse_unquoted(key: &str, line: &str) -> Result<String, String> {
     let value = line.split_once(" #").map_or(line, |(value, _)| value).trim_end_matches(WHITESPACE);
+    let text = before_comment(value);
+    let margins = [&text[..text.len() - text.trim_start().len()], &text[text.trim_end().len()..]].concat();
+    if let Some(description) = invisible::describe_first(&margins) {
+        return Err(format!("at the start or end of the value of {key}, {description}"));
+    }
     if value.contains('#') {
         let reason = "which begins a comment in dotenv, but not in the shell";
         return Err(format!("the value of {key} contains `#`, {reason}; {}", quoting_hint(key, value)));
@@ -216,7 +229,7 @@ mod tests {
             ("secret;x", "contains `;`, which ends the value in the shell"),
             ("~/secret", "contains `~`,"),
             ("sec\rret", "contains `\\r`,"),
-            ("secret\u{a0}", "ends with whitespace"),
+            ("secret\u{c}", "ends with whitespace"),
             ("'secret\\'", "contains `\\'`,"),
             ("\"secret\"x", "the value of K is followed by text after its closing quote (`\"`)"),
             ("'secret'#x", "is followed by text"),
@@ -227,6 +240,15 @@ mod tests {
             assert_eq!(error.line, 4, "{raw_value}: {error}");
             assert!(error.reason.contains(expected) && !error.reason.contains("ret"), "{raw_value}: {error}");
         }
+    }
+
+    #[test]
+    fn names_no_break_spaces() {
+        for text in ["~", "~# a=b", "~K=1", "K~=1", "export~K=1", "K=~'1'", "K=1~", "K=1~# a", "K='1'~"] {
+            let error = parse(&text.replace('~', "\u{a0}")).unwrap_err();
+            assert!(error.reason.contains("an invisible character (U+00A0)"), "{text}: {error}");
+        }
+        assert_eq!(parse("K=10\u{a0}km # a\u{a0}").unwrap()["K"], "10\u{a0}km");
     }
 
     #[test]

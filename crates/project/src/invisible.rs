@@ -54,7 +54,7 @@ impl Invisible {
     }
 
     pub(crate) fn message(self) -> String {
-        format!("there is an invisible character (U+{:04X})", u32::from(self.character))
+        name(self.character)
     }
 }
 
@@ -71,7 +71,17 @@ pub fn describe_toml_error(text: &str, error: &toml::de::Error) -> String {
         .map_or_else(|| error.to_string().trim_end().to_owned(), |found| found.to_string())
 }
 
-fn is_invisible(c: char) -> bool {
+/// Names the first invisible character in `text`, and says what to do about it.
+#[must_use]
+pub fn describe_first(text: &str) -> Option<String> {
+    text.chars().find(|c| is_invisible(*c)).map(|character| format!("{}; {HELP}", name(character)))
+}
+
+fn name(character: char) -> String {
+    format!("there is an invisible character (U+{:04X})", u32::from(character))
+}
+
+pub(crate) fn is_invisible(c: char) -> bool {
     (c.is_whitespace() && !c.is_ascii()) || matches!(c, '\u{200b}'..='\u{200f}' | '\u{2060}' | '\u{feff}')
 }
 

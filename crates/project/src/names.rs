@@ -4,6 +4,8 @@ use std::path::Path;
 
 use temps_core::names::{MAX_NAME_LEN, is_valid_name, is_variable_name};
 
+use crate::invisible;
+
 /// Validates a project, environment or process name.
 ///
 /// # Errors
@@ -39,6 +41,8 @@ pub fn check_variable_name(name: &str) -> Result<(), String> {
     }
     Err(if name.is_empty() {
         "the variable name is empty".to_owned()
+    } else if let Some(description) = invisible::describe_first(name) {
+        format!("in the variable name \"{name}\", {description}")
     } else {
         format!(
             "the variable name \"{name}\" may contain only letters, digits and `_`, and must not start with a digit"

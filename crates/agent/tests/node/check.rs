@@ -103,7 +103,9 @@ async fn rejects_unsupported_settings_with_reason() {
     let fixture = Fixture::new();
     let runtime = fixture.runtime();
     type JobEdit = fn(&mut InstanceJob);
-    let cases: [(JobEdit, &str); 6] = [
+    let cases: [(JobEdit, &str); 8] = [
+        (|job| drop(job.task.variables.insert("BIG".to_owned(), Redacted("x".repeat(2 << 20)))), "BIG"),
+        (|job| drop(job.task.files.insert("store".to_owned(), Redacted("x".to_owned()))), "`base64`"),
         (|job| job.task.process.memory = Some(1 << 20), "`memory`"),
         (|job| job.task.process.cpus = Some(500), "`cpus`"),
         (|job| drop(job.task.volumes.insert("data".to_owned(), "/data".to_owned())), "volumes"),

@@ -10,7 +10,7 @@ use temps_wire::proto::{
 };
 use tonic::Status;
 
-use super::{addresses, nodes};
+use super::{addresses, basic_auth, nodes};
 use crate::auth::caller::Caller;
 use crate::auth::scope::Scope;
 use crate::context::{ApiContext, StateSnapshot};
@@ -48,7 +48,15 @@ pub(crate) async fn status(
     let StateSnapshot { state, is_fresh } = context.read_best_effort().await;
     let views = ViewBuilder::new(&state, context.ledger.now());
     let selected_envs = select_environments(&state, &caller, &request.project, &request.environment)?;
-    let environments = selected_envs.into_iter().map(|e| views.environment(e)).collect();
+    let to_status = |environment: &Environment| {
+        let mut status = views.environment(environment);
+        // The warning describes a password, and viewers may not read the values of variables.
+        if caller.grant.project_role(&status.project) >= Some(Role::Deployer) {
+            status.risks.extend(state.release(environment.current).and_then(basic_auth::login_warning));
+        }
+        status
+    };
+    let environments = selected_envs.into_iter().map(to_status).collect();
     let mut status = StatusResponse { environments, ..StatusResponse::default() };
     if !is_fresh {
         status.problems.push(

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 
 use serde_json::json;
 use temps_project::{names, text_file};
-use temps_wire::client::Api;
+use temps_wire::client::{Api, ClientError};
 use temps_wire::proto::{ListVariablesRequest, SetVariablesRequest};
 
 use super::{Console, SecretArg, port};
@@ -14,6 +14,9 @@ use crate::dotenv;
 use crate::exit::{Code, Failure};
 use crate::screen::escape;
 use crate::settings::Target;
+
+/// Linux's limit for `NAME=VALUE` and the final NUL byte. It is higher only with memory pages above 4 KiB.
+const MAX_VARIABLE_BYTES: usize = 128 << 10;
 
 #[derive(Clone, Debug, clap::Subcommand)]
 pub enum EnvCommand {
@@ -153,25 +156,68 @@ async fn update(
         set,
         remove,
     };
+    let (removed, not_set) = partition_existing(console, &request).await?;
     console.client()?.send(&request, Api::set_variables).await?;
-    let SetVariablesRequest { project, environment, remove, set } = request;
+    let SetVariablesRequest { project, environment, set, .. } = request;
+    for (name, value) in &set {
+        warn_if_too_large(console, name, value);
+    }
     if let Some(value) = set.get(port::ENV_VAR) {
         console.screen.warn(&port::port_ignored_warning(Some(value)));
     }
     if console.screen.is_json() {
-        let value =
-            json!({ "project": project, "environment": environment, "set": names, "removed": remove });
+        let value = json!({
+            "project": project, "environment": environment, "set": names, "removed": removed, "not_set": not_set,
+        });
         console.screen.print_json(&value)?;
         return Ok(Code::Success);
     }
     if !names.is_empty() {
         console.screen.print(&format!("Set {} for {project} ({environment}).", names.join(", ")))?;
     }
-    if !remove.is_empty() {
-        console.screen.print(&format!("Removed {} from {project} ({environment}).", remove.join(", ")))?;
+    if !removed.is_empty() {
+        console.screen.print(&format!("Removed {} from {project} ({environment}).", removed.join(", ")))?;
     }
-    console.screen.note("The change takes effect with the next deployment.");
+    if !not_set.is_empty() {
+        console
+            .screen
+            .print(&format!("{project} ({environment}) has no variable {}.", not_set.join(" or ")))?;
+        console
+            .screen
+            .note("Remove a secret with `temps secrets rm`, and an entry of [env] in temps.toml itself.");
+    }
+    if !names.is_empty() || !removed.is_empty() {
+        console.screen.note("The change takes effect with the next deployment.");
+    }
     Ok(Code::Success)
+}
+
+/// Splits the names that `request` removes into those that are set and those that are not.
+async fn partition_existing(
+    console: &Console,
+    request: &SetVariablesRequest,
+) -> Result<(Vec<String>, Vec<String>), Failure> {
+    if request.remove.is_empty() {
+        return Ok((Vec::new(), Vec::new()));
+    }
+    let (project, environment) = (request.project.clone(), request.environment.clone());
+    let list_request = ListVariablesRequest { project, environment, values: false };
+    let existing = match console.client()?.send(&list_request, Api::list_variables).await {
+        Err(ClientError::NotFound { .. }) => BTreeMap::new(),
+        response => response?.variables,
+    };
+    Ok(request.remove.iter().cloned().partition(|name| existing.contains_key(name)))
+}
+
+/// Warns about a variable with which no program can start on most nodes.
+pub(super) fn warn_if_too_large(console: &mut Console, name: &str, value: &str) {
+    if name.len() + value.len() + 2 > MAX_VARIABLE_BYTES {
+        console.screen.warn(&format!(
+            "{name} has {} bytes, but Linux usually allows only 128 KiB for one variable, so the next deployment would \
+             fail; shorten or split it, or, for a container, use `temps secrets set {name} --as-file`",
+            value.len()
+        ));
+    }
 }
 
 async fn list(console: &mut Console, target: &Target, show_values: bool) -> Result<Code, Failure> {

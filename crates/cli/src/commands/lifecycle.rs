@@ -13,7 +13,7 @@ use temps_wire::proto::{
 };
 
 use super::deployments::{WaitArgs, wait_for_deployment};
-use super::{Console, versions};
+use super::{Console, risks, versions};
 use crate::exit::{Code, Failure};
 use crate::screen::escape;
 use crate::settings::{ConfirmArgs, PRODUCTION, Target};
@@ -129,7 +129,12 @@ pub(super) async fn restart(console: &mut Console, args: RestartArgs) -> Result<
     };
     console.screen.confirm(&format!("Restart all instances of {project} ({environment})?"), confirm_mode)?;
     let call = client.call(|mut api| async move { api.redeploy(RedeployRequest { deployment }).await });
-    wait_for_deployment(console, &call.await?, args.waiting).await
+    let code = wait_for_deployment(console, &call.await?, args.waiting).await?;
+    // Until a detached restart has finished, the risks are those of the old release.
+    if code == Code::Success && !args.waiting.detach {
+        risks::warn_about_risks(console, &client, &project, &environment).await;
+    }
+    Ok(code)
 }
 
 pub(super) async fn remove(console: &mut Console, args: RemoveArgs) -> Result<Code, Failure> {

@@ -36,6 +36,7 @@ mod projects;
 mod recovery_key;
 mod registries;
 mod repositories;
+mod risks;
 mod scale;
 mod secrets;
 mod status;

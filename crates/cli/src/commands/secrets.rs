@@ -10,7 +10,7 @@ use temps_project::{names, text_file};
 use temps_wire::client::Api;
 use temps_wire::proto::{ListSecretsRequest, NewSecret, SetSecretsRequest};
 
-use super::{Console, versions};
+use super::{Console, env, versions};
 use crate::exit::{Code, Failure};
 use crate::json::time;
 use crate::screen::{Table, escape};
@@ -104,17 +104,22 @@ fn read_variable_secret(
     file: Option<&Path>,
 ) -> Result<NewSecret, Failure> {
     names::check_variable_name(&name).map_err(|error| {
-        Failure::usage(escape(&error)).help("to use this name, store the secret as a file with --as-file")
+        Failure::usage(escape(&error))
+            .help("to use this name, store the secret as a file with --as-file (containers only)")
     })?;
     let mut value = text_file::decode_verbatim(read_secret_bytes(console, file)?).map_err(|_| {
         Failure::usage("the value is not text, so it cannot be an environment variable")
-            .help("store it as a file with --as-file")
+            .help("for a container, store it as a file with --as-file")
+            .help(format!(
+                "for a local process, encode it, and decode it in the application:  base64 < FILE | temps secrets set {name}"
+            ))
     })?;
     // Editors and `echo` add a trailing newline that is not part of the password.
     if value.ends_with('\n') {
         value.pop();
         value.truncate(value.trim_end_matches('\r').len());
     }
+    env::warn_if_too_large(console, &name, &value);
     Ok(NewSecret { name, value, file: false, base64: false })
 }
 

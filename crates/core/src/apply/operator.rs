@@ -197,7 +197,10 @@ impl ApplyContext<'_> {
                 let is_idle = self.state.active_deployment(environment.id).is_none();
                 let is_current =
                     |d: &&Deployment| d.phase == Phase::Succeeded && Some(d.to) == environment.current;
-                self.state.deployments_of(environment.id).find(is_current).filter(|_| is_idle)
+                // Only a new deployment starts a stopped environment.
+                let must_start =
+                    self.version >= REFS_FORMAT && environment.status == EnvironmentStatus::Stopped;
+                self.state.deployments_of(environment.id).find(is_current).filter(|_| is_idle && !must_start)
             })?;
         let release = self.state.releases.get(&deployment.to)?;
         release.has_config(source, spec, inputs).then_some(deployment.id)

@@ -83,9 +83,9 @@ fn parse_line(raw_line: &[u8]) -> Option<Pattern> {
     if raw_line.starts_with(b"#") {
         return None;
     }
-    let line = raw_line.trim_ascii();
+    let line = trim(raw_line);
     let (is_exception, pattern) = match line.strip_prefix(b"!") {
-        Some(rest) => (true, rest.trim_ascii()),
+        Some(rest) => (true, trim(rest)),
         None => (false, line),
     };
     let normalized_pattern = normalize(pattern);
@@ -93,6 +93,11 @@ fn parse_line(raw_line: &[u8]) -> Option<Pattern> {
         return None;
     }
     Some(Pattern { is_exception, tokens: tokenize(&normalized_pattern)? })
+}
+
+/// Trims Unicode white space, as Docker does.
+fn trim(text: &[u8]) -> &[u8] {
+    std::str::from_utf8(text).map_or(text.trim_ascii(), |text| text.trim().as_bytes())
 }
 
 /// Normalizes a pattern like a path: removes leading, trailing and repeated slashes, and resolves `.` and
@@ -259,6 +264,11 @@ mod tests {
         for path in included {
             assert!(!rules.matches(Path::new(path)), "{patterns:?} should include {path}");
         }
+    }
+
+    #[test]
+    fn trims_unicode_white_space() {
+        assert_matches_paths("a\u{a0}\n\u{a0}b\n!\u{a0}b/c", &["a", "b/d"], &["a\u{a0}", "b/c"]);
     }
 
     #[test]

@@ -12,6 +12,8 @@
 
 use std::path::Path;
 
+use crate::invisible::is_invisible;
+
 pub const FILE_NAME: &str = ".tempsignore";
 
 const GIT_DIR_NAME: &[u8] = b".git";
@@ -77,8 +79,8 @@ pub(super) fn pattern_for(path: &Path) -> String {
 impl TempsIgnore {
     pub(super) fn parse(text: &[u8]) -> Result<Self, IgnoreError> {
         let mut patterns = Vec::new();
-        for (index, line) in text.split(|b| *b == b'\n').enumerate() {
-            let line = line.trim_ascii_end();
+        let lines = text.split(|b| *b == b'\n').enumerate();
+        for (index, line) in lines.flat_map(|(index, line)| readings(line).map(move |line| (index, line))) {
             if line.is_empty() || line.starts_with(b"#") {
                 continue;
             }
@@ -108,6 +110,16 @@ impl TempsIgnore {
                     && glob_matches(&pattern.glob, candidate)
             })
     }
+}
+
+/// Returns the line, and the line without surrounding spaces and invisible characters if that differs. They are
+/// usually an accident, but can be part of a file's name. Neither file may be uploaded.
+fn readings(line: &[u8]) -> impl Iterator<Item = &[u8]> {
+    let line = line.trim_ascii_end();
+    let trimmed = std::str::from_utf8(line).map_or(line.trim_ascii(), |text| {
+        text.trim_matches(|c: char| c.is_whitespace() || is_invisible(c)).as_bytes()
+    });
+    std::iter::once(line).chain((trimmed != line).then_some(trimmed))
 }
 
 /// Returns whether the pattern matches the entire text. `*` matches anything except `/`. Runs in O(pattern
@@ -170,6 +182,16 @@ mod tests {
         ] {
             assert_eq!(rules.matches(Path::new(path), kind), excluded, "{path}");
         }
+    }
+
+    #[test]
+    fn invisible_characters_around_a_pattern_do_not_disable_it() {
+        let text = "a\u{a0}\r\n\u{a0}b\n  c\nd/\u{200b}\n\u{a0}\n";
+        let rules = TempsIgnore::parse(text.as_bytes()).unwrap();
+        for path in ["a", "a\u{a0}", "b", "c", "x/d"] {
+            assert!(rules.matches(Path::new(path), PathKind::Directory), "{path:?}");
+        }
+        assert!(!rules.matches(Path::new("e"), PathKind::Directory));
     }
 
     #[test]

@@ -9,6 +9,7 @@ use toml::Spanned;
 
 use super::raw;
 use super::validate::Problems;
+use crate::invisible;
 
 /// Applies the file's route settings on top of `base`.
 pub(super) fn merge_routes(base: RouteRules, raw: &raw::Routes, problems: &mut Problems) -> RouteRules {
@@ -44,6 +45,13 @@ fn parse_domains(value: &[Spanned<String>], problems: &mut Problems) -> Vec<Stri
     let mut hosts = Vec::new();
     for domain in value {
         let host = normalize_host(domain, problems);
+        // IDNA turns a no-break space into a plain one, which only the cluster would reject.
+        if host != *domain.get_ref()
+            && host.contains(' ')
+            && let Some(description) = invisible::describe_first(domain.get_ref())
+        {
+            problems.report(domain.span(), format!("in this domain, {description}"));
+        }
         if seen_hosts.insert(host.clone()) {
             hosts.push(host);
         } else {
@@ -91,6 +99,7 @@ const MAX_HSTS_SECONDS: u64 = 3 * 365 * 24 * 60 * 60;
 
 pub(super) fn normalize_host(value: &Spanned<String>, problems: &mut Problems) -> String {
     host::normalise_pattern(value.get_ref()).unwrap_or_else(|reason| {
+        let reason = invisible::describe_first(value.get_ref()).unwrap_or_else(|| reason.to_string());
         problems.report(value.span(), format!("\"{}\": {reason}", value.get_ref()));
         value.get_ref().clone()
     })

@@ -370,6 +370,7 @@ fn reports_invisible_characters() {
         "[project]\nname =\u{a0}\"a\"\n",
         "[project]\nname\u{a0}= \"a\"\n",
         "[project]\n\u{200b}name = \"a\"\n",
+        "[routes]\ndomains = [\"a.test\u{a0}\"]\n",
     ] {
         let error_text = parse_error(text);
         assert!(

@@ -14,7 +14,7 @@ use super::create;
 use super::engine::{EngineError, QUICK_TIMEOUT, SLOW_TIMEOUT};
 use super::state_dir::{InstanceRecord, StateDir};
 use super::{injected_files, network, volume_user};
-use crate::runtime::{InstanceJob, RunInfo, StartError};
+use crate::runtime::{InstanceJob, RunInfo, StartError, variables};
 
 /// Maximum number of attempts to start a container when conflicts occur. After that, the start is postponed.
 const MAX_ATTEMPTS: usize = 3;
@@ -109,6 +109,7 @@ async fn create_and_start(
         let reason = "the artifact is not a container image, and this node runs containers";
         return Err(StartError::Refused(reason.to_owned()));
     }
+    variables::check_sizes(&task.variables)?;
     runtime.check_capabilities(&task.process.container).map_err(StartError::Refused)?;
     let image = &runtime.images.ensure(&task.artifact).await?;
     let config = image_config(runtime, image).await?;

@@ -15,7 +15,7 @@ use tokio::process::{Child, Command};
 
 use super::dir::{self, DirState, InstanceDir, InstanceRecord};
 use super::{ProcessRuntime, START_TIMEOUT};
-use crate::runtime::{InstanceJob, PYTHON_UNBUFFERED, RunInfo, StartError};
+use crate::runtime::{InstanceJob, PYTHON_UNBUFFERED, RunInfo, StartError, variables};
 use crate::supervise::{LaunchRequest, try_lock};
 
 const MAX_LOCK_ATTEMPTS: u32 = 50;
@@ -92,9 +92,10 @@ pub(super) fn check_supported(task: &InstanceTask) -> Result<(), StartError> {
     }
     if let Some(name) = task.files.keys().next() {
         return Err(StartError::Refused(format!(
-            "local processes cannot read secrets as files: set the secret `{name}` without `--as-file`, or use a node with Docker"
+            "local processes cannot read secrets as files: use a node with Docker, or run `temps secrets rm {name}` and set the secret again without `--as-file`; if it is binary, pipe it through `base64` and decode it in the application"
         )));
     }
+    variables::check_sizes(&task.variables)?;
     if process.command.trim().is_empty() {
         return refuse("there is no command to run");
     }

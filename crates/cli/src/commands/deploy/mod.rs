@@ -6,7 +6,6 @@ mod dry_run;
 mod image;
 mod plan;
 mod pushed;
-mod risks;
 mod runtimes;
 mod send;
 mod target;
@@ -25,7 +24,7 @@ use temps_wire::codec;
 use temps_wire::proto::{Accepted, DeployRequest};
 
 use super::deployments::{WaitArgs, report_no_change, wait_and_print_urls};
-use super::{Console, no_project_error, previews, versions};
+use super::{Console, no_project_error, previews, risks, versions};
 use crate::exit::{Code, Failure};
 use crate::screen::{ConfirmMode, escape};
 use crate::settings::{ConfirmArgs, Target};
@@ -194,7 +193,12 @@ async fn follow_and_report(
     if code == Code::Success {
         let availability_text = if wait_args.detach { "will be available" } else { "is available" };
         let client = console.client()?;
-        risks::warn_about_risks(console, &client, job).await;
+        if accepted.no_change
+            && risks::warn_if_stopped(console, &client, &job.project, &job.environment).await
+        {
+            return Ok(code);
+        }
+        risks::warn_about_risks(console, &client, &job.project, &job.environment).await;
         address::print_urls(console, &client, job, availability_text).await;
     }
     Ok(code)

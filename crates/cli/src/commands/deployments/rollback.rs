@@ -8,6 +8,7 @@ use temps_wire::proto::{
 
 use super::super::{Console, parse_deployment_number};
 use super::{WaitArgs, report_no_change, wait_for_deployment};
+use crate::commands::risks;
 use crate::exit::{Code, Failure};
 use crate::settings::{ConfirmArgs, Target};
 
@@ -99,7 +100,9 @@ pub(in crate::commands) async fn rollback(
     let request = RollbackRequest { project, environment, to: target_number };
     let response = client.send(&request, Api::rollback).await?;
     if response.no_change {
-        return report_no_change(console, &response, &request.project, &request.environment);
+        let code = report_no_change(console, &response, &request.project, &request.environment)?;
+        risks::warn_if_stopped(console, &client, &request.project, &request.environment).await;
+        return Ok(code);
     }
     wait_for_deployment(console, &response, waiting).await
 }

@@ -108,6 +108,9 @@ async fn env_commands_preserve_values_exactly() {
 
     assert_eq!(user.run("env rm A EMPTY -p my-app").await.code, 0);
     assert_eq!(user.cluster().removed_variables, ["A", "EMPTY"]);
+    let output = user.run("env unset DASH NEVER -p my-app").await;
+    let expected = "Removed DASH from my-app (production).\nmy-app (production) has no variable NEVER.\n";
+    assert_eq!((output.code, output.stdout.as_str()), (0, expected));
     user.stdin = String::new();
     for line in [
         "env set -p my-app NO-GOOD=canary",

@@ -52,6 +52,18 @@ async fn drops_byte_order_mark_and_refuses_empty_secret() {
 }
 
 #[tokio::test]
+async fn warns_about_a_value_that_is_too_large_for_a_variable() {
+    let mut user = TestUser::new().await;
+    user.stdin = "x".repeat(200_000);
+    for (line, warns) in
+        [("secrets set BIG", true), ("env set BIG=-", true), ("secrets set BIG --as-file", false)]
+    {
+        let output = user.run(&format!("{line} -p shop")).await;
+        assert_eq!((output.code, output.stderr.contains("BIG has 200000 bytes")), (0, warns), "{output:?}");
+    }
+}
+
+#[tokio::test]
 async fn strips_trailing_newline_from_registry_password() {
     let user = TestUser::new().await;
     user.write_file("token.txt", "CANARY\n");

@@ -4,7 +4,7 @@
 use super::{Cluster, deploy, new_node, rollback, spec};
 use crate::apply::tests::domains::with_domain;
 use crate::command::{Command, LOG_FORMAT, Lifecycle, Outcome};
-use crate::model::{EnvironmentId, EventKind, NodeId};
+use crate::model::{EnvironmentId, EnvironmentStatus, EventKind, NodeId};
 use crate::rollout::rollback_target::next_older_target;
 use crate::routing::domains::names;
 use crate::version::for_command;
@@ -36,6 +36,17 @@ fn every_environment_gets_a_unique_valid_address() {
     assert_eq!(hosts[2].split('.').next().map(str::len), Some(56));
     assert_eq!(hosts[3], "app-pr-42-shop.localhost", "the unprefixed label is reserved for previews of shop");
     assert!(names(&cluster.state).values().all(|claims| claims.len() == 1));
+}
+
+#[test]
+fn deploying_the_current_release_starts_a_stopped_environment() {
+    let mut cluster = Cluster::new();
+    let first = cluster.succeed(deploy('a', spec()));
+    let (project, environment) = ("shop".to_owned(), "production".to_owned());
+    cluster.write_ok(Command::Lifecycle(Lifecycle::Stop { project, environment }));
+    assert_ne!(cluster.succeed(deploy('a', spec())), first);
+    assert_eq!(cluster.state.environments[&EnvironmentId(1)].status, EnvironmentStatus::Active);
+    assert!(matches!(cluster.write(deploy('a', spec())).outcome, Outcome::NoChange(_)));
 }
 
 #[test]
