@@ -29,6 +29,7 @@ use pulls::PageCache;
 use rate_limit::RateLimit;
 
 pub(crate) use pulls::PullListing;
+pub(crate) use reports::RefusedCommit;
 
 /// The user name that Bitbucket's git server requires with an access token.
 const BITBUCKET_ACCESS_TOKEN_USER: &str = "x-token-auth";
@@ -77,6 +78,10 @@ impl ForgeError {
 
     pub(crate) fn is_refusal(&self) -> bool {
         matches!(self.kind, ErrorKind::Refused(_))
+    }
+
+    pub(crate) fn is_temporary(&self) -> bool {
+        matches!(self.kind, ErrorKind::Temporary | ErrorKind::RateLimited(_))
     }
 
     fn is_not_found(&self) -> bool {

@@ -32,5 +32,5 @@ pub use download::{Download, DownloadRequest, public_addresses};
 pub use duty::Duty;
 pub use notify::{Notifier, QuorumAlarm};
 pub use public_addresses::AddressMover;
-pub use repositories::{GitClient, Origin, PendingCommit, RemoteRefs, RepositoryWatcher};
+pub use repositories::{GitClient, Origin, PendingCommit, RemoteRefs, RepositoryWatcher, Verdict};
 pub use scheduler::Scheduler;

@@ -10,6 +10,7 @@ mod git;
 mod listing;
 mod poller;
 mod record;
+mod statuses;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -24,7 +25,7 @@ use tokio_util::task::AbortOnDropHandle;
 use crate::duty::Duty;
 use poller::Poller;
 
-pub use git::{GitClient, Origin, PendingCommit, RemoteRefs};
+pub use git::{GitClient, Origin, PendingCommit, RemoteRefs, Verdict};
 
 /// Interval between polls of a repository, unless a poll is requested earlier.
 const POLL_INTERVAL: Duration = Duration::from_secs(60);

@@ -8,12 +8,13 @@ mod errors;
 mod lfs;
 mod remote;
 
+use std::collections::BTreeMap;
 use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
 use async_trait::async_trait;
 use temps_api::ApiContext;
-use temps_control::{GitClient, Origin, PendingCommit, RemoteRefs};
+use temps_control::{GitClient, Origin, PendingCommit, RemoteRefs, Verdict};
 use temps_core::model::{CommitOutcome, DeploymentId};
 use temps_project::git::ObjectFormat;
 
@@ -21,19 +22,17 @@ use crate::GitCaches;
 use crate::caches::lock;
 use crate::limits::MAX_CPU_SECS;
 use crate::process::run_git;
-use crate::protocol::{FetchedCommit, HookReport, RefUpdate};
+use crate::protocol::{CANDIDATE_PREFIX, FETCHED_REF, FetchedCommit, HookReport, RefUpdate};
 use crate::workspace::Workspace;
 use backoff::Backoff;
 pub(crate) use contents::complete;
-use errors::to_single_line;
+use errors::{to_single_line, without_excerpt};
 pub(crate) use remote::Access;
 use remote::{REMOTE_NAME, Remote};
 
 /// History depth to fetch. The `paths` setting in `[push]` needs enough history to compare against the last
 /// deployed commit.
 const DEPTH_FLAG: &str = "--depth=50";
-/// Local ref that receives the fetched commit.
-const FETCHED_REF: &str = "refs/temps/fetched";
 const DEFAULT_BRANCH_REF: &str = "refs/temps/default";
 /// Timeout for deploying one commit. Other commits of the same repository wait in the meantime.
 const DEPLOY_TIMEOUT: Duration = Duration::from_secs(30 * 60);
@@ -52,12 +51,32 @@ impl GitFetcher {
         Self { caches, context, backoff: Mutex::default() }
     }
 
-    async fn fetch_and_deploy(
+    /// Fetches a commit and runs the hook, within the limits of time and space. With `tags`, the hook chooses
+    /// among them instead of deploying the commit. Fails only if a retry may succeed.
+    async fn process(
+        &self,
+        origin: &Origin,
+        pending: &PendingCommit,
+        tags: &[String],
+    ) -> Result<HookReport, String> {
+        let workspace =
+            Workspace::open(&self.caches.0, &origin.project, ObjectFormat::of_hash(&pending.commit)).await?;
+        let report = tokio::select! {
+            report = self.fetch_and_run_hook(&workspace, origin, pending, tags) => report?,
+            reason = workspace.wait_until_disk_full() => return Err(reason),
+            reason = workspace.wait_until_fetch_too_large() => refusal(&reason),
+            () = tokio::time::sleep(DEPLOY_TIMEOUT) => refusal("fetching and packing timed out after 30 minutes"),
+        };
+        if report.retryable { Err(reason_of(&report)) } else { Ok(report) }
+    }
+
+    async fn fetch_and_run_hook(
         &self,
         workspace: &Workspace,
         origin: &Origin,
         pending_commit: &PendingCommit,
-    ) -> Result<CommitOutcome, String> {
+        tags: &[String],
+    ) -> Result<HookReport, String> {
         let mut access = Access::prepare(origin, &workspace.path)?;
         let mut remote = Remote::open(&access).map_err(|failure| failure.message)?;
         let mut fetch_command = workspace.command("git").await?;
@@ -73,17 +92,18 @@ impl GitFetcher {
         fetch_command.args(
             pending_commit.default_branch.iter().map(|branch| format!("+{branch}:{DEFAULT_BRANCH_REF}")),
         );
+        fetch_command.args(tags.iter().map(|tag| format!("+{tag}:{CANDIDATE_PREFIX}{tag}")));
         if let Err(failure) = remote.run(&mut fetch_command, Some(&workspace.sandbox)).await {
             workspace.check_cache().await;
             return Err(failure.message);
         }
         access.url = remote.url.into();
         let Ok(commit) = resolve_ref(workspace, FETCHED_REF).await else {
-            return Ok(CommitOutcome::NotDeployed {
-                reason: "the ref does not point to a commit".to_owned(),
-            });
+            return Ok(refusal("the ref does not point to a commit"));
         };
-        if pending_commit.commit.is_empty() || !commit.starts_with(&pending_commit.commit) {
+        if tags.is_empty()
+            && (pending_commit.commit.is_empty() || !commit.starts_with(&pending_commit.commit))
+        {
             return Err("the ref has moved to another commit".to_owned());
         }
         let default_branch = match pending_commit.default_branch.clone() {
@@ -99,6 +119,8 @@ impl GitFetcher {
             pull_requests_only: pending_commit.previews_require_pr,
             from_fork: pending_commit.from_fork,
             fork_url: pending_commit.fork_url.clone(),
+            has_moved: pending_commit.has_moved,
+            chooses_tags: !tags.is_empty(),
             access,
         };
         let (token, _token_guard) = self.context.issue_repository_token(&origin.project)?;
@@ -114,9 +136,7 @@ impl GitFetcher {
         let hook_result = run_git(&workspace.sandbox, &mut hook_command, "").await;
         let Some(report) = workspace.read_report() else {
             if started_at.elapsed().as_secs() >= MAX_CPU_SECS {
-                return Ok(CommitOutcome::NotDeployed {
-                    reason: "reading the commit's files took too much CPU time".to_owned(),
-                });
+                return Ok(refusal("reading the commit's files took too much CPU time"));
             }
             return Err(format!(
                 "the hook exited without a report: {}",
@@ -124,12 +144,7 @@ impl GitFetcher {
             ));
         };
         workspace.cache_commits(&report).await;
-        let HookReport { deployed_commits, skip_reason, retryable } = report;
-        match (deployed_commits.last(), to_single_line(&skip_reason.unwrap_or_default())) {
-            (Some((_, number)), _) => Ok(CommitOutcome::Deployed { deployment: Some(DeploymentId(*number)) }),
-            (None, reason) if retryable => Err(reason),
-            (None, reason) => Ok(CommitOutcome::NotDeployed { reason }),
-        }
+        Ok(report)
     }
 }
 
@@ -145,21 +160,40 @@ impl GitClient for GitFetcher {
         Ok(parse_refs(&listing.map_err(|failure| failure.message)?))
     }
 
-    async fn deploy(&self, origin: &Origin, pending: &PendingCommit) -> Result<CommitOutcome, String> {
+    async fn passed_over_tags(
+        &self,
+        origin: &Origin,
+        default_branch: &PendingCommit,
+        tags: &[String],
+    ) -> Result<BTreeMap<String, String>, String> {
+        Ok(self.process(origin, default_branch, tags).await?.passed_over_tags)
+    }
+
+    async fn deploy(&self, origin: &Origin, pending: &PendingCommit) -> Result<Verdict, String> {
         let started_at = Instant::now();
         lock(&self.backoff).check(&origin.project, pending, started_at)?;
-        let workspace =
-            Workspace::open(&self.caches.0, &origin.project, ObjectFormat::of_hash(&pending.commit)).await?;
-        let result = tokio::select! {
-            outcome = self.fetch_and_deploy(&workspace, origin, pending) => outcome,
-            reason = workspace.wait_until_disk_full() => Err(reason),
-            reason = workspace.wait_until_fetch_too_large() => Ok(CommitOutcome::NotDeployed { reason }),
-            () = tokio::time::sleep(DEPLOY_TIMEOUT) => {
-                Ok(CommitOutcome::NotDeployed { reason: "fetching and packing timed out after 30 minutes".to_owned() })
-            }
-        };
-        lock(&self.backoff).record(&origin.project, pending, (started_at, Instant::now()), result)
+        let report = self.process(origin, pending, &[]).await;
+        let result = report.as_ref().map(outcome_of).map_err(String::clone);
+        let outcome =
+            lock(&self.backoff).record(&origin.project, pending, (started_at, Instant::now()), result)?;
+        let HookReport { environment, is_skipped, .. } = report.unwrap_or_default();
+        Ok(Verdict { outcome, environment, is_skipped })
     }
+}
+
+fn refusal(reason: &str) -> HookReport {
+    HookReport { skip_reason: Some(reason.to_owned()), ..HookReport::default() }
+}
+
+fn outcome_of(report: &HookReport) -> CommitOutcome {
+    match report.deployed_commits.last() {
+        Some((_, number)) => CommitOutcome::Deployed { deployment: Some(DeploymentId(*number)) },
+        None => CommitOutcome::NotDeployed { reason: reason_of(report) },
+    }
+}
+
+fn reason_of(report: &HookReport) -> String {
+    to_single_line(&without_excerpt(report.skip_reason.as_deref().unwrap_or_default()))
 }
 
 /// Returns the hash of the commit that `reference` points to.

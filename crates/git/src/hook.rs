@@ -2,6 +2,7 @@
 //! workspace, and shows its output to the user who pushes.
 
 mod branches;
+mod fetched;
 mod push;
 mod queue;
 mod skip;
@@ -21,13 +22,11 @@ use temps_core::model::Commit;
 use temps_core::previews::stored_branch;
 use temps_project::file::{ProjectFile, PushRules};
 use temps_project::git;
-use temps_project::push::{CommitOrigin, DeployTarget, PreviewPolicy, resolve_target};
+use temps_project::push::{DeployTarget, PreviewPolicy};
 
 use crate::fetch;
 use crate::limits::MAX_CPU_SECS;
-use crate::protocol::{
-    FetchedCommit, HookReport, HookRequest, PushReport, REPORT_FILE, REQUEST_VAR, RefUpdate,
-};
+use crate::protocol::{HookReport, HookRequest, PushReport, REPORT_FILE, REQUEST_VAR, RefUpdate};
 use queue::QueueTicket;
 use tree::Tree;
 
@@ -113,21 +112,6 @@ impl Hook {
         Ok(std::fs::write(self.request.workspace.join(REPORT_FILE), json)?)
     }
 
-    async fn deploy_fetched_commit(&mut self, report: &mut HookReport) -> Result<(), Failure> {
-        self.ticket = Some(queue::join(&self.request.queue_dir)?);
-        let Some(fetched) = &self.request.fetched_commit else { return Ok(()) };
-        let Some(planned) = self.plan_fetched_commit(fetched).await? else {
-            report.skip_reason = Some("no environment matches this ref".to_owned());
-            return Ok(());
-        };
-        let hash = planned.commit.hash.clone();
-        match self.deploy(planned).await? {
-            DeployOutcome::Skipped { reason } => report.skip_reason = Some(reason),
-            DeployOutcome::Submitted { deployment, .. } => report.deployed_commits.push((hash, deployment)),
-        }
-        Ok(())
-    }
-
     async fn deploy(&mut self, planned: PlannedDeploy) -> Result<DeployOutcome, Failure> {
         let PlannedDeploy { commit, mut tree, mut target, rules } = planned;
         let project = self.request.project.clone();
@@ -174,55 +158,6 @@ impl Hook {
         self.environments.push(environment.to_owned());
         let suffix = if earlier == 0 { String::new() } else { format!("/{earlier}") };
         self.idempotency_key.as_ref().map(|key| format!("{key}/{environment}{suffix}"))
-    }
-
-    /// Plans the deployment of a commit from a connected repository. The environment is selected by the
-    /// default branch's `temps.toml`, not by the commit's own copy.
-    async fn plan_fetched_commit(&self, fetched: &FetchedCommit) -> Result<Option<PlannedDeploy>, Failure> {
-        let FetchedCommit { update, branch, default_branch, pull_requests_only, .. } = fetched;
-        let project_file = match default_branch {
-            None => ProjectFile::default(),
-            Some(default_ref) => tree::read_project_file(&default_ref.commit, &self.request.directory)
-                .map_err(|failure| {
-                    let message = format!(
-                        "in the default branch {}: {}",
-                        escape(short_name(&default_ref.reference)),
-                        failure.message
-                    );
-                    Failure { message, ..failure }
-                })?,
-        };
-        // If the default branch matches no `[push]` rule, production keeps deploying from the branch of its
-        // last deployment.
-        let mut production_ref = default_branch.as_ref().map(|default| default.reference.clone());
-        if production_ref.as_ref().is_none_or(|default| project_file.push.environment_for(default).is_none())
-        {
-            let history = self.deployer.history(&self.request.project, "production").await?;
-            let last =
-                history.into_iter().find(|past| past.has_succeeded).filter(|past| !past.commit.is_empty());
-            production_ref = last.map(|past| format!("refs/heads/{}", past.reference));
-        }
-        let pull_request_number = update
-            .reference
-            .strip_prefix("refs/pull/")
-            .and_then(|pull_request_number| pull_request_number.parse().ok());
-        let origin = CommitOrigin::Connected {
-            production_ref: production_ref.as_deref(),
-            pull_requests_only: *pull_requests_only,
-            pull_request: pull_request_number.zip(branch.as_deref()),
-        };
-        let display_name = branch.as_deref().unwrap_or(short_name(&update.reference));
-        match resolve_target(&project_file, &update.reference, origin) {
-            Some(target) => plan_deploy(update, display_name, None, target, project_file).map(Some),
-            None if pull_request_number.is_none()
-                && project_file.push.environment_for(&update.reference).is_some() =>
-            {
-                Err(Failure::usage(format!("{} is not the default branch", escape(display_name))).help(
-                    "to deploy this branch, add it to `branches` under [push] in the default branch's temps.toml",
-                ))
-            }
-            None => Ok(None),
-        }
     }
 }
 

@@ -13,6 +13,10 @@ pub(crate) const REQUEST_VAR: &str = "TEMPS_HOOK_REQUEST";
 pub(crate) const REPORT_FILE: &str = "report.json";
 /// File in the workspace that holds the [`ReceivedPush`] as JSON. It is too large for an environment variable.
 pub(crate) const PUSH_FILE: &str = "push.json";
+/// Local ref that receives the fetched commit or annotated tag.
+pub(crate) const FETCHED_REF: &str = "refs/temps/fetched";
+/// Prefix of the local refs that receive the tags to choose from. The tag's full ref name follows.
+pub(crate) const CANDIDATE_PREFIX: &str = "refs/temps/candidates/";
 
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct HookRequest {
@@ -43,6 +47,10 @@ pub(crate) struct FetchedCommit {
     pub(crate) from_fork: bool,
     /// Clone URL of the fork, if the forge reports one.
     pub(crate) fork_url: Option<String>,
+    /// Whether the ref was processed before, at another commit.
+    pub(crate) has_moved: bool,
+    /// Whether the hook only chooses among the tags below [`CANDIDATE_PREFIX`], and deploys nothing.
+    pub(crate) chooses_tags: bool,
     pub(crate) access: Access,
 }
 
@@ -89,4 +97,9 @@ pub(crate) struct HookReport {
     /// Whether a retry may succeed, because the cluster was unreachable or this node had an error.
     #[serde(rename = "retry")]
     pub(crate) retryable: bool,
+    /// Whether a rule left the commit out, as opposed to an error.
+    pub(crate) is_skipped: bool,
+    pub(crate) environment: Option<String>,
+    /// The tags that were not chosen, with the reasons.
+    pub(crate) passed_over_tags: BTreeMap<String, String>,
 }

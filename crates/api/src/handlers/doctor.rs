@@ -50,7 +50,7 @@ impl CheckFindings {
 
 pub(crate) async fn diagnose(
     context: &ApiContext,
-    _: Caller,
+    caller: Caller,
     _: DiagnoseRequest,
 ) -> ApiResult<DiagnoseResponse> {
     let snapshot = context.read_best_effort().await;
@@ -68,6 +68,7 @@ pub(crate) async fn diagnose(
         dns_findings?,
         names::check_certificates(state),
         check_applications(state),
+        check_repositories(state, &caller),
         check_notifications(state),
     ];
     Ok(DiagnoseResponse { findings: findings.concat() })
@@ -116,6 +117,20 @@ fn check_applications(state: &ClusterState) -> Vec<Diagnosis> {
         }
     }
     check.findings_or_ok("no application is down")
+}
+
+fn check_repositories(state: &ClusterState, caller: &Caller) -> Vec<Diagnosis> {
+    let mut check = CheckFindings::new("repositories");
+    for (id, repository) in &state.repositories {
+        let project = state.projects.get(id).filter(|project| caller.can_view(&project.name));
+        if let Some((project, reason)) = project.zip(repository.failure.as_ref()) {
+            check.add_problem(
+                format!("the repository of {} is unreadable: {reason}", project.name),
+                "check the forge, or run `temps repositories connect` with a valid URL and token",
+            );
+        }
+    }
+    check.findings
 }
 
 fn check_notifications(state: &ClusterState) -> Vec<Diagnosis> {

@@ -68,7 +68,7 @@ pub(crate) async fn connect(
     let forge = match forge.as_str() {
         "" => Forge::from_host(&host).ok_or_else(|| {
             Status::invalid_argument(format!(
-                "cannot detect the forge type of {host}; specify `github`, `gitlab`, `forgejo`, `bitbucket` or `git` (`git` supports branches but not pull requests)"
+                "cannot detect the forge type of {host}; set --forge to `github`, `gitlab`, `forgejo`, `gitea`, `bitbucket` or `git` (`git` supports branches but not pull requests)"
             ))
         })?,
         name => Forge::from_name(name).ok_or_else(|| {
@@ -94,7 +94,9 @@ pub(crate) async fn connect(
             "{directory:?} is not a valid directory within a repository"
         )));
     }
-    let signing_key = hooks::derive_secret(&context.identity, &project, &url);
+    // The forge's webhook must survive a change of the URL. Its key can only trigger polls.
+    let signing_key = hooks::signing_secret(context, &context.ledger.state(), &project)
+        .unwrap_or_else(|| hooks::derive_secret(&context.identity, &project, &url));
     let secret = RepositorySecret {
         user: non_empty(user),
         webhook_key: Some(signing_key.clone()),
@@ -221,6 +223,7 @@ fn to_proto(state: &ClusterState, project: &str, repository: &RepositoryState) -
         .processed_commits
         .iter()
         .filter(|(_, processed_commit)| processed_commit.outcome != CommitOutcome::Preexisting)
+        .filter(|(_, processed_commit)| !processed_commit.commit.is_empty())
         .collect();
     commits.sort_by_key(|(_, processed_commit)| std::cmp::Reverse(processed_commit.wall_time));
     let commits = commits.into_iter().map(|(reference, processed_commit)| FollowedCommit {
@@ -261,7 +264,16 @@ fn problems(state: &ClusterState, project: &str, repository: &RepositoryState) -
         let failure = channel.last_failure.iter().filter(|_| is_retrying);
         problems.extend(failure.map(|failure| ("reports".to_owned(), &failure.reason)));
         let refusals = channel.refusals.iter().filter(|(name, _)| state.environment(project, name).is_some());
-        problems.extend(refusals.map(|(name, reason)| (format!("reports of {name}"), reason)));
+        let refusals: Vec<_> =
+            refusals.map(|(name, reason)| (format!("reports of {name}"), reason)).collect();
+        // The refusal of a removed preview's report remains only as the last failure.
+        let last_sent = channel.last_sent.as_ref().map(|sent| sent.wall_time);
+        let last_failure = channel
+            .last_failure
+            .iter()
+            .filter(|failure| !is_retrying && refusals.is_empty() && last_sent < Some(failure.wall_time));
+        problems.extend(last_failure.map(|failure| ("last report".to_owned(), &failure.reason)));
+        problems.extend(refusals);
     }
     problems
         .into_iter()

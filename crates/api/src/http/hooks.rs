@@ -67,7 +67,7 @@ fn https_host(state: &ClusterState, name: &str) -> Option<String> {
     })
 }
 
-/// Derives the webhook signing secret, which stays the same if the repository is reconnected.
+/// Derives the webhook signing secret, which stays the same if the repository is disconnected and connected again.
 pub(crate) fn derive_secret(identity: &NodeIdentity, project: &str, url: &str) -> String {
     let derived_key = Seal::from_identity(identity).derive(&format!("webhooks for {project} of {url}"));
     hex::encode(&derived_key[..20])
@@ -117,7 +117,7 @@ async fn receive_webhook(
     }
 }
 
-fn signing_secret(context: &ApiContext, state: &ClusterState, project: &str) -> Option<String> {
+pub(crate) fn signing_secret(context: &ApiContext, state: &ClusterState, project: &str) -> Option<String> {
     let repository = state.repositories.get(&state.project(project)?.id)?;
     let plaintext = Seal::from_identity(&context.identity).open(CHANNEL_PURPOSE, &repository.secret).ok()?;
     serde_json::from_str::<RepositorySecret>(&plaintext).ok()?.webhook_key

@@ -57,7 +57,7 @@ pub enum RepositoriesCommand {
 pub struct ConnectArgs {
     /// Repository URL, such as https://github.com/ann/shop
     url: String,
-    /// github, gitlab, forgejo, bitbucket, or git (branches only); detected automatically for well-known
+    /// github, gitlab, forgejo, gitea, bitbucket, or git (branches only); detected automatically for well-known
     /// hosts
     #[arg(long, value_name = "NAME")]
     forge: Option<String>,
@@ -161,6 +161,7 @@ async fn connect(console: &mut Console, request: ConnectRepositoryRequest) -> Re
             require(console, REFS_FORMAT, flag).await?;
         }
     }
+    let previous = fetch_repositories(console).await?.into_iter().find(|r| r.project == request.project);
     let response = console.client()?.send(&request, Api::connect_repository).await?;
     // Wait for the first poll, so that a wrong token or URL is reported immediately.
     let deadline = Instant::now() + FIRST_POLL_TIMEOUT;
@@ -174,6 +175,19 @@ async fn connect(console: &mut Console, request: ConnectRepositoryRequest) -> Re
         }
         sleep(Duration::from_millis(300)).await;
     };
+    if let Some(previous) = previous {
+        if (&previous.forge, &previous.directory) != (&repository.forge, &repository.directory) {
+            console.screen.warn(
+                "the forge type or the directory has changed, so approvals are reset and the default branch is deployed again",
+            );
+        }
+        if previous.failure.is_empty() && !repository.failure.is_empty() {
+            console.screen.warn(&format!(
+                "this has replaced the connection to {}; nothing is deployed until the repository can be read",
+                escape(&previous.url)
+            ));
+        }
+    }
     if !repository.failure.is_empty() {
         return Err(Failure::other(format!("cannot read the repository: {}", escape(&repository.failure)))
             .help("fix the URL or token and connect the repository again; until then the cluster retries every minute"));

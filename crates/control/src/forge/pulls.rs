@@ -88,7 +88,8 @@ impl ForgeClient {
             Forge::Forgejo => "state=open&limit",
             Forge::Github | Forge::Git => "state=open&per_page",
         };
-        let mut next = Some(format!("{}?{query}={PAGE_SIZE}", self.pulls_url()));
+        let first_page = format!("{}?{query}={PAGE_SIZE}", self.pulls_url());
+        let mut next = Some(first_page.clone());
         let mut cache = self.pull_pages.lock().await;
         let mut pages = Vec::new();
         while let Some(url) = next {
@@ -113,7 +114,7 @@ impl ForgeClient {
         let unlisted: Vec<u64> =
             with_preview.iter().copied().filter(|n| !listing.open.contains_key(n)).collect();
         for number in unlisted {
-            if let Some(pull) = self.open_pull(number).await? {
+            if let Some(pull) = self.open_pull(number, &first_page).await? {
                 listing.add(pull);
             }
         }
@@ -132,9 +133,12 @@ impl ForgeClient {
     }
 
     /// Returns the pull request, unless it is closed or deleted.
-    async fn open_pull(&self, number: u64) -> Result<Option<ListedPull>, ForgeError> {
+    async fn open_pull(&self, number: u64, first_page: &str) -> Result<Option<ListedPull>, ForgeError> {
         let item = match self.get(&format!("{}/{number}", self.pulls_url())).await {
-            Err(error) if error.is_not_found() => return Ok(None),
+            // A token that has lost its access since the listing also gets 404.
+            Err(error) if error.is_not_found() => {
+                return self.pull_page(first_page, None).await.map(|_| None);
+            }
             result => result?,
         };
         match item["state"].as_str() {

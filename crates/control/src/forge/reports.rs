@@ -11,7 +11,49 @@ use super::{ErrorKind, ForgeClient, ForgeError};
 const MAX_DESCRIPTION_CHARS: usize = 130;
 const MAX_BITBUCKET_KEY_LEN: usize = 40;
 
+/// A commit that was refused before it had a deployment.
+pub(crate) struct RefusedCommit {
+    pub(crate) commit: String,
+    /// The branch or tag. Ignored for a pull request.
+    pub(crate) branch: Option<String>,
+    pub(crate) pull_request: Option<u64>,
+    pub(crate) environment: Option<String>,
+    pub(crate) reason: String,
+}
+
+struct Status<'a> {
+    project: &'a str,
+    environment: Option<&'a str>,
+    commit: &'a str,
+    branch: Option<&'a str>,
+    pull_request: Option<u64>,
+    state: CommitStatus,
+    description: &'a str,
+    url: Option<&'a str>,
+}
+
 impl ForgeClient {
+    pub(crate) async fn report_refusal(
+        &self,
+        project: &str,
+        refusal: &RefusedCommit,
+    ) -> Result<(), ForgeError> {
+        if self.forge == Forge::Git {
+            return Ok(());
+        }
+        let status = Status {
+            project,
+            environment: refusal.environment.as_deref(),
+            commit: &refusal.commit,
+            branch: refusal.branch.as_deref(),
+            pull_request: refusal.pull_request,
+            state: CommitStatus::Failure,
+            description: &refusal.reason,
+            url: None,
+        };
+        self.set_status(status).await
+    }
+
     /// Sends a notification. `branch` is the branch or tag of its commit, if that is known. A part that the
     /// forge refuses does not keep the other parts from being sent.
     pub(crate) async fn report(
@@ -32,7 +74,17 @@ impl ForgeClient {
             (Topic::Cancelled, Phase::Superseded | Phase::Cancelled) => CommitStatus::Cancelled,
             _ => CommitStatus::Failure,
         };
-        let status_refusal = split_refusal(self.set_status(notification, deployment, state, branch).await)?;
+        let status = Status {
+            project: &notification.project,
+            environment: Some(notification.environment.as_str()),
+            commit: &deployment.commit,
+            branch,
+            pull_request: deployment.pull_request,
+            state,
+            description: &notification.title,
+            url: Some(deployment.url.as_str()).filter(|url| !url.is_empty()),
+        };
+        let status_refusal = split_refusal(self.set_status(status).await)?;
         let comment_refusal = match deployment.pull_request.zip(comment_text(notification, deployment, state))
         {
             Some((number, text)) => {
@@ -65,23 +117,18 @@ impl ForgeClient {
         record_failure.map_or(Ok(()), Err)
     }
 
-    async fn set_status(
-        &self,
-        notification: &Notification,
-        deployment: &DeploymentSnapshot,
-        state: CommitStatus,
-        branch: Option<&str>,
-    ) -> Result<(), ForgeError> {
-        let (repository, commit) = (&self.address.repository, &deployment.commit);
-        let name = format!("temps/{} ({})", notification.project, notification.environment);
-        let description: String = notification.title.chars().take(MAX_DESCRIPTION_CHARS).collect();
-        let url = Some(deployment.url.as_str()).filter(|url| !url.is_empty());
+    async fn set_status(&self, status: Status<'_>) -> Result<(), ForgeError> {
+        let Status { project, environment, commit, branch, pull_request, state, description, url } = status;
+        let repository = &self.address.repository;
+        let name =
+            format!("temps/{project}{}", environment.map(|name| format!(" ({name})")).unwrap_or_default());
+        let description: String = description.chars().take(MAX_DESCRIPTION_CHARS).collect();
         let mut body = json!({ "state": state.api_name(self.forge), "description": description });
         let mut endpoint = format!("{repository}/statuses/{commit}");
         match self.forge {
             Forge::Gitlab => {
                 (body["name"], body["target_url"]) = (json!(name), json!(url));
-                if let Some(reference) = self.gitlab_ref(deployment, branch).await? {
+                if let Some(reference) = self.gitlab_ref(pull_request, branch).await? {
                     body["ref"] = json!(reference);
                 }
             }
@@ -113,10 +160,10 @@ impl ForgeClient {
     /// the commit, and finds none for a fork.
     async fn gitlab_ref(
         &self,
-        deployment: &DeploymentSnapshot,
+        pull_request: Option<u64>,
         branch: Option<&str>,
     ) -> Result<Option<String>, ForgeError> {
-        let Some(number) = deployment.pull_request else { return Ok(branch.map(str::to_owned)) };
+        let Some(number) = pull_request else { return Ok(branch.map(str::to_owned)) };
         let request = self.get(&format!("{}/{number}", self.pulls_url())).await?;
         let is_fork = request["source_project_id"] != request["target_project_id"];
         let own_branch = request["source_branch"].as_str().filter(|_| !is_fork);

@@ -175,6 +175,20 @@ async fn asks_for_a_previewed_pull_request_that_the_pages_lack() {
 }
 
 #[tokio::test]
+async fn losing_access_during_a_listing_closes_no_pull_request() {
+    let has_access = AtomicBool::new(true);
+    let mock = MockHttpServer::start_with_headers(move |_| {
+        if has_access.swap(false, Ordering::Relaxed) {
+            respond(200, &json!([]), &[])
+        } else {
+            respond(404, &json!({ "message": "Not Found" }), &[])
+        }
+    })
+    .await;
+    assert!(open_numbers(&client(Forge::Github, &mock, &token("t0ken")).await, &[1]).await.is_err());
+}
+
+#[tokio::test]
 async fn distinguishes_disabled_pull_requests_from_missing_access() {
     for (forge, status, repository, is_disabled) in [
         (Forge::Github, 404, json!({ "has_pull_requests": false }), true),

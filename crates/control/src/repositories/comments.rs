@@ -1,7 +1,8 @@
 //! Explains on a pull request why it has no preview. Deployments are reported by the notifier instead.
 
-use temps_core::model::{ClusterState, CommitOutcome, PullRequest, Repository};
+use temps_core::model::{ClusterState, CommitOutcome, PullRequest, Repository, short_hash};
 use temps_core::previews::environment_name;
+use temps_core::routing::address;
 
 use super::listing::Listing;
 use super::poller::Poller;
@@ -32,7 +33,19 @@ impl Poller {
         });
         let mut due = Vec::new();
         for (number, pull) in listing.confirmed_pulls(repository).rev() {
-            let text = comment_text(&self.project, repository, number, pull);
+            let running = running_preview(&state, &self.project, number);
+            let text = match (comment_text(&self.project, repository, number, pull), running) {
+                (Some(text), Some((_, live))) => Some(format!("{text}\n\n{live}")),
+                // A return to the live commit causes no report that would replace the last comment.
+                (None, Some((commit, live)))
+                    if commit == pull.commit
+                        && self.comments.contains_key(&number)
+                        && !has_reports_to_come(&state, &self.project, number) =>
+                {
+                    Some(live)
+                }
+                (text, _) => text,
+            };
             if self.comments.get(&number).map(|sent| &sent.text) != text.as_ref() {
                 self.comments.remove(&number);
                 due.extend(text.map(|text| (number, text)));
@@ -77,6 +90,14 @@ fn comment_text(project: &str, repository: &Repository, number: u64, pull: &Pull
         )),
         Some(CommitOutcome::Deployed { .. } | CommitOutcome::Preexisting) | None => None,
     }
+}
+
+/// Returns the commit that a pull request's preview runs, and a sentence with its address.
+fn running_preview(state: &ClusterState, project: &str, number: u64) -> Option<(String, String)> {
+    let environment = state.environment(project, &environment_name("", Some(number)))?;
+    let commit = &state.release(environment.current)?.spec.commit.as_ref()?.hash;
+    let place = address::url(state, environment).map_or_else(|| ".".to_owned(), |url| format!(" at {url}"));
+    Some((commit.clone(), format!("Commit {} is live{place}", short_hash(commit))))
 }
 
 fn has_preview(state: &ClusterState, project: &str, number: u64) -> bool {

@@ -73,6 +73,18 @@ pub struct PendingCommit {
     pub default_branch: Option<String>,
     /// Whether a user or a webhook asked for this poll, which shortens the delay after a failure.
     pub is_requested: bool,
+    /// Whether the ref was processed before, at another commit.
+    pub has_moved: bool,
+}
+
+/// What became of a [`PendingCommit`].
+#[derive(Clone, Debug)]
+pub struct Verdict {
+    pub outcome: CommitOutcome,
+    /// The commit's environment, if it got as far as having one.
+    pub environment: Option<String>,
+    /// Whether a rule left the commit out. Any other commit that is not deployed was refused.
+    pub is_skipped: bool,
 }
 
 /// Git operations that the poller runs on this node.
@@ -84,9 +96,20 @@ pub trait GitClient: Send + Sync + 'static {
     /// A human-readable reason why the listing failed.
     async fn heads(&self, origin: &Origin) -> Result<RemoteRefs, String>;
 
+    /// Chooses at most one of the new `tags` for each environment. Returns the others, each with the reason.
+    ///
+    /// # Errors
+    /// A human-readable reason for a failure that should be retried.
+    async fn passed_over_tags(
+        &self,
+        origin: &Origin,
+        default_branch: &PendingCommit,
+        tags: &[String],
+    ) -> Result<BTreeMap<String, String>, String>;
+
     /// Fetches a commit and deploys it. Returns once the deployment is accepted or refused.
     ///
     /// # Errors
     /// A human-readable reason for a failure that should be retried.
-    async fn deploy(&self, origin: &Origin, commit: &PendingCommit) -> Result<CommitOutcome, String>;
+    async fn deploy(&self, origin: &Origin, commit: &PendingCommit) -> Result<Verdict, String>;
 }

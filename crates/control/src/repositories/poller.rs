@@ -6,14 +6,15 @@ use std::sync::Arc;
 
 use temps_core::command::RepositoryCommand;
 use temps_core::model::{ClusterState, CommitOutcome, Redacted, Repository};
+use temps_core::pushed_refs::TAG_PREFIX;
 use temps_identity::seal::Seal;
 use temps_ledger::Ledger;
 use tracing::{info, warn};
 
 use super::comments::SentComment;
-use super::git::{GitClient, Origin, PendingCommit};
+use super::git::{GitClient, Origin, PendingCommit, Verdict};
 use super::listing::Listing;
-use crate::forge::ForgeClient;
+use crate::forge::{ForgeClient, RefusedCommit};
 use crate::resolve::{self, SystemResolver};
 
 /// Polls one connection of a repository.
@@ -30,6 +31,8 @@ pub(super) struct Poller {
     pub(super) problems: BTreeMap<String, String>,
     /// The last comment on each pull request, so that it is not checked at every poll.
     pub(super) comments: BTreeMap<u64, SentComment>,
+    /// The refused commits whose status is not sent yet, by ref.
+    pub(super) refusals: BTreeMap<String, RefusedCommit>,
 }
 
 impl Poller {
@@ -49,6 +52,7 @@ impl Poller {
             served_requests: None,
             problems: repository.problems.clone(),
             comments: BTreeMap::new(),
+            refusals: BTreeMap::new(),
         }
     }
 
@@ -69,6 +73,7 @@ impl Poller {
         let listing = self.list(&forge).await?;
         self.set_problem(Repository::PULL_REQUEST_PROBLEM, listing.pull_problem.as_deref());
         if self.record(&listing).await && self.deploy_commits(&forge, &listing).await {
+            self.send_refusals(&forge).await;
             self.update_comments(&forge, &listing).await;
             self.record(&listing).await;
         }
@@ -113,20 +118,33 @@ impl Poller {
         // The first poll counts as requested, because it may have a new token.
         let requests = repository.poll_requests;
         let is_requested = self.served_requests.replace(requests) != Some(requests);
-        let commits = pending_commits(repository, listing, is_requested);
+        let mut commits = pending_commits(repository, listing, is_requested);
         drop(state);
         self.problems.retain(|subject, _| {
             !subject.starts_with("refs/") || commits.iter().any(|commit| commit.reference == *subject)
         });
-        let mut skip_remaining_tags = false;
+        let (passed_over, mut skip_remaining_tags) =
+            match self.passed_over_tags(forge, listing, &commits).await {
+                Ok(tags) => (tags, false),
+                Err((tag, error)) => {
+                    self.set_problem(&tag, Some(&error));
+                    (BTreeMap::new(), true)
+                }
+            };
+        // These are recorded first, so that a new leader cannot deploy one of them after the chosen tag.
+        commits.sort_by_key(|commit| !passed_over.contains_key(&commit.reference));
         for candidate in commits {
-            let is_tag = candidate.reference.starts_with("refs/tags/");
+            let is_tag = candidate.reference.starts_with(TAG_PREFIX);
             if is_tag && skip_remaining_tags {
                 continue;
             }
-            let result = match listing.unsupported.get(&candidate.reference) {
-                Some(reason) => Ok(CommitOutcome::NotDeployed { reason: (*reason).to_owned() }),
-                None => self.deploy(forge, &candidate).await,
+            let unsupported = listing.unsupported.get(&candidate.reference).copied();
+            let result = match unsupported.or(passed_over.get(&candidate.reference).map(String::as_str)) {
+                Some(reason) => Ok(CommitOutcome::NotDeployed { reason: reason.to_owned() }),
+                None => self.deploy(forge, &candidate).await.map(|verdict| {
+                    self.queue_refusal(&candidate, &verdict);
+                    verdict.outcome
+                }),
             };
             let PendingCommit { reference, commit, .. } = candidate;
             self.set_problem(&reference, result.as_ref().err().map(String::as_str));
@@ -150,7 +168,31 @@ impl Poller {
         true
     }
 
-    async fn deploy(&self, forge: &ForgeClient, commit: &PendingCommit) -> Result<CommitOutcome, String> {
+    /// Returns the new tags that must not be deployed, with the reasons. An error names the first new tag.
+    async fn passed_over_tags(
+        &self,
+        forge: &ForgeClient,
+        listing: &Listing,
+        commits: &[PendingCommit],
+    ) -> Result<BTreeMap<String, String>, (String, String)> {
+        let tags: Vec<_> = commits.iter().filter(|c| c.reference.starts_with(TAG_PREFIX)).collect();
+        let branch = listing.refs.default_branch().and_then(|name| listing.refs.commits.get_key_value(name));
+        let (&[first, _, ..], Some((name, commit))) = (tags.as_slice(), branch) else {
+            return Ok(BTreeMap::new());
+        };
+        let branch = PendingCommit {
+            reference: name.clone(),
+            fetch_ref: name.clone(),
+            commit: commit.clone(),
+            ..first.clone()
+        };
+        let names: Vec<_> = tags.iter().map(|tag| tag.reference.clone()).collect();
+        let about_first = |error: String| (first.reference.clone(), error);
+        let origin = self.origin(forge).await.map_err(about_first)?;
+        self.git.passed_over_tags(&origin, &branch, &names).await.map_err(about_first)
+    }
+
+    async fn deploy(&self, forge: &ForgeClient, commit: &PendingCommit) -> Result<Verdict, String> {
         self.git.deploy(&self.origin(forge).await?, commit).await
     }
 }
@@ -160,6 +202,7 @@ impl Poller {
 fn pending_commits(repository: &Repository, listing: &Listing, is_requested: bool) -> Vec<PendingCommit> {
     let default_branch = listing.refs.default_branch();
     let pending = |reference: String, fetch_ref: &str, commit: &str| PendingCommit {
+        has_moved: repository.processed_commits.get(&reference).is_some_and(|r| !r.commit.is_empty()),
         reference,
         fetch_ref: fetch_ref.to_owned(),
         commit: commit.to_owned(),

@@ -11,6 +11,7 @@ use tracing::{debug, info};
 use super::comments::SUBJECT_PREFIX;
 use super::listing::Listing;
 use super::poller::Poller;
+use super::statuses::STATUS_SUBJECT;
 
 impl Poller {
     /// Stores the listing and the problems, where they differ from the state. Returns whether that succeeded.
@@ -29,7 +30,8 @@ impl Poller {
             }
         } else {
             // Older log formats have one short field for all errors, which marks the repository as unreadable.
-            let problems = problems.filter(|(subject, _)| !subject.starts_with(SUBJECT_PREFIX));
+            let problems = problems
+                .filter(|(subject, _)| !subject.starts_with(SUBJECT_PREFIX) && subject != STATUS_SUBJECT);
             let lines: Vec<_> = problems.map(|(subject, error)| format!("{subject}: {error}")).collect();
             failure = (!lines.is_empty()).then(|| lines.join("; "));
         }

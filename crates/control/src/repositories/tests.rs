@@ -1,5 +1,6 @@
 //! Tests of the poller against mocks of GitHub and Bitbucket. The black-box tests add real git.
 
+use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU16, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -12,7 +13,7 @@ use temps_ledger::{Ledger, MemoryLedger, Proposal};
 use tokio_util::sync::CancellationToken;
 
 use super::poller::Poller;
-use super::{GitClient, Origin, PendingCommit, RemoteRefs, RepositoryWatcher};
+use super::{GitClient, Origin, PendingCommit, RemoteRefs, RepositoryWatcher, Verdict};
 use crate::Duty;
 use crate::forge::tests::old_format::OldFormatLedger;
 use crate::forge::tests::{bitbucket_pull, connect, deploy, github_pull, respond, token};
@@ -20,10 +21,11 @@ use crate::mock::MockHttpServer;
 use crate::testing::{bootstrap_ledger, seal, write};
 
 /// Serves the branches `main` and `checkout`, or nothing if `main` is at `empty`. Fails to deploy `broken`,
-/// and deploys `delayed` only on request.
+/// refuses `invalid`, skips `skipped`, and deploys `delayed` only on request. Of several tags it chooses the first.
 #[derive(Default)]
 struct FakeGit {
     main: Mutex<String>,
+    tags: Mutex<Vec<&'static str>>,
     deployed: Mutex<Vec<String>>,
 }
 
@@ -38,16 +40,32 @@ impl GitClient for FakeGit {
         if main.1 == "empty" {
             return Ok(RemoteRefs::default());
         }
-        let commits = [main, ("refs/heads/checkout".to_owned(), "6dcb09b".to_owned())].into();
+        let mut commits = BTreeMap::from([main, ("refs/heads/checkout".to_owned(), "6dcb09b".to_owned())]);
+        commits
+            .extend(self.tags.lock().unwrap().iter().map(|tag| (format!("refs/tags/{tag}"), "t".to_owned())));
         Ok(RemoteRefs { commits, default_ref: Some("refs/heads/main".to_owned()) })
     }
 
-    async fn deploy(&self, _: &Origin, commit: &PendingCommit) -> Result<CommitOutcome, String> {
+    async fn passed_over_tags(
+        &self,
+        _: &Origin,
+        _: &PendingCommit,
+        tags: &[String],
+    ) -> Result<BTreeMap<String, String>, String> {
+        Ok(tags.iter().skip(1).map(|tag| (tag.clone(), "another is newer".to_owned())).collect())
+    }
+
+    async fn deploy(&self, _: &Origin, commit: &PendingCommit) -> Result<Verdict, String> {
+        let (environment, is_skipped) = (Some("production".to_owned()), commit.commit == "skipped");
+        if is_skipped || commit.commit == "invalid" {
+            let outcome = CommitOutcome::NotDeployed { reason: "a secret is missing".to_owned() };
+            return Ok(Verdict { outcome, environment, is_skipped });
+        }
         if commit.commit == "broken" || commit.commit == "delayed" && !commit.is_requested {
             return Err("the disk is full".to_owned());
         }
         self.deployed.lock().unwrap().push(format!("{} {}", commit.reference, commit.commit));
-        Ok(CommitOutcome::Deployed { deployment: None })
+        Ok(Verdict { outcome: CommitOutcome::Deployed { deployment: None }, environment, is_skipped })
     }
 }
 
@@ -227,4 +245,49 @@ async fn deploys_and_shows_problems_in_the_older_log_format() {
     api_status.store(200, Ordering::Relaxed);
     fixture.poll(&mut poller, "m1").await;
     assert_eq!(repository().failure, None);
+}
+
+#[tokio::test]
+async fn deploys_only_the_chosen_tag() {
+    let (fixture, mock) = (Fixture::new().await, MockHttpServer::start(|_, _| (200, "[]".to_owned())).await);
+    let mut poller = fixture.connect(Forge::Github, &mock).await;
+    fixture.poll(&mut poller, "m1").await;
+    fixture.git.tags.lock().unwrap().extend(["v3.10.0", "v3.9.0"]);
+    assert_eq!(fixture.poll(&mut poller, "m1").await, ["refs/tags/v3.10.0 t"]);
+    assert!(fixture.poll(&mut poller, "m1").await.is_empty());
+}
+
+#[tokio::test]
+async fn new_url_deploys_neither_known_commits_nor_existing_tags() {
+    let (fixture, mock) = (Fixture::new().await, MockHttpServer::start(|_, _| (200, "[]".to_owned())).await);
+    let mut poller = fixture.connect(Forge::Github, &mock).await;
+    fixture.poll(&mut poller, "m1").await;
+    for (suffix, tag, expected) in [(".git", "v1", vec!["refs/tags/v1 t"]), ("-renamed", "v2", vec![])] {
+        let mut command = connect(Forge::Github, &mock, &token("t0ken"));
+        if let Command::Repositories(RepositoryCommand::Connect(request)) = &mut command {
+            request.url.push_str(suffix);
+        }
+        write(&fixture.ledger, command).await;
+        fixture.git.tags.lock().unwrap().push(tag);
+        poller =
+            Poller::new(fixture.ledger.clone(), fixture.git.clone(), &seal(), "shop", &fixture.repository());
+        assert_eq!(fixture.poll(&mut poller, "m1").await, expected, "{suffix}");
+    }
+}
+
+#[tokio::test]
+async fn refused_commit_gets_one_failure_status() {
+    let (fixture, mock) = (Fixture::new().await, MockHttpServer::start(|_, _| (200, "[]".to_owned())).await);
+    let mut poller = fixture.connect(Forge::Github, &mock).await;
+    for commit in ["skipped", "invalid", "invalid"] {
+        fixture.poll(&mut poller, commit).await;
+    }
+    let statuses: Vec<_> =
+        mock.requests().into_iter().filter(|(line, _)| line.contains("/statuses/")).collect();
+    assert_eq!(statuses.len(), 1, "{statuses:?}");
+    let (line, body) = &statuses[0];
+    assert!(line.ends_with("/invalid"), "{line}");
+    for part in ["failure", "a secret is missing", "temps/shop (production)"] {
+        assert!(body.contains(part), "{body}");
+    }
 }

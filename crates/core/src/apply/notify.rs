@@ -85,16 +85,24 @@ impl ApplyContext<'_> {
     /// whether there is such a channel.
     pub(super) fn update_channel(&mut self, request: &NewChannel) -> Result<bool, Rejection> {
         let mut channels = self.state.notifications.channels.values_mut();
-        let Some(channel) = channels.find(|c| c.name == request.name && c.receiver == request.receiver)
-        else {
+        let is_same = |receiver: &Receiver| match (receiver, &request.receiver) {
+            (
+                Receiver::Forge { forge, repository },
+                Receiver::Forge { forge: new_forge, repository: url },
+            ) => forge == new_forge && Repository::is_same_url(repository, url),
+            (old, new) => old == new,
+        };
+        let Some(channel) = channels.find(|c| c.name == request.name && is_same(&c.receiver)) else {
             return Ok(false);
         };
         validate_channel(request)?;
+        channel.receiver = request.receiver.clone();
         channel.secret = request.secret.clone();
         channel.root_cert.clone_from(&request.root_cert);
         channel.allow_private = request.allow_private;
         (channel.consecutive_failures, channel.retry_at) = (0, 0);
         channel.refusals.clear();
+        channel.last_failure = None;
         Ok(true)
     }
 

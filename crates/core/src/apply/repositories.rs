@@ -153,6 +153,7 @@ impl ApplyContext<'_> {
             connected_by: self.actor.to_owned(),
             poll_requests: 0,
             refs_listed: false,
+            has_moved: false,
             processed_commits: BTreeMap::new(),
             pull_requests: BTreeMap::new(),
             failure: None,
@@ -225,9 +226,9 @@ impl ApplyContext<'_> {
             }
         };
         repository.failure = None;
-        let is_first_listing =
-            !repository.refs_listed && (is_old_format || repository.processed_commits.is_empty());
-        repository.refs_listed = true;
+        let is_first_listing = !repository.refs_listed
+            && (is_old_format || repository.has_moved || repository.processed_commits.is_empty());
+        (repository.refs_listed, repository.has_moved) = (true, false);
         let approved_commit_of =
             |number: &u64| repository.pull_requests.get(number).and_then(|p| p.approved_commit.clone());
         let open_prs = pull_requests.iter().map(|(number, pull)| {
@@ -244,6 +245,10 @@ impl ApplyContext<'_> {
             let preexisting_refs =
                 heads.iter().filter(|(reference, _)| Some(reference.as_str()) != initial_branch);
             for (reference, commit) in preexisting_refs {
+                let known = repository.processed_commits.get(reference);
+                if !is_old_format && known.is_some_and(|record| record.commit == *commit) {
+                    continue;
+                }
                 let record = ProcessedCommit {
                     commit: Repository::sanitize(commit),
                     wall_time,
@@ -256,18 +261,19 @@ impl ApplyContext<'_> {
     }
 }
 
-/// Keeps the progress if the same repository is connected again, so that new credentials lose no commit and no
-/// approval.
+/// Keeps the progress, so that new credentials or a new name lose no approval and undo no rollback. Records and
+/// approvals name their commit, so they do no harm if the URL is that of another repository.
 fn carry_over(previous: Repository, next: &mut Repository) {
-    if (previous.forge, &previous.url, &previous.directory) != (next.forge, &next.url, &next.directory) {
+    if (previous.forge, &previous.directory) != (next.forge, &next.directory) {
         return;
     }
+    next.has_moved = previous.has_moved || !Repository::is_same_url(&previous.url, &next.url);
     next.pull_requests = previous.pull_requests;
     next.processed_commits = previous.processed_commits;
     for (reference, record) in &mut next.processed_commits {
         // The old credentials may have caused a refusal. A retried tag could replace a newer one, though.
-        if matches!(record.outcome, CommitOutcome::NotDeployed { .. }) && !reference.starts_with("refs/tags/")
-        {
+        let is_refused = matches!(&record.outcome, CommitOutcome::NotDeployed { reason } if reason != Repository::NO_ENVIRONMENT);
+        if is_refused && !reference.starts_with("refs/tags/") {
             record.commit.clear();
         }
     }

@@ -102,6 +102,9 @@ pub struct Repository {
     /// first listing are not deployed, except for the default branch.
     #[serde(rename = "listed")]
     pub refs_listed: bool,
+    /// Whether the URL has changed since the last listing. It may then name another repository.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_moved: bool,
     /// The last processed commit of each ref, such as `refs/heads/main` or `refs/pull/42`.
     #[serde(rename = "seen")]
     pub processed_commits: BTreeMap<String, ProcessedCommit>,
@@ -122,7 +125,15 @@ impl Repository {
     pub const MAX_PROBLEMS: usize = 100;
     /// The key in `problems` for a failure to list pull requests.
     pub const PULL_REQUEST_PROBLEM: &str = "pull requests";
+    /// The reason for not deploying a ref that has no rule.
+    pub const NO_ENVIRONMENT: &str = "no environment matches this ref";
     const MAX_TEXT_CHARS: usize = 500;
+
+    /// Returns whether two clone URLs differ only in case or in the suffix `.git`.
+    #[must_use]
+    pub fn is_same_url(a: &str, b: &str) -> bool {
+        a.trim_end_matches(".git").eq_ignore_ascii_case(b.trim_end_matches(".git"))
+    }
 
     /// Returns a text from a forge as the state stores it: of limited length and without control characters.
     #[must_use]

@@ -97,6 +97,7 @@ mod tests {
             previews_require_pr: true,
             default_branch: Some("main".to_owned()),
             is_requested: false,
+            has_moved: false,
         }
     }
 

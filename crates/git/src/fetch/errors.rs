@@ -44,6 +44,13 @@ pub(super) fn cannot_fetch(subject: &str, failure: Failure) -> Failure {
     Failure { message: format!("cannot fetch {subject}: {}", failure.message), ..failure }
 }
 
+/// Removes the source lines that an error in `temps.toml` quotes, which are unreadable in a single line.
+pub(super) fn without_excerpt(text: &str) -> String {
+    let is_gutter = |start: &str| start.chars().all(|c| c == ' ' || c.is_ascii_digit());
+    let lines = text.lines().filter(|line| !line.split_once('|').is_some_and(|(start, _)| is_gutter(start)));
+    lines.collect::<Vec<_>>().join("\n")
+}
+
 pub(super) fn to_single_line(text: &str) -> String {
     text.split_whitespace().collect::<Vec<_>>().join(" ").chars().take(MAX_REASON_CHARS).collect()
 }
@@ -52,7 +59,15 @@ pub(super) fn to_single_line(text: &str) -> String {
 mod tests {
     use temps_cli::Code;
 
-    use super::git_failure;
+    use super::{git_failure, without_excerpt};
+
+    #[test]
+    fn drops_quoted_source_lines() {
+        assert_eq!(
+            without_excerpt("line 3\n  |\n3 | a = \n  |     ^\nexpected a | b"),
+            "line 3\nexpected a | b"
+        );
+    }
 
     #[test]
     fn keeps_reason_and_retries_only_temporary_errors() {

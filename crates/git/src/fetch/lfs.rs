@@ -40,14 +40,19 @@ pub(super) async fn download(servers: &[Remote], files: &[LfsFile], directory: &
     let by_hash: BTreeMap<_, _> = files.iter().map(|file| (&file.oid, file)).collect();
     let mut missing: Vec<_> = by_hash.into_values().collect();
     missing.retain(|file| !directory.join(&file.oid).exists());
-    let mut first_failure = None;
+    let mut first_failure: Option<Failure> = None;
     for server in servers {
-        let earlier_failure: Option<Failure> = first_failure.take();
+        // Only a fork is asked after another server.
+        let is_fork = first_failure.take().is_some();
         for batch in std::mem::take(&mut missing).chunks(BATCH_SIZE) {
-            let response = request_batch(server, batch).await.map_err(|failure| match &earlier_failure {
-                // The token may have no access to a further server. The earlier failure names the file.
-                Some(earlier) if failure.code == Code::Usage => earlier.clone(),
-                Some(_) | None => cannot_fetch("the Git LFS files", failure),
+            let response = request_batch(server, batch).await.map_err(|failure| {
+                if is_fork && failure.code == Code::Usage {
+                    let help =
+                        "(let the token read the fork, or push the commit to a branch of this repository)";
+                    cannot_fetch("the Git LFS files of the fork", failure.help(help))
+                } else {
+                    cannot_fetch("the Git LFS files", failure)
+                }
             })?;
             let mut actions = Vec::new();
             for &file in batch {

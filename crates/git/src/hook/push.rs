@@ -271,10 +271,7 @@ impl Hook {
         self.note_not_deployed(&marked, &format!("the commit message contains {SKIP_MARKER}"));
         let Some(newest) = tags::newest(&new_tags) else { return };
         if !is_forced(newest) && tags::is_superseded(newest, &history, is_alone) {
-            let reason = format!(
-                "{environment} has a newer deployment; to deploy the commit anyway, give it a new tag with `git tag -a`"
-            );
-            return self.note_not_deployed(&new_tags, &reason);
+            return self.note_not_deployed(&new_tags, &tags::superseded_reason(environment));
         }
         let old: Vec<_> = new_tags.into_iter().filter(|tag| tag.reference != newest.reference).collect();
         let reason = format!("{} is newer", escape(short_name(&newest.reference)));

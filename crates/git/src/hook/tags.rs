@@ -62,6 +62,12 @@ pub(super) fn is_superseded(tag: &RefUpdate, history: &[PastDeployment], is_alon
     })
 }
 
+pub(super) fn superseded_reason(environment: &str) -> String {
+    format!(
+        "{environment} has a newer deployment; to deploy the commit anyway, give it a new tag with `git tag -a`"
+    )
+}
+
 /// Returns the hash of the commit that a ref points to, if it points to one.
 pub(super) fn commit_of(update: &RefUpdate) -> Option<String> {
     git::find_commit(Path::new("."), &update.commit).map(|commit| commit.hash)

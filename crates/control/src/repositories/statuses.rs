@@ -1,0 +1,47 @@
+//! Marks refused commits as failed at the forge. They have no deployment, so the notifier does not know them.
+
+use temps_core::model::CommitOutcome;
+use temps_core::previews::environment_name;
+
+use super::git::{PendingCommit, Verdict};
+use super::poller::Poller;
+use crate::forge::{ForgeClient, RefusedCommit};
+
+const MAX_STATUSES_PER_POLL: usize = 5;
+pub(super) const STATUS_SUBJECT: &str = "status of a refused commit";
+
+impl Poller {
+    /// Queues a status if the commit was refused, and somebody expects it to be deployed.
+    pub(super) fn queue_refusal(&mut self, pending: &PendingCommit, verdict: &Verdict) {
+        self.refusals.remove(&pending.reference);
+        let CommitOutcome::NotDeployed { reason } = &verdict.outcome else { return };
+        let pull_request: Option<u64> =
+            pending.reference.strip_prefix("refs/pull/").and_then(|n| n.parse().ok());
+        let preview = pull_request.map(|number| environment_name("", Some(number)));
+        let environment = preview.or_else(|| verdict.environment.clone());
+        let is_default_branch = pending.default_branch.as_ref() == Some(&pending.reference);
+        if verdict.is_skipped || environment.is_none() && !is_default_branch {
+            return;
+        }
+        let refusal = RefusedCommit {
+            commit: pending.commit.clone(),
+            branch: pending.reference.splitn(3, '/').nth(2).map(str::to_owned),
+            pull_request,
+            environment,
+            reason: reason.clone(),
+        };
+        self.refusals.insert(pending.reference.clone(), refusal);
+    }
+
+    pub(super) async fn send_refusals(&mut self, forge: &ForgeClient) {
+        for _ in 0..MAX_STATUSES_PER_POLL {
+            let Some((reference, refusal)) = self.refusals.pop_first() else { return };
+            let error = forge.report_refusal(&self.project, &refusal).await.err();
+            self.set_problem(STATUS_SUBJECT, error.as_ref().map(|error| error.reason.as_str()));
+            if error.is_some_and(|error| error.is_temporary()) {
+                self.refusals.insert(reference, refusal);
+                return;
+            }
+        }
+    }
+}
