@@ -118,6 +118,11 @@ fn main() -> ExitCode {
             "connected_repository_is_deployed_with_submodules_and_lfs_files_or_refused",
             repositories::contents::fetches_submodules_and_lfs_files,
         ),
+        (
+            Processes,
+            "connected_repository_deploys_only_its_newest_tag",
+            repositories::tags::deploys_only_the_newest_tag,
+        ),
         (Processes, "isolation_push_cannot_read_node_files", isolation::pushes::cannot_read_node_files),
         (
             Processes,

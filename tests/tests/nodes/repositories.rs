@@ -2,6 +2,7 @@
 
 pub(crate) mod contents;
 pub(crate) mod day;
+pub(crate) mod tags;
 
 use std::fs;
 

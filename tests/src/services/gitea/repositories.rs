@@ -118,7 +118,8 @@ impl Gitea {
         self.api(OWNER, method, &format!("repos/{OWNER}/{name}{path}"), body)
     }
 
-    fn push_url(&self, user: &str, owner: &str, name: &str) -> String {
+    #[must_use]
+    pub fn push_url(&self, user: &str, owner: &str, name: &str) -> String {
         format!("http://{user}:{PASSWORD}@{}/{owner}/{name}.git", self.proxy.address)
     }
 }
