@@ -18,7 +18,6 @@ pub(crate) struct RefusedCommit {
     pub(crate) branch: Option<String>,
     pub(crate) pull_request: Option<u64>,
     pub(crate) environment: Option<String>,
-    pub(crate) reason: String,
 }
 
 struct Status<'a> {
@@ -48,7 +47,8 @@ impl ForgeClient {
             branch: refusal.branch.as_deref(),
             pull_request: refusal.pull_request,
             state: CommitStatus::Failure,
-            description: &refusal.reason,
+            // The reason can describe the cluster, and the repository can be public.
+            description: "Not deployed; `temps repositories list` shows why",
             url: None,
         };
         self.set_status(status).await

@@ -17,6 +17,9 @@ use super::listing::Listing;
 use crate::forge::{ForgeClient, RefusedCommit};
 use crate::resolve::{self, SystemResolver};
 
+/// After this many failures to choose among new tags, they are handled one by one, so that a broken tag is given up.
+const MAX_TAG_CHOICE_FAILURES: u32 = 3;
+
 /// Polls one connection of a repository.
 pub(super) struct Poller {
     pub(super) ledger: Arc<dyn Ledger>,
@@ -27,6 +30,8 @@ pub(super) struct Poller {
     forge: Result<Arc<ForgeClient>, String>,
     /// [`Repository::poll_requests`] when commits were last deployed.
     served_requests: Option<u64>,
+    /// How often in a row the choice among new tags has failed.
+    tag_choice_failures: u32,
     /// Errors by subject; see [`Repository::problems`].
     pub(super) problems: BTreeMap<String, String>,
     /// The last comment on each pull request, so that it is not checked at every poll.
@@ -50,6 +55,7 @@ impl Poller {
             connection: repository.secret.clone(),
             forge: ForgeClient::open(seal, repository).map(Arc::new),
             served_requests: None,
+            tag_choice_failures: 0,
             problems: repository.problems.clone(),
             comments: BTreeMap::new(),
             refusals: BTreeMap::new(),
@@ -170,7 +176,7 @@ impl Poller {
 
     /// Returns the new tags that must not be deployed, with the reasons. An error names the first new tag.
     async fn passed_over_tags(
-        &self,
+        &mut self,
         forge: &ForgeClient,
         listing: &Listing,
         commits: &[PendingCommit],
@@ -178,8 +184,12 @@ impl Poller {
         let tags: Vec<_> = commits.iter().filter(|c| c.reference.starts_with(TAG_PREFIX)).collect();
         let branch = listing.refs.default_branch().and_then(|name| listing.refs.commits.get_key_value(name));
         let (&[first, _, ..], Some((name, commit))) = (tags.as_slice(), branch) else {
+            self.tag_choice_failures = 0;
             return Ok(BTreeMap::new());
         };
+        if self.tag_choice_failures >= MAX_TAG_CHOICE_FAILURES {
+            return Ok(BTreeMap::new());
+        }
         let branch = PendingCommit {
             reference: name.clone(),
             fetch_ref: name.clone(),
@@ -189,7 +199,9 @@ impl Poller {
         let names: Vec<_> = tags.iter().map(|tag| tag.reference.clone()).collect();
         let about_first = |error: String| (first.reference.clone(), error);
         let origin = self.origin(forge).await.map_err(about_first)?;
-        self.git.passed_over_tags(&origin, &branch, &names).await.map_err(about_first)
+        let result = self.git.passed_over_tags(&origin, &branch, &names).await;
+        self.tag_choice_failures = if result.is_ok() { 0 } else { self.tag_choice_failures + 1 };
+        result.map_err(about_first)
     }
 
     async fn deploy(&self, forge: &ForgeClient, commit: &PendingCommit) -> Result<Verdict, String> {

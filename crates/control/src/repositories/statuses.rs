@@ -1,6 +1,6 @@
 //! Marks refused commits as failed at the forge. They have no deployment, so the notifier does not know them.
 
-use temps_core::model::CommitOutcome;
+use temps_core::model::{CommitOutcome, EnvironmentStatus};
 use temps_core::previews::environment_name;
 
 use super::git::{PendingCommit, Verdict};
@@ -14,13 +14,22 @@ impl Poller {
     /// Queues a status if the commit was refused, and somebody expects it to be deployed.
     pub(super) fn queue_refusal(&mut self, pending: &PendingCommit, verdict: &Verdict) {
         self.refusals.remove(&pending.reference);
-        let CommitOutcome::NotDeployed { reason } = &verdict.outcome else { return };
+        if !matches!(verdict.outcome, CommitOutcome::NotDeployed { .. }) {
+            if self.refusals.is_empty() {
+                self.set_problem(STATUS_SUBJECT, None);
+            }
+            return;
+        }
         let pull_request: Option<u64> =
             pending.reference.strip_prefix("refs/pull/").and_then(|n| n.parse().ok());
         let preview = pull_request.map(|number| environment_name("", Some(number)));
         let environment = preview.or_else(|| verdict.environment.clone());
         let is_default_branch = pending.default_branch.as_ref() == Some(&pending.reference);
-        if verdict.is_skipped || environment.is_none() && !is_default_branch {
+        // A failed status can block a merge, and the commit is not to blame for a stopped environment.
+        let state = self.ledger.state();
+        let target = environment.as_deref().and_then(|name| state.environment(&self.project, name));
+        let is_stopped = target.is_some_and(|target| target.status == EnvironmentStatus::Stopped);
+        if verdict.is_skipped || is_stopped || environment.is_none() && !is_default_branch {
             return;
         }
         let refusal = RefusedCommit {
@@ -28,7 +37,6 @@ impl Poller {
             branch: pending.reference.splitn(3, '/').nth(2).map(str::to_owned),
             pull_request,
             environment,
-            reason: reason.clone(),
         };
         self.refusals.insert(pending.reference.clone(), refusal);
     }

@@ -52,6 +52,9 @@ impl GitClient for FakeGit {
         _: &PendingCommit,
         tags: &[String],
     ) -> Result<BTreeMap<String, String>, String> {
+        if tags.iter().any(|tag| tag.ends_with("-unreadable")) {
+            return Err("the pack is cut off".to_owned());
+        }
         Ok(tags.iter().skip(1).map(|tag| (tag.clone(), "another is newer".to_owned())).collect())
     }
 
@@ -258,20 +261,38 @@ async fn deploys_only_the_chosen_tag() {
 }
 
 #[tokio::test]
+async fn handles_tags_one_by_one_if_choosing_keeps_failing() {
+    let (fixture, mock) = (Fixture::new().await, MockHttpServer::start(|_, _| (200, "[]".to_owned())).await);
+    let mut poller = fixture.connect(Forge::Github, &mock).await;
+    fixture.poll(&mut poller, "m1").await;
+    fixture.git.tags.lock().unwrap().extend(["v1-unreadable", "v2"]);
+    for _ in 0..3 {
+        assert!(fixture.poll(&mut poller, "m1").await.is_empty());
+    }
+    assert!(fixture.poll(&mut poller, "m1").await.contains(&"refs/tags/v2 t".to_owned()));
+}
+
+#[tokio::test]
 async fn new_url_deploys_neither_known_commits_nor_existing_tags() {
     let (fixture, mock) = (Fixture::new().await, MockHttpServer::start(|_, _| (200, "[]".to_owned())).await);
     let mut poller = fixture.connect(Forge::Github, &mock).await;
     fixture.poll(&mut poller, "m1").await;
-    for (suffix, tag, expected) in [(".git", "v1", vec!["refs/tags/v1 t"]), ("-renamed", "v2", vec![])] {
-        let mut command = connect(Forge::Github, &mock, &token("t0ken"));
-        if let Command::Repositories(RepositoryCommand::Connect(request)) = &mut command {
-            request.url.push_str(suffix);
+    for (suffixes, tag, expected) in [
+        (&[".git"][..], "v1", vec!["refs/tags/v1 t"]),
+        (&["-mistyped", ""], "v2", vec!["refs/tags/v2 t"]),
+        (&["-renamed"], "v3", vec![]),
+    ] {
+        for suffix in suffixes {
+            let mut command = connect(Forge::Github, &mock, &token("t0ken"));
+            if let Command::Repositories(RepositoryCommand::Connect(request)) = &mut command {
+                request.url.push_str(suffix);
+            }
+            write(&fixture.ledger, command).await;
         }
-        write(&fixture.ledger, command).await;
         fixture.git.tags.lock().unwrap().push(tag);
         poller =
             Poller::new(fixture.ledger.clone(), fixture.git.clone(), &seal(), "shop", &fixture.repository());
-        assert_eq!(fixture.poll(&mut poller, "m1").await, expected, "{suffix}");
+        assert_eq!(fixture.poll(&mut poller, "m1").await, expected, "{suffixes:?}");
     }
 }
 
@@ -287,7 +308,8 @@ async fn refused_commit_gets_one_failure_status() {
     assert_eq!(statuses.len(), 1, "{statuses:?}");
     let (line, body) = &statuses[0];
     assert!(line.ends_with("/invalid"), "{line}");
-    for part in ["failure", "a secret is missing", "temps/shop (production)"] {
+    for part in ["failure", "temps/shop (production)"] {
         assert!(body.contains(part), "{body}");
     }
+    assert!(!body.contains("a secret is missing"), "{body}");
 }

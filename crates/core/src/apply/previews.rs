@@ -88,8 +88,11 @@ impl ApplyContext<'_> {
         spec.release = Some(match spec.release.take() {
             Some(release) => {
                 // The shell that runs such a command has the entry point as its arguments.
-                let entrypoint = if release.keep_entrypoint { "\"$@\" " } else { "" };
-                let command = format!("( {create_command}\n) && ( {entrypoint}{}\n)", release.command);
+                let (entrypoint, line) = match release.command.trim_start() {
+                    line if release.keep_entrypoint && !line.starts_with('(') => ("\"$@\" ", line),
+                    _ => ("", release.command.as_str()),
+                };
+                let command = format!("( {create_command}\n) && ( {entrypoint}{line}\n)");
                 ReleaseCommand { command, ..release }
             }
             None => {

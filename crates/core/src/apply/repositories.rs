@@ -153,7 +153,7 @@ impl ApplyContext<'_> {
             connected_by: self.actor.to_owned(),
             poll_requests: 0,
             refs_listed: false,
-            has_moved: false,
+            previous_url: None,
             processed_commits: BTreeMap::new(),
             pull_requests: BTreeMap::new(),
             failure: None,
@@ -226,9 +226,10 @@ impl ApplyContext<'_> {
             }
         };
         repository.failure = None;
+        let has_moved = repository.previous_url.take().is_some();
         let is_first_listing = !repository.refs_listed
-            && (is_old_format || repository.has_moved || repository.processed_commits.is_empty());
-        (repository.refs_listed, repository.has_moved) = (true, false);
+            && (is_old_format || has_moved || repository.processed_commits.is_empty());
+        repository.refs_listed = true;
         let approved_commit_of =
             |number: &u64| repository.pull_requests.get(number).and_then(|p| p.approved_commit.clone());
         let open_prs = pull_requests.iter().map(|(number, pull)| {
@@ -267,7 +268,8 @@ fn carry_over(previous: Repository, next: &mut Repository) {
     if (previous.forge, &previous.directory) != (next.forge, &next.directory) {
         return;
     }
-    next.has_moved = previous.has_moved || !Repository::is_same_url(&previous.url, &next.url);
+    let listed_url = previous.previous_url.unwrap_or(previous.url);
+    next.previous_url = (!Repository::is_same_url(&listed_url, &next.url)).then_some(listed_url);
     next.pull_requests = previous.pull_requests;
     next.processed_commits = previous.processed_commits;
     for (reference, record) in &mut next.processed_commits {

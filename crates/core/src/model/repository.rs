@@ -102,9 +102,9 @@ pub struct Repository {
     /// first listing are not deployed, except for the default branch.
     #[serde(rename = "listed")]
     pub refs_listed: bool,
-    /// Whether the URL has changed since the last listing. It may then name another repository.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub has_moved: bool,
+    /// The URL of the last listing, if it has changed since. The new one may name another repository.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub previous_url: Option<String>,
     /// The last processed commit of each ref, such as `refs/heads/main` or `refs/pull/42`.
     #[serde(rename = "seen")]
     pub processed_commits: BTreeMap<String, ProcessedCommit>,

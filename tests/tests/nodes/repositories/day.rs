@@ -216,6 +216,7 @@ impl Day<'_> {
         })?;
         check!(json_str(&outcome, "not_deployed").contains("is stopped"), "{outcome}");
         check!(self.cluster.app_pids(PROJECT).is_empty(), "the commit started production");
+        check_eq!(self.gitea.statuses(self.name, &commit)?, Vec::<String>::new(), "the commit's statuses");
         Ok(())
     }
 
