@@ -1,28 +1,40 @@
 //! Generates a `temps.toml` from another tool's configuration, and reports the settings that could not be
 //! converted.
 
+mod command;
 mod compose;
 mod draft;
 mod fly;
 mod heroku;
 mod kamal;
 mod limits;
+mod node;
+mod placeholder;
+mod render;
+mod secrets;
 #[cfg(test)]
 mod tests;
+mod traefik;
 mod values;
+mod yaml;
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-use serde::de::DeserializeOwned;
-
 use self::draft::Draft;
-use crate::invisible::Invisible;
-use crate::{ProjectError, file, text_file};
+use self::limits::MAX_FILE_BYTES;
+use crate::{ProjectError, text_file};
 
-/// Maximum size of an imported file, in bytes. The largest known public configuration files are a few hundred
-/// KiB.
-const MAX_FILE_BYTES: u64 = 4 << 20;
+/// The user's choices. All of them are for Compose files.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct ImportOptions {
+    /// The service that becomes the application.
+    pub main_service: Option<String>,
+    /// The profiles to enable.
+    pub profiles: Vec<String>,
+    /// Files to merge into the imported one, in this order.
+    pub overrides: Vec<PathBuf>,
+}
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ImportResult {
@@ -80,7 +92,10 @@ impl SourceTool {
         }
         match name.as_str() {
             name if name.starts_with("procfile") => Some(SourceTool::Heroku),
-            name if name.contains("deploy") && (name.ends_with(".yml") || name.ends_with(".yaml")) => {
+            name if name.contains("deploy")
+                && !name.contains("compose")
+                && (name.ends_with(".yml") || name.ends_with(".yaml")) =>
+            {
                 Some(SourceTool::Kamal)
             }
             name if name.ends_with(".yml") || name.ends_with(".yaml") => Some(SourceTool::Compose),
@@ -100,7 +115,7 @@ pub fn find_source(directory: &Path) -> Option<PathBuf> {
 ///
 /// # Errors
 /// [`ProjectError`] if no supported file exists, or the file cannot be read.
-pub fn import(path: &Path) -> Result<ImportResult, ProjectError> {
+pub fn import(path: &Path, options: &ImportOptions) -> Result<ImportResult, ProjectError> {
     let source_path = if path.is_dir() {
         find_source(path).ok_or_else(|| {
             let names = KNOWN_FILES.map(|(file, _)| file).join(", ");
@@ -112,39 +127,46 @@ pub fn import(path: &Path) -> Result<ImportResult, ProjectError> {
     };
     let read_error =
         |reason: String| ProjectError::new(format!("{} cannot be read: {reason}", source_path.display()));
-    let size = std::fs::metadata(&source_path).map_err(|reason| read_error(reason.to_string()))?.len();
+    let text = read_file(&source_path).map_err(read_error)?;
     let tool = SourceTool::from_path(&source_path).ok_or_else(|| {
         read_error(
             "the file name is not recognized; expected a Compose file, a Procfile, config/deploy.yml, fly.toml or app.json"
                 .to_owned(),
         )
     })?;
-    if size > MAX_FILE_BYTES {
-        return Err(read_error(format!("it is larger than {} MiB", MAX_FILE_BYTES >> 20)));
+    if tool != SourceTool::Compose && *options != ImportOptions::default() {
+        return Err(ProjectError::new(format!("{} is not a Compose file", source_path.display()))
+            .help("--main, --profile and --merge apply only to Compose files"));
     }
-    let text = text_file::read(&source_path).map_err(|reason| read_error(reason.to_string()))?;
-    let directory = match (source_path.parent(), tool) {
+    let directory = match (parent_of(&source_path), tool) {
         // Kamal's file lives in the `config` subdirectory.
-        (Some(parent), SourceTool::Kamal) if parent.ends_with("config") => parent.parent().unwrap_or(parent),
-        (parent, _) => parent.unwrap_or(Path::new(".")),
+        (parent, SourceTool::Kamal) if parent.ends_with("config") => parent_of(parent),
+        (parent, _) => parent,
     };
-    let mut drafts = match tool {
-        SourceTool::Compose => compose::parse(&text, directory),
-        SourceTool::Kamal => kamal::parse(&text).map(|draft| vec![draft]),
-        SourceTool::Fly => fly::parse(&text).map(|draft| vec![draft]),
+    let drafts = match tool {
+        SourceTool::Compose => compose::parse(&source_path, path.is_dir(), options),
+        SourceTool::Kamal => kamal::parse(&text, &source_path, directory).map(|draft| vec![draft]),
+        SourceTool::Fly => fly::parse(&text, directory).map(|draft| vec![draft]),
         SourceTool::Heroku => heroku::parse(&text, &source_path, directory).map(|draft| vec![draft]),
-    }
-    .map_err(read_error)?
-    .into_iter();
+    };
+    let mut drafts = drafts.map_err(read_error)?.into_iter();
+    let source_name = source_path.file_name().unwrap_or_default().to_string_lossy();
+    let render = |draft: &mut Draft| {
+        render::render(draft, &source_name).map_err(|reason| {
+            ProjectError::new(format!("cannot convert {}: {reason}", source_path.display()))
+        })
+    };
+    let setting = |draft: &Draft, section, key| draft.get(section, key)?.as_str().map(str::to_owned);
     let mut draft = drafts.next().unwrap_or_default();
-    let project = draft.resolve_project_name(directory);
-    let text = render(&mut draft, &source_path)?;
-    let mut notes = draft.notes;
+    let text = render(&mut draft)?;
+    let (project, image) =
+        (setting(&draft, "project", "name").unwrap_or_default(), setting(&draft, "build", "image"));
+    let mut notes = std::mem::take(&mut draft.notes);
     let mut dependencies = Vec::new();
     for mut dependency in drafts {
-        let project = dependency.resolve_project_name(directory);
-        let text = render(&mut dependency, &source_path)?;
-        notes.extend(dependency.notes.into_iter().map(|line| format!("{project}: {line}")));
+        let text = render(&mut dependency)?;
+        let project = setting(&dependency, "project", "name").unwrap_or_default();
+        notes.extend(dependency.notes.iter().map(|line| format!("{project}: {line}")));
         dependencies.push(Dependency {
             directory: dependency.directory,
             text,
@@ -152,48 +174,23 @@ pub fn import(path: &Path) -> Result<ImportResult, ProjectError> {
             files_to_copy: dependency.files_to_copy,
         });
     }
-    let image = draft.build.get("image").and_then(|image| image.as_str()).map(str::to_owned);
+    let notes = notes.iter().map(|note| placeholder::display(note)).collect();
     Ok(ImportResult { source_path, text, notes, project, image, dependencies })
 }
 
-/// Renders the draft as `temps.toml`. Settings that fail validation are dropped and reported in the notes.
-fn render(draft: &mut Draft, source_path: &Path) -> Result<String, ProjectError> {
-    draft.add_secrets_note();
-    let mut text = format!(
-        "# From {}.\n{}",
-        source_path.file_name().unwrap_or_default().to_string_lossy(),
-        draft.to_toml()
-    );
-    let mut attempts = 0..limits::MAX_DROPPED_SETTINGS;
-    while let Err(problems) = file::parse(&text, "production") {
-        if attempts.next().is_none() {
-            let max = limits::MAX_DROPPED_SETTINGS;
-            return Err(ProjectError::new(format!(
-                "{} has more than {max} invalid settings",
-                source_path.display()
-            )));
-        }
-        let Some(remaining_text) =
-            problems.first().and_then(|problem| draft.drop_invalid_line(&text, problem))
-        else {
-            let reason = problems.into_iter().next().map(|problem| problem.message).unwrap_or_default();
-            return Err(ProjectError::new(format!("cannot convert {}: {reason}", source_path.display())));
-        };
-        text = remaining_text;
-    }
-    Ok(text)
+/// Returns the directory of a file, which is `.` for a bare file name.
+fn parent_of(path: &Path) -> &Path {
+    path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."))
 }
 
-/// Parses YAML, expanding anchors.
-fn parse_yaml<T: DeserializeOwned>(text: &str) -> Result<T, String> {
-    if let Some(found) = Invisible::in_yaml(text) {
-        return Err(found.to_string());
+/// Reads a text file of limited size.
+fn read_file(path: &Path) -> Result<String, String> {
+    let metadata = std::fs::metadata(path).map_err(|reason| reason.to_string())?;
+    if !metadata.is_file() {
+        return Err("it is not a file".to_owned());
     }
-    // As in Docker, only `true` and `false` are booleans.
-    let options = serde_saphyr::options! { strict_booleans: true };
-    serde_saphyr::from_str_with_options(text, options).map_err(|reason| {
-        // Keep only the first line; the rest is a source excerpt.
-        let reason = reason.to_string();
-        reason.lines().next().unwrap_or_default().trim_start_matches("error: ").to_owned()
-    })
+    if metadata.len() > MAX_FILE_BYTES {
+        return Err(format!("it is larger than {} MiB", MAX_FILE_BYTES >> 20));
+    }
+    text_file::read(path).map_err(|reason| reason.to_string())
 }

@@ -7,6 +7,7 @@ mod addresses;
 mod detected;
 mod disk;
 mod images;
+mod import;
 mod isolation;
 mod links;
 mod lost;
@@ -33,6 +34,7 @@ const CASES: &[(&str, TestFn)] = &[
     ("variables_survive_restarts_and_manual_removal", sandbox::preserves_variables),
     ("failed_build_changes_nothing", images::failed_build_changes_nothing),
     ("builds_directory_without_dockerfile", detected::builds_without_dockerfile),
+    ("imported_site_keeps_its_entrypoint_and_password", import::keeps_entrypoint_and_password),
     ("retains_images_for_rollbacks", images::retains_rollback_images),
     ("resolves_image_tag_once", tags::resolves_tag_once),
     ("release_command_runs_once", release::runs_once),

@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 use serde_json::json;
 use temps_project::file::NAME;
-use temps_project::import::{Dependency, ImportResult, import};
+use temps_project::import::{Dependency, ImportOptions, ImportResult, import};
 
 use super::Console;
 use crate::exit::{Code, Failure};
@@ -14,7 +14,7 @@ use crate::screen::escape;
 #[derive(Clone, Debug, clap::Args)]
 #[command(
     after_help = "Reads Compose files, Kamal's config/deploy.yml, fly.toml, app.json and Procfile. Settings with no equivalent in temps.toml are listed.\n\n\
-    Examples:\n  temps import\n  temps import compose.yaml\n  temps import fly.toml -o -"
+    Examples:\n  temps import\n  temps import compose.yaml --merge compose.prod.yaml --main shop\n  temps import fly.toml -o -"
 )]
 pub struct ImportArgs {
     /// The file to import, or a directory to search for one
@@ -26,12 +26,26 @@ pub struct ImportArgs {
     /// Overwrite existing files
     #[arg(long)]
     force: bool,
+    /// The Compose service that becomes the application
+    #[arg(long, value_name = "SERVICE")]
+    main: Option<String>,
+    /// Also import the Compose services with this profile; can be repeated
+    #[arg(long, value_name = "NAME")]
+    profile: Vec<String>,
+    /// A Compose file to merge into the imported one; can be repeated
+    #[arg(long, value_name = "FILE")]
+    merge: Vec<PathBuf>,
 }
 
 pub(super) fn run(console: &mut Console, args: &ImportArgs) -> Result<Code, Failure> {
     let cwd = console.cwd.clone();
     let display_path = |path: &Path| escape(&path.strip_prefix(&cwd).unwrap_or(path).display().to_string());
-    let import_result = import(&cwd.join(&args.from))?;
+    let options = ImportOptions {
+        main_service: args.main.clone(),
+        profiles: args.profile.clone(),
+        overrides: args.merge.iter().map(|path| cwd.join(path)).collect(),
+    };
+    let import_result = import(&cwd.join(&args.from), &options)?;
     if args.output.as_deref() == Some(Path::new("-")) {
         console.screen.write_stdout(import_result.text.as_bytes())?;
         print_notes(console, &import_result);
@@ -115,8 +129,12 @@ pub(super) fn write_file(path: &Path, content: &[u8]) -> Result<(), Failure> {
 /// directory, uses the parent directory.
 fn default_output_path(source: &Path) -> PathBuf {
     let directory = source.parent().unwrap_or(Path::new("."));
-    let root =
-        if directory.ends_with("config") { directory.parent().unwrap_or(directory) } else { directory };
+    let is_kamal = source.file_name().is_some_and(|name| name.to_string_lossy().contains("deploy"));
+    let root = if is_kamal && directory.ends_with("config") {
+        directory.parent().unwrap_or(directory)
+    } else {
+        directory
+    };
     root.join(NAME)
 }
 

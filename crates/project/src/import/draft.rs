@@ -3,57 +3,52 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
-use serde::Serialize;
-use serde_json::Value;
-use temps_core::model::NetworkRules;
-use temps_core::names::{is_valid_name, is_variable_name};
+use temps_core::names::{is_secret_name, is_valid_name, is_variable_name};
+use toml::{Table, Value};
 
-use super::values::{expand_defaults, looks_like_secret};
-use crate::file::Problem;
+use super::node::{Node, Tag};
+use super::placeholder;
+use super::secrets::Secrets;
+use super::values::join_path;
 use crate::names::{self, slugify};
 
-/// The sections of the file to generate.
-#[derive(Debug, Default, Serialize)]
+/// An allowlist that matches no client.
+pub(super) const NOBODY: &str = "0.0.0.0/32";
+
+#[derive(Debug, Default)]
 pub(super) struct Draft {
-    pub(super) project: BTreeMap<&'static str, String>,
-    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
-    pub(super) build: BTreeMap<&'static str, Value>,
-    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
-    pub(super) processes: BTreeMap<String, BTreeMap<&'static str, Value>>,
-    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
-    pub(super) health: BTreeMap<&'static str, Value>,
-    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
-    pub(super) release: BTreeMap<&'static str, String>,
-    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
-    pub(super) deploy: BTreeMap<&'static str, String>,
-    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
-    pub(super) routes: BTreeMap<&'static str, Vec<String>>,
-    #[serde(skip_serializing_if = "NetworkRules::is_none")]
-    pub(super) network: NetworkRules,
-    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
-    pub(super) volumes: BTreeMap<String, String>,
-    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
-    pub(super) files: BTreeMap<String, String>,
-    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
-    pub(super) secrets: BTreeMap<&'static str, BTreeSet<String>>,
-    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
-    pub(super) env: BTreeMap<String, String>,
+    /// The contents of the file to generate.
+    pub(super) table: Table,
     /// The directory of the generated `temps.toml`, relative to the application's directory. Empty for the
     /// application itself.
-    #[serde(skip)]
     pub(super) directory: String,
     /// Files to copy into `directory`, keyed by destination name.
-    #[serde(skip)]
     pub(super) files_to_copy: BTreeMap<String, PathBuf>,
     /// Notes on the settings that were not converted.
-    #[serde(skip)]
     pub(super) notes: Vec<String>,
+    pub(super) secrets: Secrets,
+    /// The secrets without which the project must not be deployed.
+    pub(super) required_secrets: BTreeSet<String>,
+    /// The variables that the user has to set.
+    pub(super) missing_variables: BTreeSet<String>,
+    /// Whether visitors are locked out.
+    pub(super) is_closed: bool,
+    /// Every variable with its value in the imported file.
+    variables: BTreeMap<String, Option<String>>,
     /// The contents of `notes` as a set, used to skip duplicates.
-    #[serde(skip)]
-    pub(super) seen_notes: BTreeSet<String>,
+    seen_notes: BTreeSet<String>,
+}
+
+/// Returns the section of a process.
+pub(super) fn process_section(name: &str) -> String {
+    format!("processes.{name}")
 }
 
 impl Draft {
+    pub(super) fn in_directory(directory: String) -> Self {
+        Self { directory, ..Self::default() }
+    }
+
     pub(super) fn add_note(&mut self, message: impl Into<String>) {
         let message = message.into();
         if self.seen_notes.insert(message.clone()) {
@@ -61,87 +56,191 @@ impl Draft {
         }
     }
 
-    /// Sets a key in a process's section, creating the section if needed. A `None` value leaves the key
-    /// unset.
-    pub(super) fn set_process_key(&mut self, name: &str, key: &'static str, value: impl Into<Option<Value>>) {
-        let process = self.processes.entry(name.to_owned()).or_default();
-        if let Some(value) = value.into() {
-            process.insert(key, value);
+    /// Returns a section such as `processes.web`, creating it if needed.
+    pub(super) fn section(&mut self, path: &str) -> &mut Table {
+        path.split('.').fold(&mut self.table, |table, key| {
+            let section = table.entry(key).or_insert_with(|| Table::new().into());
+            section.as_table_mut().expect("no setting has the name of a section")
+        })
+    }
+
+    pub(super) fn get(&self, section: &str, key: &str) -> Option<&Value> {
+        section.split('.').try_fold(&self.table, |table, key| table.get(key)?.as_table())?.get(key)
+    }
+
+    pub(super) fn set(&mut self, section: &str, key: &str, value: impl Into<Value>) {
+        self.section(section).insert(key.to_owned(), value.into());
+    }
+
+    pub(super) fn set_some(&mut self, section: &str, key: &str, value: Option<impl Into<Value>>) {
+        if let Some(value) = value {
+            self.set(section, key, value);
         }
     }
 
-    /// Adds an environment variable. If the variable is a secret or has no value, the user must set it in the
+    /// Appends the values that a list does not have yet.
+    pub(super) fn extend(
+        &mut self,
+        section: &str,
+        key: &str,
+        values: impl IntoIterator<Item = impl Into<Value>>,
+    ) {
+        let mut list = self.get(section, key).and_then(Value::as_array).cloned().unwrap_or_default();
+        let mut seen: BTreeSet<_> = list.iter().map(Value::to_string).collect();
+        list.extend(values.into_iter().map(Into::into).filter(|value| seen.insert(value.to_string())));
+        self.set_some(section, key, Some(list).filter(|list| !list.is_empty()));
+    }
+
+    /// Locks all visitors out, because the imported site has a protection that the result would lack.
+    pub(super) fn close(&mut self, reason: &str) {
+        self.is_closed = true;
+        self.add_note(format!("Visitors get 403 until you change `allow` in [routes], because {reason}."));
+    }
+
+    /// Adds environment variables from a map. The user must set secrets and variables without a value in the
     /// cluster instead.
-    pub(super) fn add_variable(&mut self, name: &str, value: Option<&str>) {
+    pub(super) fn add_variables<'a>(&mut self, variables: impl IntoIterator<Item = (&'a str, &'a Node)>) {
+        let variables: Vec<_> =
+            variables.into_iter().filter(|(_, node)| node.is_null() || node.peek().is_some()).collect();
+        for (name, node) in &variables {
+            self.secrets.learn(name, node.peek());
+        }
+        for (name, node) in variables {
+            node.mark_used();
+            self.add_variable(name, node.peek());
+            if node.tag == Tag::UnusualNumber && self.get("env", name).is_some() {
+                self.add_note(format!("{name} keeps its spelling, although YAML reads it as a number."));
+            }
+        }
+    }
+
+    fn add_variable(&mut self, name: &str, value: Option<&str>) {
         if !is_variable_name(name) {
-            self.add_note(format!(
-                "The variable {name:?} was skipped: names may contain only letters, digits and underscores."
+            // What follows a space or a colon is often a value that lacks its `=`.
+            let name = name.split([' ', ':']).next().unwrap_or_default();
+            return self.add_note(format!(
+                "The variable \"{name}\" was skipped: names may contain only letters, digits and underscores."
             ));
+        }
+        if let Some(previous) = self.variables.get(name) {
+            if previous.as_deref() != value {
+                self.add_note(format!(
+                    "The variable {name} has several values, but all processes share one: the first is used."
+                ));
+            }
             return;
         }
-        let (text, missing_variables) = expand_defaults(value.unwrap_or_default());
-        if looks_like_secret(name, &text) {
-            self.secrets.entry("required").or_default().insert(name.to_owned());
-            self.env.remove(name);
-        } else if value.is_none() || !missing_variables.is_empty() {
-            self.add_note(format!(
-                "{name} has no value in the imported file. Set the variable with `temps env set {name}=…`."
-            ));
-        } else if let Some(previous) = self.env.insert(name.to_owned(), text.clone())
-            && previous != text
-        {
-            self.add_note(format!("The variable {name} has several values; all processes get the last one."));
+        self.variables.insert(name.to_owned(), value.map(str::to_owned));
+        let known_value = value.filter(|value| placeholder::first(value).is_none());
+        if self.secrets.is_in_variable(name, value) {
+            self.require_secret(name);
+        } else if let Some(value) = known_value {
+            self.set("env", name, value);
+        } else if let Some(value) = value.filter(|value| placeholder::parts(value).count() > 1) {
+            self.add_note(format!("{name} has no value: the imported file sets it to `{value}`. Set it with `temps env set {name}=…`."));
+        } else {
+            self.missing_variables.insert(name.to_owned());
         }
     }
 
-    /// Adds a volume mounted at `path`.
+    /// Notes the variables that only some of `owners` had, because all processes of a project share them.
+    pub(super) fn note_shared_variables(&mut self, owners: &[(&str, BTreeSet<&str>)]) {
+        for (owner, names) in owners {
+            let is_new = |name: &&str| owners.iter().any(|(_, others)| !others.contains(name));
+            let names: Vec<_> = names.iter().copied().filter(is_new).collect();
+            if !names.is_empty() {
+                self.add_note(format!("All processes get these variables of {owner}: {}.", names.join(", ")));
+            }
+        }
+    }
+
+    pub(super) fn require_secret(&mut self, name: &str) {
+        if is_secret_name(name) {
+            self.required_secrets.insert(name.to_owned());
+        } else {
+            self.add_note(format!(
+                "The secret \"{name}\" was skipped: names may contain only letters, digits, dots, dashes and underscores."
+            ));
+        }
+    }
+
+    pub(super) fn add_build_arguments(&mut self, arguments: &Node) {
+        for (name, node) in arguments.entries() {
+            if !is_variable_name(name) {
+                node.skip("names may contain only letters, digits and underscores");
+            } else if self.secrets.is_in_variable(name, node.peek()) {
+                self.add_note(format!(
+                    "The build argument {name} was skipped: it looks like a secret. List it under `secrets` in [build], and mount it in the Dockerfile."
+                ));
+                node.mark_used();
+            } else if node.is_null() {
+                node.mark_used();
+                self.add_note(format!(
+                    "The build argument {name} has no value. Set it under `args` in [build]."
+                ));
+            } else {
+                self.set_some("build.args", name, node.text());
+            }
+        }
+    }
+
+    /// Uses a value that the project cannot do without. A variable without a value stays in it as `${NAME}`, so
+    /// that the deployment fails instead of using something else.
+    pub(super) fn set_essential(&mut self, key: &str, value: &str) {
+        if let Some(name) = placeholder::first(value) {
+            self.add_note(format!(
+                "Before you deploy, replace ${{{name}}} in `{key}` of [build]: it has no value."
+            ));
+        }
+        self.set("build", key, placeholder::display(value));
+    }
+
+    /// Adds a volume mounted at `path`. Without a name, it is named after the path.
     pub(super) fn add_volume(&mut self, name: &str, path: &str) {
-        let name = slugify(name);
-        let name = if name.is_empty() { slugify(path) } else { name };
-        if let Some(previous) = self.volumes.insert(name.clone(), path.trim_end_matches('/').to_owned())
-            && previous != path.trim_end_matches('/')
-        {
+        let path = join_path("/", path.trim_start_matches('/'));
+        let volumes = self.section("volumes");
+        if volumes.values().any(|other| other.as_str() == Some(&path)) {
+            return;
+        }
+        let mut name =
+            [slugify(name), slugify(&path)].into_iter().find(|name| !name.is_empty()).unwrap_or_default();
+        if volumes.contains_key(&name) {
+            let other = std::mem::replace(&mut name, format!("volume-{}", volumes.len() + 1));
             self.add_note(format!(
-                "The volume {name} has several mount paths; all processes mount it at {path}."
+                "The volume {other} can have only one path, so {path} is a separate volume."
             ));
         }
+        self.set("volumes", &name, path);
     }
 
-    /// Adds a note that asks the user to set the secrets, because their values are never written to the file.
-    pub(super) fn add_secrets_note(&mut self) {
-        let Some(names) = self.secrets.get("required") else { return };
-        let names: Vec<_> = names.iter().map(String::as_str).collect();
-        let first_name = names.first().copied().unwrap_or_default();
-        self.add_note(format!(
-            "Before you deploy, set these secrets: {}. For example, run `temps secrets set {first_name}`.",
-            names.join(", ")
-        ));
-    }
-
-    /// Sets and returns the project name, taken from the imported file or else from the directory.
-    pub(super) fn resolve_project_name(&mut self, directory: &Path) -> String {
-        let configured_name = self.project.get("name").map(|name| slugify(name));
-        let name = configured_name
-            .filter(|name| is_valid_name(name))
-            .unwrap_or_else(|| names::for_directory(directory));
-        self.project.insert("name", name.clone());
+    /// Sets and returns the project name: `name` if it is usable, or else that of the directory.
+    pub(super) fn set_project_name(&mut self, name: Option<&str>, directory: &Path) -> String {
+        let usable_name = name.map(slugify).filter(|name| is_valid_name(name));
+        if name.is_some_and(|name| !name.is_ascii()) {
+            self.add_note("Check `name` in [project]: it can contain only ASCII letters, digits and dashes.");
+        }
+        let name = usable_name.unwrap_or_else(|| names::for_directory(directory));
+        self.set("project", "name", name.as_str());
         name
     }
 
-    pub(super) fn to_toml(&self) -> String {
-        toml::to_string(self).unwrap_or_default()
+    /// Returns an unused, valid process name that resembles `name`.
+    pub(super) fn add_process(&mut self, name: &str) -> String {
+        let processes = self.section("processes");
+        let is_free =
+            |name: &String| is_valid_name(name) && name != "release" && !processes.contains_key(name);
+        let numbered = (processes.len() + 1..).map(|number| format!("process-{number}"));
+        let name = std::iter::once(slugify(name)).chain(numbered).find(is_free).unwrap_or_default();
+        processes.insert(name.clone(), Table::new().into());
+        name
     }
 
-    /// Returns `text` without the line that caused `problem`, and adds a note about the dropped line.
-    pub(super) fn drop_invalid_line(&mut self, text: &str, problem: &Problem) -> Option<String> {
-        let offset = problem.span.as_ref()?.start;
-        let start = text.get(..offset)?.rfind('\n').map_or(0, |end| end + 1);
-        let end = text.get(offset..)?.find('\n').map_or(text.len(), |end| offset + end + 1);
-        let line = text.get(start..end)?.trim();
-        if line.is_empty() || line.starts_with('[') {
-            return None;
-        }
-        self.add_note(format!("`{line}` was skipped: {}.", problem.message));
-        Some(format!("{}{}", &text[..start], &text[end..]))
+    /// Sets whether a process serves HTTP, unless that is its default.
+    pub(super) fn set_http(&mut self, process: &str, http: bool) {
+        self.set_some(
+            &process_section(process),
+            "http",
+            Some(http).filter(|http| *http != (process == "web")),
+        );
     }
 }

@@ -1,68 +1,106 @@
 //! Imports `Procfile` and `app.json`, as used by Heroku, Dokku and others.
 
+use std::collections::BTreeMap;
 use std::path::Path;
 
-use serde_json::{Value, json};
+use super::draft::{Draft, process_section};
+use super::node::Node;
+use super::read_file;
+use crate::file::DOCKERFILE;
 
-use super::draft::Draft;
-use super::limits::check_depth;
-use super::values::{to_number, to_text};
-use crate::names::slugify;
-use crate::text_file;
+/// Files of the languages whose programs are not at the same paths as after Heroku's build.
+const COMPILED_PROJECTS: [&str; 4] = ["go.mod", "pom.xml", "build.gradle", "build.gradle.kts"];
 
 pub(super) fn parse(contents: &str, path: &Path, directory: &Path) -> Result<Draft, String> {
-    let mut draft = Draft::default();
-    let is_json = path.extension().is_some_and(|extension| extension == "json");
-    let read_sibling = |name: &str| text_file::read(&directory.join(name)).unwrap_or_default();
-    let (procfile, manifest) = if is_json {
-        (read_sibling("Procfile"), serde_json::from_str(contents).map_err(|error| error.to_string())?)
-    } else {
-        (contents.to_owned(), serde_json::from_str(&read_sibling("app.json")).unwrap_or_default())
+    let read_sibling = |name: &str| {
+        let path = directory.join(name);
+        path.exists().then(|| read_file(&path).map_err(|reason| format!("{name}: {reason}"))).transpose()
     };
-    for line in procfile.lines().map(str::trim).filter(|line| !line.is_empty() && !line.starts_with('#')) {
-        let Some((name, command)) = line.split_once(':') else {
-            return Err(format!("{line:?} is not of the form NAME: COMMAND"));
-        };
-        let (name, command) = (name.trim(), command.trim());
-        match name {
-            "release" => drop(draft.release.insert("command", command.to_owned())),
-            name => draft.set_process_key(&slugify(name), "command", json!(command)),
-        }
-    }
-    check_depth(&manifest)?;
-    import_manifest(&mut draft, &manifest);
-    if draft.processes.is_empty() && draft.env.is_empty() && draft.secrets.is_empty() {
+    let (procfile, manifest) = match path.extension() {
+        Some(extension) if extension == "json" => (read_sibling("Procfile")?, Some(contents.to_owned())),
+        _ => (Some(contents.to_owned()), read_sibling("app.json")?),
+    };
+    let manifest = manifest.map(|text| serde_json::from_str::<serde_json::Value>(&text)).transpose();
+    let manifest = Node::from(manifest.map_err(|error| format!("{error} of app.json"))?.unwrap_or_default());
+    manifest.check_lengths()?;
+    let mut draft = Draft::default();
+    draft.set_project_name(manifest["name"].text(), directory);
+    import_variables(&mut draft, &manifest["env"]);
+    let commands = parse_procfile(&mut draft, procfile.as_deref().unwrap_or_default())?;
+    if commands.is_empty() && ["env", "formation"].iter().all(|key| manifest[key].entries().next().is_none())
+    {
         return Err("it has no processes".to_owned());
     }
+    let is_generated = !directory.join(DOCKERFILE).exists();
+    let is_compiled = is_generated && COMPILED_PROJECTS.iter().any(|name| directory.join(name).exists());
+    let default_web = (commands.is_empty() && !manifest["formation"]["web"].is_null()).then_some(("web", ""));
+    for (name, command) in commands.into_iter().chain(default_web) {
+        let size = &manifest["formation"][name]["quantity"];
+        if size.peek() == Some("0") && name != "web" {
+            manifest["formation"][name].skip("a process without instances is not imported");
+            continue;
+        }
+        let section =
+            if name == "release" { name.to_owned() } else { process_section(&draft.add_process(name)) };
+        if name != "release" {
+            draft.set_some(&section, "instances", size.number());
+        }
+        if command.contains("heroku-php-") || is_compiled && name == "web" {
+            draft.add_note(format!("The command of {name} was skipped: it depends on Heroku's build. The image's own command runs instead."));
+        } else if !command.is_empty() {
+            let line = draft.command_from_line(command);
+            draft.set(&section, "command", line);
+            if is_compiled {
+                draft.add_note(format!("Check the paths in the command of {name}: `temps deploy --dry-run` shows the generated image."));
+            }
+        }
+    }
+    manifest["addons"].items().iter().for_each(|addon| {
+        let Some(name) = addon.text().or_else(|| addon["plan"].text()) else { return };
+        draft.add_note(format!("The add-on {name} was skipped: run that service yourself, and set its address with `temps secrets set`."));
+    });
+    manifest["scripts"]["postdeploy"].skip("after the first deployment, run it once with `temps run`");
+    let check = manifest["healthchecks"]["web"].items().iter().find(|check| !check["path"].is_null());
+    draft.set_some("health", "path", check.and_then(|check| check["path"].text()));
+    // These only describe the application to people.
+    manifest.mark_keys_used(&["description", "keywords", "logo", "repository", "website"]);
+    draft.notes.extend(manifest.notes());
     Ok(draft)
 }
 
-fn import_manifest(draft: &mut Draft, manifest: &Value) {
-    if let Some(name) = to_text(&manifest["name"]) {
-        draft.project.insert("name", name);
-    }
-    for (name, definition) in manifest["env"].as_object().into_iter().flatten() {
-        let value = to_text(definition).or_else(|| to_text(&definition["value"]));
-        if definition["generator"] == "secret" {
-            draft.secrets.entry("required").or_default().insert(name.clone());
-        } else if value.is_some() || definition["required"] != false {
-            draft.add_variable(name, value.as_deref());
+fn parse_procfile<'a>(draft: &mut Draft, text: &'a str) -> Result<BTreeMap<&'a str, &'a str>, String> {
+    let mut commands = BTreeMap::new();
+    for (line, number) in
+        text.lines().map(str::trim).zip(1..).filter(|(line, _)| !line.is_empty() && !line.starts_with('#'))
+    {
+        let is_name = |name: &str| {
+            !name.is_empty() && name.bytes().all(|b| b.is_ascii_alphanumeric() || b"-_.".contains(&b))
+        };
+        let entry = line.split_once(':').map(|(name, command)| (name.trim(), command.trim()));
+        let Some((name, command)) = entry.filter(|(name, command)| is_name(name) && !command.is_empty())
+        else {
+            return Err(format!("line {number} of the Procfile is not of the form NAME: COMMAND"));
+        };
+        if commands.insert(name, command).is_some() {
+            draft.add_note(format!("The Procfile has several entries for {name}: the last one is used."));
         }
     }
-    for (name, definition) in manifest["formation"].as_object().into_iter().flatten() {
-        let instance_count = to_number(&definition["quantity"]).filter(|instance_count| *instance_count > 0);
-        draft.set_process_key(&slugify(name), "instances", instance_count.map(Value::from));
+    Ok(commands)
+}
+
+fn import_variables(draft: &mut Draft, variables: &Node) {
+    let mut values = Vec::new();
+    for (name, definition) in variables.entries() {
+        definition["description"].mark_used();
+        let value = if definition.map().is_some() { &definition["value"] } else { definition };
+        let is_required = definition["required"].flag() != Some(false);
+        if definition["generator"].text().is_some() {
+            draft.require_secret(name);
+        } else if is_required || !value.is_null() {
+            values.push((name, value));
+        } else {
+            draft.missing_variables.insert(name.to_owned());
+        }
     }
-    for addon in manifest["addons"].as_array().into_iter().flatten() {
-        let name = to_text(addon).or_else(|| to_text(&addon["plan"])).unwrap_or_default();
-        draft.add_note(format!("The add-on {name} was skipped: run that service yourself, and set its address with `temps secrets set`."));
-    }
-    if let Some(postdeploy_command) = to_text(&manifest["scripts"]["postdeploy"]) {
-        draft.add_note(format!(
-            "The postdeploy script `{postdeploy_command}` was skipped. After the first deployment, run it once with `temps run -- {postdeploy_command}`."
-        ));
-    }
-    if let Some(path) = to_text(&manifest["healthchecks"]["web"][0]["path"]) {
-        draft.health.insert("path", json!(path));
-    }
+    draft.add_variables(values);
 }

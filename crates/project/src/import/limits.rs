@@ -1,8 +1,9 @@
-//! Limits that keep an import's time and stack usage proportional to the file size.
+//! Limits that bound an import's time, memory and stack usage.
 
-use serde_json::Value;
-
-/// Maximum nesting depth of variables, as in `${A:-${B:-c}}`.
+/// Maximum size of an imported file, in bytes. The largest known public configuration files are a few hundred
+/// KiB.
+pub(super) const MAX_FILE_BYTES: u64 = 4 << 20;
+/// Maximum nesting depth of variables, as in `${A:-${B:-c}}`, of YAML, and of `include` and `extends`.
 pub(super) const MAX_DEPTH: usize = 32;
 /// Maximum number of services in a Compose file, because the import compares every pair of services.
 pub(super) const MAX_SERVICES: usize = 256;
@@ -12,34 +13,20 @@ pub(super) const MAX_NAME_BYTES: usize = 255;
 /// Maximum number of invalid settings to drop from one `temps.toml`. The file is parsed again after each
 /// dropped setting.
 pub(super) const MAX_DROPPED_SETTINGS: usize = 100;
+/// Maximum number of entries in one list or map.
+pub(super) const MAX_ENTRIES: usize = 2_000;
+const MAX_EXPANDED_BYTES: usize = 16 << 20;
 
-/// Rejects variable references nested deeper than [`MAX_DEPTH`]. The YAML, TOML and JSON parsers already
-/// limit the nesting of `value` itself.
-pub(super) fn check_depth(value: &Value) -> Result<(), String> {
-    match value {
-        Value::String(text) if is_too_deep(text) => {
-            Err(format!("its variables are nested more than {MAX_DEPTH} levels deep"))
-        }
-        Value::Array(items) => items.iter().try_for_each(check_depth),
-        Value::Object(items) => items.values().try_for_each(check_depth),
-        _ => Ok(()),
-    }
-}
+/// Counts the bytes that anchors, variables, `include` and `extends` expand to.
+#[derive(Debug, Default)]
+pub(super) struct Budget(usize);
 
-fn is_too_deep(text: &str) -> bool {
-    // The variable nesting depth at each unclosed brace.
-    let mut depth_stack = Vec::new();
-    let mut previous_byte = 0;
-    for byte in text.bytes() {
-        match byte {
-            b'{' => depth_stack.push(depth_stack.last().unwrap_or(&0) + usize::from(previous_byte == b'$')),
-            b'}' => drop(depth_stack.pop()),
-            _ => {}
+impl Budget {
+    pub(super) fn spend(&mut self, bytes: usize) -> Result<(), String> {
+        self.0 += bytes;
+        if self.0 > MAX_EXPANDED_BYTES {
+            return Err(format!("it expands to more than {} MiB", MAX_EXPANDED_BYTES >> 20));
         }
-        if depth_stack.last() > Some(&MAX_DEPTH) {
-            return true;
-        }
-        previous_byte = byte;
+        Ok(())
     }
-    false
 }

@@ -19,7 +19,7 @@ async fn imports_compose_file_without_overwriting_temps_toml() {
         (0, "Wrote shop/temps.toml from shop/compose.yaml.\n"),
         "{output:?}"
     );
-    assert!(output.stderr.contains("`privileged` in service app was skipped"), "{output:?}");
+    assert!(output.stderr.contains("`services.app.privileged` was skipped"), "{output:?}");
     assert!(output.stderr.contains("temps deploy shop . --dry-run"), "{output:?}");
     let generated_toml = fs::read_to_string(user.dir().join("shop/temps.toml")).unwrap();
     assert!(generated_toml.contains("port = 3000"), "{generated_toml}");
@@ -39,4 +39,25 @@ async fn imports_compose_file_without_overwriting_temps_toml() {
         failed_run.code == 2 && failed_run.stderr.contains("nowhere cannot be read: No such file"),
         "{failed_run:?}"
     );
+}
+
+#[tokio::test]
+async fn options_choose_files_profiles_and_the_main_service() {
+    let user = TestUser::new().await;
+    user.write_file(
+        "shop/compose.yaml",
+        "services: { web: { image: a }, admin: { image: b, profiles: [ops] } }",
+    );
+    user.write_file(
+        "prod.yaml",
+        "services: { admin: { image: 'b:2' }, docs: { image: c, profiles: [docs] } }",
+    );
+    let output = user.run("--json import shop --merge prod.yaml --profile docs --main admin").await;
+    let report: Value = serde_json::from_str(&output.stdout).unwrap();
+    assert_eq!(report["image"], "b:2", "{output:?}");
+    assert!(
+        user.dir().join("shop/docs/temps.toml").exists() && user.dir().join("shop/web/temps.toml").exists()
+    );
+    let failed_run = user.run("import shop --force --main db").await;
+    assert!(failed_run.code == 2 && failed_run.stderr.contains("choose one of web"), "{failed_run:?}");
 }

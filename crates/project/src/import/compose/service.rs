@@ -1,320 +1,179 @@
-//! Imports one service of a Compose file.
+//! What the import needs to know about a service before it decides which project the service joins.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
-use serde_json::{Value, json};
+use super::images;
+use super::ports::{self, Audience, Port};
+use crate::import::limits::Budget;
+use crate::import::node::Node;
+use crate::import::read_file;
+use crate::import::traefik::Labels;
 
-use super::Service;
-use crate::import::draft::Draft;
-use crate::import::values::{
-    duration_text, expand_defaults, to_command_line, to_memory_limit, to_number, to_pairs, to_strings,
-    to_text,
-};
+/// Directories of a container that hold configuration or programs, never data.
+const SYSTEM_DIRECTORIES: [&str; 9] =
+    ["/etc/", "/dev", "/proc", "/sys", "/run", "/var/run", "/lib", "/usr/share/nginx", "/docker-entrypoint"];
 
-/// Maximum size of a file mounted into a container, in bytes.
-const MAX_FILE_BYTES: u64 = 1 << 20;
-/// Compose keys that are not reported as skipped, because they are handled elsewhere or are irrelevant to
-/// Temps.
-const UNREPORTED_KEYS: [&str; 24] = [
-    "container_name",
-    "restart",
-    "networks",
-    "depends_on",
-    "hostname",
-    "tty",
-    "stdin_open",
-    "logging",
-    "pull_policy",
-    "platform",
-    "expose",
-    "develop",
-    "attach",
-    "labels",
-    "build",
-    "image",
-    "links",
-    "external_links",
-    "domainname",
-    "stop_grace_period",
-    "ports",
-    "environment",
-    "env_file",
-    "volumes",
-];
-/// Keys that would give an application privileged access to its host.
-const PRIVILEGED_KEYS: [&str; 9] = [
-    "privileged",
-    "devices",
-    "network_mode",
-    "pid",
-    "ipc",
-    "userns_mode",
-    "security_opt",
-    "cgroup_parent",
-    "volumes_from",
-];
-
-pub(super) struct ServiceRole {
-    pub(super) name: String,
-    pub(super) serves_http: bool,
-    /// Whether the service is the user-facing application.
-    pub(super) is_public: bool,
-    /// The well-known port of a backing service.
-    pub(super) port: Option<u16>,
-    /// Whether the service stores data. If so, only one instance may run at a time.
-    pub(super) is_stateful: bool,
+pub(super) struct Service<'a> {
+    pub(super) name: &'a str,
+    pub(super) node: &'a Node,
+    /// How the image is built, maybe by another service. Null for a prebuilt image.
+    pub(super) build: &'a Node,
+    /// The short name of a prebuilt image.
+    pub(super) image_name: &'a str,
+    pub(super) labels: Labels<'a>,
+    pub(super) ports: Vec<Port>,
+    /// Whether the service runs once and exits.
+    pub(super) is_job: bool,
+    /// The variables, commands and files that may contain the addresses of other services, in lower case.
+    pub(super) configuration: String,
 }
 
-/// Adds the service to the generated `temps.toml` as a process.
-pub(super) fn import_process(draft: &mut Draft, role: &ServiceRole, service: &str, definition: &Service) {
-    let name = role.name.clone();
-    let get = |key: &str| definition.get(key).filter(|value| !value.is_null());
-    draft.set_process_key(
-        &name,
-        "command",
-        get("command").and_then(to_command_line).map(|line| json!(expand_defaults(&line).0)),
-    );
-    draft.set_process_key(&name, "entrypoint", get("entrypoint").map(|entry| json!(to_strings(entry))));
-    if !role.serves_http {
-        draft.set_process_key(&name, "http", json!(false));
-    }
-    if role.is_stateful {
-        draft.set_process_key(&name, "exclusive", json!(true));
-    }
-    import_ports(draft, role, service, get("ports").or_else(|| get("expose")));
-    let limits = get("deploy").map(|deploy| &deploy["resources"]["limits"]);
-    let resource_limit = |key: &str, legacy_key: &str| {
-        limits.map(|limits| &limits[key]).filter(|v| !v.is_null()).or_else(|| get(legacy_key))
-    };
-    draft.set_process_key(
-        &name,
-        "memory",
-        resource_limit("memory", "mem_limit").and_then(to_memory_limit).map(Value::from),
-    );
-    let cpus = resource_limit("cpus", "cpus").and_then(to_text).and_then(|cpus| cpus.parse::<f64>().ok());
-    draft.set_process_key(&name, "cpus", cpus.map(Value::from));
-    let replicas = get("deploy")
-        .map(|deploy| &deploy["replicas"])
-        .and_then(to_number)
-        .or_else(|| get("scale").and_then(to_number));
-    draft.set_process_key(&name, "instances", replicas.map(Value::from));
-    draft.set_process_key(
-        &name,
-        "user",
-        get("user").and_then(to_text).map(|user| json!(expand_defaults(&user).0)),
-    );
-    draft.set_process_key(&name, "stop_signal", get("stop_signal").and_then(to_text).map(Value::from));
-    for key in ["cap_add", "cap_drop", "tmpfs"] {
-        let key: &'static str = key;
-        draft.set_process_key(&name, key, get(key).map(|value| json!(to_strings(value))));
-    }
-    draft.set_process_key(&name, "init", get("init").filter(|value| value.is_boolean()).cloned());
-    draft.set_process_key(&name, "shm", get("shm_size").and_then(to_memory_limit).map(Value::from));
-    let parse_ulimit = |(name, value): (&String, &Value)| {
-        let soft_limit = to_number(value).or_else(|| to_number(&value["soft"]))?;
-        Some((name.clone(), soft_limit))
-    };
-    let ulimits: Option<BTreeMap<_, _>> = get("ulimits")
-        .and_then(Value::as_object)
-        .map(|table| table.iter().filter_map(parse_ulimit).collect());
-    draft.set_process_key(&name, "ulimits", ulimits.map(|table| json!(table)));
-    if let Some(hosts) = get("extra_hosts") {
-        let hosts = match hosts {
-            Value::Array(_) => to_strings(hosts)
-                .iter()
-                .filter_map(|line| line.split_once([':', '=']))
-                .map(|(a, b)| (a.to_owned(), b.to_owned()))
-                .collect(),
-            table => to_pairs(table)
-                .into_iter()
-                .filter_map(|(name, value)| Some((name, value?)))
-                .collect::<BTreeMap<_, _>>(),
+impl<'a> Service<'a> {
+    pub(super) fn new(
+        name: &'a str,
+        all: &BTreeMap<&'a str, &'a Node>,
+        root: &Path,
+        budget: &mut Budget,
+    ) -> Result<Self, String> {
+        let node = all[name];
+        let image = node["image"].peek();
+        let builder = all
+            .values()
+            .find(|other| image.is_some() && other["image"].peek() == image && !other["build"].is_null());
+        let build = node["build"].or(builder.map_or(&node["build"], |builder| &builder["build"]));
+        if build.is_null() && image.is_none() {
+            return Err(format!(
+                "the service {name} has neither `image` nor `build`; if the file overrides another, import that one with --merge"
+            ));
+        }
+        let is_awaited = |other: &&Node| {
+            other["depends_on"][name]["condition"].peek() == Some("service_completed_successfully")
         };
-        draft.set_process_key(&name, "extra_hosts", json!(hosts));
-    }
-    import_health_check(draft, &name, get("healthcheck"), role.serves_http);
-    if let Some(stop_grace_period) = get("stop_grace_period").and_then(duration_text) {
-        draft.deploy.insert("stop_grace", stop_grace_period);
-    }
-    let handled_keys = [
-        "command",
-        "entrypoint",
-        "deploy",
-        "mem_limit",
-        "cpus",
-        "scale",
-        "user",
-        "stop_signal",
-        "cap_add",
-        "cap_drop",
-        "tmpfs",
-        "init",
-        "shm_size",
-        "ulimits",
-        "extra_hosts",
-        "healthcheck",
-    ];
-    for key in definition.keys().filter(|key| {
-        !key.starts_with("x-")
-            && !handled_keys.contains(&key.as_str())
-            && !UNREPORTED_KEYS.contains(&key.as_str())
-    }) {
-        draft.add_note(if PRIVILEGED_KEYS.contains(&key.as_str()) {
-            format!(
-                "`{key}` in service {service} was skipped: it would give the application privileged access to its host."
-            )
-        } else {
-            format!("`{key}` in service {service} was skipped: Temps has no equivalent setting.")
-        });
-    }
-}
-
-fn import_ports(draft: &mut Draft, role: &ServiceRole, service: &str, ports: Option<&Value>) {
-    let container_port = |port: &Value| match port {
-        Value::Object(port) => port.get("target").and_then(to_number),
-        port => {
-            let mapping = expand_defaults(&to_text(port)?).0;
-            mapping.rsplit(':').next()?.split('/').next()?.split('-').next()?.parse().ok()
-        }
-    };
-    let container_ports: BTreeSet<u64> =
-        ports.and_then(Value::as_array).into_iter().flatten().filter_map(container_port).collect();
-    // If there are several ports, prefer a common web server port.
-    let common_port = [80, 3000, 8000, 8080, 5000, 4000]
-        .into_iter()
-        .find(|common_port| container_ports.contains(common_port));
-    let selected_port = common_port
-        .or_else(|| container_ports.iter().copied().find(|port| *port != 443))
-        .filter(|_| role.serves_http);
-    let selected_port = role.port.map(u64::from).or(selected_port);
-    draft.set_process_key(&role.name, "port", selected_port.map(Value::from));
-    let unexposed_ports: Vec<_> = container_ports
-        .iter()
-        .filter(|port| Some(**port) != selected_port && **port != 443)
-        .map(u64::to_string)
-        .collect();
-    if role.is_public && !unexposed_ports.is_empty() {
-        draft.add_note(format!(
-            "Port {} of {service} is not exposed externally: applications serve HTTP at their domain, on ports 80 and 443.",
-            unexposed_ports.join(", ")
-        ));
-    }
-}
-
-fn import_health_check(draft: &mut Draft, name: &str, check: Option<&Value>, http: bool) {
-    let Some(check) = check.filter(|check| check["disable"] != true) else { return };
-    let mut words = to_strings(&check["test"]);
-    if words.first().is_some_and(|first| first == "CMD" || first == "CMD-SHELL") {
-        words.remove(0);
-    }
-    let line = if words.len() == 1 {
-        words[0].clone()
-    } else {
-        shlex::try_join(words.iter().map(String::as_str)).unwrap_or_default()
-    };
-    if !http {
-        draft.set_process_key(name, "check", (!line.is_empty() && line != "NONE").then(|| json!(line)));
-        return;
-    }
-    // Extract the path that follows an origin such as `http://localhost:3000`.
-    let path = line.split_once("://").and_then(|(_, rest)| rest.find('/').map(|at| &rest[at..]));
-    let path = path.map(|path| path.split([' ', '\'', '"', '|', ';', ')']).next().unwrap_or("/").to_owned());
-    match path {
-        Some(path) => drop(draft.health.insert("path", json!(path))),
-        None => draft.add_note(format!(
-            "The imported health check requests `/` instead of running `{line}`: set `path` in [health]."
-        )),
-    }
-    for (key, setting) in [("interval", "interval"), ("timeout", "timeout"), ("start_period", "start_period")]
-    {
-        if let Some(duration) = duration_text(&check[key]) {
-            draft.health.insert(setting, json!(duration));
-        }
-    }
-    if let Some(retries) = to_number(&check["retries"]) {
-        draft.health.insert("unhealthy_threshold", json!(retries));
-    }
-}
-
-/// Imports the settings that all processes of a project share: variables, volumes and domains.
-pub(super) fn import_shared_settings(
-    draft: &mut Draft,
-    service: &str,
-    definition: &Service,
-    directory: &Path,
-) {
-    for (name, value) in to_pairs(definition.get("environment").unwrap_or(&Value::Null)) {
-        draft.add_variable(&name, value.as_deref());
-    }
-    let files = definition.get("env_file").map(|files| match files {
-        Value::Array(entries) => {
-            entries.iter().filter_map(|file| to_text(file).or_else(|| to_text(&file["path"]))).collect()
-        }
-        value => to_strings(value),
-    });
-    for file in files.unwrap_or_default() {
-        draft.add_note(format!(
-            "Import the variables in {file} into the cluster with `temps env import {file}`."
-        ));
-    }
-    for volume in definition.get("volumes").and_then(Value::as_array).into_iter().flatten() {
-        import_mount(draft, service, volume, directory);
-    }
-    let labels = to_pairs(definition.get("labels").unwrap_or(&Value::Null));
-    let domains: Vec<String> = labels
-        .iter()
-        .filter(|(name, _)| name.ends_with(".rule"))
-        .flat_map(|(_, rule)| rule.as_deref().unwrap_or_default().split("Host(`").skip(1))
-        .filter_map(|rest| rest.split('`').next().map(expand_defaults))
-        .filter(|(_, missing)| missing.is_empty())
-        .map(|(host, _)| host)
-        .collect();
-    if !domains.is_empty() {
-        draft.routes.entry("domains").or_default().extend(domains);
-    }
-}
-
-fn import_mount(draft: &mut Draft, service: &str, volume: &Value, directory: &Path) {
-    let (source, target) = match volume {
-        Value::Object(volume) => {
-            let get = |key: &str| volume.get(key).and_then(to_text).unwrap_or_default();
-            (get("source"), get("target"))
-        }
-        volume => {
-            let spec = expand_defaults(&to_text(volume).unwrap_or_default()).0;
-            let mut parts = spec.split(':');
-            match (parts.next().unwrap_or_default().to_owned(), parts.next()) {
-                (source, Some(target)) => (source, target.to_owned()),
-                (target, None) => (String::new(), target),
-            }
-        }
-    };
-    if !source.starts_with(['.', '/', '~']) {
-        return draft.add_volume(&source, &target);
-    }
-    let relative_path = source.trim_start_matches("./").to_owned();
-    let file = directory.join(&relative_path);
-    let is_small_file =
-        std::fs::metadata(&file).is_ok_and(|metadata| metadata.is_file() && metadata.len() <= MAX_FILE_BYTES);
-    if is_small_file && source.starts_with("./") && !relative_path.contains("..") {
-        let name = if draft.directory.is_empty() {
-            relative_path
-        } else {
-            // A dependency's `temps.toml` is in a separate directory, so mounted files must be copied to that
-            // directory.
-            let name = relative_path.rsplit('/').next().unwrap_or(&relative_path).to_owned();
-            draft.files_to_copy.insert(name.clone(), file);
-            name
+        let is_never_restarted = matches!(node["restart"].peek(), Some("no" | "false"));
+        let mut service = Self {
+            name,
+            node,
+            build,
+            image_name: image.filter(|_| build.is_null()).map_or("", images::short_name),
+            labels: Labels::new([&node["labels"], &node["deploy"]["labels"]]),
+            ports: ports::read(node),
+            is_job: all.values().any(is_awaited),
+            configuration: configuration(node, root, budget)?,
         };
-        draft.files.insert(target, name);
-    } else if source.ends_with("docker.sock") {
-        draft.add_note(format!(
-            "The Docker socket is not mounted into {service}, because the socket would give the service control of the host."
-        ));
-    } else {
-        draft.add_note(format!(
-            "The bind mount {source} in service {service} was skipped: instances can run on any machine. Put the files into the image, or use a volume for {target}."
-        ));
+        let is_server = !service.ports.is_empty() || service.has_domain() || service.backing_port().is_some();
+        let is_dependency =
+            all.values().any(|other| other["depends_on"].map().is_some_and(|names| names.contains_key(name)));
+        service.is_job |= is_never_restarted
+            && !is_server
+            && !is_dependency
+            && node["healthcheck"].is_null()
+            && !node["depends_on"].is_null()
+            && !node["command"].or(&node["entrypoint"]).is_null()
+            && all.values().any(|other| !matches!(other["restart"].peek(), Some("no" | "false")));
+        Ok(service)
     }
+
+    pub(super) fn is_built(&self) -> bool {
+        !self.build.is_null()
+    }
+
+    /// Returns a value that is equal for services with the same image.
+    pub(super) fn image_key(&self) -> Vec<Vec<&str>> {
+        if !self.is_built() {
+            return vec![self.node["image"].all_text()];
+        }
+        let setting = |key, default| vec![self.build[key].peek().unwrap_or(default)];
+        let others = ["dockerfile_inline", "target", "args"].map(|key| self.build[key].all_text());
+        [setting("context", "."), setting("dockerfile", "Dockerfile")].into_iter().chain(others).collect()
+    }
+
+    pub(super) fn backing_port(&self) -> Option<u16> {
+        images::backing_port(self.image_name)
+    }
+
+    /// Returns the variables with which Coolify asks for a domain, such as `SERVICE_URL_SHOP_3000`.
+    pub(super) fn domain_variables(&self) -> impl Iterator<Item = &'a str> {
+        let variables = self.node["environment"].entries();
+        let is_request = |(name, value): &(&str, &Node)| {
+            (name.starts_with("SERVICE_URL_") || name.starts_with("SERVICE_FQDN_"))
+                && value.peek().is_none_or(|path| path.is_empty() || path.starts_with('/'))
+        };
+        variables.filter(is_request).map(|(name, _)| name)
+    }
+
+    /// Returns whether a proxy outside the service routes a domain to it.
+    pub(super) fn has_domain(&self) -> bool {
+        self.labels.has_routers() || self.domain_variables().next().is_some()
+    }
+
+    /// Returns the ports outside clients could use for HTTP.
+    pub(super) fn published_http_ports(&self) -> impl Iterator<Item = Port> {
+        let is_http =
+            |port: &Port| port.audience > Audience::OtherServices && images::may_be_http(port.number);
+        self.ports.iter().copied().filter(is_http).filter(|_| self.backing_port().is_none())
+    }
+
+    /// Returns whether visitors could reach the service.
+    pub(super) fn is_published(&self) -> bool {
+        self.has_domain() || self.published_http_ports().next().is_some()
+    }
+
+    pub(super) fn depends_on(&self, other: &Service<'_>) -> bool {
+        self.node["depends_on"].map().is_some_and(|names| names.contains_key(other.name))
+            || self.node["links"].all_text().iter().any(|link| link.split(':').next() == Some(other.name))
+    }
+
+    /// Returns whether a bind mount may be a directory with the data of a prebuilt image.
+    pub(super) fn may_store_data(&self, target: &str, mount: &Node) -> bool {
+        let is_system =
+            target == "/" || SYSTEM_DIRECTORIES.iter().any(|directory| target.starts_with(directory));
+        let is_file = Path::new(target).extension().is_some() || !mount["content"].is_null();
+        !self.is_built() && mount["read_only"].peek() != Some("true") && !is_system && !is_file
+    }
+
+    /// Returns the target and source of each mount that may hold data.
+    pub(super) fn storage(&self) -> BTreeSet<(&'a str, &'a str)> {
+        let is_storage = |target: &str, mount: &Node| match mount["type"].peek() {
+            Some("bind") => self.may_store_data(target, mount),
+            kind => kind == Some("volume"),
+        };
+        let mounts = self.node["volumes"]
+            .entries()
+            .filter(|(target, mount)| is_storage(target, mount) && !is_dependency_cache(target));
+        // An unnamed volume belongs to this service alone.
+        mounts.map(|(target, mount)| (target, mount["source"].peek().unwrap_or(self.name))).collect()
+    }
+
+    pub(super) fn networks(&self) -> BTreeSet<&'a str> {
+        let networks: BTreeSet<_> = self.node["networks"].entries().map(|(name, _)| name).collect();
+        let has_none = self.node["network_mode"].peek() == Some("none");
+        if networks.is_empty() && !has_none { ["default"].into() } else { networks }
+    }
+}
+
+/// Returns whether a directory holds packages that the image brings along.
+pub(super) fn is_dependency_cache(path: &str) -> bool {
+    path.ends_with("/node_modules")
+}
+
+fn configuration(node: &Node, root: &Path, budget: &mut Budget) -> Result<String, String> {
+    let variables = node["environment"]
+        .entries()
+        .map(|(name, value)| format!("{name}={}", value.peek().unwrap_or_default()));
+    let mut texts: Vec<_> = variables.collect();
+    texts.extend(["command", "entrypoint"].map(|key| node[key].all_text().join(" ")));
+    let mounts = node["volumes"].entries().filter(|(_, mount)| mount["type"].peek() == Some("bind"));
+    let env_files = node["env_file"].items().iter().map(|file| &file["path"]);
+    for path in mounts.map(|(_, mount)| &mount["source"]).chain(env_files).filter_map(Node::peek) {
+        // The files of this machine are not those of the server.
+        let text = Some(path)
+            .filter(|path| !path.starts_with('/'))
+            .and_then(|path| read_file(&root.join(path)).ok());
+        if let Some(text) = text.filter(|text| text.len() <= temps_core::containers::MAX_FILES_BYTES / 4) {
+            budget.spend(text.len())?;
+            texts.push(text);
+        }
+    }
+    Ok(texts.join("\n").to_ascii_lowercase())
 }

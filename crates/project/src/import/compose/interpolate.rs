@@ -1,0 +1,153 @@
+//! Expands variables such as `${PORT:-80}`, and reads `.env` files, as Compose does.
+
+use std::collections::BTreeMap;
+
+use crate::import::limits::{Budget, MAX_DEPTH};
+use crate::import::node::{Node, Value};
+use crate::import::placeholder;
+use crate::import::secrets::{is_secret, url_password};
+
+pub(super) type Variables = BTreeMap<String, String>;
+
+pub(super) struct Interpolator<'a> {
+    pub(super) variables: &'a Variables,
+    pub(super) budget: &'a mut Budget,
+    /// Whether a `${` was not a valid reference. It stays in the text.
+    pub(super) has_invalid_syntax: bool,
+}
+
+impl Interpolator<'_> {
+    /// Expands all values. Secrets and variables without a value become placeholders.
+    pub(super) fn expand_all(&mut self, node: &mut Node) -> Result<(), String> {
+        if let Value::Scalar(text) = &mut node.value {
+            *text = self.expand(text, 0)?;
+        }
+        node.children_mut().into_iter().try_for_each(|child| self.expand_all(child))
+    }
+
+    fn expand(&mut self, text: &str, depth: usize) -> Result<String, String> {
+        if depth > MAX_DEPTH {
+            return Err(format!("its variables are nested more than {MAX_DEPTH} levels deep"));
+        }
+        let (mut result, mut rest) = (String::new(), text);
+        while let Some((before, after)) = rest.split_once('$') {
+            result.push_str(before);
+            let (expression, next) = match after.strip_prefix('{') {
+                Some(inside) => match closing_brace(inside) {
+                    Some(end) => (&inside[..end], &inside[end + 1..]),
+                    None => {
+                        self.has_invalid_syntax = true;
+                        return Ok(format!("{result}${after}"));
+                    }
+                },
+                None => after.split_at(name_length(after)),
+            };
+            let value = self.evaluate(expression, depth)?;
+            self.has_invalid_syntax |= value.is_none() && after.starts_with('{');
+            rest = if value.is_some() { next } else { after.strip_prefix('$').unwrap_or(after) };
+            let value = value.as_deref().unwrap_or("$");
+            self.budget.spend(value.len() + expression.len())?;
+            result.push_str(value);
+        }
+        Ok(result + rest)
+    }
+
+    /// Evaluates what is between `${` and `}`. Returns `None` if that is invalid.
+    fn evaluate(&mut self, expression: &str, depth: usize) -> Result<Option<String>, String> {
+        let (name, modifier) = expression.split_at(name_length(expression));
+        if name.is_empty() {
+            return Ok(None);
+        }
+        let stored = self.variables.get(name).cloned();
+        let (value, modifier) = match modifier.strip_prefix(':') {
+            Some("") => return Ok(None),
+            Some(modifier) => (stored.filter(|value| !value.is_empty()), modifier),
+            None => (stored, modifier),
+        };
+        let value = match (modifier.chars().next(), value) {
+            (Some('+'), Some(_)) => return self.expand(&modifier[1..], depth + 1).map(Some),
+            (Some('+'), None) => String::new(),
+            (None | Some('-' | '?'), Some(value)) => value,
+            (Some('-'), None) => self.expand(&modifier[1..], depth + 1)?,
+            (None | Some('?'), None) => return Ok(Some(placeholder::missing(name))),
+            (Some(_), _) => return Ok(None),
+        };
+        // A URL is recognized again wherever it ends up, and its host name is needed for the links.
+        let is_hidden = is_secret(name, Some(&value))
+            && url_password(&value).is_none()
+            && !placeholder::has_secret(&value);
+        Ok(Some(if is_hidden { placeholder::secret(name) } else { value }))
+    }
+}
+
+fn name_length(text: &str) -> usize {
+    if text.starts_with(|c: char| c.is_ascii_digit()) {
+        return 0;
+    }
+    text.find(|c: char| !(c.is_ascii_alphanumeric() || c == '_')).unwrap_or(text.len())
+}
+
+/// Finds the closing `}` in `text`, which starts just after the opening `{`.
+fn closing_brace(text: &str) -> Option<usize> {
+    let mut depth = 0_usize;
+    for (index, c) in text.char_indices() {
+        match c {
+            '{' => depth += 1,
+            '}' if depth == 0 => return Some(index),
+            '}' => depth -= 1,
+            _ => {}
+        }
+    }
+    None
+}
+
+/// Adds the variables of a `.env` file. Errors never contain a value.
+pub(super) fn read_dotenv(text: &str, variables: &mut Variables, budget: &mut Budget) -> Result<(), String> {
+    let mut rest = text.trim_start();
+    while !rest.is_empty() {
+        let (line, next) = rest.split_once('\n').unwrap_or((rest, ""));
+        let entry = line.split_once(['=', ':']).filter(|_| !line.starts_with('#'));
+        let Some((key, value)) = entry else {
+            rest = next.trim_start();
+            continue;
+        };
+        let line_number = || 1 + text[..text.len() - rest.len()].matches('\n').count();
+        let name = key.strip_prefix("export ").unwrap_or(key).trim();
+        if name.is_empty() || name.contains(|c: char| !c.is_alphanumeric() && !"_.-[]".contains(c)) {
+            return Err(format!("line {}: write NAME=VALUE", line_number()));
+        }
+        let (template, next) = if value.trim_start().starts_with(['"', '\'']) {
+            let quoted = unquote(rest[key.len() + 1..].trim_start());
+            quoted.ok_or_else(|| format!("line {}: the value has no closing quote", line_number()))?
+        } else {
+            (value.split(" #").next().unwrap_or_default().trim().to_owned(), next)
+        };
+        let value = Interpolator { variables, budget, has_invalid_syntax: false }.expand(&template, 0)?;
+        variables.insert(name.to_owned(), value);
+        rest = next.trim_start();
+    }
+    Ok(())
+}
+
+/// Reads the quoted value at the start of `text`. Returns it with each literal `$` doubled, and the rest.
+fn unquote(text: &str) -> Option<(String, &str)> {
+    let mut chars = text.chars();
+    let (quote, mut value) = (chars.next()?, String::new());
+    loop {
+        match (chars.next()?, quote) {
+            (c, _) if c == quote => return Some((value, chars.as_str())),
+            ('$', '\'') => value.push_str("$$"),
+            ('\\', _) => match (chars.next()?, quote) {
+                (c, _) if c == quote => value.push(c),
+                ('n', '"') => value.push('\n'),
+                ('r', '"') => value.push('\r'),
+                ('t', '"') => value.push('\t'),
+                ('\\', '"') => value.push('\\'),
+                ('$', '"') => value.push_str("$$"),
+                ('$', _) => value.push_str("\\$$"),
+                (c, _) => value.extend(['\\', c]),
+            },
+            (c, _) => value.push(c),
+        }
+    }
+}

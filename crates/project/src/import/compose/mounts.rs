@@ -1,0 +1,122 @@
+//! Imports `volumes`, `configs`, `secrets` and `env_file`.
+
+use std::path::Path;
+
+use temps_core::containers::MAX_FILES_BYTES;
+
+use super::Context;
+use super::service::{Service, is_dependency_cache};
+use crate::import::draft::Draft;
+use crate::import::node::Node;
+use crate::import::values::{is_inside, is_relative};
+use crate::import::{placeholder, read_file};
+
+/// The keys that say where a secret's value comes from. In Temps, the user sets it.
+pub(super) const SECRET_SOURCES: [&str; 4] = ["file", "environment", "external", "name"];
+
+pub(super) fn import_mounts(draft: &mut Draft, context: &Context<'_>, service: &Service<'_>) {
+    let mounts = &service.node["volumes"];
+    let bind_targets: Vec<_> =
+        mounts.entries().filter(|(_, mount)| mount["type"].peek() == Some("bind")).collect();
+    for (target, mount) in mounts.entries() {
+        let source = mount["source"].peek().unwrap_or_default();
+        if let Some(name) = placeholder::first(target) {
+            mount.skip(format!("the path depends on {name}, which has no value"));
+        } else if mount["type"].peek() == Some("bind") {
+            import_bind_mount(draft, context.root, service, target, mount);
+        } else if mount["type"].peek() == Some("volume") {
+            let is_below = |(parent, _): &(&str, &Node)| Path::new(target).starts_with(parent);
+            if service.is_built()
+                && (is_dependency_cache(target) || source.is_empty() && bind_targets.iter().any(is_below))
+            {
+                mount.skip("a volume would hide the files of later images");
+                continue;
+            }
+            mount.mark_keys_used(&["type", "source"]);
+            draft.add_volume(source, target);
+        }
+    }
+    for (_, config) in service.node["configs"].entries() {
+        let Some(name) = config["source"].text() else { continue };
+        let target = config["target"].text().map_or_else(|| format!("/{name}"), str::to_owned);
+        let source = &context.file["configs"][name]["file"];
+        if source.peek().is_some_and(|source| add_file(draft, context.root, source, &target)) {
+            source.mark_used();
+        } else {
+            config.skip("save it as a small text file beside temps.toml, and list it in [files]");
+        }
+    }
+    for (name, secret) in service.node["secrets"].entries() {
+        import_secret(draft, context.file, name, secret);
+    }
+    for file in service.node["env_file"].items() {
+        file["required"].mark_used();
+        if let Some(path) = file["path"].template() {
+            let caveat = if service.node["environment"].is_null() {
+                ""
+            } else {
+                " They then override those in [env]."
+            };
+            draft.add_note(format!(
+                "Import the variables in {path} into the cluster with `temps env import {path}`.{caveat}"
+            ));
+        }
+    }
+}
+
+fn import_bind_mount(draft: &mut Draft, root: &Path, service: &Service<'_>, target: &str, mount: &Node) {
+    let source = mount["source"].peek().unwrap_or_default();
+    if add_file(draft, root, source, target) {
+        return mount.mark_keys_used(&["type", "source", "read_only"]);
+    }
+    if ["htpasswd", "htaccess"].iter().any(|word| target.contains(word)) && service.is_published() {
+        draft.close(&format!("{target} is missing"));
+    }
+    if source.ends_with("docker.sock") {
+        return mount.skip("the Docker socket would give the service control of the host");
+    }
+    let is_in_project = is_relative(source) && root.join(source).exists();
+    let holds_data = service.backing_port().is_some() || !is_in_project || source.contains("data");
+    if service.may_store_data(target, mount) && holds_data && !root.join(source).is_file() {
+        mount.mark_keys_used(&["type", "source", "read_only"]);
+        draft.add_volume("", target);
+        draft.add_note(format!("{target} is a new volume, without the files of {source}."));
+    } else {
+        mount.skip("instances can run on any machine, so bind mounts do not exist. Use the image, [files] or [volumes]");
+    }
+}
+
+/// Adds a small text file of the application to `[files]`. Returns `false` if `source` is none.
+fn add_file(draft: &mut Draft, root: &Path, source: &str, target: &str) -> bool {
+    let content = is_inside(source).then(|| read_file(&root.join(source)).ok()).flatten();
+    let Some(content) = content.filter(|content| content.len() <= MAX_FILES_BYTES) else { return false };
+    // A dependency's files must be in its own directory.
+    let name = source.strip_prefix(&format!("{}/", draft.directory)).unwrap_or(source);
+    let existing = read_file(&root.join(&draft.directory).join(name));
+    let is_taken = draft.get("files", target).is_some_and(|other| other.as_str() != Some(name));
+    if is_taken || existing.is_ok_and(|existing| existing != content) {
+        return false;
+    }
+    if !draft.directory.is_empty() {
+        draft.files_to_copy.insert(name.to_owned(), root.join(source));
+    }
+    draft.set("files", target, name);
+    true
+}
+
+/// Imports a secret that the service finds in the file `target`, by default below `/run/secrets`.
+fn import_secret(draft: &mut Draft, file: &Node, target: &str, secret: &Node) {
+    secret["target"].mark_used();
+    let Some(source) = secret["source"].text() else { return };
+    let definition = &file["secrets"][source];
+    definition.mark_keys_used(&SECRET_SOURCES);
+    let name = target.rsplit('/').next().unwrap_or(target);
+    if name != target && target.strip_prefix("/run/secrets/") != Some(name) {
+        draft.add_note(format!("The secret {target} moves to /run/secrets/{name}."));
+    }
+    draft.require_secret(name);
+    let path = definition["file"].peek().unwrap_or("FILE");
+    draft.add_note(format!(
+        "The secret {name} is a file: set it with `temps secrets set {name} --as-file --file {path}`."
+    ));
+}
