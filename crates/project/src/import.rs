@@ -4,6 +4,7 @@
 mod command;
 mod compose;
 mod draft;
+mod files;
 mod fly;
 mod heroku;
 mod kamal;
@@ -22,8 +23,8 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use self::draft::Draft;
-use self::limits::MAX_FILE_BYTES;
-use crate::{ProjectError, text_file};
+use self::files::{Repository, read_file};
+use crate::ProjectError;
 
 /// The user's choices. All of them are for Compose files.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -125,9 +126,16 @@ pub fn import(path: &Path, options: &ImportOptions) -> Result<ImportResult, Proj
     } else {
         path.to_owned()
     };
-    let read_error =
-        |reason: String| ProjectError::new(format!("{} cannot be read: {reason}", source_path.display()));
-    let text = read_file(&source_path).map_err(read_error)?;
+    let read_error = |reason: String| {
+        ProjectError::new(format!(
+            "{} cannot be read: {}",
+            source_path.display(),
+            secrets::mask_urls(&reason)
+        ))
+    };
+    // Only a file that the user names may be anywhere.
+    let text = if path.is_dir() { Repository::around(path).read(&source_path) } else { read_file(path) };
+    let text = text.map_err(read_error)?;
     let tool = SourceTool::from_path(&source_path).ok_or_else(|| {
         read_error(
             "the file name is not recognized; expected a Compose file, a Procfile, config/deploy.yml, fly.toml or app.json"
@@ -153,7 +161,11 @@ pub fn import(path: &Path, options: &ImportOptions) -> Result<ImportResult, Proj
     let source_name = source_path.file_name().unwrap_or_default().to_string_lossy();
     let render = |draft: &mut Draft| {
         render::render(draft, &source_name).map_err(|reason| {
-            ProjectError::new(format!("cannot convert {}: {reason}", source_path.display()))
+            ProjectError::new(format!(
+                "cannot convert {}: {}",
+                source_path.display(),
+                secrets::mask_urls(&reason)
+            ))
         })
     };
     let setting = |draft: &Draft, section, key| draft.get(section, key)?.as_str().map(str::to_owned);
@@ -174,23 +186,11 @@ pub fn import(path: &Path, options: &ImportOptions) -> Result<ImportResult, Proj
             files_to_copy: dependency.files_to_copy,
         });
     }
-    let notes = notes.iter().map(|note| placeholder::display(note)).collect();
+    let notes = notes.iter().map(|note| placeholder::display(&secrets::mask_urls(note))).collect();
     Ok(ImportResult { source_path, text, notes, project, image, dependencies })
 }
 
 /// Returns the directory of a file, which is `.` for a bare file name.
 fn parent_of(path: &Path) -> &Path {
     path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."))
-}
-
-/// Reads a text file of limited size.
-fn read_file(path: &Path) -> Result<String, String> {
-    let metadata = std::fs::metadata(path).map_err(|reason| reason.to_string())?;
-    if !metadata.is_file() {
-        return Err("it is not a file".to_owned());
-    }
-    if metadata.len() > MAX_FILE_BYTES {
-        return Err(format!("it is larger than {} MiB", MAX_FILE_BYTES >> 20));
-    }
-    text_file::read(path).map_err(|reason| reason.to_string())
 }

@@ -63,23 +63,18 @@ pub(super) fn run(console: &mut Console, args: &ImportArgs) -> Result<Code, Fail
     let file_path = |dependency: &Dependency| root.join(&dependency.directory).join(NAME);
     let files: Vec<PathBuf> =
         [output_path.clone()].into_iter().chain(import_result.dependencies.iter().map(file_path)).collect();
-    if let Some(existing_file) = files.iter().find(|file| file.exists() && !args.force) {
+    for dependency in &import_result.dependencies {
+        dependency.check_destination(&root)?;
+    }
+    let is_taken = |file: &Path| file.exists() || file.ends_with(NAME) && file.is_symlink();
+    if let Some(existing_file) = files.iter().find(|file| is_taken(file) && !args.force) {
         return Err(Failure::usage(format!("{} exists", display_path(existing_file)))
             .help("pass --force to overwrite the existing file, or print the generated file with `-o -`"));
     }
     write_file(&output_path, import_result.text.as_bytes())?;
     for dependency in &import_result.dependencies {
         write_file(&file_path(dependency), dependency.text.as_bytes())?;
-        for (name, source) in &dependency.files_to_copy {
-            let dest = root.join(&dependency.directory).join(name);
-            if !dest.exists() {
-                let content = std::fs::read(source);
-                write_file(
-                    &dest,
-                    &content.map_err(|error| Failure::other(format!("{}: {error}", source.display())))?,
-                )?;
-            }
-        }
+        dependency.copy_files(&root).map_err(|error| Failure::other(escape(&error.to_string())))?;
     }
     if console.screen.is_json() {
         let dependency = |dependency: &Dependency| json!({ "file": display_path(&file_path(dependency)), "project": dependency.project });

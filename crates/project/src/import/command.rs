@@ -6,8 +6,9 @@ use std::path::Path;
 use temps_core::names::is_variable_name;
 
 use super::draft::Draft;
+use super::files::read_small_file;
+use super::limits::Budget;
 use super::placeholder::{self, Part};
-use super::read_file;
 use super::values::join_path;
 use crate::file::DOCKERFILE;
 
@@ -16,6 +17,8 @@ const PLAIN_IMAGES: [&str; 12] = [
     "scratch", "alpine", "busybox", "debian", "ubuntu", "golang", "node", "nginx", "php", "python", "ruby",
     "rust",
 ];
+/// Maximum size of a Dockerfile to search for an entry point. It is read for each service.
+const MAX_DOCKERFILE_BYTES: usize = 128 << 10;
 
 impl Draft {
     /// Returns the command line that runs exactly `words`.
@@ -132,8 +135,10 @@ impl Draft {
         }
         let context = join_path(&self.directory, setting("context").unwrap_or("."));
         let path = root.join(join_path(&context, setting("dockerfile").unwrap_or(DOCKERFILE)));
-        // Without a Dockerfile, one is generated.
-        let Ok(dockerfile) = read_file(&path) else { return setting("dockerfile").is_some() };
+        let Some(dockerfile) = read_small_file(&path, MAX_DOCKERFILE_BYTES, &mut Budget::default()) else {
+            // Without a Dockerfile, one is generated.
+            return setting("dockerfile").is_some() || path.exists();
+        };
         let mut stages = Vec::new();
         dockerfile.to_ascii_lowercase().lines().any(|line| {
             let words: Vec<_> = line.split_whitespace().filter(|word| !word.starts_with("--")).collect();

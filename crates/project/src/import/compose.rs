@@ -17,6 +17,7 @@ mod selection;
 mod service;
 mod words;
 
+use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
@@ -24,6 +25,8 @@ use self::layout::Group;
 use self::network::Network;
 use self::service::Service;
 use super::draft::{Draft, process_section};
+use super::files::Repository;
+use super::limits::Budget;
 use super::node::Node;
 use super::secrets::{MAX_KNOWN, is_secret};
 use super::traefik::Labels;
@@ -35,6 +38,9 @@ const MANY_LINKS: usize = 20;
 /// What the import of one service needs to know about the others.
 struct Context<'a> {
     root: &'a Path,
+    repository: &'a Repository,
+    /// Limits the total size of the files for `[files]`.
+    file_budget: RefCell<Budget>,
     file: &'a Node,
     services: &'a [Service<'a>],
     main_service: &'a str,
@@ -52,11 +58,9 @@ pub(super) fn parse(path: &Path, is_found: bool, options: &ImportOptions) -> Res
     let root = parent_of(path);
     let mut application = Draft::default();
     let paths = selection::files(&mut application, path, is_found, options);
-    let load::Application { file, variables, has_invalid_syntax } = load::load(root, &paths)?;
-    if has_invalid_syntax {
-        application
-            .add_note("A `${` that Compose would reject was kept as it is. Write `$$` for a dollar sign.");
-    }
+    let repository = Repository::around(root);
+    let load::Application { file, variables, notes } = load::load(root, &repository, &paths)?;
+    notes.into_iter().for_each(|note| application.add_note(note));
     let name = variables.get("COMPOSE_PROJECT_NAME").map(String::as_str).or(file["name"].text());
     let project = application.set_project_name(name, root);
     let (services, is_traefik_restricted) =
@@ -70,6 +74,8 @@ pub(super) fn parse(path: &Path, is_found: bool, options: &ImportOptions) -> Res
         file["services"].entries().flat_map(|(_, node)| [&node["labels"], &node["deploy"]["labels"]]);
     let context = Context {
         root,
+        repository: &repository,
+        file_budget: RefCell::default(),
         file: &file,
         services: &services,
         main_service: ranked[0].name,
@@ -83,11 +89,12 @@ pub(super) fn parse(path: &Path, is_found: bool, options: &ImportOptions) -> Res
     let mut directories = BTreeSet::new();
     let mut drafts = vec![application];
     drafts.extend(
-        groups[1..].iter().map(|group| Draft::in_directory(build::directory(group, &mut directories))),
+        groups[1..].iter().map(|group| Draft::in_directory(build::directory(root, group, &mut directories))),
     );
     for ((draft, group), links) in drafts.iter_mut().zip(&groups).zip(&links) {
         import_group(draft, &context, group, links);
     }
+    context.file_budget.borrow().check()?;
     network::add_links(&mut drafts, &groups, &links);
     add_common_notes(&mut drafts, &file, &groups);
 
@@ -189,6 +196,12 @@ fn import_service(
         health::import_request(draft, service, port);
     } else {
         health::import_command(draft, &section, service);
+        if service.name == context.main_service {
+            draft.add_note(format!(
+                "{} seems to serve no HTTP, so it gets no address. If it does, set `http = true` and `port` in [{section}].",
+                service.name
+            ));
+        }
     }
 }
 

@@ -4,17 +4,20 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use super::draft::{Draft, process_section};
+use super::files::Repository;
 use super::node::Node;
-use super::read_file;
 use crate::file::DOCKERFILE;
 
 /// Files of the languages whose programs are not at the same paths as after Heroku's build.
 const COMPILED_PROJECTS: [&str; 4] = ["go.mod", "pom.xml", "build.gradle", "build.gradle.kts"];
 
 pub(super) fn parse(contents: &str, path: &Path, directory: &Path) -> Result<Draft, String> {
+    let repository = Repository::around(directory);
     let read_sibling = |name: &str| {
         let path = directory.join(name);
-        path.exists().then(|| read_file(&path).map_err(|reason| format!("{name}: {reason}"))).transpose()
+        path.exists()
+            .then(|| repository.read(&path).map_err(|reason| format!("{name}: {reason}")))
+            .transpose()
     };
     let (procfile, manifest) = match path.extension() {
         Some(extension) if extension == "json" => (read_sibling("Procfile")?, Some(contents.to_owned())),

@@ -8,15 +8,16 @@ use std::path::Path;
 use temps_core::names::is_secret_name;
 
 use super::draft::{Draft, process_section};
+use super::files::Repository;
 use super::limits::Budget;
 use super::node::{Node, Value};
 use super::traefik::Labels;
 use super::values::{self, join_path};
-use super::{parent_of, placeholder, read_file, yaml};
+use super::{parent_of, placeholder, yaml};
 
 pub(super) fn parse(contents: &str, path: &Path, directory: &Path) -> Result<Draft, String> {
     let mut draft = Draft::default();
-    let file = load(&mut draft, contents, path)?;
+    let file = load(&mut draft, contents, path, directory)?;
     if file.is_null() {
         return Err("it is empty".to_owned());
     }
@@ -71,17 +72,15 @@ pub(super) fn parse(contents: &str, path: &Path, directory: &Path) -> Result<Dra
 }
 
 /// Parses the file. That of a destination, such as `deploy.staging.yml`, is merged into `deploy.yml`.
-fn load(draft: &mut Draft, contents: &str, path: &Path) -> Result<Node, String> {
+fn load(draft: &mut Draft, contents: &str, path: &Path, directory: &Path) -> Result<Node, String> {
     let is_destination =
         |name: &str| name.starts_with("deploy.") && name.ends_with(".yml") && name != "deploy.yml";
     let mut texts = vec![("", contents.to_owned())];
     let base_path = parent_of(path).join("deploy.yml");
     if path.file_name().is_some_and(|name| is_destination(&name.to_string_lossy())) && base_path.exists() {
         draft.add_note("The file was merged into deploy.yml, as Kamal does for a destination.");
-        texts.insert(
-            0,
-            ("deploy.yml: ", read_file(&base_path).map_err(|reason| format!("deploy.yml: {reason}"))?),
-        );
+        let base = Repository::around(directory).read(&base_path);
+        texts.insert(0, ("deploy.yml: ", base.map_err(|reason| format!("deploy.yml: {reason}"))?));
     } else if path.ends_with("deploy.yml") {
         let entries = std::fs::read_dir(parent_of(path)).into_iter().flatten().flatten();
         let names: BTreeSet<_> =

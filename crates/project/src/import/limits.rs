@@ -17,13 +17,17 @@ pub(super) const MAX_DROPPED_SETTINGS: usize = 100;
 pub(super) const MAX_ENTRIES: usize = 2_000;
 const MAX_EXPANDED_BYTES: usize = 16 << 20;
 
-/// Counts the bytes that anchors, variables, `include` and `extends` expand to.
+/// Counts the bytes that references expand to: anchors, variables, other files and middlewares.
 #[derive(Debug, Default)]
 pub(super) struct Budget(usize);
 
 impl Budget {
     pub(super) fn spend(&mut self, bytes: usize) -> Result<(), String> {
-        self.0 += bytes;
+        self.0 = self.0.saturating_add(bytes);
+        self.check()
+    }
+
+    pub(super) fn check(&self) -> Result<(), String> {
         if self.0 > MAX_EXPANDED_BYTES {
             return Err(format!("it expands to more than {} MiB", MAX_EXPANDED_BYTES >> 20));
         }

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
+use super::limits::MAX_NAME_BYTES;
 use super::placeholder;
 
 /// Words that make a name a secret's, also as the end of a word, as in `PGPASSWORD`.
@@ -12,27 +13,27 @@ const SECRET_WORDS: &str = "PASSWORD PASSWORDS PASSWD PASSPHRASE PASS PW PWD SEC
 const LOOKALIKES: &str = "BYPASS COMPASS VALKEY MISSKEY MONKEY HOTKEY PASSKEY PASSKEYS PUBKEY";
 /// Further endings of a secret's name, without separators.
 const SECRET_ENDINGS: [&str; 4] = ["AUTHCODE", "ACCESSCODE", "ERLANGCOOKIE", "RELEASECOOKIE"];
-/// Words after a secret's word that describe the secret instead of holding it, as in `TOKEN_TTL`.
-const DESCRIPTIONS: &str = "FILE FILENAME PATH DIR TTL EXPIRY EXPIRE EXPIRES EXPIRATION LIFETIME DURATION \
-    TIMEOUT AGE VALIDITY INTERVAL LENGTH SIZE BITS LIMIT COUNT MIN MAX ROUNDS NAME TYPE MODE METHOD ALGORITHM \
-    PROVIDER BACKEND HEADER PREFIX URL URI ENDPOINT ENABLED DISABLED REQUIRED POLICY VERSION DUMMY \
-    REALM STORAGE";
+/// Parts of a name that make any value a secret, unless the value evidently only describes one.
+const EXPLICIT_PARTS: &str = "PASSWORD PASSWD SECRET TOKEN CREDENTIAL API_KEY APP_KEY MASTER_KEY PRIVATE_KEY";
+/// Words after a secret's word that give its location, as in `TOKEN_FILE`.
+const LOCATIONS: &str = "FILE FILENAME PATH DIR";
+/// Words after a secret's word that measure it, as in `TOKEN_TTL`.
+const QUANTITIES: &str = "TTL EXPIRY EXPIRE EXPIRES EXPIRATION LIFETIME DURATION TIMEOUT AGE VALIDITY INTERVAL \
+    LENGTH SIZE BITS LIMIT COUNT MIN MAX ROUNDS VERSION ENABLED DISABLED REQUIRED";
+/// Further words after a secret's word that describe the secret instead of holding it.
+const DESCRIPTIONS: &str = "NAME TYPE MODE METHOD ALGORITHM PROVIDER BACKEND HEADER PREFIX URL URI ENDPOINT \
+    POLICY DUMMY REALM STORAGE";
+/// Extensions of the files that hold keys and passwords.
+const FILE_EXTENSIONS: &str =
+    "pem key crt cer der pub p8 p12 pfx jks keytab gpg asc json yml yaml toml ini conf env txt";
 /// Words that make a name a switch, as in `ALLOW_EMPTY_PASSWORD`.
 const SWITCHES: &str = "ALLOW RANDOM ENABLE DISABLE USE REQUIRE SKIP NO ASK";
-/// How the tokens and password hashes of well-known services and tools begin.
+/// How the tokens of well-known services begin.
 const TOKEN_PREFIXES: &str = "sk_live_ sk_test_ sk-ant- sk-proj- ghp_ github_pat_ glpat- xoxb- xoxp- eyJ";
-const SECRET_CONTENTS: [&str; 10] = [
-    "private key-----",
-    "$apr1$",
-    "$2a$",
-    "$2b$",
-    "$2y$",
-    "$argon2",
-    "password\":",
-    "secret\":",
-    "hooks.slack.com/",
-    "/api/webhooks/",
-];
+/// How well-known password hashes begin.
+const HASH_PREFIXES: &str = "$apr1$ $2a$ $2b$ $2y$ $argon2 $pbkdf2 $scrypt$";
+const SECRET_CONTENTS: [&str; 5] =
+    ["private key-----", "password\":", "secret\":", "hooks.slack.com/", "/api/webhooks/"];
 /// Maximum number of values to search for in other settings.
 pub(super) const MAX_KNOWN: usize = 256;
 /// Separates the words of a command while they are searched as one text.
@@ -46,9 +47,9 @@ pub(super) fn is_secret(name: &str, value: Option<&str>) -> bool {
     let is_public = (has("PUBLIC PUBLISHABLE") || name == "PWD") && !has("SECRET PASSWORD");
     if let Some(value) = value {
         let is_switch = has(SWITCHES) && matches!(value, "0" | "1");
-        let is_file = value.starts_with("/run/secrets/")
-            || value.starts_with(['/', '.'])
-                && value.rsplit('/').next().is_some_and(|name| name.contains('.'));
+        let is_path = ["/", "./", "../"].iter().any(|start| value.starts_with(start));
+        let has_extension = value.rsplit_once('.').is_some_and(|(_, end)| is_in(FILE_EXTENSIONS, end));
+        let is_file = value.starts_with("/run/secrets/") || is_path && has_extension;
         if value.is_empty()
             || is_switch
             || is_file
@@ -60,6 +61,17 @@ pub(super) fn is_secret(name: &str, value: Option<&str>) -> bool {
         {
             return true;
         }
+        let is_description = has(LOCATIONS) && !value.contains("://") && (value.contains('/') || has_extension)
+            || has(QUANTITIES) && value.len() <= 12 && value.starts_with(|c: char| c.is_ascii_digit())
+            // The endpoint of OAuth.
+            || value.contains("://") && value.trim_end_matches('/').ends_with("token");
+        let name = name.replace("TOKENIZER", "");
+        let is_explicit =
+            name.ends_with("PRIVATE") || EXPLICIT_PARTS.split(' ').any(|part| name.contains(part));
+        let has_text = placeholder::parts(value).any(|part| matches!(part, placeholder::Part::Text(_)));
+        if is_explicit && has_text && !is_description {
+            return true;
+        }
     } else if has(SWITCHES) {
         return false;
     }
@@ -67,8 +79,9 @@ pub(super) fn is_secret(name: &str, value: Option<&str>) -> bool {
         let word = word.trim_end_matches(|c: char| c.is_ascii_digit());
         !is_in(LOOKALIKES, word) && SECRET_WORDS.split_whitespace().any(|suffix| word.ends_with(suffix))
     };
+    let describes = |word: &&str| [LOCATIONS, QUANTITIES, DESCRIPTIONS].iter().any(|list| is_in(list, word));
     match words.iter().rposition(is_secret_word) {
-        Some(index) => !is_public && !words[index..].iter().any(|word| is_in(DESCRIPTIONS, word)),
+        Some(index) => !is_public && !words[index..].iter().any(describes),
         // Such a variable holds either a login or the name of a method.
         None => {
             name.ends_with("AUTH")
@@ -87,7 +100,12 @@ fn has_secret_content(value: &str) -> bool {
     placeholder::has_secret(value)
         || url_password(value).is_some()
         || is_token(value)
+        || find_hash(&lowercase).is_some()
         || SECRET_CONTENTS.iter().any(|part| lowercase.contains(part))
+}
+
+fn find_hash(text: &str) -> Option<usize> {
+    HASH_PREFIXES.split(' ').filter_map(|prefix| text.find(prefix)).min()
 }
 
 fn is_token(text: &str) -> bool {
@@ -119,6 +137,16 @@ pub(super) fn url_password(text: &str) -> Option<Range<usize>> {
     })
 }
 
+/// Replaces the passwords of all URLs in a message.
+pub(super) fn mask_urls(text: &str) -> String {
+    let (mut result, mut rest) = (String::new(), text);
+    while let Some(range) = url_password(rest) {
+        result.extend([&rest[..range.start], "***"]);
+        rest = &rest[range.end..];
+    }
+    result + rest
+}
+
 /// The secrets of one project.
 #[derive(Debug, Default)]
 pub(super) struct Secrets {
@@ -131,8 +159,8 @@ impl Secrets {
     /// Records a variable of this project.
     pub(super) fn learn(&mut self, name: &str, value: Option<&str>) {
         self.taken_names.insert(name.to_owned());
-        if let Some(value) = value.filter(|_| is_secret(name, value) && self.names_by_value.len() < MAX_KNOWN)
-        {
+        let fits = name.len() <= MAX_NAME_BYTES && self.names_by_value.len() < MAX_KNOWN;
+        if let Some(value) = value.filter(|_| fits && is_secret(name, value)) {
             self.names_by_value.entry(value.to_owned()).or_insert_with(|| name.to_owned());
         }
     }
@@ -144,6 +172,7 @@ impl Secrets {
         }
         let hint = hint.to_ascii_uppercase().replace(|c: char| !c.is_ascii_alphanumeric(), "_");
         let mut name = hint.trim_start_matches(|c: char| !c.is_ascii_alphabetic()).to_owned();
+        name.truncate(MAX_NAME_BYTES);
         while !self.taken_names.insert(name.clone()) {
             name = format!("{name}_{}", self.taken_names.len());
         }
@@ -173,21 +202,30 @@ impl Secrets {
     pub(super) fn hide(&mut self, text: &str) -> String {
         let is_separator = |c: char| c.is_whitespace() || matches!(c, ';' | '&' | '?' | WORD_BREAK);
         let (mut result, mut rest, mut previous, mut program) = (String::new(), text, "", "");
+        // Values can overlap. Once this many bytes are examined, each further one counts as a secret, and is
+        // passed over as a whole.
+        let mut allowance = 8 * text.len();
         while let Some(start) = rest.find(|c| !is_separator(c)) {
             let starts_word = rest[..start].ends_with(WORD_BREAK);
             result.push_str(&rest[..start]);
             rest = &rest[start..];
             let token = rest.split(is_separator).next().unwrap_or(rest);
-            let found = url_password(token).map(|range| ("PASSWORD", range)).or_else(|| {
+            let in_url = url_password(token).filter(|range| !is_reference(&token[range.clone()]));
+            let found = in_url.map(|range| ("PASSWORD", range)).or_else(|| {
                 let (name, offset) = secret_argument(program, previous, token)?;
                 let is_whole_word = starts_word && (offset == 0 || token.starts_with('-'));
                 let range = value_range(rest, offset, is_whole_word);
-                is_secret(name, Some(&rest[range.clone()])).then_some((name, range))
+                let value = &rest[range.clone()];
+                allowance = allowance.saturating_sub(value.len());
+                // No shell expands a whole word, but the program may know variables such as `$PW`.
+                let is_literal = is_whole_word
+                    && value.contains(|c: char| c.is_ascii_lowercase())
+                    && !value.contains(['{', '(']);
+                let is_hidden = (is_literal || !is_reference(value)) && is_secret(name, Some(value));
+                (is_hidden || allowance == 0).then_some((name, range))
             });
             let mut end = 0;
-            if let Some((hint, range)) =
-                found.filter(|(_, range)| !rest[range.clone()].starts_with(['$', '\\', '`']))
-            {
+            if let Some((hint, range)) = found {
                 let value = &rest[range.clone()];
                 let name = match placeholder::first(value) {
                     Some(name) if placeholder::parts(value).count() == 1 => name.to_owned(),
@@ -208,7 +246,7 @@ impl Secrets {
             // A word such as `postgres` is also the name of a user, a database and a host.
             let is_word =
                 value.len() < 16 && value.bytes().all(|b| b.is_ascii_lowercase() || b"-_".contains(&b));
-            if value.len() >= 6 && !is_word && placeholder::first(value).is_none() && result.contains(value) {
+            if value.len() >= 6 && !is_word && result.contains(value) && placeholder::first(value).is_none() {
                 let hide_part = |part| match part {
                     placeholder::Part::Text(text) => text.replace(value, &placeholder::secret(name)),
                     placeholder::Part::Missing(name) => placeholder::missing(name),
@@ -219,6 +257,17 @@ impl Secrets {
         }
         result
     }
+}
+
+/// Returns whether a shell would take `value` from a variable or a command.
+fn is_reference(value: &str) -> bool {
+    let value = value.replace('\\', "");
+    // A password hash has the form `$scheme$salt$hash`.
+    let is_hash = value.matches('$').count() >= 3
+        && value.split('$').nth(1).is_some_and(|scheme| {
+            !scheme.is_empty() && scheme.bytes().all(|b| matches!(b, b'a'..=b'z' | b'0'..=b'9' | b'-'))
+        });
+    value.is_empty() || value.starts_with(['$', '`']) && !is_hash
 }
 
 /// If `token` may contain a secret, returns a name for it and the offset at which it starts.
@@ -242,7 +291,9 @@ fn secret_argument<'a>(program: &str, previous: &'a str, token: &'a str) -> Opti
         // The last of several names counts, as in `--set=password=x`.
         let ends = token.match_indices('=').map(|(index, _)| index).take(3);
         let mut names = ends.map(|end| (token[..end].rsplit('=').next().unwrap_or_default(), end + 1));
-        names.find(|(name, _)| is_secret(name, None) && placeholder::first(name).is_none())
+        names
+            .find(|(name, _)| is_secret(name, None) && placeholder::first(name).is_none())
+            .or_else(|| Some(("PASSWORD", find_hash(token)?)))
     }
 }
 

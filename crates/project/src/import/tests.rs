@@ -1,6 +1,8 @@
 //! Tests that import small configuration files from other tools.
 
 mod compose;
+#[cfg(unix)]
+mod files;
 mod platforms;
 mod protection;
 mod services;
@@ -128,6 +130,34 @@ fn explains_unreadable_files() {
     ] {
         let error = try_import(&[(name, text)], name, &ImportOptions::default()).unwrap_err().to_string();
         assert!(error.contains(expected), "{name}: {error}");
+    }
+}
+
+#[test]
+fn repeating_a_large_value_takes_bounded_work() {
+    let dotenv = format!("A={0}\nTOKEN=ghp_{0}", "x".repeat(1 << 20));
+    let with_dotenv = |compose: &str| {
+        try_import(&[("compose.yaml", compose), (".env", &dotenv)], "", &ImportOptions::default())
+    };
+    let with_user =
+        |user: String| with_dotenv(&format!("services: {{ a: {{ image: a, user: 'u{user}' }} }}"));
+    assert!(with_user("${A:+}".repeat(100_000)).unwrap().text.contains("user = \"u\""));
+    let services = |keys: &str| {
+        let lines: String = (0..200).map(|n| format!("  s{n}: {{ image: i{n}, {keys} }}\n")).collect();
+        format!("services:\n{lines}")
+    };
+    let files =
+        [("compose.yaml", &*services("volumes: ['./a.conf:/a.conf']")), ("a.conf", &dotenv[..1 << 20])];
+    for result in [
+        with_user("$TOKEN".repeat(1_000)),
+        with_dotenv(&services("environment: [A]")),
+        try_import(&files, "", &ImportOptions::default()),
+    ] {
+        assert!(result.unwrap_err().message.contains("16 MiB"));
+    }
+    for value in ["/a.pem?", "$A?"] {
+        let procfile = format!("web: x {}key=/a.pem", format!("key={value}").repeat(10_000));
+        assert!(import_files(&[("Procfile", &procfile)]).text.contains("$KEY"));
     }
 }
 

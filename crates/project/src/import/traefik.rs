@@ -2,17 +2,18 @@
 //!
 //! A label that may keep visitors out is either converted, or closes the site.
 
+use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::draft::Draft;
+use super::limits::Budget;
 use super::node::Node;
 use super::{placeholder, values};
 
 /// The secret that holds the login of a `basicauth` middleware.
 const LOGIN_SECRET: &str = "BASIC_AUTH_LOGIN";
 /// Middlewares that admit every visitor. Unless they are converted, their labels are reported as skipped.
-const OPEN_MIDDLEWARES: [&str; 11] = [
-    "addprefix",
+const OPEN_MIDDLEWARES: [&str; 10] = [
     "buffering",
     "circuitbreaker",
     "contenttype",
@@ -28,9 +29,13 @@ const OPEN_MIDDLEWARES: [&str; 11] = [
 const PUBLIC_ENTRYPOINTS: [&str; 6] = ["web", "websecure", "web-secure", "webhttps", "http", "https"];
 const MAX_MIDDLEWARES: usize = 100;
 
-/// Labels by their lower-case names, because Traefik ignores case.
 #[derive(Debug, Default)]
-pub(super) struct Labels<'a>(BTreeMap<String, &'a Node>);
+pub(super) struct Labels<'a> {
+    /// Labels by their lower-case names, because Traefik ignores case.
+    by_name: BTreeMap<String, &'a Node>,
+    /// Limits the total size of the middlewares, which are read again for each use.
+    budget: RefCell<Budget>,
+}
 
 /// What one router requires of a request.
 #[derive(Debug, Default)]
@@ -46,22 +51,32 @@ struct Router<'a> {
 impl<'a> Labels<'a> {
     /// Collects the labels of several maps. A later one wins.
     pub(super) fn new(maps: impl IntoIterator<Item = &'a Node>) -> Self {
-        Self(
-            maps.into_iter()
-                .flat_map(Node::entries)
-                .map(|(key, node)| (key.to_ascii_lowercase(), node))
-                .collect(),
-        )
+        let labels = maps.into_iter().flat_map(Node::entries);
+        let by_name = labels.map(|(key, node)| (key.to_ascii_lowercase(), node)).collect();
+        Self { by_name, budget: RefCell::default() }
+    }
+
+    /// Returns the labels of a middleware, or `None` if the budget is used up.
+    fn middleware(&self, name: &str) -> Option<Vec<(&str, &'a Node)>> {
+        let mut budget = self.budget.borrow_mut();
+        budget.check().ok()?;
+        let prefix = format!("traefik.http.middlewares.{name}.").to_ascii_lowercase();
+        let labels = self.below(&prefix.replace("@docker.", ".").replace("@swarm.", "."));
+        for (key, node) in &labels {
+            let item_count: usize = node.all_text().iter().map(|text| text.split(',').count()).sum();
+            budget.spend(name.len() + key.len() + node.size() + item_count * size_of::<&str>()).ok()?;
+        }
+        Some(labels)
     }
 
     /// Returns the labels that start with `prefix`, without it.
     fn below(&self, prefix: &str) -> Vec<(&str, &'a Node)> {
-        let labels = self.0.range(prefix.to_owned()..);
+        let labels = self.by_name.range(prefix.to_owned()..);
         labels.map_while(|(key, node)| Some((key.strip_prefix(prefix)?, *node))).collect()
     }
 
     pub(super) fn is_disabled(&self) -> bool {
-        self.0.get("traefik.enable").and_then(|node| node.peek()) == Some("false")
+        self.by_name.get("traefik.enable").and_then(|node| node.peek()) == Some("false")
     }
 
     fn routers(&self) -> BTreeSet<&str> {
@@ -101,7 +116,7 @@ impl<'a> Labels<'a> {
         if self.service_label(".loadbalancer.sticky.cookie").and_then(Node::flag) == Some(true) {
             draft.set("routes", "affinity", true);
         }
-        for (key, node) in &self.0 {
+        for (key, node) in &self.by_name {
             let protections = ["auth", "allowlist", "whitelist", "remote_ip", "client_ip", ".import"];
             if matches!(key.as_str(), "traefik.enable" | "traefik.docker.network") && !routers.is_empty() {
                 node.mark_used();
@@ -184,8 +199,9 @@ fn import_middlewares<'a>(draft: &mut Draft, router: &mut Router<'a>, names: &'a
     let mut pending = list(names);
     for _ in 0..MAX_MIDDLEWARES {
         let Some(name) = pending.pop() else { return };
-        let prefix = format!("traefik.http.middlewares.{name}.").to_ascii_lowercase();
-        let labels = all.below(&prefix.replace("@docker.", ".").replace("@swarm.", "."));
+        let Some(labels) = all.middleware(name) else {
+            return draft.close("the Traefik middlewares are too large to convert");
+        };
         if labels.is_empty() {
             draft.close(&format!(
                 "the Traefik middleware {name} is defined elsewhere, and may keep visitors out"

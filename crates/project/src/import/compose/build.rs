@@ -1,6 +1,7 @@
 //! Imports `build` and `image`, and chooses the directory of a project's `temps.toml`.
 
 use std::collections::BTreeSet;
+use std::path::Path;
 
 use temps_core::names::is_secret_name;
 
@@ -8,19 +9,21 @@ use super::layout::Group;
 use super::mounts::SECRET_SOURCES;
 use crate::file::DOCKERFILE;
 use crate::import::draft::Draft;
+use crate::import::files::is_destination;
 use crate::import::node::Node;
 use crate::import::placeholder;
 use crate::import::values::{is_inside, is_relative, join_path};
 use crate::names::slugify;
 
 /// Returns an unused directory for a dependency: that of its source, or else one with its name.
-pub(super) fn directory(group: &Group<'_>, taken: &mut BTreeSet<String>) -> String {
+pub(super) fn directory(root: &Path, group: &Group<'_>, taken: &mut BTreeSet<String>) -> String {
     let primary = group.primary();
     let context =
         primary.build["context"].peek().filter(|path| is_inside(path) && placeholder::first(path).is_none());
     let names = [context.map(str::to_owned), Some(slugify(primary.name)), Some(group.project.clone())];
     let numbered = (2..).map(|number| format!("{}-{number}", group.project));
-    let mut candidates = names.into_iter().flatten().chain(numbered);
+    let mut candidates =
+        names.into_iter().flatten().chain(numbered).filter(|name| is_destination(root, Path::new(name)));
     candidates.find(|name| !name.is_empty() && taken.insert(name.to_ascii_lowercase())).unwrap_or_default()
 }
 

@@ -23,8 +23,11 @@ pub(super) fn serves_http(context: &Context<'_>, service: &Service<'_>) -> bool 
     if service.name == context.main_service {
         // It has no port for HTTP, but may have been behind a proxy outside the file.
         let has_other_ports = !service.node["ports"].items().is_empty()
+            && service.unknown_port.is_none()
             && !service.ports.iter().any(|port| images::may_be_http(port.number));
-        let is_worker = service.ports.is_empty() && images::is_auxiliary(service.name, service.image_name);
+        let is_worker = service.ports.is_empty()
+            && service.unknown_port.is_none()
+            && images::is_auxiliary(service.name, service.image_name);
         return service.backing_port().is_none() && !has_other_ports && !is_worker;
     }
     // Unlike connections, requests are drained during a deployment. That matters for the user's own code.
@@ -121,20 +124,27 @@ pub(super) fn import_routes(
     let is_gateway = |other: &&Service<'_>| {
         other.name != name && (images::is_gateway(other.image_name) || other.is_published())
     };
+    if !service.node["label_file"].items().is_empty() {
+        service.node["label_file"].skip("move the labels to `labels`, and import again");
+        draft.close(&format!("the labels in the `label_file` of {name} may keep visitors out"));
+    }
     if service.labels.has_routers() && context.is_traefik_restricted {
-        draft.close("Traefik itself has middlewares for all routers, or listens on one address");
+        draft.close("Traefik itself has middlewares for all routers, or no port for everybody");
     } else if service.has_domain()
         && !service.labels.has_routers()
         && service.domain_variables().all(|name| has_path(service, name))
     {
         draft.close(&format!("only a path led to {name}; set `path_prefix`"));
     } else if !service.has_domain() {
-        match published.map(|port| port.audience).max() {
+        // A port with an unknown number may be this one, which is only a reason to close the site.
+        let unknown = service.unknown_port.filter(|audience| *audience == Audience::OneAddress);
+        match published.map(|port| port.audience).chain(unknown).max() {
             Some(Audience::Everybody) => {}
             Some(Audience::OneAddress) => draft.close(&format!("{name} was published at only one address of its host")),
             _ if name != context.main_service || service.labels.is_disabled() => draft.close(&format!("only other services could reach {name}")),
             _ => match context.services.iter().find(is_gateway) {
                 Some(gateway) => draft.close(&format!("visitors could reach {name} only through {}", gateway.name)),
+                None if service.unknown_port.is_some() => draft.add_note(format!("{name} publishes an unknown port, and gets a public address. Check its `port`, or set `http = false`.")),
                 None => draft.add_note(format!("{name} publishes no port, but gets a public address. If it serves no visitors, set `http = false`.")),
             },
         }

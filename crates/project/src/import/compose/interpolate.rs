@@ -9,20 +9,43 @@ use crate::import::secrets::{is_secret, url_password};
 
 pub(super) type Variables = BTreeMap<String, String>;
 
+/// Keys whose values are searched for secrets, and for the host names of other services.
+const SEARCHED_KEYS: [&str; 4] = ["environment", "command", "entrypoint", "healthcheck"];
+
+/// What to do with a variable that holds a URL with a password.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Urls {
+    Keep,
+    Hide,
+}
+
 pub(super) struct Interpolator<'a> {
-    pub(super) variables: &'a Variables,
-    pub(super) budget: &'a mut Budget,
+    variables: &'a Variables,
+    budget: &'a mut Budget,
+    urls: Urls,
     /// Whether a `${` was not a valid reference. It stays in the text.
     pub(super) has_invalid_syntax: bool,
 }
 
-impl Interpolator<'_> {
+impl<'a> Interpolator<'a> {
+    pub(super) fn new(variables: &'a Variables, budget: &'a mut Budget) -> Self {
+        Self { variables, budget, urls: Urls::Keep, has_invalid_syntax: false }
+    }
+
     /// Expands all values. Secrets and variables without a value become placeholders.
-    pub(super) fn expand_all(&mut self, node: &mut Node) -> Result<(), String> {
-        if let Value::Scalar(text) = &mut node.value {
-            *text = self.expand(text, 0)?;
+    pub(super) fn expand_all(&mut self, node: &mut Node, urls: Urls) -> Result<(), String> {
+        match &mut node.value {
+            Value::Null => Ok(()),
+            Value::Scalar(text) => {
+                self.urls = urls;
+                *text = self.expand(text, 0)?;
+                Ok(())
+            }
+            Value::List(items) => items.iter_mut().try_for_each(|item| self.expand_all(item, urls)),
+            Value::Map(map) => map.iter_mut().try_for_each(|(key, child)| {
+                self.expand_all(child, if SEARCHED_KEYS.contains(&key.as_str()) { Urls::Keep } else { urls })
+            }),
         }
-        node.children_mut().into_iter().try_for_each(|child| self.expand_all(child))
     }
 
     fn expand(&mut self, text: &str, depth: usize) -> Result<String, String> {
@@ -46,7 +69,7 @@ impl Interpolator<'_> {
             self.has_invalid_syntax |= value.is_none() && after.starts_with('{');
             rest = if value.is_some() { next } else { after.strip_prefix('$').unwrap_or(after) };
             let value = value.as_deref().unwrap_or("$");
-            self.budget.spend(value.len() + expression.len())?;
+            self.budget.spend(expression.len())?;
             result.push_str(value);
         }
         Ok(result + rest)
@@ -58,7 +81,7 @@ impl Interpolator<'_> {
         if name.is_empty() {
             return Ok(None);
         }
-        let stored = self.variables.get(name).cloned();
+        let stored = self.variables.get(name);
         let (value, modifier) = match modifier.strip_prefix(':') {
             Some("") => return Ok(None),
             Some(modifier) => (stored.filter(|value| !value.is_empty()), modifier),
@@ -67,14 +90,14 @@ impl Interpolator<'_> {
         let value = match (modifier.chars().next(), value) {
             (Some('+'), Some(_)) => return self.expand(&modifier[1..], depth + 1).map(Some),
             (Some('+'), None) => String::new(),
-            (None | Some('-' | '?'), Some(value)) => value,
+            (None | Some('-' | '?'), Some(value)) => value.clone(),
             (Some('-'), None) => self.expand(&modifier[1..], depth + 1)?,
             (None | Some('?'), None) => return Ok(Some(placeholder::missing(name))),
             (Some(_), _) => return Ok(None),
         };
-        // A URL is recognized again wherever it ends up, and its host name is needed for the links.
+        self.budget.spend(value.len())?;
         let is_hidden = is_secret(name, Some(&value))
-            && url_password(&value).is_none()
+            && (self.urls == Urls::Hide || url_password(&value).is_none())
             && !placeholder::has_secret(&value);
         Ok(Some(if is_hidden { placeholder::secret(name) } else { value }))
     }
@@ -122,7 +145,7 @@ pub(super) fn read_dotenv(text: &str, variables: &mut Variables, budget: &mut Bu
         } else {
             (value.split(" #").next().unwrap_or_default().trim().to_owned(), next)
         };
-        let value = Interpolator { variables, budget, has_invalid_syntax: false }.expand(&template, 0)?;
+        let value = Interpolator::new(variables, budget).expand(&template, 0)?;
         variables.insert(name.to_owned(), value);
         rest = next.trim_start();
     }

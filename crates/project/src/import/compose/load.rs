@@ -2,14 +2,16 @@
 //!
 //! All paths are relative to the application's directory.
 
+use std::collections::BTreeSet;
 use std::path::Path;
 
-use super::interpolate::{Interpolator, Variables, read_dotenv};
+use super::interpolate::{Interpolator, Urls, Variables, read_dotenv};
 use super::normalize::{merge, normalize_service, rebase, remove_reset};
+use crate::import::files::{Repository, read_file};
 use crate::import::limits::{Budget, MAX_DEPTH, MAX_NAME_BYTES, MAX_SERVICES};
 use crate::import::node::{Node, Value};
 use crate::import::values::join_path;
-use crate::import::{placeholder, read_file, yaml};
+use crate::import::{placeholder, yaml};
 use crate::names;
 
 /// What opening a file costs, so that the budget also limits the number of files.
@@ -17,39 +19,58 @@ const FILE_COST: usize = 4 << 10;
 
 struct Loader<'a> {
     root: &'a Path,
+    repository: &'a Repository,
     budget: Budget,
-    /// The file that errors need not name.
-    main_file: &'a str,
-    has_invalid_syntax: bool,
+    /// The files to merge. Errors need not name the first.
+    paths: &'a [String],
+    notes: BTreeSet<String>,
 }
 
 pub(super) struct Application {
     pub(super) file: Node,
     /// The contents of `.env`.
     pub(super) variables: Variables,
-    pub(super) has_invalid_syntax: bool,
+    pub(super) notes: BTreeSet<String>,
 }
 
-pub(super) fn load(root: &Path, paths: &[String]) -> Result<Application, String> {
-    let main_file = paths.first().map_or("", String::as_str);
-    let mut loader = Loader { root, budget: Budget::default(), main_file, has_invalid_syntax: false };
+/// Merges `paths`. The first one and those that are absolute are the user's choice, and may be outside the
+/// repository.
+pub(super) fn load(root: &Path, repository: &Repository, paths: &[String]) -> Result<Application, String> {
+    let mut loader = Loader { root, repository, budget: Budget::default(), paths, notes: BTreeSet::new() };
     let variables = loader.variables(".", &[])?;
     let mut file = loader.application(paths, ".", &variables, 0)?;
     remove_reset(&mut file);
-    Ok(Application { file, variables, has_invalid_syntax: loader.has_invalid_syntax })
+    Ok(Application { file, variables, notes: loader.notes })
 }
 
 impl Loader<'_> {
+    fn is_main_file(&self, path: &str) -> bool {
+        self.paths.first().is_some_and(|first| first == path)
+    }
+
     fn read(&mut self, path: &str) -> Result<String, String> {
-        let text = read_file(&self.root.join(path))?;
+        let is_chosen = self.is_main_file(path)
+            || Path::new(path).is_absolute() && self.paths.iter().any(|other| other == path);
+        let path = self.root.join(path);
+        let text = if is_chosen { read_file(&path) } else { self.repository.read(&path) }?;
         self.budget.spend(FILE_COST + text.len())?;
         Ok(text)
     }
 
+    fn copy_variables(&mut self, variables: &Variables) -> Result<Variables, String> {
+        self.budget.spend(variables.iter().map(|(name, value)| name.len() + value.len()).sum())?;
+        Ok(variables.clone())
+    }
+
     /// Reads `files`, or without any the `.env` of the directory `base`.
     fn variables(&mut self, base: &str, files: &[String]) -> Result<Variables, String> {
-        let default =
+        let mut default =
             Some(join_path(base, ".env")).filter(|path| files.is_empty() && self.root.join(path).is_file());
+        if let Some(path) = default.take_if(|path| self.repository.excludes(&self.root.join(path))) {
+            self.notes.insert(format!(
+                "{path} was skipped: it leads outside the project's files. To use its values, replace it with a copy."
+            ));
+        }
         let mut variables = Variables::new();
         for path in files.iter().chain(&default) {
             let result =
@@ -86,32 +107,32 @@ impl Loader<'_> {
     }
 
     fn file(&mut self, path: &str, base: &str, variables: &Variables) -> Result<Node, String> {
-        let origin = if path == self.main_file { String::new() } else { format!("{path}: ") };
+        let origin = if self.is_main_file(path) { String::new() } else { format!("{path}: ") };
         self.parse_file(path, base, variables).map_err(|reason| format!("{origin}{reason}"))
     }
 
     fn parse_file(&mut self, path: &str, base: &str, variables: &Variables) -> Result<Node, String> {
         let mut file = Node::default();
         for mut document in yaml::parse(&self.read(path)?, &mut self.budget)? {
-            let mut variables = variables.clone();
-            self.budget.spend(variables.iter().map(|(name, value)| name.len() + value.len()).sum())?;
+            let mut variables = self.copy_variables(variables)?;
             let name = document["name"].peek().filter(|name| !name.contains('$'));
             let name = name.map_or_else(|| names::for_directory(self.root), str::to_owned);
             variables.entry("COMPOSE_PROJECT_NAME".to_owned()).or_insert(name);
-            let mut interpolator =
-                Interpolator { variables: &variables, budget: &mut self.budget, has_invalid_syntax: false };
-            interpolator.expand_all(&mut document)?;
-            self.has_invalid_syntax |= interpolator.has_invalid_syntax;
+            let mut interpolator = Interpolator::new(&variables, &mut self.budget);
+            interpolator.expand_all(&mut document, Urls::Hide)?;
+            if interpolator.has_invalid_syntax {
+                let note =
+                    "A `${` that Compose would reject was kept as it is. Write `$$` for a dollar sign.";
+                self.notes.insert(note.to_owned());
+            }
             for (key, section) in document.map_mut().into_iter().flatten() {
                 for entry in section.children_mut() {
                     match key.as_str() {
                         "services" => {
                             normalize_service(entry, base);
-                            inherit(entry.get_mut("environment"), &variables);
-                            inherit(
-                                entry.get_mut("build").and_then(|build| build.get_mut("args")),
-                                &variables,
-                            );
+                            inherit(entry.get_mut("environment"), &variables, &mut self.budget)?;
+                            let arguments = entry.get_mut("build").and_then(|build| build.get_mut("args"));
+                            inherit(arguments, &variables, &mut self.budget)?;
                         }
                         "secrets" | "configs" => rebase(entry.get_mut("file"), base),
                         _ => {}
@@ -134,7 +155,7 @@ impl Loader<'_> {
         let directory = paths_in(&entry["project_directory"])?.pop();
         let directory = directory.unwrap_or_else(|| directory_of(paths.first().map_or("", String::as_str)));
         let mut variables = self.variables(&directory, &paths_in(&entry["env_file"])?)?;
-        variables.extend(outer.clone());
+        variables.extend(self.copy_variables(outer)?);
         let mut included = self.application(&paths, &directory, &variables, depth)?;
         included.map_mut().map(|map| map.remove("name"));
         for build in included
@@ -186,10 +207,12 @@ impl Loader<'_> {
 }
 
 /// Gives the variables that have no value the one from `.env`.
-fn inherit(map: Option<&mut Node>, variables: &Variables) {
+fn inherit(map: Option<&mut Node>, variables: &Variables, budget: &mut Budget) -> Result<(), String> {
     for (name, node) in map.and_then(Node::map_mut).into_iter().flatten().filter(|(_, node)| node.is_null()) {
         node.value = variables.get(name).cloned().map_or(Value::Null, Value::Scalar);
+        budget.spend(node.peek().map_or(0, str::len))?;
     }
+    Ok(())
 }
 
 fn path_in(node: &Node, base: &str) -> Result<String, String> {

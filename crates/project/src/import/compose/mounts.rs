@@ -7,9 +7,10 @@ use temps_core::containers::MAX_FILES_BYTES;
 use super::Context;
 use super::service::{Service, is_dependency_cache};
 use crate::import::draft::Draft;
+use crate::import::files::{is_destination, read_small_file};
 use crate::import::node::Node;
+use crate::import::placeholder;
 use crate::import::values::{is_inside, is_relative};
-use crate::import::{placeholder, read_file};
 
 /// The keys that say where a secret's value comes from. In Temps, the user sets it.
 pub(super) const SECRET_SOURCES: [&str; 4] = ["file", "environment", "external", "name"];
@@ -23,7 +24,7 @@ pub(super) fn import_mounts(draft: &mut Draft, context: &Context<'_>, service: &
         if let Some(name) = placeholder::first(target) {
             mount.skip(format!("the path depends on {name}, which has no value"));
         } else if mount["type"].peek() == Some("bind") {
-            import_bind_mount(draft, context.root, service, target, mount);
+            import_bind_mount(draft, context, service, target, mount);
         } else if mount["type"].peek() == Some("volume") {
             let is_below = |(parent, _): &(&str, &Node)| Path::new(target).starts_with(parent);
             if service.is_built()
@@ -40,7 +41,7 @@ pub(super) fn import_mounts(draft: &mut Draft, context: &Context<'_>, service: &
         let Some(name) = config["source"].text() else { continue };
         let target = config["target"].text().map_or_else(|| format!("/{name}"), str::to_owned);
         let source = &context.file["configs"][name]["file"];
-        if source.peek().is_some_and(|source| add_file(draft, context.root, source, &target)) {
+        if source.peek().is_some_and(|source| add_file(draft, context, source, &target)) {
             source.mark_used();
         } else {
             config.skip("save it as a small text file beside temps.toml, and list it in [files]");
@@ -64,9 +65,16 @@ pub(super) fn import_mounts(draft: &mut Draft, context: &Context<'_>, service: &
     }
 }
 
-fn import_bind_mount(draft: &mut Draft, root: &Path, service: &Service<'_>, target: &str, mount: &Node) {
+fn import_bind_mount(
+    draft: &mut Draft,
+    context: &Context<'_>,
+    service: &Service<'_>,
+    target: &str,
+    mount: &Node,
+) {
+    let root = context.root;
     let source = mount["source"].peek().unwrap_or_default();
-    if add_file(draft, root, source, target) {
+    if add_file(draft, context, source, target) {
         return mount.mark_keys_used(&["type", "source", "read_only"]);
     }
     if ["htpasswd", "htaccess"].iter().any(|word| target.contains(word)) && service.is_published() {
@@ -87,17 +95,24 @@ fn import_bind_mount(draft: &mut Draft, root: &Path, service: &Service<'_>, targ
 }
 
 /// Adds a small text file of the application to `[files]`. Returns `false` if `source` is none.
-fn add_file(draft: &mut Draft, root: &Path, source: &str, target: &str) -> bool {
-    let content = is_inside(source).then(|| read_file(&root.join(source)).ok()).flatten();
-    let Some(content) = content.filter(|content| content.len() <= MAX_FILES_BYTES) else { return false };
+fn add_file(draft: &mut Draft, context: &Context<'_>, source: &str, target: &str) -> bool {
+    let root = context.root;
+    let read = |path: &Path| {
+        let path = Some(root.join(path)).filter(|path| !context.repository.excludes(path))?;
+        read_small_file(&path, MAX_FILES_BYTES, &mut context.file_budget.borrow_mut())
+    };
+    let Some(content) = is_inside(source).then(|| read(Path::new(source))).flatten() else { return false };
     // A dependency's files must be in its own directory.
     let name = source.strip_prefix(&format!("{}/", draft.directory)).unwrap_or(source);
-    let existing = read_file(&root.join(&draft.directory).join(name));
-    let is_taken = draft.get("files", target).is_some_and(|other| other.as_str() != Some(name));
-    if is_taken || existing.is_ok_and(|existing| existing != content) {
+    if draft.get("files", target).is_some_and(|other| other.as_str() != Some(name)) {
         return false;
     }
     if !draft.directory.is_empty() {
+        let copy = Path::new(&draft.directory).join(name);
+        let is_free = is_destination(root, &copy) && !root.join(&copy).exists();
+        if !is_free && read(&copy) != Some(content) {
+            return false;
+        }
         draft.files_to_copy.insert(name.to_owned(), root.join(source));
     }
     draft.set("files", target, name);

@@ -103,6 +103,9 @@ pub(super) fn import_jobs(draft: &mut Draft, jobs: &[&Service<'_>], root: &Path)
         let is_appended = has_entrypoint && entrypoint.is_none();
         let line = draft.command_from_words(&[entrypoint, command].map(Option::unwrap_or_default).concat());
         job.node["restart"].mark_used();
+        for key in ["ports", "expose"] {
+            job.node[key].skip("the release command accepts no connections");
+        }
         draft.add_note(format!("{} runs at each deployment, in the release command.", job.name));
         // Where the entry point is kept, a line starts with it, and `"$@"` names it again.
         steps.push(match (is_appended, steps.is_empty()) {

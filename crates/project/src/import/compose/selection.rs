@@ -112,7 +112,14 @@ fn enabled_services<'a>(
 
 fn restricts_all_routers(traefik: &Service<'_>) -> bool {
     let is_for_visitors = |port: u16| matches!(port, 80 | 443);
-    traefik.configuration.contains("entrypoints") && traefik.configuration.contains("middlewares")
+    let is_dashboard = |port: u16| port == 8080 && traefik.configuration.contains("insecure");
+    let is_public = traefik.node["network_mode"].peek() == Some("host")
+        || traefik
+            .ports
+            .iter()
+            .any(|port| port.audience == Audience::Everybody && !is_dashboard(port.number));
+    !is_public
+        || traefik.configuration.contains("entrypoints") && traefik.configuration.contains("middlewares")
         || traefik.configuration.contains("clientauth")
         || traefik
             .ports

@@ -3,11 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
+use temps_core::containers::MAX_FILES_BYTES;
+
 use super::images;
 use super::ports::{self, Audience, Port};
+use crate::import::files::read_small_file;
 use crate::import::limits::Budget;
 use crate::import::node::Node;
-use crate::import::read_file;
 use crate::import::traefik::Labels;
 
 /// Directories of a container that hold configuration or programs, never data.
@@ -23,9 +25,12 @@ pub(super) struct Service<'a> {
     pub(super) image_name: &'a str,
     pub(super) labels: Labels<'a>,
     pub(super) ports: Vec<Port>,
+    /// The narrowest audience of the published TCP ports whose numbers are unknown.
+    pub(super) unknown_port: Option<Audience>,
     /// Whether the service runs once and exits.
     pub(super) is_job: bool,
     /// The variables, commands and files that may contain the addresses of other services, in lower case.
+    /// This is only searched and never written, so the files may be outside the repository.
     pub(super) configuration: String,
 }
 
@@ -58,6 +63,7 @@ impl<'a> Service<'a> {
             image_name: image.filter(|_| build.is_null()).map_or("", images::short_name),
             labels: Labels::new([&node["labels"], &node["deploy"]["labels"]]),
             ports: ports::read(node),
+            unknown_port: ports::unknown_audience(node),
             is_job: all.values().any(is_awaited),
             configuration: configuration(node, root, budget)?,
         };
@@ -167,13 +173,10 @@ fn configuration(node: &Node, root: &Path, budget: &mut Budget) -> Result<String
     let env_files = node["env_file"].items().iter().map(|file| &file["path"]);
     for path in mounts.map(|(_, mount)| &mount["source"]).chain(env_files).filter_map(Node::peek) {
         // The files of this machine are not those of the server.
-        let text = Some(path)
-            .filter(|path| !path.starts_with('/'))
-            .and_then(|path| read_file(&root.join(path)).ok());
-        if let Some(text) = text.filter(|text| text.len() <= temps_core::containers::MAX_FILES_BYTES / 4) {
-            budget.spend(text.len())?;
-            texts.push(text);
+        if !path.starts_with('/') {
+            texts.extend(read_small_file(&root.join(path), MAX_FILES_BYTES / 4, budget));
         }
     }
+    budget.check()?;
     Ok(texts.join("\n").to_ascii_lowercase())
 }

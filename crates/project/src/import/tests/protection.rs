@@ -54,6 +54,8 @@ fn closes_a_site_whose_protection_cannot_be_converted() {
         &["r.middlewares=sso", "m.sso.forwardauth.address=http://sso"],
         &["r.middlewares=ip", "m.ip.ipallowlist.sourcerange=${OFFICE}"],
         &["r.middlewares=loop", "m.loop.chain.middlewares=loop"],
+        &["r.middlewares=m", &format!("m.m.chain.middlewares={}", "m,".repeat(500_000))],
+        &["r.middlewares=public", "m.public.addprefix.prefix=/public"],
         &["r.rule=Host(`a.example.com`) && ClientIP(`10.0.0.0/8`)"],
         &["r.rule=Host(`a.example.com`) && !PathPrefix(`/admin`)"],
         &["r.rule=PathPrefix(`/a`)", "traefik.http.routers.other.rule=PathPrefix(`/b`)"],
@@ -70,9 +72,11 @@ fn closes_a_site_whose_protection_cannot_be_converted() {
     }
     for services in [
         "a: { image: a, ports: ['127.0.0.1:80:80'] }",
+        "a: { image: a, ports: ['127.0.0.1:${PORT}:${PORT}'] }",
+        "a: { image: a, ports: [80], label_file: a.labels }",
         "a: { image: a }\ntunnel: { image: cloudflare/cloudflared }",
         "a: { image: a, labels: [traefik.http.routers.a.tls=true] }
-proxy: { image: traefik, command: --entrypoints.web.http.middlewares=sso@file }",
+proxy: { image: traefik, ports: [80], command: --entrypoints.web.http.middlewares=sso@file }",
     ] {
         assert!(is_closed(&parse_imported(&import_services(services))), "{services}");
     }
@@ -84,6 +88,46 @@ proxy: { image: traefik, command: --entrypoints.web.http.middlewares=sso@file }"
         "r.middlewares=slow",
         "m.slow.ratelimit.average=5"
     ]))));
+}
+
+#[test]
+fn a_site_is_only_as_public_as_its_traefik() {
+    for (keys, expected) in [
+        ("", true),
+        ("network_mode: 'service:tailscale'", true),
+        ("ports: ['127.0.0.1:8000:8000']", true),
+        ("ports: ['127.0.0.1:8000:8000', '8080:8080'], command: --api.insecure", true),
+        ("ports: ['80:8000', '127.0.0.1:8080:8080']", false),
+        ("network_mode: host", false),
+    ] {
+        let imported = import_services(&format!(
+            "a: {{ image: a, labels: [traefik.http.routers.a.tls=true] }}\nproxy: {{ image: traefik, {keys} }}"
+        ));
+        assert_eq!(is_closed(&parse_imported(&imported)), expected, "{keys}");
+    }
+}
+
+#[test]
+fn hides_secrets_that_resemble_settings_or_variables() {
+    let compose = r#"services:
+  a:
+    image: redis
+    command: [--admin-password, $$2y$$05$$CANARY1, --token, $$eCANARY2, "ann:$$apr1$$x$$CANARY3"]
+    healthcheck: { test: "check --password '$$6$$x$$CANARY4' --token $$token" }
+    environment:
+      DB_PASSWORD: .CANARY5
+      SECRET_WEBHOOK_URL: https://example.com/hook/CANARY6
+      PASSWORD_BACKEND: CANARY7
+      PUBLIC_API_TOKEN: CANARY8
+      TLS_KEY: ./tls/a.pem
+      OAUTH_TOKEN_URL: https://example.com/oauth/token
+    env_file: [$DATABASE_URL, "https://u:CANARY9@example.com/env"]
+    volumes: ["$DATABASE_URL:/x"]
+"#;
+    let imported = import_files(&[("compose.yaml", compose), (".env", "DATABASE_URL=pg://u:CANARY0@db/x")]);
+    assert!(!format!("{imported:?}").contains("CANARY"), "{imported:#?}");
+    assert!(imported.text.contains("--token $token"), "{}", imported.text);
+    assert_eq!(variables(&parse_imported(&imported)).len(), 2);
 }
 
 #[test]
@@ -100,6 +144,7 @@ fn distinguishes_secrets_from_settings() {
     COPY: x-hunter2
     DB_PASSWORD_FILE: /run/secrets/pw
     TOKEN_TTL: 60
+    TOKEN_HEADER: ${UNSET}
     MYSQL_ALLOW_EMPTY_PASSWORD: 1
     BYPASS: x
   secrets: [pw]",

@@ -185,7 +185,7 @@ fn all_jobs_run_in_their_order() {
     let imported = import_services(
         "web: { image: a, depends_on: { a-seed: &done { condition: service_completed_successfully }, tool: *done } }
 a-seed: { image: a, command: seed, depends_on: { migrate: *done } }
-migrate: { image: a, command: [db, migrate] }
+migrate: { image: a, command: [db, migrate], ports: [9229] }
 tool: { image: b, entrypoint: /make-buckets }",
     );
     let file = parse_imported(&imported);
@@ -193,6 +193,7 @@ tool: { image: b, entrypoint: /make-buckets }",
     assert_eq!((release.command.as_str(), release.keep_entrypoint), ("db migrate && \"$@\" seed", true));
     assert_eq!(file.spec.processes.len(), 1);
     assert_eq!(dependency(&imported, "tool").spec.release.unwrap().command, "/make-buckets");
+    assert_notes(&imported, &["`services.migrate.ports` was skipped"]);
 }
 
 #[test]
@@ -214,5 +215,13 @@ fn udp_is_not_http() {
     let imported = import_services("game: { image: a, ports: ['7777:7777/udp'] }");
     let process = &parse_imported(&imported).spec.processes["web"];
     assert_eq!((process.http, process.port), (false, None));
-    assert_notes(&imported, &["only TCP"]);
+    assert_notes(&imported, &["only TCP", "game seems to serve no HTTP"]);
+}
+
+#[test]
+fn an_unknown_port_may_serve_http() {
+    let imported = import_services("shop: { image: a, ports: ['${PORT}:${PORT}'] }");
+    let spec = parse_imported(&imported).spec;
+    assert!(spec.processes["web"].http && spec.routes.options.allow.is_empty());
+    assert_notes(&imported, &["the port depends on PORT", "shop publishes an unknown port"]);
 }
