@@ -347,8 +347,8 @@ async fn start_failure_reports_reason() {
     let fixture = Fixture::new();
     let runtime = fixture.runtime();
     let mut job = fixture.job(1, "exec sleep 1000");
-    job.task.variables.insert("BIG".to_owned(), Redacted("x".repeat(4 << 20)));
-    let error = runtime.start(&job).await.expect_err("the variable exceeds the system limit");
+    job.task.variables.extend((0..64).map(|n| (format!("BIG{n}"), Redacted("x".repeat(100 << 10)))));
+    let error = runtime.start(&job).await.expect_err("together, the variables exceed the system limit");
     assert!(error.to_string().contains("could not be started"), "{error}");
 
     let mut job = fixture.job(2, "exec sleep 1000");
