@@ -31,7 +31,7 @@ pub(super) struct ResponseRules {
 }
 
 impl ResponseRules {
-    /// Returns `None` if the route has no options.
+    /// Returns `None` if the route has neither options nor a login cookie.
     pub(super) fn for_request<B>(
         worker: &Worker,
         client: &Client,
@@ -42,10 +42,15 @@ impl ResponseRules {
         let (headers, path) = (request.headers(), request.uri().path());
         let prefix = || worker.route_prefix(hostname, path, |_| true).filter(|prefix| !prefix.is_empty());
         worker.with_route(hostname, path, |route| {
-            let options = route.options.as_ref()?;
+            let (options, is_private) =
+                (route.options.as_ref(), route.access.rules().any(Rules::uses_cookie));
+            if options.is_none() && !is_private {
+                return None;
+            }
+            let is_preview = options.is_some_and(|options| options.preview);
             let with_attributes = |cookie: &str| {
                 let scope = match prefix() {
-                    _ if options.preview => "Path=/; Max-Age=604800".to_owned(),
+                    _ if is_preview => "Path=/; Max-Age=604800".to_owned(),
                     prefix => format!("Path={}", prefix.as_deref().unwrap_or("/")),
                 };
                 let secure = if is_secure(headers, client) { "; Secure" } else { "" };
@@ -53,11 +58,12 @@ impl ResponseRules {
             };
             let cookie = route.access.rules().find_map(|rules| rules.new_cookie(requester, headers));
             Some(Self {
-                is_preview: options.preview,
-                is_private: route.access.rules().any(Rules::uses_cookie),
+                is_preview,
+                is_private,
                 login_cookie: cookie.and_then(with_attributes),
-                is_open_preflight: options.allow_preflight && requester.is_preflight,
-                redirect_prefix: options.rewrite_redirects.then(prefix).flatten(),
+                is_open_preflight: options.is_some_and(|options| options.allow_preflight)
+                    && requester.is_preflight,
+                redirect_prefix: options.filter(|options| options.rewrite_redirects).and_then(|_| prefix()),
             })
         })?
     }

@@ -41,12 +41,21 @@ async fn does_not_add_unreachable_node() {
 async fn silent_learner_does_not_cost_the_quorum() {
     let mut cluster = Cluster::new(1).await;
     cluster.start(2).await.unwrap();
-    cluster.net.time_out_calls("append");
+    // The learner cannot catch up, because it acknowledges nothing from the first of these entries on.
+    for n in 0..20 {
+        put_project(cluster.node(1), &format!("unacknowledged-{n}")).await.unwrap();
+    }
+    cluster.net.hold_responses_to("unacknowledged");
     let (leader, address) = (cluster.node(1), address(2));
     let silence = || leader.status().members.get(&NodeId(2)).and_then(|member| member.since_contact);
+    let cut_off = async {
+        eventually("the learner is a member", || silence().is_some()).await;
+        cluster.net.isolate(2, [1]);
+        eventually("the learner is silent", || silence() > Some(Duration::from_secs(2))).await;
+    };
     tokio::select! {
         result = leader.add_member(NodeId(2), &address) => panic!("the learner caught up: {result:?}"),
-        () = eventually("the learner is silent", || silence() > Some(Duration::from_secs(2))) => {}
+        () = cut_off => {}
     }
     assert_eq!(leader.time_without_quorum(), Duration::ZERO);
 }
