@@ -11,6 +11,7 @@ use std::io;
 use std::path::Path;
 
 use bollard::errors::Error;
+use bollard::models::ErrorDetail;
 use futures_util::StreamExt;
 use http_body_util::{BodyExt, StreamBody};
 use hyper::body::Frame;
@@ -44,7 +45,17 @@ const CACHE_NAMESPACE_ARG: &str = "BUILDKIT_CACHE_MOUNT_NS";
 struct ResponseLine {
     id: String,
     aux: Value,
+    #[serde(rename = "errorDetail")]
+    error_detail: Option<ErrorDetail>,
+    /// Deprecated since API 1.48 in favor of `errorDetail`.
     error: Option<String>,
+}
+
+impl ResponseLine {
+    fn error_message(&self) -> Option<String> {
+        let detail = self.error_detail.as_ref().and_then(|detail| detail.message.as_ref());
+        detail.into_iter().chain(&self.error).find(|message| !message.is_empty()).cloned()
+    }
 }
 
 pub(super) struct BuildRequest<'a> {
@@ -158,7 +169,7 @@ fn handle_line(line: &[u8], progress: &mut ProgressParser, log: &mut BuildLog) -
         return Ok(());
     }
     let line: ResponseLine = serde_json::from_slice(line)?;
-    if let Some(error) = line.error {
+    if let Some(error) = line.error_message() {
         return Err(Error::DockerStreamError { error });
     }
     match line.id.as_str() {
@@ -173,4 +184,23 @@ fn handle_line(line: &[u8], progress: &mut ProgressParser, log: &mut BuildLog) -
 
 fn io_error(error: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> Error {
     Error::from(io::Error::other(error))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::ResponseLine;
+
+    #[test]
+    fn reads_build_error_from_either_field() {
+        for (line, expected) in [
+            (r#"{"errorDetail":{"message":"failed"},"error":"failed"}"#, Some("failed")),
+            (r#"{"errorDetail":{"code":1,"message":"failed"}}"#, Some("failed")),
+            (r#"{"errorDetail":{"message":"failed"},"error":""}"#, Some("failed")),
+            (r#"{"error":"failed"}"#, Some("failed")),
+            (r#"{"id":"moby.image.id","aux":{"ID":"sha256:0"},"error":""}"#, None),
+        ] {
+            let response: ResponseLine = serde_json::from_str(line).unwrap();
+            assert_eq!(response.error_message().as_deref(), expected, "{line}");
+        }
+    }
 }
