@@ -128,9 +128,14 @@ impl Container {
             );
         let network_mode = info.host_config.and_then(|host| host.network_mode).unwrap_or_default();
         let networks = info.network_settings.and_then(|settings| settings.networks).unwrap_or_default();
-        // The container may also have been connected to other networks externally.
-        let primary_network = networks.iter().find(|(name, endpoint)| {
-            **name == network_mode || endpoint.network_id.as_ref() == Some(&network_mode)
+        let label = |name: &str| labels.get(name).map(String::as_str).unwrap_or_default();
+        let own_network = owner.network_name((label(PROJECT_LABEL), label(ENVIRONMENT_LABEL)));
+        // The container may also have been connected to other networks externally. Podman reports the mode
+        // `bridge` for every named network, so the name takes precedence.
+        let primary_network = networks.get_key_value(&own_network).or_else(|| {
+            networks.iter().find(|(name, endpoint)| {
+                **name == network_mode || endpoint.network_id.as_ref() == Some(&network_mode)
+            })
         });
         let address = primary_network.and_then(|(_, endpoint)| endpoint.ip_address.clone());
         Self {
@@ -197,7 +202,10 @@ mod tests {
 
     use temps_core::model::{InstanceId, NodeId};
 
-    use super::{CLUSTER_LABEL, INSTANCE_LABEL, NODE_LABEL, ResourceOwner, parse_time};
+    use super::{
+        CLUSTER_LABEL, Container, ENVIRONMENT_LABEL, INSTANCE_LABEL, NODE_LABEL, PORT_LABEL, PROJECT_LABEL,
+        ResourceOwner, parse_time,
+    };
 
     #[test]
     fn ownership_requires_matching_labels_and_name() {
@@ -225,6 +233,27 @@ mod tests {
             );
         }
         assert_eq!(owner.owned_instance("/temps-0123456789ab-i7", &HashMap::new()), None);
+    }
+
+    #[test]
+    fn address_is_on_the_network_of_the_environment() {
+        let owner = ResourceOwner { cluster: "0123456789ab".to_owned(), node: NodeId(1) };
+        for (case, mode, network) in [
+            ("Docker", "8c34", "temps-0123456789ab-n1-shop.production"),
+            ("Podman", "bridge", "temps-0123456789ab-n1-shop.production"),
+            ("a network of version 0.5", "8c34", "temps-0123456789ab-shop"),
+        ] {
+            let info = serde_json::json!({
+                "Config": { "Labels": { PROJECT_LABEL: "shop", ENVIRONMENT_LABEL: "production", PORT_LABEL: "80" } },
+                "HostConfig": { "NetworkMode": mode },
+                "NetworkSettings": { "Networks": {
+                    network: { "NetworkID": "8c34", "IPAddress": "10.89.0.2" },
+                    "bridge": { "NetworkID": "2f25", "IPAddress": "10.88.0.2" },
+                } },
+            });
+            let container = Container::from_inspect(&owner, serde_json::from_value(info).unwrap());
+            assert_eq!(container.endpoint().unwrap().address, "10.89.0.2:80", "{case}");
+        }
     }
 
     #[test]
