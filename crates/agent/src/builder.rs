@@ -231,8 +231,13 @@ impl DockerBuilder {
         let credentials = SessionCredentials { logins: logins.clone().unwrap_or_default(), secrets };
         let build_future = async {
             match Session::open(self.engine.socket(), credentials).await? {
-                Some(session) => buildkit::build(self.engine.socket(), &session, request, context, log).await,
-                None => self.run_legacy_builder(request, logins, context, log).await,
+                Ok(session) => buildkit::build(self.engine.socket(), &session, request, context, log).await,
+                Err(status) => {
+                    log.write_status(&format!(
+                        "warning: the container engine offers no BuildKit session ({status}); using its legacy builder, which gets no build secrets, may not support `RUN --mount`, and shares its cache between projects"
+                    ));
+                    self.run_legacy_builder(request, logins, context, log).await
+                }
             }
         };
         let result = with_watchdog(&self.engine, build_future).await;

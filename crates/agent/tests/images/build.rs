@@ -220,3 +220,14 @@ async fn build_error_is_transient_without_engine() {
         .expect("the build returns promptly");
     assert!(matches!(&result, Err(BuildError::Transient(_))), "{result:?}");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "started by scripts/newer-engine-test"]
+async fn build_on_podman_warns_about_the_legacy_builder() {
+    let socket = std::env::var("TEMPS_PODMAN").expect("the socket of Podman");
+    let fixture = Fixture::connect(std::path::Path::new(&socket)).await;
+    let dockerfile = b"FROM scratch\nCOPY missing /\n";
+    let (reason, tail) = expect_failure(fixture.build(1, &[("Dockerfile", dockerfile)]).await);
+    assert!(reason.contains("missing"), "{reason}");
+    assert!(tail.iter().any(|line| line.contains("no BuildKit session (404 Not Found)")), "{tail:?}");
+}

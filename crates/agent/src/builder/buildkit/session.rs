@@ -78,11 +78,11 @@ struct HealthResponse {
 }
 
 impl Session {
-    /// Opens a session. Returns `None` if the engine does not support BuildKit.
+    /// Opens a session. The inner error is the status of an engine that does not offer sessions.
     pub(in crate::builder) async fn open(
         socket: &Path,
         credentials: SessionCredentials,
-    ) -> io::Result<Option<Self>> {
+    ) -> io::Result<Result<Self, StatusCode>> {
         let id = format!(
             "temps{:x}x{:x}x{:x}",
             std::process::id(),
@@ -109,8 +109,13 @@ impl Session {
         }
         let request = request.body(Empty::<Bytes>::new()).map_err(io::Error::other)?;
         let response = sender.send_request(request).await.map_err(io::Error::other)?;
-        if response.status() != StatusCode::SWITCHING_PROTOCOLS {
-            return Ok(None);
+        match response.status() {
+            StatusCode::SWITCHING_PROTOCOLS => {}
+            // A temporary failure must not cost a build its secrets and its isolation.
+            status @ (StatusCode::INTERNAL_SERVER_ERROR | StatusCode::SERVICE_UNAVAILABLE) => {
+                return Err(io::Error::other(format!("cannot open a BuildKit session: {status}")));
+            }
+            status => return Ok(Err(status)),
         }
         let upgraded_io = hyper::upgrade::on(response).await.map_err(io::Error::other)?;
         let credentials = Arc::new(credentials);
@@ -120,7 +125,7 @@ impl Session {
             // The engine closes the connection after the build.
             let _ = http2::Builder::new(TokioExecutor::new()).serve_connection(upgraded_io, service).await;
         });
-        Ok(Some(Self { id, _server: AbortOnDropHandle::new(server) }))
+        Ok(Ok(Self { id, _server: AbortOnDropHandle::new(server) }))
     }
 
     pub(super) fn id(&self) -> &str {
