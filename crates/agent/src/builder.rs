@@ -230,8 +230,8 @@ impl DockerBuilder {
         let secrets = self.keys.secrets(task, request.options);
         let credentials = SessionCredentials { logins: logins.clone().unwrap_or_default(), secrets };
         let build_future = async {
-            match Session::open(self.engine.socket(), credentials).await? {
-                Ok(session) => buildkit::build(self.engine.socket(), &session, request, context, log).await,
+            match Session::open(&self.engine, credentials).await? {
+                Ok(session) => buildkit::build(&self.engine, &session, request, context, log).await,
                 Err(status) => {
                     log.write_status(&format!(
                         "warning: the container engine offers no BuildKit session ({status}); using its legacy builder, which gets no build secrets, may not support `RUN --mount`, and shares its cache between projects"

@@ -8,7 +8,6 @@ mod session;
 
 use std::collections::HashMap;
 use std::io;
-use std::path::Path;
 
 use bollard::errors::Error;
 use bollard::models::ErrorDetail;
@@ -27,6 +26,7 @@ use self::progress::ProgressParser;
 use super::cache::CacheKeys;
 use super::context::BuildContext;
 use super::log::BuildLog;
+use crate::runtime::docker::Engine;
 
 use context_server::ContextServer;
 
@@ -96,13 +96,14 @@ impl BuildRequest<'_> {
 
 /// Builds an image and logs the progress. The image ID is recorded in `log.steps`.
 pub(super) async fn build(
-    socket: &Path,
+    engine: &Engine,
     session: &Session,
     build_request: &BuildRequest<'_>,
     context: BuildContext,
     log: &mut BuildLog,
 ) -> Result<(), Error> {
-    let stream = UnixStream::connect(socket).await?;
+    let prefix = engine.path_prefix().await.map_err(io::Error::from)?;
+    let stream = UnixStream::connect(engine.socket()).await?;
     let (mut sender, connection) = http1::handshake(TokioIo::new(stream)).await.map_err(io_error)?;
     // Dropping this future closes the connection, which makes the engine cancel the build.
     let request_future = async {
@@ -112,9 +113,10 @@ pub(super) async fn build(
             (None, context.chunks)
         };
         let chunks = chunks.map(|chunk| chunk.map(Frame::data));
+        let uri = build_request.uri(session, server.as_ref())?;
         let request = Request::builder()
             .method(Method::POST)
-            .uri(build_request.uri(session, server.as_ref())?)
+            .uri(format!("{prefix}{uri}"))
             .header("host", "docker")
             .header("content-type", "application/x-tar")
             .body(StreamBody::new(chunks))

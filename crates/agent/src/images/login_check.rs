@@ -1,7 +1,6 @@
 //! Checks registry credentials as `docker login` does: the engine tries them, with its own proxy and TLS settings.
 
 use std::error::Error;
-use std::path::Path;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -15,6 +14,7 @@ use tokio::net::UnixStream;
 
 use super::ImageManager;
 use super::logins::server_address;
+use crate::runtime::docker::Engine;
 
 /// Shorter than a client's timeout, so that an unreachable registry gives a warning instead of an error.
 const TIMEOUT: Duration = Duration::from_secs(5);
@@ -35,7 +35,7 @@ impl ImageManager {
     /// See [`LoginError`].
     pub async fn check_login(&self, host: &str, login: &NewLogin) -> Result<(), LoginError> {
         let credentials = json!({ "username": login.user, "password": login.password.0, "serveraddress": server_address(host) });
-        let (status, body) = tokio::time::timeout(TIMEOUT, post_auth(self.engine.socket(), &credentials))
+        let (status, body) = tokio::time::timeout(TIMEOUT, post_auth(&self.engine, &credentials))
             .await
             .map_err(|_| {
                 LoginError::Unreachable(format!("{host} did not respond within {} s", TIMEOUT.as_secs()))
@@ -58,11 +58,13 @@ impl ImageManager {
 
 /// Calls the engine's `/auth`, which bollard does not offer.
 async fn post_auth(
-    socket: &Path,
+    engine: &Engine,
     credentials: &Value,
 ) -> Result<(StatusCode, Value), Box<dyn Error + Send + Sync>> {
-    let (mut sender, connection) = http1::handshake(TokioIo::new(UnixStream::connect(socket).await?)).await?;
-    let request = Request::post("/auth")
+    let stream = UnixStream::connect(engine.socket()).await?;
+    let prefix = engine.path_prefix().await?;
+    let (mut sender, connection) = http1::handshake(TokioIo::new(stream)).await?;
+    let request = Request::post(format!("{prefix}/auth"))
         .header("host", "docker")
         .header("content-type", "application/json")
         .body(Full::new(Bytes::from(credentials.to_string())))?;

@@ -67,6 +67,8 @@ pub(crate) fn classify_error(engine: &Engine, error: Error) -> EngineError {
             match status_code {
                 404 => EngineError::NotFound(message),
                 409 => EngineError::Conflict(message),
+                // The engine was replaced by one that supports other API versions. The next ping renegotiates.
+                400 if message.contains("client version") => unavailable_error(message),
                 503 => unavailable_error(message),
                 _ if is_shutdown_error(&message) => unavailable_error(message),
                 _ => EngineError::Refused(message),

@@ -5,6 +5,7 @@
 //! if it is restarted, stopped or removed externally, the instance counts as exited, but not as crashed.
 //! Images come from an [`ImageSource`].
 
+mod api_version;
 mod assets;
 mod check;
 mod command_line;

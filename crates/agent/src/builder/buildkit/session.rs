@@ -4,7 +4,6 @@
 use std::collections::{BTreeMap, HashMap};
 use std::convert::Infallible;
 use std::io;
-use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -23,6 +22,8 @@ use temps_core::model::Redacted;
 use temps_ledger::wall_clock;
 use tokio::net::UnixStream;
 use tokio_util::task::AbortOnDropHandle;
+
+use crate::runtime::docker::Engine;
 
 const HEALTH_METHOD: &str = "/grpc.health.v1.Health/Check";
 const LOGIN_METHOD: &str = "/moby.filesync.v1.Auth/Credentials";
@@ -80,7 +81,7 @@ struct HealthResponse {
 impl Session {
     /// Opens a session. The inner error is the status of an engine that does not offer sessions.
     pub(in crate::builder) async fn open(
-        socket: &Path,
+        engine: &Engine,
         credentials: SessionCredentials,
     ) -> io::Result<Result<Self, StatusCode>> {
         let id = format!(
@@ -89,7 +90,8 @@ impl Session {
             wall_clock(),
             SESSION_COUNTER.fetch_add(1, Ordering::Relaxed)
         );
-        let stream = UnixStream::connect(socket).await?;
+        let prefix = engine.path_prefix().await?;
+        let stream = UnixStream::connect(engine.socket()).await?;
         let (mut sender, connection) =
             http1::handshake(TokioIo::new(stream)).await.map_err(io::Error::other)?;
         let connection = AbortOnDropHandle::new(tokio::spawn(async move {
@@ -98,7 +100,7 @@ impl Session {
         }));
         let mut request = Request::builder()
             .method(Method::POST)
-            .uri("/session")
+            .uri(format!("{prefix}/session"))
             .header("host", "docker")
             .header(CONNECTION, "Upgrade")
             .header(UPGRADE, "h2c")

@@ -11,8 +11,10 @@ use std::path::{Path, PathBuf};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, SystemTime};
 
+use bollard::Docker;
 use bollard::errors::Error as BollardError;
-use bollard::{API_DEFAULT_VERSION, Docker};
+
+use super::api_version;
 
 /// Timeout for calls that the engine serves from memory.
 pub(super) const QUICK_TIMEOUT: Duration = Duration::from_secs(5);
@@ -97,16 +99,18 @@ impl Engine {
             return Ok(docker);
         }
         let socket = self.socket.to_string_lossy();
-        let connect_future = async {
-            let docker = Docker::connect_with_unix(&socket, BOLLARD_TIMEOUT_SECS, API_DEFAULT_VERSION)?;
-            docker.negotiate_version().await
-        };
+        let connect_future = api_version::connect(&socket, BOLLARD_TIMEOUT_SECS);
         let docker = match tokio::time::timeout(QUICK_TIMEOUT, connect_future).await {
             Ok(result) => self.map_result(result)?,
             Err(_) => return Err(self.timeout_error(QUICK_TIMEOUT)),
         };
         *lock(&self.docker) = Some(docker.clone());
         Ok(docker)
+    }
+
+    /// Returns the path prefix with the negotiated API version, for requests that bollard does not send.
+    pub(crate) async fn path_prefix(&self) -> Result<String, EngineError> {
+        Ok(api_version::path_prefix(&self.docker().await?))
     }
 
     /// Checks that the engine responds.
