@@ -19,7 +19,7 @@ mod watchdog;
 
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 
 use async_trait::async_trait;
 use bollard::models::SystemInfo;
@@ -44,30 +44,6 @@ const CONTAINERD_ROOT: &str = "/var/lib/containerd";
 /// Value in the engine's driver status that indicates the containerd image store.
 const CONTAINERD_SNAPSHOTTER: &str = "io.containerd.snapshotter.v1";
 
-/// Where and how an engine stores images.
-#[derive(Debug)]
-struct StorageInfo {
-    /// The engine's storage directories, which need free space. Omits directories that this process cannot
-    /// see.
-    dirs: Vec<PathBuf>,
-    /// Whether containerd stores the images. Containerd identifies an image by a generated manifest, so the
-    /// ID differs between nodes.
-    uses_containerd: bool,
-}
-
-impl StorageInfo {
-    fn from_info(info: SystemInfo) -> Self {
-        let status = info.driver_status.unwrap_or_default();
-        let uses_containerd = status.iter().flatten().any(|value| value == CONTAINERD_SNAPSHOTTER);
-        let root = info.docker_root_dir.map(PathBuf::from);
-        let containerd_root = uses_containerd.then(|| PathBuf::from(CONTAINERD_ROOT));
-        Self {
-            dirs: root.into_iter().chain(containerd_root).filter(|dir| dir.is_dir()).collect(),
-            uses_containerd,
-        }
-    }
-}
-
 pub struct ImageManager {
     engine: Arc<Engine>,
     store: Arc<Store>,
@@ -80,8 +56,6 @@ pub struct ImageManager {
     /// removed.
     ledger: Option<Arc<dyn Ledger>>,
     pulled_images: PulledImages,
-    /// The engine's storage information, cached after the first successful query.
-    storage_info: OnceLock<StorageInfo>,
     /// Serializes image imports.
     import_lock: tokio::sync::Mutex<()>,
     /// Read-locked while an image is being built or imported and has no tag yet. Write-locked while untagged
@@ -121,7 +95,6 @@ impl ImageManager {
             key: NodeKey::open(&data_dir.join("engine-key.json"))?,
             ledger: None,
             pulled_images: PulledImages::open(data_dir.join("pulled-images.json"))?,
-            storage_info: OnceLock::new(),
             import_lock: tokio::sync::Mutex::default(),
             untagged_lock: tokio::sync::RwLock::default(),
         })
@@ -151,7 +124,8 @@ impl ImageManager {
     /// Returns the free bytes on the fullest disk used for images, or `None` if unknown.
     pub async fn free_bytes(&self) -> Option<u64> {
         let store_free_bytes = self.store.free_bytes().ok();
-        let engine_free_bytes = self.storage_dirs().await.iter().filter_map(|dir| free_space(dir).ok());
+        let dirs = self.storage_dirs().await;
+        let engine_free_bytes = dirs.iter().filter_map(|dir| free_space(dir).ok());
         store_free_bytes.into_iter().chain(engine_free_bytes).min()
     }
 
@@ -162,22 +136,17 @@ impl ImageManager {
 
     /// Returns the engine's image directories that are visible to this process. Empty while the engine is
     /// unavailable.
-    pub async fn storage_dirs(&self) -> &[PathBuf] {
-        self.storage_info().await.map_or(&[], |storage| storage.dirs.as_slice())
+    pub async fn storage_dirs(&self) -> Vec<PathBuf> {
+        let Ok(info) = self.engine.info().await else { return Vec::new() };
+        let root = info.docker_root_dir.as_ref().map(PathBuf::from);
+        let containerd_root = has_containerd_store(&info).then(|| PathBuf::from(CONTAINERD_ROOT));
+        root.into_iter().chain(containerd_root).filter(|dir| dir.is_dir()).collect()
     }
 
+    /// Returns whether containerd stores the images. Containerd identifies an image by a generated manifest, so
+    /// the ID differs between nodes.
     pub(crate) async fn uses_containerd(&self) -> bool {
-        self.storage_info().await.is_some_and(|storage| storage.uses_containerd)
-    }
-
-    /// Returns how the engine stores images, or `None` while the engine is unavailable.
-    async fn storage_info(&self) -> Option<&StorageInfo> {
-        if self.storage_info.get().is_none() {
-            let docker = watchdog::short_timeout_client(&self.engine).await.ok()?;
-            let info = docker.info().await.ok()?;
-            self.storage_info.get_or_init(|| StorageInfo::from_info(info));
-        }
-        self.storage_info.get()
+        self.engine.info().await.is_ok_and(|info| has_containerd_store(&info))
     }
 
     /// Protects untagged images from cleanup until the returned guard is dropped.
@@ -204,4 +173,8 @@ impl ImageSource for ImageManager {
         self.untag(&self.tag_for(digest)).await?;
         Ok(self.remove_pulled_images().await?)
     }
+}
+
+fn has_containerd_store(info: &SystemInfo) -> bool {
+    info.driver_status.iter().flatten().flatten().any(|value| value == CONTAINERD_SNAPSHOTTER)
 }

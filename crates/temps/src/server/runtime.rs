@@ -244,8 +244,7 @@ impl RuntimeFactory<'_> {
                     ClusterKeys::new(move |purpose| seal.derive(purpose)),
                 )?;
                 let build_logs = Arc::new(BuildLogAdapter::new(builder.logs()));
-                let disk_paths =
-                    std::iter::once(data_dir).chain(images.storage_dirs().await.iter().cloned()).collect();
+                let disk_paths = std::iter::once(data_dir).chain(images.storage_dirs().await).collect();
                 let runtime = Arc::new(self.docker_runtime(&images)?);
                 Ok(RuntimeComponents {
                     volumes: Arc::new(EngineVolumes(Some(Arc::clone(&runtime)))),

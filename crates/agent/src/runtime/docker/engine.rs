@@ -8,11 +8,12 @@ use std::collections::VecDeque;
 use std::future::Future;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, SystemTime};
 
 use bollard::Docker;
 use bollard::errors::Error as BollardError;
+use bollard::models::SystemInfo;
 
 use super::api_version;
 
@@ -75,6 +76,7 @@ pub(super) struct Outage {
 pub struct Engine {
     socket: PathBuf,
     docker: Mutex<Option<Docker>>,
+    info: Mutex<Option<Arc<SystemInfo>>>,
     outages: Mutex<VecDeque<Outage>>,
 }
 
@@ -82,7 +84,7 @@ impl Engine {
     /// Creates a client for the given socket, without connecting.
     #[must_use]
     pub fn new(socket: PathBuf) -> Self {
-        Self { socket, docker: Mutex::new(None), outages: Mutex::default() }
+        Self { socket, docker: Mutex::new(None), info: Mutex::new(None), outages: Mutex::default() }
     }
 
     #[must_use]
@@ -104,6 +106,7 @@ impl Engine {
             Ok(result) => self.map_result(result)?,
             Err(_) => return Err(self.timeout_error(QUICK_TIMEOUT)),
         };
+        *lock(&self.info) = None;
         *lock(&self.docker) = Some(docker.clone());
         Ok(docker)
     }
@@ -111,6 +114,19 @@ impl Engine {
     /// Returns the path prefix with the negotiated API version, for requests that bollard does not send.
     pub(crate) async fn path_prefix(&self) -> Result<String, EngineError> {
         Ok(api_version::path_prefix(&self.docker().await?))
+    }
+
+    /// Returns the engine's configuration. It is cached until the next outage, because changing it takes a
+    /// restart.
+    pub(crate) async fn info(&self) -> Result<Arc<SystemInfo>, EngineError> {
+        // Reconnecting clears the cache.
+        self.docker().await?;
+        if let Some(info) = lock(&self.info).clone() {
+            return Ok(info);
+        }
+        let info = Arc::new(self.call(SLOW_TIMEOUT, |docker| async move { docker.info().await }).await?);
+        *lock(&self.info) = Some(Arc::clone(&info));
+        Ok(info)
     }
 
     /// Checks that the engine responds.
