@@ -36,7 +36,7 @@ use crate::images::{
     CLUSTER_LABEL, ExportError, ImageManager, NODE_LABEL, classify_error, is_unavailable,
     long_timeout_client, with_watchdog,
 };
-use crate::runtime::docker::{Engine, EngineError};
+use crate::runtime::docker::{Engine, EngineError, Limitation};
 use crate::store::Store;
 use buildkit::{BuildRequest, Session, SessionCredentials};
 use cache::CacheKeys;
@@ -102,6 +102,9 @@ impl DockerBuilder {
 
     async fn build_artifact(&self, task: &BuildTask, log: &mut BuildLog) -> Result<Artifact, BuildFailure> {
         self.engine.ping().await.map_err(transient_failure)?;
+        if let Ok(Some(limitation)) = Limitation::detect(&self.engine).await {
+            log.write_status(&format!("warning: {limitation}"));
+        }
         match &task.source {
             Source::Bundle { .. } => {
                 Err(BuildFailure::Failed("cannot build an image from a bundle".to_owned()))

@@ -19,6 +19,7 @@ mod exec;
 mod exit;
 mod holders;
 mod injected_files;
+mod limitation;
 mod liveness;
 mod network;
 mod oom;
@@ -66,6 +67,7 @@ use state_dir::{InstanceRecord, StateDir};
 
 pub use self::engine::{Engine, EngineError};
 pub use self::holders::HostNameConfig;
+pub use self::limitation::Limitation;
 
 /// Keeps debug logging compiled out: below info level, bollard logs entire requests, including the values of
 /// environment variables.

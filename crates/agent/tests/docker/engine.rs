@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use futures_util::FutureExt;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
-use temps_agent::runtime::docker::Engine;
+use temps_agent::runtime::docker::{Engine, Limitation};
 use temps_agent::runtime::{RunState, Runtime, StartError};
 use temps_core::model::InstanceId;
 
@@ -23,6 +23,7 @@ struct PrivateEngine {
     dir: tempfile::TempDir,
     namespace: String,
     live_restore: bool,
+    rootless: bool,
     daemon: Option<Child>,
 }
 
@@ -48,7 +49,7 @@ impl PrivateEngine {
             &[&format!("--net=/var/run/netns/{namespace}"), "ip", "link", "set", "lo", "up"],
         );
         let dir = tempfile::Builder::new().prefix("engine").tempdir().expect("a directory");
-        let mut engine = Self { dir, namespace, live_restore, daemon: None };
+        let mut engine = Self { dir, namespace, live_restore, rootless: false, daemon: None };
         engine.start_daemon(number).await;
         Some(engine)
     }
@@ -80,6 +81,9 @@ impl PrivateEngine {
             .stderr(log);
         if self.live_restore {
             daemon_command.arg("--live-restore");
+        }
+        if self.rootless {
+            daemon_command.arg("--rootless");
         }
         self.daemon = Some(daemon_command.spawn().expect("started"));
         let engine = self.engine();
@@ -336,4 +340,20 @@ async fn exit_caused_by_engine_restart_is_not_a_crash() {
         runtime.remove(id).await.expect("removed");
     })
     .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn limitation_is_detected_again_after_a_restart() {
+    const TEST_NAME: &str = "limitation_is_detected_again_after_a_restart";
+    let Some(mut private_engine) = PrivateEngine::start(TEST_NAME, 4, false).await else { return };
+    let engine = private_engine.engine();
+    assert_eq!(
+        Limitation::detect(&engine).await.expect("the engine responds"),
+        Some(Limitation::OtherNetwork)
+    );
+    private_engine.stop_daemon(Signal::SIGTERM);
+    Limitation::detect(&engine).await.expect_err("the engine is down");
+    private_engine.rootless = true;
+    private_engine.start_daemon(4).await;
+    assert_eq!(Limitation::detect(&engine).await.expect("the engine responds"), Some(Limitation::Rootless));
 }

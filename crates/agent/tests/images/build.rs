@@ -36,6 +36,7 @@ async fn builds_image_from_directory() {
     let log = fixture.build_log(42).await;
     assert!(log.iter().any(|line| line.contains("RUN [\"/tool\"")), "{log:?}");
     assert!(log.iter().any(|line| line.contains("stored the image")), "{log:?}");
+    assert!(!log.iter().any(|line| line.contains("warning: the container engine")), "{log:?}");
     assert_eq!(fixture.count_running_steps(&fixture.cluster), 0, "no build step is left running");
 
     // Exporting the same image by reference, without its source, yields the same artifact.

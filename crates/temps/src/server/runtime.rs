@@ -2,18 +2,22 @@
 //!
 //! The saved choice overrides detection, so a node does not switch runtimes just because Docker starts late.
 //! If the configuration requires a different runtime, the old runtime's instances are stopped first, because
-//! nothing would manage them afterwards.
+//! nothing would manage them afterwards. A node does not begin to use an unsupported engine, but a node that
+//! already uses one keeps starting.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::Duration;
 use std::{fs, io};
 
 use anyhow::{Context, Result, bail};
 use temps_agent::build::Build;
 use temps_agent::builder::{ClusterKeys, DockerBuilder};
 use temps_agent::images::ImageManager;
-use temps_agent::runtime::docker::{DockerOptions, DockerRuntime, Engine, HostNameConfig};
+use temps_agent::runtime::docker::{
+    DockerOptions, DockerRuntime, Engine, EngineError, HostNameConfig, Limitation,
+};
 use temps_agent::runtime::process::{ProcessOptions, ProcessRuntime};
 use temps_agent::runtime::{RunState, Runtime};
 use temps_agent::store::Store;
@@ -28,6 +32,9 @@ use tracing::{info, warn};
 use super::adapters::containers::{BuildLogAdapter, EngineVolumes, ImageAdapter, NoopBuildLogs, NoopImages};
 use super::{files, supervisor_command};
 use crate::config::{self, Config, RuntimeChoice};
+
+/// Interval between attempts to check an engine that is not responding.
+const ENGINE_RETRY_DELAY: Duration = Duration::from_secs(5);
 
 /// The node's runtime and the services that depend on it.
 pub(super) struct RuntimeComponents {
@@ -51,7 +58,14 @@ pub(crate) struct SelectedRuntime {
 pub(super) async fn select(config: &Config) -> Result<SelectedRuntime> {
     let previous_kind = saved_kind(&kind_file(config), &config.data_dir)?;
     let engine = Arc::new(Engine::new(config.docker_socket.clone()));
-    let kind = resolve_kind(config, previous_kind, &engine).await?;
+    let mut kind = resolve_kind(config, previous_kind, &engine).await?;
+    if kind == RuntimeKind::Docker
+        && previous_kind != Some(kind)
+        && let Ok(Some(limitation)) = Limitation::detect(&engine).await
+        && limitation.is_unsupported()
+    {
+        kind = refuse_engine(config, limitation)?;
+    }
     Ok(SelectedRuntime { kind, previous_kind, engine })
 }
 
@@ -92,6 +106,9 @@ pub(super) async fn open(
             "running applications as Docker containers; to use local processes on a new node, set `runtime = \"process\"`"
         ),
         _ => info!(runtime = kind.as_str(), "selected runtime"),
+    }
+    if kind == RuntimeKind::Docker {
+        tokio::spawn(warn_about_limitation(Arc::clone(&selection.engine)));
     }
     factory.build_components(kind, Seal::from_identity(identity)).await
 }
@@ -201,6 +218,32 @@ async fn resolve_kind(
                     Ok(RuntimeKind::Process)
                 }
             }
+        }
+    }
+}
+
+/// Returns the runtime to use instead of an unsupported engine, or fails if the configuration requires Docker.
+fn refuse_engine(config: &Config, limitation: Limitation) -> Result<RuntimeKind> {
+    let socket = config.docker_socket.display();
+    if matches!(config.runtime, RuntimeChoice::Docker) {
+        bail!(
+            "`runtime = \"docker\"` cannot use {socket}: {limitation}. To run without containers, set `runtime = \"process\"`"
+        );
+    }
+    warn!(%socket, "{limitation}. This node will use local processes until you do that and set `runtime = \"docker\"`");
+    Ok(RuntimeKind::Process)
+}
+
+/// Waits until the engine responds, and logs its limitation if it has one.
+async fn warn_about_limitation(engine: Arc<Engine>) {
+    loop {
+        match Limitation::detect(&engine).await {
+            Err(EngineError::Unavailable { .. }) => tokio::time::sleep(ENGINE_RETRY_DELAY).await,
+            Ok(Some(limitation)) => {
+                warn!(socket = %engine.socket().display(), "{limitation}");
+                return;
+            }
+            Ok(None) | Err(_) => return,
         }
     }
 }
@@ -316,7 +359,7 @@ mod tests {
     use temps_core::model::{NodeId, RuntimeKind};
     use temps_identity::NodeIdentity;
 
-    use super::{cluster_id, resolve_kind, saved_kind};
+    use super::{cluster_id, resolve_kind, saved_kind, select};
     use crate::config::{Config, RawConfig, resolve};
 
     fn config(text: &str) -> Config {
@@ -366,6 +409,33 @@ mod tests {
         );
         let process_config = format!("runtime = 'process'\n{hung_engine_config}");
         assert_eq!(select_with(&process_config, Some(RuntimeKind::Docker)).await, Ok(RuntimeKind::Process));
+    }
+
+    #[tokio::test]
+    #[ignore = "started by scripts/newer-engine-test"]
+    async fn only_nodes_that_already_run_on_podman_use_it() {
+        let socket = std::env::var("TEMPS_PODMAN").expect("the socket of Podman");
+        for (runtime, saved, expected) in [
+            ("docker", None, None),
+            ("docker", Some("process"), None),
+            ("docker", Some("docker"), Some(RuntimeKind::Docker)),
+            ("auto", None, Some(RuntimeKind::Process)),
+            ("auto", Some("docker"), Some(RuntimeKind::Docker)),
+            ("process", None, Some(RuntimeKind::Process)),
+        ] {
+            let dir = tempfile::tempdir().unwrap();
+            if let Some(saved) = saved {
+                std::fs::write(dir.path().join("runtime"), saved).unwrap();
+            }
+            let data_dir = dir.path().display();
+            let text =
+                format!("data_dir = '{data_dir}'\nruntime = '{runtime}'\n[docker]\nsocket = '{socket}'");
+            let result = select(&config(&text)).await.map(|selection| selection.kind);
+            assert_eq!(result.as_ref().ok().copied(), expected, "{runtime} after {saved:?}: {result:?}");
+            if let Err(error) = result {
+                assert!(error.to_string().contains("is Podman, which has no BuildKit"), "{error}");
+            }
+        }
     }
 
     #[test]
