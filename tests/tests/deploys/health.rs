@@ -12,7 +12,7 @@ use temps_tests::{check, check_eq};
 
 use crate::analysis::MAX_ROLLBACK_DELAY;
 
-/// Redirects and other unexpected statuses fail the check, and redirects are not followed.
+/// Unexpected statuses fail the check, and redirects to another host are not followed.
 pub(crate) fn accepts_only_expected_status(cluster: &mut Cluster) -> Result {
     cluster.deploy_ok(&App::quick("v1")?)?;
     let redirect_target = TcpListener::bind((cluster.host_ip(), 0))?;

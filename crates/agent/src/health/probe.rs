@@ -1,9 +1,10 @@
 //! Runs a single health check over HTTP/1.1, or over HTTP/2 if the application supports only HTTP/2.
 //!
-//! A check resembles real traffic: it uses the same port and the application's own `Host`. It does not follow
-//! redirects, and only the expected status passes. Readiness is derived from the results elsewhere.
+//! A check resembles real traffic: it uses the same port and the application's own `Host`. Only the expected
+//! status passes, possibly after a [redirect]. Readiness is derived from the results elsewhere.
 
 mod grpc;
+mod redirect;
 mod tls;
 
 use std::io;
@@ -21,6 +22,8 @@ use temps_core::model::{Health, Protocol};
 use temps_core::text;
 use tokio::net::TcpStream;
 use tokio::time::{Instant, timeout_at};
+
+use redirect::{Redirect, RedirectChain};
 
 /// Lets applications recognize health checks in their logs.
 const USER_AGENT: &str = concat!("temps-health/", env!("CARGO_PKG_VERSION"));
@@ -69,11 +72,47 @@ pub(crate) async fn check(
     protocol: Protocol,
 ) -> CheckResult {
     let deadline = Instant::now() + Duration::from_millis(health.timeout);
+    let target = Target { address, scheme: "http", host, path: &health.path };
+    let (mut result, mut next_redirect) = check_target(target, connection, health, protocol, deadline).await;
+    let Some(mut chain) = RedirectChain::new(host, health) else { return result };
+    while let Some(redirect) = next_redirect {
+        let target = match chain.follow(&redirect) {
+            Ok((scheme, host, path)) => Target { address, scheme, host, path },
+            Err(reason) => {
+                result.text = format!("{}: {reason}", result.text);
+                break;
+            }
+        };
+        (result, next_redirect) = check_target(target, None, health, protocol, deadline).await;
+    }
+    chain.annotate(result)
+}
+
+/// Where one request of a check goes.
+#[derive(Clone, Copy)]
+struct Target<'a> {
+    address: SocketAddr,
+    /// The value of `X-Forwarded-Proto`. The connection itself is never encrypted, as with the edge's.
+    scheme: &'a str,
+    /// The value of the `Host` header.
+    host: &'a str,
+    path: &'a str,
+}
+
+/// Sends one request. Returns its result, and the redirect if the response is one.
+async fn check_target(
+    target: Target<'_>,
+    connection: Option<TcpStream>,
+    health: &Health,
+    protocol: Protocol,
+    deadline: Instant,
+) -> (CheckResult, Option<Redirect>) {
+    let Target { address, host, .. } = target;
     let failed_result = |text| CheckResult { passed: false, text };
     // Set as soon as the response head arrives with the expected status.
     let received_status = OnceLock::new();
     let response_result =
-        timeout_at(deadline, send_check(address, connection, host, health, protocol, &received_status)).await;
+        timeout_at(deadline, send_check(target, connection, health, protocol, &received_status)).await;
     let speaks_grpc = protocol == Protocol::Http2
         && match &response_result {
             Ok(Ok(response)) => grpc::is_grpc_response(response.headers()),
@@ -81,10 +120,12 @@ pub(crate) async fn check(
             Err(_) => false,
         };
     if speaks_grpc && let Ok(Some(result)) = timeout_at(deadline, grpc::check(address, host)).await {
-        return result;
+        return (result, None);
     }
-    match response_result {
+    let mut redirect = None;
+    let result = match response_result {
         Ok(Ok(response)) => {
+            redirect = Redirect::from_response(&response);
             let mut result = evaluate_response(&response, health.expect);
             // Many TLS servers respond to plain HTTP with 400.
             let may_require_tls = response.status() == StatusCode::BAD_REQUEST && !result.passed;
@@ -111,7 +152,8 @@ pub(crate) async fn check(
                 None => format!("no response within {timeout}"),
             })
         }
-    }
+    };
+    (result, redirect)
 }
 
 fn evaluate_response(response: &Response<()>, expected_status: u16) -> CheckResult {
@@ -146,14 +188,12 @@ enum CheckFailure {
 }
 
 async fn send_check(
-    address: SocketAddr,
+    Target { address, scheme, host, path }: Target<'_>,
     connection: Option<TcpStream>,
-    host: &str,
     health: &Health,
     protocol: Protocol,
     received_status: &OnceLock<u16>,
 ) -> Result<Response<()>, CheckFailure> {
-    let path = health.path.as_str();
     let handle_response = |response| finish_response(response, health.expect, received_status);
     let request = match protocol {
         Protocol::Http1 => Request::get(path).header(header::HOST, host).header(header::CONNECTION, "close"),
@@ -162,7 +202,7 @@ async fn send_check(
     let request = request
         .header(header::USER_AGENT, USER_AGENT)
         .header(header::ACCEPT, "*/*")
-        .header("x-forwarded-proto", "http")
+        .header("x-forwarded-proto", scheme)
         .body(Empty::<Bytes>::new())
         .map_err(|error| {
             format!("cannot build a health check request with path {path:?} and host {host:?}: {error}")
@@ -216,7 +256,7 @@ async fn finish_response(
             return Err(CheckFailure::Other(format!("answered {status}, but the response was truncated")));
         }
     } else {
-        // The check has already failed, so only drain the body briefly.
+        // The body cannot change the result, so only drain it briefly.
         let _ = tokio::time::timeout(BODY_DRAIN_TIMEOUT, read_body(body)).await;
     }
     Ok(Response::from_parts(head, ()))

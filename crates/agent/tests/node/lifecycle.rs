@@ -85,7 +85,7 @@ async fn instance_with_unexpected_status_gets_no_traffic() {
         assert!(cause.contains(&expected), "{cause}");
     }
     assert!(cluster.instances().iter().all(|i| !i.was_ready && i.admitted.is_none()));
-    assert!(redirect_target.accept().is_err(), "the health check must not follow redirects");
+    assert!(redirect_target.accept().is_err(), "the health check must not connect to another address");
 }
 
 #[tokio::test]

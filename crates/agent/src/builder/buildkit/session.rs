@@ -114,7 +114,7 @@ impl Session {
         match response.status() {
             StatusCode::SWITCHING_PROTOCOLS => {}
             // A temporary failure must not cost a build its secrets and its isolation.
-            status @ (StatusCode::INTERNAL_SERVER_ERROR | StatusCode::SERVICE_UNAVAILABLE) => {
+            status if status.is_server_error() && status != StatusCode::NOT_IMPLEMENTED => {
                 return Err(io::Error::other(format!("cannot open a BuildKit session: {status}")));
             }
             status => return Ok(Err(status)),

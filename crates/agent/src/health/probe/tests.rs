@@ -1,3 +1,5 @@
+mod redirects;
+
 use std::net::SocketAddr;
 use std::time::Duration;
 
