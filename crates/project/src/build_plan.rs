@@ -114,7 +114,17 @@ pub fn choose(input: ProjectInput<'_>, runtimes: AvailableRuntimes) -> Result<Bu
         },
         all_have_commands: input.file.spec.processes.values().all(|p| !p.command.trim().is_empty()),
     };
-    match choose_build_method(facts, runtimes)? {
+    // These keys ask for a generated Dockerfile, so they rule out a bundle.
+    let step_key = build.steps.first_key();
+    let runtimes = match runtimes {
+        AvailableRuntimes::Unknown if step_key.is_some() => AvailableRuntimes::Both,
+        runtimes => runtimes,
+    };
+    let method = choose_build_method(facts, runtimes)?;
+    if let Some(key) = step_key {
+        check_steps_apply(key, method)?;
+    }
+    match method {
         BuildMethod::Bundle => plan_bundle(input),
         BuildMethod::Dockerfile if has_dockerfile => {
             let optional_secrets =
@@ -125,8 +135,23 @@ pub fn choose(input: ProjectInput<'_>, runtimes: AvailableRuntimes) -> Result<Bu
         BuildMethod::Detect(None) if build.context.is_some() => Err(no_dockerfile_error(input, path).help(
             "if `context` is set in [build], each application needs a Dockerfile beside its temps.toml",
         )),
-        BuildMethod::Detect(language) => plan_detected(input, language, facts.all_have_commands),
+        BuildMethod::Detect(_) => plan_detected(input),
     }
+}
+
+fn check_steps_apply(key: &str, method: BuildMethod) -> Result<(), ProjectError> {
+    let (reason, help) = match method {
+        BuildMethod::Detect(_) => return Ok(()),
+        BuildMethod::Dockerfile => (
+            "the directory has its own",
+            "move the step into your Dockerfile, or ignore that file with a line such as `builder = \"node\"` in [build]",
+        ),
+        BuildMethod::Bundle => {
+            ("no node of this cluster runs containers", "check the nodes with  temps nodes list")
+        }
+    };
+    Err(ProjectError::new(format!("`{key}` in [build] changes only a generated Dockerfile, but {reason}"))
+        .help(help))
 }
 
 fn no_dockerfile_error(input: ProjectInput<'_>, path: &str) -> ProjectError {
@@ -162,31 +187,9 @@ fn plan_bundle(input: ProjectInput<'_>) -> Result<BuildPlan, ProjectError> {
     }
 }
 
-fn plan_detected(
-    input: ProjectInput<'_>,
-    language: Option<Language>,
-    has_commands: bool,
-) -> Result<BuildPlan, ProjectError> {
+fn plan_detected(input: ProjectInput<'_>) -> Result<BuildPlan, ProjectError> {
     let tree = detect::scan(input.directory);
-    let volumes: Vec<String> = input.file.spec.volumes.values().cloned().collect();
-    let detect_input = DetectInput {
-        tree: &tree,
-        language,
-        has_commands,
-        volumes: &volumes,
-        options: &input.file.build.options,
-    };
-    let detected_project = detect::detect(detect_input)?;
-    let http_process =
-        input.file.spec.processes.values().find(|process| process.http && process.command.is_empty());
-    if let Some(port) = http_process.and_then(|process| process.port)
-        && detected_project.port_is_fixed
-        && port != detected_project.port
-    {
-        let message =
-            format!("the web server of this site listens on port {}, not {port}", detected_project.port);
-        return Err(ProjectError::new(message).help("remove `port` from [processes.web]"));
-    }
+    let detected_project = detect::detect(DetectInput { tree: &tree, file: input.file })?;
     let optional_secrets = frameworks::overridable_inputs(&detected_project.dockerfile);
     Ok(BuildPlan::Image {
         dockerfile: detect::DOCKERFILE_PATH.to_owned(),

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 
+use crate::build_plan::{self, AvailableRuntimes, BuildPlan, ProjectInput};
 use crate::detect::next::{self, ACTION_KEY_VAR, DEPLOYMENT_ID_VAR};
 use crate::detect::socket_io;
 use crate::file::ProjectFile;
@@ -21,6 +22,18 @@ pub fn enable_affinity_for_socket_io(directory: &Directory, file: &mut ProjectFi
     let package = socket_io::find_dependency(directory)?;
     file.spec.routes.options.affinity = true;
     Some(package)
+}
+
+/// Sets `[health] path` if `temps.toml` leaves it unset, and the detected application is known to have no page
+/// at `/`. `directory` is the build context.
+pub fn choose_health_path(directory: &Directory, file: &mut ProjectFile) {
+    let input = ProjectInput { directory, file, missing_file: None };
+    if let Ok(BuildPlan::Image { generated: Some(detected), .. }) =
+        build_plan::choose(input, AvailableRuntimes::Containers)
+        && let Some(path) = detected.health_path
+    {
+        file.spec.health.path = path;
+    }
 }
 
 /// Returns a warning if the user's Dockerfile for a Next.js project uses neither the Server Action key nor

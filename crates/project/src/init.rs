@@ -2,10 +2,8 @@
 
 use std::fmt::Write;
 
-use temps_core::model::BuildOptions;
-
 use crate::detect::{self, DetectInput};
-use crate::file::{Builder, DOCKERFILE};
+use crate::file::{Builder, DOCKERFILE, ProjectFile};
 use crate::{Directory, ProjectError, names};
 
 /// What the user has decided already.
@@ -80,18 +78,17 @@ fn choose_builder(
         None => None,
     };
     let tree = detect::scan(directory);
-    if language.is_none() && detect::matching_languages(&tree).next().is_none() {
+    if language.is_none() && !detect::is_known_project(&tree) {
         let error = ProjectError::new("there is no Dockerfile, and the project type could not be detected")
             .help("add a Dockerfile, or name a program to run as a local process:  temps init --command './server'");
         return if options.command.is_some() { bundle() } else { Err(error) };
     }
-    let input = DetectInput {
-        tree: &tree,
-        language,
-        has_commands: options.command.is_some(),
-        volumes: &[],
-        options: &BuildOptions::default(),
-    };
+    let mut file = ProjectFile::default();
+    file.build.builder = options.builder;
+    for process in file.spec.processes.values_mut() {
+        options.command.unwrap_or_default().clone_into(&mut process.command);
+    }
+    let input = DetectInput { tree: &tree, file: &file };
     let project = detect::detect(input).map_err(|error| match (options.builder, options.command) {
         (Some(_), Some(_)) => error,
         _ => error.help("`temps init` takes the builder and the start command as --builder and --command"),

@@ -19,6 +19,6 @@ pub mod names;
 pub mod push;
 pub mod text_file;
 
-pub use detect::DetectedProject;
+pub use detect::{Decision, DetectedProject};
 pub use directory::Directory;
 pub use error::ProjectError;

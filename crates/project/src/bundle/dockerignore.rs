@@ -2,7 +2,8 @@
 //!
 //! The rules follow Docker's: a pattern is relative to the root directory and also covers everything below a
 //! matching directory. The last matching pattern wins, so `!` can re-include a path. `*` and `?` do not match
-//! `/`, `**` does, `[a-z]` is a character class, and `\` escapes the next character.
+//! `/`, `**` does, `[a-z]` is a character class, and `\` escapes the next character. Bytes that are not
+//! valid UTF-8 count as U+FFFD.
 
 use std::path::Path;
 
@@ -22,18 +23,18 @@ struct Pattern {
 /// One token of a parsed pattern.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Token {
-    Byte(u8),
-    /// `?`: any single byte except `/`.
+    Literal(char),
+    /// `?`: any single character except `/`.
     Any,
-    /// `*`: any sequence of bytes except `/`.
+    /// `*`: any sequence of characters except `/`.
     Star,
     /// `**/`: zero or more directories.
     Directories,
-    /// A trailing `**`: any sequence of bytes.
+    /// A trailing `**`: any sequence of characters.
     Everything,
     /// A character class such as `[a-z]` or `[^a-z]`.
     Class {
-        ranges: Vec<(u8, u8)>,
+        ranges: Vec<(char, char)>,
         negated: bool,
     },
 }
@@ -92,7 +93,7 @@ fn parse_line(raw_line: &[u8]) -> Option<Pattern> {
     if normalized_pattern.is_empty() {
         return None;
     }
-    Some(Pattern { is_exception, tokens: tokenize(&normalized_pattern)? })
+    Some(Pattern { is_exception, tokens: tokenize(&String::from_utf8_lossy(&normalized_pattern))? })
 }
 
 /// Trims Unicode white space, as Docker does.
@@ -116,61 +117,54 @@ fn normalize(pattern: &[u8]) -> Vec<u8> {
     segments.join(&b'/')
 }
 
-fn tokenize(pattern: &[u8]) -> Option<Vec<Token>> {
+fn tokenize(pattern: &str) -> Option<Vec<Token>> {
     let mut tokens = Vec::new();
     let mut rest = pattern;
-    while let Some((first, tail)) = rest.split_first() {
-        rest = tail;
-        tokens.push(match first {
-            b'*' if rest.first() == Some(&b'*') => {
+    while !rest.is_empty() {
+        tokens.push(match next_char(&mut rest)? {
+            ('*', false) if rest.starts_with('*') => {
                 rest = &rest[1..];
-                rest = rest.strip_prefix(b"/").unwrap_or(rest);
+                rest = rest.strip_prefix('/').unwrap_or(rest);
                 if rest.is_empty() { Token::Everything } else { Token::Directories }
             }
-            b'*' => Token::Star,
-            b'?' => Token::Any,
-            b'[' => parse_class(&mut rest)?,
-            b'\\' => {
-                let (escaped, tail) = rest.split_first()?;
-                rest = tail;
-                Token::Byte(*escaped)
-            }
-            byte => Token::Byte(*byte),
+            ('*', false) => Token::Star,
+            ('?', false) => Token::Any,
+            ('[', false) => parse_class(&mut rest)?,
+            (character, _) => Token::Literal(character),
         });
     }
     Some(tokens)
 }
 
 /// Parses a character class, starting after the opening `[`.
-fn parse_class(rest: &mut &[u8]) -> Option<Token> {
-    let is_negated = rest.first() == Some(&b'^');
+fn parse_class(rest: &mut &str) -> Option<Token> {
+    let is_negated = rest.starts_with('^');
     let mut remaining = if is_negated { &rest[1..] } else { *rest };
     let mut ranges = Vec::new();
     loop {
-        let low = next_byte(&mut remaining)?;
-        if low == (b']', false) {
+        let low = next_char(&mut remaining)?;
+        if low == (']', false) {
             *rest = remaining;
             return (!ranges.is_empty()).then_some(Token::Class { ranges, negated: is_negated });
         }
         let mut high = low.0;
-        if let Some(tail) = remaining.strip_prefix(b"-").filter(|tail| !tail.starts_with(b"]")) {
+        if let Some(tail) = remaining.strip_prefix('-').filter(|tail| !tail.starts_with(']')) {
             remaining = tail;
-            high = next_byte(&mut remaining)?.0;
+            high = next_char(&mut remaining)?.0;
         }
         ranges.push((low.0, high));
     }
 }
 
-/// Consumes the next byte. Returns the byte and whether it was escaped.
-fn next_byte(remaining: &mut &[u8]) -> Option<(u8, bool)> {
-    let (first, tail) = remaining.split_first()?;
-    *remaining = tail;
-    if *first != b'\\' {
-        return Some((*first, false));
-    }
-    let (escaped, tail) = remaining.split_first()?;
-    *remaining = tail;
-    Some((*escaped, true))
+/// Consumes the next character. Returns the character and whether it was escaped.
+fn next_char(remaining: &mut &str) -> Option<(char, bool)> {
+    let mut characters = remaining.chars();
+    let next = match characters.next()? {
+        '\\' => (characters.next()?, true),
+        character => (character, false),
+    };
+    *remaining = characters.as_str();
+    Some(next)
 }
 
 /// An NFA that tracks which pattern positions are reachable after the input so far. Matching takes O(pattern
@@ -198,25 +192,25 @@ impl<'a> Matcher<'a> {
         }
     }
 
-    fn step(&mut self, byte: u8, in_globstar: &mut [bool]) {
+    fn step(&mut self, character: char, in_globstar: &mut [bool]) {
         let mut next_states = vec![false; self.active_states.len()];
         let mut next_in_globstar = vec![false; in_globstar.len()];
         for (i, token) in self.tokens.iter().enumerate() {
             let is_active = self.active_states[i];
             match token {
-                Token::Byte(expected) => next_states[i + 1] |= is_active && *expected == byte,
-                Token::Any => next_states[i + 1] |= is_active && byte != b'/',
+                Token::Literal(expected) => next_states[i + 1] |= is_active && *expected == character,
+                Token::Any => next_states[i + 1] |= is_active && character != '/',
                 Token::Class { ranges, negated } => {
-                    let in_class = ranges.iter().any(|(low, high)| (*low..=*high).contains(&byte));
-                    next_states[i + 1] |= is_active && byte != b'/' && in_class != *negated;
+                    let in_class = ranges.iter().any(|(low, high)| (*low..=*high).contains(&character));
+                    next_states[i + 1] |= is_active && character != '/' && in_class != *negated;
                 }
-                Token::Star => next_states[i] |= is_active && byte != b'/',
+                Token::Star => next_states[i] |= is_active && character != '/',
                 Token::Everything => next_states[i] |= is_active,
                 // A `**/` match must end with a slash.
                 Token::Directories => {
                     let in_progress = is_active || in_globstar[i];
                     next_in_globstar[i] |= in_progress;
-                    next_states[i + 1] |= in_progress && byte == b'/';
+                    next_states[i + 1] |= in_progress && character == '/';
                 }
             }
         }
@@ -244,8 +238,8 @@ fn may_match_below(tokens: &[Token], directory: &[u8]) -> bool {
 fn run_matcher<'a>(tokens: &'a [Token], text: &[u8]) -> (Matcher<'a>, Vec<bool>) {
     let mut matcher = Matcher::new(tokens);
     let mut in_globstar = vec![false; tokens.len()];
-    for byte in text {
-        matcher.step(*byte, &mut in_globstar);
+    for character in String::from_utf8_lossy(text).chars() {
+        matcher.step(character, &mut in_globstar);
     }
     (matcher, in_globstar)
 }
@@ -269,6 +263,15 @@ mod tests {
     #[test]
     fn trims_unicode_white_space() {
         assert_matches_paths("a\u{a0}\n\u{a0}b\n!\u{a0}b/c", &["a", "b/d"], &["a\u{a0}", "b/c"]);
+    }
+
+    #[test]
+    fn wildcards_and_classes_match_whole_characters() {
+        assert_matches_paths("caf?", &["café", "caf🦀/a"], &["caf", "cafés"]);
+        assert_matches_paths("??", &["éé"], &["é"]);
+        assert_matches_paths("[äö]x", &["äx", "öx"], &["üx"]);
+        assert_matches_paths("[α-γ]", &["β"], &["δ"]);
+        assert_matches_paths("[^ä]", &["ö"], &["ä"]);
     }
 
     #[test]

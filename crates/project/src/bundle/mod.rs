@@ -27,6 +27,7 @@ pub(crate) use dockerignore::DockerIgnore;
 pub use ignore::{FILE_NAME as IGNORE_FILE, IgnoreError};
 pub use pack::pack;
 pub use plan::PackPlan;
+pub(crate) use plan::UploadFilter;
 
 use crate::Directory;
 use walk::{Entry, EntryKind};

@@ -130,6 +130,28 @@ pub(super) struct IgnoreRules {
     required_files: Vec<PathBuf>,
 }
 
+/// Predicts which files a build with a generated Dockerfile receives.
+#[derive(Debug)]
+pub(crate) struct UploadFilter(Option<IgnoreRules>);
+
+impl UploadFilter {
+    /// An unreadable ignore file excludes nothing here, because packing reports it.
+    pub(crate) fn load(root: &Directory, default_excludes: &[&str]) -> Self {
+        let default_excludes = default_excludes.join("\n");
+        Self(
+            PackPlan { is_build_context: true, default_excludes, ..PackPlan::default() }
+                .load_rules(root)
+                .ok(),
+        )
+    }
+
+    pub(crate) fn includes(&self, file: &str) -> bool {
+        self.0
+            .as_ref()
+            .is_none_or(|rules| rules.classify(Path::new(file), PathKind::Other) == Inclusion::Include)
+    }
+}
+
 /// Whether an entry is packed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Inclusion {

@@ -1,184 +1,188 @@
-//! Go: builds a static binary in a `scratch` image, or a cgo binary in a Debian image with the C libraries.
+//! Go: builds a static binary for a `scratch` image, or a binary for a Debian image if it needs libraries or a
+//! shell.
 
-use super::version::parse_exact_version;
+mod modules;
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeSet;
+
+use super::compiled::{self, DEBIAN_RELEASE, FrontendBuild, Library, Program, Runtime};
 use super::writer::DockerfileWriter;
-use super::{DetectInput, DetectedProject, PORT, ProjectError, Tree};
-use crate::file::Language;
+use super::{DetectInput, ProjectError, Recipe, Report};
+use modules::Modules;
 
-/// The Go version to use if `go.mod` specifies none.
-const DEFAULT_VERSION: &str = "1.25";
-/// Debian release used to build and run cgo binaries.
-const DEBIAN_RELEASE: &str = "bookworm";
+/// A framework's name, its module, and the variables that put it into production mode.
+type Framework = (&'static str, &'static str, &'static [(&'static str, &'static str)]);
+
+const FRAMEWORKS: [Framework; 5] = [
+    ("Gin", "github.com/gin-gonic/gin", &[("GIN_MODE", "release")]),
+    ("Buffalo", "github.com/gobuffalo/buffalo", &[("GO_ENV", "production"), ("ADDR", "0.0.0.0")]),
+    ("Echo", "github.com/labstack/echo", &[]),
+    ("Fiber", "github.com/gofiber/fiber", &[]),
+    ("chi", "github.com/go-chi/chi", &[]),
+];
 /// Modules that bundle C code. Without a C compiler they still build, but fail at run time.
-const CGO_MODULES: [&str; 8] = [
+const CGO_MODULES: [&str; 10] = [
     "github.com/mattn/go-sqlite3",
     "github.com/mutecomm/go-sqlcipher",
     "github.com/marcboeker/go-duckdb",
+    "github.com/duckdb/duckdb-go",
+    "github.com/tursodatabase/go-libsql",
     "github.com/confluentinc/confluent-kafka-go",
     "github.com/chai2010/webp",
     "github.com/DataDog/zstd",
     "github.com/tree-sitter/go-tree-sitter",
     "github.com/linxGnu/grocksdb",
 ];
-const MODULE_CACHE: &str = "/go/pkg/mod";
+const LIBRARIES: [Library; 4] = [
+    ("github.com/davidbyttow/govips", &["libvips-dev"], &["libvips42"]),
+    ("github.com/h2non/bimg", &["libvips-dev"], &["libvips42"]),
+    ("github.com/pebbe/zmq4", &["libzmq3-dev"], &["libzmq5"]),
+    ("github.com/otiai10/gosseract", &["libtesseract-dev", "libleptonica-dev"], &["tesseract-ocr"]),
+];
+const TEMPL_MODULE: &str = "github.com/a-h/templ";
+const CACHES: [&str; 2] = ["/go/pkg/mod", "/root/.cache/go-build"];
 /// Numeric user ID, because the image has no `/etc/passwd`.
 const USER_ID: u32 = 65_532;
 
-pub(super) fn detect(input: DetectInput<'_>) -> Result<DetectedProject, ProjectError> {
-    let tree = input.tree;
-    if !tree.has_file("go.mod") {
-        return Err(ProjectError::new("a Go project needs a go.mod in its root directory"));
+pub(super) fn detect(input: DetectInput<'_>, report: &mut Report) -> Result<Recipe, ProjectError> {
+    let (tree, steps) = (input.tree, input.steps());
+    let modules = Modules::read(tree)?;
+    let mut sources = compiled::source_files(tree, ".go");
+    let programs = modules.programs(&sources);
+    let main = select_program(input, &modules, &programs, report)?;
+    let others: BTreeSet<&str> = programs.iter().map(|other| &*other.directory).collect();
+    sources.retain(|path| {
+        let directory = compiled::split_path(path).0;
+        directory == main.directory || !others.contains(directory)
+    });
+    let framework = FRAMEWORKS.iter().find(|(_, module, _)| modules.requires(module));
+    if let Some((name, module, _)) = framework {
+        report.decide("framework", *name, format!("package {module}"));
     }
-    let module = go_mod_directive(tree, "module").unwrap_or_default();
-    // The compiler must satisfy both the `toolchain` and `go` directives.
-    let toolchain = go_mod_directive(tree, "toolchain")
-        .and_then(|word| parse_exact_version(word.trim_start_matches("go")));
-    let version = toolchain
-        .or_else(|| go_mod_directive(tree, "go").and_then(parse_exact_version))
-        .unwrap_or(DEFAULT_VERSION);
-    let package = find_main_package(tree, module)?;
-    let cgo_cause = cgo_reason(tree);
-    let cgo_suffix = cgo_cause.map_or(String::new(), |reason| format!(", with C for {reason}"));
-    let summary = format!("go.mod, Go {version}, package {package}{cgo_suffix}");
-    let build_stage = write_build_stage(input, &summary, version, &package, cgo_cause.is_some());
-    Ok(DetectedProject {
-        language: Language::Go,
-        dockerfile: match cgo_cause {
-            Some(_) => finish_with_debian_image(build_stage, input.volumes),
-            None => finish_with_scratch_image(build_stage, input.volumes),
-        },
+    let (build_packages, run_packages) =
+        compiled::system_packages(&LIBRARIES, |name| modules.requires(name), report);
+    let cgo_cause = cgo_cause(input, &modules);
+    // The user's own command may link to the C library.
+    let needs_debian = cgo_cause.is_some() || steps.command.is_some() || !steps.packages.is_empty();
+    let version = modules.choose_version(needs_debian, report);
+    let cgo_suffix = cgo_cause.map_or(String::new(), |cause| format!(", with C for {cause}"));
+    let summary = format!("{}, Go {version}, package {}{cgo_suffix}", modules.manifest, main.package);
+    let runtime = Runtime {
+        input,
+        programs: &programs,
+        main: &main,
+        sources: &sources,
+        path: "/app",
+        start: "/app",
+        user: USER_ID,
+        variables: framework.map(|row| row.2.to_vec()).unwrap_or_default(),
+        packages: needs_debian.then_some(run_packages),
+    };
+
+    let mut out = DockerfileWriter::new(&summary, input);
+    let tag_suffix = if needs_debian { format!("-{DEBIAN_RELEASE}") } else { String::new() };
+    out.from(&format!("golang:{version}{tag_suffix}"), Some("build"))
+        .install_packages(&build_packages)
+        .line("WORKDIR /src");
+    let frontend = FrontendBuild::detect(input, &sources, report)?;
+    let download = modules.can_download_first().then(|| ("go mod download".to_owned(), "go.mod".to_owned()));
+    let mut install = report.choose_step("install", steps.install.as_deref(), download);
+    if let Some(command) = install.take_if(|_| steps.install.is_none()) {
+        out.copy(&tree.uploaded_files(&["go.mod", "go.sum"]), "./").step_with_caches(&CACHES[..1], command);
+    }
+    out.line("COPY . .");
+    if let Some(frontend) = &frontend {
+        frontend.add_steps(&mut out);
+    }
+    let detected = (build_command(&runtime, &modules, cgo_cause.is_some()), modules.manifest.to_owned());
+    let build = report.choose_step("build", steps.command.as_deref(), Some(detected));
+    for command in install.into_iter().chain(build) {
+        out.step_with_caches(&CACHES, command);
+    }
+    if let (Some(_), Some(output)) = (&steps.command, &steps.output) {
+        out.line(format!("RUN mkdir -p /out && mv {output} /out/app"));
+    }
+    if tree.has_file("vendor/modules.txt") {
+        out.line("RUN rm -rf vendor");
+    }
+    runtime.write(&mut out, &["*.go"], report);
+    Ok(Recipe {
+        dockerfile: out.finish(),
         summary,
-        port: PORT,
-        port_is_fixed: false,
-        excludes: vec!["**/.env".to_owned()],
-        notes: Vec::new(),
+        excludes: Vec::from_iter(frontend.map(|_| FrontendBuild::EXCLUDE.to_owned())),
     })
 }
 
-/// Returns the first argument of a `go.mod` directive.
-fn go_mod_directive<'a>(tree: &'a Tree, key: &str) -> Option<&'a str> {
-    tree.text("go.mod").lines().find_map(|line| {
-        let mut words = line.split("//").next()?.split_whitespace();
-        (words.next() == Some(key)).then(|| words.next())?
-    })
-}
-
-/// Finds the main package, either at the root or under `cmd`.
-fn find_main_package(tree: &Tree, module: &str) -> Result<String, ProjectError> {
-    let is_main = |path: &str| {
-        !path.ends_with("_test.go")
-            && tree
-                .text(path)
-                .lines()
-                .any(|line| line.split("//").next().is_some_and(|l| l.trim() == "package main"))
-    };
-    let is_root_source = |path: &str| path.ends_with(".go") && !path.contains('/');
-    if tree.paths().any(|path| is_root_source(path) && is_main(path)) {
-        return Ok(".".to_owned());
-    }
-    let mut programs: Vec<&str> = tree
-        .paths()
-        .filter_map(|path| path.strip_prefix("cmd/")?.split_once('/'))
-        .filter(|(_, file)| file.ends_with(".go") && !file.ends_with("_test.go"))
-        .map(|(name, _)| name)
-        .filter(|name| name.bytes().all(|b| b.is_ascii_alphanumeric() || matches!(b, b'-' | b'_' | b'.')))
-        .collect();
-    programs.dedup();
-    let module_name =
-        module.rsplit('/').find(|part| !part.starts_with('v') || part.len() > 3).unwrap_or_default();
-    let selected_program = match programs[..] {
-        [program] => Some(program),
-        _ => programs.iter().copied().find(|name| *name == module_name || *name == "server"),
-    };
-    if let Some(name) = selected_program {
-        return Ok(format!("./cmd/{name}"));
-    }
-    let error = match programs.is_empty() {
-        true => ProjectError::new("cannot find the main package of this Go project")
-            .help("looked for: a `package main` file in the root directory, or a subdirectory of cmd/"),
-        false => {
-            let names = programs.join(", ");
-            ProjectError::new(format!("this Go project has several programs under cmd/: {names}")).help(
-                format!(
-                    "a program is selected automatically only if it is named \"{module_name}\" or \"server\""
-                ),
-            )
+fn select_program(
+    input: DetectInput<'_>,
+    modules: &Modules<'_>,
+    programs: &[Program],
+    report: &mut Report,
+) -> Result<Program, ProjectError> {
+    match (&input.steps().command, &input.steps().output) {
+        (Some(_), None) => {
+            return Err(ProjectError::new("`command` in [build] needs `output` in a Go project")
+                .help("set `output` to the program that the command writes, such as \"bin/server\""));
         }
-    };
-    Err(error.help("add a Dockerfile that builds the intended program"))
+        (Some(_), Some(output)) => {
+            let name = compiled::split_path(output).1.to_owned();
+            let same = programs.iter().find(|program| program.name == name).or(programs.first());
+            let directory = same.map(|program| program.directory.clone()).unwrap_or_default();
+            return Ok(Program { name, package: modules::package_path(&directory), directory });
+        }
+        (None, _) => {}
+    }
+    let in_root = programs.iter().find(|program| program.directory.is_empty());
+    // Beside `shopd`, the program `shop` is its client.
+    let names = [format!("{}d", modules.name()), modules.name().to_owned(), "server".to_owned()];
+    let named = |name: &String| programs.iter().find(|program| program.name == *name);
+    let by_name = || Some((names.iter().find_map(named)?, "its name"));
+    let preferred =
+        in_root.map(|program| (program, "the main package in the root directory")).or_else(by_name);
+    match compiled::select_program(input, programs, preferred, report)? {
+        Some(program) => Ok(program.clone()),
+        None if programs.is_empty() => {
+            Err(ProjectError::new("cannot find the main package of this Go project")
+                .help("looked for: a file with `package main`, outside tests and examples")
+                .help("set `command` and `output` under [build] in temps.toml, or add a Dockerfile"))
+        }
+        None => Err(compiled::several_programs_error("Go", programs)),
+    }
 }
 
 /// Returns a description of the dependency or source files that require cgo, if any.
-fn cgo_reason(tree: &Tree) -> Option<&'static str> {
-    let go_mod = tree.text("go.mod");
-    let is_required = |module: &&str| {
-        let mut words =
-            go_mod.lines().flat_map(|line| line.split("//").next()).flat_map(str::split_whitespace);
-        // Module paths for major version 2 and later have a suffix such as `/v2`.
-        words.any(|word| {
-            word.strip_prefix(*module).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
-        })
+fn cgo_cause(input: DetectInput<'_>, modules: &Modules<'_>) -> Option<&'static str> {
+    let mut names = CGO_MODULES.into_iter().chain(LIBRARIES.map(|(name, ..)| name));
+    let module = names.find(|name| modules.requires(name)).map(|name| compiled::split_path(name).1);
+    let imports_c = |path: &&str| input.tree.text(path).lines().any(|line| line.trim() == "import \"C\"");
+    module.or_else(|| {
+        compiled::source_files(input.tree, ".go").iter().any(imports_c).then_some("its own files")
+    })
+}
+
+fn build_command(runtime: &Runtime<'_>, modules: &Modules<'_>, needs_cgo: bool) -> String {
+    let tree = runtime.input.tree;
+    let templates = || tree.paths().filter_map(|path| path.strip_suffix(".templ"));
+    let is_generated = |stem: &str| tree.has_file(&format!("{stem}_templ.go"));
+    let generate = modules
+        .required_version(TEMPL_MODULE)
+        .filter(|_| templates().next().is_some() && !templates().any(is_generated))
+        .map(|version| format!("go run {TEMPL_MODULE}/cmd/templ@v{version} generate"));
+    let build = |program: &Program, path: &str| {
+        format!(
+            "CGO_ENABLED={} go build -trimpath -ldflags=\"-s -w\" -tags timetzdata -o {path} {}",
+            u8::from(needs_cgo),
+            program.package
+        )
     };
-    let imports_c = |path: &str| {
-        path.ends_with(".go")
-            && !path.ends_with("_test.go")
-            && tree.text(path).lines().any(|line| line.trim() == "import \"C\"")
-    };
-    let module = CGO_MODULES.into_iter().find(is_required).and_then(|module| module.rsplit('/').next());
-    module.or_else(|| tree.paths().any(imports_c).then_some("its own files"))
-}
-
-/// Writes the Dockerfile stage that compiles the binary.
-fn write_build_stage(
-    input: DetectInput<'_>,
-    summary: &str,
-    version: &str,
-    package: &str,
-    needs_cgo: bool,
-) -> DockerfileWriter {
-    let tree = input.tree;
-    let mut out = DockerfileWriter::new(summary, input.options);
-    let (tag_suffix, cgo_enabled) =
-        if needs_cgo { (format!("-{DEBIAN_RELEASE}"), 1) } else { (String::new(), 0) };
-    out.from(&format!("golang:{version}{tag_suffix}"), Some("build")).line("WORKDIR /src");
-    // With locally replaced modules, even `go mod download` needs the source tree.
-    let has_local_modules = tree.text("go.mod").lines().any(|line| line.contains("=> ."));
-    let is_vendored = tree.has_file("vendor/modules.txt");
-    if !has_local_modules && !is_vendored && !tree.has_file("go.work") {
-        out.copy(&tree.existing_files(&["go.mod", "go.sum"]), "./")
-            .step_with_caches(&[MODULE_CACHE], "go mod download");
-    }
-    out.line("COPY . .").step_with_caches(&[MODULE_CACHE, "/root/.cache/go-build"], format!(
-        "CGO_ENABLED={cgo_enabled} go build -trimpath -ldflags=\"-s -w\" -tags timetzdata -o /out/app {package} && mkdir /out/empty"
-    ));
-    out
-}
-
-fn finish_with_scratch_image(mut out: DockerfileWriter, volumes: &[String]) -> String {
-    let port = PORT.to_string();
-    out.from("scratch", None)
-        .line("# There is no shell here: a command of a process can only name a program.")
-        .line("COPY --from=build /etc/ssl/certs/ca-certificates.crt /etc/ssl/certs/ca-certificates.crt")
-        .create_dirs_by_copy(USER_ID, volumes)
-        .line("COPY --from=build /out/app /app")
-        .env(&[("PORT", &port), ("HOME", "/tmp")])
-        .line(format!("USER {USER_ID}:{USER_ID}"))
-        .expose_port()
-        .command(&["/app"]);
-    out.finish()
-}
-
-fn finish_with_debian_image(mut out: DockerfileWriter, volumes: &[String]) -> String {
-    let port = PORT.to_string();
-    out.from(&format!("debian:{DEBIAN_RELEASE}-slim"), None)
-        .line("COPY --from=build /etc/ssl/certs/ca-certificates.crt /etc/ssl/certs/ca-certificates.crt");
-    if !volumes.is_empty() {
-        out.create_dirs(&USER_ID.to_string(), "", volumes);
-    }
-    out.line("COPY --from=build /out/app /app")
-        .env(&[("PORT", &port), ("HOME", "/tmp")])
-        .line(format!("USER {USER_ID}:{USER_ID}"))
-        .expose_port()
-        .command(&["/app"]);
-    out.finish()
+    let extras = runtime.extra_programs().into_iter();
+    let extras = extras.map(|program| build(program, &format!("/out/bin/{}", program.name)));
+    generate
+        .into_iter()
+        .chain([build(runtime.main, "/out/app")])
+        .chain(extras)
+        .collect::<Vec<_>>()
+        .join(" && ")
 }

@@ -1,191 +1,132 @@
 //! Java and Kotlin: builds a self-contained application with Maven or Gradle.
 
-use super::version::parse_exact_version;
-use super::writer::DockerfileWriter;
-use super::{DetectInput, DetectedProject, PORT, ProjectError, Tree, no_start_command_error, procfile};
+mod frameworks;
+mod jdk;
+mod project;
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeSet;
+
+use super::compiled::{self, FrontendBuild, join};
+use super::writer::{DockerfileWriter, is_safe_path};
+use super::{DetectInput, PORT, ProjectError, Recipe, Report, no_start_command_error, procfile};
 use crate::file::Language;
+use frameworks::{Framework, Output};
+use jdk::Jdk;
+use project::{Project, Tool};
 
-/// LTS version used if the project specifies none.
-const DEFAULT_VERSION: &str = "21";
-/// `grep` arguments that match the non-runnable jars produced by a build.
-const EXCLUDED_JAR_PATTERNS: &str = "-e '-sources.jar' -e '-javadoc.jar' -e '-plain.jar' -e '/original-'";
+/// `grep` arguments that match the non-runnable archives produced by a build.
+const EXCLUDED_ARCHIVES: &str = "-e '-sources.jar' -e '-javadoc.jar' -e '-plain.[jw]ar' -e '/original-'";
+/// Each framework reads the port from a different variable.
+const PORT_VARIABLES: &str = "SERVER_PORT=$PORT QUARKUS_HTTP_PORT=$PORT MICRONAUT_SERVER_PORT=$PORT";
+/// The directories of build output that a command can name.
+const OUTPUT_DIRS: [&str; 4] = ["target/", "build/libs/", "build/install/", "build/quarkus-app/"];
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum BuildTool {
-    Maven,
-    Gradle,
-}
-
-/// The runnable output of the build.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum BuildOutput {
-    /// A single executable jar.
-    Jar,
-    /// A `quarkus-app` directory.
-    Quarkus,
-    /// A directory with a start script, created by Gradle's `application` plugin.
-    Distribution,
-}
-
-pub(super) fn detect(input: DetectInput<'_>) -> Result<DetectedProject, ProjectError> {
-    let tree = input.tree;
-    let gradle_file = ["build.gradle.kts", "build.gradle"].into_iter().find(|file| tree.has_file(file));
-    let (tool, build_file) = match (tree.has_file("pom.xml"), gradle_file) {
-        (true, _) => (BuildTool::Maven, "pom.xml"),
-        (false, Some(file)) => (BuildTool::Gradle, file),
-        (false, None) => {
-            return Err(ProjectError::new(
-                "a Java project needs a pom.xml or build.gradle in its root directory",
-            ));
-        }
-    };
-    let text = tree.text(build_file);
-    let output = detect_output(tool, text).or_else(|| input.has_commands.then_some(BuildOutput::Jar)).ok_or_else(|| {
-        no_start_command_error(
+pub(super) fn detect(input: DetectInput<'_>, report: &mut Report) -> Result<Recipe, ProjectError> {
+    let (tree, steps) = (input.tree, input.steps());
+    let project = Project::read(tree)?;
+    let named_dirs = named_output_dirs(input);
+    let (module, framework) = project.select_module(steps.output.as_ref().or(named_dirs.first()), report)?;
+    let web_command = procfile::web_command(tree);
+    if framework.is_none() && steps.output.is_none() && !input.has_commands() && named_dirs.is_empty() {
+        return Err(no_start_command_error(
             Language::Java,
-            "Spring Boot, Quarkus, Micronaut, a fat jar plugin (shade, assembly, shadow), or Gradle's `application` plugin",
-        )
-    })?;
-    let version = detect_version(tree, text);
-    let tool_name = if tool == BuildTool::Maven { "Maven" } else { "Gradle" };
-    let summary = format!("{build_file}, Java {version}, {tool_name}");
-    let notes = procfile::unused_entries_note(tree).into_iter().collect();
-    Ok(DetectedProject {
-        language: Language::Java,
-        dockerfile: generate_dockerfile(tree, (&summary, &version), tool, output, input),
-        summary,
-        port: PORT,
-        port_is_fixed: false,
-        excludes: ["**/target", "**/build", "**/.gradle", "**/.env"].map(str::to_owned).into(),
-        notes,
-    })
-}
-
-/// Infers the runnable output from the build file.
-fn detect_output(tool: BuildTool, text: &str) -> Option<BuildOutput> {
-    let mentions = |words: &[&str]| words.iter().any(|word| text.contains(word));
-    if mentions(&["quarkus"]) {
-        return Some(BuildOutput::Quarkus);
+            "Spring Boot, Quarkus, Micronaut, Ktor, a jar with a main class, or Gradle's `application` plugin",
+        ));
     }
-    let fat_jar_markers = [
-        "spring-boot",
-        "springframework.boot",
-        "maven-shade-plugin",
-        "jar-with-dependencies",
-        "shadow",
-        "micronaut",
-    ];
-    if mentions(&fat_jar_markers) {
-        return Some(BuildOutput::Jar);
+    let jdk = Jdk::choose(&project, module, report);
+    let summary = format!("{}, Java {}, {}", project.manifest, jdk.version, project.tool.name());
+
+    let mut out = DockerfileWriter::new(&summary, input);
+    let program = jdk.add_build_stage(&mut out, &project, report);
+    out.line("WORKDIR /src").env(&[("GRADLE_USER_HOME", "/root/.gradle")]).line("COPY . .");
+    if let Some(frontend) = FrontendBuild::detect(input, &[], report)? {
+        frontend.add_steps(&mut out);
     }
-    let plugin_names = ["application", "\"application\"", "'application'"];
-    let is_application = || {
-        text.lines().map(str::trim).any(|line| {
-            plugin_names.contains(&line)
-                || line.contains("id(\"application\")")
-                || line.contains("id 'application'")
-                || line.contains("plugin: 'application'")
-        })
-    };
-    (tool == BuildTool::Gradle && is_application()).then_some(BuildOutput::Distribution)
-}
+    let arguments = build_arguments(project.tool, module, framework, &named_dirs);
+    let detected = (format!("{program} {arguments}"), project.manifest.to_owned());
+    let install = report.choose_step("install", steps.install.as_deref(), None);
+    for command in
+        install.into_iter().chain(report.choose_step("build", steps.command.as_deref(), Some(detected)))
+    {
+        out.step_with_caches(&["/root/.m2", "/root/.gradle"], command);
+    }
+    let archive = steps.output.as_deref().filter(|path| path.ends_with(".jar") || path.ends_with(".war"));
+    let output = framework.filter(|_| archive.is_none()).map_or(Output::Jar, |row| row.output);
+    let mut collect = vec![match archive {
+        Some(path) => format!("mkdir -p /out && cp {path} /out/app.jar"),
+        None => collect_command(project.tool, module, output),
+    }];
+    collect.extend(named_dirs.iter().map(|path| {
+        format!("{{ [ ! -d {path} ] || {{ mkdir -p /out/{path} && cp -r {path}. /out/{path}; }}; }}")
+    }));
+    out.line(format!("RUN {}", collect.join(" && ")));
 
-/// Returns the major Java version, looking in each place where projects commonly declare it.
-fn detect_version(tree: &Tree, text: &str) -> String {
-    let parse_major = |text: &str| {
-        let text = text.trim().trim_matches(['"', '\'']).trim_start_matches("1.");
-        let end = text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len());
-        parse_exact_version(&text[..end]).filter(|number| (1..=2).contains(&number.len())).map(str::to_owned)
-    };
-    let version_from_file = tree.first_line(".java-version").and_then(parse_major);
-    let version_property = tree
-        .text("system.properties")
-        .lines()
-        .find_map(|line| line.trim().strip_prefix("java.runtime.version="));
-    let version_prefixes = [
-        "<java.version>",
-        "<maven.compiler.release>",
-        "<release>",
-        "<maven.compiler.target>",
-        "<maven.compiler.source>",
-        "JavaLanguageVersion.of(",
-        "jvmToolchain(",
-        "JavaVersion.VERSION_",
-        "sourceCompatibility = ",
-    ];
-    let version_from_build_file =
-        || version_prefixes.iter().find_map(|key| parse_major(text.split_once(key)?.1));
-    version_from_file
-        .or_else(|| version_property.and_then(parse_major))
-        .or_else(version_from_build_file)
-        .unwrap_or_else(|| DEFAULT_VERSION.to_owned())
-}
-
-fn generate_dockerfile(
-    tree: &Tree,
-    (summary, version): (&str, &str),
-    tool: BuildTool,
-    output: BuildOutput,
-    input: DetectInput<'_>,
-) -> String {
-    let mut out = DockerfileWriter::new(summary, input.options);
-    let (wrapper, image, command, cache, jar_dir) = match tool {
-        BuildTool::Maven => (
-            "mvnw",
-            format!("maven:3-eclipse-temurin-{version}"),
-            "-B -DskipTests package",
-            "/root/.m2",
-            "target",
-        ),
-        BuildTool::Gradle => (
-            "gradlew",
-            format!("gradle:jdk{version}"),
-            if output == BuildOutput::Distribution {
-                "--no-daemon installDist"
-            } else {
-                "--no-daemon assemble"
-            },
-            "/root/.gradle",
-            "build/libs",
-        ),
-    };
-    // The project's wrapper script downloads the required version of the build tool.
-    let (image, program) = match (tree.has_file(wrapper), tool) {
-        (true, _) => (format!("eclipse-temurin:{version}-jdk"), format!("sh ./{wrapper}")),
-        (false, BuildTool::Maven) => (image, "mvn".to_owned()),
-        (false, BuildTool::Gradle) => (image, "gradle".to_owned()),
-    };
-    out.from(&image, Some("build"))
-        .line("WORKDIR /src")
-        .env(&[("GRADLE_USER_HOME", "/root/.gradle")])
-        .line("COPY . .");
-    let copy_command = match output {
-        BuildOutput::Jar => format!(
-            "mkdir -p /out && cp \"$(ls -S {jar_dir}/*.jar | grep -v {EXCLUDED_JAR_PATTERNS} | head -n 1)\" /out/app.jar"
-        ),
-        BuildOutput::Quarkus => {
-            let output_dir = if tool == BuildTool::Maven { "target" } else { "build" };
-            format!("cp -r {output_dir}/quarkus-app /out && mv /out/quarkus-run.jar /out/app.jar")
-        }
-        BuildOutput::Distribution => "cp -r build/install/* /out && mv \"$(ls /out/bin/* | grep -v '\\.bat$' | head -n 1)\" /out/bin/run".to_owned(),
-    };
-    out.step_with_caches(&[cache], format!("{program} {command} && {copy_command}"));
-    let port = PORT.to_string();
-    out.from(&format!("eclipse-temurin:{version}-jre"), None)
-        .env(&[("PORT", &port), ("JAVA_TOOL_OPTIONS", "-XX:MaxRAMPercentage=75")])
-        .create_user(input.volumes)
+    out.from(&format!("eclipse-temurin:{}-jre", jdk.version), None)
+        .install_packages(&[])
+        .env(&[("PORT", &PORT.to_string()), ("JAVA_TOOL_OPTIONS", "-XX:MaxRAMPercentage=75")])
+        .create_user()
         .line("WORKDIR /app")
         .line("COPY --from=build /out ./")
         .line("USER app")
         .expose_port();
-    // Each framework reads the port from a different variable.
-    let port_variables = "SERVER_PORT=$PORT QUARKUS_HTTP_PORT=$PORT MICRONAUT_SERVER_PORT=$PORT";
-    match (procfile::web_command(tree), output) {
-        (Some(line), _) => out.shell_command(line),
-        (None, BuildOutput::Distribution) => out.shell_command(&format!("{port_variables} bin/run")),
-        (None, BuildOutput::Jar | BuildOutput::Quarkus) => {
-            out.shell_command(&format!("{port_variables} java -jar app.jar"))
+    let default = if output == Output::Distribution { "bin/run" } else { "java -jar app.jar" };
+    if !input.has_commands() {
+        let reason = if web_command.is_some() { "`web` in Procfile" } else { "the build's output" };
+        report.decide("start", web_command.unwrap_or(default), reason);
+    }
+    out.shell_command(web_command.unwrap_or(&format!("{PORT_VARIABLES} {default}")));
+    Ok(Recipe { dockerfile: out.finish(), summary, excludes: project.excludes() })
+}
+
+/// Returns the output directories in which commands name files, such as `api/target/`.
+fn named_output_dirs(input: DetectInput<'_>) -> BTreeSet<String> {
+    let words = compiled::commands(input).flat_map(|line| line.split([' ', ':', '=', '"', '\'']));
+    let directories = words.filter_map(|word| {
+        let path = format!("/{}", word.trim_start_matches("./").trim_start_matches("/app/"));
+        let end = OUTPUT_DIRS.iter().find_map(|name| Some(path.find(&format!("/{name}"))? + name.len()))?;
+        Some(path[1..=end].to_owned())
+    });
+    directories.filter(|path| is_safe_path(path) && !path.starts_with('/') && !path.contains("..")).collect()
+}
+
+fn build_arguments(
+    tool: Tool,
+    module: &str,
+    framework: Option<&Framework>,
+    named_dirs: &BTreeSet<String>,
+) -> String {
+    match tool {
+        Tool::Maven if module.is_empty() => "-B -DskipTests package".to_owned(),
+        Tool::Maven => format!("-B -DskipTests -pl {module} -am package"),
+        Tool::Gradle => {
+            let mut tasks = BTreeSet::from([framework.map_or("assemble", |row| row.gradle_task)]);
+            let is_named = |name| named_dirs.iter().any(|path| path.ends_with(name));
+            tasks.extend(is_named("install/").then_some("installDist"));
+            tasks.extend(is_named("libs/").then_some("assemble"));
+            // A module's name can differ from its directory.
+            let directory = if module.is_empty() { String::new() } else { format!("-p {module} ") };
+            format!("--no-daemon {directory}{}", Vec::from_iter(tasks).join(" "))
         }
-    };
-    out.finish()
+    }
+}
+
+/// Returns the command that puts the runnable output into `/out`.
+fn collect_command(tool: Tool, module: &str, output: Output) -> String {
+    let directory = join(module, tool.output_dir());
+    let archives = if tool == Tool::Maven { directory.clone() } else { format!("{directory}/libs") };
+    let jar = format!(
+        "mkdir -p /out && cp \"$(ls -S {archives}/*.[jw]ar | grep -v {EXCLUDED_ARCHIVES} | head -n 1)\" /out/app.jar"
+    );
+    match output {
+        Output::Jar => jar,
+        Output::Quarkus => format!(
+            "if [ -f {directory}/quarkus-app/quarkus-run.jar ]; then cp -r {directory}/quarkus-app /out && \
+             mv /out/quarkus-run.jar /out/app.jar; else mkdir -p /out && cp {directory}/*-runner.jar /out/app.jar; fi"
+        ),
+        Output::Distribution => format!(
+            "cp -r {directory}/install/* /out && mv \"$(ls /out/bin/* | grep -v '\\.bat$' | head -n 1)\" /out/bin/run"
+        ),
+    }
 }

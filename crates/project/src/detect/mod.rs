@@ -2,10 +2,11 @@
 //!
 //! The Dockerfile uses a multi-stage build, runs as an unprivileged user without capabilities, and listens on
 //! `$PORT`. Files that rarely change are copied first, so their layers stay cached. Tool versions come from
-//! the project. Only the files in [`Tree`] are read.
+//! the project. Each language has a table of frameworks, which are recognized by their [signs](sign).
 
-mod django;
+mod compiled;
 mod go;
+mod input;
 mod java;
 pub(crate) mod next;
 mod nginx;
@@ -13,8 +14,10 @@ mod node;
 mod php;
 mod procfile;
 mod python;
+mod report;
 mod ruby;
 mod rust;
+mod sign;
 mod site;
 pub(crate) mod socket_io;
 #[cfg(test)]
@@ -23,30 +26,21 @@ mod tree;
 mod version;
 mod writer;
 
-use temps_core::model::BuildOptions;
-
 use crate::ProjectError;
 use crate::file::Language;
 
+pub(crate) use input::DetectInput;
+pub use report::Decision;
+use report::Report;
 pub(crate) use tree::{Tree, scan};
+pub(crate) use writer::is_safe_path;
 
 /// The path of a generated Dockerfile in the packed directory.
 pub(crate) const DOCKERFILE_PATH: &str = ".temps/Dockerfile";
 /// The default port of generated images.
-pub(crate) const PORT: u16 = 8080;
-
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct DetectInput<'a> {
-    pub(crate) tree: &'a Tree,
-    /// The language, if `temps.toml` specifies one.
-    pub(crate) language: Option<Language>,
-    /// Whether every process has its own command, so the image needs no `CMD`.
-    pub(crate) has_commands: bool,
-    /// Volume mount paths.
-    pub(crate) volumes: &'a [String],
-    /// Arguments and secrets passed to install and build steps.
-    pub(crate) options: &'a BuildOptions,
-}
+const PORT: u16 = 8080;
+/// Files with the variables of a developer's machine, which often include secrets.
+const DOTENV_FILES: [&str; 3] = ["**/.env", "**/.env.local", "**/.env.*.local"];
 
 /// A detected project and its generated Dockerfile.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -54,15 +48,22 @@ pub struct DetectedProject {
     pub language: Language,
     /// The detected files and chosen versions, such as `package.json, Node 22, npm`.
     pub summary: String,
+    pub decisions: Vec<Decision>,
     pub dockerfile: String,
-    /// The image's default port. `$PORT` overrides it unless `port_is_fixed` is set.
-    pub port: u16,
-    /// Whether the image ignores `$PORT`.
-    pub port_is_fixed: bool,
+    /// The health check path to use if `temps.toml` sets none.
+    pub health_path: Option<String>,
     /// Patterns excluded from the bundle, unless `.dockerignore` re-includes them.
     pub excludes: Vec<String>,
     /// Warnings for the user.
     pub notes: Vec<String>,
+}
+
+/// What the module of a language produces.
+struct Recipe {
+    summary: String,
+    dockerfile: String,
+    /// Patterns to exclude from the bundle, after [`DOTENV_FILES`].
+    excludes: Vec<String>,
 }
 
 /// Detects the project type and generates its Dockerfile.
@@ -70,40 +71,59 @@ pub struct DetectedProject {
 /// # Errors
 /// [`ProjectError`] if the project type or start command cannot be determined.
 pub(crate) fn detect(input: DetectInput<'_>) -> Result<DetectedProject, ProjectError> {
-    let (language, mut notes) = match input.language {
-        Some(language) => (language, Vec::new()),
-        None => detect_language(input.tree)?,
+    let mut report = Report::default();
+    let language = match input.language() {
+        Some(language) => {
+            report.decide("builder", language.name(), "[build] in temps.toml");
+            language
+        }
+        None => detect_language(input.tree, &mut report)?,
     };
-    let mut project = match language {
-        Language::Static => site::detect(input),
-        Language::Node => node::detect(input),
-        Language::Python => python::detect(input),
-        Language::Go => go::detect(input),
-        Language::Rust => rust::detect(input),
-        Language::Ruby => ruby::detect(input),
-        Language::Php => php::detect(input),
-        Language::Java => java::detect(input),
-    }?;
-    notes.append(&mut project.notes);
-    Ok(DetectedProject { notes, ..project })
+    let detect_project = match language {
+        Language::Static => site::detect,
+        Language::Node => node::detect,
+        Language::Python => python::detect,
+        Language::Go => go::detect,
+        Language::Rust => rust::detect,
+        Language::Ruby => ruby::detect,
+        Language::Php => php::detect,
+        Language::Java => java::detect,
+    };
+    let Recipe { summary, dockerfile, excludes } = detect_project(input, &mut report)?;
+    let excludes = DOTENV_FILES.map(str::to_owned).into_iter().chain(excludes).collect();
+    let Report { mut decisions, mut notes, health_path } = report;
+    let health_path = health_path.filter(|_| input.has_default_health_check()).map(|(path, reason)| {
+        decisions.push(Decision { subject: "health check", value: path.clone(), reason });
+        path
+    });
+    notes.extend(procfile::unused_entries_note(input.tree));
+    Ok(DetectedProject { language, summary, decisions, dockerfile, health_path, excludes, notes })
 }
 
 /// Returns the files that identify a language, in the order the documentation lists them.
 fn marker_files(language: Language) -> &'static [&'static str] {
     match language {
-        Language::Static => &["index.html"],
+        Language::Static => &["index.html", "public/index.html"],
         Language::Node => &["package.json"],
-        Language::Python => &["requirements.txt", "pyproject.toml", "uv.lock"],
-        Language::Go => &["go.mod"],
+        Language::Python => {
+            &["requirements.txt", "pyproject.toml", "uv.lock", "Pipfile", "manage.py", "mkdocs.yml"]
+        }
+        Language::Go => &["go.mod", "go.work"],
         Language::Rust => &["Cargo.toml"],
         Language::Ruby => &["Gemfile"],
         Language::Php => &["composer.json", "index.php"],
-        Language::Java => &["pom.xml", "build.gradle", "build.gradle.kts"],
+        Language::Java => {
+            &["pom.xml", "build.gradle", "build.gradle.kts", "settings.gradle", "settings.gradle.kts"]
+        }
     }
 }
 
+pub(crate) fn is_known_project(tree: &Tree) -> bool {
+    matching_languages(tree).next().is_some() || site::is_generated_site(tree)
+}
+
 /// Returns the languages whose marker files are present.
-pub(crate) fn matching_languages(tree: &Tree) -> impl Iterator<Item = Language> {
+fn matching_languages(tree: &Tree) -> impl Iterator<Item = Language> {
     Language::ALL
         .into_iter()
         .filter(|language| marker_files(*language).iter().any(|name| tree.has_file(name)))
@@ -112,34 +132,32 @@ pub(crate) fn matching_languages(tree: &Tree) -> impl Iterator<Item = Language> 
 /// Detects the project's language. `package.json` and `index.html` count only if no backend language matches,
 /// because many backend projects have them for their frontend. Returns an error if several backend languages
 /// match.
-fn detect_language(tree: &Tree) -> Result<(Language, Vec<String>), ProjectError> {
+fn detect_language(tree: &Tree, report: &mut Report) -> Result<Language, ProjectError> {
+    if site::is_generated_site(tree) {
+        return Ok(Language::Static);
+    }
     let matching: Vec<_> = matching_languages(tree).collect();
     let has_marker = |language: &Language| matching.contains(language);
     let server_languages =
         [Language::Python, Language::Go, Language::Rust, Language::Ruby, Language::Php, Language::Java];
     let server_languages: Vec<Language> = server_languages.into_iter().filter(has_marker).collect();
-    match server_languages[..] {
-        [language] if has_marker(&Language::Node) => {
-            let note = format!(
-                "the directory also has a package.json; to build it as a Node project instead of a {} project, set `builder = \"node\"` in [build]",
-                language.name()
-            );
-            Ok((language, vec![note]))
-        }
-        [language] => Ok((language, Vec::new())),
+    let language = match server_languages[..] {
+        [language] => language,
         [] => [Language::Node, Language::Static]
             .into_iter()
             .find(has_marker)
-            .map(|language| (language, Vec::new()))
-            .ok_or_else(unknown_project_error),
+            .ok_or_else(unknown_project_error)?,
         _ => {
             let names: Vec<String> = server_languages.iter().map(|l| format!("\"{}\"", l.name())).collect();
             let message = format!("the directory matches several project types: {}", names.join(", "));
             let help =
                 format!("set `builder = {}` under [build] in temps.toml, or add a Dockerfile", names[0]);
-            Err(ProjectError::new(message).help(help))
+            return Err(ProjectError::new(message).help(help));
         }
-    }
+    };
+    let marker = marker_files(language).iter().find(|name| tree.has_file(name));
+    report.decide("builder", language.name(), marker.copied().unwrap_or_default());
+    Ok(language)
 }
 
 fn unknown_project_error() -> ProjectError {

@@ -31,14 +31,14 @@ impl NextInputs {
     pub(super) fn detect(tree: &Tree, package: &Value) -> Option<Self> {
         let in_dotenv = |name: &str| {
             let files = [".env", ".env.local", ".env.production", ".env.production.local"];
-            files.iter().flat_map(|file| tree.text(file).lines()).any(|line| {
-                let line = line.trim_start_matches('\u{feff}').trim().trim_start_matches("export ");
+            tree.uploaded_files(&files).iter().flat_map(|file| tree.text(file).lines()).any(|line| {
+                let line = line.trim().trim_start_matches("export ");
                 line.split_once('=').is_some_and(|(key, value)| key.trim() == name && !value.is_empty())
             })
         };
         let is_user_defined =
             |name| in_dotenv(name) || package["scripts"].to_string().contains(&format!("{name}="));
-        let config = tree.tool_config("next");
+        let config = tree.code("next.config.");
         let sets_deployment_id = config.contains("deploymentId") && !config.contains(DEPLOYMENT_ID_VAR);
         depends_on_next(package).then(|| Self {
             needs_action_key: !is_user_defined(ACTION_KEY_VAR),

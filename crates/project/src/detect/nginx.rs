@@ -1,7 +1,5 @@
 //! Generates the nginx configuration for static sites: cache headers, 404 responses and client-side routes.
 
-use super::PORT;
-
 pub(super) const DOCUMENT_ROOT: &str = "/usr/share/nginx/html";
 /// File extensions of scripts, styles, fonts, images, media and downloads. A path with one of these
 /// extensions is never a client-side route.
@@ -35,15 +33,20 @@ pub(super) enum Fallback {
     Index,
 }
 
+/// The settings of a site's `server` block.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Server<'a> {
+    pub(super) port: u16,
+    pub(super) hash_detection: HashDetection,
+    pub(super) fallback: Fallback,
+    /// A path such as `/docs`, under which the site is served in addition to `/`.
+    pub(super) base_path: Option<&'a str>,
+}
+
 /// Returns a shell command that prints the configuration. `copied_dirs` lists directories that the build
 /// copies unchanged, so their files are never marked immutable.
-pub(super) fn print_config_command(
-    hash_detection: HashDetection,
-    fallback: Fallback,
-    copied_dirs: &[&str],
-) -> String {
-    let quoted_lines: Vec<String> =
-        server_block(hash_detection, fallback).iter().map(|line| format!("'{line}'")).collect();
+pub(super) fn print_config_command(server: Server<'_>, copied_dirs: &[&str]) -> String {
+    let quoted_lines: Vec<String> = server_block(server).iter().map(|line| format!("'{line}'")).collect();
     let mut commands = vec![format!("printf '%s\\n' {}", quoted_lines.join(" "))];
     if !copied_dirs.is_empty() {
         commands.push(format!(
@@ -56,7 +59,8 @@ pub(super) fn print_config_command(
 }
 
 /// Returns the `server` block without its closing brace.
-fn server_block(hash_detection: HashDetection, fallback: Fallback) -> Vec<String> {
+fn server_block(server: Server<'_>) -> Vec<String> {
+    let Server { port, hash_detection, fallback, base_path } = server;
     let word_exclusion_pattern = match hash_detection {
         HashDetection::Vite => "",
         HashDetection::ByName => {
@@ -73,7 +77,7 @@ fn server_block(hash_detection: HashDetection, fallback: Fallback) -> Vec<String
         Fallback::Index => "@route",
     };
     let mut lines = vec![
-        format!("listen {PORT};"),
+        format!("listen {port};"),
         format!("root {DOCUMENT_ROOT};"),
         // Use relative redirects, because nginx does not see the scheme, host and port that clients use.
         "absolute_redirect off;".to_owned(),
@@ -84,6 +88,10 @@ fn server_block(hash_detection: HashDetection, fallback: Fallback) -> Vec<String
             .to_owned(),
         r"location ~ /\.(?!well-known/) { return 404; }".to_owned(),
     ];
+    // Files that the build already put under the base path take precedence.
+    lines.extend(
+        base_path.map(|base| format!("if (!-e $request_filename) {{ rewrite ^{base}(?:/(.*))?$ /$1; }}")),
+    );
     lines.extend([HASHED_DIRS_PATTERN, &hex_hash_pattern, &base64_hash_pattern].map(|pattern| {
         let header = "add_header Cache-Control \"public, max-age=31536000, immutable\";";
         format!("location ~ \"{pattern}\" {{ {header} try_files $uri =404; }}")

@@ -1,178 +1,217 @@
-//! Rust: builds one binary and runs it in a slim Debian image that provides the C library.
+//! Rust: builds a binary and runs it in a slim Debian image that provides the C library.
 
-use toml::{Table, Value};
+#[cfg(test)]
+mod tests;
+mod workspace;
 
-use super::version::parse_exact_version;
+use toml::Table;
+
+use super::compiled::{self, DEBIAN_RELEASE, FrontendBuild, Library, Program, Runtime, join};
+use super::sign::Sign::{self, File, Package, Text};
+use super::sign::{Manifest, evidence};
+use super::version::{self, parse_exact_version};
 use super::writer::{DockerfileWriter, USER_ID};
-use super::{DetectInput, DetectedProject, PORT, ProjectError, Tree};
-use crate::file::Language;
+use super::{DetectInput, ProjectError, Recipe, Report, Tree};
+use workspace::Workspace;
 
 /// Image tag of the latest stable compiler.
 const DEFAULT_VERSION: &str = "1";
-const DEBIAN_RELEASE: &str = "bookworm";
+/// The minor version of the first compiler with an image for the Debian release.
+const FIRST_IMAGE_MINOR: u32 = 68;
 
-pub(super) fn detect(input: DetectInput<'_>) -> Result<DetectedProject, ProjectError> {
-    let tree = input.tree;
-    if !tree.has_file("Cargo.toml") {
-        return Err(ProjectError::new("a Rust project needs a Cargo.toml in its root directory"));
-    }
-    let binary = select_binary(tree)?;
-    let version = detect_version(tree);
-    let summary = format!("Cargo.toml, Rust {version}, program {}", binary.name);
-    let mut notes = Vec::new();
+struct Framework {
+    name: &'static str,
+    signs: &'static [Sign],
+    start: &'static str,
+    variables: &'static [(&'static str, &'static str)],
+    /// What to do instead, if `cargo build` does not produce a server.
+    refusal: Option<&'static str>,
+}
+
+const fn framework(name: &'static str, signs: &'static [Sign]) -> Framework {
+    Framework { name, signs, start: "app", variables: &[], refusal: None }
+}
+
+/// The first matching row wins.
+const FRAMEWORKS: [Framework; 6] = [
+    Framework {
+        refusal: Some("replace #[shuttle_runtime::main] with a main function that listens on $PORT"),
+        ..framework("Shuttle", &[Package("shuttle-runtime")])
+    },
+    Framework {
+        refusal: Some("add a Dockerfile that runs `cargo leptos build --release`"),
+        ..framework("Leptos", &[Text("Cargo.toml", "metadata.leptos")])
+    },
+    Framework {
+        start: "app start --binding 0.0.0.0 --port $PORT",
+        variables: &[("LOCO_ENV", "production")],
+        ..framework("Loco", &[Package("loco-rs"), File("config/")])
+    },
+    Framework {
+        start: "ROCKET_PORT=${ROCKET_PORT:-$PORT} app",
+        variables: &[("ROCKET_ADDRESS", "0.0.0.0")],
+        ..framework("Rocket", &[Package("rocket")])
+    },
+    framework("Actix Web", &[Package("actix-web")]),
+    framework("Axum", &[Package("axum")]),
+];
+const LIBRARIES: [Library; 8] = [
+    ("openssl-sys", &[], &["libssl3"]),
+    ("pq-sys", &[], &["libpq5"]),
+    ("mysqlclient-sys", &[], &["libmariadb3"]),
+    ("libsqlite3-sys", &[], &["libsqlite3-0"]),
+    ("curl-sys", &[], &["libcurl4"]),
+    ("clang-sys", &["libclang-dev"], &[]),
+    ("cmake", &["cmake"], &[]),
+    ("prost-build", &["protobuf-compiler", "libprotobuf-dev"], &[]),
+];
+
+pub(super) fn detect(input: DetectInput<'_>, report: &mut Report) -> Result<Recipe, ProjectError> {
+    let (tree, steps) = (input.tree, input.steps());
+    let workspace = Workspace::read(tree)?;
+    let main = select_program(input, &workspace, report)?;
+    let framework = select_framework(input, &workspace, report)?;
+    let (tag, toolchain) = choose_version(tree, report);
+    let summary = format!("Cargo.toml, Rust {tag}, program {}", main.name);
     if !tree.has_file("Cargo.lock") {
-        notes.push(
-            "there is no Cargo.lock: each build uses the newest matching crates; add Cargo.lock for reproducible builds"
-                .to_owned(),
+        report.warn(
+            "there is no Cargo.lock: each build uses the newest matching crates; add Cargo.lock for reproducible builds",
         );
     }
-    Ok(DetectedProject {
-        language: Language::Rust,
-        dockerfile: generate_dockerfile(tree, &summary, &version, &binary, input),
+    let (build_packages, run_packages) =
+        compiled::system_packages(&LIBRARIES, |name| workspace.builds(name), report);
+    let mut sources = compiled::source_files(tree, ".rs");
+    sources.extend(tree.uploaded_files(&["config/production.yaml"]));
+    let runtime = Runtime {
+        input,
+        programs: &workspace.programs,
+        main: &main,
+        sources: &sources,
+        path: "/usr/local/bin/app",
+        start: framework.map_or("app", |row| row.start),
+        user: USER_ID,
+        variables: framework.map(|row| row.variables.to_vec()).unwrap_or_default(),
+        packages: Some(run_packages),
+    };
+
+    let mut out = DockerfileWriter::new(&summary, input);
+    out.from(&format!("rust:{tag}-{DEBIAN_RELEASE}"), Some("build"))
+        .install_packages(&build_packages)
+        .env(toolchain.as_deref().map(|version| ("RUSTUP_TOOLCHAIN", version)).as_slice())
+        .line("WORKDIR /src")
+        .line("COPY . .");
+    let frontend = FrontendBuild::detect(input, &sources, report)?;
+    if let Some(frontend) = &frontend {
+        frontend.add_steps(&mut out);
+    }
+    if workspace.has_package("sqlx") && !out.has_arg_or_secret("DATABASE_URL") {
+        configure_sqlx(&mut out, tree, &sources, report);
+    }
+    if let Some(command) = report.choose_step("install", steps.install.as_deref(), None) {
+        out.step_with_caches(&["/usr/local/cargo/registry"], command);
+    }
+    add_build(&mut out, &runtime, report);
+    runtime.write(&mut out, &["*.rs"], report);
+    let outputs = workspace.directories().map(|directory| join(directory, "target"));
+    Ok(Recipe {
+        dockerfile: out.finish(),
         summary,
-        port: PORT,
-        port_is_fixed: false,
-        excludes: ["**/target", "**/.env"].map(str::to_owned).into(),
-        notes,
+        excludes: outputs.chain(frontend.map(|_| FrontendBuild::EXCLUDE.to_owned())).collect(),
     })
 }
 
-struct Binary {
-    package: String,
-    name: String,
-}
-
-fn detect_version(tree: &Tree) -> String {
-    let table: Table = tree.text("rust-toolchain.toml").parse().unwrap_or_default();
-    let channel = table.get("toolchain").and_then(|t| t.get("channel")).and_then(Value::as_str);
-    // The legacy `rust-toolchain` file contains either a channel name or the same TOML as
-    // `rust-toolchain.toml`.
-    let legacy_toolchain_file: Table = tree.text("rust-toolchain").parse().unwrap_or_default();
-    let legacy_channel =
-        legacy_toolchain_file.get("toolchain").and_then(|t| t.get("channel")).and_then(Value::as_str);
-    let channel = channel.or(legacy_channel).or_else(|| tree.first_line("rust-toolchain"));
-    channel.and_then(parse_exact_version).unwrap_or(DEFAULT_VERSION).to_owned()
-}
-
-fn select_binary(tree: &Tree) -> Result<Binary, ProjectError> {
-    let manifests = tree.paths().filter(|path| *path == "Cargo.toml" || path.ends_with("/Cargo.toml"));
-    let mut binaries = Vec::new();
-    let mut selected_index = None;
-    for path in manifests {
-        let table: Table = match tree.text(path).parse() {
-            Ok(table) => table,
-            Err(_) if path != "Cargo.toml" => continue,
-            Err(e) => {
-                return Err(ProjectError::new(format!(
-                    "Cargo.toml cannot be read: {}",
-                    last_nonempty_line(&e.to_string())
-                )));
-            }
-        };
-        let manifest_binaries =
-            package_binaries(tree, path.strip_suffix("Cargo.toml").unwrap_or_default(), &table);
-        let default_run = table.get("package").and_then(|p| p.get("default-run")).and_then(Value::as_str);
-        let is_root = path == "Cargo.toml";
-        selected_index = selected_index.or_else(|| {
-            // In the root package, prefer `default-run`, then the binary named after the package.
-            let name = default_run.or_else(|| manifest_binaries.first().map(|p| p.package.as_str()))?;
-            manifest_binaries
-                .iter()
-                .position(|p| is_root && p.name == name)
-                .map(|index| binaries.len() + index)
-        });
-        binaries.extend(manifest_binaries);
-    }
-    if binaries.len() == 1 {
-        selected_index = Some(0);
-    }
-    let names: Vec<String> = binaries.iter().map(|binary| binary.name.clone()).collect();
-    let Some(index) = selected_index else {
-        let error = match names.is_empty() {
-            true => ProjectError::new("this Rust project has no binary target")
-                .help("looked for: src/main.rs, src/bin, and [[bin]] in Cargo.toml"),
-            false => {
-                ProjectError::new(format!("this Rust project has several binaries: {}", names.join(", ")))
-                    .help("set default-run = \"NAME\" in [package] of Cargo.toml")
-            }
-        };
-        return Err(error.help("or add a Dockerfile"));
-    };
-    Ok(binaries.swap_remove(index))
-}
-
-fn last_nonempty_line(text: &str) -> String {
-    text.lines().map(str::trim).rfind(|line| !line.is_empty()).unwrap_or_default().to_owned()
-}
-
-/// Returns a package's binaries. `directory` ends with `/`, or is empty for the root.
-fn package_binaries(tree: &Tree, directory: &str, manifest: &Table) -> Vec<Binary> {
-    let package = manifest.get("package").and_then(|p| p.get("name")).and_then(Value::as_str);
-    let Some(package) = package.filter(|name| is_valid_name(name)) else { return Vec::new() };
-    let new_binary = |name: &str| Binary { package: package.to_owned(), name: name.to_owned() };
-    let declared_bins: Vec<&Table> = manifest
-        .get("bin")
-        .and_then(Value::as_array)
-        .map(|bins| bins.iter().filter_map(Value::as_table).collect())
-        .unwrap_or_default();
-    let mut binaries: Vec<Binary> = declared_bins
-        .iter()
-        .filter_map(|bin| bin.get("name")?.as_str())
-        .filter(|name| is_valid_name(name))
-        .map(new_binary)
-        .collect();
-    let main_path = format!("{directory}src/main.rs");
-    let is_main_declared = declared_bins.iter().any(|bin| {
-        let path = bin.get("path").and_then(Value::as_str);
-        path.map_or(bin.get("name").and_then(Value::as_str) == Some(package), |path| path == "src/main.rs")
-    });
-    if tree.has_file(&main_path) && !is_main_declared {
-        binaries.push(new_binary(package));
-    }
-    let bin_dir = format!("{directory}src/bin/");
-    for path in tree.paths().filter_map(|path| path.strip_prefix(&bin_dir)) {
-        if let Some(name) = path.strip_suffix(".rs").filter(|name| is_valid_name(name))
-            && !binaries.iter().any(|binary| binary.name == name)
-        {
-            binaries.push(new_binary(name));
-        }
-    }
-    binaries
-}
-
-fn is_valid_name(name: &str) -> bool {
-    !name.is_empty() && name.bytes().all(|b| b.is_ascii_alphanumeric() || matches!(b, b'-' | b'_'))
-}
-
-fn generate_dockerfile(
-    tree: &Tree,
-    summary: &str,
-    version: &str,
-    binary: &Binary,
+fn select_program(
     input: DetectInput<'_>,
-) -> String {
-    let Binary { package, name } = binary;
-    let locked_flag = if tree.has_file("Cargo.lock") { " --locked" } else { "" };
-    let mut out = DockerfileWriter::new(summary, input.options);
-    out.from(&format!("rust:{version}-{DEBIAN_RELEASE}"), Some("build")).line("WORKDIR /src");
-    out.line("COPY . .")
-        .step_with_caches(
-            &["/usr/local/cargo/registry", "/src/target"],
-            format!("cargo build --release{locked_flag} -p {package} --bin {name} && mkdir -p /out/empty && cp target/release/{name} /out/app"),
-        )
-        .from(&format!("debian:{DEBIAN_RELEASE}-slim"), None);
-    if tree.text("Cargo.lock").contains("name = \"openssl-sys\"") {
-        out.line("RUN apt-get update && apt-get install -y --no-install-recommends libssl3 && rm -rf /var/lib/apt/lists/*");
+    workspace: &Workspace<'_>,
+    report: &mut Report,
+) -> Result<Program, ProjectError> {
+    let programs = &workspace.programs;
+    match compiled::select_program(input, programs, workspace.default_program(), report)? {
+        Some(program) => Ok(program.clone()),
+        None if programs.is_empty() => Err(ProjectError::new("this Rust project has no binary target")
+            .help("looked for: src/main.rs, src/bin, and [[bin]] in Cargo.toml")
+            .help("or add a Dockerfile")),
+        None => Err(compiled::several_programs_error("Rust", programs)
+            .help("or set default-run = \"NAME\" in [package] of Cargo.toml")),
     }
-    let port = PORT.to_string();
-    out.line("COPY --from=build /etc/ssl/certs/ca-certificates.crt /etc/ssl/certs/ca-certificates.crt");
-    if !input.volumes.is_empty() {
-        out.create_dirs(&USER_ID.to_string(), "", input.volumes);
+}
+
+fn select_framework(
+    input: DetectInput<'_>,
+    workspace: &Workspace<'_>,
+    report: &mut Report,
+) -> Result<Option<&'static Framework>, ProjectError> {
+    let found = FRAMEWORKS.iter().find_map(|row| Some((row, evidence(row.signs, workspace)?)));
+    let Some((row, reason)) = found else { return Ok(None) };
+    if let Some(advice) = row.refusal.filter(|_| input.steps().command.is_none()) {
+        let message =
+            format!("`cargo build` does not produce a server for a {} project ({reason})", row.name);
+        return Err(ProjectError::new(message).help(advice));
     }
-    out.line("COPY --from=build /out/app /usr/local/bin/app")
-        .env(&[("PORT", &port), ("HOME", "/tmp")])
-        .line(format!("USER {USER_ID}:{USER_ID}"))
-        .expose_port()
-        .command(&["app"]);
-    out.finish()
+    report.decide("framework", row.name, reason);
+    Ok(Some(row))
+}
+
+/// Returns the image's tag, and the toolchain that rustup must be told to install, if any.
+fn choose_version(tree: &Tree, report: &mut Report) -> (String, Option<String>) {
+    // The legacy `rust-toolchain` file contains either a channel name or TOML.
+    let in_toml = |file| {
+        let table: Table = tree.text(file).parse().ok()?;
+        Some((table.get("toolchain")?.get("channel")?.as_str()?.to_owned(), file))
+    };
+    let declared = ["rust-toolchain.toml", "rust-toolchain"].into_iter().find_map(in_toml);
+    let Some((channel, file)) = declared.or_else(|| version::declared(tree, &["rust-toolchain"], &["rust"]))
+    else {
+        report.decide(
+            "runtime",
+            "the latest stable Rust",
+            "the default, because the project names no version",
+        );
+        return (DEFAULT_VERSION.to_owned(), None);
+    };
+    report.decide("runtime", format!("Rust {}", channel.escape_debug()), file);
+    let version = parse_exact_version(&channel);
+    let minor = version.and_then(|version| version.split('.').nth(1)?.parse::<u32>().ok());
+    match version {
+        Some(version) if minor.is_none_or(|minor| minor >= FIRST_IMAGE_MINOR) => (version.to_owned(), None),
+        // rustup reads its own files.
+        _ => (DEFAULT_VERSION.to_owned(), version.filter(|_| !file.starts_with("rust-")).map(str::to_owned)),
+    }
+}
+
+/// Makes sqlx's macros check queries against their saved descriptions, because the build has no database.
+fn configure_sqlx(out: &mut DockerfileWriter, tree: &Tree, sources: &[&str], report: &mut Report) {
+    let macros = ["query!(", "query_as!(", "query_scalar!(", "query_file!(", "query_file_as!("];
+    if let Some(path) = sources.iter().find(|path| macros.iter().any(|name| tree.text(path).contains(name)))
+        && !tree.is_uploaded(".env")
+    {
+        out.env(&[("SQLX_OFFLINE", "true")]);
+        let reason = format!("{path} has checked queries; commit what `cargo sqlx prepare` writes");
+        report.decide("sqlx", "offline", reason);
+    }
+}
+
+/// Adds the build step. It also copies the programs, because `target` is a cache that later steps do not see.
+fn add_build(out: &mut DockerfileWriter, runtime: &Runtime<'_>, report: &mut Report) {
+    let (steps, extras) = (runtime.input.steps(), runtime.extra_programs());
+    let locked_flag = if runtime.input.tree.is_uploaded("Cargo.lock") { " --locked" } else { "" };
+    let targets = std::iter::once(&runtime.main).chain(&extras);
+    let targets: Vec<String> =
+        targets.map(|program| format!("-p {} --bin {}", program.package, program.name)).collect();
+    let detected =
+        (format!("cargo build --release{locked_flag} {}", targets.join(" ")), "Cargo.toml".to_owned());
+    let Some(build) = report.choose_step("build", steps.command.as_deref(), Some(detected)) else {
+        let output = steps.output.as_deref().unwrap_or(&runtime.main.name);
+        out.line(format!("RUN mkdir -p /out && cp {output} /out/app"));
+        return;
+    };
+    let default_output = format!("target/release/{}", runtime.main.name);
+    let (build, output) = match steps.command {
+        Some(_) => (format!("sh -ec '{}'", build.replace('\'', "'\\''")), steps.output.as_ref()),
+        None => (build, None),
+    };
+    let mut commands =
+        vec![build, format!("mkdir -p /out/bin && cp {} /out/app", output.unwrap_or(&default_output))];
+    commands.extend(extras.iter().map(|program| format!("cp target/release/{} /out/bin", program.name)));
+    out.step_with_caches(&["/usr/local/cargo/registry", "/src/target"], commands.join(" && "));
 }

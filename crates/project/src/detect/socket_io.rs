@@ -3,7 +3,7 @@
 
 use serde_json::Value;
 
-use super::tree::{Tree, scan_with};
+use super::tree::{Tree, scan_to_depth};
 use crate::Directory;
 
 const NODE_PACKAGES: [&str; 3] = ["socket.io", "@nestjs/platform-socket.io", "fastify-socket.io"];
@@ -11,7 +11,7 @@ const PYTHON_PACKAGES: [&str; 2] = ["flask-socketio", "python-socketio"];
 
 /// Returns the Socket.IO server package that the project depends on, if any.
 pub(crate) fn find_dependency(directory: &Directory) -> Option<&'static str> {
-    find_in_tree(&scan_with(directory, |name, _| name == "package.json" || is_python_manifest(name)))
+    find_in_tree(&scan_to_depth(directory, 3))
 }
 
 fn is_python_manifest(name: &str) -> bool {
@@ -19,14 +19,11 @@ fn is_python_manifest(name: &str) -> bool {
         || (name.starts_with("requirements") && name.ends_with(".txt"))
 }
 
-pub(super) fn find_in_tree(tree: &Tree) -> Option<&'static str> {
-    tree.paths().find_map(|path| {
-        let text = tree.text(path).trim_start_matches('\u{feff}');
-        match path.rsplit('/').next()? {
-            "package.json" => find_in_package_json(text),
-            name if is_python_manifest(name) => find_in_python_manifest(text),
-            _ => None,
-        }
+fn find_in_tree(tree: &Tree) -> Option<&'static str> {
+    tree.paths().find_map(|path| match path.rsplit('/').next()? {
+        "package.json" => find_in_package_json(tree.text(path)),
+        name if is_python_manifest(name) => find_in_python_manifest(tree.text(path)),
+        _ => None,
     })
 }
 

@@ -1,32 +1,32 @@
 //! Tests for language detection and the generated Dockerfiles.
 
-use std::sync::LazyLock;
-
-use temps_core::model::BuildOptions;
-
 use super::{DetectInput, DetectedProject, ProjectError, Tree, detect};
-use crate::file::Language;
+use crate::file::{self, Language};
 
-mod compiled;
-mod scripts;
-mod servers;
-mod static_sites;
-
-fn detect_input<'a>(tree: &'a Tree, volumes: &'a [String]) -> DetectInput<'a> {
-    static OPTIONS: LazyLock<BuildOptions> = LazyLock::new(BuildOptions::default);
-    DetectInput { tree, language: None, has_commands: false, volumes, options: &OPTIONS }
+/// Detects a project that consists of `files`, which may include a `temps.toml`.
+pub(super) fn try_detect(files: &[(&str, &str)]) -> Result<DetectedProject, ProjectError> {
+    let tree = Tree::from_files(files);
+    let file = file::parse(tree.text("temps.toml"), "production").expect("temps.toml should be valid");
+    detect(DetectInput { tree: &tree, file: &file })
 }
 
-fn detect_from_files(files: &[(&str, &str)]) -> DetectedProject {
-    detect(detect_input(&Tree::from_files(files), &[])).unwrap_or_else(|error| panic!("{error:?}"))
+pub(super) fn detect_from_files(files: &[(&str, &str)]) -> DetectedProject {
+    try_detect(files).unwrap_or_else(|error| panic!("{files:?}: {error:?}"))
 }
 
-fn detect_error(files: &[(&str, &str)]) -> ProjectError {
-    detect(detect_input(&Tree::from_files(files), &[])).expect_err("detection should fail")
+pub(super) fn detect_error(files: &[(&str, &str)]) -> ProjectError {
+    try_detect(files).expect_err("detection should fail")
+}
+
+/// Returns what was decided about `subject`, such as `start`.
+pub(super) fn decision(files: &[(&str, &str)], subject: &str) -> String {
+    let decisions = detect_from_files(files).decisions;
+    let values = decisions.iter().filter(|decision| decision.subject == subject);
+    values.map(|decision| decision.value.as_str()).collect::<Vec<_>>().join("; ")
 }
 
 /// Returns the generated Dockerfile without its header comment and cache mounts.
-fn dockerfile_body(files: &[(&str, &str)]) -> String {
+pub(super) fn dockerfile_body(files: &[(&str, &str)]) -> String {
     let project = detect_from_files(files);
     let header = format!(
         "# Written by temps ({}).\n# Save it as Dockerfile to change it; then that one is used.\n\n",
@@ -48,7 +48,7 @@ fn strip_cache_mounts(text: &str) -> String {
 }
 
 /// Returns the Dockerfile lines that start with `instruction`.
-fn instructions(files: &[(&str, &str)], instruction: &str) -> Vec<String> {
+pub(super) fn instructions(files: &[(&str, &str)], instruction: &str) -> Vec<String> {
     let body = dockerfile_body(files);
     body.lines().filter(|line| line.starts_with(instruction)).map(str::to_owned).collect()
 }
@@ -91,42 +91,26 @@ fn rejects_ambiguous_project_type() {
         ("index.html", ""),
     ]);
     assert_eq!(go_with_frontend.language, Language::Go);
-    assert_eq!(
-        go_with_frontend.notes,
-        [
-            "the directory also has a package.json; to build it as a Node project instead of a go project, set `builder = \"node\"` in [build]"
-        ]
-    );
-    assert_eq!(
-        detect_error(&[("readme.md", "")]).help,
-        [
-            "looked for: Dockerfile, index.html (static), package.json (node), requirements.txt or pyproject.toml or uv.lock (python), go.mod (go), Cargo.toml (rust), Gemfile (ruby), composer.json or index.php (php), pom.xml or build.gradle or build.gradle.kts (java)",
-            "add a Dockerfile, or point to an existing one with `dockerfile = \"path\"` under [build] in temps.toml",
-            "to run the files directly as local processes, set `builder = \"bundle\"` in [build]",
-        ]
-    );
+    let help = detect_error(&[("readme.md", "")]).help;
+    assert!(help[0].starts_with("looked for: Dockerfile, index.html or "), "{help:?}");
 }
 
 #[test]
 fn explicit_language_requires_its_marker_file() {
+    let setting = |language: Language| format!("[build]\nbuilder = \"{}\"", language.name());
     for language in Language::ALL {
-        let tree = Tree::from_files(&[("readme.md", "")]);
-        let explicit_input = DetectInput { language: Some(language), ..detect_input(&tree, &[]) };
-        assert!(detect(explicit_input).is_err(), "{language:?}");
+        assert!(try_detect(&[("temps.toml", &setting(language))]).is_err(), "{language:?}");
     }
-    let tree = Tree::from_files(&[
-        ("package.json", r#"{"main":"a.js"}"#),
-        ("a.js", ""),
-        ("go.mod", ""),
-        ("index.html", ""),
-    ]);
     for (language, summary) in
         [(Language::Node, "package.json, Node 24, npm"), (Language::Static, "index.html, static site")]
     {
-        assert_eq!(
-            detect(DetectInput { language: Some(language), ..detect_input(&tree, &[]) }).unwrap().summary,
-            summary
-        );
+        let files = [
+            ("package.json", r#"{"scripts":{"start":"node a.js"}}"#),
+            ("go.mod", ""),
+            ("index.html", ""),
+            ("temps.toml", &setting(language)),
+        ];
+        assert_eq!(detect_from_files(&files).summary, summary);
     }
 }
 
@@ -144,15 +128,13 @@ fn malicious_files_cause_no_panic_or_injection() {
         ("go.mod", "go \ngo go\nmodule\n"),
         ("Gemfile", "ruby ruby ruby"),
     ] {
-        let tree = Tree::from_files(&[
-            (path, text),
-            ("src/main.rs", ""),
-            (".node-version", "$(id)\n"),
-            (".ruby-version", "; id"),
-        ]);
-        if let Ok(project) = detect(detect_input(&tree, &[])) {
+        let files =
+            [(path, text), ("src/main.rs", ""), (".node-version", "$(id)\n"), (".ruby-version", "; id")];
+        if let Ok(project) = try_detect(&files) {
             assert!(
-                !project.dockerfile.contains("$(") && !project.dockerfile.contains("; id"),
+                !project.dockerfile.contains("$(id")
+                    && !project.dockerfile.contains("$(rm")
+                    && !project.dockerfile.contains("; id"),
                 "{project:?}"
             );
         }

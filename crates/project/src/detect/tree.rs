@@ -1,210 +1,218 @@
-//! A snapshot of a directory for project detection: file names down to a limited depth, and the contents of
-//! manifest and configuration files.
+//! A view of a directory for project detection: file names down to a limited depth, and file contents on
+//! demand.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::cell::{Cell, OnceCell};
+use std::collections::{BTreeMap, VecDeque};
 use std::io::Read;
+use std::rc::Rc;
 
-use crate::Directory;
+use crate::bundle::UploadFilter;
+use crate::{Directory, text_file};
 
 /// Number of directory levels to scan.
-const MAX_DEPTH: usize = 3;
-/// Maximum number of file paths to record.
-const MAX_PATHS: usize = 20_000;
-const MAX_FILE_BYTES: u64 = 1 << 20;
+const MAX_DEPTH: usize = 8;
+/// Maximum number of directory entries to examine. The scan is breadth-first, so it drops the deepest ones.
+const MAX_ENTRIES: usize = 20_000;
+/// Only this many bytes of a file are read. Lock files are the largest files that matter.
+const MAX_FILE_BYTES: u64 = 8 << 20;
 /// Maximum total bytes read from all files. Without this limit, many links to one large file could exhaust
 /// memory.
-const MAX_TOTAL_BYTES: usize = 64 << 20;
+const MAX_TOTAL_BYTES: u64 = 64 << 20;
 /// Directories of generated or downloaded files, which are irrelevant to detection.
 const SKIPPED_DIRS: [&str; 7] = ["node_modules", "target", "venv", "__pycache__", "dist", "build", "tmp"];
-/// Files whose contents are read, in any directory.
-const MANIFEST_FILES: [&str; 30] = [
-    "package.json",
-    "pnpm-lock.yaml",
-    ".node-version",
-    ".nvmrc",
-    "requirements.txt",
-    "pyproject.toml",
-    ".python-version",
-    "runtime.txt",
-    "manage.py",
-    "Procfile",
-    "go.mod",
-    "Cargo.toml",
-    "Cargo.lock",
-    "rust-toolchain",
-    "rust-toolchain.toml",
-    "Gemfile",
-    "Gemfile.lock",
-    ".ruby-version",
-    "config.ru",
-    "__init__.py",
-    "modules.txt",
-    "angular.json",
-    "composer.json",
-    "pom.xml",
-    "build.gradle",
-    "build.gradle.kts",
-    "system.properties",
-    ".java-version",
-    ".dockerignore",
-    ".env.production",
-];
+/// The only hidden directories that are scanned.
+const HIDDEN_CONFIG_DIRS: [&str; 7] =
+    [".cargo", ".config", ".mvn", ".streamlit", ".vitepress", ".vuepress", ".yarn"];
 
-/// Name prefixes of build tool configuration files.
-const CONFIG_PREFIXES: [&str; 4] = ["next.config.", "vite.config.", "svelte.config.", "astro.config."];
-
-/// The paths of all files in a directory, and the contents of selected files. Paths are relative and use `/`.
+/// The files of a directory. Paths are relative and use `/`.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Tree {
-    paths: BTreeSet<String>,
-    contents: BTreeMap<String, String>,
+    /// Each file's path, and its contents once they have been read.
+    files: BTreeMap<String, OnceCell<String>>,
+    /// The path of this tree within the scanned directory: empty, or ending with `/`.
+    prefix: String,
+    source: Option<Rc<Source>>,
+}
+
+#[derive(Debug)]
+struct Source {
+    root: Directory,
+    remaining_bytes: Cell<u64>,
+    filter: OnceCell<UploadFilter>,
 }
 
 impl Tree {
     pub(crate) fn has_file(&self, path: &str) -> bool {
-        self.paths.contains(path)
+        self.files.contains_key(path)
     }
 
-    /// Returns a file's contents, or an empty string if the file is missing or was not read.
+    /// Returns a file's contents with LF line endings and no byte-order mark, or an empty string if the file
+    /// is missing or unreadable.
     pub(super) fn text(&self, path: &str) -> &str {
-        self.contents.get(path).map_or("", String::as_str)
+        let read = || self.source.as_ref().map(|source| source.read(&format!("{}{path}", self.prefix)));
+        self.files.get(path).map_or("", |text| text.get_or_init(|| read().unwrap_or_default()))
     }
 
-    /// Returns a tool's configuration file, such as `vite.config.ts`, without comment lines.
-    pub(super) fn tool_config(&self, tool: &str) -> String {
-        let config_prefix = format!("{tool}.config.");
-        let lines = self
-            .paths()
-            .filter(|path| path.starts_with(&config_prefix))
-            .flat_map(|path| self.text(path).lines());
+    /// Returns the text of all files whose path starts with `prefix`, such as `vite.config.`, without comment
+    /// lines.
+    pub(super) fn code(&self, prefix: &str) -> String {
+        let lines = self.paths_with_prefix(prefix).flat_map(|path| self.text(path).lines());
         let is_comment =
-            |line: &str| ["//", "/*", "*"].iter().any(|start| line.trim_start().starts_with(start));
+            |line: &str| ["//", "/*", "*", "#"].iter().any(|start| line.trim_start().starts_with(start));
         lines.filter(|line| !is_comment(line)).collect::<Vec<_>>().join("\n")
     }
 
-    /// Returns the first line that is not blank or a comment, ignoring any byte-order mark.
+    /// Returns the first line that is not blank or a comment.
     pub(super) fn first_line(&self, path: &str) -> Option<&str> {
-        let lines = self.text(path).trim_start_matches('\u{feff}').lines().map(str::trim);
-        lines.into_iter().find(|line| !line.is_empty() && !line.starts_with('#'))
+        self.text(path).lines().map(str::trim).find(|line| !line.is_empty() && !line.starts_with('#'))
     }
 
     pub(super) fn paths(&self) -> impl Iterator<Item = &str> {
-        self.paths.iter().map(String::as_str)
+        self.files.keys().map(String::as_str)
+    }
+
+    pub(super) fn paths_with_prefix(&self, prefix: &str) -> impl Iterator<Item = &str> + use<'_> {
+        let prefix = prefix.to_owned();
+        let later_paths = self.files.range(prefix.clone()..).map(|(path, _)| path.as_str());
+        later_paths.take_while(move |path| path.starts_with(&prefix))
     }
 
     /// Returns whether a non-empty directory exists at `path`.
     pub(super) fn has_directory(&self, path: &str) -> bool {
-        let prefix = format!("{path}/");
-        self.paths.range(prefix.clone()..).next().is_some_and(|first| first.starts_with(&prefix))
+        self.paths_with_prefix(&format!("{path}/")).next().is_some()
     }
 
-    /// Returns the entries of `paths` that exist as files.
-    pub(super) fn existing_files<'a>(&self, paths: &[&'a str]) -> Vec<&'a str> {
-        paths.iter().copied().filter(|path| self.has_file(path)).collect()
+    /// Returns whether a file exists and reaches the build. It does not if an ignore file excludes it, or if it
+    /// is a `.env` file that `.dockerignore` does not include with `!`.
+    pub(super) fn is_uploaded(&self, path: &str) -> bool {
+        let is_included = |source: &Rc<Source>| {
+            let filter = source.filter.get_or_init(|| UploadFilter::load(&source.root, &super::DOTENV_FILES));
+            filter.includes(&format!("{}{path}", self.prefix))
+        };
+        self.has_file(path) && self.source.as_ref().is_none_or(is_included)
+    }
+
+    /// Returns the entries of `paths` that a `COPY` instruction can name.
+    pub(super) fn uploaded_files<'a>(&self, paths: &[&'a str]) -> Vec<&'a str> {
+        paths.iter().copied().filter(|path| self.is_uploaded(path)).collect()
+    }
+
+    /// Returns the tree of a subdirectory. An empty `directory` gives the same tree.
+    pub(super) fn subtree(&self, directory: &str) -> Self {
+        let prefix = if directory.is_empty() { String::new() } else { format!("{directory}/") };
+        let entry = |path: &str| (path[prefix.len()..].to_owned(), self.files[path].clone());
+        Self {
+            files: self.paths_with_prefix(&prefix).map(entry).collect(),
+            prefix: format!("{}{prefix}", self.prefix),
+            source: self.source.clone(),
+        }
     }
 
     #[cfg(test)]
     pub(super) fn from_files(files: &[(&str, &str)]) -> Self {
-        let mut tree = Self::default();
-        for (path, text) in files {
-            tree.paths.insert((*path).to_owned());
-            tree.contents.insert((*path).to_owned(), (*text).to_owned());
+        let files = files.iter().map(|(path, text)| ((*path).to_owned(), OnceCell::from((*text).to_owned())));
+        Self { files: files.collect(), ..Self::default() }
+    }
+}
+
+impl Source {
+    fn read(&self, path: &str) -> String {
+        let mut bytes = Vec::new();
+        if let Ok(file) = self.root.open(path) {
+            // Ignore read errors, because the packing step reports them later.
+            let _ = file.take(MAX_FILE_BYTES.min(self.remaining_bytes.get())).read_to_end(&mut bytes);
         }
-        tree
+        self.remaining_bytes.set(self.remaining_bytes.get().saturating_sub(bytes.len() as u64));
+        let bytes = text_file::normalize_encoding(bytes).unwrap_or_default();
+        String::from_utf8_lossy(&bytes).replace("\r\n", "\n")
     }
 }
 
 /// Scans a directory. Skips unreadable files, because the packing step reports them later.
 pub(crate) fn scan(root: &Directory) -> Tree {
-    let mut tree = scan_with(root, should_read_file);
-    // These `.env` files are excluded from the upload by default. Read one only if `.dockerignore` includes
-    // it with a `!` pattern.
-    for name in tree.existing_files(&[".env", ".env.local", ".env.production.local"]) {
-        let unignores_file = |line: &str| {
-            let pattern = line.trim().strip_prefix('!').and_then(|path| path.rsplit('/').next());
-            pattern.is_some_and(|p| p == name || p.strip_suffix('*').is_some_and(|p| name.starts_with(p)))
-        };
-        if tree.text(".dockerignore").lines().any(unignores_file) {
-            tree.contents.insert(name.to_owned(), read_text(root, name));
-        }
-    }
-    tree
+    scan_to_depth(root, MAX_DEPTH)
 }
 
-/// Scans a directory, reading the files that `should_read` selects by name and depth.
-pub(super) fn scan_with(root: &Directory, should_read: fn(&str, usize) -> bool) -> Tree {
-    let (mut tree, mut bytes_read) = (Tree::default(), 0);
-    let mut stack = vec![(String::new(), 0)];
-    while let Some((directory, level)) = stack.pop() {
-        for name in root.entry_names(&directory).unwrap_or_default() {
-            let Ok(name) = name.into_string() else { continue };
-            let path = if directory.is_empty() { name.clone() } else { format!("{directory}/{name}") };
-            // Follow symbolic links, because many projects use them.
+pub(super) fn scan_to_depth(root: &Directory, depth: usize) -> Tree {
+    let (mut files, mut remaining_entries) = (BTreeMap::new(), MAX_ENTRIES);
+    // Vendored packages come last, so that they cannot crowd out the project's own files.
+    let mut queues = [VecDeque::from([(String::new(), 1)]), VecDeque::new()];
+    while remaining_entries > 0
+        && let Some((prefix, level)) = queues.iter_mut().find_map(VecDeque::pop_front)
+    {
+        let mut names = root.entry_names(prefix.trim_end_matches('/')).unwrap_or_default();
+        names.sort();
+        names.truncate(remaining_entries);
+        remaining_entries -= names.len();
+        for name in names.iter().filter_map(|name| name.to_str()) {
+            let path = format!("{prefix}{name}");
+            // Follow symbolic links to files, because many projects use them.
             let Ok(metadata) = root.metadata(&path) else { continue };
-            if metadata.is_dir() {
-                let is_skipped = name.starts_with('.') || SKIPPED_DIRS.contains(&name.as_str());
-                if !is_skipped && level + 1 < MAX_DEPTH && root.read_link(&path).is_err() {
-                    stack.push((path, level + 1));
-                }
-            } else if metadata.is_file() && tree.paths.len() < MAX_PATHS {
-                if should_read(&name, level) && bytes_read < MAX_TOTAL_BYTES {
-                    let text = read_text(root, &path);
-                    bytes_read += text.len();
-                    tree.contents.insert(path.clone(), text);
-                }
-                tree.paths.insert(path);
+            if metadata.is_file() {
+                files.insert(path, OnceCell::new());
+            } else if metadata.is_dir() && level < depth && is_scanned(name) && root.read_link(&path).is_err()
+            {
+                let is_vendored = path.starts_with("vendor/");
+                queues[usize::from(is_vendored)].push_back((format!("{path}/"), level + 1));
             }
         }
     }
-    tree
+    let source =
+        Source { root: root.clone(), remaining_bytes: Cell::new(MAX_TOTAL_BYTES), filter: OnceCell::new() };
+    Tree { files, prefix: String::new(), source: Some(Rc::new(source)) }
 }
 
-fn should_read_file(name: &str, level: usize) -> bool {
-    let is_source = [".py", ".go"].iter().any(|extension| name.ends_with(extension));
-    let is_config = level == 0 && CONFIG_PREFIXES.iter().any(|stem| name.starts_with(stem));
-    MANIFEST_FILES.contains(&name) || (is_source && level < 2) || is_config
-}
-
-fn read_text(root: &Directory, path: &str) -> String {
-    let mut bytes = Vec::new();
-    if let Ok(file) = root.open(path) {
-        // Ignore read errors, because the packing step reports them later.
-        let _ = file.take(MAX_FILE_BYTES).read_to_end(&mut bytes);
-    }
-    String::from_utf8_lossy(&bytes).into_owned()
+fn is_scanned(directory: &str) -> bool {
+    HIDDEN_CONFIG_DIRS.contains(&directory)
+        || !(directory.starts_with('.') || SKIPPED_DIRS.contains(&directory))
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{Directory, Tree, scan};
+    use super::{Directory, scan};
 
     #[test]
     fn scans_directory_and_skips_dependencies() {
         let root = tempfile::tempdir().unwrap();
         for (path, text) in [
-            ("package.json", "{}"),
-            ("src/app/server.js", "x"),
-            ("src/app/deep/er.js", "x"),
+            ("package.json", "\u{feff}{}\r\n"),
+            ("crates/api/src/main.rs", "x"),
             ("node_modules/left-pad/package.json", "{}"),
             (".git/config", "x"),
-            (".node-version", "20\n"),
-            ("app.py", "app = 1"),
+            (".yarn/releases/y.cjs", "x"),
         ] {
             let path = root.path().join(path);
             std::fs::create_dir_all(path.parent().unwrap()).unwrap();
             std::fs::write(path, text).unwrap();
         }
         std::fs::write(root.path().join("Procfile"), b"web: \xff").unwrap();
-        std::os::unix::fs::symlink("..", root.path().join("src/loop")).unwrap();
+        std::fs::write(root.path().join("requirements.txt"), b"\xff\xfea\0\r\0\n\0").unwrap();
+        std::os::unix::fs::symlink("..", root.path().join("crates/loop")).unwrap();
         let tree = scan(&Directory::local(root.path()));
-        let paths: Vec<&str> = tree.paths().collect();
-        assert_eq!(paths, [".node-version", "Procfile", "app.py", "package.json", "src/app/server.js"]);
-        assert_eq!((tree.text("package.json"), tree.first_line(".node-version")), ("{}", Some("20")));
-        assert_eq!(tree.text("Procfile"), "web: \u{fffd}");
-        assert!(
-            tree.has_directory("src/app") && !tree.has_directory("src/ap") && !tree.has_directory("app.py")
+        assert_eq!(
+            Vec::from_iter(tree.paths()),
+            [
+                ".yarn/releases/y.cjs",
+                "Procfile",
+                "crates/api/src/main.rs",
+                "package.json",
+                "requirements.txt"
+            ]
         );
+        assert_eq!((tree.text("package.json"), tree.text("requirements.txt")), ("{}\n", "a\n"));
+        assert_eq!(tree.text("Procfile"), "web: \u{fffd}");
+        assert_eq!(tree.subtree("crates/api").text("src/main.rs"), "x");
+        assert!(tree.has_directory("crates/api") && !tree.has_directory("crates/ap"));
         assert_eq!(scan(&Directory::local(root.path().join("none"))).paths().count(), 0);
-        assert_eq!(Tree::default().first_line("x"), None);
+    }
+
+    #[test]
+    fn knows_which_files_reach_the_build() {
+        let root = tempfile::tempdir().unwrap();
+        let names = [".npmrc", ".env", ".env.local", "yarn.lock", "package.json"];
+        names.iter().for_each(|name| std::fs::write(root.path().join(name), "").unwrap());
+        std::fs::write(root.path().join(".dockerignore"), ".npmrc\n!.env\n").unwrap();
+        std::fs::write(root.path().join(".tempsignore"), "*.lock\n").unwrap();
+        assert_eq!(scan(&Directory::local(root.path())).uploaded_files(&names), [".env", "package.json"]);
     }
 }

@@ -1,5 +1,53 @@
 //! Parses the versions and version ranges that projects declare, and picks a matching image tag.
 
+use super::{Report, Tree};
+
+/// Returns the first version that a version file declares for a tool, and the file's name. `files` hold only
+/// that version. asdf's and mise's files follow them, where the tool has one of `names`.
+pub(super) fn declared<'a>(tree: &'a Tree, files: &[&'a str], names: &[&str]) -> Option<(String, &'a str)> {
+    let in_own_file =
+        |file: &&'a str| Some((tree.first_line(file)?.split(" #").next()?.trim().to_owned(), *file));
+    let in_tool_versions = || {
+        tree.text(".tool-versions").lines().find_map(|line| {
+            let mut words = line.split_whitespace();
+            words.next().filter(|name| names.contains(name))?;
+            Some((words.next()?.to_owned(), ".tool-versions"))
+        })
+    };
+    let in_mise = |file| {
+        let config: toml::Table = tree.text(file).parse().ok()?;
+        let entry = names.iter().find_map(|name| config.get("tools")?.get(name))?;
+        let entry = entry.get(0).unwrap_or(entry);
+        Some((entry.get("version").unwrap_or(entry).as_str()?.to_owned(), file))
+    };
+    let mise_files = ["mise.toml", ".mise.toml", ".config/mise.toml"];
+    files
+        .iter()
+        .find_map(in_own_file)
+        .or_else(|| mise_files.into_iter().find_map(in_mise))
+        .or_else(in_tool_versions)
+}
+
+/// Records and returns the version of a runtime. `found` is the image tag that the project's declaration
+/// gives, if it could be parsed, and where it is declared.
+pub(super) fn choose(
+    runtime: &str,
+    found: Option<(Option<String>, &str)>,
+    default: &str,
+    report: &mut Report,
+) -> String {
+    let (version, reason) = match found {
+        Some((Some(version), source)) => (version, source),
+        Some((None, source)) => {
+            report.warn(format!("cannot read a version number from {source}; using {runtime} {default}"));
+            (default.to_owned(), "the default")
+        }
+        None => (default.to_owned(), "the default, because the project names no version"),
+    };
+    report.decide("runtime", format!("{runtime} {version}"), reason);
+    version
+}
+
 /// Parses an exact version such as `20`, `20.11` or `20.11.1`, with an optional `v` prefix.
 pub(super) fn parse_exact_version(text: &str) -> Option<&str> {
     let text = text.trim().trim_start_matches(['v', 'V', '=']).trim();
@@ -25,10 +73,11 @@ fn components(version: &str) -> Vec<u32> {
 pub(super) fn image_tag_for_range(range: &str, default: &str, depth: usize) -> Option<String> {
     // Of the alternatives separated by `||`, use the last, which is usually the newest.
     let range = range.rsplit("||").next().unwrap_or(range);
+    let range = range.split_once(" - ").map_or(range.to_owned(), |(min, max)| format!(">={min} <={max}"));
     let range = range.replace(',', " ").replace("< ", "<").replace("> ", ">").replace("= ", "=");
     let mut lower_bound: Option<Vec<u32>> = None;
     let mut upper_bound: Option<Vec<u32>> = None;
-    for word in range.split_whitespace().filter(|word| *word != "-") {
+    for word in range.split_whitespace() {
         let index = word.find(|c: char| c.is_ascii_digit() || c == 'v').unwrap_or(word.len());
         let (operator, operand) = word.split_at(index);
         let operand = operand.trim_start_matches('v');
@@ -41,6 +90,10 @@ pub(super) fn image_tag_for_range(range: &str, default: &str, depth: usize) -> O
             return None;
         };
         match operator {
+            // `>24` excludes all of 24, but `>24.1` does not.
+            ">" if depth == 1 && !version.contains('.') => {
+                lower_bound = Some(next_release_line(&components(&version), depth));
+            }
             ">=" | ">" => lower_bound = Some(components(&version)),
             "<=" => upper_bound = Some(next_release_line(&components(&version), depth)),
             "<" => upper_bound = Some(components(&version)),
@@ -126,6 +179,8 @@ mod tests {
             (">=18 <21", Some("20")),
             (">=18.0.0 <=20.x", Some("20")),
             (">=25", Some("25")),
+            (">24", Some("25")),
+            ("18 - 22", Some("22")),
             ("18 || 20 || 22", Some("22")),
             ("^18 || >=20", Some("24")),
             ("*", Some("24")),

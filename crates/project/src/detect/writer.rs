@@ -1,14 +1,18 @@
 //! A Dockerfile writer with the instructions that all languages share.
 
+use std::collections::BTreeSet;
 use std::fmt::Write as _;
 
-use temps_core::model::BuildOptions;
 use temps_core::names::{is_secret_name, is_variable_name};
 
-use super::PORT;
+use super::{DetectInput, PORT};
 
 /// The unprivileged user ID for images that define no user. No common base image uses this ID.
 pub(super) const USER_ID: u32 = 10_001;
+
+/// Makes apt work in images of Debian 11 and earlier, whose packages have moved to Debian's archive.
+const USE_DEBIAN_ARCHIVE: &str = "! grep -qsE ' (stretch|buster|bullseye) ' /etc/apt/sources.list \
+     || sed -i '/security/d; /-updates/d; s,//deb\\.,//archive.,' /etc/apt/sources.list";
 
 /// Builds a Dockerfile one instruction at a time.
 pub(super) struct DockerfileWriter {
@@ -18,6 +22,10 @@ pub(super) struct DockerfileWriter {
     args: Vec<String>,
     /// Secret names from `[build] secrets`.
     secrets: Vec<String>,
+    /// Debian packages from `[build] packages`.
+    packages: Vec<String>,
+    /// The mount points of the volumes.
+    volumes: Vec<String>,
     /// Whether the current stage already has the `ARG` instructions for `args`.
     args_declared: bool,
     /// Whether build steps run as [`USER_ID`]. If so, that user must own the mounted secrets.
@@ -26,13 +34,16 @@ pub(super) struct DockerfileWriter {
 
 impl DockerfileWriter {
     /// Starts a Dockerfile with a header comment that lists the detected files.
-    pub(super) fn new(summary: &str, options: &BuildOptions) -> Self {
+    pub(super) fn new(summary: &str, input: DetectInput<'_>) -> Self {
+        let options = &input.file.build.options;
         Self {
             text: format!(
                 "# Written by temps ({summary}).\n# Save it as Dockerfile to change it; then that one is used.\n"
             ),
             args: options.args.keys().filter(|name| is_variable_name(name)).cloned().collect(),
             secrets: options.secrets.iter().filter(|name| is_secret_name(name)).cloned().collect(),
+            packages: input.steps().packages.clone(),
+            volumes: input.file.spec.volumes.values().filter(|path| is_safe_path(path)).cloned().collect(),
             args_declared: false,
             is_unprivileged: false,
         }
@@ -54,14 +65,35 @@ impl DockerfileWriter {
         }
     }
 
-    /// Adds an `ENV` instruction. Values are not quoted.
+    /// Adds an `ENV` instruction, unless `pairs` is empty. Values are not quoted.
     pub(super) fn env(&mut self, pairs: &[(&str, &str)]) -> &mut Self {
+        if pairs.is_empty() {
+            return self;
+        }
         let assignments: Vec<String> = pairs.iter().map(|(name, value)| format!("{name}={value}")).collect();
         self.line(format!("ENV {}", assignments.join(" ")))
     }
 
-    /// Adds a `COPY` from the build context. File names are not quoted.
+    /// Installs these Debian packages and those of `[build] packages`. Each stage that builds or runs the
+    /// application calls this once.
+    pub(super) fn install_packages(&mut self, packages: &[&str]) -> &mut Self {
+        let packages: BTreeSet<&str> =
+            packages.iter().copied().chain(self.packages.iter().map(String::as_str)).collect();
+        if packages.is_empty() {
+            return self;
+        }
+        self.line(format!(
+            "RUN {USE_DEBIAN_ARCHIVE}; apt-get update && DEBIAN_FRONTEND=noninteractive apt-get install -y --no-install-recommends {} \
+             && rm -rf /var/lib/apt/lists/*",
+            Vec::from_iter(packages).join(" ")
+        ))
+    }
+
+    /// Adds a `COPY` from the build context, unless `names` is empty. File names are not quoted.
     pub(super) fn copy(&mut self, names: &[&str], destination: &str) -> &mut Self {
+        if names.is_empty() {
+            return self;
+        }
         self.line(format!("COPY {} {destination}", names.join(" ")))
     }
 
@@ -85,8 +117,18 @@ impl DockerfileWriter {
         let exports = self.secrets.iter().filter(|name| is_variable_name(name)).map(|name| {
             format!("[ ! -f /run/secrets/{name} ] || export {name}=\"$(cat /run/secrets/{name})\"; ")
         });
-        let prefix: String = cache_mounts.chain(secrets).chain(exports).collect();
-        self.line(format!("RUN {prefix}{}", command.as_ref()))
+        let mounts: String = cache_mounts.chain(secrets).collect();
+        let command = command.as_ref();
+        let script = format!("{}{command}", exports.collect::<String>());
+        // The Dockerfile parser would take these for the end of the instruction, a here-document or an option.
+        if command.contains(char::is_control)
+            || command.contains("<<")
+            || command.ends_with('\\')
+            || command.starts_with('-')
+        {
+            return self.line(format!("RUN {mounts}[\"sh\", \"-ec\", {}]", json_quote(&script)));
+        }
+        self.line(format!("RUN {mounts}{script}"))
     }
 
     /// Adds a [`step`](Self::step) that also mounts `secret`, if the cluster provides that secret.
@@ -111,17 +153,17 @@ impl DockerfileWriter {
     }
 
     /// Creates a user with ID [`USER_ID`] and makes it the owner of `/app` and the volume mount points.
-    pub(super) fn create_user(&mut self, volumes: &[String]) -> &mut Self {
+    pub(super) fn create_user(&mut self) -> &mut Self {
         self.line(format!("RUN useradd --uid {USER_ID} --home-dir /app --no-create-home app"))
-            .create_dirs("app", "/app", volumes)
+            .create_dirs("app", "/app")
     }
 
     /// Creates `app_dir` (unless empty) and the mount points, owned by `user`. A new volume inherits its
     /// owner from the directory in the image.
-    pub(super) fn create_dirs(&mut self, user: &str, app_dir: &str, volumes: &[String]) -> &mut Self {
+    pub(super) fn create_dirs(&mut self, user: &str, app_dir: &str) -> &mut Self {
         let paths: Vec<&str> = std::iter::once(app_dir)
             .filter(|path| !path.is_empty())
-            .chain(shell_safe_paths(volumes))
+            .chain(self.volumes.iter().map(String::as_str))
             .collect();
         if paths.is_empty() {
             return self;
@@ -131,8 +173,9 @@ impl DockerfileWriter {
 
     /// Creates `/tmp` and the mount points in an image without a shell, by copying an empty directory from
     /// the build stage.
-    pub(super) fn create_dirs_by_copy(&mut self, user: u32, volumes: &[String]) -> &mut Self {
-        for path in std::iter::once("/tmp").chain(shell_safe_paths(volumes).filter(|path| *path != "/tmp")) {
+    pub(super) fn create_dirs_by_copy(&mut self, user: u32) -> &mut Self {
+        let paths: BTreeSet<String> = self.volumes.iter().cloned().chain(["/tmp".to_owned()]).collect();
+        for path in paths {
             self.line(format!("COPY --from=build --chown={user}:{user} /out/empty {path}"));
         }
         self
@@ -158,10 +201,10 @@ impl DockerfileWriter {
     }
 }
 
-/// Returns the mount paths that contain no characters special to the shell or Docker.
-fn shell_safe_paths(volumes: &[String]) -> impl Iterator<Item = &str> {
+/// Returns whether a path can be written into a Dockerfile or a shell command without quotes.
+pub(crate) fn is_safe_path(path: &str) -> bool {
     let is_safe = |b: u8| b.is_ascii_alphanumeric() || matches!(b, b'/' | b'-' | b'_' | b'.');
-    volumes.iter().map(String::as_str).filter(move |path| path.bytes().all(is_safe))
+    !path.is_empty() && !path.starts_with('-') && path.bytes().all(is_safe)
 }
 
 /// Quotes text as a JSON string, for exec-form instructions.

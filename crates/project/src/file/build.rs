@@ -5,7 +5,7 @@ use temps_core::model::{BuildOptions, Millis, ReleaseCommand};
 use toml::Spanned;
 
 use super::validate::Problems;
-use super::{container, raw};
+use super::{BuildSteps, build_steps, container, raw};
 
 pub const DOCKERFILE: &str = "Dockerfile";
 const DEFAULT_BUILD_TIMEOUT: Millis = 30 * 60_000;
@@ -21,6 +21,7 @@ pub struct BuildRules {
     pub builder: Option<Builder>,
     pub timeout: Millis,
     pub options: BuildOptions,
+    pub steps: BuildSteps,
     /// A prebuilt image to deploy instead of building one.
     pub image: Option<String>,
 }
@@ -33,6 +34,7 @@ impl Default for BuildRules {
             builder: None,
             timeout: DEFAULT_BUILD_TIMEOUT,
             options: BuildOptions::default(),
+            steps: BuildSteps::default(),
             image: None,
         }
     }
@@ -144,6 +146,7 @@ pub(super) fn parse_build_rules(raw: &raw::Build, problems: &mut Problems) -> Bu
     BuildRules {
         image: raw.image.as_ref().map(|image| image.get_ref().clone()),
         options: container::parse_build_options(raw, problems),
+        steps: build_steps::parse(raw, builder, problems),
         context: raw.context.as_ref().map(|path| parse_context(path, problems)),
         dockerfile,
         builder,

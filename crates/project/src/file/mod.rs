@@ -6,6 +6,7 @@
 mod amount;
 mod assets;
 mod build;
+mod build_steps;
 mod bundled;
 mod canary;
 mod container;
@@ -35,6 +36,7 @@ use crate::invisible::{self, Invisible};
 use crate::{Directory, text_file};
 
 pub use build::{BuildRules, Builder, DOCKERFILE, Language};
+pub use build_steps::BuildSteps;
 pub use container::read_files;
 pub use preview::PreviewSettings;
 pub use problem::{FileError, Problem};
@@ -72,6 +74,8 @@ pub struct ProjectFile {
     pub files: BTreeMap<String, String>,
     /// Whether the file explicitly sets `[routes] affinity` for this environment.
     pub sets_affinity: bool,
+    /// Whether the file explicitly sets `[health] path`.
+    pub sets_health_path: bool,
 }
 
 impl Default for ProjectFile {

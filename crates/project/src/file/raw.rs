@@ -86,6 +86,10 @@ pub(super) struct Build {
     pub(super) secrets: OptionalList,
     pub(super) pull: OptionalBool,
     pub(super) image: OptionalText,
+    pub(super) install: OptionalText,
+    pub(super) command: OptionalText,
+    pub(super) output: OptionalText,
+    pub(super) packages: OptionalList,
 }
 
 #[derive(Debug, Default, Deserialize)]

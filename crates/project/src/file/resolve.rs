@@ -62,7 +62,9 @@ pub(super) fn resolve(
         }
     }
     if problems.0.is_empty() {
-        Ok(ProjectFile { project, build, spec, push, preview, files, sets_affinity })
+        let sets_health_path =
+            document.get("health").is_some_and(|health| health.get_ref().get("path").is_some());
+        Ok(ProjectFile { project, build, spec, push, preview, files, sets_affinity, sets_health_path })
     } else {
         Err(problems.0)
     }

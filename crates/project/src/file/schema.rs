@@ -141,6 +141,10 @@ const BUILD_KEYS: &[Key] = &[
     value_key("target"),
     value_key("secrets"),
     value_key("pull"),
+    value_key("install"),
+    value_key("command"),
+    value_key("output"),
+    value_key("packages"),
 ];
 
 const PREVIEW_KEYS: &[Key] = &[

@@ -63,6 +63,8 @@ struct Build<'a> {
     timeout: String,
     #[serde(flatten)]
     options: &'a BuildOptions,
+    #[serde(flatten)]
+    steps: &'a super::BuildSteps,
 }
 
 #[derive(Debug, Serialize)]
@@ -223,6 +225,7 @@ impl<'a> FileView<'a> {
                 builder: build.builder.map(super::Builder::name),
                 timeout: format(build.timeout),
                 options: &build.options,
+                steps: &build.steps,
             },
             processes: spec.processes.iter().map(|(name, p)| (name.as_str(), process_view(p))).collect(),
             health: Section { name: "health", spec, nested_table: None },

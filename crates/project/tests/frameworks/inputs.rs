@@ -57,7 +57,7 @@ fn passes_secret_verbatim_and_leaves_missing_one_unset() {
 fn production_build_installs_dev_dependencies() {
     let text =
         generate_dockerfile(&[NEXT_PACKAGE, ("temps.toml", "[build]\nargs = { NODE_ENV = \"production\" }")]);
-    assert_eq!(find_run_command(&text, "npm install"), "env -u NODE_ENV npm install");
+    assert_eq!(find_run_command(&text, "npm install"), "unset NODE_ENV; npm install");
 }
 
 #[test]

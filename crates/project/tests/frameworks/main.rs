@@ -5,6 +5,7 @@
 mod inputs;
 mod nginx;
 mod servers;
+mod steps;
 
 use std::fs;
 use std::path::Path;

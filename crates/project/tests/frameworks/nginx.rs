@@ -34,11 +34,12 @@ impl Site {
             paths.iter().map(String::as_str).zip(output_paths.iter().copied()).collect();
         let (root, text) = (create_project(&[source, &built_files].concat()), generate_dockerfile(source));
         let root_path = root.path().display();
-        let host_command_for =
-            |part| find_run_command(&text, part).replace(" /site.conf", " site.conf").replace("/app/", "./");
+        let host_command_for = |part| {
+            find_run_command(&text, part).replace(" /site.conf", " site.conf").replace("/site/", "dist/")
+        };
         run_shell(
             root.path(),
-            &host_command_for("printf")
+            &host_command_for("server {")
                 .replace("/etc/nginx/conf.d", ".")
                 .replace("default.conf", "site.conf"),
         );
@@ -158,4 +159,18 @@ fn names_that_only_resemble_a_hash_are_not_immutable() {
             site.assert_response(path, "", 404, "no-store", "/404.html");
         }
     }
+}
+
+#[test]
+fn site_with_a_base_path_is_served_there_too() {
+    let source = [VITE_PACKAGE, ("vite.config.js", "export default { base: '/shop/' }")];
+    let Some(site) = Site::serve(&source, &["/index.html", "/assets/index-BxY1_a-c.js", "/shop/own.txt"])
+    else {
+        return;
+    };
+    for path in ["/", "/shop/", "/shop/cart"] {
+        site.assert_response(path, "", 200, "no-cache", "/index.html");
+    }
+    site.assert_response("/shop/assets/index-BxY1_a-c.js", "", 200, IMMUTABLE_CACHE_CONTROL, "index-BxY1");
+    site.assert_response("/shop/own.txt", "", 200, "no-cache", "/shop/own.txt");
 }

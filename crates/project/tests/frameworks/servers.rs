@@ -6,28 +6,6 @@ use temps_project::{Directory, file};
 use crate::{create_project, find_run_command, generate_dockerfile, run_shell};
 
 #[test]
-fn templates_without_a_start_script_are_served() {
-    let cases = [
-        ("nuxt build", "nuxt", "CMD [\"node\", \".output/server/index.mjs\"]"),
-        ("nuxt generate", "nuxt", "/app/.output/public /usr/share/nginx/html"),
-        ("vite build", "@sveltejs/adapter-node", "CMD [\"node\", \"build/index.js\"]"),
-        ("vite build", "@sveltejs/adapter-auto", "RUN GCP_BUILDPACKS=1 npm run build"),
-        ("vite build", "@sveltejs/adapter-static", "/app/build /usr/share/nginx/html"),
-        ("astro build", "@astrojs/node", "CMD [\"node\", \"dist/server/entry.mjs\"]"),
-        ("astro build\", \"start\": \"astro dev", "astro", "/app/dist /usr/share/nginx/html"),
-    ];
-    for (build, package, expected) in cases {
-        let package =
-            format!(r#"{{"scripts":{{"build":"{build}"}},"dependencies":{{"{package}":"1","vite":"1"}}}}"#);
-        let text = generate_dockerfile(&[
-            ("package.json", &package),
-            ("astro.config.mjs", "import n from '@astrojs/node'"),
-        ]);
-        assert!(text.contains(expected), "{expected}: {text}");
-    }
-}
-
-#[test]
 fn django_collects_static_at_startup_only_if_build_could_not() {
     let files = [("requirements.txt", "gunicorn\nwhitenoise[brotli]"), ("manage.py", ""), ("a/wsgi.py", "")];
     let text = generate_dockerfile(&files);

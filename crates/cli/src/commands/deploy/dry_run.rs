@@ -2,9 +2,9 @@
 
 use serde_json::{Value, json};
 use temps_core::model::{NodeId, Source};
-use temps_project::DetectedProject;
 use temps_project::build_plan::{AvailableRuntimes, BuildPlan};
 use temps_project::file::FileView;
+use temps_project::{Decision, DetectedProject};
 
 use super::{Console, DeployJob, confirmation, image, plan, runtimes, send, warnings};
 use crate::commands::deployments::print_overrides;
@@ -48,7 +48,10 @@ pub(super) async fn run(console: &mut Console, job: &DeployJob) -> Result<Code, 
             summary.description,
             spec.trim_end()
         ))?;
-        if let Some(dockerfile) = &summary.dockerfile {
+        if let Some(DetectedProject { decisions, dockerfile, .. }) = &summary.detected {
+            console
+                .screen
+                .print(&format!("\n# --- what was detected ---\n{}", render_decisions(decisions)))?;
             let lines: Vec<String> = dockerfile.lines().map(escape).collect();
             console.screen.print(&format!("\n# --- the generated Dockerfile ---\n{}", lines.join("\n")))?;
         }
@@ -61,13 +64,22 @@ pub(super) async fn run(console: &mut Console, job: &DeployJob) -> Result<Code, 
     Ok(Code::Success)
 }
 
+/// Formats each decision as a comment line: its subject, its value and, in parentheses, the reason.
+fn render_decisions(decisions: &[Decision]) -> String {
+    let width = decisions.iter().map(|decision| decision.subject.len()).max().unwrap_or_default();
+    let line = |Decision { subject, value, reason }: &Decision| {
+        escape(&format!("# {subject:width$}  {value}  ({reason})"))
+    };
+    decisions.iter().map(line).collect::<Vec<_>>().join("\n")
+}
+
 /// Describes the bundle, source or image that would be deployed.
 struct SourceSummary {
     /// The JSON key and text label: `bundle`, `source` or `image`.
     key: &'static str,
     json: Value,
     description: String,
-    dockerfile: Option<String>,
+    detected: Option<DetectedProject>,
     /// The source to request a plan for. `None` if the image could not be resolved.
     source: Option<Source>,
 }
@@ -101,7 +113,7 @@ async fn describe_image(console: &mut Console, reference: &str) -> Result<Source
             (json!({ "reference": reference, "id": null, "node": null }), reference.to_owned())
         }
     };
-    Ok(SourceSummary { key: "image", json, description, dockerfile: None, source })
+    Ok(SourceSummary { key: "image", json, description, detected: None, source })
 }
 
 async fn describe_directory(console: &mut Console, job: &DeployJob) -> Result<SourceSummary, Failure> {
@@ -126,22 +138,15 @@ async fn describe_directory(console: &mut Console, job: &DeployJob) -> Result<So
     let mut json = json!({ "digest": bundle.digest, "bytes": bundle.bytes, "files": bundle.files });
     Ok(match build_plan {
         BuildPlan::Bundle => {
-            SourceSummary { key: "bundle", json, description: bundle_summary, dockerfile: None, source }
+            SourceSummary { key: "bundle", json, description: bundle_summary, detected: None, source }
         }
         BuildPlan::Image { dockerfile, generated, .. } => {
             json["dockerfile"] = json!(dockerfile);
-            let generated_build =
-                generated.map(|DetectedProject { summary, dockerfile, .. }| (summary, dockerfile));
-            json["detected"] = json!(generated_build.as_ref().map(|(detected, _)| detected));
-            json["written"] = json!(generated_build.as_ref().map(|(_, text)| text));
+            json["detected"] = json!(generated.as_ref().map(|detected| &detected.summary));
+            json["decisions"] = json!(generated.as_ref().map(|detected| &detected.decisions));
+            json["written"] = json!(generated.as_ref().map(|detected| &detected.dockerfile));
             let description = format!("{bundle_summary}, built with {}", escape(&dockerfile));
-            SourceSummary {
-                key: "source",
-                json,
-                description,
-                dockerfile: generated_build.map(|(_, text)| text),
-                source,
-            }
+            SourceSummary { key: "source", json, description, detected: generated, source }
         }
     })
 }

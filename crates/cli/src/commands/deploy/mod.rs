@@ -109,6 +109,7 @@ impl DeployJob {
             self.affinity_package =
                 frameworks::enable_affinity_for_socket_io(&self.directory, &mut self.file);
             self.directory = context::resolve(&self.directory, &mut self.file.build)?;
+            frameworks::choose_health_path(&self.directory, &mut self.file);
         }
         if let Some(preview) = preview {
             self.environment = preview.environment();

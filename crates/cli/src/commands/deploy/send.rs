@@ -84,10 +84,17 @@ pub(super) async fn pack(
 
 /// If a Dockerfile was generated, prints a summary of the detected project and any warnings.
 fn report_generated_dockerfile(console: &mut Console, build_plan: &BuildPlan) {
-    let BuildPlan::Image { generated: Some(DetectedProject { summary, notes, .. }), .. } = build_plan else {
+    let BuildPlan::Image { generated: Some(DetectedProject { summary, notes, health_path, .. }), .. } =
+        build_plan
+    else {
         return;
     };
     console.screen.note(&format!("There is no Dockerfile, so one was generated ({})", escape(summary)));
+    if let Some(path) = health_path {
+        console
+            .screen
+            .note(&format!("Health checks request {}; to change that, set `path` in [health]", escape(path)));
+    }
     for note in notes {
         console.screen.warn(&escape(note));
     }

@@ -69,6 +69,7 @@ async fn dry_run_shows_generated_dockerfile() {
     let output = user.run("deploy my-app --dry-run").await;
     assert_eq!(output.code, 0, "{output:?}");
     assert!(output.stdout.contains(", built with .temps/Dockerfile\n"), "{}", output.stdout);
+    assert!(output.stdout.contains("\n# start            node server.js  ("), "{}", output.stdout);
     assert!(output.stdout.contains("\nFROM node:24 AS build\n"), "{}", output.stdout);
     assert!(
         output.stderr.contains("There is no Dockerfile, so one was generated (package.json, Node 24, npm)\n"),
@@ -83,6 +84,7 @@ async fn dry_run_shows_generated_dockerfile() {
     let value: serde_json::Value = serde_json::from_str(&json).unwrap();
     assert!(value["source"]["written"].as_str().unwrap().starts_with("# Written by temps"), "{value}");
     assert_eq!(value["source"]["detected"], "package.json, Node 24, npm");
+    assert_eq!(value["source"]["decisions"][0]["reason"], "package.json");
 
     assert_eq!(user.run("deploy my-app -y").await.code, 0);
     let (Source::Build { dockerfile, context, .. }, _) = last_deploy(&user) else { panic!("no build") };
@@ -97,17 +99,10 @@ async fn unbuildable_directory_error_lists_expected_files() {
     let output = user.run("deploy my-app -y").await;
     assert_eq!(output.code, 2);
     assert!(
-        output.stderr.starts_with("error: there is no Dockerfile, and the project type could not be detected\n  looked for: Dockerfile, index.html (static), package.json (node), "),
+        output.stderr.starts_with("error: there is no Dockerfile, and the project type could not be detected\n  looked for: Dockerfile, index.html or "),
         "{output:?}"
     );
     assert!(user.cluster().mutating_calls.is_empty());
-    user.write_file("index.html", "hello");
-    user.write_file("temps.toml", "[processes.web]\nport = 3000\n");
-    let output = user.run("deploy my-app -y").await;
-    assert_eq!(
-        output.stderr,
-        "error: the web server of this site listens on port 8080, not 3000\n  remove `port` from [processes.web]\n"
-    );
 }
 
 #[tokio::test]

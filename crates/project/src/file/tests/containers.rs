@@ -256,6 +256,7 @@ fn container_settings_round_trip() {
     let mut file = parse_ok(CONTAINER_CONFIG, "production");
     let rendered_toml = toml::to_string(&FileView::new("my-app", &file)).unwrap();
     file.project = Some("my-app".to_owned());
+    file.sets_health_path = true;
     assert_eq!(parse_ok(&rendered_toml, "production"), file, "{rendered_toml}");
 }
 

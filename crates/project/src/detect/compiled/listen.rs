@@ -1,0 +1,81 @@
+//! Finds a fixed listen address in Go and Rust source.
+
+use std::collections::BTreeMap;
+
+use crate::detect::{DetectInput, PORT, Report};
+
+/// Code that a listen address follows.
+const ADDRESS_PREFIXES: [&str; 14] = [
+    "ListenAndServe(",
+    "Listen(\"tcp\", ",
+    ".Listen(",
+    ".Run(",
+    ".Start(",
+    "http.Server{",
+    "::bind(",
+    ".bind(",
+    ".listen(",
+    ".run(",
+    "SocketAddr::from(",
+    "SocketAddr::new(",
+    "let addr = ",
+    "let addr: SocketAddr = ",
+];
+/// Code that certainly opens a port.
+const LISTENERS: [&str; 4] = ["ListenAndServe(", ".Listen(", "TcpListener::bind(", "HttpServer::new("];
+/// Text that suggests that the program's main port is not the fixed one.
+const OTHER_PORT_SIGNS: [&str; 4] = ["\"PORT\"", "\"port\"", "net/http/pprof", "promhttp"];
+
+/// Returns the port that the program listens on: `$PORT`, unless the source has exactly one fixed port. Warns if
+/// the program is not reachable from outside its container. `has_arguments` means that the start command may
+/// pass another address.
+pub(super) fn port(
+    input: DetectInput<'_>,
+    sources: &[&str],
+    has_arguments: bool,
+    report: &mut Report,
+) -> u16 {
+    let mut addresses = BTreeMap::new();
+    for path in sources {
+        let text = input.tree.text(path).split("#[cfg(test)]\nmod tests {").next().unwrap_or_default();
+        let lines = text.lines().map(str::trim).filter(|line| !line.starts_with("//"));
+        let code = lines.collect::<String>();
+        let arguments = ADDRESS_PREFIXES.iter().flat_map(|prefix| code.split(prefix).skip(1));
+        let found: Vec<(u16, bool)> = arguments.filter_map(parse_address).collect();
+        let has_any = |signs: &[&str]| signs.iter().any(|sign| code.contains(sign));
+        if has_any(&OTHER_PORT_SIGNS) || (found.is_empty() && has_any(&LISTENERS)) {
+            return PORT;
+        }
+        addresses.extend(found.into_iter().map(|(port, is_loopback)| (port, (is_loopback, path))));
+    }
+    let Some((port, (is_loopback, path))) = addresses.pop_first() else { return PORT };
+    if has_arguments || !addresses.is_empty() {
+        return PORT;
+    }
+    if is_loopback {
+        report.warn(format!(
+            "{path} listens on localhost:{port}, where no request can reach it; listen on 0.0.0.0 and $PORT instead, \
+             or pass that address in `command` under [processes.web] if the program accepts one"
+        ));
+        return PORT;
+    }
+    if port != PORT && input.port().is_none() {
+        report.decide("port", port.to_string(), format!("the address in {path}"));
+        return port;
+    }
+    PORT
+}
+
+/// Parses the address at the start of `code`, such as `":3000"` or `([127, 0, 0, 1], 3000)`. Returns its port
+/// and whether it is a loopback address.
+fn parse_address(code: &str) -> Option<(u16, bool)> {
+    let code: String = code.chars().take(100).filter(|c| !c.is_whitespace()).collect();
+    let code = code.trim_start_matches("Addr:").replace("IpAddr::V4(Ipv4Addr::new", "");
+    let code = code.replace(['(', ')', '[', ']', '&'], "").replace("\",", ":").replace(',', ".");
+    let hosts = ["127.0.0.1", "localhost", "0.0.0.0", "::", ""];
+    hosts.iter().enumerate().find_map(|(index, host)| {
+        let rest = code.trim_start_matches('"').strip_prefix(host)?.strip_prefix([':', '.'])?;
+        let port = rest.split(|c: char| !c.is_ascii_digit()).next()?.parse().ok()?;
+        (port != 0).then_some((port, index < 2))
+    })
+}

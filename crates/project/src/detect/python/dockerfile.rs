@@ -1,0 +1,181 @@
+//! Writes the Dockerfile of a Python server or site.
+
+use super::frameworks::Generator;
+use super::start::Start;
+use super::{Project, django, installer, libraries, split_path};
+use crate::ProjectError;
+use crate::detect::node::Frontend;
+use crate::detect::site::BuiltSite;
+use crate::detect::writer::DockerfileWriter;
+use crate::detect::{PORT, Report, is_safe_path};
+
+/// Packages that read the output of a JavaScript build.
+const BUNDLE_LOADERS: [&str; 4] =
+    ["django-vite", "django-webpack-loader", "flask-vite", "flask-static-digest"];
+
+pub(super) fn for_server(
+    project: &Project<'_>,
+    start: &Start<'_>,
+    summary: &str,
+    version: &str,
+    report: &mut Report,
+) -> Result<String, ProjectError> {
+    let steps = project.input.steps();
+    let libraries = libraries::choose(project, version, report);
+    let frontend = find_frontend(project, report)?;
+    let mut out = begin(project, summary, version, &libraries.build, frontend.as_ref());
+    let has_source = installer::add_install(&mut out, project, false, &start.additions, report);
+    if let Some(lines) = &start.static_module {
+        let (lines, module) = (lines.join("' '"), django::STATIC_MODULE);
+        out.line(format!(
+            "RUN cd /opt/venv/lib/python*/site-packages && printf '%s\\n' '{lines}' > {module}.py"
+        ));
+    }
+    let detected = frontend.as_ref().and_then(Frontend::build_command);
+    let detected = detected.map(|command| (command, "the build script in package.json".to_owned()));
+    let build = report.choose_step("build", steps.command.as_deref(), detected);
+    if let Some(command) = &build {
+        add_source(&mut out, project, has_source, frontend.as_ref());
+        out.step(command);
+    }
+    let is_built = build.is_some() || steps.install.is_some();
+    let variant = if libraries.needs_full_image { "" } else { "-slim" };
+    out.from(&format!("python:{version}{variant}"), None)
+        .install_packages(&libraries.run)
+        .env(&[
+            ("PATH", "/opt/venv/bin:$PATH"),
+            ("VIRTUAL_ENV", "/opt/venv"),
+            ("PYTHONUNBUFFERED", "1"),
+            ("PYTHONDONTWRITEBYTECODE", "1"),
+            // Make uvicorn and gunicorn trust forwarded headers. This is safe because only the edge proxy can
+            // reach these servers.
+            ("FORWARDED_ALLOW_IPS", "*"),
+            ("PORT", &PORT.to_string()),
+        ])
+        .create_user()
+        .line("WORKDIR /app")
+        .line("COPY --from=build /opt/venv /opt/venv")
+        .line(if is_built { "COPY --from=build --chown=app:app /app ." } else { "COPY --chown=app:app . ." })
+        .switch_to_app_user();
+    let is_replaced =
+        steps.command.as_ref().is_some_and(|line| line.is_empty() || line.contains("collectstatic"));
+    let collect = start.django.filter(|_| !is_replaced).and_then(|django| django.collect_command(project));
+    if let Some(collect) = &collect {
+        report.decide("build", collect, "Django's static files");
+        django::add_collect_step(&mut out, project, collect);
+    }
+    out.expose_port();
+    if let Some(command) = &start.command {
+        out.shell_command(
+            &collect.map_or(command.clone(), |collect| django::start_command(command, &collect)),
+        );
+    }
+    Ok(out.finish())
+}
+
+/// Builds a site with `generator`, or else with `[build] command`.
+pub(super) fn for_site(
+    project: &Project<'_>,
+    generator: Option<&Generator>,
+    summary: &str,
+    version: &str,
+    report: &mut Report,
+) -> Result<String, ProjectError> {
+    let input = project.input;
+    let frontend = find_frontend(project, report)?;
+    let mut out = begin(project, summary, version, &[], frontend.as_ref());
+    let package = generator.map(|generator| match generator.package {
+        "mkdocs" if project.tree.code("mkdocs.y").contains("name: material") => "mkdocs-material",
+        package => package,
+    });
+    let additions = Vec::from_iter(package.filter(|name| !project.packages.is_listed_or_locked(name)));
+    let has_source = installer::add_install(&mut out, project, true, &additions, report);
+    add_source(&mut out, project, has_source, frontend.as_ref());
+    let site = BuiltSite::new(generator.map_or(".", |generator| generator.output), input);
+    let detected = generator.map(|generator| {
+        (
+            generator.build.replace(&format!(" {}", generator.output), &format!(" {}", site.directory)),
+            generator.name.to_owned(),
+        )
+    });
+    let build = report.choose_step("build", input.steps().command.as_deref(), detected);
+    let reason =
+        generator.filter(|_| !site.is_certain).map_or("[build] in temps.toml", |generator| generator.name);
+    report.decide("start", format!("nginx serves {}", site.directory), reason);
+    site.add_build_and_serve(&mut out, "", input, report, |out| {
+        if let Some(command) = build {
+            out.step(command);
+        }
+    });
+    Ok(out.finish())
+}
+
+/// Starts the build stage, with an empty virtual environment.
+fn begin(
+    project: &Project<'_>,
+    summary: &str,
+    version: &str,
+    libraries: &[&str],
+    frontend: Option<&Frontend>,
+) -> DockerfileWriter {
+    let mut out = DockerfileWriter::new(summary, project.input);
+    out.from(&format!("python:{version}"), Some("build")).install_packages(libraries).line("WORKDIR /app");
+    if let Some(frontend) = frontend {
+        frontend.add_tools(&mut out);
+    }
+    out.env(&[
+        ("VIRTUAL_ENV", "/opt/venv"),
+        ("PATH", "/opt/venv/bin:$PATH"),
+        ("PIP_DISABLE_PIP_VERSION_CHECK", "1"),
+    ])
+    .line("RUN python -m venv /opt/venv");
+    out
+}
+
+/// Adds what a build command needs: the project's files and the frontend's packages.
+fn add_source(
+    out: &mut DockerfileWriter,
+    project: &Project<'_>,
+    has_source: bool,
+    frontend: Option<&Frontend>,
+) {
+    if !has_source {
+        out.line("COPY . .");
+    }
+    let install = project.input.steps().install.as_deref().unwrap_or_default();
+    let is_installed = ["npm ", "yarn", "bun "].iter().any(|program| install.contains(program));
+    if let Some(frontend) = frontend.filter(|_| !is_installed) {
+        frontend.add_install(out);
+    }
+}
+
+/// Returns the frontend if the build needs it.
+fn find_frontend(project: &Project<'_>, report: &mut Report) -> Result<Option<Frontend>, ProjectError> {
+    let input = project.input;
+    let manifests =
+        project.tree.paths().filter(|path| split_path(path).1 == "package.json" && is_safe_path(path));
+    let manifest = manifests.min_by_key(|path| path.matches('/').count());
+    let directory = manifest.map_or("", |path| split_path(path).0.trim_end_matches('/'));
+    if Frontend::is_used_by_steps(input) {
+        return Frontend::detect(input, directory, report)?.map(Some).ok_or_else(|| {
+            ProjectError::new("a command in [build] needs Node, but the project has no package.json")
+                .help("add a package.json, which may contain just `{}`")
+        });
+    }
+    if input.steps().command.is_some()
+        || directory.matches('/').count() > 1
+        || !Frontend::has_build_script(input, directory)
+    {
+        return Ok(None);
+    }
+    let is_output = |line: &str| ["dist", "bundles", "webpack-stats"].iter().any(|name| line.contains(name));
+    let ignores_output = project.code(".gitignore").any(is_output);
+    if ignores_output && BUNDLE_LOADERS.iter().any(|name| project.packages.is_listed(name)) {
+        return Frontend::detect(input, directory, report);
+    }
+    report.warn(format!(
+        "the build script in {} is not run; if the pages need its output, set `command` in [build], such as \"npm run build\"",
+        manifest.unwrap_or_default()
+    ));
+    Ok(None)
+}

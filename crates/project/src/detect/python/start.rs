@@ -1,0 +1,154 @@
+//! Chooses the start command, and the server to install for it.
+
+use super::Project;
+use super::application::{self, Application};
+use super::django::{self, Django};
+use super::frameworks::{FRAMEWORKS, Framework, Interface};
+use crate::ProjectError;
+use crate::detect::sign::evidence;
+use crate::detect::{Report, no_start_command_error, procfile};
+use crate::file::Language;
+
+const DEVELOPMENT_SERVERS: [&str; 3] = ["runserver", "flask run", "fastapi dev"];
+/// The servers that are installed if a command needs them, each with the packages that provide it.
+const SERVERS: [(&str, &str, &[&str]); 2] = [
+    ("gunicorn", "gunicorn", &["gunicorn"]),
+    ("uvicorn", "'uvicorn[standard]'", &["uvicorn", "fastapi[standard]", "fastapi[all]", "python-fasthtml"]),
+];
+
+#[derive(Debug, Default)]
+pub(super) struct Start<'a> {
+    /// `None` if every process has its own command, and no other is known.
+    pub(super) command: Option<String>,
+    /// The packages to install besides the project's, quoted for a shell.
+    pub(super) additions: Vec<&'static str>,
+    pub(super) django: Option<Django<'a>>,
+    /// The lines of the module that adds static files to a Django application, if the command uses it.
+    pub(super) static_module: Option<Vec<String>>,
+}
+
+pub(super) fn choose<'a>(project: &Project<'a>, report: &mut Report) -> Result<Start<'a>, ProjectError> {
+    let mut start = Start { django: Django::find(project, report), ..Start::default() };
+    let found = if start.django.is_some() { None } else { find_framework(project, report) };
+    let has_commands = project.input.has_commands();
+    let procfile_line = procfile::web_command(project.tree);
+    // The length of the commands, such as migrations, that precede a development server.
+    let development_server = procfile_line.and_then(|line| {
+        let index = DEVELOPMENT_SERVERS.iter().find_map(|server| line.find(server))?;
+        Some(line[..index].rfind([';', '&']).map_or(0, |end| end + 1))
+    });
+    if let Some(line) = procfile_line.filter(|_| development_server.is_none()) {
+        let words: Vec<&str> = line.split(' ').filter(|word| *word != "--reload").collect();
+        let command = words.join(" ");
+        let reason =
+            if command == line { "Procfile" } else { "Procfile, without the development option --reload" };
+        report.decide("start", &command, reason);
+        start.command = Some(command);
+    } else {
+        let inferred = match (start.django, &found) {
+            (Some(django), _) => {
+                django.command(project, &mut start).map(|command| (command, "Django".to_owned()))
+            }
+            (None, Some((framework, application))) => {
+                Some((command(project, framework, application), application.path.to_owned()))
+            }
+            (None, None) => None,
+        };
+        if let Some((command, reason)) = inferred {
+            let preparation = procfile_line.zip(development_server).map_or("", |(line, end)| &line[..end]);
+            // The inferred command names its own directory.
+            let preparation = if preparation.starts_with("cd ") { "" } else { preparation };
+            let command = format!("{preparation} {command}").trim().to_owned();
+            if !has_commands {
+                report.decide("start", &command, reason);
+                if development_server.is_some() {
+                    report.warn(format!(
+                        "the Procfile starts a development server, so `{command}` runs instead"
+                    ));
+                }
+            }
+            start.command = Some(command);
+        } else if !has_commands {
+            return Err(no_start_command_error(
+                Language::Python,
+                "a production server as `web` in Procfile; manage.py with wsgi.py (Django); a module with `app = FastAPI(`, \
+                 `app = Flask(` or `create_app()`; a Streamlit, Dash or Gradio script",
+            ));
+        }
+    }
+    if let Some((framework, application)) = &found {
+        application.choose_health_path(project, framework, report);
+    }
+    let image_command = start.command.as_deref().filter(|_| !has_commands);
+    let mut commands: Vec<&str> = image_command.into_iter().collect();
+    for command in project.input.commands() {
+        commands.push(command);
+    }
+    for (program, addition, providers) in SERVERS {
+        let is_used = commands.iter().flat_map(|line| line.split([' ', '.'])).any(|word| word == program);
+        if is_used && !providers.iter().any(|name| project.packages.is_listed(name)) {
+            report.warn(format!(
+                "{program} is not among the project's dependencies, so it is installed as well; list it to choose its version"
+            ));
+            start.additions.push(addition);
+        }
+    }
+    if start.django.is_some() {
+        django::check_settings(project, &commands, report)?;
+    }
+    Ok(start)
+}
+
+fn find_framework<'a>(
+    project: &Project<'a>,
+    report: &mut Report,
+) -> Option<(&'static Framework, Application<'a>)> {
+    FRAMEWORKS.iter().find_map(|framework| {
+        let reason = evidence(&[framework.sign], project)?;
+        let application = application::find(project, framework)?;
+        report.decide("framework", framework.name, format!("{reason}, {}", application.path));
+        Some((framework, application))
+    })
+}
+
+fn command(project: &Project<'_>, framework: &Framework, application: &Application<'_>) -> String {
+    let (directory, module) = application.module(project);
+    let (name, is_factory) = (application.name, application.is_factory);
+    let target = match framework.interface {
+        Interface::Script(before, after) => return format!("{before}{}{after}", application.path),
+        Interface::Asgi if is_factory => format!("--factory {module}:{name}"),
+        Interface::Asgi => format!("{module}:{name}"),
+        // A Dash object is itself a WSGI application only in recent versions, and gunicorn reads no attributes.
+        Interface::WsgiAttribute
+            if project.code(application.path).any(|line| line.starts_with("server = ")) =>
+        {
+            format!("{module}:server")
+        }
+        Interface::WsgiAttribute if !is_factory => {
+            let option = if directory.is_empty() { String::new() } else { format!("--app-dir {directory} ") };
+            return format!(
+                "uvicorn --host 0.0.0.0 --port $PORT --interface wsgi {option}{module}:{name}.server"
+            );
+        }
+        _ if is_factory => format!("'{module}:{name}()'"),
+        _ => format!("{module}:{name}"),
+    };
+    server_command(project, framework.interface == Interface::Asgi, directory, &target)
+}
+
+/// Returns the command that serves `target`, which is imported from `directory` unless that is empty.
+pub(super) fn server_command(project: &Project<'_>, is_asgi: bool, directory: &str, target: &str) -> String {
+    let has = |name| project.packages.is_listed(name);
+    let (server, option) = match is_asgi {
+        true if has("daphne") && !has("uvicorn") && directory.is_empty() && !target.starts_with('-') => {
+            ("daphne --bind 0.0.0.0 --port $PORT --proxy-headers", "")
+        }
+        true => ("uvicorn --host 0.0.0.0 --port $PORT", "--app-dir"),
+        false => ("gunicorn --bind 0.0.0.0:$PORT", "--pythonpath"),
+    };
+    if directory.is_empty() {
+        format!("{server} {target}")
+    } else {
+        format!("{server} {option} {directory} {target}")
+    }
+}

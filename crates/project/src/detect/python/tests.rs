@@ -1,0 +1,121 @@
+//! Tests for Python projects.
+
+use crate::detect::tests::{decision, detect_error, detect_from_files, dockerfile_body};
+
+type Files<'a> = &'a [(&'a str, &'a str)];
+
+const FLASK: (&str, &str) = ("app.py", "app = Flask(__name__)");
+const MANAGE: (&str, &str) = ("manage.py", "");
+const WSGI: (&str, &str) = ("shop/wsgi.py", "");
+const FACTORY: &str = "def create_app(config=None):\n    app = Flask(__name__)";
+
+#[test]
+fn finds_start_command() {
+    let whitenoise = ("shop/settings.py", "'whitenoise.middleware.WhiteNoiseMiddleware'");
+    let cases: [(&str, Files<'_>, &str); 13] = [
+        ("django", &[MANAGE, WSGI, whitenoise], "gunicorn --bind 0.0.0.0:$PORT shop.wsgi:application"),
+        ("django", &[("a/manage.py", ""), ("a/b/wsgi.py", "")], "--pythonpath a temps_django:application"),
+        ("django\nuvicorn", &[MANAGE, WSGI, ("shop/asgi.py", ""), whitenoise], "$PORT shop.asgi:application"),
+        ("fastapi", &[("app/main.py", "api: FastAPI = FastAPI()")], "--port $PORT app.main:api"),
+        ("-r base.txt\nflask", &[("app/__init__.py", FACTORY)], "$PORT 'app:create_app()'"),
+        ("flask", &[("src/a/__init__.py", FACTORY)], "--pythonpath src 'a:create_app()'"),
+        ("flask", &[("a/__init__.py", FACTORY), ("blog.py", "app = create_app()")], " blog:app"),
+        ("-r r/a.txt", &[("r/a.txt", "-r ../b.txt"), ("b.txt", "Flask\n-r b.txt"), FLASK], " app:app"),
+        ("x", &[("Procfile", "web: python -m x --port $PORT")], "python -m x --port $PORT"),
+        ("x", &[("Procfile", "web: uvicorn a:b --reload")], "uvicorn a:b"),
+        (
+            "flask",
+            &[FLASK, ("Procfile", "web: x && flask run")],
+            "x && gunicorn --bind 0.0.0.0:$PORT app:app",
+        ),
+        ("streamlit", &[("a.py", "import streamlit as st")], "--server.headless true"),
+        ("mkdocs", &[("mkdocs.yml", "")], "nginx serves site"),
+    ];
+    for (requirements, files, expected) in cases {
+        let start = decision(&[&[("requirements.txt", requirements)], files].concat(), "start");
+        assert!(start.ends_with(expected), "{files:?}: {start}");
+    }
+}
+
+#[test]
+fn installs_with_the_projects_tool() {
+    let project = ("pyproject.toml", "[project]\ndependencies = [\"flask\", \"gunicorn\"]");
+    let cases: [(Files<'_>, &str); 11] = [
+        (
+            &[project, ("uv.lock", "")],
+            "--no-install-project\nCOPY . .\nRUN uv sync --frozen --no-dev --no-editable",
+        ),
+        (&[project, ("poetry.lock", "")], "RUN poetry install --only main --no-root"),
+        (&[project, ("pdm.lock", "")], "RUN pdm sync --prod"),
+        (&[project], "RUN uv pip install -r pyproject.toml"),
+        (&[project, ("src/a.py", "")], "RUN pip install .\n"),
+        (&[("Pipfile", "[packages]\nflask = \"*\""), ("Pipfile.lock", "")], "RUN pipenv sync"),
+        (&[("requirements.txt", "flask\n-e .")], "COPY . .\nRUN pip install -r requirements.txt\n"),
+        (
+            &[("requirements.txt", "flask")],
+            "COPY requirements.txt ./\nRUN pip install -r requirements.txt\nRUN pip install gunicorn",
+        ),
+        (&[("requirements.txt", "flask\npsycopg2")], "--no-install-recommends libpq5 "),
+        (&[project, ("temps.toml", "[build]\ninstall = \"a\"\ncommand = \"b\"")], "COPY . .\nRUN a\nRUN b\n"),
+        (
+            &[project, ("temps.toml", "[build]\ncommand = \"b\"")],
+            "COPY --from=build --chown=app:app /app .\nUSER app",
+        ),
+    ];
+    for (files, expected) in cases {
+        let body = dockerfile_body(&[files, &[FLASK]].concat());
+        assert!(body.contains(expected), "{expected}: {body}");
+    }
+}
+
+#[test]
+fn chooses_version() {
+    for (requirement, file, expected) in [
+        ("", (".python-version", "3.12.1"), "3.12.1"),
+        ("", (".tool-versions", "python 3.10.14"), "3.10.14"),
+        ("", ("pyproject.toml", "[project]\nrequires-python = \">=3.11,<3.13\""), "3.12"),
+        ("", ("pyproject.toml", "[tool.poetry.dependencies]\npython = \"^3.11\""), "3.13"),
+        ("", ("a.py", "from distutils import util"), "3.11"),
+        ("psycopg2-binary==2.9.3", ("a", ""), "3.10"),
+        ("numpy>=1,<2.0", ("a", ""), "3.12"),
+        ("numpy>=1.20\npillow~=10.0", ("a", ""), "3.13"),
+        ("numpy==1.20.0", ("runtime.txt", "python-3.12"), "3.12"),
+    ] {
+        let files = [("requirements.txt", &*format!("flask\n{requirement}")), file, FLASK];
+        assert_eq!(detect_from_files(&files).summary, format!("requirements.txt, Python {expected}"));
+    }
+}
+
+#[test]
+fn checks_health_of_an_api_at_another_path() {
+    for (code, expected) in [
+        ("app = FastAPI()", Some("/docs")),
+        ("app = FastAPI(docs_url=None)", None),
+        ("app = FastAPI()\n@app.get('/health')", Some("/health")),
+        ("app = FastAPI()\n@app.get('/')", None),
+    ] {
+        let project = detect_from_files(&[("requirements.txt", "fastapi"), ("main.py", code)]);
+        assert_eq!(project.health_path.as_deref(), expected, "{code}");
+    }
+}
+
+#[test]
+fn warns_about_development_settings() {
+    let settings = ("shop/settings.py", "DEBUG = True\nALLOWED_HOSTS = []\n'django.db.backends.sqlite3'");
+    let notes = detect_from_files(&[("requirements.txt", "django\ngunicorn"), MANAGE, WSGI, settings]).notes;
+    assert_eq!(notes.len(), 3, "{notes:?}");
+}
+
+#[test]
+fn refuses_what_cannot_work() {
+    let settings = ("shop/settings.py", "ALLOWED_HOSTS = ['.fly.dev', '127.0.0.1']");
+    let cases: [(Files<'_>, &str); 4] = [
+        (&[("requirements.txt", "django"), MANAGE, WSGI, settings], "ALLOWED_HOSTS"),
+        (&[("requirements.txt", "requests"), ("main.py", "print(1)")], "cannot determine the start command"),
+        (&[("pyproject.toml", "[tool.black]\n")], "does not declare its dependencies"),
+        (&[("requirements.txt", "flask"), FLASK, ("temps.toml", "[build]\noutput = \"a\"")], "builds none"),
+    ];
+    for (files, expected) in cases {
+        assert!(detect_error(files).to_string().contains(expected), "{files:?}");
+    }
+}
