@@ -129,13 +129,20 @@ pub(crate) fn enforces_size_limits(cluster: &mut Cluster) -> Result {
             .map(|e| e.path())
             .collect()
     };
-    let commit = commit_tree_bomb(&repository, &megabyte, 900, 1)?;
+    // Many empty files take long to write, and need little free space.
+    let commit = commit_tree_bomb(&repository, b"", 200, 2)?;
+    let log_path = cluster.root().join("interrupted-push.log");
     let mut push_process = repository.command(&["push", &address, &format!("{commit}:refs/heads/main")]);
-    let mut push_process = push_process.process_group(0).stderr(Stdio::null()).spawn()?;
+    let mut push_process = push_process.process_group(0).stderr(fs::File::create(&log_path)?).spawn()?;
     let is_exporting = |dir: &PathBuf| {
         fs::read_dir(dir).into_iter().flatten().flatten().any(|e| e.path().join("tree/0").exists())
     };
-    wait::until("the files to be written", TIMEOUT, || push_dirs().iter().any(is_exporting))?;
+    let mut has_exited = false;
+    wait::until("the files to be written", TIMEOUT, || {
+        has_exited = push_process.try_wait().is_ok_and(|exit| exit.is_some());
+        has_exited || push_dirs().iter().any(is_exporting)
+    })?;
+    check!(!has_exited, "the push ended before it was interrupted: {}", fs::read_to_string(&log_path)?);
     killpg(Pid::from_raw(push_process.id().cast_signed()), Signal::SIGKILL).map_err(std::io::Error::from)?;
     push_process.wait()?;
     // Simulate the leftovers of a killed server.
