@@ -37,7 +37,7 @@ use self::logins::RegistryLogins;
 use self::pulled::PulledImages;
 use crate::runtime::StartError;
 use crate::runtime::docker::{Engine, ImageSource};
-use crate::store::{InsufficientSpace, Store, check_space, free_space};
+use crate::store::{InsufficientSpace, Store, check_space};
 
 /// Default data directory of containerd.
 const CONTAINERD_ROOT: &str = "/var/lib/containerd";
@@ -119,14 +119,6 @@ impl ImageManager {
     #[must_use]
     pub fn tag_for(&self, digest: &str) -> String {
         format!("{}:{}", self.repository, self.short_tag(digest))
-    }
-
-    /// Returns the free bytes on the fullest disk used for images, or `None` if unknown.
-    pub async fn free_bytes(&self) -> Option<u64> {
-        let store_free_bytes = self.store.free_bytes().ok();
-        let dirs = self.storage_dirs().await;
-        let engine_free_bytes = dirs.iter().filter_map(|dir| free_space(dir).ok());
-        store_free_bytes.into_iter().chain(engine_free_bytes).min()
     }
 
     /// Fails if the engine's disks lack room for an additional `bytes` bytes.

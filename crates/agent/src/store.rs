@@ -111,14 +111,6 @@ impl Store {
         self.index().used_bytes()
     }
 
-    /// Returns the free space on the store's disk, in bytes.
-    ///
-    /// # Errors
-    /// Fails if the file system cannot be queried.
-    pub fn free_bytes(&self) -> io::Result<u64> {
-        free_space(&self.dir)
-    }
-
     /// Checks that the store's disk has `bytes` plus [`FREE_SPACE_MARGIN`] free.
     ///
     /// # Errors

@@ -296,5 +296,4 @@ async fn space_check_reports_full_disk() {
     let message = local_store.check_space(1 << 60).expect_err("no disk is that large").to_string();
     assert!(message.starts_with("no space on this node: ") && message.ends_with(" needed"), "{message}");
     local_store.check_space(0).expect("the disk has at least the safety margin free");
-    assert!(local_store.free_bytes().expect("the free space is known") > 0);
 }
