@@ -42,6 +42,13 @@ const PORT: u16 = 8080;
 /// Files with the variables of a developer's machine, which often include secrets.
 const DOTENV_FILES: [&str; 3] = ["**/.env", "**/.env.local", "**/.env.*.local"];
 
+/// Files that identify a language only if no other marker does. Any project may have a manual, for example.
+const WEAK_MARKER_FILES: [(Language, &str); 3] = [
+    (Language::Php, "public/index.php"),
+    (Language::Python, "requirements/production.txt"),
+    (Language::Python, "mkdocs.yml"),
+];
+
 /// A detected project and its generated Dockerfile.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DetectedProject {
@@ -105,9 +112,7 @@ fn marker_files(language: Language) -> &'static [&'static str] {
     match language {
         Language::Static => &["index.html", "public/index.html"],
         Language::Node => &["package.json"],
-        Language::Python => {
-            &["requirements.txt", "pyproject.toml", "uv.lock", "Pipfile", "manage.py", "mkdocs.yml"]
-        }
+        Language::Python => &["requirements.txt", "pyproject.toml", "uv.lock", "Pipfile", "manage.py"],
         Language::Go => &["go.mod", "go.work"],
         Language::Rust => &["Cargo.toml"],
         Language::Ruby => &["Gemfile"],
@@ -119,7 +124,11 @@ fn marker_files(language: Language) -> &'static [&'static str] {
 }
 
 pub(crate) fn is_known_project(tree: &Tree) -> bool {
-    matching_languages(tree).next().is_some() || site::is_generated_site(tree)
+    matching_languages(tree).next().is_some() || weak_marker(tree).is_some() || site::is_generated_site(tree)
+}
+
+fn weak_marker(tree: &Tree) -> Option<(Language, &'static str)> {
+    WEAK_MARKER_FILES.into_iter().find(|(_, name)| tree.has_file(name))
 }
 
 /// Returns the languages whose marker files are present.
@@ -146,6 +155,7 @@ fn detect_language(tree: &Tree, report: &mut Report) -> Result<Language, Project
         [] => [Language::Node, Language::Static]
             .into_iter()
             .find(has_marker)
+            .or_else(|| Some(weak_marker(tree)?.0))
             .ok_or_else(unknown_project_error)?,
         _ => {
             let names: Vec<String> = server_languages.iter().map(|l| format!("\"{}\"", l.name())).collect();
@@ -155,8 +165,9 @@ fn detect_language(tree: &Tree, report: &mut Report) -> Result<Language, Project
             return Err(ProjectError::new(message).help(help));
         }
     };
-    let marker = marker_files(language).iter().find(|name| tree.has_file(name));
-    report.decide("builder", language.name(), marker.copied().unwrap_or_default());
+    let marker = marker_files(language).iter().copied().find(|name| tree.has_file(name));
+    let marker = marker.or_else(|| Some(weak_marker(tree)?.1));
+    report.decide("builder", language.name(), marker.unwrap_or_default());
     Ok(language)
 }
 

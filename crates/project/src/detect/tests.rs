@@ -96,6 +96,19 @@ fn rejects_ambiguous_project_type() {
 }
 
 #[test]
+fn manual_does_not_change_the_language() {
+    let (manual, page) = (("mkdocs.yml", "site_name: Manual"), ("docs/index.md", ""));
+    for (files, language) in [
+        (&[manual, page, ("go.mod", "module x"), ("main.go", "package main")][..], Language::Go),
+        (&[manual, page, ("package.json", r#"{"main":"a.js"}"#), ("a.js", "")], Language::Node),
+        (&[manual, page], Language::Python),
+        (&[("public/index.php", "")], Language::Php),
+    ] {
+        assert_eq!(detect_from_files(files).language, language, "{files:?}");
+    }
+}
+
+#[test]
 fn explicit_language_requires_its_marker_file() {
     let setting = |language: Language| format!("[build]\nbuilder = \"{}\"", language.name());
     for language in Language::ALL {
