@@ -25,6 +25,9 @@ const FOREIGN_HOSTS: [&str; 8] = [
     ".vercel.app",
     ".pythonanywhere.com",
 ];
+/// Adds the entries of the first manifest that the second one lacks.
+const MERGE_MANIFESTS: &str = "import json, sys; old, new = (json.load(open(path)) for path in sys.argv[1:]); \
+     new[\"paths\"] = {**old[\"paths\"], **new[\"paths\"]}; json.dump(new, open(sys.argv[2], \"w\"))";
 /// The generated module that serves static files in front of the project's application.
 pub(super) const STATIC_MODULE: &str = "temps_django";
 /// That module's code after it has defined `application`. Files that are added later take precedence.
@@ -110,12 +113,24 @@ impl<'a> Django<'a> {
             return None;
         }
         let manage = format!("python {}manage.py", self.directory);
-        let collect = format!("{manage} collectstatic --noinput");
+        let collect = keep_manifest_entries(project, format!("{manage} collectstatic --noinput"));
         Some(match project.find_source("COMPRESS_OFFLINE = True") {
             Some(_) => format!("{{ {collect} && {manage} compress --force; }}"),
             None => collect,
         })
     }
+}
+
+/// Makes `collect` keep the entries of an uploaded manifest. A project that commits its collected files may
+/// leave out their sources, and a page that uses a file without an entry fails.
+fn keep_manifest_entries(project: &Project<'_>, collect: String) -> String {
+    let is_manifest = |path: &&str| {
+        split_path(path).1 == "staticfiles.json" && is_safe_path(path) && project.tree.is_uploaded(path)
+    };
+    let Some(path) = project.tree.paths().find(is_manifest) else { return collect };
+    format!(
+        "{{ cp {path} /tmp/staticfiles.json && {collect} && python -c '{MERGE_MANIFESTS}' /tmp/staticfiles.json {path}; }}"
+    )
 }
 
 fn serves_static_files(project: &Project<'_>) -> bool {

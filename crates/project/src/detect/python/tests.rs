@@ -100,6 +100,23 @@ fn checks_health_of_an_api_at_another_path() {
 }
 
 #[test]
+fn keeps_committed_static_files_in_the_manifest() {
+    let manifest = ("static/staticfiles.json", r#"{"paths":{"a.css":"a.1.css","b.css":"b.1.css"}}"#);
+    let command = decision(&[("requirements.txt", "django\nwhitenoise"), MANAGE, WSGI, manifest], "build");
+    let root = tempfile::tempdir().unwrap();
+    let path = root.path().join(manifest.0);
+    std::fs::create_dir(root.path().join("static")).unwrap();
+    std::fs::write(&path, manifest.1).unwrap();
+    let collect = r#"open("static/staticfiles.json", "w").write('{"paths":{"b.css":"b.2.css"}}')"#;
+    std::fs::write(root.path().join("manage.py"), collect).unwrap();
+    let command = command.replace("python ", "python3 ").replace("/tmp/", "./");
+    let mut shell = std::process::Command::new("sh");
+    assert!(shell.args(["-c", &command]).current_dir(&root).status().unwrap().success());
+    let merged = std::fs::read_to_string(path).unwrap();
+    assert_eq!(merged, r#"{"paths": {"a.css": "a.1.css", "b.css": "b.2.css"}}"#);
+}
+
+#[test]
 fn warns_about_development_settings() {
     let settings = ("shop/settings.py", "DEBUG = True\nALLOWED_HOSTS = []\n'django.db.backends.sqlite3'");
     let notes = detect_from_files(&[("requirements.txt", "django\ngunicorn"), MANAGE, WSGI, settings]).notes;
