@@ -13,8 +13,13 @@ use crate::{Directory, text_file};
 const MAX_DEPTH: usize = 8;
 /// Maximum number of directory entries to examine. The scan is breadth-first, so it drops the deepest ones.
 const MAX_ENTRIES: usize = 20_000;
-/// Only this many bytes of a file are read. Lock files are the largest files that matter.
-const MAX_FILE_BYTES: u64 = 8 << 20;
+/// Maximum number of entries from one subdirectory, so that a directory of data cannot crowd out the others.
+const MAX_SUBDIRECTORY_ENTRIES: usize = 2_000;
+/// Only this many bytes of a file are read. Parsing can take a hundred times as much memory.
+const MAX_FILE_BYTES: u64 = 1 << 20;
+/// The limit for lock files, which are the largest files that matter.
+const MAX_LOCK_FILE_BYTES: u64 = 8 << 20;
+const LOCK_FILE_ENDINGS: [&str; 3] = [".lock", "-lock.json", "-lock.yaml"];
 /// Maximum total bytes read from all files. Without this limit, many links to one large file could exhaust
 /// memory.
 const MAX_TOTAL_BYTES: u64 = 64 << 20;
@@ -27,8 +32,8 @@ const HIDDEN_CONFIG_DIRS: [&str; 7] =
 /// The files of a directory. Paths are relative and use `/`.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Tree {
-    /// Each file's path, and its contents once they have been read.
-    files: BTreeMap<String, OnceCell<String>>,
+    /// Each file's path, and its contents once they have been read. Subtrees share the contents.
+    files: BTreeMap<String, Rc<OnceCell<String>>>,
     /// The path of this tree within the scanned directory: empty, or ending with `/`.
     prefix: String,
     source: Option<Rc<Source>>,
@@ -56,10 +61,8 @@ impl Tree {
     /// Returns the text of all files whose path starts with `prefix`, such as `vite.config.`, without comment
     /// lines.
     pub(super) fn code(&self, prefix: &str) -> String {
-        let lines = self.paths_with_prefix(prefix).flat_map(|path| self.text(path).lines());
-        let is_comment =
-            |line: &str| ["//", "/*", "*", "#"].iter().any(|start| line.trim_start().starts_with(start));
-        lines.filter(|line| !is_comment(line)).collect::<Vec<_>>().join("\n")
+        let lines = self.paths_with_prefix(prefix).flat_map(|path| code_lines(self.text(path)));
+        lines.collect::<Vec<_>>().join("\n")
     }
 
     /// Returns the first line that is not blank or a comment.
@@ -100,7 +103,7 @@ impl Tree {
     /// Returns the tree of a subdirectory. An empty `directory` gives the same tree.
     pub(super) fn subtree(&self, directory: &str) -> Self {
         let prefix = if directory.is_empty() { String::new() } else { format!("{directory}/") };
-        let entry = |path: &str| (path[prefix.len()..].to_owned(), self.files[path].clone());
+        let entry = |path: &str| (path[prefix.len()..].to_owned(), Rc::clone(&self.files[path]));
         Self {
             files: self.paths_with_prefix(&prefix).map(entry).collect(),
             prefix: format!("{}{prefix}", self.prefix),
@@ -110,17 +113,34 @@ impl Tree {
 
     #[cfg(test)]
     pub(super) fn from_files(files: &[(&str, &str)]) -> Self {
-        let files = files.iter().map(|(path, text)| ((*path).to_owned(), OnceCell::from((*text).to_owned())));
+        let files = files
+            .iter()
+            .map(|(path, text)| ((*path).to_owned(), Rc::new(OnceCell::from((*text).to_owned()))));
         Self { files: files.collect(), ..Self::default() }
     }
 }
 
+/// Omits line comments, and block comments that begin a line.
+fn code_lines(text: &str) -> impl Iterator<Item = &str> {
+    let mut is_in_block = false;
+    text.lines().filter_map(move |line| {
+        if is_in_block || line.trim_start().starts_with("/*") {
+            let rest = line.split_once("*/").map(|(_, rest)| rest);
+            is_in_block = rest.is_none();
+            return rest.filter(|rest| !rest.is_empty());
+        }
+        (!["//", "*", "#"].iter().any(|start| line.trim_start().starts_with(start))).then_some(line)
+    })
+}
+
 impl Source {
     fn read(&self, path: &str) -> String {
+        let is_lock_file = LOCK_FILE_ENDINGS.iter().any(|ending| path.ends_with(ending));
+        let limit = if is_lock_file { MAX_LOCK_FILE_BYTES } else { MAX_FILE_BYTES };
         let mut bytes = Vec::new();
         if let Ok(file) = self.root.open(path) {
             // Ignore read errors, because the packing step reports them later.
-            let _ = file.take(MAX_FILE_BYTES.min(self.remaining_bytes.get())).read_to_end(&mut bytes);
+            let _ = file.take(limit.min(self.remaining_bytes.get())).read_to_end(&mut bytes);
         }
         self.remaining_bytes.set(self.remaining_bytes.get().saturating_sub(bytes.len() as u64));
         let bytes = text_file::normalize_encoding(bytes).unwrap_or_default();
@@ -142,14 +162,18 @@ pub(super) fn scan_to_depth(root: &Directory, depth: usize) -> Tree {
     {
         let mut names = root.entry_names(prefix.trim_end_matches('/')).unwrap_or_default();
         names.sort();
-        names.truncate(remaining_entries);
+        names.truncate(if level == 1 {
+            MAX_ENTRIES
+        } else {
+            MAX_SUBDIRECTORY_ENTRIES.min(remaining_entries)
+        });
         remaining_entries -= names.len();
         for name in names.iter().filter_map(|name| name.to_str()) {
             let path = format!("{prefix}{name}");
             // Follow symbolic links to files, because many projects use them.
             let Ok(metadata) = root.metadata(&path) else { continue };
             if metadata.is_file() {
-                files.insert(path, OnceCell::new());
+                files.insert(path, Rc::default());
             } else if metadata.is_dir() && level < depth && is_scanned(name) && root.read_link(&path).is_err()
             {
                 let is_vendored = path.starts_with("vendor/");
@@ -169,7 +193,36 @@ fn is_scanned(directory: &str) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use super::{Directory, scan};
+    use super::{Directory, MAX_ENTRIES, Tree, scan};
+
+    #[test]
+    fn a_large_directory_does_not_hide_the_others() {
+        let root = tempfile::tempdir().unwrap();
+        for directory in ["images", "src"] {
+            std::fs::create_dir(root.path().join(directory)).unwrap();
+        }
+        for path in (0..MAX_ENTRIES).map(|n| format!("images/{n}")).chain(["src/main.rs".to_owned()]) {
+            std::fs::write(root.path().join(path), "").unwrap();
+        }
+        assert!(scan(&Directory::local(root.path())).has_file("src/main.rs"));
+    }
+
+    #[test]
+    fn reads_a_file_once_and_only_lock_files_at_length() {
+        let root = tempfile::tempdir().unwrap();
+        for name in ["package.json", "yarn.lock"] {
+            std::fs::write(root.path().join(name), vec![b' '; 2 << 20]).unwrap();
+        }
+        let tree = scan(&Directory::local(root.path()));
+        assert_eq!(tree.text("package.json").len(), 1 << 20);
+        assert!((0..40).all(|_| tree.subtree("").text("yarn.lock").len() == 2 << 20));
+    }
+
+    #[test]
+    fn code_omits_comments() {
+        let tree = Tree::from_files(&[("a.js", "/*\nold\n*/\n// no\n/** @type {T} */ b\nc('/*')\nd")]);
+        assert_eq!(tree.code("a."), " b\nc('/*')\nd");
+    }
 
     #[test]
     fn scans_directory_and_skips_dependencies() {
