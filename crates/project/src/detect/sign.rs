@@ -57,15 +57,69 @@ impl Sign {
 }
 
 fn has_setting(code: &str, setting: &str) -> bool {
-    let mut previous = String::new();
-    code.lines().any(|line| {
-        let line = line.split(" //").next().unwrap_or(line);
-        let line = line.replace(char::is_whitespace, "").replace(['\'', '`'], "\"").replace("\":", ":");
-        let is_conditional =
-            |text: &str| ["?{", "&&{", "?({", "&&({"].iter().any(|start| text.contains(start));
-        let opens_condition = is_conditional(&previous) && previous.ends_with('{');
-        let is_set = line.split_once(setting).is_some_and(|(before, _)| !is_conditional(before));
-        previous = line;
-        is_set && !opens_condition
-    })
+    let lines: Vec<&str> = code.lines().map(|line| line.split(" //").next().unwrap_or(line)).collect();
+    let code = lines.join("\n").replace(|c: char| c.is_whitespace() && c != '\n', "");
+    let code = code.replace(['\'', '`'], "\"").replace("\":", ":");
+    // For each open brace: whether it is conditional, and the name of the constant that it is part of.
+    let mut blocks: Vec<(bool, &str)> = Vec::new();
+    let mut previous = "";
+    for part in code.split_inclusive(['{', '}']) {
+        let (is_conditional, name) = blocks.last().copied().unwrap_or_default();
+        if part.contains(setting) && !is_conditional {
+            return !is_used_conditionally(&code, name);
+        }
+        if let Some(before) = part.strip_suffix('{') {
+            let line = before.trim_end().rsplit('\n').next().unwrap_or_default();
+            let constant = line.strip_prefix("const").and_then(|rest| rest.split([':', '=']).next());
+            let is_alternative = previous.ends_with('}') && before.trim() == ":";
+            blocks.push((is_conditional || is_alternative || opens_branch(line), constant.unwrap_or(name)));
+        } else {
+            blocks.pop();
+        }
+        previous = part;
+    }
+    false
+}
+
+/// Returns whether a brace after this text, which has no spaces, depends on a condition.
+fn opens_branch(line: &str) -> bool {
+    let is_alternative = line.ends_with(':') && (line.starts_with(':') || line.contains('?'));
+    is_alternative
+        || ["?", "&&"].iter().any(|operator| line.trim_end_matches('(').ends_with(operator))
+        || ["if(", "else", "switch("].iter().any(|keyword| line.starts_with(keyword))
+}
+
+/// Returns whether the only use of a constant is in one branch of a condition.
+fn is_used_conditionally(code: &str, name: &str) -> bool {
+    let mut uses = code.match_indices(name).skip(1).map(|(start, _)| &code[..start]);
+    let is_branch = |before: &str| before.ends_with(['?', ':', '&']);
+    !name.is_empty() && uses.next().is_some_and(is_branch) && uses.next().is_none()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::has_setting;
+
+    #[test]
+    fn ignores_conditional_settings() {
+        for (code, expected) in [
+            ("module.exports = { SETTING }", true),
+            ("const config = {\n images: { a: b ? 1 : 2 },\n SETTING,\n}\nexport default config", true),
+            (
+                "const config = {\n ...(ci ? { a: 1 } : {}),\n SETTING }\nuse(ci ? wrap(config) : config)",
+                true,
+            ),
+            ("if (ci) {\n log()\n}\nexport default { SETTING }", true),
+            ("export default { a: 1, // SETTING\n}", false),
+            ("export default {\n ...(ci ? {\n basePath: '/a',\n SETTING,\n } : {}),\n}", false),
+            ("export default server\n ? {}\n : { SETTING }", false),
+            ("export default server ? base : { SETTING }", false),
+            ("if (process.env.PAGES) {\n Object.assign(config, { SETTING })\n}", false),
+            ("if (a) {\n} else {\n return { SETTING }\n}", false),
+            ("const pages = { SETTING }\nexport default ci ? pages : base", false),
+        ] {
+            let code = code.replace("SETTING", "output: 'export'");
+            assert_eq!(has_setting(&code, "output:\"export\""), expected, "{code}");
+        }
+    }
 }
