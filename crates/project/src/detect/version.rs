@@ -21,11 +21,12 @@ pub(super) fn declared<'a>(tree: &'a Tree, files: &[&'a str], names: &[&str]) ->
         Some((entry.get("version").unwrap_or(entry).as_str()?.to_owned(), file))
     };
     let mise_files = ["mise.toml", ".mise.toml", ".config/mise.toml"];
-    files
-        .iter()
-        .find_map(in_own_file)
-        .or_else(|| mise_files.into_iter().find_map(in_mise))
-        .or_else(in_tool_versions)
+    // These values name no version, so they must not override the range in the project's manifest.
+    let is_version = |(text, _): &(String, &str)| {
+        !["system", "latest", "lts"].contains(&text.as_str()) && !text.contains([':', '{'])
+    };
+    let in_shared_file = || mise_files.into_iter().find_map(in_mise).or_else(in_tool_versions);
+    files.iter().find_map(in_own_file).or_else(|| in_shared_file().filter(is_version))
 }
 
 /// Records and returns the version of a runtime. `found` is the image tag that the project's declaration
@@ -148,7 +149,16 @@ fn format_version(parts: &[u32]) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::{image_tag_for_range, parse_exact_version};
+    use super::{Tree, declared, image_tag_for_range, parse_exact_version};
+
+    #[test]
+    fn ignores_tool_entries_without_a_version() {
+        for (text, version) in [("3.12", Some("3.12")), ("system", None), ("latest", None), ("ref:v3", None)]
+        {
+            let tree = Tree::from_files(&[(".tool-versions", &format!("python {text}"))]);
+            assert_eq!(declared(&tree, &[], &["python"]).map(|(text, _)| text).as_deref(), version);
+        }
+    }
 
     #[test]
     fn parses_exact_versions() {
