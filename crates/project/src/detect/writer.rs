@@ -10,9 +10,12 @@ use super::{DetectInput, PORT};
 /// The unprivileged user ID for images that define no user. No common base image uses this ID.
 pub(super) const USER_ID: u32 = 10_001;
 
-/// Makes apt work in images of Debian 11 and earlier, whose packages have moved to Debian's archive.
+/// Makes apt work in images of Debian 11 and earlier, whose packages have moved to Debian's archive. The
+/// archive lacks Debian 11's security updates. Older images need theirs, because they have some installed.
 const USE_DEBIAN_ARCHIVE: &str = "! grep -qsE ' (stretch|buster|bullseye) ' /etc/apt/sources.list \
-     || sed -i '/security/d; /-updates/d; s,//deb\\.,//archive.,' /etc/apt/sources.list";
+     || sed -i '/bullseye-security/d; /-updates/d; s,//\\(deb\\|security\\)\\.,//archive.,' /etc/apt/sources.list";
+/// First words of a command line that only a shell understands.
+const SHELL_WORDS: [&str; 8] = ["exec", "cd", "export", "if", "for", "while", "source", "."];
 
 /// Builds a Dockerfile one instruction at a time.
 pub(super) struct DockerfileWriter {
@@ -232,9 +235,7 @@ pub(super) fn prefix_with_exec(line: &str) -> String {
     let line = line.trim();
     let is_compound = has_shell_operators(line);
     let first_word = line.split_whitespace().next().unwrap_or_default();
-    if is_compound
-        || matches!(first_word, "exec" | "cd" | "export" | "if" | "for" | "while" | "source" | "." | "")
-    {
+    if is_compound || first_word.is_empty() || SHELL_WORDS.contains(&first_word) {
         line.to_owned()
     } else if first_word.contains('=') {
         format!("exec env {line}")
@@ -267,12 +268,34 @@ pub(super) fn split_args(line: &str) -> Option<Vec<&str>> {
         c.is_ascii_alphanumeric() || matches!(c, ' ' | '-' | '_' | '.' | '/' | ':' | '@' | ',' | '+' | '=')
     };
     let words: Vec<&str> = line.split_whitespace().collect();
-    (line.chars().all(is_safe) && words.first().is_some_and(|first| !first.contains('='))).then_some(words)
+    let is_program = |word: &&str| !word.contains('=') && !SHELL_WORDS.contains(word);
+    (line.chars().all(is_safe) && words.first().is_some_and(is_program)).then_some(words)
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{json_quote, prefix_with_exec, split_args};
+    use super::{USE_DEBIAN_ARCHIVE, json_quote, prefix_with_exec, split_args};
+
+    #[test]
+    #[cfg(target_os = "linux")]
+    fn old_debian_uses_the_archive() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("sources.list");
+        for (before, after) in [
+            ("//deb.x buster main\n//deb.x buster-updates main\n", "//archive.x buster main\n"),
+            (
+                "//deb.x buster main\n//security.x buster/updates\n",
+                "//archive.x buster main\n//archive.x buster/updates\n",
+            ),
+            ("//deb.x bullseye main\n//deb.x bullseye-security main\n", "//archive.x bullseye main\n"),
+            ("//deb.x bookworm main\n", "//deb.x bookworm main\n"),
+        ] {
+            std::fs::write(&path, before).unwrap();
+            let script = USE_DEBIAN_ARCHIVE.replace("/etc/apt/", "");
+            std::process::Command::new("sh").args(["-c", &script]).current_dir(&directory).status().unwrap();
+            assert_eq!(std::fs::read_to_string(&path).unwrap(), after);
+        }
+    }
 
     #[test]
     fn adds_exec_to_simple_commands() {
@@ -293,7 +316,7 @@ mod tests {
     #[test]
     fn splits_and_quotes_arguments() {
         assert_eq!(split_args("node server.js --port=1"), Some(vec!["node", "server.js", "--port=1"]));
-        for line in ["A=1 node x", "node $X", "a && b", "node 'x'", "", "node *"] {
+        for line in ["A=1 node x", "node $X", "a && b", "node 'x'", "", "node *", "exec node x", ". ./run"] {
             assert_eq!(split_args(line), None, "{line}");
         }
         assert_eq!(json_quote("a\"b\\c\n$"), "\"a\\\"b\\\\c\\u000a$\"");
