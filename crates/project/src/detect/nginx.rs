@@ -11,6 +11,9 @@ const TEXT_EXTENSIONS: &str = "json|xml|txt|csv|md|ya?ml|toml";
 /// Directories in which frameworks content-hash every file name, except `_nuxt/builds/latest.json`.
 const HASHED_DIRS_PATTERN: &str =
     r"^/(_app/immutable|_astro|_next/static|_nuxt(?!/builds/latest))/(?!.*(/|\.html)$).";
+/// Media types that nginx lacks. Browsers refuse a module without its type. Outside the `server` block, this
+/// extends nginx's table instead of replacing it.
+const EXTRA_TYPES: &str = "types { text/javascript mjs; application/manifest+json webmanifest; }";
 /// Regex character class for paths. Only paths made of these characters are written into the configuration or
 /// treated as content-hashed.
 const PATH_CHARS: &str = "[A-Za-z0-9_./@~+-]";
@@ -46,7 +49,8 @@ pub(super) struct Server<'a> {
 /// Returns a shell command that prints the configuration. `copied_dirs` lists directories that the build
 /// copies unchanged, so their files are never marked immutable.
 pub(super) fn print_config_command(server: Server<'_>, copied_dirs: &[&str]) -> String {
-    let quoted_lines: Vec<String> = server_block(server).iter().map(|line| format!("'{line}'")).collect();
+    let lines = std::iter::once(EXTRA_TYPES.to_owned()).chain(server_block(server));
+    let quoted_lines: Vec<String> = lines.map(|line| format!("'{line}'")).collect();
     let mut commands = vec![format!("printf '%s\\n' {}", quoted_lines.join(" "))];
     if !copied_dirs.is_empty() {
         commands.push(format!(
@@ -110,4 +114,15 @@ fn server_block(server: Server<'_>) -> Vec<String> {
         ]);
     }
     std::iter::once("server {".to_owned()).chain(lines.iter().map(|line| format!("    {line}"))).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::detect::tests::dockerfile_body;
+
+    #[test]
+    fn adds_the_type_of_modules_outside_the_server_block() {
+        let text = dockerfile_body(&[("index.html", "")]);
+        assert!(text.split_once("server {").unwrap().0.contains("text/javascript mjs;"), "{text}");
+    }
 }
