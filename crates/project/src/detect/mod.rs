@@ -42,9 +42,31 @@ const PORT: u16 = 8080;
 /// Files with the variables of a developer's machine, which often include secrets.
 const DOTENV_FILES: [&str; 3] = ["**/.env", "**/.env.local", "**/.env.*.local"];
 
-/// Files that identify a language only if no other marker does. Any project may have a manual, for example.
-const WEAK_MARKER_FILES: [(Language, &str); 3] = [
+/// Files that identify a project, even beside a `package.json` or an `index.html`.
+const SERVER_MARKERS: [(Language, &str); 11] = [
+    (Language::Python, "requirements.txt"),
+    (Language::Python, "pyproject.toml"),
+    (Language::Python, "uv.lock"),
+    (Language::Go, "go.mod"),
+    (Language::Rust, "Cargo.toml"),
+    (Language::Ruby, "Gemfile"),
+    (Language::Php, "composer.json"),
+    (Language::Php, "index.php"),
+    (Language::Java, "pom.xml"),
+    (Language::Java, "build.gradle"),
+    (Language::Java, "build.gradle.kts"),
+];
+/// Files that identify a project without any of [`SERVER_MARKERS`], in order of precedence.
+const OTHER_MARKERS: [(Language, &str); 11] = [
+    (Language::Python, "Pipfile"),
+    (Language::Python, "manage.py"),
+    (Language::Go, "go.work"),
+    (Language::Java, "settings.gradle"),
+    (Language::Java, "settings.gradle.kts"),
+    (Language::Node, "package.json"),
+    (Language::Static, "index.html"),
     (Language::Php, "public/index.php"),
+    (Language::Static, "public/index.html"),
     (Language::Python, "requirements/production.txt"),
     (Language::Python, "mkdocs.yml"),
 ];
@@ -84,7 +106,7 @@ pub(crate) fn detect(input: DetectInput<'_>) -> Result<DetectedProject, ProjectE
             report.decide("builder", language.name(), "[build] in temps.toml");
             language
         }
-        None => detect_language(input.tree, &mut report)?,
+        None => detect_language(input, &mut report)?,
     };
     let detect_project = match language {
         Language::Static => site::detect,
@@ -107,75 +129,61 @@ pub(crate) fn detect(input: DetectInput<'_>) -> Result<DetectedProject, ProjectE
     Ok(DetectedProject { language, summary, decisions, dockerfile, health_path, excludes, notes })
 }
 
-/// Returns the files that identify a language, in the order the documentation lists them.
-fn marker_files(language: Language) -> &'static [&'static str] {
-    match language {
-        Language::Static => &["index.html", "public/index.html"],
-        Language::Node => &["package.json"],
-        Language::Python => &["requirements.txt", "pyproject.toml", "uv.lock", "Pipfile", "manage.py"],
-        Language::Go => &["go.mod", "go.work"],
-        Language::Rust => &["Cargo.toml"],
-        Language::Ruby => &["Gemfile"],
-        Language::Php => &["composer.json", "index.php"],
-        Language::Java => {
-            &["pom.xml", "build.gradle", "build.gradle.kts", "settings.gradle", "settings.gradle.kts"]
-        }
-    }
-}
-
 pub(crate) fn is_known_project(tree: &Tree) -> bool {
-    matching_languages(tree).next().is_some() || weak_marker(tree).is_some() || site::is_generated_site(tree)
+    SERVER_MARKERS.iter().chain(&OTHER_MARKERS).any(|(_, name)| tree.has_file(name))
+        || site::is_generated_site(tree)
 }
 
-fn weak_marker(tree: &Tree) -> Option<(Language, &'static str)> {
-    WEAK_MARKER_FILES.into_iter().find(|(_, name)| tree.has_file(name))
-}
-
-/// Returns the languages whose marker files are present.
-fn matching_languages(tree: &Tree) -> impl Iterator<Item = Language> {
-    Language::ALL
-        .into_iter()
-        .filter(|language| marker_files(*language).iter().any(|name| tree.has_file(name)))
-}
-
-/// Detects the project's language. `package.json` and `index.html` count only if no backend language matches,
-/// because many backend projects have them for their frontend. Returns an error if several backend languages
-/// match.
-fn detect_language(tree: &Tree, report: &mut Report) -> Result<Language, ProjectError> {
-    if site::is_generated_site(tree) {
+/// Detects the project's language. Returns an error if the markers of several server languages are present.
+fn detect_language(input: DetectInput<'_>, report: &mut Report) -> Result<Language, ProjectError> {
+    let tree = input.tree;
+    if !input.has_commands() && site::is_generated_site(tree) {
         return Ok(Language::Static);
     }
-    let matching: Vec<_> = matching_languages(tree).collect();
-    let has_marker = |language: &Language| matching.contains(language);
-    let server_languages =
-        [Language::Python, Language::Go, Language::Rust, Language::Ruby, Language::Php, Language::Java];
-    let server_languages: Vec<Language> = server_languages.into_iter().filter(has_marker).collect();
-    let language = match server_languages[..] {
-        [language] => language,
-        [] => [Language::Node, Language::Static]
-            .into_iter()
-            .find(has_marker)
-            .or_else(|| Some(weak_marker(tree)?.0))
-            .ok_or_else(unknown_project_error)?,
+    let is_present = |(_, name): &(Language, &str)| tree.has_file(name);
+    let mut markers: Vec<_> = SERVER_MARKERS.into_iter().filter(is_present).collect();
+    markers.dedup_by_key(|(language, _)| *language);
+    let starts_node = starts_node_server(tree);
+    let (language, marker) = match markers[..] {
+        [] if starts_node => (Language::Node, "package.json"),
+        [] => OTHER_MARKERS.into_iter().find(is_present).ok_or_else(unknown_project_error)?,
+        [marker] => marker,
         _ => {
-            let names: Vec<String> = server_languages.iter().map(|l| format!("\"{}\"", l.name())).collect();
+            let names: Vec<String> =
+                markers.iter().map(|(language, _)| format!("\"{}\"", language.name())).collect();
             let message = format!("the directory matches several project types: {}", names.join(", "));
             let help =
                 format!("set `builder = {}` under [build] in temps.toml, or add a Dockerfile", names[0]);
             return Err(ProjectError::new(message).help(help));
         }
     };
-    let marker = marker_files(language).iter().copied().find(|name| tree.has_file(name));
-    let marker = marker.or_else(|| Some(weak_marker(tree)?.1));
-    report.decide("builder", language.name(), marker.unwrap_or_default());
+    if starts_node && language != Language::Node {
+        report.warn(format!(
+            "this is built as a {} project because of {marker}; if package.json describes the application, set `builder = \"node\"` in [build]",
+            language.name()
+        ));
+    }
+    report.decide("builder", language.name(), marker);
     Ok(language)
 }
 
+/// Returns whether `package.json` looks like that of an application, and not that of another language's frontend.
+fn starts_node_server(tree: &Tree) -> bool {
+    let is_python = |line: &str| ["gunicorn", "uvicorn", "python"].iter().any(|name| line.contains(name));
+    tree.has_file("package.json")
+        && (tree.text("package.json").contains("\"start\"") || tree.has_file("server.js"))
+        && !tree.text("manage.py").contains("django")
+        && !procfile::web_command(tree).is_some_and(is_python)
+}
+
 fn unknown_project_error() -> ProjectError {
-    let marker_descriptions: Vec<String> =
-        Language::ALL.iter().map(|l| format!("{} ({})", marker_files(*l).join(" or "), l.name())).collect();
+    let describe = |language: &Language| {
+        let markers = SERVER_MARKERS.iter().chain(&OTHER_MARKERS).filter(|(owner, _)| owner == language);
+        format!("{} ({})", Vec::from_iter(markers.map(|(_, name)| *name)).join(" or "), language.name())
+    };
+    let descriptions: Vec<String> = Language::ALL.iter().map(describe).collect();
     ProjectError::new("there is no Dockerfile, and the project type could not be detected")
-        .help(format!("looked for: Dockerfile, {}", marker_descriptions.join(", ")))
+        .help(format!("looked for: Dockerfile, {}", descriptions.join(", ")))
         .help("add a Dockerfile, or point to an existing one with `dockerfile = \"path\"` under [build] in temps.toml")
         .help("to run the files directly as local processes, set `builder = \"bundle\"` in [build]")
 }

@@ -25,6 +25,7 @@ pub(super) use runtime::LEGACY_OPENSSL;
 const EXCLUDES: [&str; 4] = ["**/node_modules", "npm-debug.log*", ".next", ".nuxt"];
 /// Maximum number of workspace members that are examined.
 const MAX_MEMBERS: usize = 200;
+const MAX_LISTED_APPS: usize = 5;
 
 pub(super) fn detect(input: DetectInput<'_>, report: &mut Report) -> Result<Recipe, ProjectError> {
     if !input.tree.has_file("package.json") {
@@ -77,6 +78,7 @@ fn find_workspace_app(
             };
             is_app.then_some((member, launch))
         })
+        .take(MAX_LISTED_APPS)
         .collect();
     if apps.len() > 1 {
         let names: Vec<&str> = apps.iter().map(|(member, _)| member.directory.as_str()).collect();

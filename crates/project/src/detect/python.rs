@@ -69,9 +69,15 @@ impl<'a> Project<'a> {
         };
         let installer = Installer::detect(input, &pyproject)?;
         let packages = Packages::read(tree, &pyproject, installer);
-        let is_ignored = |part: &str| IGNORED_DIRS.contains(&part) || part.starts_with("test_");
-        let is_source =
-            |path: &&str| path.strip_suffix(".py").is_some_and(|stem| !stem.split('/').any(is_ignored));
+        let is_source = |path: &&str| {
+            let (directory, name) = split_path(path);
+            // A Django project may have any name.
+            let is_project =
+                directory.matches('/').count() == 1 && tree.has_file(&format!("{directory}wsgi.py"));
+            let is_ignored = |part: &str| IGNORED_DIRS.contains(&part) || part.starts_with("test_");
+            name.strip_suffix(".py").is_some_and(|stem| !is_ignored(stem))
+                && ((is_project && tree.has_file("manage.py")) || !directory.split('/').any(is_ignored))
+        };
         let mut sources: Vec<&str> =
             tree.paths().filter(is_source).filter(|path| is_safe_path(path)).collect();
         sources.sort_by_key(|path| path.matches('/').count());

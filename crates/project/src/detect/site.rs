@@ -50,15 +50,29 @@ pub(super) fn detect(input: DetectInput<'_>, report: &mut Report) -> Result<Reci
     let server =
         Server { port, hash_detection: HashDetection::ByName, fallback: Fallback::NotFound, base_path: None };
     let config_command = nginx::print_config_command(server, &[]);
-    out.from(NGINX_IMAGE, None)
+    add_server_stage(&mut out)
         .line(format!("RUN mkdir -p {CONFIG_DIR} && {config_command} > {CONFIG_DIR}/default.conf"))
         .line(format!("COPY {directory} {DOCUMENT_ROOT}"))
         .line(format!("EXPOSE {port}"));
     // Every uploaded file is served publicly, so exclude dotfiles and `temps.toml`.
-    let excludes = ["**/.*", "!.well-known", &format!("!{directory}/.well-known"), "temps.toml"]
-        .map(str::to_owned)
-        .into();
+    let mut excludes = vec!["**/.*".to_owned()];
+    if directory != "." && directory.split('/').any(|name| name.starts_with('.')) {
+        excludes.extend([format!("!{directory}"), format!("{directory}/**/.*")]);
+    }
+    excludes.extend([
+        "!.well-known".to_owned(),
+        format!("!{directory}/.well-known"),
+        "temps.toml".to_owned(),
+    ]);
     Ok(Recipe { summary, dockerfile: out.finish(), excludes })
+}
+
+/// Starts the nginx stage without the image's welcome page, which would make a site without a start page look healthy.
+fn add_server_stage(out: &mut DockerfileWriter) -> &mut DockerfileWriter {
+    out.from(NGINX_IMAGE, None)
+        .line("USER root")
+        .line(format!("RUN rm -f {DOCUMENT_ROOT}/*.html"))
+        .line("USER 101")
 }
 
 /// Builds a site with the commands in `[build]`.
@@ -134,8 +148,8 @@ impl<'a> BuiltSite<'a> {
         out.line(format!("RUN {enter}{}", self.collect_command()))
             .line(format!("RUN {enter}{} > /site.conf", nginx::print_config_command(server, &copied_dirs)))
             // Fall back to `index.html` for unknown paths, unless the build produced a `404.html`.
-            .line("RUN [ ! -f /site/404.html ] || sed -i 's, @route;, =404;,' /site.conf")
-            .from(NGINX_IMAGE, None)
+            .line("RUN [ ! -f /site/404.html ] || sed -i 's, @route;, =404;,' /site.conf");
+        add_server_stage(out)
             .line(format!("COPY --from=build /site.conf {CONFIG_DIR}/default.conf"))
             .line(format!("COPY --from=build /site {DOCUMENT_ROOT}"))
             .line(format!("EXPOSE {port}"));

@@ -96,12 +96,21 @@ fn rejects_ambiguous_project_type() {
 }
 
 #[test]
-fn manual_does_not_change_the_language() {
+fn manuals_and_tools_do_not_change_the_language() {
+    let node = ("package.json", r#"{"scripts":{"start":"node a.js"}}"#);
+    let (pipfile, flask) = (("Pipfile", "[packages]\nflask = \"*\""), ("app.py", "app = Flask(__name__)"));
     let (manual, page) = (("mkdocs.yml", "site_name: Manual"), ("docs/index.md", ""));
     for (files, language) in [
         (&[manual, page, ("go.mod", "module x"), ("main.go", "package main")][..], Language::Go),
         (&[manual, page, ("package.json", r#"{"main":"a.js"}"#), ("a.js", "")], Language::Node),
         (&[manual, page], Language::Python),
+        (&[pipfile, ("go.mod", "module x"), ("main.go", "package main")], Language::Go),
+        (&[pipfile, node], Language::Node),
+        (&[pipfile, node, ("Procfile", "web: gunicorn app:app")], Language::Python),
+        (&[pipfile, flask, ("package.json", "{}")], Language::Python),
+        (&[("book.toml", ""), ("go.mod", "module x"), ("server/main.go", "package main")], Language::Go),
+        (&[("book.toml", ""), ("requirements.txt", "flask"), ("shop/app.py", flask.1)], Language::Python),
+        (&[("book.toml", ""), ("index.php", "")], Language::Php),
         (&[("public/index.php", "")], Language::Php),
     ] {
         assert_eq!(detect_from_files(files).language, language, "{files:?}");

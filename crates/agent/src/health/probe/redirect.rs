@@ -55,6 +55,10 @@ impl RedirectChain {
             Ok(url) if url.host() != self.url.host() => {
                 "redirects to another host are not followed".to_owned()
             }
+            // Visitors cannot reach the instance's own port.
+            Ok(url) if url.port().is_some() && url.port() != self.url.port() => {
+                "redirects to another port are not followed".to_owned()
+            }
             Ok(url)
                 if !self.may_change_path
                     && url[Position::BeforePath..] != self.url[Position::BeforePath..] =>

@@ -1,12 +1,11 @@
 //! Writes the Dockerfile of a Node project.
 
-use super::frameworks::Framework;
 use super::launch::{Launch, Start};
 use super::manager::PackageManager;
 use super::package::Package;
 use super::{output, runtime, scripts};
 use crate::detect::next::NextInputs;
-use crate::detect::sign::{Manifest, Sign};
+use crate::detect::sign::Manifest;
 use crate::detect::site::BuiltSite;
 use crate::detect::writer::{DockerfileWriter, split_args};
 use crate::detect::{DetectInput, PORT, Report};
@@ -21,22 +20,6 @@ const SYSTEM_LIBRARIES: [(&str, &[&str]); 7] = [
     ("gm", &["graphicsmagick"]),
     ("simple-git", &["git", "ca-certificates"]),
 ];
-/// Programs whose name differs from that of their package.
-const PROGRAMS: [(&str, &str); 11] = [
-    ("tsc", "typescript"),
-    ("ts-node", "typescript"),
-    ("nest", "@nestjs/cli"),
-    ("ng", "@angular/cli"),
-    ("remix-serve", "@remix-run/serve"),
-    ("react-router-serve", "@react-router/serve"),
-    ("babel-node", "@babel/node"),
-    ("dotenvx", "@dotenvx/dotenvx"),
-    ("run-s", "npm-run-all"),
-    ("run-p", "npm-run-all"),
-    ("mikro-orm", "@mikro-orm/cli"),
-];
-/// Configuration files that a server loads when it starts.
-const RUNTIME_CONFIGS: [&str; 2] = ["next.config.", "nuxt.config."];
 const PLAYWRIGHT_BROWSERS: (&str, &str) = ("PLAYWRIGHT_BROWSERS_PATH", "/opt/browsers");
 
 pub(super) struct Plan<'a> {
@@ -74,7 +57,7 @@ impl Plan<'_> {
         let start = if let Start::Command(line) = &self.launch.start { Some(line.as_str()) } else { None };
         let commands: Vec<&str> = start.into_iter().chain(input.commands()).collect();
         let commands = scripts::expand(self.app, &commands.join(";"));
-        self.add_cleanup(&mut out, &commands, input, report);
+        self.add_cleanup(&mut out, input, report);
         self.add_runtime_stage(&mut out, &commands, input);
         if let Some(next_inputs) = next_inputs {
             next_inputs.add_runtime_env(&mut out);
@@ -106,7 +89,12 @@ impl Plan<'_> {
         if inputs.is_some() {
             out.line("COPY . .");
         }
-        let has_schema = || self.app.tree.paths().any(|path| path.ends_with(".prisma"));
+        // Prisma finds only these schemas by itself.
+        let has_schema = || {
+            let mut paths = ["schema.prisma", "prisma/schema", "prisma.config."].into_iter();
+            paths.any(|prefix| self.app.tree.paths_with_prefix(prefix).next().is_some())
+                || self.app.json["prisma"].get("schema").is_some()
+        };
         if self.app.has_package("@prisma/client")
             && self.app.has_package("prisma")
             && has_schema()
@@ -168,23 +156,14 @@ impl Plan<'_> {
         next_inputs
     }
 
-    /// Removes what the running application does not need.
-    fn add_cleanup(
-        &self,
-        out: &mut DockerfileWriter,
-        commands: &str,
-        input: DetectInput<'_>,
-        report: &mut Report,
-    ) {
+    /// Removes what the running application does not need. Dev dependencies stay, because many servers and release
+    /// commands load one.
+    fn add_cleanup(&self, out: &mut DockerfileWriter, input: DetectInput<'_>, report: &mut Report) {
         let is_self_contained = self.launch.is_framework_default
             && self.launch.row().is_some_and(|row| row.is_self_contained)
             && input.commands().next().is_none();
         if is_self_contained {
             out.line("RUN rm -rf node_modules");
-        } else if let Some(reason) = self.dev_package_in_use(commands, input) {
-            report.decide("dev dependencies", "kept", reason);
-        } else if let Some(command) = self.manager.prune_command(self.root) {
-            out.step(command);
         }
         let has_credentials = |file: &&str| {
             let is_literal =
@@ -199,42 +178,6 @@ impl Plan<'_> {
         if self.app.tree.is_uploaded(".env.production") {
             report.warn(".env.production is part of the image; keep secrets out of it, and set them with `temps secrets set`");
         }
-    }
-
-    /// Returns the reason why the image needs dev dependencies, if there is one.
-    fn dev_package_in_use(&self, commands: &str, input: DetectInput<'_>) -> Option<String> {
-        if input.steps().install.is_some() || matches!(self.launch.start, Start::None) {
-            return Some("the commands in temps.toml may need them".to_owned());
-        }
-        let is_dev =
-            |name: &str| self.app.dev_packages().chain(self.root.dev_packages()).any(|dev| dev == name);
-        let programs: Vec<&str> = scripts::words(commands).flat_map(|word| word.split(['/', '='])).collect();
-        if programs.iter().any(|word| matches!(*word, "npm" | "npx" | "yarn" | "pnpm" | "turbo" | "lerna")) {
-            return Some("a script that a package manager runs may need them".to_owned());
-        }
-        let provides_program = |package: &&str| {
-            let name = package.rsplit('/').next().unwrap_or(package).trim_end_matches("-cli");
-            let is_renamed =
-                PROGRAMS.iter().any(|(program, owner)| owner == package && programs.contains(program));
-            !package.starts_with("@types/") && (is_renamed || programs.contains(&name))
-        };
-        if let Some(package) = self.app.dev_packages().chain(self.root.dev_packages()).find(provides_program)
-        {
-            return Some(format!("a command uses {package}"));
-        }
-        let row = self.launch.row().filter(|row| !row.is_self_contained || !self.launch.is_framework_default);
-        let is_framework = |sign: &Sign| matches!(sign, Sign::Package(name) if is_dev(name));
-        if row.is_some_and(|row: &Framework| row.signs.iter().any(is_framework)) || is_dev("@astrojs/node") {
-            return Some("the framework is one of them".to_owned());
-        }
-        let loads_config = programs.windows(2).any(|pair| matches!(pair, ["next" | "nuxt", "start"]));
-        RUNTIME_CONFIGS.iter().filter(|_| loads_config).find_map(|prefix| {
-            let (path, code) = (self.app.tree.paths_with_prefix(prefix).next()?, self.app.tree.code(prefix));
-            let mut names = code.split(['"', '\'']);
-            let imports =
-                names.any(|name| is_dev(name) || name.rsplit_once('/').is_some_and(|(name, _)| is_dev(name)));
-            (imports || path.ends_with("ts")).then(|| format!("the server loads {path}"))
-        })
     }
 
     fn add_runtime_stage(&self, out: &mut DockerfileWriter, commands: &str, input: DetectInput<'_>) {

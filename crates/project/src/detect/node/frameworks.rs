@@ -105,6 +105,13 @@ const SPA_MODE: Sign =
 const VITE_OUT_DIR: &[(&str, &str)] = &[("vite.config.", "outDir")];
 
 pub(super) static FRAMEWORKS: &[Framework] = &[
+    // Some libraries make a Vite site depend on Next.js.
+    bundler(
+        "Vite",
+        &[Package("next"), Script("vite build"), File("index.html")],
+        "vite build",
+        Output::Site("dist", VITE_OUT_DIR),
+    ),
     Framework {
         name: "Next.js, static export",
         signs: &[
@@ -251,6 +258,12 @@ pub(super) static FRAMEWORKS: &[Framework] = &[
         &[Any(&[Package("@tanstack/react-start"), Package("@tanstack/solid-start")])],
         "add the nitro plugin to vite.config.ts",
     ),
+    site(
+        "Qwik City, static",
+        &[Package("@builder.io/qwik-city"), Any(&[File("adapters/static/"), File("adapters/ssg/")])],
+        "qwik build",
+        Output::Site("dist", &[]),
+    ),
     unsupported(
         "Qwik City, without a server for Node",
         &[Package("@builder.io/qwik-city")],
@@ -260,6 +273,8 @@ pub(super) static FRAMEWORKS: &[Framework] = &[
         name: "NestJS",
         signs: &[Package("@nestjs/core")],
         build: "nest build",
+        // A TypeScript file beside `src` moves the output one level down.
+        after_build: "[ -e dist/main.js ] || [ ! -f dist/src/main.js ] || ln -s src/main.js dist/main.js",
         output: Output::Server("node dist/main"),
         ..ROW
     },

@@ -49,6 +49,10 @@ impl Frontend {
         let (image, _) = self.manager.image(&self.version);
         out.line(format!("COPY --from={image}-slim /usr/local /opt/node"))
             .env(&[vec![("PATH", "/opt/node/bin:$PATH")], self.manager.variables(&self.package)].concat());
+        if self.manager.is_bun() {
+            // `bunx` is a link to this path.
+            out.line("RUN ln -sf /opt/node/bin/bun /usr/local/bin/bun");
+        }
         self.manager.add_setup(out);
     }
 

@@ -80,10 +80,10 @@ pub(super) fn resolve(
         return Ok(Some(launch(framework, Start::Command(line.clone()), source)));
     }
     let row = framework.as_ref().map(|(row, _)| *row);
-    let entry = entry_file(package, row);
-    if let Some(file) =
-        entry.as_deref().filter(|_| !row.is_some_and(|row| matches!(row.output, Output::Server(_))))
-    {
+    let entry = entry_file(package, row, server_framework.is_some());
+    if let Some(file) = entry.as_deref().filter(|file| {
+        *file == "server.js" || !row.is_some_and(|row| matches!(row.output, Output::Server(_)))
+    }) {
         return Ok(Some(launch(
             server_framework,
             Start::Command(manager.adapt(&format!("node {file}"))),
@@ -126,8 +126,10 @@ fn is_static_variant(row: &Framework, first: Option<&(&Framework, String)>) -> b
 fn own_commands(package: &Package, manager: &PackageManager) -> Vec<(String, String)> {
     let in_procfile =
         procfile::web_command(&package.tree).map(|line| (line.to_owned(), "Procfile".to_owned()));
+    // Without a `start` script, npm runs server.js.
+    let has_default = package.script("start").is_none() && package.tree.has_file("server.js");
     let in_scripts = START_SCRIPTS.iter().filter_map(|name| {
-        let line = package.script(name)?;
+        let line = package.script(name).filter(|_| !has_default)?;
         // `prod` and `production` often name a build instead.
         if !name.starts_with("start") && !scripts::words(line).any(|word| matches!(word, "node" | "bun")) {
             return None;
@@ -144,13 +146,18 @@ fn own_commands(package: &Package, manager: &PackageManager) -> Vec<(String, Str
 }
 
 /// Returns the file that starts the server.
-fn entry_file(package: &Package, framework: Option<&Framework>) -> Option<String> {
+fn entry_file(
+    package: &Package,
+    framework: Option<&Framework>,
+    has_server_framework: bool,
+) -> Option<String> {
     let main = package.json["main"].as_str().or(package.json["module"].as_str());
     let main = main.map(|path| path.trim_start_matches("./")).filter(|path| is_safe_path(path));
     let has_site = package.has_page() || framework.is_some_and(|row| !matches!(row.output, Output::Entry));
     let is_server = |path: &&str| {
         let code = package.tree.text(path);
-        let listens = ["createServer(", ".listen(", ".serve("].iter().any(|call| code.contains(call));
+        let listens = ["createServer(", ".listen(", ".serve("].iter().any(|call| code.contains(call))
+            || (has_server_framework && !code.contains("document.") && !code.contains("window."));
         // Where there is a site, such a file may be meant for browsers.
         package.tree.has_file(path) && (listens || !has_site || *path == "server.js")
     };

@@ -1,7 +1,9 @@
 //! Checks whether a lock file still matches `package.json`. A strict install would refuse one that does not.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
+use serde::Deserialize;
+use serde::de::IgnoredAny;
 use serde_json::Value;
 
 use super::package::Package;
@@ -9,13 +11,18 @@ use super::package::Package;
 /// Maximum number of workspace members whose dependencies are checked.
 const MAX_MEMBERS: usize = 200;
 
+/// Only the names are kept, because a parsed document takes many times the size of its text.
+#[derive(Deserialize)]
+struct NpmLock {
+    packages: BTreeMap<String, IgnoredAny>,
+}
+
 /// Returns a dependency that `file` does not lock in the range that the package asks for.
 pub(super) fn missing_package(package: &Package, file: &str) -> Option<String> {
     let text = package.tree.text(file);
     match file {
         "package-lock.json" => {
-            let lock: Value = serde_json::from_str(text).ok()?;
-            let locked = lock["packages"].as_object()?;
+            let locked = serde_json::from_str::<NpmLock>(text).ok()?.packages;
             first_missing(&package.json, |name, _| locked.contains_key(&format!("node_modules/{name}")))
         }
         "yarn.lock" => {
@@ -30,8 +37,10 @@ pub(super) fn missing_package(package: &Package, file: &str) -> Option<String> {
         }
         "pnpm-lock.yaml" if !text.contains("\noverrides:") => {
             let locked = pnpm_ranges(text);
-            let members = text.lines().filter_map(|line| line.strip_prefix("  ")?.strip_suffix(':'));
-            let manifests = members.map(|path| package.tree.text(&format!("{path}/package.json")));
+            let members: BTreeSet<&str> =
+                text.lines().filter_map(|line| line.strip_prefix("  ")?.strip_suffix(':')).collect();
+            let manifests =
+                members.into_iter().map(|path| package.tree.text(&format!("{path}/package.json")));
             let members = manifests.filter(|text| !text.is_empty()).take(MAX_MEMBERS);
             let members = members.filter_map(|text| serde_json::from_str(text).ok());
             let is_locked = |name: &str, range: &str| locked.contains(&(name, range));

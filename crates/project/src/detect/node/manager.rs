@@ -135,7 +135,14 @@ impl PackageManager {
             Kind::Npm | Kind::Bun => out,
             Kind::YarnClassic => out.step("command -v yarn || npm install -g --force yarn"),
             Kind::YarnBerry(version) => {
-                out.step(format!("npm install -g --force @yarnpkg/cli-dist@{version}"))
+                let install = |version| format!("npm install -g --force @yarnpkg/cli-dist@{version}");
+                // A few releases were not published as this package.
+                match version.rsplit_once('.').filter(|(minor, _)| minor.contains('.')) {
+                    Some((minor, _)) => {
+                        out.step(format!("{} || {}", install(version.as_str()), install(minor)))
+                    }
+                    None => out.step(install(version.as_str())),
+                }
             }
             Kind::Pnpm(version) => out.step(format!("npm install -g pnpm@{version}")),
         };
@@ -208,21 +215,6 @@ impl PackageManager {
             script.push_str("unset NODE_ENV; ");
         }
         out.step_with_caches(&[cache], script + &package.in_directory(command));
-    }
-
-    /// Returns the command that removes dev dependencies, or `None` if there is no reliable one.
-    pub(super) fn prune_command(&self, package: &Package) -> Option<String> {
-        match self.kind {
-            Kind::Npm if self.install_command(package).0.contains("legacy") => {
-                Some("npm prune --omit=dev --ignore-scripts --legacy-peer-deps".to_owned())
-            }
-            Kind::Npm => Some("npm prune --omit=dev --ignore-scripts".to_owned()),
-            // In a workspace, pnpm prunes the members' packages too.
-            Kind::Pnpm(_) if !package.tree.code("pnpm-workspace.yaml").contains("packages:") => {
-                Some("CI=true pnpm prune --prod --ignore-scripts".to_owned())
-            }
-            Kind::Pnpm(_) | Kind::YarnClassic | Kind::YarnBerry(_) | Kind::Bun => None,
-        }
     }
 }
 

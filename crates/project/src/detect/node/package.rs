@@ -42,18 +42,17 @@ impl Package {
     }
 
     pub(super) fn build_script_name(&self) -> Option<&'static str> {
-        BUILD_SCRIPTS.into_iter().find(|name| self.script(name).is_some())
+        // A server's manual is not part of the application.
+        let is_server = self.tree.has_file("server.js")
+            || self.script("start").is_some_and(|line| !line.contains("press"));
+        BUILD_SCRIPTS
+            .into_iter()
+            .find(|name| self.script(name).is_some() && !(is_server && *name == "docs:build"))
     }
 
     /// Returns whether the package is needed at run time.
     pub(super) fn has_runtime_package(&self, name: &str) -> bool {
         self.json["dependencies"].get(name).is_some()
-    }
-
-    /// Returns the packages that pruning would remove.
-    pub(super) fn dev_packages(&self) -> impl Iterator<Item = &str> {
-        let names = self.json["devDependencies"].as_object().into_iter().flat_map(|packages| packages.keys());
-        names.map(String::as_str).filter(|name| !self.has_runtime_package(name))
     }
 
     /// Returns the major version of a dependency, if its range keeps it within one.

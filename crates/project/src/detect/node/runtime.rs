@@ -9,6 +9,8 @@ use crate::detect::{PORT, Report};
 
 /// LTS version used if the project specifies none.
 const DEFAULT_VERSION: &str = "24";
+/// Maximum number of words in the start command that are tried as file names.
+const MAX_WORDS: usize = 100;
 const LTS_NAMES: [(&str, &str); 8] = [
     ("dubnium", "10"),
     ("erbium", "12"),
@@ -86,7 +88,7 @@ pub(super) fn legacy_openssl(package: &Package) -> Option<&'static str> {
 /// the server is not reachable from outside its container.
 pub(super) fn listen_port(package: &Package, command: &str, report: &mut Report) -> u16 {
     let commands = scripts::expand(package, command);
-    let sources = scripts::words(&commands).flat_map(|word| {
+    let sources = scripts::words(&commands).take(MAX_WORDS).flat_map(|word| {
         let path = word.trim_start_matches("./");
         let stem = path.trim_end_matches(".js");
         let source = stem.split_once('/').map_or(stem, |(_, rest)| rest);
@@ -114,7 +116,8 @@ pub(super) fn listen_port(package: &Package, command: &str, report: &mut Report)
     let value = first_argument.trim_start_matches("port:").trim();
     let constant =
         || code.split_once(&format!("const {value} = "))?.1.split([';', '\n']).next()?.parse().ok();
-    match value.parse().ok().or_else(constant).filter(|port| *port != 0 && !code.contains("env.PORT")) {
+    let is_only_port = !code.contains("env.PORT") && code.matches(".listen(").count() == 1;
+    match value.parse().ok().or_else(constant).filter(|port| *port != 0 && is_only_port) {
         Some(port) => {
             report.decide("port", u16::to_string(&port), format!("`listen` in {path}"));
             port

@@ -47,7 +47,6 @@ COPY package.json package-lock.json .npmrc ./
 RUN npm ci
 COPY . .
 RUN npm run build
-RUN npm prune --omit=dev --ignore-scripts
 
 FROM node:22.4-slim
 ENV NODE_ENV=production PORT=8080 PATH=/app/node_modules/.bin:$PATH FASTIFY_ADDRESS=0.0.0.0
@@ -91,6 +90,9 @@ fn frameworks_start_their_production_output() {
         ("start: next start", "next", ("next.config.js", "...(ci && { output: 'export' })"), "next start"),
         ("start: next start", "next", ("next.config.js", "// output: 'export'"), "next start"),
         ("start: next dev", "next", none, "next start"),
+        ("", "next", ("server.js", ""), "node server.js"),
+        ("start:prod: pm2 start server.js", "express", ("server.js", ""), "node server.js"),
+        ("", "@builder.io/qwik-city", ("adapters/static/vite.config.ts", ""), "nginx serves dist"),
         ("", "next", ("next.config.ts", "output: \"standalone\","), "node .next/standalone/server.js"),
         ("build: nuxt build", "nuxt", none, "node .output/server/index.mjs"),
         ("build: nuxt generate", "nuxt", none, "nginx serves .output/public"),
@@ -263,6 +265,7 @@ fn dockerfile_provides_what_the_project_needs() {
         ),
         ("start: node s.js", "", [("s.js", "const port = 3000;\napp.listen(port)"), none], "EXPOSE 3000"),
         ("start: node s.js", "", [("s.js", "app.listen(process.env.PORT ?? 3000)"), none], "EXPOSE 8080"),
+        ("start: node s.js", "", [("s.js", "metrics.listen(9090); app.listen(a.port)"), none], "EXPOSE 8080"),
         ("start: node s", "", [(".npmrc", "//host/:_authToken=x"), none], "/d' .npmrc\n"),
         ("build: vite build", "vite", [("temps.toml", "[processes.web]\nport = 4173"), none], "listen 4173;"),
     ] {
@@ -272,20 +275,22 @@ fn dockerfile_provides_what_the_project_needs() {
 }
 
 #[test]
-fn dev_dependencies_stay_only_if_a_command_needs_them() {
-    let none = ("README.md", "");
-    for (scripts, packages, file, is_pruned) in [
-        ("start: node x", "-typescript -@types/node", none, true),
-        ("start: tsx x.ts", "-tsx", none, false),
-        ("start: node -r ts-node/register x.ts", "-ts-node", none, false),
-        ("start: dotenv -- node x", "-dotenv-cli", none, false),
-        ("start: node x", "-knex", ("temps.toml", "[release]\ncommand = \"knex migrate:latest\""), false),
-        ("start: next start", "next -typescript", ("next.config.ts", ""), false),
-        ("start: next start", "next -@next/mdx", ("next.config.js", "require('@next/mdx')"), false),
-        ("start: next start", "next -eslint", ("next.config.js", ""), true),
+fn build_leaves_out_steps_that_would_break_the_application() {
+    for (scripts, packages, file, step) in [
+        ("start: node x", "-vite", NPM_LOCK, "prune"),
+        ("start: node x\ndocs:build: vitepress build", "-vitepress", NPM_LOCK, "docs:build"),
+        ("start: node x", "@prisma/client -prisma", ("db/schema.prisma", ""), "prisma generate"),
     ] {
-        assert_eq!(body(scripts, packages, &[file]).contains("npm prune"), is_pruned, "{scripts} {packages}");
+        assert!(!body(scripts, packages, &[file]).contains(step), "{step}");
     }
+}
+
+#[test]
+fn server_with_pages_is_not_taken_for_a_site() {
+    let files = [("index.js", "require('./src/server')"), ("public/index.html", "")];
+    assert_eq!(decided("start", "", "express", &files), "node index.js");
+    let files = [("index.html", "")];
+    assert_eq!(decided("start", "build: vite build", "vite next", &files), "nginx serves dist");
 }
 
 #[test]

@@ -113,7 +113,9 @@ impl<'a> Application<'a> {
             let calls = [format!("(\"{route}\""), format!("('{route}'"), format!("=\"{route}\"")];
             project.code(file).any(|line| calls.iter().any(|call| line.contains(call.as_str())))
         };
-        let has_prefix = |file: &str| file != self.path && project.contains(file, "prefix=");
+        let has_prefix = |file: &str| {
+            file != self.path && ["prefix=\"/", "prefix='/"].iter().any(|text| project.contains(file, text))
+        };
         let has_root = project.sources.iter().any(|file| {
             (has_route(file, "/") && !has_prefix(file))
                 || project.contains(file, ":path}")
@@ -129,8 +131,10 @@ impl<'a> Application<'a> {
             !is_guarded && has_route(self.path, route) && project.code(self.path).any(is_decorator)
         };
         let moves_docs = |line: &str| {
-            (line.contains("docs_url") && line.contains('=') && !line.contains("\"/docs\""))
-                || (line.contains("openapi_url") && line.contains("None"))
+            let is_default = ["\"/docs\"", "openapi.json"].iter().any(|path| line.contains(path));
+            (line.contains("docs_url") || line.contains("openapi_url"))
+                && line.contains('=')
+                && (!is_default || line.contains("None") || line.contains(" if "))
         };
         let has_docs = framework.name == "FastAPI"
             && !project.sources.iter().any(|file| project.code(file).any(moves_docs));

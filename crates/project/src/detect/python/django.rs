@@ -40,7 +40,8 @@ if url.startswith("/") and not url.startswith("//"):
     storages = [storage for finder in finders for storage in getattr(finder, "storages", {}).values()]
     roots = [(storage.location, getattr(storage, "prefix", None) or "") for storage in reversed(storages)]
     for root, prefix in roots + [(settings.STATIC_ROOT, "")]:
-        if root and os.path.isdir(root):
+        # A directory that contains the project must not become public.
+        if root and os.path.isdir(root) and not any(os.path.exists(os.path.join(root, name)) for name in ("manage.py", "settings.py")):
             application.add_files(str(root), url + prefix)"#;
 
 #[derive(Clone, Copy, Debug)]
@@ -220,6 +221,7 @@ pub(super) fn check_settings(
     if let [line] = lines("ALLOWED_HOSTS")[..]
         && line.trim_end().ends_with(']')
         && !line.contains(['*', '(', '{'])
+        && project.sources.iter().filter(|path| project.contains(path, "ALLOWED_HOSTS")).count() == 1
         // These replace or extend the settings.
         && !["heroku.settings(", "import *"].iter().any(|text| settings.iter().any(|path| project.contains(path, text)))
     {

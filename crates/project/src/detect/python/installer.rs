@@ -34,7 +34,11 @@ impl Installer {
         let has = |path| tree.is_uploaded(path);
         let has_key = |path| lookup(pyproject, path).is_some();
         let has_lock = |path| has(path) && has("pyproject.toml");
-        let lists_dependencies = has_key("project.dependencies") || has_key("tool.poetry.dependencies");
+        let lists_dependencies = has_key("project.dependencies")
+            || has_key("tool.poetry.dependencies")
+            || (has_key("build-system")
+                && !has("manage.py")
+                && (has_key("project.dynamic") || has("setup.py") || has("setup.cfg")));
         let is_package = has_key("build-system")
             && lookup(pyproject, "tool.poetry.package-mode").and_then(Value::as_bool) != Some(false);
         let needs_installing =

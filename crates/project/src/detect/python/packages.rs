@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use serde::Deserialize;
 use toml::{Table, Value};
 
 use super::{Installer, lookup, split_path};
@@ -20,6 +21,16 @@ pub(super) struct Packages {
     pub(super) files: BTreeSet<String>,
     /// Whether a dependency is installed from the project's own files.
     pub(super) needs_source: bool,
+}
+
+#[derive(Default, Deserialize)]
+struct PipfileLock {
+    default: BTreeMap<String, LockedPackage>,
+}
+
+#[derive(Deserialize)]
+struct LockedPackage {
+    version: Option<String>,
 }
 
 impl Packages {
@@ -97,9 +108,9 @@ impl Packages {
 
     fn read_pipenv(&mut self, tree: &Tree) {
         self.add_table(tree.text("Pipfile").parse::<Table>().unwrap_or_default().get("packages"));
-        let lock: serde_json::Value = serde_json::from_str(tree.text("Pipfile.lock")).unwrap_or_default();
-        for (name, entry) in lock["default"].as_object().into_iter().flatten() {
-            self.add(&format!("{name}{}", entry["version"].as_str().unwrap_or_default()));
+        let lock: PipfileLock = serde_json::from_str(tree.text("Pipfile.lock")).unwrap_or_default();
+        for (name, entry) in lock.default {
+            self.add(&format!("{name}{}", entry.version.unwrap_or_default()));
         }
     }
 

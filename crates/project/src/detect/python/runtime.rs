@@ -131,7 +131,12 @@ fn find_limit(project: &Project<'_>) -> Option<(u32, String)> {
     };
     let importer =
         project.sources.iter().find(imports_distutils).filter(|_| !packages.is_listed("setuptools"));
+    // The newest Python for an old package may be too old for Django.
+    let floor = [(6, 12), (5, 10)].into_iter().find(|(major, _)| {
+        packages.is_older("django", &[u32::MAX]) && !packages.is_older("django", &[*major])
+    });
     limits
+        .filter(|(minor, _)| floor.is_none_or(|(_, floor)| *minor >= floor))
         .chain(importer.map(|path| (11, format!("{path} imports distutils, which Python 3.12 removed"))))
         .min()
 }

@@ -9,7 +9,7 @@ use crate::detect::sign::evidence;
 use crate::detect::{Report, no_start_command_error, procfile};
 use crate::file::Language;
 
-const DEVELOPMENT_SERVERS: [&str; 3] = ["runserver", "flask run", "fastapi dev"];
+const DEVELOPMENT_SERVERS: [&str; 4] = [" runserver ", " runserver_plus ", "flask run", "fastapi dev"];
 /// The servers that are installed if a command needs them, each with the packages that provide it.
 const SERVERS: [(&str, &str, &[&str]); 2] = [
     ("gunicorn", "gunicorn", &["gunicorn"]),
@@ -32,10 +32,20 @@ pub(super) fn choose<'a>(project: &Project<'a>, report: &mut Report) -> Result<S
     let found = if start.django.is_some() { None } else { find_framework(project, report) };
     let has_commands = project.input.has_commands();
     let procfile_line = procfile::web_command(project.tree);
-    // The length of the commands, such as migrations, that precede a development server.
+    // The length of what precedes a development server: commands such as migrations, and its variables.
     let development_server = procfile_line.and_then(|line| {
-        let index = DEVELOPMENT_SERVERS.iter().find_map(|server| line.find(server))?;
-        Some(line[..index].rfind([';', '&']).map_or(0, |end| end + 1))
+        let index = DEVELOPMENT_SERVERS.iter().find_map(|server| format!("{line} ").find(server))?;
+        let start = line[..index].rfind([';', '&']).map_or(0, |end| end + 1);
+        let is_variable =
+            |word: &&str| word.trim().is_empty() || (word.contains('=') && !word.contains(['"', '\'']));
+        Some(
+            start
+                + line[start..index]
+                    .split_inclusive(' ')
+                    .take_while(is_variable)
+                    .map(str::len)
+                    .sum::<usize>(),
+        )
     });
     if let Some(line) = procfile_line.filter(|_| development_server.is_none()) {
         let words: Vec<&str> = line.split(' ').filter(|word| *word != "--reload").collect();
@@ -55,7 +65,8 @@ pub(super) fn choose<'a>(project: &Project<'a>, report: &mut Report) -> Result<S
             (None, None) => None,
         };
         if let Some((command, reason)) = inferred {
-            let preparation = procfile_line.zip(development_server).map_or("", |(line, end)| &line[..end]);
+            let preparation =
+                procfile_line.zip(development_server).map_or("", |(line, end)| line[..end].trim_end());
             // The inferred command names its own directory.
             let preparation = if preparation.starts_with("cd ") { "" } else { preparation };
             let command = format!("{preparation} {command}").trim().to_owned();
@@ -143,6 +154,8 @@ pub(super) fn server_command(project: &Project<'_>, is_asgi: bool, directory: &s
         true if has("daphne") && !has("uvicorn") && directory.is_empty() && !target.starts_with('-') => {
             ("daphne --bind 0.0.0.0 --port $PORT --proxy-headers", "")
         }
+        // Unlike the program, the module keeps the project's root on the import path.
+        true if !directory.is_empty() => ("python -m uvicorn --host 0.0.0.0 --port $PORT", "--app-dir"),
         true => ("uvicorn --host 0.0.0.0 --port $PORT", "--app-dir"),
         false => ("gunicorn --bind 0.0.0.0:$PORT", "--pythonpath"),
     };

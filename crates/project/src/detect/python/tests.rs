@@ -12,7 +12,19 @@ const FACTORY: &str = "def create_app(config=None):\n    app = Flask(__name__)";
 #[test]
 fn finds_start_command() {
     let whitenoise = ("shop/settings.py", "'whitenoise.middleware.WhiteNoiseMiddleware'");
-    let cases: [(&str, Files<'_>, &str); 13] = [
+    let cases: [(&str, Files<'_>, &str); 17] = [
+        ("django", &[MANAGE, ("test_site/wsgi.py", ""), whitenoise], " test_site.wsgi:application"),
+        ("x", &[("Procfile", "web: gunicorn runserver:app")], "gunicorn runserver:app"),
+        (
+            "django",
+            &[MANAGE, WSGI, whitenoise, ("Procfile", "web: A=b python manage.py runserver")],
+            "A=b gunicorn --bind 0.0.0.0:$PORT shop.wsgi:application",
+        ),
+        (
+            "fastapi",
+            &[("src/main.py", "app = FastAPI()")],
+            "python -m uvicorn --host 0.0.0.0 --port $PORT --app-dir src main:app",
+        ),
         ("django", &[MANAGE, WSGI, whitenoise], "gunicorn --bind 0.0.0.0:$PORT shop.wsgi:application"),
         ("django", &[("a/manage.py", ""), ("a/b/wsgi.py", "")], "--pythonpath a temps_django:application"),
         ("django\nuvicorn", &[MANAGE, WSGI, ("shop/asgi.py", ""), whitenoise], "$PORT shop.asgi:application"),
@@ -80,6 +92,7 @@ fn chooses_version() {
         ("numpy>=1,<2.0", ("a", ""), "3.12"),
         ("numpy>=1.20\npillow~=10.0", ("a", ""), "3.13"),
         ("numpy==1.20.0", ("runtime.txt", "python-3.12"), "3.12"),
+        ("django==6.0\nsix==1.15", ("a", ""), "3.13"),
     ] {
         let files = [("requirements.txt", &*format!("flask\n{requirement}")), file, FLASK];
         assert_eq!(detect_from_files(&files).summary, format!("requirements.txt, Python {expected}"));
@@ -91,6 +104,7 @@ fn checks_health_of_an_api_at_another_path() {
     for (code, expected) in [
         ("app = FastAPI()", Some("/docs")),
         ("app = FastAPI(docs_url=None)", None),
+        ("app = FastAPI(docs_url=\"/docs\" if DEBUG else None)", None),
         ("app = FastAPI()\n@app.get('/health')", Some("/health")),
         ("app = FastAPI()\n@app.get('/')", None),
     ] {

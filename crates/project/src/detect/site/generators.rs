@@ -11,7 +11,13 @@ use crate::detect::{DetectInput, ProjectError, Recipe, Report, Tree};
 /// conda-forge has every release of these programs, for every architecture.
 const IMAGE: &str = "condaforge/miniforge3";
 /// Files that show that a directory is more than a generated site.
-const APPLICATION_FILES: [&str; 9] = [
+const APPLICATION_FILES: [&str; 15] = [
+    "index.html",
+    "index.js",
+    "index.php",
+    "build.gradle",
+    "build.gradle.kts",
+    "pyproject.toml",
     "Procfile",
     "Cargo.toml",
     "server.js",
@@ -22,6 +28,8 @@ const APPLICATION_FILES: [&str; 9] = [
     "composer.json",
     "pom.xml",
 ];
+/// Directories in which source files are a site's examples or downloads.
+const SITE_DIRS: [&str; 4] = ["content/", "static/", "themes/", "listings/"];
 
 #[derive(Debug)]
 pub(super) struct Generator {
@@ -51,7 +59,8 @@ static GENERATORS: [Generator; 3] = [
             Any(&[File("content/"), File("layouts/"), File("themes/")]),
         ],
         // Links without a host work on every domain and in previews. Feeds need HUGO_BASEURL in `[build] args`.
-        build: "HUGO_BASEURL=\"${HUGO_BASEURL:-/}\" hugo --gc --minify",
+        // The build has no Git history.
+        build: "HUGO_BASEURL=\"${HUGO_BASEURL:-/}\" HUGO_ENABLEGITINFO=false hugo --gc --minify",
         output: "public",
     },
     Generator {
@@ -91,12 +100,17 @@ pub(super) fn find(tree: &Tree) -> Option<(&'static Generator, String)> {
 /// site's own `go.mod` or `package.json` only lists what the generator needs.
 pub(in crate::detect) fn is_generated_site(tree: &Tree) -> bool {
     let is_application = |path: &str| {
-        let is_program = path.ends_with(".go") && (!path.contains('/') || path.starts_with("cmd/"));
+        let is_content = SITE_DIRS.iter().any(|directory| path.starts_with(directory));
+        let is_python = path.ends_with("/main.py") || path.ends_with("/app.py");
+        let is_program = (path.ends_with(".go") || is_python) && !is_content;
         is_program || APPLICATION_FILES.contains(&path)
     };
     find(tree).is_some_and(|(generator, _)| {
-        let package = tree.text("package.json");
-        let starts_server = package.contains("\"start\"") && !package.contains(generator.program);
+        let package: serde_json::Value = serde_json::from_str(tree.text("package.json")).unwrap_or_default();
+        let scripts = &package["scripts"];
+        let starts_server = scripts["start"].as_str().is_some_and(|line| {
+            line.starts_with("node ") || !scripts.to_string().contains(generator.program)
+        });
         !starts_server && !tree.paths().any(is_application)
     })
 }
@@ -122,12 +136,13 @@ pub(super) fn detect(
         // Hugo downloads its modules with Go.
         tools.push_str(" go");
     }
+    let frontend = Frontend::detect(input, "", report)?;
     let mut out = DockerfileWriter::new(&summary, input);
     out.from(IMAGE, Some("build"))
-        .install_packages(&[])
+        // Node 25 and later need this library.
+        .install_packages(if frontend.is_some() { &["libatomic1"] } else { &[] })
         .line(format!("RUN conda install -y {tools}"))
         .line("WORKDIR /app");
-    let frontend = Frontend::detect(input, "", report)?;
     if let Some(frontend) = &frontend {
         frontend.add_tools(&mut out);
     }

@@ -14,10 +14,11 @@ fn serves_static_site_without_build() {
     let lines: Vec<&str> = body.lines().collect();
     assert_eq!(lines[0], "FROM nginxinc/nginx-unprivileged:stable-alpine");
     assert!(
-        lines[1].contains("absolute_redirect off;") && lines[1].ends_with("/conf.d/default.conf"),
+        lines[4].contains("absolute_redirect off;") && lines[4].ends_with("/conf.d/default.conf"),
         "{body}"
     );
-    assert_eq!(lines[2..], ["COPY . /usr/share/nginx/html", "EXPOSE 8080"]);
+    assert_eq!(lines[2], "RUN rm -f /usr/share/nginx/html/*.html");
+    assert_eq!(lines[5..], ["COPY . /usr/share/nginx/html", "EXPOSE 8080"]);
     assert!(dockerfile_body(&[("public/index.html", "")]).contains("COPY public /usr"));
 }
 

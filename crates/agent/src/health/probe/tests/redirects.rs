@@ -51,9 +51,9 @@ async fn follows_five_redirects_on_the_same_host() {
         ("a.test/", 301, "/catalog/"),
         ("a.test/catalog/", 302, "../auth/login?next=/#form"),
         ("a.test/auth/login?next=/", 303, "//A.test/one"),
-        ("a.test/one", 307, "http://a.test:8080/two"),
-        ("a.test:8080/two", 308, "?lang=en"),
-        ("a.test:8080/two?lang=en", 200, ""),
+        ("a.test/one", 307, "http://a.test/two"),
+        ("a.test/two", 308, "?lang=en"),
+        ("a.test/two?lang=en", 200, ""),
     ];
     assert_result(&pages, &Health::default(), true, "answered 200 after a redirect").await;
 }
@@ -87,6 +87,7 @@ async fn explains_redirects_that_it_does_not_follow() {
     for (location, reason) in [
         ("ftp://a.test/ok", "redirects to ftp:// are not followed"),
         ("http://b.test/ok", "redirects to another host are not followed"),
+        ("http://a.test:8080/ok", "redirects to another port are not followed"),
         ("//a.test@b.test/ok", "redirects to another host are not followed"),
         ("http://[", "the location is not a valid URL"),
     ] {
