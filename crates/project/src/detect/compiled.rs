@@ -16,6 +16,12 @@ pub(super) const DEBIAN_RELEASE: &str = "bookworm";
 const SERVER_NAMES: [&str; 5] = ["server", "web", "api", "app", "backend"];
 /// Maximum number of source files that are read.
 const MAX_SOURCES: usize = 2000;
+/// Maximum number of programs that are examined, both in a project and in its commands.
+pub(super) const MAX_PROGRAMS: usize = 1000;
+/// Maximum number of string literals that are examined.
+const MAX_LITERALS: usize = 50_000;
+/// Names of the files that only a build reads, in any language. Most of them can hold credentials.
+const BUILD_FILES: [&str; 5] = ["node_modules", ".npmrc", ".yarnrc.yml", ".netrc", ".cargo"];
 const NON_PRODUCTION_DIRS: [&str; 9] =
     ["vendor", "testdata", "test", "tests", "example", "examples", "_examples", "benches", "buildSrc"];
 
@@ -43,7 +49,8 @@ pub(super) fn require_uploaded(tree: &Tree, manifest: &str) -> Result<(), Projec
         return Ok(());
     }
     Err(ProjectError::new(format!("{manifest} is excluded from the upload, so the project cannot be built"))
-        .help("remove the pattern that matches it, such as `*`, from .dockerignore or .tempsignore"))
+        .help("remove the pattern that matches it, such as `*`, from .dockerignore or .tempsignore")
+        .help("Temps builds from the sources; a .dockerignore that includes only build output, as Quarkus's does, can be deleted"))
 }
 
 /// Splits a path into its directory, which is empty for the root, and its last component.
@@ -55,9 +62,11 @@ pub(super) fn join(directory: &str, name: &str) -> String {
     if directory.is_empty() { name.to_owned() } else { format!("{directory}/{name}") }
 }
 
-/// Returns whether a path is outside the directories of tests, examples and vendored code.
+/// Returns whether a path is outside the directories of tests, examples and vendored code. A directory in
+/// `cmd` is a program, whatever its name.
 pub(super) fn is_production(path: &str) -> bool {
-    !path.split('/').any(|part| NON_PRODUCTION_DIRS.contains(&part))
+    let mut parts = path.split('/').skip(if path.starts_with("cmd/") { 2 } else { 0 });
+    !parts.any(|part| NON_PRODUCTION_DIRS.contains(&part))
 }
 
 /// Returns the source files with this extension that can be part of the deployed program.
@@ -99,7 +108,8 @@ pub(super) fn select_program<'a>(
     report: &mut Report,
 ) -> Result<Option<&'a Program>, ProjectError> {
     let named = |path: &str| {
-        let by_name = || programs.iter().find(|program| program.name == split_path(path).1);
+        let name = split_path(path).1;
+        let by_name = || programs.iter().find(|program| program.name == name);
         programs.iter().find(|program| program.directory == path).or_else(by_name)
     };
     let by_output = input.steps().output.as_deref().map(|output| named(output).ok_or(output));
@@ -117,7 +127,7 @@ pub(super) fn select_program<'a>(
     let choice = (by_output.and_then(Result::ok).map(|program| (program, "[build] in temps.toml")))
         .or(preferred)
         .or_else(|| programs.first().filter(|_| programs.len() == 1).map(|only| (only, "the only program")))
-        .or_else(|| Some((started.filter_map(named).last()?, "the web command")))
+        .or_else(|| Some((started.take(MAX_PROGRAMS).filter_map(named).last()?, "the web command")))
         .or_else(|| Some((SERVER_NAMES.into_iter().find_map(named)?, "its name")));
     if let Some((program, reason)) = choice {
         report.decide("program", &program.name, reason);
@@ -155,11 +165,13 @@ pub(super) struct Runtime<'a> {
 impl Runtime<'_> {
     /// Returns the project's programs that commands start, with the word that names each.
     fn named_programs(&self) -> impl Iterator<Item = (&str, &Program)> {
-        let words: BTreeSet<&str> = commands(self.input).flat_map(started_programs).collect();
+        let words: BTreeSet<&str> =
+            commands(self.input).flat_map(started_programs).take(MAX_PROGRAMS).collect();
         let is_usable = |word: &&str| {
             let is_directory =
                 word.contains('/') && self.input.tree.has_directory(word.trim_start_matches("./"));
-            is_safe_path(word)
+            word.len() < 200
+                && is_safe_path(word)
                 && !word.starts_with('/')
                 && !word.contains("..")
                 && *word != "app"
@@ -167,7 +179,8 @@ impl Runtime<'_> {
         };
         words.into_iter().filter(is_usable).take(100).filter_map(|word| {
             let mut programs = std::iter::once(self.main).chain(self.programs);
-            Some((word, programs.find(|program| program.name == split_path(word).1)?))
+            let name = split_path(word).1;
+            Some((word, programs.find(|program| program.name == name)?))
         })
     }
 
@@ -185,16 +198,20 @@ impl Runtime<'_> {
     pub(super) fn write(&self, out: &mut DockerfileWriter, unneeded: &[&str], report: &mut Report) {
         let start = self.start_command(report);
         let directory = self.working_directory(report);
-        let names: Vec<String> = unneeded.iter().map(|name| format!(" -o -name '{name}'")).collect();
+        let reads_dotenv = self.sources.iter().any(|path| self.input.tree.text(path).contains("\".env."));
+        let dotenv = (!reads_dotenv).then_some(".env.*");
+        let names: Vec<String> =
+            BUILD_FILES.iter().chain(unneeded).chain(&dotenv).map(|name| format!("-name '{name}'")).collect();
         let mut script = vec![
-            format!("find . \\( -name node_modules{} \\) -prune -exec rm -rf {{}} +", names.concat()),
+            format!("find . \\( {} \\) -prune -exec rm -rf {{}} +", names.join(" -o ")),
             format!("mkdir -p /out/empty /out/bin {directory} && cd {directory}"),
         ];
         script.extend(self.link_commands());
         out.line(format!("RUN {}", script.join(" && ")));
 
         let (user, words) = (self.user, split_args(start));
-        let is_bare = self.packages.is_none() && self.input.steps().packages.is_empty() && words.is_some();
+        let needs_shell = words.is_none() || self.input.commands().any(|line| split_args(line).is_none());
+        let is_bare = self.packages.is_none() && self.input.steps().packages.is_empty() && !needs_shell;
         if is_bare {
             out.from("scratch", None)
                 .line("# There is no shell here: a command of a process can only name a program.");
@@ -229,14 +246,14 @@ impl Runtime<'_> {
         if self.input.has_commands() {
             return self.start;
         }
-        let extra_programs = self.extra_programs();
+        let (extra_programs, named_programs) = (self.extra_programs(), Vec::from_iter(self.named_programs()));
         let is_in_image = |word: &str| {
             let is_built = |program: &Program| {
                 program.name == self.main.name
                     || extra_programs.iter().any(|extra| extra.name == program.name)
             };
             word == self.path
-                || self.named_programs().any(|(name, program)| name == word && is_built(program))
+                || named_programs.iter().any(|(name, program)| *name == word && is_built(program))
         };
         let line = procfile::web_command(self.input.tree);
         if let Some(line) = line.filter(|line| started_programs(line).take(20).all(is_in_image)) {
@@ -259,6 +276,7 @@ impl Runtime<'_> {
         let tree = self.input.tree;
         let literals = self.sources.iter().flat_map(|path| tree.text(path).split('"').skip(1).step_by(2));
         let paths: BTreeSet<&str> = literals
+            .take(MAX_LITERALS)
             .filter_map(|text| Some(text.trim_start_matches("./").split('*').next()?.trim_end_matches('/')))
             .filter(|path| path.len() < 200 && is_safe_path(path))
             .collect();

@@ -135,12 +135,21 @@ fn select_program(
         (None, _) => {}
     }
     let in_root = programs.iter().find(|program| program.directory.is_empty());
-    // Beside `shopd`, the program `shop` is its client.
-    let names = [format!("{}d", modules.name()), modules.name().to_owned(), "server".to_owned()];
-    let named = |name: &String| programs.iter().find(|program| program.name == *name);
-    let by_name = || Some((names.iter().find_map(named)?, "its name"));
-    let preferred =
-        in_root.map(|program| (program, "the main package in the root directory")).or_else(by_name);
+    let in_cmd: Vec<&Program> =
+        programs.iter().filter(|program| compiled::split_path(&program.directory).0 == "cmd").collect();
+    let name = modules.name();
+    let by_name = || {
+        let candidates = || in_cmd.iter().copied().chain(programs);
+        let named = candidates().find(|program| program.name == name || program.name == "server");
+        // Beside `shopd`, the program `shop` is its client.
+        let daemon = candidates().find(|program| program.name.strip_suffix('d') == Some(name));
+        named.filter(|program| program.name != name).or(daemon).or(named)
+    };
+    let preferred = match (in_root, &in_cmd[..]) {
+        (Some(program), _) => Some((program, "the main package in the root directory")),
+        (None, [only]) => Some((*only, "the only program in cmd")),
+        (None, _) => by_name().map(|program| (program, "its name")),
+    };
     match compiled::select_program(input, programs, preferred, report)? {
         Some(program) => Ok(program.clone()),
         None if programs.is_empty() => {

@@ -70,7 +70,7 @@ pub(super) fn detect(input: DetectInput<'_>, report: &mut Report) -> Result<Reci
     let (tree, steps) = (input.tree, input.steps());
     let workspace = Workspace::read(tree)?;
     let main = select_program(input, &workspace, report)?;
-    let framework = select_framework(input, &workspace, report)?;
+    let framework = select_framework(input, &workspace, &main, report)?;
     let (tag, toolchain) = choose_version(tree, report);
     let summary = format!("Cargo.toml, Rust {tag}, program {}", main.name);
     if !tree.has_file("Cargo.lock") {
@@ -112,11 +112,13 @@ pub(super) fn detect(input: DetectInput<'_>, report: &mut Report) -> Result<Reci
     }
     add_build(&mut out, &runtime, report);
     runtime.write(&mut out, &["*.rs"], report);
-    let outputs = workspace.directories().map(|directory| join(directory, "target"));
     Ok(Recipe {
         dockerfile: out.finish(),
         summary,
-        excludes: outputs.chain(frontend.map(|_| FrontendBuild::EXCLUDE.to_owned())).collect(),
+        excludes: workspace
+            .output_dirs()
+            .chain(frontend.map(|_| FrontendBuild::EXCLUDE.to_owned()))
+            .collect(),
     })
 }
 
@@ -139,9 +141,16 @@ fn select_program(
 fn select_framework(
     input: DetectInput<'_>,
     workspace: &Workspace<'_>,
+    main: &Program,
     report: &mut Report,
 ) -> Result<Option<&'static Framework>, ProjectError> {
-    let found = FRAMEWORKS.iter().find_map(|row| Some((row, evidence(row.signs, workspace)?)));
+    // A project can have an ordinary server beside its program for Shuttle.
+    let files = [format!("src/bin/{}.rs", main.name), "src/main.rs".to_owned()];
+    let source =
+        files.iter().map(|path| input.tree.text(&join(&main.directory, path))).find(|text| !text.is_empty());
+    let uses_shuttle = source.is_some_and(|text| text.contains("#[shuttle_runtime::main"));
+    let mut rows = FRAMEWORKS.iter().filter(|row| row.name != "Shuttle" || uses_shuttle);
+    let found = rows.find_map(|row| Some((row, evidence(row.signs, workspace)?)));
     let Some((row, reason)) = found else { return Ok(None) };
     if let Some(advice) = row.refusal.filter(|_| input.steps().command.is_none()) {
         let message =

@@ -72,16 +72,23 @@ fn output_user<'a>(input: DetectInput<'_>, directory: &str, sources: &[&'a str])
     let outputs: Vec<String> =
         OUTPUT_NAMES.iter().map(|name| join(directory, name)).filter(is_ignored).collect();
     sources.iter().copied().filter(|_| !outputs.is_empty()).find(|source| {
+        // Embedded paths are relative to the source file.
+        let parent = join(split_path(source).0, "");
+        let embeddable: Vec<&str> =
+            outputs.iter().filter_map(|output| output.strip_prefix(&parent)).collect();
         tree.text(source).lines().any(|line| {
             let embedded = line.strip_prefix("//go:embed ").unwrap_or_default().split_whitespace();
-            let embedded = embedded.map(|path| join(split_path(source).0, path.trim_start_matches("all:")));
+            let mut embedded = embedded.map(|path| path.trim_start_matches("all:"));
             // A single word in quotes is rarely a path.
             let literals = line.split('"').skip(1).step_by(2).filter(|text| text.contains('/'));
-            let literals = literals.map(|text| text.trim_start_matches("$CARGO_MANIFEST_DIR"));
-            embedded.chain(literals.map(|text| text.trim_start_matches(['.', '/']).to_owned())).any(|path| {
-                let mut rests = outputs.iter().filter_map(|output| path.strip_prefix(output));
-                rests.any(|rest| rest.is_empty() || rest.starts_with('/'))
-            })
+            let mut literals = literals
+                .map(|text| text.trim_start_matches("$CARGO_MANIFEST_DIR").trim_start_matches(['.', '/']));
+            embedded.any(|path| embeddable.iter().any(|output| is_within(path, output)))
+                || literals.any(|path| outputs.iter().any(|output| is_within(path, output)))
         })
     })
+}
+
+fn is_within(path: &str, directory: &str) -> bool {
+    path.strip_prefix(directory).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
 }

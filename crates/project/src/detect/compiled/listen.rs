@@ -24,7 +24,19 @@ const ADDRESS_PREFIXES: [&str; 14] = [
 /// Code that certainly opens a port.
 const LISTENERS: [&str; 4] = ["ListenAndServe(", ".Listen(", "TcpListener::bind(", "HttpServer::new("];
 /// Text that suggests that the program's main port is not the fixed one.
-const OTHER_PORT_SIGNS: [&str; 4] = ["\"PORT\"", "\"port\"", "net/http/pprof", "promhttp"];
+const OTHER_PORT_SIGNS: [&str; 9] = [
+    "\"PORT",
+    "\"port\"",
+    "net/http/pprof",
+    "promhttp",
+    "(\":\"+",
+    "(\":\" +",
+    "\":%d\"",
+    "\":%s\"",
+    "0.0.0.0:{",
+];
+/// Maximum number of places in a file that are examined for each prefix.
+const MAX_MATCHES: usize = 100;
 
 /// Returns the port that the program listens on: `$PORT`, unless the source has exactly one fixed port. Warns if
 /// the program is not reachable from outside its container. `has_arguments` means that the start command may
@@ -40,13 +52,18 @@ pub(super) fn port(
         let text = input.tree.text(path).split("#[cfg(test)]\nmod tests {").next().unwrap_or_default();
         let lines = text.lines().map(str::trim).filter(|line| !line.starts_with("//"));
         let code = lines.collect::<String>();
-        let arguments = ADDRESS_PREFIXES.iter().flat_map(|prefix| code.split(prefix).skip(1));
+        let arguments =
+            ADDRESS_PREFIXES.iter().flat_map(|prefix| code.split(prefix).skip(1).take(MAX_MATCHES));
         let found: Vec<(u16, bool)> = arguments.filter_map(parse_address).collect();
-        let has_any = |signs: &[&str]| signs.iter().any(|sign| code.contains(sign));
-        if has_any(&OTHER_PORT_SIGNS) || (found.is_empty() && has_any(&LISTENERS)) {
+        let listeners: usize = LISTENERS.iter().map(|call| code.matches(call).count()).sum();
+        // Without an address, Gin listens on `$PORT`.
+        let runs_gin = code.contains("gin-gonic/gin") && code.contains(".Run()");
+        if listeners > found.len() || runs_gin || OTHER_PORT_SIGNS.iter().any(|sign| code.contains(sign)) {
             return PORT;
         }
-        addresses.extend(found.into_iter().map(|(port, is_loopback)| (port, (is_loopback, path))));
+        for (port, is_loopback) in found {
+            addresses.entry(port).or_insert((true, path)).0 &= is_loopback;
+        }
     }
     let Some((port, (is_loopback, path))) = addresses.pop_first() else { return PORT };
     if has_arguments || !addresses.is_empty() {
@@ -55,7 +72,7 @@ pub(super) fn port(
     if is_loopback {
         report.warn(format!(
             "{path} listens on localhost:{port}, where no request can reach it; listen on 0.0.0.0 and $PORT instead, \
-             or pass that address in `command` under [processes.web] if the program accepts one"
+             or, if the program accepts an address, pass `0.0.0.0:$PORT` in `command` under [processes.web]"
         ));
         return PORT;
     }

@@ -84,6 +84,10 @@ impl<'a> Modules<'a> {
                 true => {
                     (Some(FIRST_DEBIAN_VERSION.to_owned()), "the oldest version with a current Debian image")
                 }
+                // The early releases of these lines have no such image either.
+                false if needs_debian && numbers(version) < vec![1, 21] => {
+                    (Some(version::truncate(version, 2)), file)
+                }
                 false => (Some(version.to_owned()), file),
             });
         version::choose("Go", found, DEFAULT_VERSION, report)

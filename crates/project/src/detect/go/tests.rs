@@ -10,7 +10,7 @@ const VOLUME: (&str, &str) = ("temps.toml", "[volumes]\ndata = \"/data\"");
 fn image_has_what_the_program_needs() {
     let sqlite =
         ("go.mod", "module x\ngo 1.16\nrequire (\n\tgithub.com/mattn/go-sqlite3 v1.14.24 // indirect\n)");
-    let cases: [(Files<'_>, &[&str]); 11] = [
+    let cases: [(Files<'_>, &[&str]); 15] = [
         (
             &[VOLUME],
             &[
@@ -35,6 +35,10 @@ fn image_has_what_the_program_needs() {
             &[("go.mod", "require modernc.org/sqlite v1 // not github.com/mattn/go-sqlite3")],
             &["CGO_ENABLED=0"],
         ),
+        (&[sqlite, (".go-version", "1.20.3")], &["golang:1.20-bookworm"]),
+        (&[("temps.toml", "[processes.web]\ncommand = '/app -p $PORT'")], &["FROM debian:"]),
+        (&[(".netrc", "")], &["-name '.npmrc'", "-name '.netrc'", "-name '.env.*'"]),
+        (&[("a.go", "Load(\".env.production\")")], &["-name '*.go' \\)"]),
         (&[("c.go", "import \"C\"")], &["CGO_ENABLED=1"]),
         (&[("go.mod", "replace y => ./y")], &["WORKDIR /src\nCOPY . .\n"]),
         (&[("go.mod", "require github.com/gin-gonic/gin v1.9.0")], &["GIN_MODE=release"]),
@@ -66,7 +70,11 @@ fn image_has_what_the_program_needs() {
 fn selects_main_package() {
     let main = |path| (path, "package main");
     let choice = ("temps.toml", "[build]\noutput = \"b\"");
-    let cases: [(Files<'_>, &str); 5] = [
+    let cases: [(Files<'_>, &str); 9] = [
+        (&[MODULE, main("cmd/x/main.go"), main("tools/cmd/gen/main.go")], "./cmd/x"),
+        (&[MODULE, main("cmd/example/main.go")], "./cmd/example"),
+        (&[MODULE, main("cmd/server/main.go"), main("cmd/shop/main.go")], "./cmd/server"),
+        (&[MODULE, main("cmd/shop/main.go"), main("cmd/shopd/main.go")], "./cmd/shopd"),
         (&[MODULE, main("cmd/x/main.go"), main("tools/gen/main.go")], "./cmd/x"),
         (
             &[MODULE, main("cmd/admin/main.go"), main("cmd/shop/main.go"), ("shop.go", "package shop")],
@@ -101,6 +109,10 @@ fn follows_the_address_and_paths_in_the_source() {
         ("http.Server{\n\tAddr: \"0.0.0.0:4000\",", "4000", false),
         ("r.Run(\"localhost:8080\")", "", true),
         ("os.Getenv(\"PORT\")\nhttp.ListenAndServe(\":6060\", nil)", "", false),
+        ("go http.ListenAndServe(\":9090\", admin)\nserver.ListenAndServe()", "", false),
+        ("go admin.Start(\":9090\")\ne.Start(\":\" + config.Port)", "", false),
+        ("\"github.com/gin-gonic/gin\"\ngo admin.Run(\":9090\")\nr.Run()", "", false),
+        ("r.Run(\":3000\")\n} else {\nr.Run(\"localhost:3000\")", "3000", false),
         ("redis.Options{Addr: \"localhost:6379\"}", "", false),
     ] {
         let files = [MODULE, MAIN, ("server.go", code)];

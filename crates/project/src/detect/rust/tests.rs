@@ -8,7 +8,7 @@ const MAIN: (&str, &str) = ("src/main.rs", "");
 #[test]
 fn image_has_what_the_program_needs() {
     let worker = ("temps.toml", "[processes.web]\n[processes.jobs]\ncommand = \"target/release/jobs\"");
-    let cases: [(&str, Files<'_>, &[&str]); 10] = [
+    let cases: [(&str, Files<'_>, &[&str]); 12] = [
         (
             "",
             &[
@@ -28,6 +28,8 @@ fn image_has_what_the_program_needs() {
         ("", &[("rust-toolchain", "1.60.0")], &["FROM rust:1-bookworm"]),
         ("", &[("rust-toolchain", "nightly-2026-01-01")], &["FROM rust:1-bookworm"]),
         ("diesel = { features = [\"postgres\"] }", &[], &["libpq5"]),
+        ("openssl = \"0.10\"", &[], &["libssl3"]),
+        ("shuttle-runtime = \"1\"", &[("src/bin/hosted.rs", "#[shuttle_runtime::main]")], &["--bin a "]),
         ("rocket = \"0.5\"", &[], &["ROCKET_ADDRESS=0.0.0.0", "ROCKET_PORT="]),
         (
             "loco-rs = \"1\"",
@@ -87,4 +89,26 @@ fn selects_binary() {
         detect_error(&[PACKAGE, ("src/lib.rs", "")]).to_string(),
         "this Rust project has no binary target"
     );
+}
+
+#[test]
+fn refuses_a_program_for_shuttle() {
+    let manifest = format!("{}\n[dependencies]\nshuttle-runtime = \"1\"", PACKAGE.1);
+    let error = detect_error(&[("Cargo.toml", &manifest), ("src/main.rs", "#[shuttle_runtime::main]")]);
+    assert!(error.to_string().contains("Shuttle"), "{error:?}");
+}
+
+#[test]
+fn leaves_out_the_output_of_every_package() {
+    let excludes = detect_from_files(&[PACKAGE, MAIN, ("fuzz/Cargo.toml", "")]).excludes;
+    assert!(excludes.ends_with(&["fuzz/target".to_owned(), "target".to_owned()]), "{excludes:?}");
+}
+
+#[test]
+fn many_programs_and_commands_take_little_time() {
+    let programs: String = (0..20_000).map(|index| format!("{{name='p{index}'}},")).collect();
+    let manifest = format!("bin = [{programs}]\n{}", PACKAGE.1);
+    let procfile = format!("web: {};{}", "x".repeat(1 << 20), "x;".repeat(500_000));
+    let error = detect_error(&[("Cargo.toml", &manifest), ("Procfile", &procfile)]);
+    assert!(error.to_string().len() < 10_000);
 }

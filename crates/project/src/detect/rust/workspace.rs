@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use toml::{Table, Value};
 
 use crate::ProjectError;
-use crate::detect::compiled::{self, Program, join, split_path};
+use crate::detect::compiled::{self, MAX_PROGRAMS, Program, join, split_path};
 use crate::detect::sign::Manifest;
 use crate::detect::{Tree, is_safe_path};
 
@@ -43,10 +43,7 @@ impl<'a> Workspace<'a> {
         let root: Table = tree.text("Cargo.toml").parse().map_err(|error: toml::de::Error| {
             ProjectError::new(format!("Cargo.toml cannot be read: {}", error.message().trim()))
         })?;
-        let paths = tree.paths().filter_map(|path| path.strip_suffix("/Cargo.toml"));
-        let mut manifests: BTreeMap<&str, Table> = paths
-            .filter(|directory| is_safe_path(directory) && !directory.starts_with("vendor/"))
-            .take(MAX_PACKAGES)
+        let mut manifests: BTreeMap<&str, Table> = package_dirs(tree)
             .filter(|directory| {
                 is_listed(&root, "members", directory) && !is_listed(&root, "exclude", directory)
             })
@@ -55,8 +52,11 @@ impl<'a> Workspace<'a> {
             })
             .collect();
         manifests.insert("", root);
-        let mut programs: Vec<Program> =
-            manifests.iter().flat_map(|(directory, manifest)| programs(tree, directory, manifest)).collect();
+        let mut programs: Vec<Program> = manifests
+            .iter()
+            .flat_map(|(directory, manifest)| programs(tree, directory, manifest))
+            .take(MAX_PROGRAMS)
+            .collect();
         let is_product = |program: &Program| {
             compiled::is_production(&program.directory) && !matches!(&*program.name, "xtask" | "fuzz")
         };
@@ -67,8 +67,9 @@ impl<'a> Workspace<'a> {
         Ok(Self { tree, manifests, dependencies, programs })
     }
 
-    pub(super) fn directories(&self) -> impl Iterator<Item = &str> {
-        self.manifests.keys().copied()
+    /// Returns the output directories of all packages, including those outside the workspace.
+    pub(super) fn output_dirs(&self) -> impl Iterator<Item = String> {
+        package_dirs(self.tree).chain([""]).map(|directory| join(directory, "target"))
     }
 
     /// Returns the program that the manifests prefer, and the reason.
@@ -83,8 +84,12 @@ impl<'a> Workspace<'a> {
             let mut found = self.programs.iter().filter(matches);
             found.next().filter(|_| found.next().is_none())
         };
-        let default_members: BTreeSet<&str> =
-            self.directories().filter(|directory| is_listed(root, "default-members", directory)).collect();
+        let default_members: BTreeSet<&str> = self
+            .manifests
+            .keys()
+            .copied()
+            .filter(|directory| is_listed(root, "default-members", directory))
+            .collect();
         let rules: [(Rule<'_>, &str); 4] = [
             (
                 &|program| program.directory.is_empty() && is_default_run(program),
@@ -117,15 +122,29 @@ impl Manifest for Workspace<'_> {
     }
 }
 
+/// Returns the subdirectories that have a manifest.
+fn package_dirs(tree: &Tree) -> impl Iterator<Item = &str> {
+    let paths = tree.paths().filter_map(|path| path.strip_suffix("/Cargo.toml"));
+    paths.filter(|directory| is_safe_path(directory) && !directory.starts_with("vendor/")).take(MAX_PACKAGES)
+}
+
 /// Returns whether a list in `[workspace]` matches `directory`. Path dependencies are members too.
 fn is_listed(root: &Table, key: &str, directory: &str) -> bool {
     let Some(workspace) = root.get("workspace") else { return false };
-    let patterns =
-        workspace.get(key).and_then(Value::as_array).into_iter().flatten().filter_map(Value::as_str);
+    let patterns = workspace
+        .get(key)
+        .and_then(Value::as_array)
+        .into_iter()
+        .flatten()
+        .take(MAX_PACKAGES)
+        .filter_map(Value::as_str);
     let dependencies = root.get("dependencies").and_then(Value::as_table).filter(|_| key == "members");
-    let paths =
-        dependencies.into_iter().flat_map(Table::values).filter_map(|entry| entry.get("path")?.as_str());
-    patterns.chain(paths).take(MAX_PACKAGES).filter(|pattern| pattern.len() < 500).any(|pattern| {
+    let paths = dependencies
+        .into_iter()
+        .flat_map(Table::values)
+        .take(MAX_PACKAGES)
+        .filter_map(|entry| entry.get("path")?.as_str());
+    patterns.chain(paths).filter(|pattern| pattern.len() < 500).any(|pattern| {
         let pattern = pattern.trim_start_matches("./").trim_end_matches('/');
         let matches = |(part, name): (&str, &str)| match (part.split_once('*'), part.rsplit_once('*')) {
             (Some((start, _)), Some((_, end))) => name.starts_with(start) && name.ends_with(end),
@@ -174,7 +193,7 @@ fn programs(tree: &Tree, directory: &str, manifest: &Table) -> Vec<Program> {
         package: package.to_owned(),
         directory: directory.to_owned(),
     };
-    names.into_iter().filter(|name| is_valid_name(name)).map(program).collect()
+    names.into_iter().filter(|name| is_valid_name(name)).take(MAX_PROGRAMS).map(program).collect()
 }
 
 fn is_valid_name(name: &str) -> bool {
