@@ -21,7 +21,7 @@ const FIRST_GRADLE: [(u32, (u32, u32)); 10] = [
     (25, (9, 1)),
 ];
 /// Texts that the version follows in a build file, in order of preference.
-const VERSION_PREFIXES: [&str; 12] = [
+const VERSION_PREFIXES: [&str; 10] = [
     "<java.version>",
     "<maven.compiler.release>",
     "<release>",
@@ -32,9 +32,10 @@ const VERSION_PREFIXES: [&str; 12] = [
     "JavaVersion.VERSION_",
     "sourceCompatibility = ",
     "JavaVersion.toVersion(",
-    "<jdk.version>",
-    "<target>",
 ];
+/// Texts that the version of the bytecode follows. The dependencies may need a newer Java, so this counts only
+/// if the default JDK cannot write that bytecode.
+const TARGET_PREFIXES: [&str; 2] = ["<jdk.version>", "<target>"];
 
 pub(super) struct Jdk {
     /// The version that runs the application.
@@ -135,7 +136,7 @@ fn declared_version<'a>(project: &Project<'a>, module: &str) -> Option<(u32, &'a
         Some((text.split('-').find_map(parse_major)?, file))
     };
     let in_build_file = |text: &str| {
-        VERSION_PREFIXES.iter().find_map(|prefix| {
+        VERSION_PREFIXES.iter().chain(&TARGET_PREFIXES).find_map(|prefix| {
             let value = text.split_once(prefix)?.1;
             let variable = || {
                 let name = value.split([')', '\n']).next()?.trim_start_matches("project.");
@@ -145,7 +146,9 @@ fn declared_version<'a>(project: &Project<'a>, module: &str) -> Option<(u32, &'a
                     name.trim_end_matches(".toInt(").trim_end_matches(".toInteger("),
                 )
             };
-            parse_major(value).or_else(|| parse_major(variable()?))
+            parse_major(value)
+                .or_else(|| parse_major(variable()?))
+                .filter(|major| !TARGET_PREFIXES.contains(prefix) || !(8..=DEFAULT_VERSION).contains(major))
         })
     };
     let in_build = [module, ""].into_iter().find_map(|module| in_build_file(project.build_file(module)));

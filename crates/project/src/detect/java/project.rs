@@ -119,10 +119,13 @@ impl<'a> Project<'a> {
     }
 
     fn find_application(&self, has_framework: impl Fn(&str) -> bool) -> Result<&'a str, ProjectError> {
-        if self.tree.has_directory("src/main")
-            && has_framework("")
-            && !self.build_file("").contains("<packaging>pom<")
-        {
+        let has_code = match self.tool {
+            Tool::Maven => {
+                !["<packaging>pom<", "<modules>"].iter().any(|text| self.build_file("").contains(text))
+            }
+            Tool::Gradle => self.tree.has_directory("src/main"),
+        };
+        if has_code && has_framework("") {
             return Ok("");
         }
         let is_candidate = |module: &&str| {

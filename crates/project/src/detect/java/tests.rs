@@ -1,3 +1,5 @@
+use crate::Directory;
+use crate::detect::scan;
 use crate::detect::tests::{decision, detect_error, detect_from_files, dockerfile_body};
 
 type Files<'a> = &'a [(&'a str, &'a str)];
@@ -8,7 +10,7 @@ const WRAPPER: &str = "gradle/wrapper/gradle-wrapper.properties";
 #[test]
 fn builds_and_starts_the_application() {
     let parent = ("pom.xml", "spring-boot <packaging>pom</packaging>");
-    let cases: [(Files<'_>, &[&str]); 8] = [
+    let cases: [(Files<'_>, &[&str]); 11] = [
         (
             &[SPRING],
             &[
@@ -26,6 +28,9 @@ fn builds_and_starts_the_application() {
             &[SPRING, ("Procfile", "web: java -jar target/a-1.jar")],
             &["cp -r target/. /out/target/", "exec java -jar target/a-1.jar"],
         ),
+        (&[SPRING, ("infra/pom.xml", "")], &["-DskipTests package"]),
+        (&[("pom.xml", "spring-boot <target>1.8</target>")], &["temurin:21-jre"]),
+        (&[("pom.xml", "spring-boot <target>25</target>")], &["temurin:25-jre"]),
         (&[("pom.xml", "quarkus")], &["cp -r target/quarkus-app /out"]),
         (&[("build.gradle.kts", "id(\"io.ktor.plugin\")")], &["gradle:jdk21", "installDist", "bin/run\"]"]),
         (
@@ -53,6 +58,8 @@ fn builds_and_starts_the_application() {
             .collect::<Vec<_>>(),
         ["target"]
     );
+    let excludes = detect_from_files(&[("build.gradle", "application")]).excludes;
+    assert_eq!(Vec::from_iter(excludes.iter().filter(|path| path.contains("build"))), ["build"]);
     let several = detect_error(&[parent, ("a/pom.xml", ""), ("b/pom.xml", "")]);
     assert_eq!(several.to_string(), "this build has several applications: a, b");
     assert!(detect_error(&[("pom.xml", "<!-- spring-boot -->")]).to_string().contains("start command"));
@@ -75,4 +82,13 @@ fn chooses_java_versions() {
         assert_eq!(decision(&files, "runtime"), format!("Java {runtime}"), "{files:?}");
         assert_eq!(decision(&files, "package manager"), format!("Gradle on Java {tool}"), "{files:?}");
     }
+}
+
+#[test]
+fn explains_an_ignore_file_that_includes_only_build_output() {
+    let root = tempfile::tempdir().unwrap();
+    std::fs::write(root.path().join("pom.xml"), "quarkus").unwrap();
+    std::fs::write(root.path().join(".dockerignore"), "*\n!target/quarkus-app/*\n").unwrap();
+    let error = super::Project::read(&scan(&Directory::local(root.path()))).err().unwrap();
+    assert!(error.help[0].contains("`*`, from .dockerignore"), "{error:?}");
 }
