@@ -149,10 +149,16 @@ impl Plan<'_> {
         (!commands.is_empty()).then(|| (commands.join(" && "), reasons.join(", ")))
     }
 
-    /// Returns the command that runs Laravel Mix, unless the project contains its output.
+    /// Returns the command that runs Laravel Mix, if a view needs its output and the project lacks that.
     fn mix_command(&self) -> Option<String> {
         let tree = self.input.tree;
-        let is_needed = tree.has_file("webpack.mix.js") && !tree.is_uploaded("public/mix-manifest.json");
+        // Every new application had `webpack.mix.js`, and many never ran it.
+        let names_output = |path: &str| {
+            ["mix(", "js/app.js", "css/app.css"].iter().any(|text| tree.text(path).contains(text))
+        };
+        let is_needed = tree.has_file("webpack.mix.js")
+            && !tree.is_uploaded("public/mix-manifest.json")
+            && tree.paths_with_prefix("resources/views/").any(names_output);
         let package: serde_json::Value =
             serde_json::from_str(tree.text("package.json")).ok().filter(|_| is_needed)?;
         let script = ["production", "prod"].into_iter().find(|name| package["scripts"][name].is_string())?;

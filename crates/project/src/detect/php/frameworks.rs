@@ -63,7 +63,7 @@ const ROUTED: Framework = Framework {
 static FRAMEWORKS: [Framework; 8] = [
     Framework {
         name: "Laravel",
-        signs: &[File("artisan")],
+        signs: &[File("artisan"), File("bootstrap/app.php")],
         extensions: &["bcmath", "pcntl", "pdo_mysql", "pdo_pgsql"],
         variables: &[("APP_ENV", "production"), ("LOG_CHANNEL", "stderr")],
         directories: "bootstrap/cache storage/app/public storage/framework/cache storage/framework/sessions storage/framework/views storage/logs",
@@ -120,7 +120,7 @@ static FRAMEWORKS: [Framework; 8] = [
         name: "CodeIgniter",
         signs: &[Any(&[
             Package("codeigniter4/framework"),
-            File("spark"),
+            File("app/Config/Paths.php"),
             File("system/core/CodeIgniter.php"),
         ])],
         variables: &[("CI_ENVIRONMENT", "production"), ("CI_ENV", "production")],
@@ -146,8 +146,7 @@ pub(super) fn find(composer: &Composer<'_>, report: &mut Report) -> &'static Fra
 impl Framework {
     /// Returns whether `.env` holds the project's defaults, as opposed to a developer's secrets.
     pub(super) fn commits_dotenv(&self, tree: &Tree) -> bool {
-        let is_ignored =
-            |line: &str| matches!(line.trim().trim_start_matches('/'), ".env" | ".env*" | "*.env");
+        let is_ignored = |line: &str| line.trim().trim_matches(['/', '*']) == ".env";
         self.name == "Symfony" && !tree.text(".gitignore").lines().any(is_ignored)
     }
 

@@ -12,6 +12,7 @@ fn builds_laravel_assets_after_composer() {
     let files = [
         ("composer.json", r#"{"require":{"php":"^8.2","ext-redis":"*","ext-zip":"*","ext-json":"*"}}"#),
         ("artisan", ""),
+        ("bootstrap/app.php", ""),
         ("public/index.php", ""),
         ("package.json", r#"{"scripts":{"build":"vite build"}}"#),
         ("pnpm-lock.yaml", ""),
@@ -47,8 +48,10 @@ fn symfony_gets_its_defaults_scripts_and_assets() {
         project.dockerfile.contains("post-install-cmd\n") && project.dockerfile.contains("asset-map:compile")
     );
     assert!(project.excludes.contains(&"!.env".to_owned()));
-    let private = detect_from_files(&[&files[..], &[(".gitignore", "/.env\n")]].concat());
-    assert!(!private.excludes.contains(&"!.env".to_owned()));
+    for pattern in ["/.env", "**/.env", "*.env*"] {
+        let private = detect_from_files(&[&files[..], &[(".gitignore", pattern)]].concat());
+        assert!(!private.excludes.contains(&"!.env".to_owned()), "{pattern}");
+    }
 }
 
 #[test]
@@ -115,14 +118,21 @@ fn finds_the_document_root() {
         assert_eq!(decision(files, "start"), start);
         assert_eq!(dockerfile_body(files).contains("FallbackResource"), has_fallback, "{files:?}");
     }
-    assert_eq!(detect_from_files(&[INDEX]).summary, "index.php, PHP 8.4, Apache");
+    assert_eq!(
+        detect_from_files(&[INDEX, ("artisans.php", ""), ("sparkline.js", "")]).summary,
+        "index.php, PHP 8.4, Apache"
+    );
     assert_eq!(detect_from_files(&[INDEX, ("wp-settings.php", "")]).summary, "index.php, PHP 8.4, WordPress");
 }
 
 #[test]
 fn adapts_the_build() {
-    let mix = [("webpack.mix.js", ""), ("package.json", r#"{"scripts":{"production":"mix --production"}}"#)];
-    let cases: [(Files<'_>, &str, bool); 9] = [
+    let mix = [
+        ("webpack.mix.js", ""),
+        ("package.json", r#"{"scripts":{"production":"mix --production"}}"#),
+        ("resources/views/a.blade.php", "{{ mix('a.js') }}"),
+    ];
+    let cases: [(Files<'_>, &str, bool); 10] = [
         (&[], "composer install", false),
         (&[], r"temps\.toml", true),
         (&[("db.php", "new PDO('pgsql:host=db')")], "pdo_pgsql", true),
@@ -137,7 +147,8 @@ fn adapts_the_build() {
             false,
         ),
         (&mix, "npm run production", true),
-        (&[mix[0], mix[1], ("public/mix-manifest.json", "")], "npm", false),
+        (&mix[..2], "npm", false),
+        (&[mix[0], mix[1], mix[2], ("public/mix-manifest.json", "")], "npm", false),
         (
             &[PUBLIC[0], ("temps.toml", "[build]\ninstall = 'make deps'\npackages = ['jq']")],
             "COPY . .\nRUN make deps\n\n",
