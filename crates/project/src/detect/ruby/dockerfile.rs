@@ -14,7 +14,9 @@ use crate::detect::{DetectInput, PORT, ProjectError, Report};
 const GEM_CACHE: &str = "/root/.bundle/cache";
 const INSTALL_INPUTS: [&str; 5] = ["Gemfile", "Gemfile.lock", ".ruby-version", ".tool-versions", "mise.toml"];
 /// Adds the builder's platform to a lock file that lacks it, and keeps the locked versions.
-const ADD_PLATFORM: &str = "{ grep -q \"^  $(uname -m)-linux\" Gemfile.lock || BUNDLE_DEPLOYMENT=false bundle lock --add-platform \"$(uname -m)-linux\"; }";
+const ADD_PLATFORM: &str = "{ grep -v musl Gemfile.lock | grep -q \"^  $(uname -m)-linux\" || BUNDLE_DEPLOYMENT=false bundle lock --add-platform \"$(uname -m)-linux\"; }";
+/// Bun's image has no npm.
+const ADD_YARN: &str = "command -v yarn || ! command -v npm || npm install -g --force yarn";
 /// Makes scripts that were committed on Windows executable.
 const REPAIR_SCRIPTS: &str = r"RUN [ ! -d bin ] || find bin -maxdepth 1 -type f -exec grep -Iq '^#!' {} \; -exec sed -i 's/\r$//' {} \; -exec chmod +x {} \;";
 
@@ -46,6 +48,9 @@ impl Plan<'_> {
             .env(&[&self.variables()[..], &[("BUNDLE_GLOBAL_GEM_CACHE", "true")]].concat());
         if let Some(frontend) = &frontend {
             frontend.add_tools(&mut out);
+            if !input.tree.is_uploaded("yarn.lock") && rails::needs_yarn(self.gems) {
+                out.step(ADD_YARN);
+            }
         }
         self.add_install(&mut out, report);
         if input.tree.has_directory("bin") {
@@ -172,7 +177,9 @@ impl Plan<'_> {
     /// Returns the commands that add what the Gemfile and its lock file lack to run here.
     fn gemfile_edits(&self, report: &mut Report) -> Vec<String> {
         let platforms: Vec<&str> = self.gems.lock_section("PLATFORMS").collect();
-        let has = |prefix| platforms.iter().any(|platform| platform.starts_with(prefix));
+        let has = |prefix| {
+            platforms.iter().any(|platform| platform.starts_with(prefix) && !platform.ends_with("musl"))
+        };
         let mut edits = Vec::new();
         let is_portable =
             platforms.is_empty() || has("ruby") || (has("x86_64-linux") && has("aarch64-linux"));

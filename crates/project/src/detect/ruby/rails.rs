@@ -47,8 +47,25 @@ pub(super) fn build_command(gems: &Gems<'_>) -> Option<(String, String)> {
 
 /// Returns whether compiling the assets runs Node or Yarn.
 pub(super) fn uses_node(gems: &Gems<'_>) -> bool {
-    gems.tree.has_file("bin/yarn")
+    needs_yarn(gems)
         || ASSET_GEMS.iter().any(|(name, runs_node)| *runs_node && gems.is_installed(name))
+        || asset_tasks_contain(gems.tree, &["npm ", "npx "])
+}
+
+/// Returns whether compiling the assets runs Yarn, even if the lock file is another package manager's.
+pub(super) fn needs_yarn(gems: &Gems<'_>) -> bool {
+    let is_before = |name, line| gems.version(name).is_some_and(|version| version < line);
+    gems.tree.has_file("bin/yarn")
+        || gems.is_installed("webpacker")
+        || is_before("jsbundling-rails", (1, 2))
+        || is_before("cssbundling-rails", (1, 3))
+        || asset_tasks_contain(gems.tree, &["yarn"])
+}
+
+/// Returns whether the application's own tasks extend `assets:precompile` and contain one of these texts.
+fn asset_tasks_contain(tree: &Tree, texts: &[&str]) -> bool {
+    let code = tree.code("lib/tasks/") + &tree.code("Rakefile");
+    code.contains("precompile") && texts.iter().any(|text| code.contains(text))
 }
 
 /// Chooses the health check's path, and warns about settings that keep the application from going live.

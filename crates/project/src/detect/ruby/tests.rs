@@ -92,11 +92,34 @@ fn chooses_what_serves_the_project() {
 
 #[test]
 fn adapts_the_build() {
-    let cases: [(Files<'_>, &str, bool); 14] = [
+    let cases: [(Files<'_>, &str, bool); 17] = [
         (&[("Gemfile.lock", "PLATFORMS\n  arm64-darwin-21\n")], "--add-platform", true),
         (
             &[("Gemfile.lock", "PLATFORMS\n  x64-mingw-ucrt\n")],
             "COPY . .\nRUN mv /tmp/Gemfile /tmp/Gemfile.lock",
+            true,
+        ),
+        (
+            &[("Gemfile.lock", "PLATFORMS\n  aarch64-linux-musl\n  x86_64-linux-musl\n")],
+            "--add-platform",
+            true,
+        ),
+        (
+            &[
+                ("Gemfile.lock", "    jsbundling-rails (1.1.2)"),
+                ("app/assets/a.js", ""),
+                ("package.json", "{}"),
+            ],
+            "--force yarn",
+            true,
+        ),
+        (
+            &[
+                ("Rakefile", "task('assets:precompile') { sh 'npm run build' }"),
+                ("app/assets/a.js", ""),
+                ("package.json", "{}"),
+            ],
+            "/opt/node",
             true,
         ),
         (&[("Gemfile.lock", "PLATFORMS\n  ruby\n")], "--add-platform", false),
