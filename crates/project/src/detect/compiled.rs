@@ -195,7 +195,12 @@ impl Runtime<'_> {
     }
 
     /// Ends the build stage and adds the last one. `unneeded` are the names of files that only the build reads.
-    pub(super) fn write(&self, out: &mut DockerfileWriter, unneeded: &[&str], report: &mut Report) {
+    pub(super) fn write(
+        &self,
+        out: &mut DockerfileWriter,
+        unneeded: &[&str],
+        report: &mut Report,
+    ) -> Result<(), ProjectError> {
         let start = self.start_command(report);
         let directory = self.working_directory(report);
         let reads_dotenv = self.sources.iter().any(|path| self.input.tree.text(path).contains("\".env."));
@@ -230,7 +235,7 @@ impl Runtime<'_> {
             out.line("COPY --from=build /out/bin /usr/local/bin");
         }
         let has_arguments = start.contains(' ') || self.input.has_commands();
-        let port = listen::port(self.input, self.sources, has_arguments, report);
+        let port = listen::port(self.input, self.sources, has_arguments, report)?;
         out.line(format!("COPY --from=build /out/app {}", self.path))
             .line(format!("WORKDIR {directory}"))
             .env(&[&[("PORT", PORT.to_string().as_str()), ("HOME", "/tmp")], &self.variables[..]].concat())
@@ -240,6 +245,7 @@ impl Runtime<'_> {
             Some(words) => out.command(&words),
             None => out.shell_command(start),
         };
+        Ok(())
     }
 
     fn start_command(&self, report: &mut Report) -> &str {

@@ -107,7 +107,7 @@ pub(super) fn detect(input: DetectInput<'_>, report: &mut Report) -> Result<Reci
     if tree.has_file("vendor/modules.txt") {
         out.line("RUN rm -rf vendor");
     }
-    runtime.write(&mut out, &["*.go"], report);
+    runtime.write(&mut out, &["*.go"], report)?;
     Ok(Recipe {
         dockerfile: out.finish(),
         summary,

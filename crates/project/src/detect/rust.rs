@@ -111,7 +111,7 @@ pub(super) fn detect(input: DetectInput<'_>, report: &mut Report) -> Result<Reci
         out.step_with_caches(&["/usr/local/cargo/registry"], command);
     }
     add_build(&mut out, &runtime, report);
-    runtime.write(&mut out, &["*.rs"], report);
+    runtime.write(&mut out, &["*.rs"], report)?;
     Ok(Recipe {
         dockerfile: out.finish(),
         summary,

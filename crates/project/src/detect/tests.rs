@@ -103,7 +103,7 @@ fn manuals_and_tools_do_not_change_the_language() {
     for (files, language) in [
         (&[manual, page, ("go.mod", "module x"), ("main.go", "package main")][..], Language::Go),
         (&[manual, page, ("package.json", r#"{"main":"a.js"}"#), ("a.js", "")], Language::Node),
-        (&[manual, page], Language::Python),
+        (&[manual, page, ("docs/requirements.txt", "mkdocs")], Language::Python),
         (&[pipfile, ("go.mod", "module x"), ("main.go", "package main")], Language::Go),
         (&[pipfile, node], Language::Node),
         (&[pipfile, node, ("Procfile", "web: gunicorn app:app")], Language::Python),

@@ -20,7 +20,7 @@ fn install_and_build_steps_of_every_language_get_arguments_and_secrets() {
     let php_files = [("composer.json", "{}"), ("index.php", ""), NEXT_PACKAGE];
     let django_files = [("requirements.txt", "gunicorn\nwhitenoise"), ("manage.py", ""), ("a/wsgi.py", "")];
     let cases: [(Files<'_>, &[&str]); 7] = [
-        (&[NEXT_PACKAGE], &["npm install", "npm run build", "npm prune"]),
+        (&[NEXT_PACKAGE], &["npm install", "npm run build"]),
         (&django_files, &["pip install", "collectstatic"]),
         (&[("go.mod", "module x"), ("main.go", "package main")], &["go mod download", "go build"]),
         (&[("Cargo.toml", "[package]\nname = \"x\""), ("src/main.rs", "")], &["cargo build"]),

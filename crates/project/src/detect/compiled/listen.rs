@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::detect::{DetectInput, PORT, Report};
+use crate::detect::{DetectInput, PORT, ProjectError, Report};
 
 /// Code that a listen address follows.
 const ADDRESS_PREFIXES: [&str; 14] = [
@@ -35,18 +35,33 @@ const OTHER_PORT_SIGNS: [&str; 9] = [
     "\":%s\"",
     "0.0.0.0:{",
 ];
+/// Text that suggests that variables, a file or a framework can give the program another address.
+const CONFIGURATION_SIGNS: [&str; 12] = [
+    "Getenv",
+    "LookupEnv",
+    "env::var",
+    "env:\"",
+    "env =",
+    "env)",
+    "env,",
+    "envy",
+    "viper",
+    "config",
+    "rocket",
+    "0.0.0.0",
+];
 /// Maximum number of places in a file that are examined for each prefix.
 const MAX_MATCHES: usize = 100;
 
-/// Returns the port that the program listens on: `$PORT`, unless the source has exactly one fixed port. Warns if
-/// the program is not reachable from outside its container. `has_arguments` means that the start command may
-/// pass another address.
+/// Returns the port that the program listens on: `$PORT`, unless the source has exactly one fixed port. Warns about
+/// a program that is not reachable from outside its container, and refuses one if nothing can change that.
+/// `has_arguments` means that the start command may pass another address.
 pub(super) fn port(
     input: DetectInput<'_>,
     sources: &[&str],
     has_arguments: bool,
     report: &mut Report,
-) -> u16 {
+) -> Result<u16, ProjectError> {
     let mut addresses = BTreeMap::new();
     for path in sources {
         let text = input.tree.text(path).split("#[cfg(test)]\nmod tests {").next().unwrap_or_default();
@@ -59,28 +74,33 @@ pub(super) fn port(
         // Without an address, Gin listens on `$PORT`.
         let runs_gin = code.contains("gin-gonic/gin") && code.contains(".Run()");
         if listeners > found.len() || runs_gin || OTHER_PORT_SIGNS.iter().any(|sign| code.contains(sign)) {
-            return PORT;
+            return Ok(PORT);
         }
         for (port, is_loopback) in found {
             addresses.entry(port).or_insert((true, path)).0 &= is_loopback;
         }
     }
-    let Some((port, (is_loopback, path))) = addresses.pop_first() else { return PORT };
+    let Some((port, (is_loopback, path))) = addresses.pop_first() else { return Ok(PORT) };
     if has_arguments || !addresses.is_empty() {
-        return PORT;
+        return Ok(PORT);
     }
     if is_loopback {
-        report.warn(format!(
-            "{path} listens on localhost:{port}, where no request can reach it; listen on 0.0.0.0 and $PORT instead, \
-             or, if the program accepts an address, pass `0.0.0.0:$PORT` in `command` under [processes.web]"
-        ));
-        return PORT;
+        let problem = format!("{path} listens on localhost:{port}, where no request can reach it");
+        let advice = "listen on 0.0.0.0 and $PORT instead, or, if the program accepts an address, pass `0.0.0.0:$PORT` in `command` under [processes.web]";
+        let is_configurable =
+            |path: &&str| CONFIGURATION_SIGNS.iter().any(|sign| input.tree.text(path).contains(sign));
+        if input.has_default_health_check() && input.port().is_none() && !sources.iter().any(is_configurable)
+        {
+            return Err(ProjectError::new(problem).help(advice));
+        }
+        report.warn(format!("{problem}; {advice}"));
+        return Ok(PORT);
     }
     if port != PORT && input.port().is_none() {
         report.decide("port", port.to_string(), format!("the address in {path}"));
-        return port;
+        return Ok(port);
     }
-    PORT
+    Ok(PORT)
 }
 
 /// Parses the address at the start of `code`, such as `":3000"` or `([127, 0, 0, 1], 3000)`. Returns its port

@@ -107,7 +107,7 @@ fn follows_the_address_and_paths_in_the_source() {
     for (code, port, warns) in [
         ("http.ListenAndServe(\":3000\", nil)", "3000", false),
         ("http.Server{\n\tAddr: \"0.0.0.0:4000\",", "4000", false),
-        ("r.Run(\"localhost:8080\")", "", true),
+        ("os.Getenv(\"ADDRESS\")\nr.Run(\"localhost:8080\")", "", true),
         ("os.Getenv(\"PORT\")\nhttp.ListenAndServe(\":6060\", nil)", "", false),
         ("go http.ListenAndServe(\":9090\", admin)\nserver.ListenAndServe()", "", false),
         ("go admin.Start(\":9090\")\ne.Start(\":\" + config.Port)", "", false),

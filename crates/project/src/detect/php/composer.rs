@@ -1,5 +1,8 @@
 //! Reads `composer.json` and `composer.lock`.
 
+use std::collections::BTreeMap;
+
+use serde::Deserialize;
 use serde_json::Value;
 
 use crate::ProjectError;
@@ -11,7 +14,22 @@ pub(super) struct Composer<'a> {
     /// `Null` if the project has no `composer.json`.
     pub(super) json: Value,
     /// The locked packages, without those for development.
-    locked: Vec<Value>,
+    locked: Vec<LockedPackage>,
+}
+
+/// The parts of `composer.lock` that matter. A whole parsed document takes many times the size of its text.
+#[derive(Deserialize)]
+struct Lock {
+    packages: Vec<LockedPackage>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct LockedPackage {
+    name: String,
+    require: BTreeMap<String, String>,
+    provide: BTreeMap<String, String>,
+    replace: BTreeMap<String, String>,
 }
 
 impl<'a> Composer<'a> {
@@ -21,13 +39,10 @@ impl<'a> Composer<'a> {
             text => serde_json::from_str(text)
                 .map_err(|error| ProjectError::new(format!("composer.json cannot be read: {error}")))?,
         };
-        // Composer itself reports a broken lock file.
-        let mut lock: Value = serde_json::from_str(tree.text("composer.lock")).unwrap_or_default();
-        let packages = lock
-            .get_mut("packages")
-            .and_then(Value::as_array_mut)
-            .filter(|_| tree.is_uploaded("composer.lock"));
-        Ok(Self { tree, json, locked: packages.map(std::mem::take).unwrap_or_default() })
+        // Composer itself reports a broken lock file. PHP writes an empty object as an array.
+        let lock = serde_json::from_str::<Lock>(&tree.text("composer.lock").replace("\": []", "\": {}")).ok();
+        let locked = lock.filter(|_| tree.is_uploaded("composer.lock")).map(|lock| lock.packages);
+        Ok(Self { tree, json, locked: locked.unwrap_or_default() })
     }
 
     pub(super) fn is_used(&self) -> bool {
@@ -41,15 +56,22 @@ impl<'a> Composer<'a> {
             .any(|names| names.keys().any(|name| name.contains('/')))
     }
 
-    /// Returns the entries of a section such as `require` in the project and its locked packages: who lists
+    /// Returns the entries of `require`, `provide` or `replace` in the project and its locked packages: who lists
     /// it, the name, and the constraint.
     pub(super) fn entries(&self, section: &'static str) -> impl Iterator<Item = (&str, &str, &str)> {
-        let packages =
-            self.locked.iter().map(|package| (package["name"].as_str().unwrap_or("composer.lock"), package));
-        [("composer.json", &self.json)].into_iter().chain(packages).flat_map(move |(owner, package)| {
-            let entries = package[section].as_object().into_iter().flatten();
-            entries.map(move |(name, constraint)| (owner, name.as_str(), constraint.as_str().unwrap_or("*")))
-        })
+        let own = self.json[section].as_object().into_iter().flatten();
+        let own = own
+            .map(|(name, constraint)| ("composer.json", name.as_str(), constraint.as_str().unwrap_or("*")));
+        own.chain(self.locked.iter().flat_map(move |package| {
+            let entries = match section {
+                "provide" => &package.provide,
+                "replace" => &package.replace,
+                _ => &package.require,
+            };
+            entries
+                .iter()
+                .map(|(name, constraint)| (package.name.as_str(), name.as_str(), constraint.as_str()))
+        }))
     }
 
     /// Returns the version that `config.platform` makes Composer assume for PHP or an extension.
@@ -78,6 +100,6 @@ impl Manifest for Composer<'_> {
     }
 
     fn has_package(&self, name: &str) -> bool {
-        self.json["require"].get(name).is_some() || self.locked.iter().any(|package| package["name"] == name)
+        self.json["require"].get(name).is_some() || self.locked.iter().any(|package| package.name == name)
     }
 }

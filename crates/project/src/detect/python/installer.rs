@@ -62,6 +62,8 @@ impl Installer {
             Self::Dependencies
         } else if has("setup.py") {
             Self::Package("setup.py")
+        } else if has("mkdocs.yml") && has("docs/requirements.txt") {
+            Self::Requirements("docs/requirements.txt")
         } else if input.steps().install.is_some() {
             Self::Package("temps.toml")
         } else {

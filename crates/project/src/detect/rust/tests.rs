@@ -49,8 +49,9 @@ fn image_has_what_the_program_needs() {
         let text = dockerfile_body(&[&[("Cargo.toml", manifest.as_str()), MAIN], files].concat());
         assert!(parts.iter().all(|part| text.contains(part)), "{parts:?}: {text}");
     }
-    let notes = detect_from_files(&[PACKAGE, ("src/main.rs", ".bind((\"127.0.0.1\", 8080))?")]).notes;
-    assert!(notes.iter().any(|note| note.contains("listens on localhost:8080")), "{notes:?}");
+    let error =
+        crate::detect::tests::detect_error(&[PACKAGE, ("src/main.rs", ".bind((\"127.0.0.1\", 8080))?")]);
+    assert!(error.message.contains("listens on localhost:8080"), "{error:?}");
 }
 
 #[test]
