@@ -141,6 +141,7 @@ fn import_group(
             context.network.note_lost_names(draft, group, service, &name);
         }
     }
+    health::set_default_timeout(draft, &processes);
     let order = layout::order_by_needs(jobs.len(), |a, b| jobs[a].depends_on(jobs[b]));
     process::import_jobs(
         draft,
@@ -161,9 +162,8 @@ fn import_group(
     for service in &group.services {
         mounts::import_mounts(draft, context, service);
     }
-    if !draft.section("volumes").is_empty() {
-        protect_data(draft, group.primary());
-    }
+    mounts::note_shared_mounts(draft, group);
+    draft.protect_volumes(group.primary().backing_port().is_some());
 }
 
 /// Returns `web`, unless a link or another process needs that name.
@@ -202,23 +202,6 @@ fn import_service(
                 service.name
             ));
         }
-    }
-}
-
-/// Compose stops a container before it starts its replacement, so two never use the same data.
-fn protect_data(draft: &mut Draft, service: &Service<'_>) {
-    let processes = draft.section("processes");
-    let is_single = processes.len() == 1;
-    let Some((name, process)) = processes.iter_mut().next().map(|(name, process)| (name.clone(), process))
-    else {
-        return;
-    };
-    let http = process.get("http").and_then(toml::Value::as_bool).unwrap_or(name == "web");
-    let has_replicas = process.get("instances").is_some_and(|count| count.as_integer() != Some(1));
-    if is_single && !has_replicas && (!http || service.backing_port().is_some()) {
-        draft.set(&process_section(&name), "exclusive", true);
-    } else {
-        draft.add_note("During a deployment, the old and the new instance use the volumes at once. If they must not, set `exclusive = true`.");
     }
 }
 

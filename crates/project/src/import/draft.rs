@@ -7,7 +7,7 @@ use temps_core::names::{is_secret_name, is_valid_name, is_variable_name};
 use toml::{Table, Value};
 
 use super::node::{Node, Tag};
-use super::placeholder;
+use super::placeholder::{self, Part};
 use super::secrets::Secrets;
 use super::values::join_path;
 use crate::names::{self, slugify};
@@ -31,6 +31,8 @@ pub(super) struct Draft {
     pub(super) required_secrets: BTreeSet<String>,
     /// The variables that the user has to set.
     pub(super) missing_variables: BTreeSet<String>,
+    /// For each variable that the user has to set, the other variables that its value came from.
+    pub(super) origins: Vec<String>,
     /// Whether visitors are locked out.
     pub(super) is_closed: bool,
     /// Every variable with its value in the imported file.
@@ -42,6 +44,17 @@ pub(super) struct Draft {
 /// Returns the section of a process.
 pub(super) fn process_section(name: &str) -> String {
     format!("processes.{name}")
+}
+
+/// Names the other variables in the value of `name`. The text around them may be secret, and is left out.
+fn origin(name: &str, value: &str) -> Option<String> {
+    let sources = placeholder::parts(value).filter_map(|part| match part {
+        Part::Text(_) => None,
+        Part::Missing(source) | Part::Secret(source) => Some(source),
+    });
+    let sources = Vec::from_iter(sources.collect::<BTreeSet<_>>()).join(", ");
+    let verb = if placeholder::parts(value).count() > 1 { "contains" } else { "is" };
+    (!sources.is_empty() && (sources != name || verb != "is")).then(|| format!("{name} {verb} {sources}"))
 }
 
 impl Draft {
@@ -134,12 +147,14 @@ impl Draft {
         let known_value = value.filter(|value| placeholder::first(value).is_none());
         if self.secrets.is_in_variable(name, value) {
             self.require_secret(name);
+            self.origins.extend(value.and_then(|value| origin(name, value)));
         } else if let Some(value) = known_value {
             self.set("env", name, value);
         } else if let Some(value) = value.filter(|value| placeholder::parts(value).count() > 1) {
             self.add_note(format!("{name} has no value: the imported file sets it to `{value}`. Set it with `temps env set {name}=…`."));
         } else {
             self.missing_variables.insert(name.to_owned());
+            self.origins.extend(value.and_then(|value| origin(name, value)));
         }
     }
 
@@ -211,6 +226,39 @@ impl Draft {
             ));
         }
         self.set("volumes", &name, path);
+    }
+
+    /// Keeps two releases from using the volumes at once, or notes that they will. This is for tools that stop
+    /// an instance before they start its replacement.
+    pub(super) fn protect_volumes(&mut self, is_database: bool) {
+        if self.section("volumes").is_empty() {
+            return;
+        }
+        let processes = self.section("processes");
+        let is_single = processes.len() == 1;
+        let Some((name, process)) = processes.iter().next() else { return };
+        let http = process.get("http").and_then(Value::as_bool).unwrap_or(name == "web");
+        let has_replicas = process.get("instances").is_some_and(|count| count.as_integer() != Some(1));
+        if is_single && !has_replicas && (!http || is_database) {
+            let section = process_section(name);
+            self.set(&section, "exclusive", true);
+        } else {
+            self.add_note("During a deployment, the old and the new instance use the volumes at once. If they must not, set `exclusive = true`.");
+        }
+    }
+
+    /// Notes that instances now share the volumes of which each machine had its own.
+    pub(super) fn note_merged_volumes(&mut self) {
+        if !self.section("volumes").is_empty() {
+            self.add_note("Each machine had its own volumes. Now all processes and instances share them, and run on one node.");
+        }
+    }
+
+    /// Notes that plain HTTP is no longer served, unless `https` says that it is.
+    pub(super) fn note_https_redirect(&mut self) {
+        if self.get("routes", "https").is_none() {
+            self.add_note("Plain HTTP is now redirected to HTTPS. To serve both, set `https = \"optional\"` in [routes].");
+        }
     }
 
     /// Sets and returns the project name: `name` if it is usable, or else that of the directory.

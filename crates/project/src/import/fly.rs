@@ -28,7 +28,7 @@ pub(super) fn parse(contents: &str, directory: &Path) -> Result<Draft, String> {
     }
     let mut draft = Draft::default();
     draft.set_project_name(file["app"].text(), directory);
-    draft.add_variables(file["env"].entries());
+    draft.add_variables(file["env"].items().iter().flat_map(Node::entries));
     import_build(&mut draft, &file["build"]);
     let mut groups: Vec<&str> = file["processes"].entries().map(|(name, _)| name).collect();
     if groups.is_empty() {
@@ -71,6 +71,8 @@ pub(super) fn parse(contents: &str, directory: &Path) -> Result<Draft, String> {
             mount["processes"].skip("all processes share the volumes");
         }
     }
+    draft.note_merged_volumes();
+    draft.protect_volumes(false);
     for entry in file["files"].items() {
         let source =
             entry["local_path"].peek().map(|path| join_path("", path)).filter(|path| values::is_inside(path));
@@ -81,6 +83,7 @@ pub(super) fn parse(contents: &str, directory: &Path) -> Result<Draft, String> {
             draft.set("files", target, source);
         }
     }
+    file["build"]["compose"].skip("import the Compose file itself");
     file["statics"].skip("the application must serve static files itself");
     file["primary_region"].skip("instances are spread over the machines of your cluster");
     draft.notes.extend(file.notes());
@@ -114,25 +117,21 @@ fn import_build(draft: &mut Draft, build: &Node) {
     draft.add_build_arguments(&build["args"]);
 }
 
+/// Uses a command. Fly splits it into words, and runs no shell.
+fn words(node: &Node) -> Option<Vec<String>> {
+    match node.peek() {
+        Some(_) => node.parse(shlex::split),
+        None => Some(node.texts().into_iter().map(str::to_owned).collect()),
+    }
+    .filter(|words| !words.is_empty())
+}
+
 fn import_command(draft: &mut Draft, section: &str, file: &Node, group: &str, directory: &Path) {
-    let words = |node: &Node| -> Option<Vec<String>> {
-        match node.peek() {
-            Some(_) => node.parse(shlex::split),
-            None => Some(node.texts().into_iter().map(str::to_owned).collect()),
-        }
-        .filter(|words| !words.is_empty())
-    };
     let experimental = &file["experimental"];
     if let Some(program) = words(&experimental["exec"]) {
         return draft.set_invocation(section, Some(&[]), &program, directory);
     }
     let (entrypoint, line) = (words(&experimental["entrypoint"]), &file["processes"][group]);
-    if entrypoint.is_none()
-        && let Some(line) = line.text().filter(|line| !line.trim().is_empty())
-    {
-        let line = draft.command_from_line(line);
-        return draft.set_appended_command(section, line, directory);
-    }
     let command = words(line).or_else(|| words(&experimental["cmd"])).unwrap_or_default();
     draft.set_invocation(section, entrypoint.as_deref(), &command, directory);
 }
@@ -171,6 +170,11 @@ fn import_http_service(draft: &mut Draft, section: &str, service: &Node, named_c
             draft.set(section, "protocol", "h2c");
         }
     }
+    let mut plain_ports = service["ports"].items().iter().filter(|entry| entry["port"].peek() == Some("80"));
+    let plain_port = if service["ports"].is_null() { Some(service) } else { plain_ports.next() };
+    if plain_port.is_some_and(|entry| entry["force_https"].is_null()) {
+        draft.note_https_redirect();
+    }
     let port = port.map(|port| port.to_string());
     let named_checks = named_checks.entries().map(|(_, check)| check);
     let named_checks = named_checks
@@ -203,9 +207,11 @@ fn import_private_service(draft: &mut Draft, section: &str, service: &Node) {
 
 fn import_deploy(draft: &mut Draft, file: &Node, directory: &Path) {
     let deploy = &file["deploy"];
-    if let Some(line) = deploy["release_command"].text().filter(|line| !line.trim().is_empty()) {
-        let line = draft.command_from_line(line);
-        draft.set_appended_command("release", line, directory);
+    if let Some(command) = words(&deploy["release_command"]) {
+        draft.set_invocation("release", None, &command, directory);
+        if !file["experimental"]["entrypoint"].is_null() {
+            draft.add_note("Check `command` in [release]: Fly appended it to `experimental.entrypoint`.");
+        }
         draft.set_some("release", "timeout", deploy["release_command_timeout"].parse(values::seconds));
     }
     let strategy = deploy["strategy"].parse(|name| match name {

@@ -35,7 +35,7 @@ pub(super) fn parse(contents: &str, path: &Path, directory: &Path) -> Result<Dra
         return Err("it has no processes".to_owned());
     }
     let is_generated = !directory.join(DOCKERFILE).exists();
-    let is_compiled = is_generated && COMPILED_PROJECTS.iter().any(|name| directory.join(name).exists());
+    let is_compiled = COMPILED_PROJECTS.iter().any(|name| directory.join(name).exists());
     let default_web = (commands.is_empty() && !manifest["formation"]["web"].is_null()).then_some(("web", ""));
     for (name, command) in commands.into_iter().chain(default_web) {
         let size = &manifest["formation"][name]["quantity"];
@@ -48,15 +48,22 @@ pub(super) fn parse(contents: &str, path: &Path, directory: &Path) -> Result<Dra
         if name != "release" {
             draft.set_some(&section, "instances", size.number());
         }
-        if command.contains("heroku-php-") || is_compiled && name == "web" {
+        if command.contains("heroku-php-") || is_generated && is_compiled && name == "web" {
             draft.add_note(format!("The command of {name} was skipped: it depends on Heroku's build. The image's own command runs instead."));
         } else if !command.is_empty() {
             let line = draft.command_from_line(command);
             draft.set(&section, "command", line);
             if is_compiled {
-                draft.add_note(format!("Check the paths in the command of {name}: `temps deploy --dry-run` shows the generated image."));
+                draft.add_note(format!(
+                    "Check the paths in the command of {name}: the image is not built as on Heroku."
+                ));
             }
         }
+    }
+    if !draft.section("processes").is_empty() && draft.get("processes", "web").is_none() {
+        draft.add_note(
+            "No process serves HTTP, because none is named web. To change that, set `http = true`.",
+        );
     }
     manifest["addons"].items().iter().for_each(|addon| {
         let Some(name) = addon.text().or_else(|| addon["plan"].text()) else { return };

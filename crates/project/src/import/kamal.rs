@@ -56,10 +56,25 @@ pub(super) fn parse(contents: &str, path: &Path, directory: &Path) -> Result<Dra
         draft.set_some("deploy", setting, file[key].parse(values::seconds));
     }
     import_volumes(&mut draft, &file["volumes"]);
+    let hosts = roles.iter().flat_map(|(_, role)| hosts_of(role).items());
+    // A host may be a map from its name to its tags.
+    if hosts.filter_map(|host| host.all_text().first().copied()).collect::<BTreeSet<_>>().len() > 1 {
+        draft.note_merged_volumes();
+    }
+    let volumes = volume_names(&file["volumes"]);
     for (name, accessory) in file["accessories"].entries() {
         accessory.mark_used();
         let image = accessory["image"].peek().unwrap_or("IMAGE");
         draft.add_note(format!("The accessory {name} runs the image {image}: keep the accessory on its current server, or deploy it as a separate project with `temps deploy --image {image}`."));
+        for volume in volume_names(&accessory["volumes"]).intersection(&volumes) {
+            draft.add_note(format!("The volume {volume} is no longer shared with the accessory {name}."));
+        }
+    }
+    let mut hooks = std::fs::read_dir(directory.join(".kamal/hooks")).into_iter().flatten().flatten();
+    if hooks.any(|hook| !hook.file_name().to_string_lossy().contains('.')) {
+        draft.add_note(
+            "The scripts in .kamal/hooks were skipped. If one runs migrations, set `command` in [release].",
+        );
     }
     for key in ["image", "registry"] {
         file[key].skip("nodes copy images from each other. For base images that need a login, use `temps registries add`");
@@ -73,19 +88,18 @@ pub(super) fn parse(contents: &str, path: &Path, directory: &Path) -> Result<Dra
 
 /// Parses the file. That of a destination, such as `deploy.staging.yml`, is merged into `deploy.yml`.
 fn load(draft: &mut Draft, contents: &str, path: &Path, directory: &Path) -> Result<Node, String> {
-    let is_destination =
-        |name: &str| name.starts_with("deploy.") && name.ends_with(".yml") && name != "deploy.yml";
-    let mut texts = vec![("", contents.to_owned())];
-    let base_path = parent_of(path).join("deploy.yml");
-    if path.file_name().is_some_and(|name| is_destination(&name.to_string_lossy())) && base_path.exists() {
-        draft.add_note("The file was merged into deploy.yml, as Kamal does for a destination.");
-        let base = Repository::around(directory).read(&base_path);
-        texts.insert(0, ("deploy.yml: ", base.map_err(|reason| format!("deploy.yml: {reason}"))?));
-    } else if path.ends_with("deploy.yml") {
+    let file_name = path.file_name().unwrap_or_default().to_string_lossy();
+    let base_of = |name: &str| Some(format!("{}.yml", name.strip_suffix(".yml")?.split_once('.')?.0));
+    let mut texts = vec![(String::new(), contents.to_owned())];
+    if let Some(name) = base_of(&file_name).filter(|name| parent_of(path).join(name).exists()) {
+        draft.add_note(format!("The file was merged into {name}, as Kamal does for a destination."));
+        let base = Repository::around(directory).read(&parent_of(path).join(&name));
+        texts.insert(0, (format!("{name}: "), base.map_err(|reason| format!("{name}: {reason}"))?));
+    } else {
         let entries = std::fs::read_dir(parent_of(path)).into_iter().flatten().flatten();
         let names: BTreeSet<_> =
             entries.map(|entry| entry.file_name().to_string_lossy().into_owned()).collect();
-        for name in names.iter().filter(|name| is_destination(name)) {
+        for name in names.iter().filter(|name| base_of(name).is_some_and(|base| base == file_name)) {
             draft.add_note(format!("The destination {name} was skipped: to import it, name that file."));
         }
     }
@@ -104,7 +118,27 @@ fn load(draft: &mut Draft, contents: &str, path: &Path, directory: &Path) -> Res
             .into_iter()
             .for_each(|document| merge(&mut file, document));
     }
+    file.get_mut("env").into_iter().for_each(mark_host_variables);
+    for role in file.get_mut("servers").into_iter().flat_map(Node::children_mut) {
+        role.get_mut("env").into_iter().for_each(mark_host_variables);
+    }
     Ok(file)
+}
+
+/// Replaces each `${NAME}` with a placeholder, because the shell of Kamal's server expands it. `$NAME` is text.
+fn mark_host_variables(node: &mut Node) {
+    if let Value::Scalar(text) = &mut node.value {
+        let (mut result, mut rest) = (String::new(), text.as_str());
+        while let Some((before, after)) = rest.split_once("${")
+            && let Some((expression, after)) = after.split_once('}')
+        {
+            let name = expression.split(|c: char| !c.is_ascii_alphanumeric() && c != '_').next();
+            result.extend([before, &placeholder::missing(name.unwrap_or_default())]);
+            rest = after;
+        }
+        *text = result + rest;
+    }
+    node.children_mut().into_iter().for_each(mark_host_variables);
 }
 
 fn merge(base: &mut Node, other: Node) {
@@ -166,9 +200,12 @@ fn import_builder(draft: &mut Draft, builder: &Node) {
     builder["arch"].skip("the nodes build for their own architecture");
 }
 
-fn import_role(draft: &mut Draft, section: &str, role: &Node, directory: &Path) {
-    let hosts = if role.map().is_some() { &role["hosts"] } else { role };
+fn hosts_of(role: &Node) -> &Node {
+    if role.map().is_some() { &role["hosts"] } else { role }
+}
 
+fn import_role(draft: &mut Draft, section: &str, role: &Node, directory: &Path) {
+    let hosts = hosts_of(role);
     hosts.mark_used();
     if hosts.items().iter().any(|host| host.peek().is_some_and(|host| placeholder::first(host).is_some())) {
         draft.add_note(format!("Check `instances` in [{section}]: Ruby computes the hosts."));
@@ -231,6 +268,9 @@ fn import_proxy(draft: &mut Draft, section: &str, file: &Node, role: &Node) {
         .or_else(|| old_check["port"].number());
     draft.set(section, "port", port.unwrap_or(if is_old { 3000 } else { 80 }));
     labels.import(draft, &Labels::new([&file["traefik"]["labels"], &file["labels"], &role["labels"]]));
+    if setting("ssl").is_null() && !is_old {
+        draft.note_https_redirect();
+    }
     let check = |key: &str| {
         role["proxy"]["healthcheck"][key].or(&file["proxy"]["healthcheck"][key]).or(&old_check[key])
     };
@@ -246,6 +286,10 @@ fn import_proxy(draft: &mut Draft, section: &str, file: &Node, role: &Node) {
     if is_private || proxies.into_iter().flat_map(Node::entries).any(|(key, _)| is_protection(key)) {
         draft.close("Kamal's proxy was not open to everybody");
     }
+}
+
+fn volume_names(volumes: &Node) -> BTreeSet<&str> {
+    volumes.items().iter().filter_map(|volume| Some(volume.peek()?.split_once(':')?.0)).collect()
 }
 
 fn import_volumes(draft: &mut Draft, volumes: &Node) {

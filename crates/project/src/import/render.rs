@@ -62,6 +62,10 @@ fn add_user_tasks(draft: &mut Draft) {
             secrets.join(", ")
         ));
     }
+    if !draft.origins.is_empty() {
+        let origins = draft.origins.join("; ");
+        draft.add_note(format!("Set values that match, as in the imported file: {origins}."));
+    }
     draft.extend("secrets", "required", secrets);
 }
 

@@ -1,6 +1,7 @@
 //! Tests that import small configuration files from other tools.
 
 mod compose;
+mod differences;
 #[cfg(unix)]
 mod files;
 mod platforms;

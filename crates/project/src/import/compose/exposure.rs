@@ -59,13 +59,14 @@ pub(super) fn import_ports(
         let requested = service
             .domain_variables()
             .filter(|name| !has_path(service, name))
-            .find_map(|name| values::port(name.rsplit('_').next()?));
+            .filter_map(requested_port)
+            .collect();
         let published = service.published_http_ports().map(|port| port.number).collect();
         let others = declared.union(&mentioned).copied().filter(|port| images::may_be_http(*port)).collect();
         service
             .labels
             .port()
-            .or(requested)
+            .or_else(|| prefer(&requested))
             .or_else(|| prefer(&published))
             .or_else(|| prefer(&others))
             .or(checked)
@@ -120,6 +121,13 @@ pub(super) fn import_routes(
 ) {
     service.labels.import(draft, &context.labels);
     let name = service.name;
+    for variable in service.domain_variables() {
+        if let Some(other) = requested_port(variable).filter(|other| Some(*other) != port) {
+            draft.add_note(format!(
+                "{variable} asks for a route to port {other}, but visitors reach only one port of {name}."
+            ));
+        }
+    }
     let published = service.ports.iter().filter(|candidate| Some(candidate.number) == port);
     let is_gateway = |other: &&Service<'_>| {
         other.name != name && (images::is_gateway(other.image_name) || other.is_published())
@@ -149,6 +157,11 @@ pub(super) fn import_routes(
             },
         }
     }
+}
+
+/// Returns the port in the name of one of Coolify's variables.
+fn requested_port(variable: &str) -> Option<u16> {
+    values::port(variable.rsplit('_').next()?)
 }
 
 /// Returns whether one of Coolify's variables asks for only a path of a domain.

@@ -29,6 +29,30 @@ impl CheckUrl {
     }
 }
 
+/// Returns whether a check only requests one URL, and fails on an error status.
+fn is_plain_request(test: &Node) -> bool {
+    let line = test.all_text().join(" ");
+    let words: Vec<_> = line.split_whitespace().collect();
+    let is_neutral = |word: &&&str| match word.strip_prefix('-') {
+        Some(option) => {
+            !["H", "u", "X", "d", "-header", "-user", "-password", "-http-", "-post", "-data", "-method"]
+                .iter()
+                .any(|start| option.starts_with(start))
+        }
+        None => {
+            ["CMD", "CMD-SHELL", "curl", "wget", "||", "exit", ">", "2>&1"].contains(word)
+                || word.ends_with("/dev/null")
+                || word.parse::<u16>().is_ok_and(|number| number > 0)
+        }
+    };
+    let is_fail_option = |word: &&str| {
+        word.starts_with("--fail") || word.starts_with('-') && !word.starts_with("--") && word.contains('f')
+    };
+    // The one other word is the URL.
+    words.iter().filter(is_neutral).count() + 1 == words.len()
+        && (words.contains(&"wget") || words.iter().any(is_fail_option))
+}
+
 fn is_disabled(check: &Node) -> bool {
     let is_disabled = check["disable"].flag() == Some(true) || check["test"].all_text() == ["NONE"];
     if is_disabled {
@@ -65,6 +89,12 @@ pub(super) fn import_request(draft: &mut Draft, service: &Service<'_>, port: Opt
         Some(url) => {
             check["test"].mark_used();
             draft.set("health", "path", url.path);
+            if !is_plain_request(&check["test"]) {
+                draft.add_note(format!(
+                    "Only the URL in the health check of {} was imported: Temps sends a plain GET request, and expects status 200.",
+                    service.name
+                ));
+            }
         }
         None => {
             check["test"]
@@ -85,6 +115,14 @@ pub(super) fn import_times(draft: &mut Draft, service: &Service<'_>) {
         set_shared(draft, ("health", key), &check[key], check[key].parse(values::seconds));
     }
     set_shared(draft, ("health", "unhealthy_threshold"), &check["retries"], check["retries"].number());
+}
+
+/// Sets Compose's default timeout, which is much longer than that of Temps, if no check has its own.
+pub(super) fn set_default_timeout(draft: &mut Draft, services: &[&Service<'_>]) {
+    let mut checks = services.iter().map(|service| &service.node["healthcheck"]);
+    if checks.any(|check| !check["test"].is_null() && !is_disabled(check)) {
+        draft.section("health").entry("timeout").or_insert("30s".into());
+    }
 }
 
 /// Sets a key that all processes of a project share. The first value counts.

@@ -105,6 +105,10 @@ fn can_join(group: &Group<'_>, service: &Service<'_>, is_addressed: bool) -> boo
     if !service.is_job && service.is_published() {
         return false;
     }
+    // If only a variable gives the service its role, it would become a second copy of the primary.
+    if invocation(service) == invocation(primary) && has_conflict(primary, service) {
+        return false;
+    }
     let is_server = !service.is_job && (is_addressed || !service.ports.is_empty());
 
     shares_volume || !is_server && group.services.iter().all(|member| !has_conflict(member, service))

@@ -1,10 +1,12 @@
 //! Imports `volumes`, `configs`, `secrets` and `env_file`.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use temps_core::containers::MAX_FILES_BYTES;
 
 use super::Context;
+use super::layout::Group;
 use super::service::{Service, is_dependency_cache};
 use crate::import::draft::Draft;
 use crate::import::files::{is_destination, read_small_file};
@@ -62,6 +64,25 @@ pub(super) fn import_mounts(draft: &mut Draft, context: &Context<'_>, service: &
                 "Import the variables in {path} into the cluster with `temps env import {path}`.{caveat}"
             ));
         }
+    }
+}
+
+/// Notes the mounts that only some services had, because all processes of a project share them.
+pub(super) fn note_shared_mounts(draft: &mut Draft, group: &Group<'_>) {
+    let mut imported: BTreeSet<_> = draft.section("files").keys().cloned().collect();
+    imported.extend(draft.section("volumes").values().filter_map(toml::Value::as_str).map(str::to_owned));
+    let mut counts: BTreeMap<&str, usize> = BTreeMap::new();
+    for service in &group.services {
+        let targets = |key| service.node[key].entries().map(|(target, _)| target);
+        let mounts = targets("volumes").filter(|target| imported.contains(*target));
+        for target in mounts.chain(targets("configs")).chain(targets("secrets")) {
+            *counts.entry(target).or_default() += 1;
+        }
+    }
+    counts.retain(|_, count| *count < group.services.len());
+    if !counts.is_empty() {
+        let targets = Vec::from_iter(counts.into_keys()).join(", ");
+        draft.add_note(format!("All processes get these mounts, which only some services had: {targets}."));
     }
 }
 

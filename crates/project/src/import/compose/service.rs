@@ -168,6 +168,12 @@ fn configuration(node: &Node, root: &Path, budget: &mut Budget) -> Result<String
         .entries()
         .map(|(name, value)| format!("{name}={}", value.peek().unwrap_or_default()));
     let mut texts: Vec<_> = variables.collect();
+    // `DB_HOST` and `DB_PORT` are one address.
+    texts.extend(node["environment"].entries().filter_map(|(name, host)| {
+        let prefix = name.strip_suffix("HOST").or(name.strip_suffix("HOSTNAME"))?;
+        let port = node["environment"][&format!("{prefix}PORT")].peek().filter(|_| !prefix.is_empty())?;
+        Some(format!("{}:{port}", host.peek()?))
+    }));
     texts.extend(["command", "entrypoint"].map(|key| node[key].all_text().join(" ")));
     let mounts = node["volumes"].entries().filter(|(_, mount)| mount["type"].peek() == Some("bind"));
     let env_files = node["env_file"].items().iter().map(|file| &file["path"]);
