@@ -10,7 +10,7 @@ use super::placeholder;
 const SECRET_WORDS: &str = "PASSWORD PASSWORDS PASSWD PASSPHRASE PASS PW PWD SECRET SECRETS TOKEN TOKENS KEY KEYS \
     CREDENTIAL CREDENTIALS CREDS SALT PEPPER PSK MASTERAUTH";
 /// Words that only happen to end like one of those.
-const LOOKALIKES: &str = "BYPASS COMPASS VALKEY MISSKEY MONKEY HOTKEY PASSKEY PASSKEYS PUBKEY";
+const LOOKALIKES: &str = "BYPASS COMPASS VALKEY MISSKEY MONKEY HOTKEY PASSKEY PASSKEYS PUBKEY NEWKEY";
 /// Further endings of a secret's name, without separators.
 const SECRET_ENDINGS: [&str; 4] = ["AUTHCODE", "ACCESSCODE", "ERLANGCOOKIE", "RELEASECOOKIE"];
 /// Parts of a name that make any value a secret, unless the value evidently only describes one.

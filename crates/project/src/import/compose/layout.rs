@@ -106,7 +106,8 @@ fn can_join(group: &Group<'_>, service: &Service<'_>, is_addressed: bool) -> boo
         return false;
     }
     // If only a variable gives the service its role, it would become a second copy of the primary.
-    if invocation(service) == invocation(primary) && has_conflict(primary, service) {
+    let is_own = |(name, value): (&str, &Node)| value.peek() != primary.node["environment"][name].peek();
+    if invocation(service) == invocation(primary) && service.node["environment"].entries().any(is_own) {
         return false;
     }
     let is_server = !service.is_job && (is_addressed || !service.ports.is_empty());

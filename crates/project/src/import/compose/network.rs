@@ -67,9 +67,10 @@ impl<'a> Network<'a> {
         self.services.iter().flat_map(|source| self.mentions_by(source, target)).collect()
     }
 
-    /// Returns whether `source` evidently needs `target`.
+    /// Returns whether `source` evidently needs `target`. `depends_on` counts more than a mention.
     pub(super) fn needs(&self, source: &Service<'_>, target: &Service<'_>) -> bool {
-        source.depends_on(target) || !self.mentions_by(source, target).is_empty()
+        source.depends_on(target)
+            || !target.depends_on(source) && !self.mentions_by(source, target).is_empty()
     }
 
     /// Returns the host names by which `source` may reach `target`.

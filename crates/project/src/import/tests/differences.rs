@@ -71,11 +71,28 @@ fn reports_mounts_that_a_process_gains() {
 
 #[test]
 fn a_service_whose_role_is_a_variable_is_not_merged() {
+    for role in ["ROLE=serve", ""] {
+        let imported = import_services(&format!(
+            "app: {{ image: a, volumes: ['x:/x'], environment: [{role}] }}\nworker: {{ image: a, volumes: ['x:/x'], environment: [ROLE=work] }}",
+        ));
+        assert_eq!(variables(&dependency(&imported, "worker")), ["ROLE=work"]);
+        assert_notes(&imported, &["The volume x is no longer shared"]);
+    }
+}
+
+#[test]
+fn depends_on_decides_the_order_of_projects_that_need_each_other() {
     let imported = import_services(
-        "app: { image: a, volumes: ['x:/x'], environment: [ROLE=serve] }\nworker: { image: a, volumes: ['x:/x'], environment: [ROLE=work] }",
+        "app: { image: app, ports: [80] }\na: { image: a, environment: [PEER=b:1] }\nb: { image: b, depends_on: [a] }\nc: { image: c, depends_on: [d] }\nd: { image: d, environment: [PEER=c:1] }",
     );
-    assert_eq!(variables(&dependency(&imported, "worker")), ["ROLE=work"]);
-    assert_notes(&imported, &["The volume x is no longer shared"]);
+    let position = |name| imported.dependencies.iter().position(|other| other.directory == name).unwrap();
+    assert!(position("a") < position("b") && position("d") < position("c"));
+}
+
+#[test]
+fn the_kind_of_a_new_key_is_no_secret() {
+    let imported = import_services("a: { image: a, command: openssl req -newkey rsa:4096 }");
+    assert_eq!(parse_imported(&imported).spec.processes["web"].command, "openssl req -newkey rsa:4096");
 }
 
 #[test]
