@@ -126,7 +126,10 @@ fn has_conflict(a: &Service<'_>, b: &Service<'_>) -> bool {
         a.node[key].entries().any(is_different)
     };
     let env_files = |s: &Service<'_>| s.node["env_file"].all_text().join("\n");
-    ["environment", "secrets", "configs", "volumes"].into_iter().any(differs) || env_files(a) != env_files(b)
+    // A job must stay with its application to run at each deployment, so it may gain variables.
+    let is_bare_job = |s: &Service<'_>| s.is_job && env_files(s).is_empty();
+    ["environment", "secrets", "configs", "volumes"].into_iter().any(differs)
+        || (env_files(a) != env_files(b) && !is_bare_job(a) && !is_bare_job(b))
 }
 
 /// Orders items so that each comes after those that it needs, as far as cycles allow.

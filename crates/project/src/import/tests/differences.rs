@@ -17,6 +17,15 @@ fn names_the_variables_that_a_value_came_from() {
 }
 
 #[test]
+fn job_without_env_file_stays_with_its_application() {
+    let imported = import_services(
+        "web: { build: ., ports: [80], env_file: a.env, depends_on: { job: { condition: service_completed_successfully } } }\n\
+         job: { build: ., command: migrate }",
+    );
+    assert_eq!(parse_imported(&imported).spec.release.unwrap().command, "migrate");
+}
+
+#[test]
 fn reports_a_health_check_that_is_more_than_a_request() {
     for (test, is_reported) in [
         ("curl -fsS http://localhost/up > /dev/null || exit 1", false),
