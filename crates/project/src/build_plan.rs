@@ -133,7 +133,7 @@ pub fn choose(input: ProjectInput<'_>, runtimes: AvailableRuntimes) -> Result<Bu
         }
         BuildMethod::Dockerfile => Err(no_dockerfile_error(input, path)),
         BuildMethod::Detect(None) if build.context.is_some() => Err(no_dockerfile_error(input, path).help(
-            "if `context` is set in [build], each application needs a Dockerfile beside its temps.toml",
+            "if `context` is set in [build], each application needs a Dockerfile beside its temps.toml, or a line such as `builder = \"python\"`",
         )),
         BuildMethod::Detect(_) => plan_detected(input),
     }

@@ -163,7 +163,7 @@ async fn update(
         warn_if_too_large(console, name, value);
     }
     if let Some(value) = set.get(port::ENV_VAR) {
-        console.screen.warn(&port::port_ignored_warning(Some(value)));
+        console.screen.warn(&port::port_ignored_warning(Some(value), "web"));
     }
     if console.screen.is_json() {
         let value = json!({
@@ -228,7 +228,7 @@ async fn list(console: &mut Console, target: &Target, show_values: bool) -> Resu
     };
     let response = console.client()?.send(&request, Api::list_variables).await?;
     if let Some(value) = response.variables.get(port::ENV_VAR) {
-        console.screen.warn(&port::port_ignored_warning(Some(value)));
+        console.screen.warn(&port::port_ignored_warning(Some(value), "web"));
     }
     if console.screen.is_json() {
         let value = match show_values {

@@ -4,12 +4,12 @@
 pub(super) const ENV_VAR: &str = "PORT";
 
 /// Returns the warning for a user-defined `PORT`. `value` is the variable's value, if known.
-pub(super) fn port_ignored_warning(value: Option<&str>) -> String {
+pub(super) fn port_ignored_warning(value: Option<&str>, process: &str) -> String {
     let port = value.and_then(|value| value.trim().parse::<u16>().ok()).filter(|port| *port > 0);
     let port = port.map_or("N".to_owned(), |port| port.to_string());
     format!(
         "the variable PORT has no effect on the process that serves HTTP, because Temps sets PORT itself. If the container \
-         listens on another port, set `port = {port}` under [processes.web] in temps.toml"
+         listens on another port, set `port = {port}` under [processes.{process}] in temps.toml"
     )
 }
 
@@ -19,10 +19,10 @@ mod tests {
 
     #[test]
     fn warning_suggests_port_setting() {
-        assert!(port_ignored_warning(Some("3000")).contains("`port = 3000` under [processes.web]"));
+        assert!(port_ignored_warning(Some("3000"), "app").contains("`port = 3000` under [processes.app]"));
         assert!(
-            port_ignored_warning(Some("tcp://x")).contains("`port = N`")
-                && port_ignored_warning(None).contains("`port = N`")
+            port_ignored_warning(Some("tcp://x"), "web").contains("`port = N`")
+                && port_ignored_warning(None, "web").contains("`port = N`")
         );
     }
 }

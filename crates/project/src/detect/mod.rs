@@ -126,6 +126,9 @@ pub(crate) fn detect(input: DetectInput<'_>) -> Result<DetectedProject, ProjectE
         path
     });
     notes.extend(procfile::unused_entries_note(input.tree));
+    if input.tree.has_file("dockerfile") && input.language().is_none() {
+        notes.push("the file `dockerfile` is not used; rename it to `Dockerfile`".to_owned());
+    }
     Ok(DetectedProject { language, summary, decisions, dockerfile, health_path, excludes, notes })
 }
 
@@ -146,7 +149,10 @@ fn detect_language(input: DetectInput<'_>, report: &mut Report) -> Result<Langua
     let starts_node = starts_node_server(tree);
     let (language, marker) = match markers[..] {
         [] if starts_node => (Language::Node, "package.json"),
-        [] => OTHER_MARKERS.into_iter().find(is_present).ok_or_else(unknown_project_error)?,
+        [] => {
+            let configured = input.steps().output.as_ref().map(|_| (Language::Static, "`output` in [build]"));
+            OTHER_MARKERS.into_iter().find(is_present).or(configured).ok_or_else(unknown_project_error)?
+        }
         [marker] => marker,
         _ => {
             let names: Vec<String> =
@@ -184,7 +190,8 @@ fn unknown_project_error() -> ProjectError {
     let descriptions: Vec<String> = Language::ALL.iter().map(describe).collect();
     ProjectError::new("there is no Dockerfile, and the project type could not be detected")
         .help(format!("looked for: Dockerfile, {}", descriptions.join(", ")))
-        .help("add a Dockerfile, or point to an existing one with `dockerfile = \"path\"` under [build] in temps.toml")
+        .help("if the application is in a subdirectory, deploy that; if it lacks such a file, add one")
+        .help("or add a Dockerfile, or point to an existing one with `dockerfile = \"path\"` under [build] in temps.toml")
         .help("to run the files directly as local processes, set `builder = \"bundle\"` in [build]")
 }
 

@@ -68,7 +68,9 @@ impl<'a> Project<'a> {
             return Err(ProjectError::new("pyproject.toml cannot be read: invalid TOML"));
         };
         let installer = Installer::detect(input, &pyproject)?;
-        let packages = Packages::read(tree, &pyproject, installer);
+        let mut packages = Packages::read(tree, &pyproject, installer);
+        let configured = input.steps().install.iter().flat_map(|command| command.split_whitespace());
+        configured.for_each(|word| packages.add(word.trim_matches(['"', '\''])));
         let is_source = |path: &&str| {
             let (directory, name) = split_path(path);
             // A Django project may have any name.

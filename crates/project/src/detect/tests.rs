@@ -112,6 +112,7 @@ fn manuals_and_tools_do_not_change_the_language() {
         (&[("book.toml", ""), ("requirements.txt", "flask"), ("shop/app.py", flask.1)], Language::Python),
         (&[("book.toml", ""), ("index.php", "")], Language::Php),
         (&[("public/index.php", "")], Language::Php),
+        (&[("temps.toml", "[build]\noutput = \"dist\"")], Language::Static),
     ] {
         assert_eq!(detect_from_files(files).language, language, "{files:?}");
     }

@@ -31,9 +31,11 @@ pub(super) async fn warn_about_unused_settings(
         names.extend(cluster_variable_names(client, job).await);
     }
     let http_process = job.file.spec.processes.iter().find(|(_, process)| process.http);
-    if http_process.is_some() && names.contains(port::ENV_VAR) {
+    if let Some((name, process)) = http_process.filter(|_| names.contains(port::ENV_VAR)) {
         let value = job.file.spec.variables.get(port::ENV_VAR).map(|value| value.0.as_str());
-        console.screen.warn(&port::port_ignored_warning(value));
+        if process.port.is_none() || value.and_then(|value| value.parse().ok()) != process.port {
+            console.screen.warn(&port::port_ignored_warning(value, name));
+        }
     }
     if let Some(package) = job.affinity_package {
         console.screen.note(&format!(

@@ -206,6 +206,11 @@ impl Launch {
         if matches!(self.start, Start::Site(_)) && input.commands().next().is_some() {
             report.warn("this is a static site, so its image has only nginx: the commands in temps.toml cannot use Node");
         }
+        let server_command =
+            package.script("start").filter(|line| !scripts::starts_dev_server(package, line));
+        if let Some(line) = server_command.filter(|_| input.steps().output.is_some()) {
+            report.warn(format!("`output` in [build] makes this a static site, so `{line}` does not run; for a server, remove `output`"));
+        }
         if package.has_package("@angular/ssr")
             && package.major_version("@angular/ssr").is_none_or(|major| major >= 21)
         {

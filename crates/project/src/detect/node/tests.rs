@@ -302,6 +302,7 @@ fn warns_about_what_visitors_would_miss() {
         ("", "vite", ("vite.config.js", "base: '/shop/'"), "built for the path /shop/"),
         ("", "vite", ("vite.config.js", "base: 'https://cdn.test/'"), "not from Temps"),
         ("start: node s.js", "a", ("b", ""), "no lock file"),
+        ("start: node s.js", "", ("temps.toml", "[build]\noutput = \"dist\""), "`node s.js` does not run"),
     ] {
         let notes = detect_from_files(&[("package.json", &package(scripts, packages)), file]).notes;
         assert!(notes.iter().any(|note| note.contains(warning)), "{warning}: {notes:?}");

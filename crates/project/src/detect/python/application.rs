@@ -2,7 +2,7 @@
 
 use super::frameworks::{Framework, Interface};
 use super::{Project, split_path};
-use crate::detect::Report;
+use crate::detect::{Report, is_safe_path};
 
 /// The usual files of an application, in order of preference. Other files follow, shallowest first.
 const USUAL_FILES: [&str; 9] = [
@@ -33,7 +33,17 @@ pub(super) fn find<'a>(project: &Project<'a>, framework: &Framework) -> Option<A
     let marker = framework.marker;
     if let Interface::Script(..) = framework.interface {
         let is_entry = |path: &&str| path.contains("streamlit_app") || path.ends_with("Home.py");
-        let scripts: Vec<&str> = paths.into_iter().filter(|path| project.contains(path, marker)).collect();
+        // Streamlit shows a script's name in its menu, so names often have spaces and emoji.
+        let is_unusual = |path: &&str| {
+            path.strip_suffix(".py").is_some_and(|stem| !stem.contains('/'))
+                && !is_safe_path(path)
+                && !path.starts_with('-')
+                && !path.contains(char::is_control)
+        };
+        paths.extend(project.tree.paths().filter(is_unusual));
+        let is_page = |path: &str| split_path(path).0.split('/').any(|name| name == "pages");
+        let scripts: Vec<&str> =
+            paths.into_iter().filter(|path| !is_page(path) && project.contains(path, marker)).collect();
         let path = scripts.iter().copied().find(is_entry).or(scripts.first().copied())?;
         return Some(Application { path, name: "", is_factory: false });
     }

@@ -143,7 +143,7 @@ impl Packages {
     }
 
     /// Adds a requirement such as `Django[argon2] >=4.2,<5 ; python_version > "3"`.
-    fn add(&mut self, line: &str) {
+    pub(super) fn add(&mut self, line: &str) {
         let line = line.split(';').next().unwrap_or(line).trim();
         let end =
             line.find(|c: char| !(c.is_ascii_alphanumeric() || "-_.".contains(c))).unwrap_or(line.len());

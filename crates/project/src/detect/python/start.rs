@@ -126,7 +126,9 @@ fn command(project: &Project<'_>, framework: &Framework, application: &Applicati
     let (directory, module) = application.module(project);
     let (name, is_factory) = (application.name, application.is_factory);
     let target = match framework.interface {
-        Interface::Script(before, after) => return format!("{before}{}{after}", application.path),
+        Interface::Script(before, after) => {
+            return format!("{before}{}{after}", shlex::try_quote(application.path).unwrap_or_default());
+        }
         Interface::Asgi if is_factory => format!("--factory {module}:{name}"),
         Interface::Asgi => format!("{module}:{name}"),
         // A Dash object is itself a WSGI application only in recent versions, and gunicorn reads no attributes.

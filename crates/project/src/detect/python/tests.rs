@@ -12,7 +12,13 @@ const FACTORY: &str = "def create_app(config=None):\n    app = Flask(__name__)";
 #[test]
 fn finds_start_command() {
     let whitenoise = ("shop/settings.py", "'whitenoise.middleware.WhiteNoiseMiddleware'");
-    let cases: [(&str, Files<'_>, &str); 17] = [
+    let cases: [(&str, Files<'_>, &str); 19] = [
+        (
+            "streamlit",
+            &[("🏠 Start.py", "import streamlit"), ("pages/a.py", "import streamlit")],
+            "run '🏠 Start.py' --server.address 0.0.0.0 --server.port $PORT --server.headless true",
+        ),
+        ("", &[FLASK, ("temps.toml", "[build]\ninstall = \"pip install flask\"")], " app:app"),
         ("django", &[MANAGE, ("test_site/wsgi.py", ""), whitenoise], " test_site.wsgi:application"),
         ("x", &[("Procfile", "web: gunicorn runserver:app")], "gunicorn runserver:app"),
         (
