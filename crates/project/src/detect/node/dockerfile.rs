@@ -117,6 +117,11 @@ impl Plan<'_> {
         // A workspace's own build script also builds the members that the application depends on.
         let with_script = [self.root, self.app].into_iter().find_map(|p| Some((p, p.build_script_name()?)));
         let (package, command, reason) = match with_script {
+            Some((package, name)) if output::replaces_base(package) => {
+                let separator = if self.manager.name() == "npm" { " --" } else { "" };
+                let reason = format!("the `{name}` script; the base in vite.config is on GitHub Pages");
+                (package, format!("{} run {name}{separator} --base=/", self.manager.name()), reason)
+            }
             Some((package, name)) => {
                 (package, format!("{} run {name}", self.manager.name()), format!("the `{name}` script"))
             }

@@ -56,7 +56,7 @@ pub(super) fn base_path(package: &Package, report: &mut Report) -> Option<String
         Some((_, rest)) => rest.find('/').map_or("", |start| &rest[start..]).to_owned(),
         None => url.to_owned(),
     });
-    let base = in_config.or(in_homepage)?;
+    let base = in_config.or(in_homepage).filter(|_| !replaces_base(package))?;
     if base.contains("://") {
         report.warn(format!(
             "this site's pages load their scripts and styles from {base}, not from Temps; remove that address from its \
@@ -65,6 +65,14 @@ pub(super) fn base_path(package: &Package, report: &mut Report) -> Option<String
     }
     let path = base.trim_matches('/');
     is_inside_project(path).then(|| format!("/{path}")).filter(|_| !path.starts_with('.'))
+}
+
+/// Returns whether Vite's base is replaced with `/`. GitHub Pages has the files of another build, so pages that
+/// load their scripts from there would be empty.
+pub(super) fn replaces_base(package: &Package) -> bool {
+    let base = literal_setting(&package.tree.code("vite.config."), "base");
+    base.is_some_and(|base| base.contains(".github.io/"))
+        && package.script("build").is_some_and(|line| line.ends_with("vite build"))
 }
 
 /// Chooses how to recognise content-hashed files in the build output.

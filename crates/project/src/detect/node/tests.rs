@@ -266,6 +266,12 @@ fn dockerfile_provides_what_the_project_needs() {
         ("start: node s.js", "", [("s.js", "const port = 3000;\napp.listen(port)"), none], "EXPOSE 3000"),
         ("start: node s.js", "", [("s.js", "app.listen(process.env.PORT ?? 3000)"), none], "EXPOSE 8080"),
         ("start: node s.js", "", [("s.js", "metrics.listen(9090); app.listen(a.port)"), none], "EXPOSE 8080"),
+        (
+            "build: vite build",
+            "vite",
+            [("vite.config.js", "base: 'https://a.github.io/b/'"), none],
+            "npm run build -- --base=/\n",
+        ),
         ("start: node s", "", [(".npmrc", "//host/:_authToken=x"), none], "/d' .npmrc\n"),
         ("build: vite build", "vite", [("temps.toml", "[processes.web]\nport = 4173"), none], "listen 4173;"),
     ] {
