@@ -50,6 +50,12 @@ pub(super) fn missing_package(package: &Package, file: &str) -> Option<String> {
     }
 }
 
+/// Returns whether pnpm's lock file has a member in a hidden directory, which detection cannot check.
+pub(super) fn has_hidden_member(package: &Package) -> bool {
+    let mut members = package.tree.text("pnpm-lock.yaml").lines().filter_map(|line| line.strip_prefix("  ."));
+    members.any(|rest| rest.starts_with(char::is_alphanumeric))
+}
+
 /// Considers only packages from a registry, because lock files rewrite other kinds of ranges.
 fn first_missing(manifest: &Value, is_locked: impl Fn(&str, &str) -> bool) -> Option<String> {
     let sections =

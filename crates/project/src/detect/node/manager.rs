@@ -192,8 +192,9 @@ impl PackageManager {
             (Kind::YarnClassic, Some(_)) => "yarn install --frozen-lockfile",
             (Kind::YarnBerry(_), Some(_)) => "yarn install --immutable",
             (Kind::YarnClassic | Kind::YarnBerry(_), None) => "yarn install",
-            (Kind::Pnpm(_), Some(_)) => "pnpm install --frozen-lockfile",
-            (Kind::Pnpm(_), None) => "pnpm install --no-frozen-lockfile",
+            (Kind::Pnpm(_), Some(_)) if !lock::has_hidden_member(package) => "pnpm install --frozen-lockfile",
+            // This still installs the locked versions wherever they match.
+            (Kind::Pnpm(_), _) => "pnpm install --no-frozen-lockfile",
             (Kind::Bun, Some(_)) => "bun install --frozen-lockfile",
             (Kind::Bun, None) => "bun install",
         };

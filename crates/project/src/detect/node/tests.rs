@@ -213,6 +213,7 @@ fn install_is_strict_unless_the_lock_file_is_out_of_date() {
         ("a@^2", &[yarn_lock, npm_lock], "npm ci"),
         ("a@^1", &[pnpm_lock], "pnpm install --frozen-lockfile"),
         ("a@^2", &[pnpm_lock], "pnpm install --no-frozen-lockfile"),
+        ("", &[("pnpm-lock.yaml", "importers:\n  .:\n  .demo:\n")], "pnpm install --no-frozen-lockfile"),
     ] {
         assert_eq!(decided("install", "start: x", packages, locks), install, "{packages} {locks:?}");
     }
