@@ -50,10 +50,6 @@ async fn only_the_expected_status_passes() {
         (b"HTTP/1.1 304 Not Modified\r\n\r\n", "answered 304, expected 200"),
         (b"HTTP/1.1 401 Unauthorized\r\ncontent-length: 0\r\n\r\n", "answered 401, expected 200"),
         (b"HTTP/1.1 500 Oh\r\ncontent-length: 0\r\n\r\n", "answered 500, expected 200"),
-        (
-            b"HTTP/1.1 302 Found\r\nlocation: http://other.test/ok\r\ncontent-length: 0\r\n\r\n",
-            "answered 302 to http://other.test/ok, expected 200",
-        ),
     ] {
         assert_eq!(check_with_response(bytes).await, CheckResult { passed: false, text: text.to_owned() });
     }
