@@ -139,17 +139,25 @@ fn select_program(
         programs.iter().filter(|program| compiled::split_path(&program.directory).0 == "cmd").collect();
     let name = modules.name();
     let by_name = || {
-        let candidates = || in_cmd.iter().copied().chain(programs);
-        let named = candidates().find(|program| program.name == name || program.name == "server");
-        // Beside `shopd`, the program `shop` is its client.
-        let daemon = candidates().find(|program| program.name.strip_suffix('d') == Some(name));
-        named.filter(|program| program.name != name).or(daemon).or(named)
+        in_cmd
+            .iter()
+            .copied()
+            .chain(programs)
+            .find(|program| program.name == name || program.name == "server")
     };
     let preferred = match (in_root, &in_cmd[..]) {
         (Some(program), _) => Some((program, "the main package in the root directory")),
         (None, [only]) => Some((*only, "the only program in cmd")),
         (None, _) => by_name().map(|program| (program, "its name")),
     };
+    if let Some((chosen, _)) = preferred.filter(|_| input.steps().output.is_none())
+        && programs.iter().any(|program| program.name.strip_suffix('d') == Some(&chosen.name))
+    {
+        report.warn(format!(
+            "the program {0} runs; if {0}d is the server, set `output = \"{0}d\"` in [build]",
+            chosen.name
+        ));
+    }
     match compiled::select_program(input, programs, preferred, report)? {
         Some(program) => Ok(program.clone()),
         None if programs.is_empty() => {

@@ -149,9 +149,23 @@ fn detect_language(input: DetectInput<'_>, report: &mut Report) -> Result<Langua
     let starts_node = starts_node_server(tree);
     let (language, marker) = match markers[..] {
         [] if starts_node => (Language::Node, "package.json"),
+        [] if tree.has_file("index.html")
+            && !["package.json", "Procfile", "manage.py", "app.py", "main.py"]
+                .iter()
+                .any(|name| tree.has_file(name)) =>
+        {
+            (Language::Static, "index.html")
+        }
         [] => {
             let configured = input.steps().output.as_ref().map(|_| (Language::Static, "`output` in [build]"));
-            OTHER_MARKERS.into_iter().find(is_present).or(configured).ok_or_else(unknown_project_error)?
+            let generated =
+                site::has_generator(tree).then_some((Language::Static, "a generator's configuration"));
+            OTHER_MARKERS
+                .into_iter()
+                .find(is_present)
+                .or(configured)
+                .or(generated)
+                .ok_or_else(unknown_project_error)?
         }
         [marker] => marker,
         _ => {
@@ -176,8 +190,12 @@ fn detect_language(input: DetectInput<'_>, report: &mut Report) -> Result<Langua
 /// Returns whether `package.json` looks like that of an application, and not that of another language's frontend.
 fn starts_node_server(tree: &Tree) -> bool {
     let is_python = |line: &str| ["gunicorn", "uvicorn", "python"].iter().any(|name| line.contains(name));
+    let is_node =
+        |line: &str| ["node ", "npm ", "yarn ", "pnpm ", "bun "].iter().any(|name| line.starts_with(name));
     tree.has_file("package.json")
-        && (tree.text("package.json").contains("\"start\"") || tree.has_file("server.js"))
+        && (tree.text("package.json").contains("\"start\"")
+            || tree.has_file("server.js")
+            || procfile::web_command(tree).is_some_and(is_node))
         && !tree.text("manage.py").contains("django")
         && !procfile::web_command(tree).is_some_and(is_python)
 }

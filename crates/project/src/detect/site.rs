@@ -8,7 +8,7 @@ use super::nginx::{self, DOCUMENT_ROOT, Fallback, HashDetection, Server};
 use super::writer::DockerfileWriter;
 use super::{DetectInput, PORT, ProjectError, Recipe, Report};
 
-pub(super) use generators::is_generated_site;
+pub(super) use generators::{has_generator, is_generated_site};
 
 /// An nginx image that runs unprivileged and finishes in-flight requests on shutdown.
 const NGINX_IMAGE: &str = "nginxinc/nginx-unprivileged:stable-alpine";

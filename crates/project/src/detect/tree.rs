@@ -162,6 +162,8 @@ pub(super) fn scan_to_depth(root: &Directory, depth: usize) -> Tree {
     {
         let mut names = root.entry_names(prefix.trim_end_matches('/')).unwrap_or_default();
         names.sort();
+        // Entry files come first, in case the directory has too many files.
+        names.sort_by_key(|name| !name.as_encoded_bytes().starts_with(b"index."));
         names.truncate(if level == 1 {
             MAX_ENTRIES
         } else {

@@ -52,6 +52,9 @@ fn origin(name: &str, value: &str) -> Option<String> {
         Part::Text(_) => None,
         Part::Missing(source) | Part::Secret(source) => Some(source),
     });
+    // Other names are more likely the rest of a password with a `$`.
+    let sources =
+        sources.filter(|name| !name.contains(char::is_lowercase) && !name.starts_with("RUBY_IN_LINE_"));
     let sources = Vec::from_iter(sources.collect::<BTreeSet<_>>()).join(", ");
     let verb = if placeholder::parts(value).count() > 1 { "contains" } else { "is" };
     (!sources.is_empty() && (sources != name || verb != "is")).then(|| format!("{name} {verb} {sources}"))

@@ -36,7 +36,7 @@ const OTHER_PORT_SIGNS: [&str; 9] = [
     "0.0.0.0:{",
 ];
 /// Text that suggests that variables, a file or a framework can give the program another address.
-const CONFIGURATION_SIGNS: [&str; 12] = [
+const CONFIGURATION_SIGNS: [&str; 14] = [
     "Getenv",
     "LookupEnv",
     "env::var",
@@ -48,8 +48,12 @@ const CONFIGURATION_SIGNS: [&str; 12] = [
     "viper",
     "config",
     "rocket",
+    "0, 0, 0, 0",
+    "UNSPECIFIED",
     "0.0.0.0",
 ];
+/// Calls that may start a further server.
+const STARTERS: [&str; 4] = [".Start(", ".Run(", ".run(", ".listen("];
 /// Maximum number of places in a file that are examined for each prefix.
 const MAX_MATCHES: usize = 100;
 
@@ -63,6 +67,7 @@ pub(super) fn port(
     report: &mut Report,
 ) -> Result<u16, ProjectError> {
     let mut addresses = BTreeMap::new();
+    let mut has_other_server = false;
     for path in sources {
         let text = input.tree.text(path).split("#[cfg(test)]\nmod tests {").next().unwrap_or_default();
         let lines = text.lines().map(str::trim).filter(|line| !line.starts_with("//"));
@@ -70,6 +75,8 @@ pub(super) fn port(
         let arguments =
             ADDRESS_PREFIXES.iter().flat_map(|prefix| code.split(prefix).skip(1).take(MAX_MATCHES));
         let found: Vec<(u16, bool)> = arguments.filter_map(parse_address).collect();
+        let mut started = STARTERS.iter().flat_map(|call| code.split(call).skip(1).take(MAX_MATCHES));
+        has_other_server |= started.any(|text| !text.starts_with(')') && parse_address(text).is_none());
         let listeners: usize = LISTENERS.iter().map(|call| code.matches(call).count()).sum();
         // Without an address, Gin listens on `$PORT`.
         let runs_gin = code.contains("gin-gonic/gin") && code.contains(".Run()");
@@ -89,7 +96,10 @@ pub(super) fn port(
         let advice = "listen on 0.0.0.0 and $PORT instead, or, if the program accepts an address, pass `0.0.0.0:$PORT` in `command` under [processes.web]";
         let is_configurable =
             |path: &&str| CONFIGURATION_SIGNS.iter().any(|sign| input.tree.text(path).contains(sign));
-        if input.has_default_health_check() && input.port().is_none() && !sources.iter().any(is_configurable)
+        if !has_other_server
+            && input.has_default_health_check()
+            && input.port().is_none()
+            && !sources.iter().any(is_configurable)
         {
             return Err(ProjectError::new(problem).help(advice));
         }

@@ -74,7 +74,7 @@ fn selects_main_package() {
         (&[MODULE, main("cmd/x/main.go"), main("tools/cmd/gen/main.go")], "./cmd/x"),
         (&[MODULE, main("cmd/example/main.go")], "./cmd/example"),
         (&[MODULE, main("cmd/server/main.go"), main("cmd/shop/main.go")], "./cmd/server"),
-        (&[MODULE, main("cmd/shop/main.go"), main("cmd/shopd/main.go")], "./cmd/shopd"),
+        (&[MODULE, main("cmd/shop/main.go"), main("cmd/shopd/main.go")], "./cmd/shop"),
         (&[MODULE, main("cmd/x/main.go"), main("tools/gen/main.go")], "./cmd/x"),
         (
             &[MODULE, main("cmd/admin/main.go"), main("cmd/shop/main.go"), ("shop.go", "package shop")],
@@ -107,6 +107,7 @@ fn follows_the_address_and_paths_in_the_source() {
     for (code, port, warns) in [
         ("http.ListenAndServe(\":3000\", nil)", "3000", false),
         ("http.Server{\n\tAddr: \"0.0.0.0:4000\",", "4000", false),
+        ("go http.ListenAndServe(\"localhost:6060\", nil)\ne.Start(address)", "", true),
         ("os.Getenv(\"ADDRESS\")\nr.Run(\"localhost:8080\")", "", true),
         ("os.Getenv(\"PORT\")\nhttp.ListenAndServe(\":6060\", nil)", "", false),
         ("go http.ListenAndServe(\":9090\", admin)\nserver.ListenAndServe()", "", false),

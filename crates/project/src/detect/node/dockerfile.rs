@@ -43,7 +43,7 @@ impl Plan<'_> {
             let site = BuiltSite {
                 directory,
                 is_certain: input.steps().output.is_some(),
-                base_path: output::base_path(self.app, report),
+                base_path: output::base_path(self.app, input.steps().command.is_some(), report),
                 hash_detection: output::hash_detection(self.app),
             };
             site.add_build_and_serve(&mut out, &self.app.directory, input, report, |out| {

@@ -157,7 +157,10 @@ fn entry_file(
     let is_server = |path: &&str| {
         let code = package.tree.text(path);
         let listens = ["createServer(", ".listen(", ".serve("].iter().any(|call| code.contains(call))
-            || (has_server_framework && !code.contains("document.") && !code.contains("window."));
+            || (has_server_framework
+                && (Some(*path) == main || *path == "index.js")
+                && !code.contains("document.")
+                && !code.contains("window."));
         // Where there is a site, such a file may be meant for browsers.
         package.tree.has_file(path) && (listens || !has_site || *path == "server.js")
     };

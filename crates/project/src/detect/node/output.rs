@@ -47,8 +47,9 @@ pub(super) fn site_directory(package: &Package, default: &str, settings: &[(&str
     path.trim_start_matches("./").trim_end_matches('/').to_owned()
 }
 
-/// Returns the path, such as `/docs`, under which the site's pages expect its files.
-pub(super) fn base_path(package: &Package, report: &mut Report) -> Option<String> {
+/// Returns the path, such as `/docs`, under which the site's pages expect its files. `has_command` means
+/// that `[build] command` replaces the build.
+pub(super) fn base_path(package: &Package, has_command: bool, report: &mut Report) -> Option<String> {
     let in_config =
         BASE_SETTINGS.iter().find_map(|(file, key)| literal_setting(&package.tree.code(file), key));
     let homepage = package.json["homepage"].as_str().filter(|_| package.has_package("react-scripts"));
@@ -56,7 +57,7 @@ pub(super) fn base_path(package: &Package, report: &mut Report) -> Option<String
         Some((_, rest)) => rest.find('/').map_or("", |start| &rest[start..]).to_owned(),
         None => url.to_owned(),
     });
-    let base = in_config.or(in_homepage).filter(|_| !replaces_base(package))?;
+    let base = in_config.or(in_homepage).filter(|_| has_command || !replaces_base(package))?;
     if base.contains("://") {
         report.warn(format!(
             "this site's pages load their scripts and styles from {base}, not from Temps; remove that address from its \

@@ -91,6 +91,7 @@ fn frameworks_start_their_production_output() {
         ("start: next start", "next", ("next.config.js", "// output: 'export'"), "next start"),
         ("start: next dev", "next", none, "next start"),
         ("", "next", ("server.js", ""), "node server.js"),
+        ("build: vite build", "-vite express", ("app.js", "import './a.css'"), "nginx serves dist"),
         ("start:prod: pm2 start server.js", "express", ("server.js", ""), "node server.js"),
         ("", "@builder.io/qwik-city", ("adapters/static/vite.config.ts", ""), "nginx serves dist"),
         ("", "next", ("next.config.ts", "output: \"standalone\","), "node .next/standalone/server.js"),

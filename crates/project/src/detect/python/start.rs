@@ -69,6 +69,10 @@ pub(super) fn choose<'a>(project: &Project<'a>, report: &mut Report) -> Result<S
                 procfile_line.zip(development_server).map_or("", |(line, end)| line[..end].trim_end());
             // The inferred command names its own directory.
             let preparation = if preparation.starts_with("cd ") { "" } else { preparation };
+            // The closing quote of a shell's script was cut off with the development server.
+            let script = ["sh -c ", "bash -c "].iter().find_map(|shell| preparation.strip_prefix(shell));
+            let script = script.filter(|_| shlex::split(preparation).is_none());
+            let preparation = script.map_or(preparation, |text| text.trim_start_matches(['"', '\'']));
             let command = format!("{preparation} {command}").trim().to_owned();
             if !has_commands {
                 report.decide("start", &command, reason);

@@ -12,7 +12,12 @@ const FACTORY: &str = "def create_app(config=None):\n    app = Flask(__name__)";
 #[test]
 fn finds_start_command() {
     let whitenoise = ("shop/settings.py", "'whitenoise.middleware.WhiteNoiseMiddleware'");
-    let cases: [(&str, Files<'_>, &str); 19] = [
+    let cases: [(&str, Files<'_>, &str); 20] = [
+        (
+            "flask",
+            &[FLASK, ("Procfile", "web: sh -c 'x && flask run'")],
+            "x && gunicorn --bind 0.0.0.0:$PORT app:app",
+        ),
         (
             "streamlit",
             &[("🏠 Start.py", "import streamlit"), ("pages/a.py", "import streamlit")],
@@ -51,7 +56,7 @@ fn finds_start_command() {
     ];
     for (requirements, files, expected) in cases {
         let start = decision(&[&[("requirements.txt", requirements)], files].concat(), "start");
-        assert!(start.ends_with(expected), "{files:?}: {start}");
+        assert!(start.ends_with(expected) && shlex::split(&start).is_some(), "{files:?}: {start}");
     }
 }
 

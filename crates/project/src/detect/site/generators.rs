@@ -96,6 +96,10 @@ pub(super) fn find(tree: &Tree) -> Option<(&'static Generator, String)> {
     GENERATORS.iter().find_map(|generator| Some((generator, evidence(generator.signs, &Files(tree))?)))
 }
 
+pub(in crate::detect) fn has_generator(tree: &Tree) -> bool {
+    find(tree).is_some()
+}
+
 /// Returns whether the directory is a generator's site, and not an application that has one as its manual. A
 /// site's own `go.mod` or `package.json` only lists what the generator needs.
 pub(in crate::detect) fn is_generated_site(tree: &Tree) -> bool {

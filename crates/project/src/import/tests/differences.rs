@@ -10,7 +10,7 @@ fn has_note(imported: &ImportResult, part: &str) -> bool {
 #[test]
 fn names_the_variables_that_a_value_came_from() {
     let imported = import_services(
-        "a: { image: a, environment: { DB: 'pg://$LOGIN:$PW@db/hidden', DB_PASS: $PW, DB_USER: $LOGIN, TZ: $TZ } }",
+        "a: { image: a, environment: { DB: 'pg://$LOGIN:$PW@db/hidden', DB_PASS: $PW, DB_USER: $LOGIN, TZ: $TZ, X_PASS: a$hidden } }",
     );
     assert_notes(&imported, &["file: DB contains LOGIN, PW; DB_PASS is PW; DB_USER is LOGIN."]);
     assert!(!format!("{imported:?}").contains("hidden"));
