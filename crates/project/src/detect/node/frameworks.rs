@@ -59,6 +59,8 @@ const ROW: Framework = Framework {
 };
 const ALL_INTERFACES: &[(&str, &str)] = &[("HOST", "0.0.0.0")];
 const NITRO: Framework = Framework {
+    // `nuxt build app` writes into that directory.
+    after_build: "for d in */.output; do [ -d .output ] || [ ! -d \"$d\" ] || mv \"$d\" .output; done",
     output: Output::Server("node .output/server/index.mjs"),
     variables: ALL_INTERFACES,
     is_self_contained: true,

@@ -274,6 +274,7 @@ fn dockerfile_provides_what_the_project_needs() {
             [("vite.config.js", "base: 'https://a.github.io/b/'"), none],
             "npm run build -- --base=/\n",
         ),
+        ("build: nuxt build app", "nuxt", [none, none], "mv \"$d\" .output"),
         ("start: node s", "", [(".npmrc", "//host/:_authToken=x"), none], "/d' .npmrc\n"),
         ("build: vite build", "vite", [("temps.toml", "[processes.web]\nport = 4173"), none], "listen 4173;"),
     ] {
