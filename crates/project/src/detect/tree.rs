@@ -144,7 +144,7 @@ impl Source {
         }
         self.remaining_bytes.set(self.remaining_bytes.get().saturating_sub(bytes.len() as u64));
         let bytes = text_file::normalize_encoding(bytes).unwrap_or_default();
-        String::from_utf8_lossy(&bytes).replace("\r\n", "\n")
+        String::from_utf8_lossy(&bytes).replace("\r\n", "\n").replace('\r', "\n")
     }
 }
 
@@ -241,7 +241,7 @@ mod tests {
             std::fs::write(path, text).unwrap();
         }
         std::fs::write(root.path().join("Procfile"), b"web: \xff").unwrap();
-        std::fs::write(root.path().join("requirements.txt"), b"\xff\xfea\0\r\0\n\0").unwrap();
+        std::fs::write(root.path().join("requirements.txt"), b"\xff\xfea\0\r\0b\0\r\0\n\0").unwrap();
         std::os::unix::fs::symlink("..", root.path().join("crates/loop")).unwrap();
         let tree = scan(&Directory::local(root.path()));
         assert_eq!(
@@ -254,7 +254,7 @@ mod tests {
                 "requirements.txt"
             ]
         );
-        assert_eq!((tree.text("package.json"), tree.text("requirements.txt")), ("{}\n", "a\n"));
+        assert_eq!((tree.text("package.json"), tree.text("requirements.txt")), ("{}\n", "a\nb\n"));
         assert_eq!(tree.text("Procfile"), "web: \u{fffd}");
         assert_eq!(tree.subtree("crates/api").text("src/main.rs"), "x");
         assert!(tree.has_directory("crates/api") && !tree.has_directory("crates/ap"));
