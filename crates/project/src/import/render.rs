@@ -8,6 +8,9 @@ use super::limits::MAX_DROPPED_SETTINGS;
 use super::placeholder;
 use crate::file::{self, Problem};
 
+/// The defaults that differ most between tools.
+const DEFAULTS_COMMENT: &str =
+    "# Unless set below, Temps uses its own check intervals and SIGTERM, sets PORT, and redirects to HTTPS.";
 const SECTIONS: [&str; 12] = [
     "project",
     "build",
@@ -87,7 +90,7 @@ fn to_text(draft: &Draft, source_name: &str) -> Result<String, String> {
         sections.push(format!("{comment}{}", text.map_err(|error| error.to_string())?));
     }
     let source_name = source_name.replace(char::is_control, " ");
-    Ok(placeholder::display(&format!("# From {source_name}.\n{}", sections.join("\n"))))
+    Ok(placeholder::display(&format!("# From {source_name}.\n{DEFAULTS_COMMENT}\n{}", sections.join("\n"))))
 }
 
 /// Removes the setting or list item that caused `problem`, and adds a note about it.
