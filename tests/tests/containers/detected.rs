@@ -91,11 +91,12 @@ const BASE_DOCKERFILE: &str = "\
 FROM scratch
 COPY bin /bin
 RUN [\"/bin/busybox\", \"--install\", \"-s\", \"/bin\"]
+RUN mkdir -p -m 777 /etc/nginx/conf.d
 RUN mkdir -p /etc/ssl/certs /tmp /usr/share/nginx/html /usr/local/bundle && touch /etc/ssl/certs/ca-certificates.crt && \\
     echo 'root:x:0:0::/:/bin/sh' >/etc/passwd && echo 'root:x:0:' >/etc/group && \\
     echo 'node:x:1000:1000::/:/bin/sh' >>/etc/passwd && echo 'node:x:1000:' >>/etc/group && \\
     echo 'www-data:x:33:33::/:/bin/sh' >>/etc/passwd && echo 'www-data:x:33:' >>/etc/group && \\
-    mkdir -p /etc/apache2/sites-available /etc/php && echo 'Listen 80' >/etc/apache2/ports.conf && \\
+    mkdir -p /etc/apache2/sites-available /etc/apache2/conf-enabled /etc/php && echo 'Listen 80' >/etc/apache2/ports.conf && \\
     echo '<VirtualHost *:80>' >/etc/apache2/sites-available/000-default.conf && touch /etc/php/php.ini-production
 ENV PHP_INI_DIR=/etc/php
 ENV PATH=/usr/local/bin:/bin
