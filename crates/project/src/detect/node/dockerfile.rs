@@ -75,7 +75,7 @@ impl Plan<'_> {
     fn add_install(&self, out: &mut DockerfileWriter, input: DetectInput<'_>, report: &mut Report) {
         out.env(&self.manager.variables(self.root));
         self.manager.add_setup(out);
-        if self.lacks_bun(&(scripts::expand(self.app, "npm start") + "\n" + self.app.build_script())) {
+        if self.lacks_bun(&scripts::start_and_build(self.app)) {
             out.step("npm install -g bun");
         }
         let configured = input.steps().install.as_deref();
@@ -217,7 +217,6 @@ impl Plan<'_> {
 
     /// Returns whether `commands` run Bun although neither the image nor a dependency provides it.
     fn lacks_bun(&self, commands: &str) -> bool {
-        let runs_bun = scripts::words(commands).any(|word| matches!(word, "bun" | "bunx"));
-        runs_bun && !self.manager.is_bun() && !self.app.has_package("bun")
+        scripts::runs_bun(commands) && !self.manager.is_bun() && !self.app.has_package("bun")
     }
 }

@@ -6,10 +6,8 @@ use serde::Deserialize;
 use serde::de::IgnoredAny;
 use serde_json::Value;
 
+use super::MAX_MEMBERS;
 use super::package::Package;
-
-/// Maximum number of workspace members whose dependencies are checked.
-const MAX_MEMBERS: usize = 200;
 
 /// Only the names are kept, because a parsed document takes many times the size of its text.
 #[derive(Deserialize)]

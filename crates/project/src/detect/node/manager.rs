@@ -221,8 +221,7 @@ impl PackageManager {
 
 /// Returns whether the build or start script needs Bun.
 fn runs_bun(package: &Package) -> bool {
-    let commands = scripts::expand(package, "npm start") + "\n" + package.build_script();
-    scripts::words(&commands).any(|word| matches!(word, "bun" | "bunx")) || package.has_package("@types/bun")
+    scripts::runs_bun(&scripts::start_and_build(package)) || package.has_package("@types/bun")
 }
 
 /// Returns the package manager's name and version from `packageManager` or `devEngines`.

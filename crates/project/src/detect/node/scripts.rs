@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::package::Package;
+use crate::detect::sign::Manifest;
 use crate::detect::writer::split_args;
 
 /// Programs that run package scripts, which are named in their arguments.
@@ -81,6 +82,15 @@ pub(super) fn expand(package: &Package, line: &str) -> String {
         }
     }
     lines.join("\n")
+}
+
+/// Returns the start script, the build script, and every script that they run.
+pub(super) fn start_and_build(package: &Package) -> String {
+    expand(package, "npm start") + "\n" + package.build_script()
+}
+
+pub(super) fn runs_bun(commands: &str) -> bool {
+    words(commands).any(|word| matches!(word, "bun" | "bunx"))
 }
 
 /// Splits command lines into words, without quotes and operators.
