@@ -101,6 +101,7 @@ impl Simulation {
                 source: Source::Bundle { bundle: Artifact::bundle(digest.to_string().repeat(64), 1) },
                 spec: Spec { processes: [("web".to_owned(), web)].into(), ..Spec::default() },
                 supersede: false,
+                upload_time: None,
             });
             simulation.run_until_stable();
             if digest == 'a' {

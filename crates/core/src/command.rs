@@ -44,7 +44,7 @@ pub use settings::SettingsChange;
 
 /// The newest log format that this binary supports. A node refuses any [`Entry`] in a newer format. See
 /// [`crate::version`].
-pub const LOG_FORMAT: u16 = 16;
+pub const LOG_FORMAT: u16 = 17;
 
 /// An entry in the replicated log.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -132,6 +132,9 @@ pub enum Command {
         spec: Spec,
         /// Whether to cancel the running deployment instead of waiting for it to finish.
         supersede: bool,
+        /// How long the client took to pack and upload the source.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        upload_time: Option<Millis>,
     },
     /// Rolls an environment back to the release of a successful deployment.
     Rollback {

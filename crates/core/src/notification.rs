@@ -249,7 +249,8 @@ fn describe_deployment(
         Topic::Started => format!("{} was accepted: {}.", subject.title(), kind.describe()),
         Topic::Succeeded => {
             let started_at = d.started_at.unwrap_or(d.created_at);
-            let elapsed = text::duration(d.ended_at.unwrap_or(state.clock).saturating_sub(started_at));
+            let total_time = d.ended_at.unwrap_or(state.clock).saturating_sub(started_at);
+            let elapsed = text::duration(d.time_to_live().unwrap_or(total_time));
             lines.extend(traffic_line(d));
             lines.extend(analysis_line(state, d));
             format!("{} succeeded: r{} is live after {elapsed}.", subject.title(), subject.release)

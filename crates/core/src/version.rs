@@ -46,9 +46,13 @@ pub const MACHINES_FORMAT: u16 = 15;
 /// and more options for routes and links.
 pub const REFS_FORMAT: u16 = 16;
 
+/// The first instance starts while its image is being stored. Deployments record the duration of each stage. Adds
+/// `health.start_interval`. From this format on, nodes write version 2 of image manifests.
+pub const TIMINGS_FORMAT: u16 = 17;
+
 /// The newest log format of each program version, keyed by (major, minor). A test checks that the current
 /// version has a row.
-const FORMATS_BY_VERSION: [((u32, u32), u16); 11] = [
+const FORMATS_BY_VERSION: [((u32, u32), u16); 12] = [
     ((0, 1), FIRST_FORMAT),
     ((0, 2), LIFECYCLE_FORMAT),
     ((0, 3), RECOVERY_FORMAT),
@@ -60,6 +64,7 @@ const FORMATS_BY_VERSION: [((u32, u32), u16); 11] = [
     ((0, 9), ASSETS_FORMAT),
     ((0, 10), MACHINES_FORMAT),
     ((0, 11), REFS_FORMAT),
+    ((0, 12), TIMINGS_FORMAT),
 ];
 
 /// Returns the newest log format that a program version supports. Unknown versions are assumed to support the

@@ -96,6 +96,7 @@ pub(crate) async fn deploy(
         source,
         spec,
         supersede: request.supersede,
+        upload_time: None,
     };
     Ok(settings::add_overrides(context, accepted_response(&context.propose(&caller, command).await?)?).await)
 }

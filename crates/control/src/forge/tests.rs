@@ -62,6 +62,7 @@ pub(crate) fn deploy(commit: &str, pull_request: Option<u64>) -> Command {
             ..Spec::default()
         },
         supersede: false,
+        upload_time: None,
     }
 }
 

@@ -33,6 +33,7 @@ async fn drives_deployment_to_completion() {
             source: Source::Bundle { bundle: Artifact::bundle("a".repeat(64), 1) },
             spec,
             supersede: false,
+            upload_time: None,
         },
     )
     .await;

@@ -114,6 +114,7 @@ impl Cluster {
             source: Source::Bundle { bundle: Artifact::bundle(digest, 1_000_000) },
             spec: Spec { processes: [("web".to_owned(), web)].into(), ..Spec::default() },
             supersede: false,
+            upload_time: None,
         });
     }
 

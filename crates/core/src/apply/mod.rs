@@ -10,6 +10,7 @@ mod archives;
 mod audit;
 mod authority;
 mod backups;
+mod builds;
 mod cluster;
 mod control;
 mod degraded;
@@ -192,8 +193,12 @@ impl ApplyContext<'_> {
             Command::CreateToken(token) => self.create_token(token),
             Command::Access(access) => self.apply_access(access),
             Command::CreateProject { name } => self.create_project(name),
-            Command::Deploy { project, environment, source, spec, supersede } => {
-                self.deploy(project, environment, source, spec, *supersede)
+            Command::Deploy { project, environment, source, spec, supersede, upload_time } => {
+                let outcome = self.deploy(project, environment, source, spec, *supersede)?;
+                if let Outcome::Done(Resource::Deployment(id)) = outcome {
+                    self.record_timing(id, |timings, _| timings.upload_time = *upload_time);
+                }
+                Ok(outcome)
             }
             Command::Rollback { project, environment, to } => self.rollback(project, environment, *to),
             Command::Redeploy { deployment } => self.redeploy(*deployment),

@@ -5,11 +5,11 @@ use crate::command::{Action, Rejection};
 use crate::model::{
     Cause, Deployment, DeploymentId, DeploymentKind, EnvironmentId, EnvironmentStatus, EventKind, Instance,
     InstanceDecisions, InstanceId, Millis, NodeId, Phase, Progress, RELEASE_PROCESS, Reason, ReleaseId,
-    SmallMap, Source, Step,
+    SmallMap, Source, Step, Timings,
 };
 use crate::rollout::schema::{self, Migration};
 use crate::rollout::{analysis, strategy};
-use crate::version::COMPACT_FORMAT;
+use crate::version::{COMPACT_FORMAT, TIMINGS_FORMAT};
 
 impl ApplyContext<'_> {
     pub(super) fn apply_plan(&mut self, revision: u64, actions: &[Action]) -> ApplyResult {
@@ -228,8 +228,11 @@ impl ApplyContext<'_> {
     fn complete_phase(&mut self, id: DeploymentId) {
         let Some(deployment) = self.state.deployments.get(&id) else { return };
         match deployment.phase {
-            Phase::Building => {}
-            Phase::Releasing => self.finish_release_command(id),
+            Phase::Building => self.record_timing(id, |timings, now| timings.copied_at = Some(now)),
+            Phase::Releasing => {
+                self.record_timing(id, |timings, now| timings.released_at = Some(now));
+                self.finish_release_command(id);
+            }
             Phase::Watching if deployment.contracts_schema => {
                 self.finish_release_command(id);
                 return self.end_deployment(id, Phase::Succeeded);
@@ -247,6 +250,16 @@ impl ApplyContext<'_> {
         self.enter_next_phase(id);
     }
 
+    /// Calls `record` with the deployment's timings and the current time.
+    pub(super) fn record_timing(&mut self, id: DeploymentId, record: impl FnOnce(&mut Timings, Millis)) {
+        let now = self.state.clock;
+        if self.version >= TIMINGS_FORMAT
+            && let Some(deployment) = self.state.deployments.get_mut(&id)
+        {
+            record(&mut deployment.timings, now);
+        }
+    }
+
     fn finish_release_command(&mut self, id: DeploymentId) {
         let Some(deployment) = self.state.deployments.get(&id) else { return };
         let environment = deployment.environment;
@@ -258,22 +271,6 @@ impl ApplyContext<'_> {
         if let Some((instance, node)) = command.map(|i| (i.id, i.node)) {
             self.emit(Some(id), Some(environment), EventKind::ReleaseCommandDone { instance, node });
         }
-    }
-
-    fn start_build(&mut self, id: DeploymentId, node: NodeId) {
-        let node_exists = self.state.nodes.contains_key(&node);
-        let Some(deployment) =
-            self.state.deployments.get_mut(&id).filter(|d| d.phase == Phase::Building && node_exists)
-        else {
-            return;
-        };
-        deployment.builder = Some(node);
-        let (environment, release) = (deployment.environment, deployment.to);
-        // Discard any artifact from a previous builder, because that node is no longer available.
-        if let Some(release) = self.state.releases.get_mut(&release) {
-            release.artifact = None;
-        }
-        self.emit(Some(id), Some(environment), EventKind::Building { node });
     }
 
     fn run_release_command(&mut self, id: DeploymentId, node: NodeId) {
@@ -332,6 +329,7 @@ impl ApplyContext<'_> {
             deployment.watch_until = Some(watch_end);
             deployment.traffic.mark_watch_start();
         }
+        self.record_timing(id, |timings, now| timings.live_at = Some(now));
         if duration > 0 {
             self.emit(Some(id), Some(environment), EventKind::Watching { duration });
         }
@@ -394,6 +392,7 @@ impl ApplyContext<'_> {
         deployment.phase = phase;
         deployment.ended_at = Some(clock);
         deployment.deadline = None;
+        deployment.unstored_image = None;
         let (environment, to, errors) = (deployment.environment, deployment.to, error_count(deployment));
         if version >= COMPACT_FORMAT {
             deployment.traffic.compact();

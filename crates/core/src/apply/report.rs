@@ -1,14 +1,12 @@
 //! Applies the observations that nodes report. Reports can be late, duplicated or obsolete.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use super::{ApplyContext, ApplyResult, done, not_found, unchanged};
 use crate::command::Observation;
 use crate::model::{
-    Artifact, ArtifactKind, Cause, ClusterState, DEFAULT_ARCH, Deployment, DeploymentId, DesiredState,
-    Endpoint, EnvironmentId, EventKind, Exit, Index, Instance, InstanceId, Millis, NodeId, ObservedState,
-    Phase, RELEASE_PROCESS, TrafficStats,
+    DesiredState, Endpoint, EnvironmentId, EventKind, Exit, Index, Instance, InstanceId, Millis, NodeId,
+    ObservedState, Phase, RELEASE_PROCESS, TrafficStats,
 };
 use crate::rollout::analysis;
 use crate::routing::acknowledged::withdrawn_everywhere;
@@ -25,11 +23,6 @@ struct InstanceReport<'a> {
     last_check: &'a Option<String>,
     log_tail: &'a [String],
     exit: &'a Option<Exit>,
-}
-
-/// Returns whether `node` is currently building the deployment's image.
-fn is_builder(deployment: &Deployment, node: NodeId) -> bool {
-    deployment.phase == Phase::Building && deployment.builder == Some(node)
 }
 
 impl ApplyContext<'_> {
@@ -115,16 +108,13 @@ impl ApplyContext<'_> {
                 let artifacts = Arc::make_mut(&mut reporter.artifacts);
                 if *stored { artifacts.insert(digest.clone()) } else { artifacts.remove(digest) }
             }
+            Observation::Storing { deployment, image } => {
+                self.record_unstored_image(node, *deployment, image)
+            }
             Observation::Built { deployment, image } => self.record_build(node, *deployment, image),
             Observation::Archived { instance, result } => self.record_archive(node, *instance, result),
             Observation::BuildFailed { deployment, reason, log_tail } => {
-                let record = self.state.deployments.get_mut(deployment);
-                let Some(record) = record.filter(|d| is_builder(d, node) && d.build_failure.is_none()) else {
-                    return false;
-                };
-                record.build_failure =
-                    Some(Box::new(Cause::Build { node, reason: reason.clone(), log_tail: log_tail.clone() }));
-                true
+                self.record_build_failure(node, *deployment, reason, log_tail)
             }
             Observation::Facts(facts) => self.update_facts(node, facts),
             Observation::Hung { instance, hung } => self.set_hung(node, *instance, *hung),
@@ -149,34 +139,6 @@ impl ApplyContext<'_> {
             return false;
         };
         instance.hung = hung;
-        true
-    }
-
-    fn record_build(&mut self, node: NodeId, id: DeploymentId, image: &Artifact) -> bool {
-        let Some(deployment) = self.state.deployments.get(&id).filter(|d| is_builder(d, node)) else {
-            return false;
-        };
-        let ArtifactKind::Image { id: image_id, .. } = &image.kind else { return false };
-        let environment = deployment.environment;
-        if !self.state.nodes.values().any(|node| node.matches_arch(image)) {
-            let reason = arch_mismatch_message(self.state, image);
-            let Some(deployment) = self.state.deployments.get_mut(&id).filter(|d| d.build_failure.is_none())
-            else {
-                return false;
-            };
-            deployment.build_failure = Some(Box::new(Cause::Build { node, reason, log_tail: Vec::new() }));
-            return true;
-        }
-        let Some(release) = self.state.releases.get_mut(&deployment.to).filter(|r| r.artifact.is_none())
-        else {
-            return false;
-        };
-        release.artifact = Some(image.clone());
-        if let Some(builder) = self.state.nodes.get_mut(&node) {
-            Arc::make_mut(&mut builder.artifacts).insert(image.digest.clone());
-        }
-        let event = EventKind::Built { node, id: image_id.clone(), bytes: image.size() };
-        self.emit(Some(id), Some(environment), event);
         true
     }
 
@@ -364,16 +326,4 @@ impl ApplyContext<'_> {
         analysis::record(deployment, &rules, &delta, clock);
         !had_reports || delta != TrafficStats::default()
     }
-}
-
-/// Returns a user-facing message that explains why no node can run the image.
-fn arch_mismatch_message(state: &ClusterState, image: &Artifact) -> String {
-    let arch_or_default = |arch: Option<&str>| arch.unwrap_or(DEFAULT_ARCH).to_owned();
-    let node_archs: BTreeSet<_> =
-        state.nodes.values().map(|n| arch_or_default(n.facts.arch.as_deref())).collect();
-    format!(
-        "the image is built for {}, but the nodes run {}; rebuild the image for the nodes' architecture, or let a node build the image",
-        arch_or_default(image.architecture()),
-        node_archs.into_iter().collect::<Vec<_>>().join(" and "),
-    )
 }

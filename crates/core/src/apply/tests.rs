@@ -122,6 +122,7 @@ fn deploy(digest: char, spec: Spec) -> Command {
         source: Source::Bundle { bundle: Artifact::bundle(digest.to_string().repeat(64), 1_200_000) },
         spec,
         supersede: false,
+        upload_time: None,
     }
 }
 
@@ -350,6 +351,7 @@ fn two_environments_cannot_claim_one_domain() {
         source,
         spec: domain_spec,
         supersede: false,
+        upload_time: None,
     };
     let reason = cluster.write_err(blog_deploy);
     assert!(reason.starts_with(r#"the domain "shop.test" belongs to project "shop""#), "{reason}");

@@ -65,6 +65,8 @@ pub enum Observation {
     Applied { index: Index },
     /// An artifact was added to or removed from this node's store.
     Artifact { digest: String, stored: bool },
+    /// This node has built a deployment's image and is storing it. `image` is [unstored](Artifact::unstored_image).
+    Storing { deployment: DeploymentId, image: Artifact },
     /// This node has built and stored a deployment's image.
     Built { deployment: DeploymentId, image: Artifact },
     /// This node failed to build a deployment's image, and retrying would not help.

@@ -42,6 +42,18 @@ impl Artifact {
         Self { digest: digest.into(), bytes, kind: ArtifactKind::Bundle }
     }
 
+    /// Describes an image that exists only in the engine that built it. `id` is that engine's ID for the image.
+    #[must_use]
+    pub fn unstored_image(id: String, architecture: Option<String>) -> Self {
+        Self { kind: ArtifactKind::Image { id, total_bytes: 0, architecture }, ..Self::default() }
+    }
+
+    /// Whether the artifact was created by [`Self::unstored_image`].
+    #[must_use]
+    pub fn is_unstored_image(&self) -> bool {
+        self.digest.is_empty() && self.kind != ArtifactKind::Bundle
+    }
+
     /// Returns the total storage size in bytes, including image chunks.
     #[must_use]
     pub fn size(&self) -> u64 {

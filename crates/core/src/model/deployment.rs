@@ -2,12 +2,14 @@
 
 use serde::{Deserialize, Serialize};
 
+use super::artifact::Artifact;
 use super::deployment_traffic::DeploymentTraffic;
 use super::evidence::Evidence;
 use super::finding::Finding;
 use super::id::{DeploymentId, EnvironmentId, InstanceId, Millis, NodeId, ReleaseId};
 use super::records::{MAX_GROUPS, Record};
 use super::small_map::SmallMap;
+use super::timings::Timings;
 
 /// The phase of a deployment. Phases only advance, and a terminal phase never changes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -287,9 +289,12 @@ pub struct Deployment {
     /// The release being deployed.
     pub to: ReleaseId,
     pub phase: Phase,
-    /// The node building the image, while the build is in progress.
+    /// The node that builds or has built the image.
     #[serde(default)]
     pub builder: Option<NodeId>,
+    /// The image in the builder's engine, from the end of the build until the image is stored.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub unstored_image: Option<Box<Artifact>>,
     /// The instance that runs the release command, once it has been created.
     #[serde(rename = "command", default)]
     pub command_instance: Option<InstanceId>,
@@ -301,6 +306,8 @@ pub struct Deployment {
     pub created_at: Millis,
     pub started_at: Option<Millis>,
     pub ended_at: Option<Millis>,
+    #[serde(default, skip_serializing_if = "super::is_default")]
+    pub timings: Timings,
     /// The deployment fails at this time unless another instance becomes healthy first.
     pub deadline: Option<Millis>,
     /// When the watch period ends.
@@ -353,12 +360,14 @@ impl Deployment {
             to,
             phase: Phase::Queued,
             builder: None,
+            unstored_image: None,
             command_instance: None,
             progress: SmallMap::default(),
             requested_by: String::new(),
             created_at: 0,
             started_at: None,
             ended_at: None,
+            timings: Timings::default(),
             deadline: None,
             watch_until: None,
             crashes: 0,

@@ -83,6 +83,11 @@ pub enum EventKind {
     Building {
         node: NodeId,
     },
+    /// The image is in the builder's engine, and the builder is storing it.
+    Storing {
+        node: NodeId,
+    },
+    /// The image is built and stored.
     Built {
         node: NodeId,
         /// Docker image ID.

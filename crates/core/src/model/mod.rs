@@ -33,6 +33,7 @@ mod settings;
 mod shared_map;
 mod small_map;
 mod spec;
+mod timings;
 mod tls;
 mod traffic;
 mod users;
@@ -86,6 +87,7 @@ pub use spec::{
     RELEASE_PROCESS, ReleaseCommand, RollbackRules, RouteOptions, RouteRules, Schema, Spec, Strategy,
     Variables,
 };
+pub use timings::{StageDurations, Timings};
 pub use tls::{Acme, AcmeDns, Certificate, CertificateOrigin, Challenge, Order as CertificateOrder, Tls};
 pub use traffic::{
     BaselineTraffic, LATENCY_BUCKETS, LatencyHistogram, ReleaseCounts, Traffic, TrafficStats, latency_bucket,

@@ -18,6 +18,10 @@ pub enum Reason {
     },
     /// Like `Step`, but for a deployment that has already finished all its steps.
     Deployment { deployment: DeploymentId },
+    /// The first instance of a deployment starts on the builder, before the image is stored and copied.
+    EarlyStart { deployment: DeploymentId },
+    /// The instance started early, from an image that the deployment no longer uses.
+    ImageRebuilt { deployment: DeploymentId },
     /// The instance runs the release command.
     ReleaseCommand { deployment: DeploymentId },
     /// Keeps the previous release at full capacity while a deployment is in progress.

@@ -108,6 +108,7 @@ macro_rules! settings {
 settings! {
     HealthPath "health.path" Path health.path "Request path for health checks.";
     HealthInterval "health.interval" Duration [1, UNLIMITED] health.interval "Interval between health checks of an instance.";
+    StartInterval "health.start_interval" Duration [1, UNLIMITED] health.start_interval "Interval between the checks of a starting instance whose release has already been healthy.";
     HealthTimeout "health.timeout" Duration [1, MAX_HEALTH_TIMEOUT] health.timeout "Maximum time to wait for a health check response.";
     HealthyThreshold "health.healthy_threshold" Number [1, UNLIMITED] health.healthy_threshold "Consecutive successful health checks before an instance is marked ready.";
     UnhealthyThreshold "health.unhealthy_threshold" Number [1, UNLIMITED] health.unhealthy_threshold "Consecutive failed health checks before an instance is marked unready.";

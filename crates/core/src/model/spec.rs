@@ -193,6 +193,9 @@ pub struct Health {
     /// Request path. Starts with `/`.
     pub path: String,
     pub interval: Millis,
+    /// Replaces a longer `interval` while an instance of a release that has already been healthy is starting.
+    #[serde(default = "default_start_interval", skip_serializing_if = "is_default_start_interval")]
+    pub start_interval: Millis,
     /// Maximum time to wait for a response.
     pub timeout: Millis,
     /// Consecutive successes that make an instance ready.
@@ -207,11 +210,21 @@ pub struct Health {
     pub host: Option<String>,
 }
 
+fn default_start_interval() -> Millis {
+    250
+}
+
+/// Keeps the default out of the serialized form, because older log formats do not have the field.
+fn is_default_start_interval(interval: &Millis) -> bool {
+    *interval == default_start_interval()
+}
+
 impl Default for Health {
     fn default() -> Self {
         Self {
             path: "/".to_owned(),
             interval: 5_000,
+            start_interval: default_start_interval(),
             timeout: 3_000,
             healthy_threshold: 2,
             unhealthy_threshold: 3,

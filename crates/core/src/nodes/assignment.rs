@@ -5,14 +5,14 @@ mod artifacts;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use self::artifacts::ArtifactSelector;
+use self::artifacts::{ArtifactSelector, incoming_images};
 use crate::assets::{self, ArchiveTask};
 use crate::changes::ChangeTracker;
 use crate::model::{
-    Artifact, ClusterState, ContainerOptions, DeployRules, Deployment, DeploymentId, Environment,
-    EnvironmentId, EnvironmentStatus, Health, Index, InjectedFiles, Instance, InstanceId, Millis, NodeId,
-    PREVIEW_ENVIRONMENT, Phase, ProcessSpec, RELEASE_PROCESS, Records, Release, ReleaseCommand, ReleaseId,
-    Source, Spec, Variables,
+    Artifact, ClusterState, ContainerOptions, DeployRules, Deployment, DeploymentId, DeploymentKind,
+    Environment, EnvironmentId, EnvironmentStatus, Health, Index, InjectedFiles, Instance, InstanceId,
+    Millis, NodeId, ObservedState, PREVIEW_ENVIRONMENT, Phase, ProcessSpec, RELEASE_PROCESS, Records,
+    Release, ReleaseCommand, ReleaseId, Source, Spec, Variables,
 };
 use crate::routing::acknowledged::{awaited_index, withdrawn_everywhere};
 use crate::routing::links;
@@ -36,6 +36,8 @@ pub struct Assignment {
     pub missing_baselines: BTreeMap<DeploymentId, EnvironmentId>,
     /// Images to build on this node.
     pub builds: BTreeMap<DeploymentId, BuildTask>,
+    /// Images that other nodes are still storing, and that this node will need.
+    pub incoming_images: BTreeMap<DeploymentId, IncomingImage>,
     /// The properties that this node last reported, such as its runtime and labels.
     pub facts: crate::model::NodeFacts,
     /// Preview environments, and whether each is asleep.
@@ -69,6 +71,13 @@ pub struct BuildTask {
     pub cache_scope: String,
     /// Input of the build. For [`Source::Build`], the build context is listed in [`Assignment::artifacts`].
     pub source: Source,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct IncomingImage {
+    pub builder: NodeId,
+    /// The ID of the image in the builder's engine.
+    pub id: String,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -128,9 +137,9 @@ pub struct InstanceTask {
     pub withdrawn_everywhere: bool,
     /// Set if the release's assets should be collected from this instance.
     pub archive: Option<ArchiveTask>,
-    /// Whether the instance replaces another instance of the environment's current release. If so, its first
-    /// health checks run more frequently.
-    pub is_replacement: bool,
+    /// Whether the process has already been healthy with this release. If so, the instance's first health checks
+    /// run at `health.start_interval`.
+    pub is_proven: bool,
 }
 
 impl InstanceTask {
@@ -196,6 +205,7 @@ impl AssignmentUpdater {
             monitored_releases: monitored_releases(state),
             missing_baselines: missing_baselines(state, node),
             builds: build_tasks(state, node),
+            incoming_images: incoming_images(state, node),
             facts: state.nodes.get(&node).map(|n| n.facts.clone()).unwrap_or_default(),
             previews,
             known_deployments: state.deployments.clone(),
@@ -300,7 +310,7 @@ fn instance_task(state: &ClusterState, instance: &Instance) -> Option<InstanceTa
     };
     Some(InstanceTask {
         instance: instance.clone(),
-        artifact: release.artifact.clone()?,
+        artifact: instance_artifact(state, release, instance)?,
         run_once,
         volumes: release.spec.volumes.clone(),
         variables: release.variables.clone(),
@@ -317,8 +327,31 @@ fn instance_task(state: &ClusterState, instance: &Instance) -> Option<InstanceTa
         process,
         withdrawn_everywhere: withdrawn_everywhere(state, instance),
         archive: assets::archive_task(state, instance),
-        is_replacement: environment.current == Some(release.id)
-            && state.active_deployment(environment.id).is_none_or(|deployment| deployment.to != release.id),
+        is_proven: is_proven(state, environment, instance),
+    })
+}
+
+/// Whether the instance's release is live, is being restored by a rollback, or has another healthy instance.
+fn is_proven(state: &ClusterState, environment: &Environment, instance: &Instance) -> bool {
+    let is_restored =
+        |d: &Deployment| d.to == instance.release && matches!(d.kind, DeploymentKind::Rollback { .. });
+    let is_healthy_sibling = |i: &Instance| {
+        i.id != instance.id
+            && i.release == instance.release
+            && i.is_active()
+            && i.observed == ObservedState::Ready
+    };
+    environment.current == Some(instance.release)
+        || state.active_deployment(environment.id).is_some_and(is_restored)
+        || state.instances_of(environment.id, &instance.process).any(is_healthy_sibling)
+}
+
+/// Returns what an instance runs. One that started [early](crate::model::Reason::EarlyStart) runs an image that is not
+/// stored yet. If that image was discarded, the instance only has to be stopped, and its artifact is empty.
+fn instance_artifact(state: &ClusterState, release: &Release, instance: &Instance) -> Option<Artifact> {
+    release.artifact.clone().or_else(|| {
+        let deployment = state.deployments.get(&instance.deployment?);
+        Some(deployment.and_then(|d| d.unstored_image.as_deref()).cloned().unwrap_or_default())
     })
 }
 

@@ -22,8 +22,8 @@ pub(super) fn converge(state: &ClusterState, goal: &Goal<'_>, now: Millis, plan:
     let instances = state.instances_of(goal.environment.id, goal.process);
     let present_instances: Vec<&Instance> =
         instances.filter(|i| i.occupies_node() && !(may_overlap && is_stuck_stopping(state, i))).collect();
-    let active_instances: Vec<&Instance> =
-        present_instances.iter().copied().filter(|i| i.is_active()).collect();
+    let is_managed = |i: &&Instance| i.is_active() && Some(i.release) != goal.upcoming_release;
+    let active_instances: Vec<&Instance> = present_instances.iter().copied().filter(is_managed).collect();
 
     for instance in &active_instances {
         let is_desired = goal.is_target(instance) || Some(instance.release) == goal.refill_release;

@@ -45,6 +45,8 @@ pub(super) struct Goal<'a> {
     pub(super) refill_release: Option<ReleaseId>,
     /// Number of `refill_release` instances to maintain.
     pub(super) refill_count: u32,
+    /// A release whose instances count as running, but are neither admitted nor stopped.
+    pub(super) upcoming_release: Option<ReleaseId>,
     /// Whether the step is in its hold time or paused. If so, old instances are moved off draining nodes
     /// without waiting for the next step.
     pub(super) is_holding: bool,
@@ -83,6 +85,7 @@ impl<'a> Goal<'a> {
             keep_old: 0,
             refill_release: None,
             refill_count: 0,
+            upcoming_release: None,
             is_holding: false,
             under_analysis: false,
             desired: desired_count,

@@ -4,6 +4,7 @@
 pub(crate) mod active;
 mod alerts;
 mod converge;
+mod early_start;
 mod evict;
 mod goal;
 mod placement;
@@ -22,6 +23,7 @@ use crate::model::{
 use crate::rollout::strategy::{limits, peak_instance_count};
 use active::PlanScope;
 use converge::converge;
+use early_start::EarlyStart;
 use evict::should_evict;
 pub(crate) use goal::LOST_NODE_STOP_MARGIN;
 use goal::{Goal, Stage};
@@ -107,7 +109,7 @@ fn plan_environment(state: &ClusterState, environment: &Environment, now: Millis
         None => match state.queued_deployment(environment.id) {
             Some(queued_deployment) => plan.actions.push(Action::Begin { deployment: queued_deployment.id }),
             None => {
-                maintain_current_release(state, environment, now, plan);
+                maintain_current_release(state, environment, None, now, plan);
                 rebalance::plan_move(state, environment, now, plan);
             }
         },
@@ -143,10 +145,18 @@ fn stop_finished_instances(state: &ClusterState, environment: &Environment, now:
     }
 }
 
-/// Keeps the current release at its desired instance counts, outside of a rollout.
-fn maintain_current_release(state: &ClusterState, environment: &Environment, now: Millis, plan: &mut Plan) {
+/// Keeps the current release at its desired instance counts, outside of a rollout. Instances of
+/// `upcoming_release` are left alone.
+fn maintain_current_release(
+    state: &ClusterState,
+    environment: &Environment,
+    upcoming_release: Option<ReleaseId>,
+    now: Millis,
+    plan: &mut Plan,
+) {
     for process in process_names(state, environment, environment.current) {
-        let goal = Goal::at_full_scale(state, environment, &process, environment.current, None);
+        let mut goal = Goal::at_full_scale(state, environment, &process, environment.current, None);
+        goal.upcoming_release = upcoming_release;
         converge(state, &goal, now, plan);
     }
 }
@@ -193,8 +203,13 @@ fn advance_deployment(
     }
     if deployment.phase < Phase::Stepping {
         // The previous release keeps running as if there were no deployment.
-        maintain_current_release(state, environment, now, plan);
-        return prepare::plan_preparation(state, environment, deployment, now, plan);
+        let early_start = EarlyStart::new(state, environment, deployment);
+        maintain_current_release(state, environment, early_start.map(|_| deployment.to), now, plan);
+        prepare::plan_preparation(state, environment, deployment, now, plan);
+        if let Some(early_start) = early_start {
+            early_start.plan(state, plan);
+        }
+        return;
     }
     if deployment.phase == Phase::Watching {
         let has_watch_ended = plan.check_due(now, deployment.watch_until.unwrap_or(now));

@@ -226,6 +226,37 @@ pub(super) fn best_node<'a>(
     ranked_nodes.min_by_key(|(key, _)| *key).map(|(_, best)| best)
 }
 
+/// Whether `node` has enough free memory for another instance of a process.
+pub(super) fn has_room(
+    state: &ClusterState,
+    node: &Node,
+    release: &Release,
+    process: &str,
+    plan: &mut Plan,
+) -> bool {
+    plan.loads.update(state, &plan.actions);
+    plan.loads.has_free_memory(state, node, instance_memory(release, process))
+}
+
+/// Picks the node for a build. Prefers the node that built the environment's last image, because its engine has the
+/// build cache.
+pub(super) fn pick_builder(
+    state: &ClusterState,
+    environment: &Environment,
+    release: &Release,
+) -> Option<NodeId> {
+    let last_builder = state
+        .deployments_of(environment.id)
+        .filter(|d| d.builder.is_some())
+        .max_by_key(|d| d.id)
+        .and_then(|d| d.builder);
+    let is_last_builder = |node: &&Node| Some(node.id) == last_builder && !node.unreachable;
+    candidate_nodes(state, environment, release).find(is_last_builder).map(|node| node.id).or_else(|| {
+        let context = release.source.uploaded_artifact().map(|context| context.digest.as_str());
+        pick_task_node(state, environment, release, context)
+    })
+}
+
 /// Picks the node for a release's one-off task, such as a build. Prefers nodes that already have the
 /// artifact, then the node with the fewest instances.
 pub(super) fn pick_task_node(

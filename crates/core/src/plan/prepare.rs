@@ -1,4 +1,4 @@
-//! Plans the phases before the first new instance starts: building and replicating the image, and running the
+//! Plans the phases before the first step: building and replicating the image, and running the
 //! release command. Users see no change during these phases.
 
 use super::rollback::is_success;
@@ -76,10 +76,7 @@ fn plan_build(
     let node = match &release.source {
         // An existing image can be exported only by the node that has it.
         Source::Image { node, .. } => Some(*node).filter(|node| can_build(*node)),
-        Source::Build { .. } | Source::Bundle { .. } => {
-            let digest = release.source.uploaded_artifact().map(|a| a.digest.as_str());
-            placement::pick_task_node(state, environment, release, digest)
-        }
+        Source::Build { .. } | Source::Bundle { .. } => placement::pick_builder(state, environment, release),
     };
     Some(Action::Build { deployment: deployment.id, node: node? })
 }

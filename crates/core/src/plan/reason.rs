@@ -62,6 +62,8 @@ fn replacement_reason(state: &ClusterState, previous: &Instance) -> Option<Reaso
             Reason::Step { .. }
             | Reason::Deployment { .. }
             | Reason::ReleaseCommand { .. }
+            | Reason::EarlyStart { .. }
+            | Reason::ImageRebuilt { .. }
             | Reason::Refill { .. }
             | Reason::RolledBack { .. }
             | Reason::Crashed { .. }

@@ -19,7 +19,10 @@ pub(super) fn rollback_cause(state: &ClusterState, deployment: &Deployment, now:
     }
     let release = state.releases.get(&deployment.to)?;
     match deployment.phase {
-        Phase::Building => return build_failure(state, deployment, release, now),
+        Phase::Building => {
+            return build_failure(state, deployment, release, now)
+                .or_else(|| instance_failure(state, deployment, release));
+        }
         Phase::Releasing => return release_command_failure(state, deployment, release, now),
         Phase::Queued
         | Phase::Stepping
@@ -31,11 +34,45 @@ pub(super) fn rollback_cause(state: &ClusterState, deployment: &Deployment, now:
         | Phase::Cancelled
         | Phase::Superseded => {}
     }
-    let new_instances = || {
-        let instances = state.instances_created_by(deployment.id).filter(|i| i.release == deployment.to);
-        instances.filter(|i| i.process != RELEASE_PROCESS)
-    };
-    for instance in new_instances().filter(|i| !i.lost) {
+    if let Some(cause) = instance_failure(state, deployment, release) {
+        return Some(cause);
+    }
+    let finding = evaluate(deployment, &release.spec.rollback, now);
+    if matches!(finding.verdict, Verdict::Failing | Verdict::Slow | Verdict::NotFound) {
+        return Some(Cause::Traffic { finding });
+    }
+    let is_overdue = || deadline(state, deployment).is_some_and(|deadline| now >= deadline);
+    if deployment.phase == Phase::Stepping && is_overdue() && !can_proceed(state, deployment, release) {
+        let unready_instance = new_instances(state, deployment).find(|i| i.is_active() && !i.was_ready);
+        let waiting_for = match unready_instance {
+            Some(i) => {
+                let last_check = i.last_check.clone().unwrap_or_else(|| "nothing reported".to_owned());
+                format!("{} on {} ({last_check})", i.id, state.node_name(i.node))
+            }
+            None => {
+                let blocker = node_wait_reason(state, deployment, release)
+                    .or_else(|| connection_wait_reason(state, deployment));
+                blocker.unwrap_or_else(|| "instances to be replaced".to_owned())
+            }
+        };
+        let log_tail = unready_instance.map(|i| i.log_tail.clone()).unwrap_or_default();
+        return Some(Cause::Deadline { timeout: release.spec.deploy.deadline, waiting_for, log_tail });
+    }
+    None
+}
+
+/// Returns the instances of the new release that the deployment has started, except for its release command.
+fn new_instances<'a>(
+    state: &'a ClusterState,
+    deployment: &'a Deployment,
+) -> impl DoubleEndedIterator<Item = &'a Instance> {
+    let instances = state.instances_created_by(deployment.id).filter(|i| i.release == deployment.to);
+    instances.filter(|i| i.process != RELEASE_PROCESS)
+}
+
+/// Returns a cause if the new instances exit or fail their health checks.
+fn instance_failure(state: &ClusterState, deployment: &Deployment, release: &Release) -> Option<Cause> {
+    for instance in new_instances(state, deployment).filter(|i| !i.lost) {
         if let Some(exit) = crash_exit(instance).filter(|_| !instance.was_ready) {
             return Some(Cause::Exited {
                 instance: instance.id,
@@ -57,33 +94,12 @@ pub(super) fn rollback_cause(state: &ClusterState, deployment: &Deployment, now:
         }
     }
     if deployment.crashes >= release.spec.rollback.crash_limit {
-        let last_crash = new_instances().filter_map(crash_exit).next_back();
+        let last_crash = new_instances(state, deployment).filter_map(crash_exit).next_back();
         return Some(Cause::CrashLoop {
             crashes: deployment.crashes,
             exit_reason: last_crash.map_or_else(|| "unknown".to_owned(), Exit::describe),
             log_tail: last_crash.map(|e| e.log_tail.clone()).unwrap_or_default(),
         });
-    }
-    let finding = evaluate(deployment, &release.spec.rollback, now);
-    if matches!(finding.verdict, Verdict::Failing | Verdict::Slow | Verdict::NotFound) {
-        return Some(Cause::Traffic { finding });
-    }
-    let is_overdue = || deadline(state, deployment).is_some_and(|deadline| now >= deadline);
-    if deployment.phase == Phase::Stepping && is_overdue() && !can_proceed(state, deployment, release) {
-        let unready_instance = new_instances().find(|i| i.is_active() && !i.was_ready);
-        let waiting_for = match unready_instance {
-            Some(i) => {
-                let last_check = i.last_check.clone().unwrap_or_else(|| "nothing reported".to_owned());
-                format!("{} on {} ({last_check})", i.id, state.node_name(i.node))
-            }
-            None => {
-                let blocker = node_wait_reason(state, deployment, release)
-                    .or_else(|| connection_wait_reason(state, deployment));
-                blocker.unwrap_or_else(|| "instances to be replaced".to_owned())
-            }
-        };
-        let log_tail = unready_instance.map(|i| i.log_tail.clone()).unwrap_or_default();
-        return Some(Cause::Deadline { timeout: release.spec.deploy.deadline, waiting_for, log_tail });
     }
     None
 }

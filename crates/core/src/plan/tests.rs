@@ -11,6 +11,7 @@ use crate::routing::table_builder::routes;
 
 mod addresses;
 mod drains;
+mod early_start;
 mod lifecycle;
 mod machines;
 mod memory;
@@ -78,7 +79,14 @@ impl Cluster {
 
     fn deploy_with(&mut self, source: Source, spec: Spec) {
         let (project, environment) = ("shop".to_owned(), "production".to_owned());
-        self.write(Command::Deploy { project, environment, source, spec, supersede: false });
+        self.write(Command::Deploy {
+            project,
+            environment,
+            source,
+            spec,
+            supersede: false,
+            upload_time: None,
+        });
     }
 
     /// Runs the planner and applies its plans until a plan is empty. Returns descriptions of all applied

@@ -67,6 +67,7 @@ pub fn simulate(
         source: source.clone(),
         spec: spec.clone(),
         supersede: false,
+        upload_time: None,
     })?;
     let (Outcome::Done(Resource::Deployment(id)) | Outcome::NoChange(Resource::Deployment(id))) = outcome
     else {

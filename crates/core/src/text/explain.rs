@@ -92,6 +92,7 @@ fn describe_event(
         EventKind::Crashed { .. } => "crashed",
         EventKind::Accepted { .. }
         | EventKind::Building { .. }
+        | EventKind::Storing { .. }
         | EventKind::Built { .. }
         | EventKind::AssetsArchived { .. }
         | EventKind::AssetsPurged { .. }
@@ -178,6 +179,12 @@ fn describe_reason(state: &ClusterState, instance: &Instance, kind: DecisionKind
             format!("for deployment {deployment}, after its last step")
         }
         Reason::Deployment { deployment } => format!("replaced by deployment {deployment}"),
+        Reason::EarlyStart { deployment } => {
+            format!("for deployment {deployment}, while its image was being stored and copied")
+        }
+        Reason::ImageRebuilt { deployment } => {
+            format!("the image of deployment {deployment} was built again")
+        }
         Reason::ReleaseCommand { deployment } => {
             format!("to run the release command of deployment {deployment}")
         }

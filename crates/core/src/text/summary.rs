@@ -1,6 +1,6 @@
 //! Summaries of finished deployments, shared by the CLI and notifications.
 
-use crate::model::{EventKind, Phase, RELEASE_PROCESS, TrafficStats};
+use crate::model::{Cause, EventKind, Phase, RELEASE_PROCESS, TrafficStats};
 
 /// How far a deployment had progressed when it ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -21,7 +21,10 @@ impl Stage {
     /// Returns the stage that an event starts, if any.
     #[must_use]
     pub fn from_event(event: &EventKind) -> Option<Stage> {
-        if matches!(event, EventKind::Building { .. }) {
+        // Storing the image can fail after the first instance has started.
+        let is_build_failure =
+            matches!(event, EventKind::Reverting { cause, .. } if matches!(**cause, Cause::Build { .. }));
+        if is_build_failure || matches!(event, EventKind::Building { .. }) {
             Some(Stage::Building)
         } else if matches!(event, EventKind::ReleaseCommandStarted { .. }) {
             Some(Stage::Releasing)

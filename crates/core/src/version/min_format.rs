@@ -7,18 +7,19 @@
 
 use super::{
     ASSETS_FORMAT, FIRST_FORMAT, LIFECYCLE_FORMAT, MACHINES_FORMAT, NETWORK_FORMAT, PREVIEWS_FORMAT,
-    RECOVERY_FORMAT, REFS_FORMAT, SECRETS_FORMAT,
+    RECOVERY_FORMAT, REFS_FORMAT, SECRETS_FORMAT, TIMINGS_FORMAT,
 };
 use crate::command::{
     Access, AcmeUpdate, Action, AddressCommand, BackupCommand, CaRotation, Command, LOG_FORMAT, Lifecycle,
     NotifyCommand, Observation, Reboot, RepositoryCommand,
 };
-use crate::model::{NodeFacts, RollbackRules, Setting, Source, Spec, Topic, TrafficStats};
+use crate::model::{Health, NodeFacts, Reason, RollbackRules, Setting, Source, Spec, Topic, TrafficStats};
 
 pub(super) fn for_command(command: &Command) -> u16 {
     match command {
         Command::Upgrade => LOG_FORMAT,
         Command::RecordRefs(_) => REFS_FORMAT,
+        Command::Deploy { upload_time: Some(_), .. } => TIMINGS_FORMAT,
         Command::Deploy { source, spec, .. } => for_source(source).max(for_spec(spec)),
         Command::Plan { actions, .. } => actions.iter().map(for_action).max().unwrap_or(FIRST_FORMAT),
         Command::Report { observations, .. } => {
@@ -77,11 +78,12 @@ pub(super) fn for_command(command: &Command) -> u16 {
         ) => SECRETS_FORMAT,
         Command::Lifecycle(Lifecycle::PurgeAssets { .. }) => ASSETS_FORMAT,
         Command::SetSettings(change) => {
-            let new_settings = [Setting::NotFoundLimit, Setting::ArchiveAssets, Setting::KeepAssets];
-            max_required_format([(
-                change.set.0.keys().chain(&change.unset).any(|setting| new_settings.contains(setting)),
-                ASSETS_FORMAT,
-            )])
+            let changes = |setting| change.set.0.contains_key(&setting) || change.unset.contains(&setting);
+            let asset_settings = [Setting::NotFoundLimit, Setting::ArchiveAssets, Setting::KeepAssets];
+            max_required_format([
+                (changes(Setting::StartInterval), TIMINGS_FORMAT),
+                (asset_settings.into_iter().any(changes), ASSETS_FORMAT),
+            ])
         }
         Command::SetRecoveryKey { .. } => RECOVERY_FORMAT,
         Command::RemoveCertificate { .. }
@@ -167,7 +169,7 @@ pub(super) fn for_spec(spec: &Spec) -> u16 {
         assets,
         rollback,
         release,
-        health: _,
+        health,
         deploy: _,
         variables: _,
         schema: _,
@@ -179,6 +181,7 @@ pub(super) fn for_spec(spec: &Spec) -> u16 {
             !assets.is_default() || rollback.not_found_limit != RollbackRules::default().not_found_limit,
             ASSETS_FORMAT,
         ),
+        (health.start_interval != Health::default().start_interval, TIMINGS_FORMAT),
         (routes.options.pass_authorization.is_some() || routes.options.allow_preflight, REFS_FORMAT),
         (routes.options.rewrite_redirects.is_some(), REFS_FORMAT),
         (processes.values().any(|process| !process.extra_ports.is_empty()), REFS_FORMAT),
@@ -198,6 +201,7 @@ pub(super) fn for_spec(spec: &Spec) -> u16 {
 
 fn for_action(action: &Action) -> u16 {
     match action {
+        Action::Start { reason: Some(Reason::EarlyStart { .. }), .. } => TIMINGS_FORMAT,
         Action::Sleep { .. } | Action::Expire { .. } => PREVIEWS_FORMAT,
         Action::Rebalance { .. }
         | Action::ReportDegraded { .. }
@@ -225,6 +229,7 @@ fn for_action(action: &Action) -> u16 {
 fn for_observation(observation: &Observation) -> u16 {
     match observation {
         Observation::Facts(facts) => for_facts(facts),
+        Observation::Storing { .. } => TIMINGS_FORMAT,
         Observation::Hung { .. } => MACHINES_FORMAT,
         Observation::Built { image, .. } => {
             max_required_format([(image.architecture().is_some(), NETWORK_FORMAT)])

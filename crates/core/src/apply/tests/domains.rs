@@ -97,7 +97,14 @@ fn domain_belongs_to_one_environment() {
     }
     let Command::Deploy { source, spec, .. } = deploy('a', with_domain("www.shop.example")) else { panic!() };
     let (project, environment) = ("blog".to_owned(), "production".to_owned());
-    let reason = cluster.write_err(Command::Deploy { project, environment, source, spec, supersede: false });
+    let reason = cluster.write_err(Command::Deploy {
+        project,
+        environment,
+        source,
+        spec,
+        supersede: false,
+        upload_time: None,
+    });
     assert!(reason.contains("belongs to project \"shop\""), "{reason}");
     for (name, expected) in
         [("WWW.shop.example", "must be written"), ("a..b", "not a valid host name"), ("", "empty")]
@@ -264,7 +271,14 @@ fn wildcard_certificate_enables_https_redirect_only_for_its_environment() {
     cluster.write_ok(Command::PutCertificate(wildcard.clone()));
     let Command::Deploy { source, spec, .. } = deploy('a', spec()) else { panic!() };
     let (project, environment) = ("blog".to_owned(), "production".to_owned());
-    cluster.succeed(Command::Deploy { project, environment, source, spec, supersede: false });
+    cluster.succeed(Command::Deploy {
+        project,
+        environment,
+        source,
+        spec,
+        supersede: false,
+        upload_time: None,
+    });
     let table = routes(&cluster.state, NodeId(1));
     let redirects = |host: &str| table.routes.iter().any(|r| r.redirect && r.hosts.iter().any(|h| h == host));
     assert_eq!(["shop.example", "*.wild.example", "blog.example"].map(redirects), [true, true, false]);

@@ -12,7 +12,7 @@ use crate::version::for_command;
 fn deploy_to(project: &str, environment: &str) -> Command {
     let Command::Deploy { source, spec, .. } = deploy('a', spec()) else { panic!() };
     let (project, environment) = (project.to_owned(), environment.to_owned());
-    Command::Deploy { project, environment, source, spec, supersede: false }
+    Command::Deploy { project, environment, source, spec, supersede: false, upload_time: None }
 }
 
 fn default_hosts(cluster: &Cluster) -> Vec<String> {
@@ -61,6 +61,7 @@ fn rollback_skips_domains_owned_by_others() {
         source,
         spec: with_domain("www.trial.test"),
         supersede: false,
+        upload_time: None,
     };
     cluster.succeed(deploy_newsite(source));
     cluster.succeed(rollback(Some(first.0)));

@@ -26,6 +26,7 @@ pub(super) fn deploy_preview(branch: &str, pull_request: Option<u64>) -> Command
         source: Source::Bundle { bundle: Artifact::bundle("a".repeat(64), 1_200_000) },
         spec,
         supersede: false,
+        upload_time: None,
     }
 }
 

@@ -44,9 +44,14 @@ impl Cluster {
 
 fn deploy_to(environment: &str, digest: char) -> Command {
     match deploy(digest, Spec { ..spec() }) {
-        Command::Deploy { project, source, spec, supersede, .. } => {
-            Command::Deploy { project, environment: environment.to_owned(), source, spec, supersede }
-        }
+        Command::Deploy { project, source, spec, supersede, .. } => Command::Deploy {
+            project,
+            environment: environment.to_owned(),
+            source,
+            spec,
+            supersede,
+            upload_time: None,
+        },
         other => other,
     }
 }

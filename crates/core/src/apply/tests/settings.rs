@@ -274,9 +274,14 @@ fn stored_image_is_not_rebuilt() {
         options: Default::default(),
     };
     let Command::Deploy { project, environment, spec, .. } = deploy('a', spec()) else { panic!() };
-    let Resource::Deployment(first) =
-        cluster.write_ok(Command::Deploy { project, environment, source, spec, supersede: false })
-    else {
+    let Resource::Deployment(first) = cluster.write_ok(Command::Deploy {
+        project,
+        environment,
+        source,
+        spec,
+        supersede: false,
+        upload_time: None,
+    }) else {
         panic!("no deployment")
     };
     cluster.apply_action(Action::Begin { deployment: first });

@@ -2,10 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::ArtifactTask;
+use super::{ArtifactTask, IncomingImage};
 use crate::model::{
-    Artifact, ClusterState, Deployment, EnvironmentId, Instance, NodeId, NodeStatus, Phase, RELEASE_PROCESS,
-    Release, ReleaseId,
+    Artifact, ArtifactKind, ClusterState, Deployment, DeploymentId, EnvironmentId, Instance, NodeId,
+    NodeStatus, Phase, RELEASE_PROCESS, Release, ReleaseId,
 };
 use crate::nodes::retained::{RetainedIndex, artifact};
 use crate::nodes::retention::should_store;
@@ -144,12 +144,31 @@ fn is_used_on_node(state: &ClusterState, node: NodeId, release: &Release) -> boo
 /// Returns the release's id if the release is about to replace instances on `node`. The node prefetches the
 /// artifact so that the new instances can start without delay.
 fn upcoming_release(state: &ClusterState, node: NodeId, release: &Release) -> Option<ReleaseId> {
-    let runs_here = |i: &Instance| i.node == node && i.occupies_node() && i.process != RELEASE_PROCESS;
-    let is_upcoming =
-        matches!(deployment_for_release(state, release)?.phase, Phase::Releasing | Phase::Stepping)
-            && release.artifact.is_some()
-            && state.instances_in(release.environment).any(runs_here);
+    let is_upcoming = matches!(
+        deployment_for_release(state, release)?.phase,
+        Phase::Building | Phase::Releasing | Phase::Stepping
+    ) && release.artifact.is_some()
+        && runs_environment(state, node, release.environment);
     is_upcoming.then_some(release.id)
+}
+
+fn runs_environment(state: &ClusterState, node: NodeId, environment: EnvironmentId) -> bool {
+    state
+        .instances_in(environment)
+        .any(|i| i.node == node && i.occupies_node() && i.process != RELEASE_PROCESS)
+}
+
+/// Returns the unstored images that `node` will fetch once they are stored, to run them or to keep the second copy.
+pub(super) fn incoming_images(state: &ClusterState, node: NodeId) -> BTreeMap<DeploymentId, IncomingImage> {
+    let incoming_image = |deployment: &Deployment| {
+        let ArtifactKind::Image { id, .. } = &deployment.unstored_image.as_ref()?.kind else { return None };
+        let builder = deployment.builder.filter(|builder| *builder != node)?;
+        let is_needed =
+            runs_environment(state, node, deployment.environment) || should_store(state, &[builder], node);
+        (is_needed && deployment.phase == Phase::Building)
+            .then(|| (deployment.id, IncomingImage { builder, id: id.clone() }))
+    };
+    state.active_deployments().filter_map(incoming_image).collect()
 }
 
 fn deployment_for_release<'a>(state: &'a ClusterState, release: &Release) -> Option<&'a Deployment> {

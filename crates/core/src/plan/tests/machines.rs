@@ -236,7 +236,14 @@ fn starting_on_empty_volumes_requires_explicit_request() {
     let refusal = cluster.rejection_message(Command::Lifecycle(Lifecycle::Start { project, environment }));
     assert!(refusal.contains("temps start --empty-volumes -p shop -e production"), "{refusal}");
     let ((project, environment), source) = (names(), super::prepare::build_source('b'));
-    let deploy = Command::Deploy { project, environment, source, spec: database_spec(), supersede: false };
+    let deploy = Command::Deploy {
+        project,
+        environment,
+        source,
+        spec: database_spec(),
+        supersede: false,
+        upload_time: None,
+    };
     assert!(cluster.rejection_message(deploy).contains("--empty-volumes"));
     let (project, environment) = names();
     cluster.write(Command::Lifecycle(Lifecycle::StartEmpty { project, environment }));

@@ -25,7 +25,14 @@ fn web_with_memory(instances: u32, memory_gib: u64) -> Spec {
 
 fn deploy_command(project: &str, environment: &str, spec: Spec) -> Command {
     let (project, environment) = (project.to_owned(), environment.to_owned());
-    Command::Deploy { project, environment, source: build_source('c'), spec, supersede: false }
+    Command::Deploy {
+        project,
+        environment,
+        source: build_source('c'),
+        spec,
+        supersede: false,
+        upload_time: None,
+    }
 }
 
 #[test]

@@ -76,7 +76,7 @@ impl Cluster {
     }
 
     /// Deploys a first release and waits until it has succeeded.
-    fn deploy_first_release(mut self) -> Self {
+    pub(super) fn deploy_first_release(mut self) -> Self {
         let runs_containers = self.state.nodes[&N1].facts.runtime == Some(RuntimeKind::Docker);
         self.deploy_with(if runs_containers { build_source('a') } else { bundle('a') }, web_spec(1));
         if runs_containers {
@@ -108,10 +108,12 @@ fn builds_image_once_and_replicates_it_before_starting() {
     assert!(assignment(&cluster.state, N1).builds.is_empty());
     assert!(n2_assignment.artifacts.contains_key(&"a".repeat(64)), "the source is kept while it is needed");
     cluster.report_built(2, 'b');
-    assert_eq!(cluster.plan(), [""; 0], "the rollout waits until a second node has the image");
+    assert_eq!(cluster.plan(), ["start 0 on n2"]);
+    cluster.report_ready(1);
+    assert_eq!(cluster.plan(), [""; 0], "the instance gets no traffic until a second node has the image");
     assert!(assignment(&cluster.state, N1).artifacts.contains_key(&"b".repeat(64)));
     cluster.report_stored(1, 'b');
-    assert_eq!(cluster.plan(), ["proceed", "start 0 on n1"]);
+    assert_eq!(cluster.plan(), ["proceed", "admit i1"]);
     // Deploying the same source again changes nothing.
     let (project, environment) = ("shop".to_owned(), "production".to_owned());
     let count_before = cluster.state.deployments.len();
@@ -121,6 +123,7 @@ fn builds_image_once_and_replicates_it_before_starting() {
         source: build_source('a'),
         spec: web_spec(1),
         supersede: false,
+        upload_time: None,
     });
     assert_eq!(cluster.state.deployments.len(), count_before);
 }

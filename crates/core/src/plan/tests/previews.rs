@@ -22,7 +22,14 @@ fn cluster_with_preview() -> Cluster {
     let mut spec: Spec = web_spec(3);
     adapt_spec(&mut spec, rules);
     let (project, environment) = ("shop".to_owned(), "one".to_owned());
-    cluster.write(Command::Deploy { project, environment, source: bundle('a'), spec, supersede: false });
+    cluster.write(Command::Deploy {
+        project,
+        environment,
+        source: bundle('a'),
+        spec,
+        supersede: false,
+        upload_time: None,
+    });
     cluster.observe(NodeId(1), Observation::Artifact { digest: "a".repeat(64), stored: true });
     run_until_settled(&mut cluster);
     cluster

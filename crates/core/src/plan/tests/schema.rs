@@ -23,7 +23,14 @@ impl Cluster {
     fn try_deploy(&mut self, digest: char, spec: Spec) -> Result<Resource, Rejection> {
         let (project, environment) = ("shop".to_owned(), "production".to_owned());
         let source = bundle(digest);
-        self.try_write(Command::Deploy { project, environment, source, spec, supersede: false })
+        self.try_write(Command::Deploy {
+            project,
+            environment,
+            source,
+            spec,
+            supersede: false,
+            upload_time: None,
+        })
     }
 
     pub(super) fn try_rollback(&mut self, to: Option<u64>) -> Result<Resource, Rejection> {

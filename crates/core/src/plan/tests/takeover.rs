@@ -63,7 +63,7 @@ fn superseding_mid_rollout_does_not_restore_old_instances() {
     let mut cluster = with_first_drain();
     let (project, environment) = ("shop".to_owned(), "production".to_owned());
     let (source, spec) = (bundle('c'), web_spec(3));
-    cluster.write(Command::Deploy { project, environment, source, spec, supersede: true });
+    cluster.write(Command::Deploy { project, environment, source, spec, supersede: true, upload_time: None });
     let actions = cluster.plan();
     assert_eq!(actions[..2], ["revert", "cancelled"]);
     cluster.drain_and_remove(1);
@@ -89,7 +89,14 @@ fn spreads_instances_of_lost_node_over_remaining_nodes() {
     for n in 0..12 {
         let (project, environment) = (format!("p{n}"), "production".to_owned());
         let (source, spec) = (bundle('a'), web_spec(1));
-        cluster.write(Command::Deploy { project, environment, source, spec, supersede: false });
+        cluster.write(Command::Deploy {
+            project,
+            environment,
+            source,
+            spec,
+            supersede: false,
+            upload_time: None,
+        });
     }
     cluster.plan();
     let count_on = |cluster: &Cluster, node| {

@@ -200,6 +200,7 @@ impl World {
             source,
             spec,
             supersede: false,
+            upload_time: None,
         })
     }
 

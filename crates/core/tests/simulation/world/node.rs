@@ -6,12 +6,15 @@ use rand::Rng;
 use rand::rngs::StdRng;
 use temps_core::command::{Command, Observation};
 use temps_core::model::{
-    BaselineTraffic, ClusterState, DeploymentId, DesiredState, Endpoint, Exit, Index, InstanceId, Millis,
-    NodeFacts, NodeId, ObservedState, RuntimeKind, Source, TrafficStats,
+    Artifact, ArtifactKind, BaselineTraffic, ClusterState, DeploymentId, DesiredState, Endpoint, Exit, Index,
+    InstanceId, Millis, NodeFacts, NodeId, ObservedState, RuntimeKind, Source, TrafficStats,
 };
 use temps_core::nodes::assignment::{Assignment, AssignmentUpdater, InstanceTask, assignment};
 
 use super::built_image;
+
+/// The last part of a build, during which the image is being stored.
+const STORING_TIME: Millis = 4_000;
 
 /// The simulated behaviour of a release's instances and builds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -170,7 +173,12 @@ impl VirtualNode {
             let done_at =
                 *self.build_end_times.entry(*id).or_insert_with(|| now + rng.random_range(0..9_000));
             let Source::Build { context, .. } = &task.source else { continue };
-            if now < done_at || !self.artifacts.contains(&context.digest) {
+            if !self.artifacts.contains(&context.digest) || now + STORING_TIME < done_at {
+                continue;
+            }
+            if now < done_at {
+                let image = Artifact::unstored_image(built_image(context).digest, None);
+                observations.push(Observation::Storing { deployment: *id, image });
                 continue;
             }
             observations.push(if behaviours.get(&context.digest) == Some(&Behaviour::BuildFails) {
@@ -243,7 +251,8 @@ impl VirtualNode {
             && desired_state == DesiredState::Run
             && !self.removed_instances.contains(&id)
         {
-            let behaviour = behaviours.get(&task.artifact.digest).copied().unwrap_or(Behaviour::Good);
+            let behaviour =
+                behaviours.get(content_digest(&task.artifact)).copied().unwrap_or(Behaviour::Good);
             let instance = VirtualInstance {
                 behaviour,
                 started_at: now,
@@ -359,5 +368,13 @@ fn observation(instance: InstanceId, observed: ObservedState, exit: Option<Exit>
         last_check,
         log_tail,
         exit,
+    }
+}
+
+/// Returns the digest that the artifact has, or will have once it is stored.
+fn content_digest(artifact: &Artifact) -> &str {
+    match &artifact.kind {
+        ArtifactKind::Image { id, .. } if artifact.is_unstored_image() => id,
+        ArtifactKind::Image { .. } | ArtifactKind::Bundle => &artifact.digest,
     }
 }

@@ -1,0 +1,124 @@
+//! Applies the start, progress and result of image builds.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use super::ApplyContext;
+use crate::model::{
+    Artifact, ArtifactKind, Cause, ClusterState, DEFAULT_ARCH, Deployment, DeploymentId, EventKind, NodeId,
+    Phase, Reason,
+};
+
+/// Returns whether `node` is currently building the deployment's image.
+fn is_builder(deployment: &Deployment, node: NodeId) -> bool {
+    deployment.phase == Phase::Building && deployment.builder == Some(node)
+}
+
+impl ApplyContext<'_> {
+    pub(super) fn start_build(&mut self, id: DeploymentId, node: NodeId) {
+        let node_exists = self.state.nodes.contains_key(&node);
+        let Some(deployment) =
+            self.state.deployments.get_mut(&id).filter(|d| d.phase == Phase::Building && node_exists)
+        else {
+            return;
+        };
+        deployment.builder = Some(node);
+        let (environment, release) = (deployment.environment, deployment.to);
+        // Discard any artifact from a previous builder, because that node is no longer available.
+        if let Some(release) = self.state.releases.get_mut(&release) {
+            release.artifact = None;
+        }
+        self.discard_unstored_image(id);
+        self.emit(Some(id), Some(environment), EventKind::Building { node });
+    }
+
+    pub(super) fn record_unstored_image(&mut self, node: NodeId, id: DeploymentId, image: &Artifact) -> bool {
+        let Some(deployment) = self.state.deployments.get(&id).filter(|d| is_builder(d, node)) else {
+            return false;
+        };
+        let is_stored = self.state.releases.get(&deployment.to).is_none_or(|r| r.artifact.is_some());
+        if is_stored || !image.is_unstored_image() || deployment.unstored_image.as_deref() == Some(image) {
+            return false;
+        }
+        let environment = deployment.environment;
+        // A builder that was interrupted builds again, and may get a different image.
+        self.discard_unstored_image(id);
+        if let Some(deployment) = self.state.deployments.get_mut(&id) {
+            deployment.unstored_image = Some(Box::new(image.clone()));
+        }
+        self.record_timing(id, |timings, now| timings.built_at = Some(now));
+        self.emit(Some(id), Some(environment), EventKind::Storing { node });
+        true
+    }
+
+    /// Forgets the result of an earlier build attempt, the instances that started from it, and their assets.
+    fn discard_unstored_image(&mut self, id: DeploymentId) {
+        let Some(deployment) = self.state.deployments.get_mut(&id) else { return };
+        deployment.unstored_image = None;
+        deployment.timings.built_at = None;
+        let (environment, release) = (deployment.environment, deployment.to);
+        let early_instances: Vec<_> =
+            self.state.instances_created_by(id).filter(|i| i.release == release).map(|i| i.id).collect();
+        if !early_instances.is_empty() {
+            self.expire_archive(environment, release);
+        }
+        for instance in early_instances {
+            self.stop(instance, &Some(Reason::ImageRebuilt { deployment: id }));
+        }
+    }
+
+    pub(super) fn record_build(&mut self, node: NodeId, id: DeploymentId, image: &Artifact) -> bool {
+        let Some(deployment) = self.state.deployments.get(&id).filter(|d| is_builder(d, node)) else {
+            return false;
+        };
+        let ArtifactKind::Image { id: image_id, .. } = &image.kind else { return false };
+        let environment = deployment.environment;
+        if !self.state.nodes.values().any(|node| node.matches_arch(image)) {
+            let reason = arch_mismatch_message(self.state, image);
+            return self.record_build_failure(node, id, &reason, &[]);
+        }
+        let Some(release) = self.state.releases.get_mut(&deployment.to).filter(|r| r.artifact.is_none())
+        else {
+            return false;
+        };
+        release.artifact = Some(image.clone());
+        if let Some(builder) = self.state.nodes.get_mut(&node) {
+            Arc::make_mut(&mut builder.artifacts).insert(image.digest.clone());
+        }
+        if let Some(deployment) = self.state.deployments.get_mut(&id) {
+            deployment.unstored_image = None;
+        }
+        self.record_timing(id, |timings, now| _ = timings.built_at.get_or_insert(now));
+        let event = EventKind::Built { node, id: image_id.clone(), bytes: image.size() };
+        self.emit(Some(id), Some(environment), event);
+        true
+    }
+
+    pub(super) fn record_build_failure(
+        &mut self,
+        node: NodeId,
+        id: DeploymentId,
+        reason: &str,
+        log_tail: &[String],
+    ) -> bool {
+        let deployment = self.state.deployments.get_mut(&id);
+        let Some(deployment) = deployment.filter(|d| is_builder(d, node) && d.build_failure.is_none()) else {
+            return false;
+        };
+        let cause = Cause::Build { node, reason: reason.to_owned(), log_tail: log_tail.to_vec() };
+        deployment.build_failure = Some(Box::new(cause));
+        true
+    }
+}
+
+/// Returns a user-facing message that explains why no node can run the image.
+fn arch_mismatch_message(state: &ClusterState, image: &Artifact) -> String {
+    let arch_or_default = |arch: Option<&str>| arch.unwrap_or(DEFAULT_ARCH).to_owned();
+    let node_archs: BTreeSet<_> =
+        state.nodes.values().map(|n| arch_or_default(n.facts.arch.as_deref())).collect();
+    format!(
+        "the image is built for {}, but the nodes run {}; rebuild the image for the nodes' architecture, or let a node build the image",
+        arch_or_default(image.architecture()),
+        node_archs.into_iter().collect::<Vec<_>>().join(" and "),
+    )
+}

@@ -1,0 +1,78 @@
+//! Starts a release's first instance on the node that built its image, while the image is being stored and copied.
+//!
+//! The instance is only checked. It is admitted in the first step, when the release can survive the loss of that node.
+
+use super::{Plan, placement};
+use crate::command::Action;
+use crate::model::{
+    ClusterState, Deployment, DeploymentId, Environment, Instance, Node, Phase, Reason, Release,
+};
+use crate::rollout::strategy::limits;
+use crate::version::{self, TIMINGS_FORMAT};
+
+#[derive(Clone, Copy)]
+pub(super) struct EarlyStart<'a> {
+    deployment: DeploymentId,
+    environment: &'a Environment,
+    release: &'a Release,
+    /// The HTTP process. Other processes would begin to work as soon as they start.
+    process: &'a str,
+    builder: &'a Node,
+}
+
+impl<'a> EarlyStart<'a> {
+    /// Returns `None` unless an instance of the deployment may run before the first step.
+    pub(super) fn new(
+        state: &'a ClusterState,
+        environment: &'a Environment,
+        deployment: &Deployment,
+    ) -> Option<Self> {
+        if deployment.phase != Phase::Building
+            || deployment.paused_by.is_some()
+            || !environment.status.is_active()
+            || version::current(state) < TIMINGS_FORMAT
+        {
+            return None;
+        }
+        let release = state.releases.get(&deployment.to)?;
+        let image = release.artifact.as_ref().or(deployment.unstored_image.as_deref())?;
+        let builder = placement::candidate_nodes(state, environment, release)
+            .find(|node| Some(node.id) == deployment.builder && node.matches_arch(image))?;
+        let spec = &release.spec;
+        let (process, _) = spec.processes.iter().find(|(_, process)| process.http)?;
+        // Until the image is copied, the deployment must not have changed any data.
+        let may_change_data = spec.release.is_some() || spec.schema.is_some() || !spec.volumes.is_empty();
+        let may_overlap = |release: &Release| limits(&release.spec, process).surge > 0;
+        (!may_change_data
+            && may_overlap(release)
+            && state.release(environment.current).is_none_or(may_overlap))
+        .then_some(Self { deployment: deployment.id, environment, release, process, builder })
+    }
+
+    /// Starts the instance unless it exists. Any other action of the environment goes first.
+    pub(super) fn plan(self, state: &ClusterState, plan: &mut Plan) {
+        let Self { deployment, environment, release, process, builder } = self;
+        let running = || state.instances_of(environment.id, process).filter(|i| i.occupies_node());
+        let is_started = running().any(|i: &Instance| i.release == release.id);
+        let desired_count = environment.instance_count(&release.spec, process);
+        let max_instances = desired_count.saturating_add(limits(&release.spec, process).surge);
+        if plan.actions.len() > plan.environment_start
+            || is_started
+            || desired_count == 0
+            || running().count() >= max_instances as usize
+            || builder.unreachable
+            || !placement::has_room(state, builder, release, process, plan)
+        {
+            return;
+        }
+        plan.actions.push(Action::Start {
+            environment: environment.id,
+            deployment: Some(deployment),
+            release: release.id,
+            process: process.to_owned(),
+            slot: 0,
+            node: builder.id,
+            reason: Some(Reason::EarlyStart { deployment }),
+        });
+    }
+}
