@@ -22,14 +22,21 @@ pub enum BuildError {
     Transient(String),
 }
 
+pub type OnBuilt<'a> = &'a (dyn Fn(Artifact) + Send + Sync);
+
 #[async_trait]
 pub trait Build: Send + Sync + 'static {
     /// Builds an image, stores it and returns the stored artifact. Only one build runs at a time. Dropping
-    /// the future cancels the build.
+    /// the future cancels the build. `on_built` gets the [unstored](Artifact::unstored_image) image before it is stored.
     ///
     /// # Errors
     /// Returns a [`BuildError`] and leaves no partial image behind.
-    async fn build(&self, deployment: DeploymentId, task: &BuildTask) -> Result<Artifact, BuildError>;
+    async fn build(
+        &self,
+        deployment: DeploymentId,
+        task: &BuildTask,
+        on_built: OnBuilt<'_>,
+    ) -> Result<Artifact, BuildError>;
 
     /// Removes the build logs and other leftover build data of every deployment that is not in `keep`.
     async fn prune(&self, keep: &BTreeSet<DeploymentId>);

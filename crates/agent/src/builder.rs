@@ -31,7 +31,7 @@ use temps_core::text;
 pub use log::BuildLogs;
 pub use nextjs::ClusterKeys;
 
-use crate::build::{Build, BuildError};
+use crate::build::{Build, BuildError, OnBuilt};
 use crate::images::{
     CLUSTER_LABEL, ExportError, ImageManager, NODE_LABEL, classify_error, is_unavailable,
     long_timeout_client, with_watchdog,
@@ -100,7 +100,12 @@ impl DockerBuilder {
         self.logs.clone()
     }
 
-    async fn build_artifact(&self, task: &BuildTask, log: &mut BuildLog) -> Result<Artifact, BuildFailure> {
+    async fn build_artifact(
+        &self,
+        task: &BuildTask,
+        on_built: OnBuilt<'_>,
+        log: &mut BuildLog,
+    ) -> Result<Artifact, BuildFailure> {
         self.engine.ping().await.map_err(transient_failure)?;
         if let Ok(Some(limitation)) = Limitation::detect(&self.engine).await {
             log.write_status(&format!("warning: {limitation}"));
@@ -111,7 +116,7 @@ impl DockerBuilder {
             }
             Source::Image { reference, id, .. } => {
                 log.write_status(&format!("storing {reference} ({id})"));
-                self.export_image(id, log).await.map_err(|error| match error {
+                self.export_image(id, on_built, log).await.map_err(|error| match error {
                     BuildFailure::Failed(reason) => BuildFailure::Failed(format!(
                         "{reason}; deploy `{reference}` again to look up its current image"
                     )),
@@ -127,13 +132,18 @@ impl DockerBuilder {
                 let image_id =
                     self.build_with_timeout(task, context, (dockerfile, options), *timeout, log).await?;
                 log.write_status(&format!("built {image_id}"));
-                self.export_image(&image_id, log).await
+                self.export_image(&image_id, on_built, log).await
             }
         }
     }
 
-    async fn export_image(&self, id: &str, log: &mut BuildLog) -> Result<Artifact, BuildFailure> {
-        let result = self.images.export_with_report(id, |message| log.write_status(message)).await;
+    async fn export_image(
+        &self,
+        id: &str,
+        on_built: OnBuilt<'_>,
+        log: &mut BuildLog,
+    ) -> Result<Artifact, BuildFailure> {
+        let result = self.images.export_with_report(id, on_built, |message| log.write_status(message)).await;
         result.map_err(|error| match error {
             ExportError::Transient(reason) => BuildFailure::Transient(reason),
             ExportError::NotFound(_) | ExportError::NoRoom(_) | ExportError::Failed(_) => {
@@ -341,11 +351,16 @@ fn handle_build_info(info: BuildInfo, log: &mut BuildLog) {
 
 #[async_trait]
 impl Build for DockerBuilder {
-    async fn build(&self, deployment: DeploymentId, task: &BuildTask) -> Result<Artifact, BuildError> {
+    async fn build(
+        &self,
+        deployment: DeploymentId,
+        task: &BuildTask,
+        on_built: OnBuilt<'_>,
+    ) -> Result<Artifact, BuildError> {
         let to_build_error =
             |error: io::Error| BuildError::Transient(format!("the build log cannot be written: {error}"));
         let mut log = self.logs.start(deployment).map_err(to_build_error)?;
-        match self.build_artifact(task, &mut log).await {
+        match self.build_artifact(task, on_built, &mut log).await {
             Ok(artifact) => {
                 log.finish("done");
                 Ok(artifact)

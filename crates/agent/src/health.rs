@@ -22,10 +22,6 @@ use readiness::ReadinessGate;
 /// Timeout for reading the log tail after a failed check.
 const LOG_READ_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Maximum delay after a passed check while an instance is still starting. Applies only if the instance's
-/// release has served traffic before.
-const CONFIRM_INTERVAL: Millis = 500;
-
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct HealthStatus {
     /// `Starting`, `Ready` or `Unready`.
@@ -125,7 +121,8 @@ impl HealthMonitor {
         report: impl Fn(InstanceId, HealthStatus),
     ) {
         let monitor_started_at = Instant::now();
-        let mut gate = ReadinessGate::new(health.clone(), initial_status.observed);
+        let mut gate = ReadinessGate::new(health.clone(), initial_status.observed)
+            .with_proven_release(self.task.is_proven);
         let mut status = initial_status;
         let mut was_ready = self.task.instance.was_ready;
         // Run the first check as soon as a starting application listens on its port.
@@ -153,9 +150,6 @@ impl HealthMonitor {
                 };
                 address_to_wait_for = method.address().filter(was_refused);
                 delay = gate.record_check(self.uptime_at(monitor_started_at, started_at), result.passed);
-                if result.passed && self.task.is_replacement && gate.state() == ObservedState::Starting {
-                    delay = delay.min(CONFIRM_INTERVAL);
-                }
                 let mut new_status = status.clone();
                 if !was_ready {
                     new_status.attempts = new_status.attempts.saturating_add(1);

@@ -1,12 +1,13 @@
 //! Moves container images between the engine and the store.
 //!
-//! An image is exported from the engine as an archive, split into chunks and stored. Any node can reassemble
-//! the identical image from those chunks. Images that this node keeps in its engine carry the tag
+//! The layers that the store lacks are exported from the engine, cut into chunks and stored. Any node can reassemble
+//! the identical image from those chunks, and gives its engine only the layers that the engine lacks. Images that this node keeps in its engine carry the tag
 //! `temps-<cluster>:<node>-<digest>-<keyed digest>`, which a Dockerfile cannot guess. Tags, images and
 //! volumes that Temps did not create are never touched. Callers decide when an image is needed and what runs
 //! from it.
 
 mod archive;
+mod blobs;
 mod export;
 mod find;
 mod import;
@@ -14,6 +15,10 @@ mod key;
 mod login_check;
 mod logins;
 mod pulled;
+mod push;
+mod registry;
+mod save;
+mod stream;
 mod tags;
 mod watchdog;
 

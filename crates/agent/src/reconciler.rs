@@ -78,6 +78,7 @@ pub(crate) enum Event {
     Removed(InstanceId, std::io::Result<()>),
     Fetched(String, Result<(), StoreError>),
     AssetsCollected(InstanceId, ArchiveResult),
+    Storing(DeploymentId, Artifact),
     Built(DeploymentId, Result<Artifact, BuildError>),
     /// The start time of a quorum check, and whether it succeeded.
     QuorumChecked(Instant, bool),
@@ -213,6 +214,7 @@ impl Reconciler {
             Event::Stopped(id, result) => self.on_stopped(id, result),
             Event::Removed(id, result) => self.on_removed(id, result),
             Event::Fetched(digest, result) => self.on_fetched(&digest, result),
+            Event::Storing(deployment, image) => self.builds.on_storing(deployment, image),
             Event::Built(deployment, result) => self.builds.on_built(deployment, result),
             Event::AssetsCollected(id, archive_result) => {
                 self.archives.on_assets_collected(id, archive_result)
@@ -258,6 +260,7 @@ impl Reconciler {
         self.enforce_lease(now);
         let stored_digests = self.store.list();
         self.track_unused_artifacts(&stored_digests, now);
+        self.copy_incoming_images();
         self.prepare_upcoming_releases(&stored_digests);
         self.collect_assets(now);
         for action in diff(&self.assignment, &self.local_state(stored_digests, now)) {
@@ -338,7 +341,7 @@ impl Reconciler {
             stored_digests: &self.store.list(),
             recorded_digests: &self.reported_artifacts,
             baselines: self.traffic_history.baselines(),
-            builds: self.builds.results(self.assignment.reports_architecture),
+            builds: self.builds.results(&self.assignment),
             archives: self.archives.results(),
             node_facts: self.node_monitor.condition.pending_update(&self.assignment.facts, now),
         };

@@ -5,10 +5,12 @@
 //! chunks are present. Other nodes read both manifests and chunks by digest. The store does not otherwise
 //! interpret artifacts or track which ones are in use.
 
+mod chunking;
 mod fetch;
 mod index;
 mod manifest;
 mod pin;
+mod progress;
 mod scan;
 mod space;
 
@@ -26,8 +28,9 @@ use tokio::fs::{self, File};
 use tokio::io::{AsyncReadExt, AsyncSeekExt, AsyncWriteExt};
 use tokio::sync::watch;
 
+pub(crate) use chunking::DamagedChunk;
 pub use fetch::Fetch;
-pub(crate) use manifest::{CHUNK_BYTES, ChunkRef, Entry, EntryKind, Manifest, is_image_id};
+pub(crate) use manifest::{ChunkRef, Entry, EntryKind, Manifest, blob_digest, blob_name, is_image_id};
 pub(crate) use pin::ChunkPin;
 pub(crate) use space::check as check_space;
 pub use space::{FREE_SPACE_MARGIN, InsufficientSpace, free_space};
@@ -35,6 +38,7 @@ pub use space::{FREE_SPACE_MARGIN, InsufficientSpace, free_space};
 use crate::files;
 use crate::keyed_lock::KeyedLock;
 use index::{Index, StoredArtifact};
+use progress::ProgressLists;
 
 const READ_BUFFER_BYTES: usize = 128 * 1024;
 
@@ -73,6 +77,7 @@ pub struct Store {
     index: Mutex<Index>,
     /// Per-digest locks, so that concurrent fetches do not write the same file.
     locks: KeyedLock,
+    progress_lists: ProgressLists,
     changed: watch::Sender<()>,
 }
 
@@ -84,7 +89,13 @@ impl Store {
     /// Fails if the directory is not usable.
     pub fn open(dir: PathBuf) -> io::Result<Self> {
         let index = Mutex::new(scan::load_index(&dir)?);
-        Ok(Self { dir, index, locks: KeyedLock::default(), changed: watch::Sender::new(()) })
+        Ok(Self {
+            dir,
+            index,
+            locks: KeyedLock::default(),
+            progress_lists: ProgressLists::default(),
+            changed: watch::Sender::new(()),
+        })
     }
 
     /// Returns whether an artifact is completely stored.
@@ -173,6 +184,9 @@ impl Store {
     /// # Errors
     /// Fails if the file is not stored or cannot be read.
     pub async fn read(&self, digest: &str, offset: u64) -> io::Result<ByteStream> {
+        if let Some(lines) = self.progress_lists.read(digest, offset) {
+            return Ok(Box::pin(futures_util::stream::iter([Ok(lines)])));
+        }
         let not_found_error =
             || io::Error::new(io::ErrorKind::NotFound, format!("{digest} is not stored on this node"));
         let path = self.find(digest).ok_or_else(not_found_error)?;
@@ -205,7 +219,13 @@ impl Store {
     #[must_use]
     pub fn size_of(&self, digest: &str) -> Option<u64> {
         let index = self.index();
-        index.get(digest).map(StoredArtifact::bytes).or_else(|| index.chunk_size(digest))
+        let size = index.get(digest).map(StoredArtifact::bytes).or_else(|| index.chunk_size(digest));
+        size.or_else(|| self.progress_lists.size_of(digest))
+    }
+
+    /// Returns the digests of the stored images that contain any of `blobs`, starting with those that contain the most.
+    pub(crate) fn images_with_blobs(&self, blobs: &[String]) -> Vec<String> {
+        self.index().images_with_blobs(blobs)
     }
 
     /// Returns the path of an artifact. For an artifact that is not stored, returns the path at which a

@@ -25,7 +25,7 @@ pub(crate) fn instance_task(desired: DesiredState, observed: ObservedState) -> I
     };
     InstanceTask {
         instance,
-        is_replacement: false,
+        is_proven: false,
         artifact: Artifact { digest: digest("a"), bytes: 1, ..Artifact::default() },
         process: ProcessSpec { http: true, instances: 1, ..ProcessSpec::default() },
         run_once: false,

@@ -16,6 +16,8 @@ pub(crate) struct ReadinessGate {
     state: ObservedState,
     successes: u32,
     failures: u32,
+    /// Whether the release has been healthy before, so that a starting instance is checked more often.
+    is_proven: bool,
 }
 
 impl ReadinessGate {
@@ -30,7 +32,11 @@ impl ReadinessGate {
             | ObservedState::Exited
             | ObservedState::Gone => ObservedState::Starting,
         };
-        Self { health, state, successes: 0, failures: 0 }
+        Self { health, state, successes: 0, failures: 0, is_proven: false }
+    }
+
+    pub(crate) fn with_proven_release(self, is_proven: bool) -> Self {
+        Self { is_proven, ..self }
     }
 
     /// Returns `Starting`, `Ready` or `Unready`.
@@ -57,7 +63,11 @@ impl ReadinessGate {
                 self.state = ObservedState::Unready;
             }
         }
-        if in_start_period && !passed { self.retry_delay() } else { self.health.interval }
+        let delay = if in_start_period && !passed { self.retry_delay() } else { self.health.interval };
+        // Failures that count keep their spacing, so that an instance is not given up sooner.
+        let is_hurried =
+            self.is_proven && self.state == ObservedState::Starting && (passed || in_start_period);
+        if is_hurried { delay.min(self.health.start_interval) } else { delay }
     }
 
     /// Returns the delay before a failed check is retried during the start period, measured from the start of
@@ -152,6 +162,20 @@ mod tests {
         assert_eq!(gate.state(), ObservedState::Unready);
         gate.record_check(0, true);
         assert_eq!(gate.state(), ObservedState::Ready);
+    }
+
+    #[test]
+    fn checks_proven_release_at_start_interval_until_it_is_ready() {
+        let proven_gate =
+            |health| ReadinessGate::new(health, ObservedState::Starting).with_proven_release(true);
+        let mut gate = proven_gate(Health::default());
+        assert_eq!(gate.record_check(0, false), 250);
+        assert_eq!(gate.record_check(31_000, false), 5_000);
+        assert_eq!(gate.record_check(36_000, true), 250);
+        assert_eq!((gate.record_check(36_250, true), gate.state()), (5_000, ObservedState::Ready));
+
+        let mut gate = proven_gate(Health { start_interval: 5_000, ..Health::default() });
+        assert_eq!((gate.record_check(0, false), gate.record_check(1_000, true)), (1_000, 5_000));
     }
 
     #[test]

@@ -2,14 +2,19 @@
 //! Docker format and the OCI format. All engines can read the legacy format. The OCI metadata written by some
 //! engines lists platforms that the archive does not contain.
 
-use serde_json::{Value, json};
+use std::io;
 
-use crate::store::is_image_id;
+use bollard::models::ImageInspect;
+use serde_json::{Value, json};
+use sha2::{Digest, Sha256};
+
+use crate::store::{ChunkPin, Entry, Manifest, blob_digest, blob_name, is_digest};
 
 /// File that lists the archive's images in the legacy Docker format.
 pub(super) const MANIFEST_FILE: &str = "manifest.json";
-/// Maximum size of [`MANIFEST_FILE`], which has one line per layer.
-pub(super) const MAX_MANIFEST_BYTES: u64 = 1 << 20;
+/// Maximum size of a JSON file that describes an image.
+pub(super) const MAX_METADATA_BYTES: u64 = 16 << 20;
+const OCI_MANIFEST_TYPE: &str = "application/vnd.oci.image.manifest.v1+json";
 /// The OCI metadata files, and the file that lists the image's original tags.
 const OMITTED_FILES: [&str; 3] = ["index.json", "oci-layout", "repositories"];
 
@@ -18,12 +23,105 @@ pub(super) fn is_omitted(name: &str) -> bool {
     OMITTED_FILES.contains(&name)
 }
 
-/// Returns the image ID: the digest of its configuration, which is the same on all engines.
-pub(super) fn image_id(manifest: &[u8]) -> Option<String> {
+/// Reads a stored JSON file.
+pub(super) fn read_metadata(pin: &ChunkPin, entry: &Entry) -> io::Result<Vec<u8>> {
+    if entry.size > MAX_METADATA_BYTES {
+        return Err(invalid_image_error("its configuration is too large"));
+    }
+    let mut bytes = Vec::new();
+    pin.read_file(entry, &mut bytes)?;
+    Ok(bytes)
+}
+
+pub(super) fn invalid_image_error(reason: &str) -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidData, format!("the image is invalid: {reason}"))
+}
+
+/// Returns the hexadecimal part of a digest such as `sha256:…`.
+pub(super) fn hex_digest(digest: &str) -> Option<&str> {
+    digest.strip_prefix("sha256:").filter(|digest| is_digest(digest))
+}
+
+/// Returns the digests of the uncompressed layers of an engine's image, from the bottom up.
+pub(super) fn inspected_layers(image: &ImageInspect) -> Vec<String> {
+    let layers = image.root_fs.iter().flat_map(|root| root.layers.iter().flatten());
+    layers.map(|layer| hex_digest(layer).unwrap_or(layer).to_owned()).collect()
+}
+
+/// Like [`inspected_layers`], from an image's configuration.
+pub(super) fn layer_digests(config: &[u8]) -> io::Result<Vec<String>> {
+    let config: Value = serde_json::from_slice(config)?;
+    let layers = config["rootfs"]["diff_ids"].as_array().into_iter().flatten();
+    let digests: Option<_> = layers.map(|layer| Some(hex_digest(layer.as_str()?)?.to_owned())).collect();
+    digests.ok_or_else(|| invalid_image_error("a layer has no SHA-256 digest"))
+}
+
+/// Returns the digest of the image's configuration, given the content of [`MANIFEST_FILE`].
+pub(super) fn config_digest(manifest: &[u8]) -> Option<String> {
     let manifest: Value = serde_json::from_slice(manifest).ok()?;
-    let config = manifest[0]["Config"].as_str()?;
-    let digest = config.rsplit('/').next()?.trim_end_matches(".json");
-    Some(format!("sha256:{digest}")).filter(|id| is_image_id(id))
+    let digest = manifest[0]["Config"].as_str()?.rsplit('/').next()?.trim_end_matches(".json");
+    is_digest(digest).then(|| digest.to_owned())
+}
+
+/// Returns the content of [`MANIFEST_FILE`] for an archive of blobs.
+pub(super) fn docker_manifest(config: &str, layers: &[String]) -> Vec<u8> {
+    let layers: Vec<_> = layers.iter().map(|layer| blob_name(layer)).collect();
+    json!([{ "Config": blob_name(config), "RepoTags": null, "Layers": layers }]).to_string().into_bytes()
+}
+
+/// A stored image whose entries are named after their content. Images stored before version 0.12 may not be.
+pub(super) struct BlobImage {
+    /// The digests of the layers, from the bottom up.
+    pub(super) layers: Vec<String>,
+    oci_manifest: Vec<u8>,
+}
+
+impl BlobImage {
+    pub(super) fn read(pin: &ChunkPin, manifest: &Manifest) -> io::Result<Option<Self>> {
+        let blob = |digest: &str| manifest.file(&blob_name(digest));
+        let Some(config) = hex_digest(&manifest.image).and_then(blob) else { return Ok(None) };
+        let layers = layer_digests(&read_metadata(pin, config)?)?;
+        let describe = |media_type: &str, entry: &Entry| {
+            let digest = format!("sha256:{}", blob_digest(&entry.name)?);
+            Some(json!({ "mediaType": media_type, "digest": digest, "size": entry.size }))
+        };
+        let describe_layer =
+            |layer: &String| describe("application/vnd.oci.image.layer.v1.tar", blob(layer)?);
+        let Some(descriptors) = layers.iter().map(describe_layer).collect::<Option<Vec<_>>>() else {
+            return Ok(None);
+        };
+        let oci_manifest = json!({
+            "schemaVersion": 2,
+            "mediaType": OCI_MANIFEST_TYPE,
+            "config": describe("application/vnd.oci.image.config.v1+json", config),
+            "layers": descriptors,
+        });
+        Ok(Some(Self { layers, oci_manifest: oci_manifest.to_string().into_bytes() }))
+    }
+
+    /// Returns the ID that containerd gives the image when it loads [`Self::oci_files`].
+    pub(super) fn containerd_id(&self) -> String {
+        format!("sha256:{:x}", Sha256::digest(&self.oci_manifest))
+    }
+
+    /// Returns the names and contents of the files that describe the image in the OCI format.
+    pub(super) fn oci_files(&self, tag: &str) -> Vec<(String, Vec<u8>)> {
+        let id = self.containerd_id();
+        let index = json!({
+            "schemaVersion": 2,
+            "manifests": [{
+                "mediaType": OCI_MANIFEST_TYPE,
+                "digest": id,
+                "size": self.oci_manifest.len(),
+                "annotations": { "io.containerd.image.name": format!("docker.io/library/{tag}") },
+            }],
+        });
+        vec![
+            (blob_name(hex_digest(&id).unwrap_or_default()), self.oci_manifest.clone()),
+            ("index.json".to_owned(), index.to_string().into_bytes()),
+            ("oci-layout".to_owned(), br#"{"imageLayoutVersion":"1.0.0"}"#.to_vec()),
+        ]
+    }
 }
 
 /// Returns the manifest with `tag` as the image's only tag.
@@ -35,20 +133,20 @@ pub(super) fn with_tag(manifest: &[u8], tag: &str) -> Option<Vec<u8>> {
 
 #[cfg(test)]
 mod tests {
-    use super::{image_id, with_tag};
+    use super::{config_digest, with_tag};
 
     #[test]
-    fn image_id_is_the_config_digest() {
+    fn finds_the_config_digest_in_both_layouts() {
         let digest = "ab".repeat(32);
         for path in [format!("{digest}.json"), format!("blobs/sha256/{digest}")] {
             let manifest = format!("[{{\"Config\":\"{path}\",\"RepoTags\":null,\"Layers\":[\"a\"]}}]");
-            assert_eq!(image_id(manifest.as_bytes()), Some(format!("sha256:{digest}")));
+            assert_eq!(config_digest(manifest.as_bytes()), Some(digest.clone()));
             let tagged_manifest = with_tag(manifest.as_bytes(), "shop:1").unwrap();
             assert!(
                 String::from_utf8(tagged_manifest.clone()).unwrap().contains("\"RepoTags\":[\"shop:1\"]")
             );
-            assert_eq!(image_id(&tagged_manifest), Some(format!("sha256:{digest}")));
+            assert_eq!(config_digest(&tagged_manifest), Some(digest.clone()));
         }
-        assert_eq!((image_id(b"[]"), image_id(b"{"), with_tag(b"[]", "a")), (None, None, None));
+        assert_eq!((config_digest(b"[]"), config_digest(b"{"), with_tag(b"[]", "a")), (None, None, None));
     }
 }

@@ -29,9 +29,7 @@ pub struct FoundImage {
 impl FoundImage {
     fn from_inspect(image: &ImageInspect) -> Option<Self> {
         let mut names = image.repo_tags.iter().chain(&image.repo_digests).flatten();
-        let has_external_name = names.any(|name| {
-            !is_internal_image(name) && !name.starts_with('<') && !name.starts_with(DANGLING_PREFIX)
-        });
+        let has_external_name = names.any(|name| is_real_name(name) && !is_internal_image(name));
         Some(Self {
             id: image.id.clone().filter(|id| is_image_id(id))?,
             named: has_external_name,
@@ -170,6 +168,11 @@ impl ImageManager {
             }
         }
     }
+}
+
+/// Whether `name` is more than an engine's placeholder for an unnamed image.
+pub(super) fn is_real_name(name: &str) -> bool {
+    !name.starts_with('<') && !name.starts_with(DANGLING_PREFIX)
 }
 
 fn not_found(reference: &str, reason: &str) -> FindError {

@@ -1,26 +1,32 @@
 //! Imports images from the store into the engine.
 
-use std::io;
+use std::collections::BTreeSet;
+use std::io::{self, BufWriter, Write};
 use std::sync::Arc;
 
-use bollard::errors::Error;
 use bollard::query_parameters::ImportImageOptions;
-use bytes::Bytes;
-use futures_util::StreamExt;
+use futures_util::TryStreamExt;
 use tar::{Builder, EntryType, Header};
 use temps_core::model::{Artifact, ArtifactKind};
-use tokio::sync::mpsc;
 
-use super::{ImageManager, archive, classify_error, is_unavailable, long_timeout_client, with_watchdog};
+use super::archive::{self, BlobImage};
+use super::{ImageManager, classify_error, is_unavailable, long_timeout_client, stream, with_watchdog};
 use crate::runtime::StartError;
 use crate::runtime::docker::EngineError;
-use crate::store::{CHUNK_BYTES, ChunkPin, ChunkRef, Entry, EntryKind, Manifest};
+use crate::store::{ChunkPin, DamagedChunk, Entry, EntryKind, Manifest, blob_name};
 
-const MAX_QUEUED_PARTS: usize = 2;
 /// Maximum number of import attempts. Another client of the engine may prune an imported image before it is
-/// tagged.
+/// tagged, or the layers that the first attempt leaves out.
 const MAX_ATTEMPTS: u32 = 2;
-const BLOCK_BYTES: usize = 512;
+const BLOCK_BYTES: u64 = 512;
+const BUFFER_BYTES: usize = 256 << 10;
+
+/// A stored image whose chunks are pinned.
+struct PinnedImage {
+    pin: ChunkPin,
+    manifest: Manifest,
+    blob_image: Option<BlobImage>,
+}
 
 impl ImageManager {
     /// Ensures that the engine has the image, with this node's tag. Returns the engine's ID for the image.
@@ -28,6 +34,12 @@ impl ImageManager {
         let ArtifactKind::Image { id, .. } = &artifact.kind else {
             return Err(StartError::Refused("the artifact is not a container image".to_owned()));
         };
+        if artifact.is_unstored_image() {
+            // If the image is gone, the builder builds it again and the instance gets replaced.
+            let image = self.inspect(id).await.map_err(start_error)?;
+            let missing_error = || StartError::Unavailable("the image is not stored yet".to_owned());
+            return image.map(|_| id.clone()).ok_or_else(missing_error);
+        }
         if let Some(engine_image_id) = self.find_and_tag(artifact, id).await? {
             return Ok(engine_image_id);
         }
@@ -40,9 +52,32 @@ impl ImageManager {
             tracing::warn!(%error, "failed to remove old images");
         }
         let _untagged_guard = self.untagged_lock.read().await;
+        // The image may have been removed or found to be corrupt after the caller checked for it.
+        let missing_error =
+            || StartError::Unavailable("the image is no longer stored on this node".to_owned());
+        let image = Arc::new(self.pin_image(&artifact.digest).await?.ok_or_else(missing_error)?);
+        if image.manifest.image != *id {
+            let actual_id = &image.manifest.image;
+            return Err(StartError::Refused(format!(
+                "the artifact contains the image {actual_id} instead of {id}"
+            )));
+        }
+        let mut loaded_layers = self.loaded_layers(&image).await?;
         for _ in 0..MAX_ATTEMPTS {
-            tracing::info!(image = id, digest = artifact.digest, "importing image into the engine");
-            self.load(artifact, id).await?;
+            tracing::info!(
+                image = id,
+                digest = artifact.digest,
+                skipped_layers = loaded_layers.len(),
+                "importing image into the engine"
+            );
+            let is_partial = !loaded_layers.is_empty();
+            match self.load(Arc::clone(&image), &artifact.digest, std::mem::take(&mut loaded_layers)).await {
+                Err(StartError::Failed(reason)) if is_partial => {
+                    tracing::warn!(image = id, reason, "failed to import only the new layers");
+                    continue;
+                }
+                result => result?,
+            }
             if let Some(engine_image_id) = self.find_and_tag(artifact, id).await? {
                 return Ok(engine_image_id);
             }
@@ -52,20 +87,51 @@ impl ImageManager {
         )))
     }
 
-    async fn pin_image(&self, artifact: &Artifact, id: &str) -> Result<(ChunkPin, Manifest), StartError> {
-        let (store, digest) = (Arc::clone(&self.store), artifact.digest.clone());
-        let result = tokio::task::spawn_blocking(move || ChunkPin::for_image(store, &digest)).await;
-        let Some((chunk_pin, manifest)) = result.map_err(io::Error::other)?? else {
-            // The image was removed or found to be corrupt after the caller checked for it.
-            return Err(StartError::Unavailable("the image is no longer stored on this node".to_owned()));
-        };
-        if manifest.image != *id {
-            return Err(StartError::Refused(format!(
-                "the artifact contains the image {} instead of {id}",
-                manifest.image
-            )));
+    async fn pin_image(&self, digest: &str) -> Result<Option<PinnedImage>, StartError> {
+        let (store, digest) = (Arc::clone(&self.store), digest.to_owned());
+        let task = tokio::task::spawn_blocking(move || {
+            let Some((pin, manifest)) = ChunkPin::for_image(store, &digest)? else { return Ok(None) };
+            Ok(Some(PinnedImage { blob_image: BlobImage::read(&pin, &manifest)?, pin, manifest }))
+        });
+        task.await.map_err(io::Error::other)?.map_err(|error| self.read_error(error))
+    }
+
+    /// Evicts the chunk if the error is about a damaged one.
+    fn read_error(&self, error: io::Error) -> StartError {
+        error.downcast().map_or_else(StartError::from, |DamagedChunk(digest)| {
+            tracing::warn!(digest, "a stored chunk is damaged");
+            self.store.evict_corrupt(&digest);
+            StartError::Damaged
+        })
+    }
+
+    /// Returns the entries of the layers that the engine already has, as part of the most similar stored image. An
+    /// engine reuses a layer only on top of the same layers.
+    async fn loaded_layers(&self, image: &PinnedImage) -> Result<BTreeSet<String>, StartError> {
+        let Some(BlobImage { layers, .. }) = &image.blob_image else { return Ok(BTreeSet::new()) };
+        let uses_containerd = self.uses_containerd().await;
+        for digest in self.store.images_with_blobs(layers) {
+            let Some(similar) = self.inspect(&self.tag_for(&digest)).await.map_err(start_error)? else {
+                continue;
+            };
+            if uses_containerd {
+                // Containerd has the uncompressed form of a layer only if it was loaded in that form.
+                let blob_image =
+                    self.pin_image(&digest).await.ok().flatten().and_then(|image| image.blob_image);
+                if blob_image.map(|image| image.containerd_id()) != similar.id {
+                    continue;
+                }
+            }
+            let count =
+                layers.iter().zip(archive::inspected_layers(&similar)).take_while(|(a, b)| *a == b).count();
+            let (shared, new) = layers.split_at(count);
+            return Ok(shared
+                .iter()
+                .filter(|layer| !new.contains(layer))
+                .map(|layer| blob_name(layer))
+                .collect());
         }
-        Ok((chunk_pin, manifest))
+        Ok(BTreeSet::new())
     }
 
     /// Looks up the image in the engine and adds this node's tag to it. Returns the engine's image ID, or
@@ -92,47 +158,33 @@ impl ImageManager {
         Ok(Some(id.to_owned()))
     }
 
-    async fn load(&self, artifact: &Artifact, id: &str) -> Result<(), StartError> {
-        let (chunk_pin, manifest) = self.pin_image(artifact, id).await?;
-        let to_start_error =
-            |error: crate::store::InsufficientSpace| StartError::Unavailable(error.to_string());
-        self.check_engine_space(manifest.uncompressed_bytes()).await.map_err(to_start_error)?;
+    /// Sends the image to the engine, without the entries named in `skipped`.
+    async fn load(
+        &self,
+        image: Arc<PinnedImage>,
+        digest: &str,
+        skipped: BTreeSet<String>,
+    ) -> Result<(), StartError> {
+        let entries = image.manifest.entries.iter().filter(|entry| !skipped.contains(&entry.name));
+        let bytes = entries.fold(0, |sum, entry| entry.size.saturating_add(sum));
+        self.check_engine_space(bytes).await.map_err(|error| StartError::Unavailable(error.to_string()))?;
         let docker = long_timeout_client(&self.engine).await.map_err(start_error)?;
-        let (tx, rx) = mpsc::channel(MAX_QUEUED_PARTS);
-        let (store, tag) = (Arc::clone(&self.store), self.tag_for(&artifact.digest));
-        let rebuild_task = tokio::task::spawn_blocking(move || {
-            let result = rebuild_archive(&chunk_pin, &manifest, &tag, &tx);
-            if let Err(error) = &result {
-                // Fail the stream so that the engine does not treat a truncated archive as complete.
-                let _ = tx.blocking_send(Err(io::Error::other("archive aborted")));
-                if let RebuildError::Damaged(digest) = error {
-                    tracing::warn!(digest, "a stored chunk is damaged");
-                    store.evict_corrupt(digest);
-                }
-            }
-            result
-        });
-        let body = futures_util::stream::unfold(rx, |mut rx: mpsc::Receiver<io::Result<Bytes>>| async {
-            rx.recv().await.map(|part| (part, rx))
+        let (tag, uses_containerd) = (self.tag_for(digest), self.uses_containerd().await);
+        let (writer, body) = stream::pipe();
+        let write_task = tokio::task::spawn_blocking(move || {
+            let mut out = BufWriter::with_capacity(BUFFER_BYTES, writer.clone());
+            image.write_archive(&tag, &skipped, uses_containerd, &mut out).inspect_err(|_| writer.abort())
         });
         let options = ImportImageOptions { quiet: true, ..ImportImageOptions::default() };
-        let mut responses = docker.import_image_stream(options, body, None);
-        let load_future = async {
-            while let Some(response) = responses.next().await {
-                response?;
-            }
-            Ok::<(), Error>(())
-        };
-        let load_result = with_watchdog(&self.engine, load_future).await;
-        drop(responses);
-        match rebuild_task.await.map_err(io::Error::other)? {
-            Err(RebuildError::Damaged(_)) => return Err(StartError::Damaged),
-            Err(RebuildError::Io(error)) => return Err(error.into()),
-            Ok(()) | Err(RebuildError::Disconnected) => {}
+        let responses = docker.import_image_stream(options, body, None);
+        let load_result = with_watchdog(&self.engine, responses.try_for_each(|_| async { Ok(()) })).await;
+        match write_task.await.map_err(io::Error::other)? {
+            // A broken pipe means that the engine stopped reading, and has said why.
+            Err(error) if error.kind() != io::ErrorKind::BrokenPipe => Err(self.read_error(error)),
+            Ok(()) | Err(_) => load_result
+                .and_then(|load_result| load_result.map_err(|error| classify_error(&self.engine, error)))
+                .map_err(start_error),
         }
-        load_result
-            .and_then(|load_result| load_result.map_err(|error| classify_error(&self.engine, error)))
-            .map_err(start_error)
     }
 }
 
@@ -149,59 +201,40 @@ fn start_error(error: EngineError) -> StartError {
     }
 }
 
-enum RebuildError {
-    /// The chunk with this digest is corrupt or missing.
-    Damaged(String),
-    Io(io::Error),
-    /// The engine stopped reading.
-    Disconnected,
-}
-
-/// Reassembles the archive that `manifest` describes and sends it to `tx`, setting the image's tag.
-fn rebuild_archive(
-    chunk_pin: &ChunkPin,
-    manifest: &Manifest,
-    tag: &str,
-    tx: &mpsc::Sender<io::Result<Bytes>>,
-) -> Result<(), RebuildError> {
-    let send_part = |part: Vec<u8>| tx.blocking_send(Ok(part.into())).map_err(|_| RebuildError::Disconnected);
-    let mut decompressor = zstd::bulk::Decompressor::new().map_err(RebuildError::Io)?;
-    let mut decompress = |chunk: &ChunkRef| {
-        let corrupt_chunk_error = || RebuildError::Damaged(chunk.digest.clone());
-        let compressed_chunk =
-            chunk_pin.get(chunk).map_err(RebuildError::Io)?.ok_or_else(corrupt_chunk_error)?;
-        let bytes =
-            decompressor.decompress(&compressed_chunk, CHUNK_BYTES).map_err(|_| corrupt_chunk_error())?;
-        if bytes.len() as u64 == chunk.size { Ok(bytes) } else { Err(corrupt_chunk_error()) }
-    };
-    for entry in manifest.entries.iter().filter(|entry| !archive::is_omitted(&entry.name)) {
-        if entry.name == archive::MANIFEST_FILE {
-            let mut docker_manifest = Vec::new();
-            for chunk in &entry.chunks {
-                docker_manifest.extend(decompress(chunk)?);
+impl PinnedImage {
+    /// Reassembles the archive, with `tag` as the image's name. Containerd accepts an archive with missing layers only
+    /// in the OCI format.
+    fn write_archive(
+        &self,
+        tag: &str,
+        skipped: &BTreeSet<String>,
+        as_oci: bool,
+        out: &mut impl Write,
+    ) -> io::Result<()> {
+        let mut generated_files = Vec::new();
+        for entry in &self.manifest.entries {
+            if entry.name == archive::MANIFEST_FILE {
+                let untagged = archive::read_metadata(&self.pin, entry)?;
+                generated_files
+                    .push((entry.name.clone(), archive::with_tag(&untagged, tag).unwrap_or(untagged)));
+            } else if !archive::is_omitted(&entry.name) && !skipped.contains(&entry.name) {
+                out.write_all(&encode_header(entry)?)?;
+                self.pin.read_file(entry, out)?;
+                let padding = entry.size.next_multiple_of(BLOCK_BYTES) - entry.size;
+                io::copy(&mut io::Read::take(io::repeat(0), padding), out)?;
             }
-            let docker_manifest = archive::with_tag(&docker_manifest, tag).unwrap_or(docker_manifest);
-            let size = docker_manifest.len() as u64;
-            send_part(encode_header(&Entry { size, ..entry.clone() }).map_err(RebuildError::Io)?)?;
-            send_part(docker_manifest)?;
-            send_part(vec![
-                0;
-                usize::try_from(size.next_multiple_of(BLOCK_BYTES as u64) - size)
-                    .unwrap_or_default()
-            ])?;
-            continue;
         }
-        send_part(encode_header(entry).map_err(RebuildError::Io)?)?;
-        for chunk in &entry.chunks {
-            send_part(decompress(chunk)?)?;
+        generated_files
+            .extend(self.blob_image.iter().filter(|_| as_oci).flat_map(|image| image.oci_files(tag)));
+        let mut archive = Builder::new(out);
+        for (name, content) in generated_files {
+            let mut header = Header::new_gnu();
+            header.set_mode(0o644);
+            header.set_size(content.len() as u64);
+            archive.append_data(&mut header, name, content.as_slice())?;
         }
-        let remainder = usize::try_from(entry.size % BLOCK_BYTES as u64).unwrap_or_default();
-        if remainder > 0 {
-            send_part(vec![0; BLOCK_BYTES - remainder])?;
-        }
+        archive.into_inner()?.flush()
     }
-    // Two zero blocks terminate a tar archive.
-    send_part(vec![0; 2 * BLOCK_BYTES])
 }
 
 /// Encodes the tar header of an entry, preceded by GNU long-name records if needed.

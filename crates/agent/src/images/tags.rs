@@ -14,12 +14,25 @@ pub(crate) const CLUSTER_LABEL: &str = "dev.temps.cluster";
 /// Label that names the node that built an image.
 pub(crate) const NODE_LABEL: &str = "dev.temps.node";
 
-/// Whether a reference is in a `temps-<cluster>` repository, where a cluster keeps its release images.
+/// Whether a reference is in a `temps-<cluster>` repository, where a cluster keeps its release images, or is the
+/// temporary name of an image that is being [pushed](super::push).
 pub(crate) fn is_internal_image(reference: &str) -> bool {
+    if let Some((repository, _)) = loopback_path(reference).and_then(|path| path.split_once('/')) {
+        return is_cluster_repository(repository);
+    }
     let default_prefixes = ["docker.io/", "index.docker.io/", "localhost/", "library/"];
     let name =
         default_prefixes.iter().fold(reference, |name, prefix| name.strip_prefix(prefix).unwrap_or(name));
-    let cluster = name.split([':', '@']).next().and_then(|repository| repository.strip_prefix("temps-"));
+    name.split([':', '@']).next().is_some_and(is_cluster_repository)
+}
+
+/// Returns the rest of a reference to a registry on the loopback interface.
+fn loopback_path(reference: &str) -> Option<&str> {
+    Some(reference.strip_prefix("127.0.0.1:")?.split_once('/')?.1)
+}
+
+fn is_cluster_repository(repository: &str) -> bool {
+    let cluster = repository.strip_prefix("temps-");
     cluster.is_some_and(|digits| digits.len() == 12 && digits.bytes().all(|b| b.is_ascii_hexdigit()))
 }
 
@@ -53,6 +66,7 @@ impl ImageManager {
     ///
     /// - this node's tags for artifacts that are not in `keep`
     /// - pulled images that no release needs
+    /// - temporary names left by interrupted exports
     /// - untagged images left by this node's builds
     ///
     /// Keeps images that are in use or do not belong to this node.
@@ -82,6 +96,13 @@ impl ImageManager {
         }
         // Do not remove untagged images during a build or import, because the new image has no tag yet.
         let Ok(_guard) = self.untagged_lock.try_write() else { return Ok(()) };
+        let push_prefix = self.push_prefix();
+        let images = self.list([("reference", vec![format!("127.0.0.1:*/{push_prefix}*")])]).await?;
+        for name in images.iter().flat_map(|image| &image.repo_tags) {
+            if loopback_path(name).is_some_and(|path| path.starts_with(&push_prefix)) {
+                self.untag(name).await?;
+            }
+        }
         let labels = vec![format!("{CLUSTER_LABEL}={}", self.cluster), format!("{NODE_LABEL}={}", self.node)];
         let filters = || [("dangling", vec!["true".to_owned()]), ("label", labels.clone())];
         // Removing a dangling image exposes its parent, so repeat until nothing changes.
@@ -161,14 +182,21 @@ mod tests {
 
     #[test]
     fn only_cluster_repositories_are_internal() {
-        for name in
-            ["temps-0123456789ab", "temps-0123456789ab:n1-0", "docker.io/library/temps-0123456789ab@sha256:0"]
-        {
+        for name in [
+            "temps-0123456789ab",
+            "temps-0123456789ab:n1-0",
+            "127.0.0.1:4000/temps-0123456789ab/n1-0:export",
+            "docker.io/library/temps-0123456789ab@sha256:0",
+        ] {
             assert!(is_internal_image(name), "{name}");
         }
-        for name in
-            ["temps-names:1", "temps-0123456789ab-test", "team/temps-0123456789ab", "app:temps-0123456789ab"]
-        {
+        for name in [
+            "temps-names:1",
+            "temps-0123456789ab-test",
+            "team/temps-0123456789ab",
+            "127.0.0.1:5000/team/app",
+            "app:temps-0123456789ab",
+        ] {
             assert!(!is_internal_image(name), "{name}");
         }
     }

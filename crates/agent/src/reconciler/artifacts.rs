@@ -4,6 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use temps_core::model::DeploymentId;
+use temps_core::nodes::assignment::IncomingImage;
 use tokio::sync::Semaphore;
 use tokio::task::AbortHandle;
 
@@ -43,6 +45,8 @@ pub(super) struct ArtifactFetches {
     last_cleanup_at: Option<Instant>,
     /// Digests of upcoming artifacts that are prepared or being prepared.
     prepared_digests: BTreeSet<String>,
+    /// Tasks that copy the chunks of images that other nodes are storing, and then keep them.
+    early_copies: BTreeMap<DeploymentId, (IncomingImage, AbortHandle)>,
 }
 
 impl ArtifactFetches {
@@ -55,6 +59,7 @@ impl ArtifactFetches {
             unused_since: BTreeMap::new(),
             last_cleanup_at: None,
             prepared_digests: BTreeSet::new(),
+            early_copies: BTreeMap::new(),
         }
     }
 
@@ -116,6 +121,31 @@ impl Reconciler {
         });
         let failure_count = self.fetches.pending.get(&digest).map_or(0, |f| f.failures);
         self.fetches.pending.insert(digest, PendingFetch { failures: failure_count, task, retry_at: None });
+    }
+
+    /// Copies images while their builders store them. The chunks are kept until the deployment ends.
+    pub(super) fn copy_incoming_images(&mut self) {
+        let (incoming_images, deployments) =
+            (&self.assignment.incoming_images, &self.assignment.known_deployments);
+        self.fetches.early_copies.retain(|id, (image, task)| {
+            let is_needed = deployments.get(id).is_some_and(|deployment| deployment.phase.is_active())
+                && incoming_images.get(id).is_none_or(|newest| newest == image);
+            if !is_needed {
+                task.abort();
+            }
+            is_needed
+        });
+        for (id, image) in incoming_images {
+            self.fetches.early_copies.entry(*id).or_insert_with(|| {
+                let (store, fetch) = (Arc::clone(&self.store), Arc::clone(&self.fetch));
+                let IncomingImage { builder, id } = image.clone();
+                let task = self.tasks.spawn(async move {
+                    let _pin = store.follow_export(&id, builder, fetch.as_ref()).await;
+                    std::future::pending::<()>().await;
+                });
+                (image.clone(), task)
+            });
+        }
     }
 
     /// Prepares the artifacts of upcoming releases so that their instances start quickly.

@@ -5,7 +5,8 @@ use std::time::{Duration, Instant};
 
 use temps_core::command::Observation;
 use temps_core::model::{Artifact, ArtifactKind, DeploymentId};
-use temps_core::nodes::assignment::BuildTask;
+use temps_core::nodes::assignment::{Assignment, BuildTask};
+use temps_core::version::TIMINGS_FORMAT;
 use tokio::task::AbortHandle;
 
 use super::diff::Freshness;
@@ -32,6 +33,8 @@ enum BuildState {
 #[derive(Debug, Default)]
 pub(super) struct Builds {
     states: BTreeMap<DeploymentId, BuildState>,
+    /// The image of each build's latest attempt, as it was before it was stored.
+    unstored_images: BTreeMap<DeploymentId, Artifact>,
     /// Number of deployments that the cluster had pruned at the last check.
     pruned_count: u64,
     /// When the builder's data was last pruned.
@@ -56,6 +59,7 @@ impl Builds {
                 assigned_builds.contains_key(deployment)
             }
         });
+        self.unstored_images.retain(|deployment, _| self.states.contains_key(deployment));
         for state in self.states.values_mut() {
             // The task has finished but no result has arrived, so schedule a retry. If the result is merely
             // still queued, it will replace the retry when it arrives.
@@ -96,6 +100,10 @@ impl Builds {
         })
     }
 
+    pub(super) fn on_storing(&mut self, deployment: DeploymentId, image: Artifact) {
+        self.unstored_images.insert(deployment, image);
+    }
+
     pub(super) fn on_built(&mut self, deployment: DeploymentId, result: Result<Artifact, BuildError>) {
         // Ignore the result if the build is no longer assigned.
         let Some(state) = self.states.get_mut(&deployment) else { return };
@@ -121,13 +129,12 @@ impl Builds {
         };
     }
 
-    /// Returns the finished builds to report to the cluster. `reports_architecture` is true if all nodes
-    /// support the image's CPU architecture field.
-    pub(super) fn results(&self, reports_architecture: bool) -> Vec<(DeploymentId, Observation)> {
+    /// Returns the progress and the results of builds, to report to the cluster.
+    pub(super) fn results(&self, assignment: &Assignment) -> Vec<(DeploymentId, Observation)> {
         let to_reported_image = |image: &Artifact| {
             let mut image = image.clone();
             if let ArtifactKind::Image { architecture, .. } = &mut image.kind {
-                architecture.take_if(|_| !reports_architecture);
+                architecture.take_if(|_| !assignment.reports_architecture);
             }
             image
         };
@@ -146,7 +153,10 @@ impl Builds {
             )),
             BuildState::Running(..) | BuildState::Backoff(..) => None,
         };
-        self.states.iter().filter_map(to_observation).collect()
+        let unstored_images = self.unstored_images.iter().filter(|_| assignment.log_format >= TIMINGS_FORMAT);
+        let progress = unstored_images
+            .map(|(id, image)| (*id, Observation::Storing { deployment: *id, image: image.clone() }));
+        progress.chain(self.states.iter().filter_map(to_observation)).collect()
     }
 
     /// Returns the built images, which the cluster may not know about yet.
@@ -183,7 +193,8 @@ impl Reconciler {
         tracing::info!(%deployment, "build started");
         let event_tx = self.event_tx.clone();
         let task = self.tasks.spawn(async move {
-            let result = builder.build(deployment, &build_task).await;
+            let on_built = |image| drop(event_tx.send(Event::Storing(deployment, image)));
+            let result = builder.build(deployment, &build_task, &on_built).await;
             let _ = event_tx.send(Event::Built(deployment, result));
         });
         self.builds.states.insert(deployment, BuildState::Running(task, failures));

@@ -122,7 +122,9 @@ fn diff_instance(task: &InstanceTask, phase: Option<Phase>, local: &LocalState, 
             // Never restart an instance. An instance that was reported before and is now missing has exited.
             // An instance whose node was marked lost has already been replaced on another node.
             let never_ran = task.instance.observed == ObservedState::Pending && !task.instance.lost;
-            if is_current && never_ran && local.stored_digests.contains(&task.artifact.digest) {
+            let has_artifact =
+                task.artifact.is_unstored_image() || local.stored_digests.contains(&task.artifact.digest);
+            if is_current && never_ran && has_artifact {
                 actions.push(Action::Start(id));
             }
         }

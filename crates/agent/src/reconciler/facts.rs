@@ -76,7 +76,12 @@ pub(crate) fn collect_facts(inputs: &ReportInputs<'_>) -> Vec<Fact> {
         facts.push(immediate_fact(FactKey::Artifact(digest.clone()), observation));
     }
     for (deployment, observation) in &inputs.builds {
-        facts.push(immediate_fact(FactKey::Build(*deployment), observation.clone()));
+        let key = if matches!(observation, Observation::Storing { .. }) {
+            FactKey::Storing
+        } else {
+            FactKey::Build
+        };
+        facts.push(immediate_fact(key(*deployment), observation.clone()));
     }
     for (instance, observation) in &inputs.archives {
         facts.push(immediate_fact(FactKey::Archive(*instance), observation.clone()));

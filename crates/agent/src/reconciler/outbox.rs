@@ -30,6 +30,8 @@ pub(crate) enum FactKey {
     Applied,
     /// Whether an artifact is stored.
     Artifact(String),
+    /// The image of a build, before it is stored.
+    Storing(DeploymentId),
     /// The result of a build.
     Build(DeploymentId),
     /// The node's condition, such as its labels and free disk space.

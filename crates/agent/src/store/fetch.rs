@@ -3,22 +3,25 @@
 use std::collections::BTreeSet;
 use std::io;
 use std::path::Path;
+use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use async_trait::async_trait;
-use futures_util::TryStreamExt;
+use futures_util::{StreamExt, TryStreamExt};
 use temps_core::model::{Artifact, ArtifactKind, NodeId};
 use tokio::fs::{self, OpenOptions};
 use tokio::io::AsyncWriteExt;
 
 use super::manifest::MAX_MANIFEST_BYTES;
 use super::{
-    ByteStream, CHUNKS_DIR, ChunkRef, IMAGES_DIR, Manifest, PARTIAL_CHUNKS_DIR, PARTIAL_DIR, Store,
-    StoreError, check_digest, hash_file, sync_dir,
+    ByteStream, CHUNKS_DIR, IMAGES_DIR, Manifest, PARTIAL_CHUNKS_DIR, PARTIAL_DIR, Store, StoreError,
+    check_digest, hash_file, sync_dir,
 };
 
 /// If a node sends no data for this long, the download moves on to the next node.
 const IDLE_TIMEOUT: Duration = if cfg!(test) { Duration::from_secs(3) } else { Duration::from_secs(20) };
+/// Chunks are small, so one at a time would mostly wait for the network and the disk.
+const MAX_CONCURRENT_CHUNKS: usize = 8;
 
 /// Reads artifacts from other nodes.
 #[async_trait]
@@ -31,9 +34,9 @@ pub trait Fetch: Send + Sync + 'static {
 }
 
 /// Downloads an artifact's files from the nodes that store it.
-struct Downloader<'a> {
+pub(super) struct Downloader<'a> {
     /// The nodes to try, in order.
-    source_nodes: Vec<NodeId>,
+    source_nodes: Mutex<Vec<NodeId>>,
     fetch: &'a dyn Fetch,
 }
 
@@ -57,21 +60,21 @@ impl Store {
         if self.has(&artifact.digest) {
             return Ok(());
         }
-        let mut downloader = Downloader { source_nodes: holders.to_vec(), fetch };
+        let downloader = Downloader::new(holders, fetch);
         let path = self.dir.join(PARTIAL_DIR).join(&artifact.digest);
         match artifact.kind {
             ArtifactKind::Bundle => {
                 downloader.download(&path, &artifact.digest, artifact.bytes).await?;
                 Ok(self.commit(&path, artifact).await?)
             }
-            ArtifactKind::Image { .. } => self.fetch_image(artifact, &mut downloader, &path).await,
+            ArtifactKind::Image { .. } => self.fetch_image(artifact, &downloader, &path).await,
         }
     }
 
     async fn fetch_image(
         &self,
         artifact: &Artifact,
-        downloader: &mut Downloader<'_>,
+        downloader: &Downloader<'_>,
         path: &Path,
     ) -> Result<(), StoreError> {
         if artifact.bytes > MAX_MANIFEST_BYTES {
@@ -89,13 +92,9 @@ impl Store {
                 return Err(StoreError::InvalidManifest(reason));
             }
         };
-        let chunks: BTreeSet<_> = manifest.chunks().into_keys().collect();
-        self.index().begin_image(&artifact.digest, chunks);
-        let missing_chunks = self.missing_chunks(&manifest);
-        self.check_space(missing_chunks.iter().map(|chunk| chunk.bytes).sum())?;
-        for chunk in missing_chunks {
-            self.fetch_chunk(chunk, downloader).await?;
-        }
+        self.index().begin_image(&artifact.digest, manifest.parts());
+        let chunks = manifest.chunk_refs().map(|chunk| (chunk.digest.as_str(), chunk.bytes)).collect();
+        self.fetch_chunks(chunks, downloader).await?;
         sync_dir(self.dir.join(CHUNKS_DIR)).await?;
         if !self.index().finish_image(&self.dir, &artifact.digest, artifact.bytes)? {
             // A chunk was found to be corrupt in the meantime.
@@ -108,45 +107,86 @@ impl Store {
         Ok(())
     }
 
-    /// Returns the missing chunks, without duplicates, in the order in which they are needed.
-    fn missing_chunks<'a>(&self, manifest: &'a Manifest) -> Vec<&'a ChunkRef> {
-        let index = self.index();
+    /// Fetches those of `chunks`, given by digest and size, that are missing. The caller must keep them referenced.
+    pub(super) async fn fetch_chunks(
+        &self,
+        mut chunks: Vec<(&str, u64)>,
+        downloader: &Downloader<'_>,
+    ) -> Result<(), StoreError> {
         let mut seen_digests = BTreeSet::new();
-        let is_missing = |chunk: &&ChunkRef| index.chunk_size(&chunk.digest) != Some(chunk.bytes);
-        manifest.chunk_refs().filter(is_missing).filter(|chunk| seen_digests.insert(&chunk.digest)).collect()
+        chunks.retain(|(digest, bytes)| {
+            self.index().chunk_size(digest) != Some(*bytes) && seen_digests.insert(*digest)
+        });
+        self.check_space(chunks.iter().fold(0, |sum, (_, bytes)| bytes.saturating_add(sum)))?;
+        // After a failure, let the running downloads finish: dropping them would not stop their writes.
+        let first_error = Mutex::new(None);
+        futures_util::stream::iter(0..chunks.len())
+            .for_each_concurrent(MAX_CONCURRENT_CHUNKS, |index| {
+                let ((digest, bytes), first_error) = (chunks[index], &first_error);
+                async move {
+                    if lock(first_error).is_none()
+                        && let Err(error) = self.fetch_chunk(digest, bytes, downloader).await
+                    {
+                        lock(first_error).get_or_insert(error);
+                    }
+                }
+            })
+            .await;
+        lock(&first_error).take().map_or(Ok(()), Err)
     }
 
-    async fn fetch_chunk(&self, chunk: &ChunkRef, downloader: &mut Downloader<'_>) -> Result<(), StoreError> {
-        let _guard = self.locks.lock(&chunk.digest).await;
-        if self.index().chunk_size(&chunk.digest) == Some(chunk.bytes) {
+    async fn fetch_chunk(
+        &self,
+        digest: &str,
+        bytes: u64,
+        downloader: &Downloader<'_>,
+    ) -> Result<(), StoreError> {
+        let _guard = self.locks.lock(digest).await;
+        if self.index().chunk_size(digest) == Some(bytes) {
             return Ok(());
         }
-        let path = self.dir.join(PARTIAL_CHUNKS_DIR).join(&chunk.digest);
-        downloader.download(&path, &chunk.digest, chunk.bytes).await?;
-        self.index().commit_chunk(&self.dir, &path, &chunk.digest, chunk.bytes)?;
+        let path = self.dir.join(PARTIAL_CHUNKS_DIR).join(digest);
+        downloader.download(&path, digest, bytes).await?;
+        self.index().commit_chunk(&self.dir, &path, digest, bytes)?;
         Ok(())
     }
 }
 
-impl Downloader<'_> {
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+impl<'a> Downloader<'a> {
+    pub(super) fn new(source_nodes: &[NodeId], fetch: &'a dyn Fetch) -> Self {
+        Self { source_nodes: Mutex::new(source_nodes.to_vec()), fetch }
+    }
+
     /// Resumes downloading the file at `path`, then verifies the file and syncs it to disk.
-    async fn download(&mut self, path: &Path, digest: &str, expected_bytes: u64) -> Result<(), StoreError> {
+    async fn download(&self, path: &Path, digest: &str, expected_bytes: u64) -> Result<(), StoreError> {
         let mut file = OpenOptions::new().append(true).create(true).open(path).await?;
         if file.metadata().await?.len() == expected_bytes && sync_and_verify(&mut file, path, digest).await? {
             return Ok(());
         }
         let mut result = Err(io::Error::new(io::ErrorKind::NotFound, "no node has the artifact").into());
-        for _ in 0..self.source_nodes.len() {
-            result = self.try_download(path, digest, expected_bytes).await;
+        let mut nodes = lock(&self.source_nodes).clone();
+        for _ in 0..nodes.len() {
+            result = self.try_download(&nodes, path, digest, expected_bytes).await;
             if result.is_ok() {
                 break;
             }
-            self.source_nodes.rotate_left(1);
+            nodes.rotate_left(1);
+            lock(&self.source_nodes).clone_from(&nodes);
         }
         result
     }
 
-    async fn try_download(&self, path: &Path, digest: &str, expected_bytes: u64) -> Result<(), StoreError> {
+    async fn try_download(
+        &self,
+        nodes: &[NodeId],
+        path: &Path,
+        digest: &str,
+        expected_bytes: u64,
+    ) -> Result<(), StoreError> {
         let mut file = OpenOptions::new().append(true).create(true).open(path).await?;
         let mut received_bytes = file.metadata().await?.len();
         if received_bytes >= expected_bytes {
@@ -154,8 +194,7 @@ impl Downloader<'_> {
             file.set_len(0).await?;
             received_bytes = 0;
         }
-        let mut content =
-            with_idle_timeout(self.fetch.fetch(&self.source_nodes, digest, received_bytes)).await?;
+        let mut content = with_idle_timeout(self.fetch.fetch(nodes, digest, received_bytes)).await?;
         loop {
             let chunk = match with_idle_timeout(content.try_next()).await {
                 Ok(Some(chunk)) => chunk,
@@ -185,7 +224,7 @@ impl Downloader<'_> {
 }
 
 /// Waits up to [`IDLE_TIMEOUT`] for a response from a node.
-async fn with_idle_timeout<T>(response: impl Future<Output = io::Result<T>>) -> io::Result<T> {
+pub(super) async fn with_idle_timeout<T>(response: impl Future<Output = io::Result<T>>) -> io::Result<T> {
     let timeout_error = |_| {
         Err(io::Error::new(io::ErrorKind::TimedOut, "timed out waiting for the node that has the artifact"))
     };

@@ -8,6 +8,7 @@ use std::fs;
 use std::io;
 use std::path::Path;
 
+use super::manifest::ImageParts;
 use super::{CHUNKS_DIR, IMAGES_DIR, PARTIAL_CHUNKS_DIR, PARTIAL_DIR};
 
 #[derive(Debug)]
@@ -18,8 +19,7 @@ pub(super) enum StoredArtifact {
     Image {
         /// Size of the manifest.
         bytes: u64,
-        /// Digests of the chunks.
-        chunks: BTreeSet<String>,
+        parts: ImageParts,
     },
 }
 
@@ -45,9 +45,8 @@ pub(super) struct Index {
     artifacts: BTreeMap<String, StoredArtifact>,
     /// Digests of artifacts that are in `artifacts` but are reported as not stored.
     unavailable_digests: BTreeSet<String>,
-    /// Images whose manifest is downloaded but whose chunks are not all present. Maps each image's digest to
-    /// the digests of all its chunks.
-    pending_images: BTreeMap<String, BTreeSet<String>>,
+    /// Images whose manifest is downloaded but whose chunks are not all present.
+    pending_images: BTreeMap<String, ImageParts>,
     /// Chunks on disk, with their sizes.
     chunks: BTreeMap<String, u64>,
     /// Reference count per chunk, including chunks that are not on disk yet.
@@ -75,6 +74,16 @@ impl Index {
         self.artifacts.get(digest).filter(|_| !self.unavailable_digests.contains(digest))
     }
 
+    pub(super) fn images_with_blobs(&self, blobs: &[String]) -> Vec<String> {
+        let with_count = |digest: &String| {
+            let StoredArtifact::Image { parts, .. } = self.get(digest)? else { return None };
+            let count = blobs.iter().filter(|blob| parts.blobs.contains(*blob)).count();
+            (count > 0).then(|| (std::cmp::Reverse(count), digest.clone()))
+        };
+        let images: BTreeSet<_> = self.artifacts.keys().filter_map(with_count).collect();
+        images.into_iter().map(|(_, digest)| digest).collect()
+    }
+
     pub(super) fn chunk_size(&self, digest: &str) -> Option<u64> {
         self.chunks.get(digest).copied()
     }
@@ -87,13 +96,13 @@ impl Index {
 
     /// Records an artifact as stored. Its file must already be in place.
     pub(super) fn add(&mut self, dir: &Path, digest: &str, artifact: StoredArtifact) {
-        if let StoredArtifact::Image { chunks, .. } = &artifact {
-            self.add_refs(chunks.iter());
+        if let StoredArtifact::Image { parts, .. } = &artifact {
+            self.add_refs(parts.chunks.iter());
         }
         self.unavailable_digests.remove(digest);
-        if let Some(StoredArtifact::Image { chunks, .. }) = self.artifacts.insert(digest.to_owned(), artifact)
+        if let Some(StoredArtifact::Image { parts, .. }) = self.artifacts.insert(digest.to_owned(), artifact)
         {
-            self.release_refs(dir, chunks.iter());
+            self.release_refs(dir, parts.chunks.iter());
         }
         // The image may have been exported locally while it was being fetched.
         if let Err(error) = self.discard_partial(dir, digest) {
@@ -102,31 +111,30 @@ impl Index {
     }
 
     /// Records that an image's manifest is downloaded, and increments the reference counts of its chunks.
-    pub(super) fn begin_image(&mut self, digest: &str, chunks: BTreeSet<String>) {
+    pub(super) fn begin_image(&mut self, digest: &str, parts: ImageParts) {
         if !self.pending_images.contains_key(digest) {
-            self.add_refs(chunks.iter());
-            self.pending_images.insert(digest.to_owned(), chunks);
+            self.add_refs(parts.chunks.iter());
+            self.pending_images.insert(digest.to_owned(), parts);
         }
     }
 
     /// Marks a pending image as stored. Returns `false` if any of its chunks is missing.
     pub(super) fn finish_image(&mut self, dir: &Path, digest: &str, bytes: u64) -> io::Result<bool> {
         let is_complete =
-            |chunks: &BTreeSet<String>| chunks.iter().all(|chunk| self.chunks.contains_key(chunk));
-        let Some(chunks) = self.pending_images.get(digest).filter(|chunks| is_complete(chunks)).cloned()
-        else {
+            |parts: &&ImageParts| parts.chunks.iter().all(|chunk| self.chunks.contains_key(chunk));
+        let Some(parts) = self.pending_images.get(digest).filter(is_complete).cloned() else {
             return Ok(false);
         };
         fs::rename(dir.join(PARTIAL_DIR).join(digest), dir.join(IMAGES_DIR).join(digest))?;
-        self.add(dir, digest, StoredArtifact::Image { bytes, chunks });
+        self.add(dir, digest, StoredArtifact::Image { bytes, parts });
         Ok(true)
     }
 
     /// Discards the partially fetched data of an artifact.
     pub(super) fn discard_partial(&mut self, dir: &Path, digest: &str) -> io::Result<()> {
         remove_file(&dir.join(PARTIAL_DIR).join(digest))?;
-        if let Some(chunks) = self.pending_images.remove(digest) {
-            self.release_refs(dir, chunks.iter());
+        if let Some(parts) = self.pending_images.remove(digest) {
+            self.release_refs(dir, parts.chunks.iter());
         }
         Ok(())
     }
@@ -135,8 +143,8 @@ impl Index {
         self.unavailable_digests.remove(digest);
         let Some(artifact) = self.artifacts.remove(digest) else { return Ok(()) };
         let result = remove_file(&dir.join(artifact.dir()).join(digest));
-        if let StoredArtifact::Image { chunks, .. } = artifact {
-            self.release_refs(dir, chunks.iter());
+        if let StoredArtifact::Image { parts, .. } = artifact {
+            self.release_refs(dir, parts.chunks.iter());
         }
         result
     }
@@ -150,15 +158,15 @@ impl Index {
             return Ok(());
         }
         let digest_if_affected = |(image, artifact): (&String, &StoredArtifact)| match artifact {
-            StoredArtifact::Image { chunks, .. } if chunks.contains(digest) => Some(image.clone()),
+            StoredArtifact::Image { parts, .. } if parts.chunks.contains(digest) => Some(image.clone()),
             StoredArtifact::Image { .. } | StoredArtifact::File { .. } => None,
         };
         let affected_images: Vec<_> = self.artifacts.iter().filter_map(digest_if_affected).collect();
         for image in affected_images {
             fs::rename(dir.join(IMAGES_DIR).join(&image), dir.join(PARTIAL_DIR).join(&image))?;
-            if let Some(StoredArtifact::Image { chunks, .. }) = self.artifacts.remove(&image) {
-                self.begin_image(&image, chunks.clone());
-                self.release_refs(dir, chunks.iter());
+            if let Some(StoredArtifact::Image { parts, .. }) = self.artifacts.remove(&image) {
+                self.begin_image(&image, parts.clone());
+                self.release_refs(dir, parts.chunks.iter());
             }
             self.unavailable_digests.remove(&image);
         }

@@ -1,10 +1,10 @@
 //! The image manifest, which lists the chunks that make up an image.
 //!
-//! A manifest describes the archive that the engine exported, entry by entry. Each chunk belongs to a single
+//! A manifest describes an archive that engines can load, entry by entry. Each chunk belongs to a single
 //! entry, so identical layers in different images yield identical chunks. Manifests may come from other nodes
 //! and are untrusted: validation enforces size limits and rejects paths and links that escape the archive.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Component, Path};
 
 use serde::{Deserialize, Serialize};
@@ -12,14 +12,17 @@ use temps_core::model::{Artifact, ArtifactKind};
 
 use super::is_digest;
 
-/// Archive entries are split into chunks of this size. Changing the size would change the chunk digests.
-pub(crate) const CHUNK_BYTES: usize = 4 * 1024 * 1024;
+/// Maximum uncompressed size of a chunk.
+pub(super) const MAX_CHUNK_BYTES: usize = 4 * 1024 * 1024;
 /// Maximum manifest size. Enough for a 400 GB image.
-pub(super) const MAX_MANIFEST_BYTES: u64 = 16 * 1024 * 1024;
+pub(super) const MAX_MANIFEST_BYTES: u64 = 80 * 1024 * 1024;
 /// Maximum compressed size of a chunk. Incompressible data grows slightly.
-const MAX_STORED_CHUNK_BYTES: u64 = CHUNK_BYTES as u64 + 64 * 1024;
-/// The only supported manifest version.
-const MANIFEST_VERSION: u32 = 1;
+const MAX_STORED_CHUNK_BYTES: u64 = MAX_CHUNK_BYTES as u64 + 64 * 1024;
+const FIRST_VERSION: u32 = 1;
+/// Adds [`Entry::headers`].
+const HEADERS_VERSION: u32 = 2;
+/// The directory of the entries that are named after the SHA-256 of their content: layers and configurations.
+const BLOBS_DIR: &str = "blobs/sha256/";
 const MAX_ENTRIES: usize = 100_000;
 /// Maximum length of an entry name or link target.
 const MAX_NAME_BYTES: usize = 1_024;
@@ -50,6 +53,27 @@ pub(crate) struct Entry {
     pub(crate) link: Option<String>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) chunks: Vec<ChunkRef>,
+    /// If the file is a layer that was [split](super::chunking): its tar headers. `chunks` then has the rest.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) headers: Vec<ChunkRef>,
+}
+
+/// What the store's index knows about an image.
+#[derive(Clone, Debug, Default)]
+pub(super) struct ImageParts {
+    pub(super) chunks: BTreeSet<String>,
+    /// The digests of its layers and its configuration.
+    pub(super) blobs: BTreeSet<String>,
+}
+
+/// Returns the name of the entry for the layer or configuration with this SHA-256.
+pub(crate) fn blob_name(digest: &str) -> String {
+    format!("{BLOBS_DIR}{digest}")
+}
+
+/// The inverse of [`blob_name`].
+pub(crate) fn blob_digest(name: &str) -> Option<&str> {
+    name.strip_prefix(BLOBS_DIR).filter(|digest| is_digest(digest))
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -74,7 +98,21 @@ pub(crate) struct ChunkRef {
 
 impl Manifest {
     pub(crate) fn new(image: String, entries: Vec<Entry>) -> Self {
-        Self { version: MANIFEST_VERSION, image, entries }
+        let has_headers = entries.iter().any(|entry| !entry.headers.is_empty());
+        Self { version: if has_headers { HEADERS_VERSION } else { FIRST_VERSION }, image, entries }
+    }
+
+    pub(crate) fn file(&self, name: &str) -> Option<&Entry> {
+        self.entries.iter().find(|entry| entry.name == name && entry.kind == EntryKind::File)
+    }
+
+    pub(super) fn parts(&self) -> ImageParts {
+        let files = self.entries.iter().filter(|entry| entry.kind == EntryKind::File);
+        let blobs = files.filter_map(|entry| blob_digest(&entry.name));
+        ImageParts {
+            chunks: self.chunk_refs().map(|chunk| chunk.digest.clone()).collect(),
+            blobs: blobs.map(str::to_owned).collect(),
+        }
     }
 
     /// Parses and validates a manifest. The caller must have verified its digest.
@@ -107,13 +145,13 @@ impl Manifest {
     }
 
     /// Returns the distinct chunks with their compressed sizes.
-    pub(crate) fn chunks(&self) -> BTreeMap<String, u64> {
-        self.chunk_refs().map(|chunk| (chunk.digest.clone(), chunk.bytes)).collect()
+    pub(crate) fn chunks(&self) -> BTreeMap<&str, u64> {
+        self.chunk_refs().map(|chunk| (chunk.digest.as_str(), chunk.bytes)).collect()
     }
 
     /// Returns all chunk references in archive order.
     pub(crate) fn chunk_refs(&self) -> impl Iterator<Item = &ChunkRef> {
-        self.entries.iter().flat_map(|entry| &entry.chunks)
+        self.entries.iter().flat_map(Entry::chunk_refs)
     }
 
     /// Returns the total compressed size of the distinct chunks.
@@ -121,14 +159,9 @@ impl Manifest {
         self.chunks().values().fold(0, |sum, bytes| sum.saturating_add(*bytes))
     }
 
-    /// Returns the total uncompressed size of all files.
-    pub(crate) fn uncompressed_bytes(&self) -> u64 {
-        self.entries.iter().fold(0, |sum, entry| sum.saturating_add(entry.size))
-    }
-
     fn validate(&self) -> Result<(), String> {
-        if self.version != MANIFEST_VERSION {
-            return Err(format!("unsupported version {}, expected {MANIFEST_VERSION}", self.version));
+        if !(FIRST_VERSION..=HEADERS_VERSION).contains(&self.version) {
+            return Err(format!("unsupported version {}, expected at most {HEADERS_VERSION}", self.version));
         }
         if !is_image_id(&self.image) {
             return Err("the image ID is invalid".to_owned());
@@ -139,7 +172,7 @@ impl Manifest {
         let mut chunk_sizes: BTreeMap<&str, (u64, u64)> = BTreeMap::new();
         for entry in &self.entries {
             entry.validate().map_err(|reason| format!("entry {:?}: {reason}", truncate_name(&entry.name)))?;
-            for chunk in &entry.chunks {
+            for chunk in entry.chunk_refs() {
                 let sizes = (chunk.bytes, chunk.size);
                 if *chunk_sizes.entry(&chunk.digest).or_insert(sizes) != sizes {
                     return Err(format!("chunk {} has conflicting sizes", chunk.digest));
@@ -151,6 +184,16 @@ impl Manifest {
 }
 
 impl Entry {
+    /// Creates an entry for a regular file whose content is in `chunks` and `headers`.
+    pub(super) fn file(name: String, chunks: Vec<ChunkRef>, headers: Vec<ChunkRef>) -> Self {
+        let size = chunks.iter().chain(&headers).map(|chunk| chunk.size).sum();
+        Self { name, kind: EntryKind::File, mode: 0o644, mtime: 0, size, link: None, chunks, headers }
+    }
+
+    pub(crate) fn chunk_refs(&self) -> impl Iterator<Item = &ChunkRef> {
+        self.headers.iter().chain(&self.chunks)
+    }
+
     fn validate(&self) -> Result<(), String> {
         let path = Path::new(&self.name);
         if self.name.len() > MAX_NAME_BYTES
@@ -179,7 +222,7 @@ impl Entry {
         if !link_is_valid {
             return Err("the entry's link target is not allowed".to_owned());
         }
-        if self.size != 0 || !self.chunks.is_empty() {
+        if self.size != 0 || self.chunk_refs().next().is_some() {
             return Err("the entry has content but is not a regular file".to_owned());
         }
         Ok(())
@@ -190,11 +233,11 @@ impl Entry {
             return Err("the entry is both a file and a link".to_owned());
         }
         let mut size: u64 = 0;
-        for chunk in &self.chunks {
+        for chunk in self.chunk_refs() {
             if !is_digest(&chunk.digest) {
                 return Err("a chunk has an invalid digest".to_owned());
             }
-            let size_is_valid = (1..=CHUNK_BYTES as u64).contains(&chunk.size)
+            let size_is_valid = (1..=MAX_CHUNK_BYTES as u64).contains(&chunk.size)
                 && (1..=MAX_STORED_CHUNK_BYTES).contains(&chunk.bytes);
             if !size_is_valid {
                 return Err("a chunk has an invalid size".to_owned());

@@ -3,14 +3,15 @@
 use std::collections::BTreeSet;
 use std::fs;
 use std::io::{self, Write};
-use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
 
 use sha2::{Digest, Sha256};
 use temps_core::model::{Artifact, ArtifactKind};
 
 use super::index::StoredArtifact;
 use super::manifest::MAX_MANIFEST_BYTES;
-use super::{CHUNKS_DIR, ChunkRef, IMAGES_DIR, INCOMING_DIR, Manifest, Store};
+use super::{CHUNKS_DIR, ChunkRef, Entry, IMAGES_DIR, INCOMING_DIR, Manifest, Store, progress};
 use crate::files;
 
 /// Guard that keeps chunks in the store. Dropping it deletes the chunks that nothing else references.
@@ -19,12 +20,23 @@ use crate::files;
 #[derive(Debug)]
 pub(crate) struct ChunkPin {
     store: Arc<Store>,
-    chunks: BTreeSet<String>,
+    chunks: Mutex<BTreeSet<String>>,
+    /// The [list](super::progress) that tells other nodes about the chunks, if they are for a new image.
+    progress_list: Option<String>,
+    /// The total size of the chunks that [`Self::put`] added to the store.
+    new_bytes: AtomicU64,
 }
 
 impl ChunkPin {
     pub(crate) fn new(store: Arc<Store>) -> Self {
-        Self { store, chunks: BTreeSet::new() }
+        Self { store, chunks: Mutex::default(), progress_list: None, new_bytes: AtomicU64::new(0) }
+    }
+
+    /// Creates a pin for storing the engine's image `image_id`. Other nodes can [follow](Store::follow_export).
+    pub(crate) fn for_export(store: Arc<Store>, image_id: &str) -> Self {
+        let mut pin = Self::new(store);
+        pin.store.progress_lists.open(pin.progress_list.insert(progress::list_digest(image_id)));
+        pin
     }
 
     /// Pins the chunks of a stored image, and returns the pin and the manifest. Returns `None` if the image
@@ -33,11 +45,15 @@ impl ChunkPin {
         let mut pin = Self::new(store);
         {
             let mut index = pin.store.index();
-            let Some(StoredArtifact::Image { chunks, .. }) = index.get(digest) else { return Ok(None) };
-            pin.chunks = chunks.clone();
-            index.add_refs(pin.chunks.iter());
+            let Some(StoredArtifact::Image { parts, .. }) = index.get(digest) else { return Ok(None) };
+            let chunks = parts.chunks.clone();
+            index.add_refs(chunks.iter());
+            pin.chunks = Mutex::new(chunks);
         }
-        let bytes = fs::read(pin.store.dir.join(IMAGES_DIR).join(digest))?;
+        let bytes = match fs::read(pin.store.dir.join(IMAGES_DIR).join(digest)) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
+            result => result?,
+        };
         let manifest = Manifest::parse(&bytes).ok();
         let manifest = manifest.filter(|_| hex::encode(Sha256::digest(&bytes)) == digest);
         if manifest.is_none() {
@@ -46,27 +62,52 @@ impl ChunkPin {
         Ok(manifest.map(|manifest| (pin, manifest)))
     }
 
-    /// Stores and pins a chunk. Returns the chunk's digest and whether the chunk is new to the store.
-    pub(crate) fn put(&mut self, chunk: &[u8]) -> io::Result<(String, bool)> {
-        let digest = hex::encode(Sha256::digest(chunk));
-        if self.chunks.insert(digest.clone()) {
-            self.store.index().add_refs([&digest].into_iter());
+    /// Pins a chunk, which need not be stored yet.
+    pub(super) fn hold(&self, digest: &str) {
+        if self.chunks.lock().unwrap_or_else(PoisonError::into_inner).insert(digest.to_owned()) {
+            self.store.index().add_refs([&digest.to_owned()].into_iter());
         }
+    }
+
+    /// Pins a file of a stored image for use in another image. That image must be pinned during the call.
+    pub(crate) fn reuse(&self, entry: &Entry) {
+        for chunk in entry.chunk_refs() {
+            self.hold(&chunk.digest);
+            self.announce(&chunk.digest, chunk.bytes);
+        }
+    }
+
+    /// Stores and pins a chunk, and returns its digest.
+    pub(super) fn put(&self, chunk: &[u8]) -> io::Result<String> {
+        let (digest, bytes) = (hex::encode(Sha256::digest(chunk)), chunk.len() as u64);
+        self.hold(&digest);
         let stored_size = self.store.index().chunk_size(&digest);
-        if stored_size == Some(chunk.len() as u64)
-            && fs::read(self.store.chunk_path(&digest)).is_ok_and(|content| content == chunk)
+        if stored_size != Some(bytes)
+            || !fs::read(self.store.chunk_path(&digest)).is_ok_and(|content| content == chunk)
         {
-            return Ok((digest, false));
+            self.store.check_space(bytes).map_err(io::Error::other)?;
+            let file = self.write_temp(chunk)?;
+            self.store.index().commit_chunk(&self.store.dir, file.path(), &digest, bytes)?;
+            // The file was renamed, so there is nothing to delete at the temporary path.
+            let _ = file.into_temp_path().keep();
+            self.new_bytes.fetch_add(bytes, Ordering::Relaxed);
         }
-        let file = self.write_temp(chunk)?;
-        self.store.index().commit_chunk(&self.store.dir, file.path(), &digest, chunk.len() as u64)?;
-        // The file was renamed, so there is nothing to delete at the temporary path.
-        let _ = file.into_temp_path().keep();
-        Ok((digest, true))
+        self.announce(&digest, bytes);
+        Ok(digest)
+    }
+
+    pub(crate) fn new_bytes(&self) -> u64 {
+        self.new_bytes.load(Ordering::Relaxed)
+    }
+
+    fn announce(&self, digest: &str, bytes: u64) {
+        if let Some(list) = &self.progress_list {
+            self.store.progress_lists.append(list, digest, bytes);
+        }
     }
 
     /// Reads a chunk without decompressing it. Returns `None` if it is corrupt or missing.
-    pub(crate) fn get(&self, chunk: &ChunkRef) -> io::Result<Option<Vec<u8>>> {
+    pub(super) fn get(&self, chunk: &ChunkRef) -> io::Result<Option<Vec<u8>>> {
         let path = self.store.chunk_path(&chunk.digest);
         // Check the size first, to avoid reading an oversized file.
         let size_matches = fs::metadata(&path).is_ok_and(|metadata| metadata.len() == chunk.bytes);
@@ -78,8 +119,8 @@ impl ChunkPin {
         }
     }
 
-    /// Stores the manifest of an image whose chunks were all added with `put`.
-    pub(crate) fn publish(self, manifest: &Manifest) -> io::Result<Artifact> {
+    /// Stores the manifest of an image whose chunks are all pinned.
+    pub(crate) fn publish(&self, manifest: &Manifest) -> io::Result<Artifact> {
         let invalid_data_error = |reason: String| io::Error::new(io::ErrorKind::InvalidData, reason);
         let bytes = serde_json::to_vec(manifest)?;
         // Other nodes would reject an invalid manifest when fetching it.
@@ -89,14 +130,14 @@ impl ChunkPin {
         debug_assert!(size <= MAX_MANIFEST_BYTES);
         let file = self.write_temp(&bytes)?;
         files::sync_dir(&self.store.dir.join(CHUNKS_DIR))?;
-        let chunks = manifest.chunks();
+        let parts = manifest.parts();
         {
             let mut index = self.store.index();
-            if let Some(missing_chunk) = chunks.keys().find(|chunk| index.chunk_size(chunk).is_none()) {
+            if let Some(missing_chunk) = parts.chunks.iter().find(|chunk| index.chunk_size(chunk).is_none()) {
                 return Err(invalid_data_error(format!("chunk {missing_chunk} is no longer in the store")));
             }
             fs::rename(file.path(), self.store.dir.join(IMAGES_DIR).join(&digest))?;
-            let artifact = StoredArtifact::Image { bytes: size, chunks: chunks.into_keys().collect() };
+            let artifact = StoredArtifact::Image { bytes: size, parts };
             index.add(&self.store.dir, &digest, artifact);
         }
         let _ = file.into_temp_path().keep();
@@ -120,6 +161,10 @@ impl ChunkPin {
 
 impl Drop for ChunkPin {
     fn drop(&mut self) {
-        self.store.index().release_refs(&self.store.dir, self.chunks.iter());
+        if let Some(list) = &self.progress_list {
+            self.store.progress_lists.close(list);
+        }
+        let chunks = self.chunks.get_mut().unwrap_or_else(PoisonError::into_inner);
+        self.store.index().release_refs(&self.store.dir, chunks.iter());
     }
 }

@@ -1,6 +1,5 @@
 //! Rebuilds the store's index from disk at startup.
 
-use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::io::{self, Read};
 use std::path::Path;
@@ -41,17 +40,16 @@ pub(super) fn load_index(dir: &Path) -> io::Result<Index> {
             }
         }
         let is_complete = chunk_sizes.keys().all(|chunk| index.chunk_size(chunk).is_some());
-        let chunk_digests: BTreeSet<_> = chunk_sizes.into_keys().collect();
         if is_complete {
-            index.add(dir, &name, StoredArtifact::Image { bytes, chunks: chunk_digests });
+            index.add(dir, &name, StoredArtifact::Image { bytes, parts: manifest.parts() });
         } else {
             fs::rename(path, dir.join(PARTIAL_DIR).join(&name))?;
-            index.begin_image(&name, chunk_digests);
+            index.begin_image(&name, manifest.parts());
         }
     }
     for (name, _) in list_digest_files(&dir.join(PARTIAL_DIR))? {
         if let Some(manifest) = read_manifest(&dir.join(PARTIAL_DIR).join(&name), &name)? {
-            index.begin_image(&name, manifest.chunks().into_keys().collect());
+            index.begin_image(&name, manifest.parts());
         }
     }
     // Remove chunks left behind by an interrupted export, deletion or fetch.

@@ -17,7 +17,7 @@ use temps_core::nodes::assignment::BuildTask;
 use temps_ledger::{Leadership, Ledger, LedgerError, Proposal};
 use tokio::sync::{Notify, watch};
 
-use crate::build::{Build, BuildError};
+use crate::build::{Build, BuildError, OnBuilt};
 use crate::logs::{LogLine, Until};
 use crate::runtime::exec::{Exec, ExecTarget};
 use crate::runtime::{InstanceJob, ListedInstance, RunInfo, RunState, Runtime, StartError};
@@ -313,10 +313,16 @@ impl Drop for InProgressGuard<'_> {
 
 #[async_trait]
 impl Build for FakeBuilder {
-    async fn build(&self, deployment: DeploymentId, _task: &BuildTask) -> Result<Artifact, BuildError> {
+    async fn build(
+        &self,
+        deployment: DeploymentId,
+        _task: &BuildTask,
+        on_built: OnBuilt<'_>,
+    ) -> Result<Artifact, BuildError> {
         lock(&self.started_builds).push(deployment);
         self.active_builds.fetch_add(1, Ordering::SeqCst);
         let _guard = InProgressGuard(&self.active_builds);
+        on_built(Artifact::unstored_image(format!("built for {deployment}"), None));
         let result = lock(&self.results).pop_front();
         match result {
             Some(result) => result,

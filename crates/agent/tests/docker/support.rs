@@ -200,7 +200,7 @@ impl Fixture {
         let kind = ArtifactKind::Image { id: self.image.clone(), total_bytes: 1, architecture: None };
         let task = InstanceTask {
             instance,
-            is_replacement: false,
+            is_proven: false,
             artifact: Artifact { digest: "ab".repeat(32), bytes: 1, kind },
             process: ProcessSpec {
                 command: command.to_owned(),

@@ -43,7 +43,7 @@ async fn builds_image_from_directory() {
     let id = image_id(&image).to_owned();
     let source = Source::Image { reference: "shop:1".to_owned(), id, node: NodeId(1) };
     let exported_image =
-        fixture.builder.build(DeploymentId(43), &fixture.task_for(source)).await.expect("stored");
+        fixture.builder.build(DeploymentId(43), &fixture.task_for(source), &drop).await.expect("stored");
     assert_eq!(exported_image, image);
 }
 
@@ -72,7 +72,8 @@ async fn failed_build_names_step_and_keeps_log() {
     assert!(reason.contains("Dockerfile"), "{reason}");
     let id = format!("sha256:{}", "0".repeat(64));
     let source = Source::Image { reference: "shop:1".to_owned(), id, node: NodeId(1) };
-    let (reason, _) = expect_failure(fixture.builder.build(DeploymentId(9), &fixture.task_for(source)).await);
+    let (reason, _) =
+        expect_failure(fixture.builder.build(DeploymentId(9), &fixture.task_for(source), &drop).await);
     assert!(
         reason.contains("does not have the image") && reason.contains("deploy `shop:1` again"),
         "{reason}"
@@ -95,7 +96,7 @@ async fn cancelled_build_stops_its_steps() {
         format!("FROM scratch\nCOPY tool /\nRUN [\"/tool\", \"sleep\", \"{}\"]\n", fixture.cluster);
     let task = fixture.build_task(&[("Dockerfile", dockerfile.as_bytes())]).await;
     let builder = fixture.builder.clone();
-    let build_task = tokio::spawn(async move { builder.build(DeploymentId(5), &task).await });
+    let build_task = tokio::spawn(async move { builder.build(DeploymentId(5), &task, &drop).await });
     wait_until("the step runs", async || fixture.count_running_steps(&step_command) == 1).await;
     // Follow the log while the build runs.
     let mut log_stream = fixture.builder.logs().lines(DeploymentId(5), usize::MAX, Until::Exited);
@@ -119,7 +120,8 @@ async fn cancelled_build_stops_its_steps() {
         panic!("expected a build source")
     };
     let source = Source::Build { context, dockerfile, timeout: 3_000, options: Default::default() };
-    let (reason, _) = expect_failure(fixture.builder.build(DeploymentId(6), &fixture.task_for(source)).await);
+    let (reason, _) =
+        expect_failure(fixture.builder.build(DeploymentId(6), &fixture.task_for(source), &drop).await);
     assert_eq!(reason, "the build timed out after 3s");
     wait_until("the step has exited", async || fixture.count_running_steps(&step_command) == 0).await;
     assert!(fixture.build_log(6).await.last().expect("lines").contains("timed out"));
@@ -138,10 +140,10 @@ async fn step_can_mount_secret_and_cache() {
         RUN --mount=type=secret,id=TOKEN [\"/tool\", \"print\", \"/run/secrets/TOKEN\"]\n\
         RUN --mount=type=cache,target=/cache [\"/tool\"]\n";
     let mut task = fixture.build_task(&[("Dockerfile", dockerfile)]).await;
-    let (reason, _) = expect_failure(fixture.builder.build(DeploymentId(1), &task).await);
+    let (reason, _) = expect_failure(fixture.builder.build(DeploymentId(1), &task, &drop).await);
     assert!(reason.contains("/run/secrets/TOKEN"), "{reason}");
     task.secrets = [("TOKEN".to_owned(), Redacted("CANARY-of-a-build".to_owned()))].into();
-    let image = fixture.builder.build(DeploymentId(2), &task).await.expect("built");
+    let image = fixture.builder.build(DeploymentId(2), &task, &drop).await.expect("built");
     let log = fixture.build_log(2).await;
     assert!(log.iter().any(|line| line.contains("CANARY-of-a-build")), "{log:?}");
     assert!(log.iter().any(|line| line.contains("`# syntax=` cannot be fetched")), "{log:?}");
@@ -182,13 +184,13 @@ async fn corrupt_source_is_fetched_again() {
     let task = fixture.build_task(&[("Dockerfile", b"FROM scratch\nCOPY tool /\n")]).await;
     let Source::Build { context, .. } = &task.source else { panic!("expected a build source") };
     std::fs::write(fixture.store.path(&context.digest), b"damaged").expect("written");
-    let result = fixture.builder.build(DeploymentId(1), &task).await;
+    let result = fixture.builder.build(DeploymentId(1), &task, &drop).await;
     assert!(
         matches!(&result, Err(BuildError::Transient(reason)) if reason.contains("damaged")),
         "{result:?}"
     );
     assert!(!fixture.store.has(&context.digest), "the source is evicted, so that it is fetched again");
-    let result = fixture.builder.build(DeploymentId(1), &task).await;
+    let result = fixture.builder.build(DeploymentId(1), &task, &drop).await;
     assert!(
         matches!(&result, Err(BuildError::Transient(reason)) if reason.contains("not stored")),
         "{result:?}"
@@ -207,7 +209,7 @@ async fn corrupt_source_is_fetched_again() {
         timeout: 60_000,
         options: Default::default(),
     };
-    expect_failure(fixture.builder.build(DeploymentId(2), &fixture.task_for(source)).await);
+    expect_failure(fixture.builder.build(DeploymentId(2), &fixture.task_for(source), &drop).await);
 }
 
 #[tokio::test]
@@ -215,7 +217,7 @@ async fn build_error_is_transient_without_engine() {
     let fixture = Fixture::without_engine();
     let source = Source::Image { reference: "a".to_owned(), id: "b".to_owned(), node: NodeId(1) };
     let task = fixture.task_for(source);
-    let build_future = fixture.builder.build(DeploymentId(1), &task);
+    let build_future = fixture.builder.build(DeploymentId(1), &task, &drop);
     let result = tokio::time::timeout(Duration::from_secs(20), build_future)
         .await
         .expect("the build returns promptly");

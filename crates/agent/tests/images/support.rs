@@ -69,6 +69,7 @@ fn tool_binary() -> Option<&'static [u8]> {
 pub(crate) struct Fixture {
     dir: tempfile::TempDir,
     pub(crate) docker: Docker,
+    pub(crate) docker_socket: PathBuf,
     pub(crate) cluster: String,
     pub(crate) store: Arc<Store>,
     pub(crate) images: Arc<ImageManager>,
@@ -124,11 +125,20 @@ impl Fixture {
         let images = Arc::new(
             ImageManager::open(engine.clone(), store.clone(), dir.path(), &cluster, node).expect("opened"),
         );
-        let logs = dir.path().join("builds");
+        let (logs, docker_socket) = (dir.path().join("builds"), engine.socket().to_owned());
         let builder =
             DockerBuilder::new(engine, images.clone(), store.clone(), logs, &cluster, node, cluster_keys())
                 .expect("opened");
-        Self { dir, docker, cluster, store, images, builder: Arc::new(builder), foreign_images: Vec::new() }
+        Self {
+            dir,
+            docker,
+            docker_socket,
+            cluster,
+            store,
+            images,
+            builder: Arc::new(builder),
+            foreign_images: Vec::new(),
+        }
     }
 
     /// Opens a new builder, as a restarted server would.
@@ -188,7 +198,7 @@ impl Fixture {
         deployment: u64,
         files: &[(&str, &[u8])],
     ) -> Result<Artifact, BuildError> {
-        self.builder.build(DeploymentId(deployment), &self.build_task(files).await).await
+        self.builder.build(DeploymentId(deployment), &self.build_task(files).await, &drop).await
     }
 
     /// Returns the complete build log.
@@ -233,7 +243,8 @@ impl Fixture {
         let bytes = reader.map(|part| part.expect("readable").to_vec()).concat().await;
         let manifest: serde_json::Value = serde_json::from_slice(&bytes).expect("JSON");
         let entries = manifest["entries"].as_array().expect("entries");
-        let chunks = entries.iter().filter_map(|entry| entry["chunks"].as_array()).flatten();
+        let lists = entries.iter().flat_map(|entry| [&entry["headers"], &entry["chunks"]]);
+        let chunks = lists.filter_map(serde_json::Value::as_array).flatten();
         chunks.map(|chunk| chunk["digest"].as_str().expect("a digest").to_owned()).collect()
     }
 }

@@ -6,6 +6,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use async_trait::async_trait;
+use bollard::query_parameters::TagImageOptions;
 use bytes::Bytes;
 use futures_util::{StreamExt, stream};
 use temps_agent::runtime::StartError;
@@ -137,6 +138,81 @@ async fn fetches_only_missing_chunks_from_two_nodes() {
     local_node.images.ensure(&image2).await.expect("loaded");
 }
 
+/// Builds two images on `builder` and runs both on `runner`. The chunks of their shared layer are unreadable on both
+/// nodes while the second image is exported and imported, so that neither may touch them.
+async fn check_shared_layer_is_not_moved_again(builder: &Fixture, runner: &Fixture, seed: u64) {
+    let base_layer = random_bytes(seed, 3 * MIB);
+    let peers = FakePeers {
+        store: builder.store.clone(),
+        remaining_bytes: Mutex::new(0),
+        requests: Mutex::default(),
+    };
+    let mut damaged_paths = Vec::new();
+    for (deployment, word, expected_log) in
+        [(1, "one", "new layers: 2 of 2"), (2, "two", "new layers: 1 of 2")]
+    {
+        let dockerfile = b"FROM scratch\nCOPY base /\nCOPY word /\nCMD [\"/word\"]\n";
+        let files = [("Dockerfile", &dockerfile[..]), ("base", &base_layer), ("word", word.as_bytes())];
+        let image = builder.build(deployment, &files).await.expect("built");
+        let log = builder.build_log(deployment).await.join("\n");
+        assert!(log.contains(expected_log) && !log.contains("whole image"), "{log}");
+        let names =
+            builder.docker.inspect_image(&builder.images.tag_for(&image.digest)).await.expect("tagged");
+        let names = [names.repo_tags, names.repo_digests].into_iter().flatten().flatten().collect::<String>();
+        assert!(!names.contains("127.0.0.1"), "a temporary name is left: {names}");
+        runner.store.fetch(&image, &[NodeId(3)], &peers).await.expect("fetched");
+        if builder.docker_socket == runner.docker_socket {
+            builder.remove_image(image_id(&image)).await;
+        }
+        let name = runner.images.ensure(&image).await.expect("loaded");
+        let body = bollard::models::ContainerCreateBody { image: Some(name), ..Default::default() };
+        let container = runner.docker.create_container(None, body).await.expect("a container");
+        runner.docker.remove_container(&container.id, None).await.expect("removed");
+        if damaged_paths.is_empty() {
+            let chunks = builder.chunk_digests(&image).await;
+            let chunk = chunks.iter().max_by_key(|chunk| builder.store.size_of(chunk)).expect("a chunk");
+            damaged_paths.extend([builder, runner].map(|node| node.store.find(chunk).expect("stored")));
+            damaged_paths.iter().for_each(|path| std::fs::write(path, "damaged").expect("written"));
+        }
+    }
+    for path in damaged_paths {
+        assert_eq!(
+            std::fs::read(path).expect("not evicted by an import"),
+            b"damaged",
+            "not rewritten by an export"
+        );
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn shared_layer_is_neither_exported_nor_imported_again() {
+    let test_name = "shared_layer_is_neither_exported_nor_imported_again";
+    let (Some(builder), Some(runner)) = (Fixture::new(test_name).await, Fixture::new(test_name).await) else {
+        return;
+    };
+    check_shared_layer_is_not_moved_again(&builder, &runner, 5).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn unnamed_image_of_an_operator_is_exported_whole_and_kept() {
+    let test_name = "unnamed_image_of_an_operator_is_exported_whole_and_kept";
+    let (Some(operator), Some(node)) = (Fixture::new(test_name).await, Fixture::new(test_name).await) else {
+        return;
+    };
+    let [image, other_image] = build_two_images(&operator, 6).await;
+    // Moving the only tag leaves the image without a name.
+    let tag = operator.images.tag_for(&image.digest);
+    let (repo, tag) = tag.split_once(':').expect("a tag");
+    let options = TagImageOptions { repo: Some(repo.to_owned()), tag: Some(tag.to_owned()) };
+    operator.docker.tag_image(image_id(&other_image), Some(options)).await.expect("tagged");
+    assert_eq!(
+        node.images.export(image_id(&image)).await.expect("exported"),
+        image,
+        "both ways store the same"
+    );
+    assert!(node.has_image(image_id(&image)).await);
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn corrupt_chunk_never_reaches_engine() {
     let test_name = "corrupt_chunk_never_reaches_engine";
@@ -242,6 +318,7 @@ async fn an_image_travels_between_engines_of_two_kinds() {
         let body = bollard::models::ContainerCreateBody { image: Some(name), ..Default::default() };
         let container = local_node.docker.create_container(None, body).await.expect("a container");
         local_node.docker.remove_container(&container.id, None).await.expect("removed");
+        check_shared_layer_is_not_moved_again(&remote_node, &local_node, seed + 10).await;
     }
 }
 

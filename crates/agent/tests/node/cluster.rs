@@ -225,6 +225,7 @@ impl Cluster {
             source: Source::Bundle { bundle: artifact },
             spec,
             supersede: false,
+            upload_time: None,
         };
         match self.propose(command).await {
             Resource::Deployment(id) => id,

@@ -114,7 +114,7 @@ impl Fixture {
         let instance = Instance::new(InstanceId(id), EnvironmentId(1), ReleaseId(3), "web", NODE);
         let task = InstanceTask {
             instance,
-            is_replacement: false,
+            is_proven: false,
             artifact: bundle_artifact,
             process: ProcessSpec {
                 command: command.to_owned(),

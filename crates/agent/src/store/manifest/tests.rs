@@ -36,7 +36,7 @@ fn parse(value: &Value) -> Result<Manifest, String> {
 fn accepts_exported_manifest() {
     let manifest = parse(&valid_manifest()).expect("accepted");
     assert_eq!(manifest.chunks().len(), 2);
-    assert_eq!((manifest.stored_bytes(), manifest.uncompressed_bytes()), (18, 15));
+    assert_eq!(manifest.stored_bytes(), 18);
     let reparsed_manifest = Manifest::parse(&serde_json::to_vec(&manifest).expect("JSON")).expect("accepted");
     assert_eq!(reparsed_manifest, manifest);
     let image_kind = |id: &str, total_bytes| ArtifactKind::Image {
@@ -61,7 +61,7 @@ fn rejects_unsafe_manifests() {
     let oversized_len = CHUNK_BYTES as u64 + 1;
     let chunk = |bytes: u64, size: u64| json!([{"digest": digest("c"), "bytes": bytes, "size": size}]);
     let cases: Vec<(&str, Value, &str)> = vec![
-        ("/version", json!(2), "version"),
+        ("/version", json!(3), "version"),
         ("/version", json!(-1), "cannot be parsed"),
         ("/image", json!("latest"), "image ID is invalid"),
         ("/image", json!(format!("sha256:{}", digest("E"))), "image ID is invalid"),

@@ -1,6 +1,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -29,6 +30,7 @@ fn manifest(chunks: &[&[u8]]) -> Manifest {
         mtime: 0,
         size: 3,
         link: None,
+        headers: Vec::new(),
         chunks: vec![ChunkRef { digest: digest(chunk), bytes: chunk.len() as u64, size: 3 }],
     };
     let image = format!("sha256:{}", digest(&chunks.concat()));
@@ -37,7 +39,7 @@ fn manifest(chunks: &[&[u8]]) -> Manifest {
 
 /// Stores an image that consists of the given chunks.
 fn store_image(store: &Arc<Store>, chunks: &[&[u8]]) -> Artifact {
-    let mut pin = ChunkPin::new(Arc::clone(store));
+    let pin = ChunkPin::new(Arc::clone(store));
     for chunk in chunks {
         pin.put(chunk).expect("put");
     }
@@ -142,7 +144,7 @@ async fn keeps_chunks_while_referenced() {
 async fn aborted_export_leaves_no_chunks() {
     let (dir, store) = temp_store();
     let image = store_image(&store, &[b"both"]);
-    let mut pin = ChunkPin::new(Arc::clone(&store));
+    let pin = ChunkPin::new(Arc::clone(&store));
     pin.put(b"both").expect("put");
     pin.put(b"new").expect("put");
     // Reopen the store as if the process had been killed.
@@ -175,13 +177,40 @@ async fn image_fetch_resumes_from_another_holder() {
     local_store.fetch(&image, &SOURCE_NODES, &nodes).await.expect("fetched");
     assert!(local_store.has(&image.digest) && changes.has_changed().expect("the channel is open"));
     let requests = nodes.requests.lock().expect("not poisoned").clone();
-    let offsets: Vec<_> =
-        requests.iter().map(|(node, digest, offset)| (node.0, digest.as_str(), *offset)).collect();
-    let [_, chunk2, chunk3, chunk4] = chunks.map(digest);
-    assert_eq!(offsets, [(2, &*chunk2, 3), (3, &*chunk2, 3), (3, &*chunk3, 0), (3, &*chunk4, 0)]);
+    let missing_bytes =
+        |(_, name, offset): &(NodeId, String, u64)| remote_store.size_of(name).expect("stored") - offset;
+    let fetched_bytes: u64 = requests.iter().filter(|(node, ..)| node.0 == 3).map(missing_bytes).sum();
+    assert_eq!(fetched_bytes, chunks.concat().len() as u64 - 12, "nothing is fetched twice: {requests:?}");
     for chunk in chunks {
         assert_eq!(read_all(&local_store, &digest(chunk), 0).await, chunk);
     }
+}
+
+#[tokio::test]
+async fn copies_chunks_while_the_image_is_being_stored() {
+    let (_remote_dir, remote_store) = temp_store();
+    let (_dir, local_store) = temp_store();
+    let nodes = FakeNodes::new([(2, &remote_store, usize::MAX)]);
+    let export = ChunkPin::for_export(Arc::clone(&remote_store), "image");
+    let chunks: [&[u8]; 2] = [b"one", b"two"];
+    let store_slowly = async {
+        for chunk in chunks {
+            export.put(chunk).expect("put");
+            while local_store.find(&digest(chunk)).is_none() {
+                tokio::time::sleep(Duration::from_millis(10)).await;
+            }
+        }
+        let image = export.publish(&manifest(&chunks)).expect("published");
+        drop(export);
+        image
+    };
+    let both = async {
+        tokio::join!(store_slowly, Arc::clone(&local_store).follow_export("image", NodeId(2), &nodes))
+    };
+    let (image, _pin) = tokio::time::timeout(Duration::from_secs(60), both).await.expect("both finish");
+    nodes.requests.lock().expect("not poisoned").clear();
+    local_store.fetch(&image, &SOURCE_NODES, &nodes).await.expect("fetched");
+    assert_eq!(nodes.requests(), [(2, image.digest)]);
 }
 
 #[tokio::test]
@@ -250,7 +279,7 @@ async fn rejects_and_discards_mismatched_manifest() {
         let result = local_store.fetch(&mismatched_image, &SOURCE_NODES, &nodes).await;
         assert!(matches!(result, Err(StoreError::InvalidManifest(_))), "{result:?}");
     }
-    let huge_image = Artifact { bytes: 17 << 20, ..image.clone() };
+    let huge_image = Artifact { bytes: 81 << 20, ..image.clone() };
     assert!(matches!(
         local_store.fetch(&huge_image, &SOURCE_NODES, &nodes).await,
         Err(StoreError::InvalidManifest(_))
@@ -283,7 +312,7 @@ async fn prunes_abandoned_fetches() {
     assert!(local_store.fetch(&image, &SOURCE_NODES, &nodes).await.is_err());
     local_store.prune_partial_downloads(&[image.digest.clone()].into()).expect("pruned");
     assert_eq!(local_store.list_with_partial(), [image.digest.clone()].into());
-    assert!(local_store.find(&digest(b"first-chunk")).is_some());
+    assert!(local_store.used_bytes() > 0, "the complete chunk is kept");
     local_store.prune_partial_downloads(&BTreeSet::new()).expect("pruned");
     assert!(local_store.list_with_partial().is_empty());
     assert_eq!(local_store.used_bytes(), 0);

@@ -1,0 +1,116 @@
+//! Collects the layers and the configuration of an image in the store, and writes the image's manifest.
+//!
+//! A blob is identified by the SHA-256 of its uncompressed content, which is the same on every engine.
+
+use std::collections::BTreeMap;
+use std::io::{self, BufReader, Read};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use flate2::read::MultiGzDecoder;
+use sha2::{Digest, Sha256};
+use temps_core::model::Artifact;
+
+use super::archive;
+use crate::store::{ChunkPin, Entry, Manifest, Store, blob_name};
+
+const GZIP_MAGIC: [u8; 2] = [0x1f, 0x8b];
+const ZSTD_MAGIC: [u8; 4] = [0x28, 0xb5, 0x2f, 0xfd];
+const BUFFER_BYTES: usize = 128 << 10;
+
+/// The blobs of an image that is being exported. Its methods do blocking I/O.
+pub(super) struct Blobs {
+    pin: ChunkPin,
+    /// Whether every node can read layers whose headers are stored separately.
+    split_headers: bool,
+    entries: Mutex<BTreeMap<String, Entry>>,
+}
+
+impl Blobs {
+    /// Starts with those of `layers` that are part of a stored image.
+    pub(super) fn new(
+        store: &Arc<Store>,
+        image_id: &str,
+        layers: &[String],
+        split_headers: bool,
+    ) -> io::Result<Self> {
+        let pin = ChunkPin::for_export(Arc::clone(store), image_id);
+        let mut entries = BTreeMap::new();
+        let mut missing_layers = layers.to_vec();
+        while let Some(image) = store.images_with_blobs(&missing_layers).first() {
+            // An image that cannot be opened has left the store, so this loop ends.
+            let Some((_image_pin, manifest)) = ChunkPin::for_image(Arc::clone(store), image)? else {
+                continue;
+            };
+            missing_layers.retain(|layer| {
+                let Some(entry) = manifest.file(&blob_name(layer)) else { return true };
+                pin.reuse(entry);
+                entries.insert(layer.clone(), entry.clone());
+                false
+            });
+        }
+        Ok(Self { pin, split_headers, entries: Mutex::new(entries) })
+    }
+
+    /// Returns the uncompressed size of a blob, if it is present.
+    pub(super) fn size_of(&self, digest: &str) -> Option<u64> {
+        self.entries().get(digest).map(|entry| entry.size)
+    }
+
+    /// Returns how much the store has grown.
+    pub(super) fn new_bytes(&self) -> u64 {
+        self.pin.new_bytes()
+    }
+
+    /// Stores a blob and returns its digest. Engines compress the same layer differently, so it is decompressed first.
+    pub(super) fn add(&self, mut blob: impl Read) -> io::Result<String> {
+        let mut magic = Vec::new();
+        blob.by_ref().take(ZSTD_MAGIC.len() as u64).read_to_end(&mut magic)?;
+        let blob = magic.as_slice().chain(blob);
+        let content: Box<dyn Read> = if magic.starts_with(&GZIP_MAGIC) {
+            Box::new(MultiGzDecoder::new(blob))
+        } else if magic.starts_with(&ZSTD_MAGIC) {
+            Box::new(zstd::stream::read::Decoder::new(blob)?)
+        } else {
+            Box::new(blob)
+        };
+        let mut reader = BufReader::with_capacity(BUFFER_BYTES, HashingReader(content, Sha256::new()));
+        let entry = self.pin.write_file(&mut reader, self.split_headers)?;
+        let digest = hex::encode(reader.into_inner().1.finalize());
+        self.entries().entry(digest.clone()).or_insert(Entry { name: blob_name(&digest), ..entry });
+        Ok(digest)
+    }
+
+    /// Stores the image with the configuration `config`. Fails if any of its blobs is missing.
+    pub(super) fn publish(&self, config: &str) -> io::Result<Artifact> {
+        let find_entry = |digest: &str| {
+            let entry = self.entries().get(digest).cloned();
+            entry.ok_or_else(|| archive::invalid_image_error(&format!("the engine did not export {digest}")))
+        };
+        let config_entry = find_entry(config)?;
+        let layers = archive::layer_digests(&archive::read_metadata(&self.pin, &config_entry)?)?;
+        let mut entries = vec![config_entry];
+        for layer in &layers {
+            let entry = find_entry(layer)?;
+            if entries.iter().all(|other| other.name != entry.name) {
+                entries.push(entry);
+            }
+        }
+        let index = self.pin.write_file(&mut archive::docker_manifest(config, &layers).as_slice(), false)?;
+        entries.push(Entry { name: archive::MANIFEST_FILE.to_owned(), ..index });
+        self.pin.publish(&Manifest::new(format!("sha256:{config}"), entries))
+    }
+
+    fn entries(&self) -> MutexGuard<'_, BTreeMap<String, Entry>> {
+        self.entries.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+struct HashingReader<R>(R, Sha256);
+
+impl<R: Read> Read for HashingReader<R> {
+    fn read(&mut self, buf: &mut [u8]) -> io::Result<usize> {
+        let length = self.0.read(buf)?;
+        self.1.update(&buf[..length]);
+        Ok(length)
+    }
+}

@@ -1,0 +1,85 @@
+//! Exports an image by letting the engine push it to a [registry](super::registry) inside this process.
+//!
+//! Pushing is the only way to get some of an image's layers from an engine. A registry knows a layer by the digest of
+//! its compressed form, which only the pushed manifest reveals. So the first push asks for no layer, and the engine
+//! sends at most those that it has never compressed. A second push asks for what is still missing.
+
+use std::io;
+use std::sync::Arc;
+
+use bollard::query_parameters::{PushImageOptions, TagImageOptions};
+use futures_util::TryStreamExt;
+
+use super::blobs::Blobs;
+use super::registry::{PushedManifest, Registry};
+use super::watchdog::short_timeout_client;
+use super::{ImageManager, archive, classify_error, long_timeout_client, with_watchdog};
+
+const TAG: &str = "export";
+
+impl ImageManager {
+    /// Starts a registry for `blobs`, and gives the image a name in it. The caller must remove [`pushed_name`].
+    pub(super) async fn prepare_push(&self, id: &str, blobs: Arc<Blobs>) -> io::Result<Registry> {
+        let name = format!("{}{}", self.push_prefix(), self.key.digest(["push", id]));
+        let registry = Registry::start(&name, blobs).await?;
+        let options = TagImageOptions { repo: Some(registry.repository.clone()), tag: Some(TAG.to_owned()) };
+        let result = short_timeout_client(&self.engine).await?.tag_image(id, Some(options)).await;
+        result.map_err(|error| classify_error(&self.engine, error))?;
+        Ok(registry)
+    }
+
+    /// Returns the prefix of the repositories that this node pushes to, without the host.
+    pub(super) fn push_prefix(&self) -> String {
+        format!("{}/{}-", self.repository, self.node)
+    }
+
+    /// Adds the image's configuration and its missing `layers` to `blobs`. Returns the digest of the configuration.
+    pub(super) async fn push_missing_blobs(
+        &self,
+        registry: &mut Registry,
+        (id, layers): (&str, &[String]),
+        blobs: &Blobs,
+    ) -> io::Result<String> {
+        // Except with containerd, the ID is the digest of the configuration.
+        registry.want([id.to_owned()]);
+        self.push(registry).await?;
+        let is_image = |manifest: &PushedManifest| {
+            manifest.layers.len() == layers.len()
+                && manifest.layers.iter().all(|layer| layer.media_type.contains(".tar"))
+        };
+        let manifests: Vec<_> = registry.take_manifests().into_iter().filter(is_image).collect();
+        let [manifest] = manifests.as_slice() else {
+            return Err(io::Error::other(format!(
+                "the engine pushed {} images instead of one",
+                manifests.len()
+            )));
+        };
+        let config = archive::hex_digest(&manifest.config.digest).unwrap_or_default();
+        let all_blobs =
+            layers.iter().map(String::as_str).zip(&manifest.layers).chain([(config, &manifest.config)]);
+        let missing_blobs = all_blobs.filter(|(digest, _)| blobs.size_of(digest).is_none());
+        let pushed_digests: Vec<_> = missing_blobs.map(|(_, descriptor)| descriptor.digest.clone()).collect();
+        if !pushed_digests.is_empty() {
+            registry.want(pushed_digests);
+            self.push(registry).await?;
+        }
+        Ok(config.to_owned())
+    }
+
+    async fn push(&self, registry: &mut Registry) -> io::Result<()> {
+        let docker = long_timeout_client(&self.engine).await?;
+        let options = PushImageOptions { tag: Some(TAG.to_owned()), ..PushImageOptions::default() };
+        let progress = docker.push_image(&registry.repository.clone(), Some(options), None);
+        tokio::select! {
+            result = with_watchdog(&self.engine, progress.try_for_each(|_| async { Ok(()) })) => {
+                Ok(result?.map_err(|error| classify_error(&self.engine, error))?)
+            }
+            error = registry.failure() => Err(error),
+        }
+    }
+}
+
+/// Returns the name that [`ImageManager::prepare_push`] gave the image.
+pub(super) fn pushed_name(registry: &Registry) -> String {
+    format!("{}:{TAG}", registry.repository)
+}

@@ -1,0 +1,35 @@
+//! Exports an image by reading the engine's archive of all its layers. This works when [pushing](super::push) does not.
+
+use std::io::{self, Read};
+use std::sync::Arc;
+
+use tar::Archive;
+
+use super::blobs::Blobs;
+use super::{ImageManager, archive, classify_error, long_timeout_client, stream, with_watchdog};
+use crate::runtime::docker::EngineError;
+
+impl ImageManager {
+    /// Adds all blobs of the image to `blobs`. Returns the digest of its configuration.
+    pub(super) async fn save(&self, id: &str, blobs: Arc<Blobs>) -> Result<io::Result<String>, EngineError> {
+        let archive = long_timeout_client(&self.engine).await?.export_image(id);
+        let result =
+            with_watchdog(&self.engine, stream::consume(archive, move |reader| read_archive(reader, &blobs)));
+        result.await?.map_err(|error| classify_error(&self.engine, error))
+    }
+}
+
+/// Adds every file of the archive, because only its last ones tell which are layers.
+fn read_archive(reader: impl Read, blobs: &Blobs) -> io::Result<String> {
+    let mut docker_manifest = Vec::new();
+    for entry in Archive::new(reader).entries()? {
+        let entry = entry?;
+        if *entry.path_bytes() == *archive::MANIFEST_FILE.as_bytes() {
+            entry.take(archive::MAX_METADATA_BYTES).read_to_end(&mut docker_manifest)?;
+        } else if entry.header().entry_type().is_file() {
+            blobs.add(entry)?;
+        }
+    }
+    archive::config_digest(&docker_manifest)
+        .ok_or_else(|| archive::invalid_image_error("it has no configuration"))
+}

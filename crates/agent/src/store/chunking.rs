@@ -1,0 +1,189 @@
+//! Cuts files into compressed chunks, and joins the chunks again.
+//!
+//! Chunks end where their content says so (FastCDC), so a change affects only the chunks around it. A layer is also
+//! split into two streams, the tar headers and the contents of its files. A build step that runs again gives every file
+//! a new time, which then changes only the first stream.
+
+use std::io::{self, BufRead, Read, Write};
+
+use fastcdc::v2020::FastCDC;
+
+use super::manifest::MAX_CHUNK_BYTES;
+use super::{ChunkPin, ChunkRef, Entry};
+
+/// Other sizes or another level would give other chunks, so the next version of each layer would be stored in full.
+const MIN_CUT_BYTES: usize = 128 << 10;
+const AVERAGE_CUT_BYTES: usize = 512 << 10;
+const MAX_CUT_BYTES: usize = 2 << 20;
+const COMPRESSION_LEVEL: i32 = 3;
+const BLOCK_BYTES: usize = 512;
+
+/// The chunk with this digest is corrupt or missing.
+#[derive(Debug, thiserror::Error)]
+#[error("the stored chunk {0} is damaged")]
+pub(crate) struct DamagedChunk(pub(crate) String);
+
+impl ChunkPin {
+    /// Stores and pins a file. With `split_headers`, a tar archive is split into two streams. The entry has no name yet.
+    pub(crate) fn write_file(&self, file: &mut impl BufRead, split_headers: bool) -> io::Result<Entry> {
+        let (mut contents, mut headers) = (ChunkWriter::new(self)?, ChunkWriter::new(self)?);
+        let mut block = Vec::with_capacity(BLOCK_BYTES);
+        read_block(file, &mut block)?;
+        if split_headers && is_tar_header(&block) {
+            while !block.is_empty() {
+                headers.write_all(&block)?;
+                copy(&mut file.take(content_bytes(&block)), &mut contents)?;
+                read_block(file, &mut block)?;
+            }
+        } else {
+            contents.write_all(&block)?;
+            copy(file, &mut contents)?;
+        }
+        Ok(Entry::file(String::new(), contents.finish()?, headers.finish()?))
+    }
+
+    /// Writes the content of a stored file to `out`.
+    ///
+    /// # Errors
+    /// The error wraps a [`DamagedChunk`] if a chunk is corrupt or missing.
+    pub(crate) fn read_file(&self, entry: &Entry, out: &mut impl Write) -> io::Result<()> {
+        let mut contents = ChunkReader::new(self, &entry.chunks)?;
+        let mut headers = ChunkReader::new(self, &entry.headers)?;
+        let mut block = Vec::with_capacity(BLOCK_BYTES);
+        loop {
+            read_block(&mut headers, &mut block)?;
+            if block.is_empty() {
+                return copy(&mut contents, out);
+            }
+            out.write_all(&block)?;
+            copy(&mut (&mut contents).take(content_bytes(&block)), out)?;
+        }
+    }
+}
+
+fn read_block(reader: &mut impl Read, block: &mut Vec<u8>) -> io::Result<()> {
+    block.clear();
+    reader.take(BLOCK_BYTES as u64).read_to_end(block).map(drop)
+}
+
+/// Like [`io::copy`], but without a buffer of its own.
+fn copy(reader: &mut impl BufRead, writer: &mut impl Write) -> io::Result<()> {
+    loop {
+        let bytes = reader.fill_buf()?;
+        if bytes.is_empty() {
+            return Ok(());
+        }
+        let length = writer.write_all(bytes).map(|()| bytes.len())?;
+        reader.consume(length);
+    }
+}
+
+fn is_tar_header(block: &[u8]) -> bool {
+    block.len() == BLOCK_BYTES && block[257..].starts_with(b"ustar")
+}
+
+/// Returns how many bytes of the contents stream follow a block of the headers stream.
+///
+/// This is part of the stored format and must never change. Any input survives the round trip, because both directions
+/// ask this function about the same blocks.
+fn content_bytes(block: &[u8]) -> u64 {
+    if !is_tar_header(block) || block[156] != b'0' {
+        return 0;
+    }
+    let digits = block[124..136].iter().take_while(|byte| matches!(byte, b'0'..=b'7'));
+    digits.fold(0, |size, digit| size * 8 + u64::from(digit - b'0')).next_multiple_of(BLOCK_BYTES as u64)
+}
+
+struct ChunkWriter<'a> {
+    pin: &'a ChunkPin,
+    compressor: zstd::bulk::Compressor<'static>,
+    /// Bytes that are not in a chunk yet. A cut needs [`MAX_CUT_BYTES`] of them, except at the end of the file.
+    pending: Vec<u8>,
+    chunks: Vec<ChunkRef>,
+}
+
+impl<'a> ChunkWriter<'a> {
+    fn new(pin: &'a ChunkPin) -> io::Result<Self> {
+        let compressor = zstd::bulk::Compressor::new(COMPRESSION_LEVEL)?;
+        Ok(Self { pin, compressor, pending: Vec::with_capacity(MAX_CUT_BYTES), chunks: Vec::new() })
+    }
+
+    fn cut(&mut self) -> io::Result<()> {
+        let cutter = FastCDC::new(&self.pending, MIN_CUT_BYTES, AVERAGE_CUT_BYTES, MAX_CUT_BYTES);
+        let (_, size) = cutter.cut(0, self.pending.len());
+        let compressed = self.compressor.compress(&self.pending[..size])?;
+        let digest = self.pin.put(&compressed)?;
+        self.chunks.push(ChunkRef { digest, bytes: compressed.len() as u64, size: size as u64 });
+        self.pending.copy_within(size.., 0);
+        self.pending.truncate(self.pending.len() - size);
+        Ok(())
+    }
+
+    fn finish(mut self) -> io::Result<Vec<ChunkRef>> {
+        while !self.pending.is_empty() {
+            self.cut()?;
+        }
+        Ok(self.chunks)
+    }
+}
+
+impl Write for ChunkWriter<'_> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        if self.pending.len() == MAX_CUT_BYTES {
+            self.cut()?;
+        }
+        let length = bytes.len().min(MAX_CUT_BYTES - self.pending.len());
+        self.pending.extend_from_slice(&bytes[..length]);
+        Ok(length)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+struct ChunkReader<'a> {
+    pin: &'a ChunkPin,
+    decompressor: zstd::bulk::Decompressor<'static>,
+    remaining_chunks: std::slice::Iter<'a, ChunkRef>,
+    current: io::Cursor<Vec<u8>>,
+}
+
+impl<'a> ChunkReader<'a> {
+    fn new(pin: &'a ChunkPin, chunks: &'a [ChunkRef]) -> io::Result<Self> {
+        let decompressor = zstd::bulk::Decompressor::new()?;
+        Ok(Self { pin, decompressor, remaining_chunks: chunks.iter(), current: io::Cursor::default() })
+    }
+}
+
+impl BufRead for ChunkReader<'_> {
+    fn fill_buf(&mut self) -> io::Result<&[u8]> {
+        if self.current.fill_buf()?.is_empty()
+            && let Some(chunk) = self.remaining_chunks.next()
+        {
+            let size = usize::try_from(chunk.size).unwrap_or(MAX_CHUNK_BYTES);
+            let compressed = self.pin.get(chunk)?;
+            let bytes =
+                compressed.and_then(|compressed| self.decompressor.decompress(&compressed, size).ok());
+            let damaged_error = || io::Error::other(DamagedChunk(chunk.digest.clone()));
+            self.current =
+                io::Cursor::new(bytes.filter(|bytes| bytes.len() == size).ok_or_else(damaged_error)?);
+        }
+        self.current.fill_buf()
+    }
+
+    fn consume(&mut self, length: usize) {
+        self.current.consume(length);
+    }
+}
+
+impl Read for ChunkReader<'_> {
+    fn read(&mut self, buf: &mut [u8]) -> io::Result<usize> {
+        let length = self.fill_buf()?.read(buf)?;
+        self.consume(length);
+        Ok(length)
+    }
+}
+
+#[cfg(test)]
+mod tests;

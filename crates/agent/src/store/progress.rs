@@ -1,0 +1,106 @@
+//! Copies the chunks of an image to other nodes while the image is still being stored.
+//!
+//! The storing node keeps a list of the chunks so far, one line each, which other nodes read like an artifact. This
+//! only saves time: they fetch the finished image as usual, and find most of its chunks present.
+
+use std::collections::HashMap;
+use std::io::{self, Write};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::TryStreamExt;
+use sha2::{Digest, Sha256};
+use temps_core::model::NodeId;
+
+use super::fetch::{Downloader, with_idle_timeout};
+use super::manifest::MAX_MANIFEST_BYTES;
+use super::{ChunkPin, Fetch, Store, StoreError, is_digest};
+
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+
+/// The lists of the images that this node is storing, by [`list_digest`].
+#[derive(Debug, Default)]
+pub(super) struct ProgressLists(Mutex<HashMap<String, Vec<u8>>>);
+
+/// Returns the name under which other nodes read the list of an image.
+pub(super) fn list_digest(image_id: &str) -> String {
+    hex::encode(Sha256::digest(format!("chunks of {image_id}")))
+}
+
+impl ProgressLists {
+    pub(super) fn open(&self, list: &str) {
+        self.lock().entry(list.to_owned()).or_default();
+    }
+
+    pub(super) fn close(&self, list: &str) {
+        self.lock().remove(list);
+    }
+
+    pub(super) fn append(&self, list: &str, digest: &str, bytes: u64) {
+        if let Some(lines) = self.lock().get_mut(list) {
+            let _ = writeln!(lines, "{digest} {bytes}");
+        }
+    }
+
+    pub(super) fn size_of(&self, list: &str) -> Option<u64> {
+        self.lock().get(list).map(|lines| lines.len() as u64)
+    }
+
+    pub(super) fn read(&self, list: &str, offset: u64) -> Option<Bytes> {
+        Some(Bytes::copy_from_slice(self.lock().get(list)?.get(usize::try_from(offset).ok()?..)?))
+    }
+
+    fn lock(&self) -> MutexGuard<'_, HashMap<String, Vec<u8>>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Store {
+    /// Fetches the chunks of the image that `builder` is storing, until it has finished or a fetch fails. The returned
+    /// pin keeps the chunks.
+    pub(crate) async fn follow_export(
+        self: Arc<Self>,
+        image_id: &str,
+        builder: NodeId,
+        fetch: &dyn Fetch,
+    ) -> ChunkPin {
+        let pin = ChunkPin::new(Arc::clone(&self));
+        let (list, downloader) = (list_digest(image_id), Downloader::new(&[builder], fetch));
+        let mut offset = 0;
+        let error: StoreError = loop {
+            let lines = match read_lines(fetch, builder, &list, offset).await {
+                Ok(lines) => lines,
+                Err(error) => break error.into(),
+            };
+            offset += lines.len() as u64;
+            let chunks: Vec<_> = lines.lines().filter_map(parse_line).collect();
+            for (digest, _) in &chunks {
+                pin.hold(digest);
+            }
+            if let Err(error) = self.fetch_chunks(chunks, &downloader).await {
+                break error;
+            }
+            tokio::time::sleep(POLL_INTERVAL).await;
+        };
+        tracing::debug!(image = image_id, reason = %error, "stopped copying an image that is being stored");
+        pin
+    }
+}
+
+async fn read_lines(fetch: &dyn Fetch, node: NodeId, list: &str, offset: u64) -> io::Result<String> {
+    let mut content = with_idle_timeout(fetch.fetch(&[node], list, offset)).await?;
+    let mut lines = Vec::new();
+    while let Some(part) = with_idle_timeout(content.try_next()).await? {
+        lines.extend_from_slice(&part);
+        if offset + lines.len() as u64 > MAX_MANIFEST_BYTES {
+            return Err(io::Error::other("the list of chunks is too long"));
+        }
+    }
+    String::from_utf8(lines).map_err(io::Error::other)
+}
+
+fn parse_line(line: &str) -> Option<(&str, u64)> {
+    let (digest, bytes) = line.split_once(' ').filter(|(digest, _)| is_digest(digest))?;
+    Some((digest, bytes.parse().ok()?))
+}
