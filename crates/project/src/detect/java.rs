@@ -9,6 +9,7 @@ mod tests;
 use std::collections::BTreeSet;
 
 use super::compiled::{self, FrontendBuild, join};
+use super::layers::{APPLICATION_DIR, Dependencies};
 use super::writer::{DockerfileWriter, is_safe_path};
 use super::{DetectInput, PORT, ProjectError, Recipe, Report, no_start_command_error, procfile};
 use crate::file::Language;
@@ -20,6 +21,8 @@ use project::{Project, Tool};
 const EXCLUDED_ARCHIVES: &str = "-e '-sources.jar' -e '-javadoc.jar' -e '-plain.[jw]ar' -e '/original-'";
 /// Each framework reads the port from a different variable.
 const PORT_VARIABLES: &str = "SERVER_PORT=$PORT QUARKUS_HTTP_PORT=$PORT MICRONAUT_SERVER_PORT=$PORT";
+/// Maven does not lock its repository, and Gradle's locks do not work across containers.
+const CACHES: [&str; 2] = ["/root/.m2,sharing=locked", "/root/.gradle,sharing=locked"];
 /// The directories of build output that a command can name.
 const OUTPUT_DIRS: [&str; 4] = ["target/", "build/libs/", "build/install/", "build/quarkus-app/"];
 
@@ -50,7 +53,7 @@ pub(super) fn detect(input: DetectInput<'_>, report: &mut Report) -> Result<Reci
     for command in
         install.into_iter().chain(report.choose_step("build", steps.command.as_deref(), Some(detected)))
     {
-        out.step_with_caches(&["/root/.m2", "/root/.gradle"], command);
+        out.step_with_caches(&CACHES, command);
     }
     let archive = steps.output.as_deref().filter(|path| path.ends_with(".jar") || path.ends_with(".war"));
     let output = framework.filter(|_| archive.is_none()).map_or(Output::Jar, |row| row.output);
@@ -62,15 +65,20 @@ pub(super) fn detect(input: DetectInput<'_>, report: &mut Report) -> Result<Reci
         format!("{{ [ ! -d {path} ] || {{ mkdir -p /out/{path} && cp -r {path}. /out/{path}; }}; }}")
     }));
     out.line(format!("RUN {}", collect.join(" && ")));
+    if output == Output::Quarkus {
+        Dependencies::QUARKUS.add_separation(&mut out, "/out");
+    }
 
     out.from(&format!("eclipse-temurin:{}-jre", jdk.version), None)
         .install_packages(&[])
         .env(&[("PORT", &PORT.to_string()), ("JAVA_TOOL_OPTIONS", "-XX:MaxRAMPercentage=75")])
         .create_user()
         .line("WORKDIR /app")
-        .line("COPY --from=build /out ./")
-        .line("USER app")
-        .expose_port();
+        .line("COPY --from=build /out ./");
+    if output == Output::Quarkus {
+        out.line(format!("COPY --from=build {APPLICATION_DIR} ./"));
+    }
+    out.line("USER app").expose_port();
     let default = if output == Output::Distribution { "bin/run" } else { "java -jar app.jar" };
     if !input.has_commands() {
         let reason = if web_command.is_some() { "`web` in Procfile" } else { "the build's output" };

@@ -8,6 +8,7 @@ mod compiled;
 mod go;
 mod input;
 mod java;
+mod layers;
 pub(crate) mod next;
 mod nginx;
 mod node;

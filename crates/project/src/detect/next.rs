@@ -15,9 +15,6 @@ use crate::{Directory, text_file};
 pub(crate) const ACTION_KEY_VAR: &str = "NEXT_SERVER_ACTIONS_ENCRYPTION_KEY";
 /// The variable that lets a page detect that the server is running a different release.
 pub(crate) const DEPLOYMENT_ID_VAR: &str = "NEXT_DEPLOYMENT_ID";
-/// Compiler cache directories to delete after the build. Later builds do not reuse them, and they can contain
-/// secrets.
-const CACHE_DIRS: &str = ".next/cache/turbopack .next/cache/webpack";
 
 /// The build inputs that Temps must supply because the project does not set them.
 #[derive(Clone, Copy, Debug)]
@@ -48,15 +45,14 @@ impl NextInputs {
 
     /// Adds the build step. The deployment ID changes with the source, so it is declared after the cached
     /// install step.
-    pub(super) fn add_build_step(self, out: &mut DockerfileWriter, command: &str) {
+    pub(super) fn add_build_step(self, out: &mut DockerfileWriter, caches: &[&str], command: &str) {
         if self.needs_deployment_id {
             out.line(format!("ARG {DEPLOYMENT_ID_VAR}"));
         }
-        let command = with_cache_removal(command);
         if self.needs_action_key && !out.has_arg_or_secret(ACTION_KEY_VAR) {
-            out.step_with_secret(ACTION_KEY_VAR, &command);
+            out.step_with_secret(ACTION_KEY_VAR, caches, command);
         } else {
-            out.step(command);
+            out.step_with_caches(caches, command);
         }
     }
 
@@ -70,11 +66,6 @@ impl NextInputs {
     }
 }
 
-/// Nothing can be appended to a command from `[build]`, which may end with a comment or a here-document.
-fn with_cache_removal(command: &str) -> String {
-    format!("trap 'rm -rf {CACHE_DIRS}' EXIT; {command}")
-}
-
 fn depends_on_next(package: &Value) -> bool {
     ["dependencies", "devDependencies"].iter().any(|key| package[key].get("next").is_some())
 }
@@ -84,23 +75,4 @@ pub(crate) fn is_next_project(directory: &Directory) -> bool {
     let read_manifest = || text_file::read_from_dir(directory, "package.json", 1 << 20).ok();
     let text = directory.has_file("package.json").then(read_manifest).flatten().unwrap_or_default();
     serde_json::from_str(&text).is_ok_and(|package| depends_on_next(&package))
-}
-
-#[cfg(all(test, unix))]
-mod tests {
-    use super::with_cache_removal;
-
-    #[test]
-    fn removes_caches_after_any_command_and_keeps_its_status() {
-        for (command, status) in
-            [("true # note", 0), ("true;", 0), ("grep -qx a <<END\na\nEND", 0), ("false", 1)]
-        {
-            let directory = tempfile::tempdir().unwrap();
-            let cache = directory.path().join(".next/cache/webpack");
-            std::fs::create_dir_all(&cache).unwrap();
-            let mut shell = std::process::Command::new("sh");
-            shell.args(["-c", &with_cache_removal(command)]).current_dir(&directory);
-            assert_eq!((shell.status().unwrap().code(), cache.exists()), (Some(status), false), "{command}");
-        }
-    }
 }

@@ -1,5 +1,6 @@
 //! Node.js: runs a server, or builds a static site and serves it with nginx.
 
+mod cache;
 mod dockerfile;
 mod frameworks;
 mod frontend;

@@ -107,7 +107,7 @@ impl DockerfileWriter {
     }
 
     /// Adds a [`step`](Self::step) with cache mounts, which persist across builds but are not part of the
-    /// image.
+    /// image. Each is a path, which mount options such as `,sharing=locked` may follow.
     pub(super) fn step_with_caches(&mut self, caches: &[&str], command: impl AsRef<str>) -> &mut Self {
         if !std::mem::replace(&mut self.args_declared, true) {
             self.text.extend(self.args.iter().map(|name| format!("ARG {name}\n")));
@@ -134,13 +134,13 @@ impl DockerfileWriter {
         self.line(format!("RUN {mounts}{script}"))
     }
 
-    /// Adds a [`step`](Self::step) that also mounts `secret`, if the cluster provides that secret.
-    pub(super) fn step_with_secret(&mut self, secret: &str, command: &str) -> &mut Self {
+    /// Adds a [step](Self::step_with_caches) that also mounts `secret`, if the cluster provides that secret.
+    pub(super) fn step_with_secret(&mut self, secret: &str, caches: &[&str], command: &str) -> &mut Self {
         if self.secrets.iter().any(|name| name == secret) {
-            return self.step(command);
+            return self.step_with_caches(caches, command);
         }
         self.secrets.push(secret.to_owned());
-        self.step(command).secrets.pop();
+        self.step_with_caches(caches, command).secrets.pop();
         self
     }
 

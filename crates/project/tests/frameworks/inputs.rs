@@ -47,7 +47,8 @@ fn passes_secret_verbatim_and_leaves_missing_one_unset() {
     let root = create_project(&[("TOKEN", value)]);
     let command =
         find_run_command(&generate_dockerfile(&[NEXT_PACKAGE, CONFIG_WITH_INPUTS]), "npm run build")
-            .replace("/run/secrets/", "./");
+            .replace("/run/secrets/", "./")
+            .replace("/var/cache/", "./");
     let npm_stub = format!("npm() {{ printf '%s|%s' \"$TOKEN\" \"${{{ACTION_KEY}-unset}}\"; }}");
     assert_eq!(run_shell(root.path(), &format!("{npm_stub}; {command}")), format!("{value}|unset"));
     assert!(!root.path().join("evil").exists());

@@ -3,7 +3,9 @@
 use super::launch::{Launch, Start};
 use super::manager::PackageManager;
 use super::package::Package;
-use super::{output, runtime, scripts};
+use super::{cache, output, runtime, scripts};
+use crate::detect::compiled::join;
+use crate::detect::layers::{APPLICATION_DIR, Dependencies};
 use crate::detect::next::NextInputs;
 use crate::detect::sign::Manifest;
 use crate::detect::site::BuiltSite;
@@ -58,6 +60,7 @@ impl Plan<'_> {
         let commands: Vec<&str> = start.into_iter().chain(input.commands()).collect();
         let commands = scripts::expand(self.app, &commands.join(";"));
         self.add_cleanup(&mut out, input, report);
+        Dependencies::NODE.add_separation(&mut out, "/app");
         self.add_runtime_stage(&mut out, &commands, input);
         if let Some(next_inputs) = next_inputs {
             next_inputs.add_runtime_env(&mut out);
@@ -149,9 +152,13 @@ impl Plan<'_> {
 
     fn add_build(&self, out: &mut DockerfileWriter, command: &str) -> Option<NextInputs> {
         let next_inputs = NextInputs::detect(&self.app.tree, &self.app.json);
+        let paths = self.launch.row().map_or(&[][..], |row| row.caches);
+        let paths = Vec::from_iter(paths.iter().map(|path| join(&self.app.directory, path)));
+        let mount = (!paths.is_empty()).then(cache::mount);
+        let command = if mount.is_some() { &cache::wrap(command, &paths) } else { command };
         match next_inputs {
-            Some(next_inputs) => next_inputs.add_build_step(out, command),
-            None => _ = out.step(command),
+            Some(next_inputs) => next_inputs.add_build_step(out, mount.as_deref().as_slice(), command),
+            None => _ = out.step_with_caches(mount.as_deref().as_slice(), command),
         }
         if let Some(command) =
             self.launch.row().map(|row| row.after_build).filter(|command| !command.is_empty())
@@ -213,6 +220,7 @@ impl Plan<'_> {
         if has("playwright") {
             out.line("RUN playwright install --with-deps chromium");
         }
+        out.line(format!("COPY --from=build --chown={user}:{user} {APPLICATION_DIR} /app"));
     }
 
     /// Returns whether `commands` run Bun although neither the image nor a dependency provides it.

@@ -13,6 +13,9 @@ pub(super) struct Framework {
     pub(super) build_variables: &'static str,
     /// A command that completes the build's output.
     pub(super) after_build: &'static str,
+    /// Directories in which the compiler caches its work, and which the server does not read. Caches of fetched
+    /// data or of whole outputs do not belong here, because they would make builds stale.
+    pub(super) caches: &'static [&'static str],
     pub(super) output: Output,
     /// A start script from the framework's template that does not work with this output.
     pub(super) unusable_start: &'static str,
@@ -43,6 +46,10 @@ impl Framework {
     pub(super) fn is_started_by(&self, line: &str) -> bool {
         matches!(self.output, Output::Server(command) if line.starts_with(command))
     }
+
+    const fn with_caches(self, caches: &'static [&'static str]) -> Self {
+        Self { caches, ..self }
+    }
 }
 
 const ROW: Framework = Framework {
@@ -51,6 +58,7 @@ const ROW: Framework = Framework {
     build: "",
     build_variables: "",
     after_build: "",
+    caches: &[],
     output: Output::Entry,
     unusable_start: "",
     variables: &[],
@@ -105,6 +113,10 @@ const ANGULAR: Sign = File("angular.json");
 const SPA_MODE: Sign =
     Any(&[Setting("react-router.config.", "ssr:false"), Setting("vite.config.", "ssr:false")]);
 const VITE_OUT_DIR: &[(&str, &str)] = &[("vite.config.", "outDir")];
+const NEXT_CACHES: &[&str] = &[".next/cache/turbopack", ".next/cache/webpack"];
+const ASTRO_CACHES: &[&str] = &["node_modules/.astro/assets"];
+const ANGULAR_CACHES: &[&str] = &[".angular/cache"];
+const WEBPACK_CACHES: &[&str] = &["node_modules/.cache/webpack"];
 
 pub(super) static FRAMEWORKS: &[Framework] = &[
     // Some libraries make a Vite site depend on Next.js.
@@ -121,6 +133,7 @@ pub(super) static FRAMEWORKS: &[Framework] = &[
             Any(&[Setting("next.config.", "output:\"export\""), Script("next export")]),
         ],
         build: "next build",
+        caches: NEXT_CACHES,
         output: Output::Site("out", &[("next.config.", "distDir")]),
         unusable_start: "next start",
         ..ROW
@@ -129,6 +142,7 @@ pub(super) static FRAMEWORKS: &[Framework] = &[
         name: "Next.js, standalone",
         signs: &[Package("next"), Setting("next.config.", "output:\"standalone\"")],
         build: "next build",
+        caches: NEXT_CACHES,
         // Next.js leaves these files out, because it expects a CDN to serve them.
         after_build: "[ ! -f .next/standalone/server.js ] || for d in public .next/static; do \
                       [ ! -d $d ] || cp -RT $d .next/standalone/$d; done",
@@ -141,6 +155,7 @@ pub(super) static FRAMEWORKS: &[Framework] = &[
         name: "Next.js",
         signs: &[Package("next")],
         build: "next build",
+        caches: NEXT_CACHES,
         output: Output::Server("next start"),
         ..ROW
     },
@@ -192,6 +207,7 @@ pub(super) static FRAMEWORKS: &[Framework] = &[
         name: "Astro, Node adapter",
         signs: &[Text("astro.config.", "@astrojs/node")],
         build: "astro build",
+        caches: ASTRO_CACHES,
         output: Output::Server("node dist/server/entry.mjs"),
         variables: ALL_INTERFACES,
         ..ROW
@@ -201,7 +217,8 @@ pub(super) static FRAMEWORKS: &[Framework] = &[
         &[Package("astro"), Setting("astro.config.", "output:\"server\"")],
         "run `npx astro add node`",
     ),
-    site("Astro", &[Package("astro")], "astro build", Output::Site("dist", &[("astro.config.", "outDir")])),
+    site("Astro", &[Package("astro")], "astro build", Output::Site("dist", &[("astro.config.", "outDir")]))
+        .with_caches(ASTRO_CACHES),
     site(
         "React Router, single page",
         &[Package("@react-router/dev"), SPA_MODE],
@@ -292,6 +309,7 @@ pub(super) static FRAMEWORKS: &[Framework] = &[
         name: "Angular, server-side rendering",
         signs: &[ANGULAR, Package("@angular/ssr"), Text("angular.json", "server.ts")],
         build: "ng build",
+        caches: ANGULAR_CACHES,
         output: Output::Server("node {angular}/server/server.mjs"),
         ..ROW
     },
@@ -300,9 +318,11 @@ pub(super) static FRAMEWORKS: &[Framework] = &[
         &[ANGULAR, Text("angular.json", ":application\"")],
         "ng build",
         Output::Site("{angular}/browser", &[]),
-    ),
-    site("Angular", &[ANGULAR], "ng build", Output::Site("{angular}", &[])),
-    site("Docusaurus", &[Package("@docusaurus/core")], "docusaurus build", Output::Site("build", &[])),
+    )
+    .with_caches(ANGULAR_CACHES),
+    site("Angular", &[ANGULAR], "ng build", Output::Site("{angular}", &[])).with_caches(ANGULAR_CACHES),
+    site("Docusaurus", &[Package("@docusaurus/core")], "docusaurus build", Output::Site("build", &[]))
+        .with_caches(WEBPACK_CACHES),
     site("Gatsby", &[Package("gatsby")], "gatsby build", Output::Site("public", &[])),
     site(
         "Eleventy",
@@ -357,7 +377,8 @@ pub(super) static FRAMEWORKS: &[Framework] = &[
         &[Any(&[Package("html-webpack-plugin"), Package("webpack-dev-server")])],
         "webpack --mode production",
         Output::Site("dist", &[]),
-    ),
+    )
+    .with_caches(WEBPACK_CACHES),
     Framework { variables: &[("FASTIFY_ADDRESS", "0.0.0.0")], ..server("Fastify", &[Package("fastify")]) },
     Framework { variables: ALL_INTERFACES, ..server("sirv", &[Package("sirv-cli")]) },
     server("Express", &[Package("express")]),

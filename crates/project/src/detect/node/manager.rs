@@ -204,7 +204,8 @@ impl PackageManager {
     pub(super) fn add_install(&self, out: &mut DockerfileWriter, package: &Package, command: &str) {
         let cache = match self.kind {
             Kind::Npm => "/root/.npm",
-            Kind::YarnClassic => "/usr/local/share/.cache/yarn",
+            // Concurrent installs corrupt this cache.
+            Kind::YarnClassic => "/usr/local/share/.cache/yarn,sharing=locked",
             Kind::YarnBerry(_) => "/root/.yarn/berry/cache",
             Kind::Pnpm(_) => "/root/.local/share/pnpm/store",
             Kind::Bun => "/root/.bun/install/cache",

@@ -34,12 +34,11 @@ fn body(scripts: &str, packages: &str, files: &[(&str, &str)]) -> String {
 
 #[test]
 fn generates_server_dockerfile() {
+    let files = [NPM_LOCK, (".nvmrc", "v22.4\n"), (".npmrc", "")];
+    let text = body("build: tsc\nstart: fastify start", "fastify -typescript", &files);
+    let lines = Vec::from_iter(text.split_inclusive('\n').filter(|line| !line.contains("| tar ")));
     assert_eq!(
-        body(
-            "build: tsc\nstart: fastify start",
-            "fastify -typescript",
-            &[NPM_LOCK, (".nvmrc", "v22.4\n"), (".npmrc", "")]
-        ),
+        lines.concat(),
         "\
 FROM node:22.4 AS build
 WORKDIR /app
@@ -53,6 +52,7 @@ ENV NODE_ENV=production PORT=8080 PATH=/app/node_modules/.bin:$PATH FASTIFY_ADDR
 RUN install -d -o node -g node /app
 WORKDIR /app
 COPY --from=build --chown=node:node /app /app
+COPY --from=build --chown=node:node /temps-application /app
 USER node
 EXPOSE 8080
 CMD [\"fastify\", \"start\"]
@@ -286,7 +286,7 @@ fn dockerfile_provides_what_the_project_needs() {
 #[test]
 fn build_leaves_out_steps_that_would_break_the_application() {
     for (scripts, packages, file, step) in [
-        ("start: node x", "-vite", NPM_LOCK, "prune"),
+        ("start: node x", "-vite", NPM_LOCK, "npm prune"),
         ("start: node x\ndocs:build: vitepress build", "-vitepress", NPM_LOCK, "docs:build"),
         ("start: node x", "@prisma/client -prisma", ("db/schema.prisma", ""), "prisma generate"),
     ] {
@@ -329,6 +329,7 @@ fn workspace_with_one_application_serves_it() {
     ];
     assert_eq!(decision(&files, "build"), "cd apps/web && npm run build");
     assert_eq!(instructions(&files, "WORKDIR"), ["WORKDIR /app", "WORKDIR /app/apps/web"]);
+    assert!(dockerfile_body(&files).contains(" in apps/web/.next/cache/turbopack "));
     files.push(("apps/ui/index.html", ""));
     assert_eq!(detect_error(&files).message, "this workspace has several applications: apps/ui, apps/web");
 }

@@ -4,6 +4,7 @@ use super::apache::{self, Launch, PROJECT_DIR};
 use super::composer::Composer;
 use super::extensions::Extensions;
 use super::frameworks::{Framework, InstallScript};
+use crate::detect::layers::{APPLICATION_DIR, Dependencies};
 use crate::detect::node::{Frontend, LEGACY_OPENSSL};
 use crate::detect::sign::evidence;
 use crate::detect::site::BuiltSite;
@@ -67,10 +68,16 @@ impl Plan<'_> {
         if frontend.is_some() {
             out.line("RUN rm -rf node_modules");
         }
+        if self.composer.is_used() {
+            Dependencies::COMPOSER.add_separation(&mut out, PROJECT_DIR);
+        }
         out.from("base", None).line(format!("WORKDIR {PROJECT_DIR}"));
         server.add_config(&mut out);
-        out.line(format!("COPY --from=build --chown=www-data:www-data {PROJECT_DIR} ./"))
-            .env(&[("PORT", &PORT.to_string())])
+        out.line(format!("COPY --from=build --chown=www-data:www-data {PROJECT_DIR} ./"));
+        if self.composer.is_used() {
+            out.line(format!("COPY --from=build --chown=www-data:www-data {APPLICATION_DIR} ./"));
+        }
+        out.env(&[("PORT", &PORT.to_string())])
             .create_dirs("www-data", "")
             .line("USER www-data")
             .expose_port();

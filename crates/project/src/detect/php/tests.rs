@@ -151,7 +151,7 @@ fn adapts_the_build() {
         (&[mix[0], mix[1], mix[2], ("public/mix-manifest.json", "")], "npm", false),
         (
             &[PUBLIC[0], ("temps.toml", "[build]\ninstall = 'make deps'\npackages = ['jq']")],
-            "COPY . .\nRUN make deps\n\n",
+            "COPY . .\nRUN make deps\nRUN mkdir /temps-application",
             true,
         ),
         (&[("temps.toml", "[build]\ncommand = 'php build.php'\noutput = 'out'")], "nginx", true),

@@ -4,6 +4,7 @@ use super::frameworks::Generator;
 use super::start::Start;
 use super::{Project, django, installer, libraries, split_path};
 use crate::ProjectError;
+use crate::detect::layers::{APPLICATION_DIR, Dependencies};
 use crate::detect::node::Frontend;
 use crate::detect::site::BuiltSite;
 use crate::detect::writer::DockerfileWriter;
@@ -12,6 +13,12 @@ use crate::detect::{PORT, Report, is_safe_path};
 /// Packages that read the output of a JavaScript build.
 const BUNDLE_LOADERS: [&str; 4] =
     ["django-vite", "django-webpack-loader", "flask-vite", "flask-static-digest"];
+/// Moves the packages that were installed from the project's own files out of the virtual environment, which then
+/// changes only with the dependencies.
+const MOVE_LOCAL_PACKAGES: &str = "RUN mkdir -p /local/opt/venv && cd /opt/venv/lib/python*/site-packages \
+     && grep -ls '\"file://' */direct_url.json | sed 's/direct_url.json$/RECORD/' | xargs -r cut -d, -f1 \
+     | xargs -rd '\\n' realpath -qe --relative-base=/opt/venv | grep -v ^/ | sort -u \
+     | tar -cC /opt/venv --remove-files --no-recursion --verbatim-files-from -T - | tar -xC /local/opt/venv";
 
 pub(super) fn for_server(
     project: &Project<'_>,
@@ -39,6 +46,13 @@ pub(super) fn for_server(
         out.step(command);
     }
     let is_built = build.is_some() || steps.install.is_some();
+    if has_source {
+        out.line(MOVE_LOCAL_PACKAGES);
+    }
+    let has_node_modules = is_built && frontend.is_some();
+    if has_node_modules {
+        Dependencies::NODE.add_separation(&mut out, "/app");
+    }
     let variant = if libraries.needs_full_image { "" } else { "-slim" };
     out.from(&format!("python:{version}{variant}"), None)
         .install_packages(&libraries.run)
@@ -54,9 +68,20 @@ pub(super) fn for_server(
         ])
         .create_user()
         .line("WORKDIR /app")
-        .line("COPY --from=build /opt/venv /opt/venv")
-        .line(if is_built { "COPY --from=build --chown=app:app /app ." } else { "COPY --chown=app:app . ." })
-        .switch_to_app_user();
+        .line("COPY --from=build /opt/venv /opt/venv");
+    if has_node_modules {
+        out.line("COPY --from=build --chown=app:app /app .");
+    }
+    if has_source {
+        out.line("COPY --from=build /local/opt/venv /opt/venv");
+    }
+    let application = if has_node_modules { APPLICATION_DIR } else { "/app" };
+    if is_built {
+        out.line(format!("COPY --from=build --chown=app:app {application} ."));
+    } else {
+        out.line("COPY --chown=app:app . .");
+    }
+    out.switch_to_app_user();
     let is_replaced =
         steps.command.as_ref().is_some_and(|line| line.is_empty() || line.contains("collectstatic"));
     let collect = start.django.filter(|_| !is_replaced).and_then(|django| django.collect_command(project));

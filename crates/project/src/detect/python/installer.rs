@@ -8,6 +8,10 @@ use crate::detect::writer::DockerfileWriter;
 use crate::detect::{DetectInput, Report};
 
 const PIP_CACHE: &str = "/root/.cache/pip";
+/// Makes bytecode record its source's hash instead of its time, so that an install which runs in every build
+/// produces the same layer. The date is the earliest that a wheel can hold.
+pub(super) const REPRODUCIBLE_BYTECODE: &str =
+    "export SOURCE_DATE_EPOCH=\"${SOURCE_DATE_EPOCH:-315532800}\"; ";
 const REQUIREMENT_FILES: [&str; 4] =
     ["requirements.txt", "requirements/production.txt", "requirements/prod.txt", "requirements/base.txt"];
 
@@ -171,14 +175,15 @@ pub(super) fn add_install(
         out.line("COPY . .");
     }
     let detected = (installer.command(is_site), installer.file().to_owned());
+    let setup = if has_source && !is_site { REPRODUCIBLE_BYTECODE } else { "" };
     if let Some(command) = report.choose_step("install", configured, Some(detected)) {
-        out.step_with_caches(&[&cache], command);
+        out.step_with_caches(&[&cache], format!("{setup}{command}"));
     }
     if !additions.is_empty() {
         let pip = if installer.name() == "uv" { "uv pip" } else { "pip" };
         let command = format!("{pip} install {}", additions.join(" "));
         report.decide("install", &command, "needed to serve the project, and not among its dependencies");
-        out.step_with_caches(&[&cache], command);
+        out.step_with_caches(&[&cache], format!("{setup}{command}"));
     }
     has_source
 }

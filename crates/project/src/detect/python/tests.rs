@@ -1,5 +1,6 @@
 //! Tests for Python projects.
 
+use super::installer::REPRODUCIBLE_BYTECODE;
 use crate::detect::tests::{decision, detect_error, detect_from_files, dockerfile_body};
 
 type Files<'a> = &'a [(&'a str, &'a str)];
@@ -86,7 +87,7 @@ fn installs_with_the_projects_tool() {
         ),
     ];
     for (files, expected) in cases {
-        let body = dockerfile_body(&[files, &[FLASK]].concat());
+        let body = dockerfile_body(&[files, &[FLASK]].concat()).replace(REPRODUCIBLE_BYTECODE, "");
         assert!(body.contains(expected), "{expected}: {body}");
     }
 }

@@ -218,14 +218,13 @@ impl Plan<'_> {
         out.env(&[&self.variables()[..], &[("PORT", &PORT.to_string())]].concat())
             .create_user()
             .line("WORKDIR /app")
-            .line("COPY --from=build /usr/local/bundle /usr/local/bundle")
-            .line("COPY --from=build --chown=app:app /app ./");
+            .line("COPY --from=build /usr/local/bundle /usr/local/bundle");
         if self.input.commands().any(|line| self.lacks_bundler(line)) {
             // The colon keeps Ruby's own gems on the path.
             out.line("RUN ln -s /usr/local/bundle/ruby/\"$(ruby -e 'print RbConfig::CONFIG[\"ruby_version\"]')\" /opt/gems")
                 .env(&[("GEM_PATH", "/opt/gems:"), ("PATH", "$PATH:/opt/gems/bin")]);
         }
-        out.line("USER app").expose_port();
+        out.line("COPY --from=build --chown=app:app /app ./").line("USER app").expose_port();
         match command {
             Some(line) if self.lacks_bundler(line) => {
                 out.command(&["bundle", "exec", "sh", "-c", &prefix_with_exec(line)])
