@@ -18,6 +18,14 @@ use workspace::Workspace;
 const DEFAULT_VERSION: &str = "1";
 /// The minor version of the first compiler with an image for the Debian release.
 const FIRST_IMAGE_MINOR: u32 = 68;
+/// Cargo's own locks are outside the first two, and end before the programs are copied out of the last.
+const CACHES: [&str; 3] = [
+    "/usr/local/cargo/registry,sharing=locked",
+    "/usr/local/cargo/git,sharing=locked",
+    "/src/target,sharing=locked",
+];
+/// Cargo recompiles only files that are newer than its cached output, and uploaded files have times in the past.
+const TOUCH_SOURCES: &str = "find . -path ./target -prune -o -type f -exec touch {} +";
 
 struct Framework {
     name: &'static str,
@@ -108,7 +116,7 @@ pub(super) fn detect(input: DetectInput<'_>, report: &mut Report) -> Result<Reci
         configure_sqlx(&mut out, tree, &sources, report);
     }
     if let Some(command) = report.choose_step("install", steps.install.as_deref(), None) {
-        out.step_with_caches(&["/usr/local/cargo/registry"], command);
+        out.step_with_caches(&CACHES[..2], command);
     }
     add_build(&mut out, &runtime, report);
     runtime.write(&mut out, &["*.rs"], report)?;
@@ -219,8 +227,11 @@ fn add_build(out: &mut DockerfileWriter, runtime: &Runtime<'_>, report: &mut Rep
         Some(_) => (format!("sh -ec '{}'", build.replace('\'', "'\\''")), steps.output.as_ref()),
         None => (build, None),
     };
-    let mut commands =
-        vec![build, format!("mkdir -p /out/bin && cp {} /out/app", output.unwrap_or(&default_output))];
+    let mut commands = vec![
+        TOUCH_SOURCES.to_owned(),
+        build,
+        format!("mkdir -p /out/bin && cp {} /out/app", output.unwrap_or(&default_output)),
+    ];
     commands.extend(extras.iter().map(|program| format!("cp target/release/{} /out/bin", program.name)));
-    out.step_with_caches(&["/usr/local/cargo/registry", "/src/target"], commands.join(" && "));
+    out.step_with_caches(&CACHES, commands.join(" && "));
 }

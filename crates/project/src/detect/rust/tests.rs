@@ -113,3 +113,10 @@ fn many_programs_and_commands_take_little_time() {
     let error = detect_error(&[("Cargo.toml", &manifest), ("Procfile", &procfile)]);
     assert!(error.to_string().len() < 10_000);
 }
+
+#[test]
+fn sources_are_newer_than_the_cached_output() {
+    let text = detect_from_files(&[PACKAGE, MAIN]).dockerfile;
+    let step = format!("target=/src/target,sharing=locked {} && cargo build", super::TOUCH_SOURCES);
+    assert!(text.contains(&step), "{text}");
+}
