@@ -92,10 +92,11 @@ fn server_block(server: Server<'_>) -> Vec<String> {
             .to_owned(),
         r"location ~ /\.(?!well-known/) { return 404; }".to_owned(),
     ];
-    // Files that the build already put under the base path take precedence.
-    lines.extend(
-        base_path.map(|base| format!("if (!-e $request_filename) {{ rewrite ^{base}(?:/(.*))?$ /$1; }}")),
-    );
+    if let Some(base) = base_path {
+        // Files and pages that the build already put under the base path take precedence.
+        lines.push("if (-f $request_filename/index.html) { break; }".to_owned());
+        lines.push(format!("if (!-f $request_filename) {{ rewrite ^{base}(?:/(.*))?$ /$1; }}"));
+    }
     lines.extend([HASHED_DIRS_PATTERN, &hex_hash_pattern, &base64_hash_pattern].map(|pattern| {
         let header = "add_header Cache-Control \"public, max-age=31536000, immutable\";";
         format!("location ~ \"{pattern}\" {{ {header} try_files $uri =404; }}")
