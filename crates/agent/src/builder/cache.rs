@@ -4,12 +4,14 @@
 //! ignoring secret values and the contents of cache mounts. A Dockerfile can choose its own frontend, which
 //! can request any cache by name. Cache keys are therefore keyed digests, which cannot be guessed.
 
+use temps_core::model::PREVIEW_ENVIRONMENT;
 use temps_core::nodes::assignment::BuildTask;
 
 use crate::images::NodeKey;
 
 pub(super) struct CacheKeys {
-    /// Namespace for `RUN --mount=type=cache`. Depends only on the cache scope.
+    /// Namespace for `RUN --mount=type=cache`. Depends on the cache scope. Previews share a scope but
+    /// may have secrets of their own, which compiler caches can contain, so theirs depends on the secret values too.
     pub(super) mount_namespace: String,
     /// An `/etc/hosts` entry derived from the cache scope and the secret values. BuildKit includes extra
     /// hosts in the cache key of every `RUN` step, but does not record them in the image.
@@ -18,11 +20,41 @@ pub(super) struct CacheKeys {
 
 impl CacheKeys {
     pub(super) fn new(key: &NodeKey, task: &BuildTask) -> Self {
-        let secrets = task.secrets.iter().flat_map(|(name, value)| [name.as_str(), value.0.as_str()]);
-        let layer_key = key.digest(["layers", task.cache_scope.as_str()].into_iter().chain(secrets));
+        let secrets = || task.secrets.iter().flat_map(|(name, value)| [name.as_str(), value.0.as_str()]);
+        let scope = task.cache_scope.as_str();
+        let layer_key = key.digest(["layers", scope].into_iter().chain(secrets()));
+        let is_shared = scope.ends_with(PREVIEW_ENVIRONMENT);
         Self {
-            mount_namespace: key.digest(["mounts", &task.cache_scope]),
+            mount_namespace: key.digest(["mounts", scope].into_iter().chain(secrets().filter(|_| is_shared))),
             extra_host: format!("{layer_key}.cache.invalid:127.0.0.1"),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use temps_core::model::{Artifact, Redacted, ReleaseId, Source};
+    use temps_core::nodes::assignment::BuildTask;
+
+    use super::{CacheKeys, NodeKey};
+
+    #[test]
+    fn previews_share_cache_mounts_only_if_their_secrets_are_equal() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let key = NodeKey::open(&dir.path().join("key.json")).expect("opened");
+        let namespace = |scope: &str, secret: &str| {
+            let task = BuildTask {
+                release: ReleaseId(1),
+                project: String::new(),
+                environment: String::new(),
+                secrets: [("TOKEN".to_owned(), Redacted(secret.to_owned()))].into(),
+                cache_scope: scope.to_owned(),
+                source: Source::Bundle { bundle: Artifact::default() },
+            };
+            CacheKeys::new(&key, &task).mount_namespace
+        };
+        assert_eq!(namespace("p1/e1", "a"), namespace("p1/e1", "b"));
+        assert_eq!(namespace("p1/preview", "a"), namespace("p1/preview", "a"));
+        assert_ne!(namespace("p1/preview", "a"), namespace("p1/preview", "b"));
     }
 }

@@ -76,7 +76,7 @@ impl Blobs {
         let mut reader = BufReader::with_capacity(BUFFER_BYTES, HashingReader(content, Sha256::new()));
         let entry = self.pin.write_file(&mut reader, self.split_headers)?;
         let digest = hex::encode(reader.into_inner().1.finalize());
-        self.entries().entry(digest.clone()).or_insert(Entry { name: blob_name(&digest), ..entry });
+        self.entries().insert(digest.clone(), Entry { name: blob_name(&digest), ..entry });
         Ok(digest)
     }
 

@@ -4,6 +4,8 @@ use std::collections::BTreeSet;
 use std::io::{self, BufWriter, Write};
 use std::sync::Arc;
 
+use bollard::errors::Error;
+use bollard::models::BuildInfo;
 use bollard::query_parameters::ImportImageOptions;
 use futures_util::TryStreamExt;
 use tar::{Builder, EntryType, Header};
@@ -74,6 +76,7 @@ impl ImageManager {
             match self.load(Arc::clone(&image), &artifact.digest, std::mem::take(&mut loaded_layers)).await {
                 Err(StartError::Failed(reason)) if is_partial => {
                     tracing::warn!(image = id, reason, "failed to import only the new layers");
+                    self.untag(&self.tag_for(&artifact.digest)).await.map_err(start_error)?;
                     continue;
                 }
                 result => result?,
@@ -177,7 +180,7 @@ impl ImageManager {
         });
         let options = ImportImageOptions { quiet: true, ..ImportImageOptions::default() };
         let responses = docker.import_image_stream(options, body, None);
-        let load_result = with_watchdog(&self.engine, responses.try_for_each(|_| async { Ok(()) })).await;
+        let load_result = with_watchdog(&self.engine, responses.try_for_each(check_unpacked)).await;
         match write_task.await.map_err(io::Error::other)? {
             // A broken pipe means that the engine stopped reading, and has said why.
             Err(error) if error.kind() != io::ErrorKind::BrokenPipe => Err(self.read_error(error)),
@@ -186,6 +189,12 @@ impl ImageManager {
                 .map_err(start_error),
         }
     }
+}
+
+/// An engine with containerd keeps an image that it cannot unpack, and reports that as ordinary output.
+async fn check_unpacked(output: BuildInfo) -> Result<(), Error> {
+    let error = output.stream.filter(|line| line.starts_with("Error unpacking image"));
+    error.map_or(Ok(()), |error| Err(Error::DockerStreamError { error }))
 }
 
 fn start_error(error: EngineError) -> StartError {

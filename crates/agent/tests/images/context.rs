@@ -66,7 +66,7 @@ async fn context_cannot_access_host_files() {
     for (deployment, entries) in (1..).zip(contexts) {
         let (context, dockerfile) = (store_context(&fixture, entries).await, "Dockerfile".to_owned());
         let source = Source::Build { context, dockerfile, timeout: 60_000, options: Default::default() };
-        let result = fixture.builder.build(DeploymentId(deployment), &fixture.task_for(source)).await;
+        let result = fixture.builder.build(DeploymentId(deployment), &fixture.task_for(source), &drop).await;
         assert!(result.is_err(), "the build of {entries:?} should fail");
         assert_eq!(std::fs::read_to_string(&host_file).expect("read"), content, "{entries:?}");
     }

@@ -2,10 +2,12 @@
 //!
 //! The instance is only checked. It is admitted in the first step, when the release can survive the loss of that node.
 
+use super::evict::should_evict;
 use super::{Plan, placement};
 use crate::command::Action;
 use crate::model::{
-    ClusterState, Deployment, DeploymentId, Environment, Instance, Node, Phase, Reason, Release,
+    ClusterState, Deployment, DeploymentId, Environment, Instance, Node, ObservedState, Phase, Reason,
+    Release,
 };
 use crate::rollout::strategy::limits;
 use crate::version::{self, TIMINGS_FORMAT};
@@ -43,7 +45,21 @@ impl<'a> EarlyStart<'a> {
         // Until the image is copied, the deployment must not have changed any data.
         let may_change_data = spec.release.is_some() || spec.schema.is_some() || !spec.volumes.is_empty();
         let may_overlap = |release: &Release| limits(&release.spec, process).surge > 0;
+        let others =
+            || state.instances_in(environment.id).filter(|i| i.release != release.id && i.is_active());
+        // The current release needs the surge for its own replacements.
+        let needs_repair = others().any(|i| {
+            i.process == *process && (i.observed == ObservedState::Unready || should_evict(state, i))
+        });
+        // The instance may depend on the other processes, which start only in the first step.
+        let is_missing = |name: &String| {
+            environment.instance_count(spec, name) > 0
+                && !others().any(|i| i.process == *name && i.is_serving())
+        };
+        let lacks_process = spec.processes.keys().any(|name| name != process && is_missing(name));
         (!may_change_data
+            && !needs_repair
+            && !lacks_process
             && may_overlap(release)
             && state.release(environment.current).is_none_or(may_overlap))
         .then_some(Self { deployment: deployment.id, environment, release, process, builder })

@@ -4,8 +4,8 @@ use super::prepare::build_source;
 use super::{Cluster, web_spec};
 use crate::command::{Command, Observation};
 use crate::model::{
-    Artifact, Deployment, DesiredState, Exit, InstanceId, NodeId, Order, Phase, ReleaseCommand, Schema, Spec,
-    StageDurations, Strategy,
+    Artifact, Deployment, DesiredState, Exit, InstanceId, NodeId, ObservedState, Order, Phase, ProcessSpec,
+    ReleaseCommand, Schema, Spec, StageDurations, Strategy,
 };
 use crate::nodes::assignment::{InstanceTask, assignment};
 
@@ -54,8 +54,8 @@ fn first_instance_starts_before_the_image_is_stored_and_serves_after_it_is_copie
 }
 
 #[test]
-fn nothing_starts_early_if_it_could_change_data_or_must_not_overlap() {
-    let changes: [fn(&mut Spec); 6] = [
+fn nothing_starts_early_if_it_could_change_data_overlap_or_lack_a_process() {
+    let changes: [fn(&mut Spec); 7] = [
         |spec| {
             spec.release = Some(ReleaseCommand {
                 command: "migrate".to_owned(),
@@ -66,6 +66,11 @@ fn nothing_starts_early_if_it_could_change_data_or_must_not_overlap() {
         |spec| spec.schema = Some(Schema { provides: 1, min: 1, max: 1 }),
         |spec| _ = spec.volumes.insert("data".to_owned(), "/data".to_owned()),
         |spec| spec.deploy.strategy = Strategy::Recreate,
+        |spec| {
+            _ = spec
+                .processes
+                .insert("cache".to_owned(), ProcessSpec { instances: 1, ..ProcessSpec::default() })
+        },
         |spec| spec.processes.get_mut("web").unwrap().order = Order::StopFirst,
         |spec| spec.processes.get_mut("web").unwrap().http = false,
     ];
@@ -95,6 +100,17 @@ fn instance_of_a_discarded_image_never_serves() {
     cluster.write(Command::Liveness { lost: vec![], returned: vec![N1] });
     assert!(cluster.state.instances[&InstanceId(3)].desired >= DesiredState::Stop);
     assert_eq!(cluster.phase(), Phase::Building);
+}
+
+#[test]
+fn early_instance_gives_way_to_a_repair_of_the_current_release() {
+    let mut cluster = Cluster::with_unstored_image(web_spec(1));
+    cluster.plan();
+    cluster.report_state(1, ObservedState::Unready);
+    assert_eq!(cluster.plan(), ["stop i2"]);
+    cluster.report_exit(2, Exit { requested: true, ..Exit::default() });
+    assert_eq!(cluster.plan(), ["start 0 on n2"]);
+    assert_eq!(Some(cluster.task(3).instance.release), cluster.deployment().from);
 }
 
 #[test]
