@@ -2,6 +2,8 @@
 
 mod analysis;
 mod edge;
+mod instance;
+mod live;
 mod nodes;
 mod ports;
 mod raft;
@@ -19,6 +21,7 @@ use temps_tests::error::{Result, TestError};
 
 const USAGE: &str = "usage: scripts/bench judge [--deployments N] [--json], back [--deployments N] [--json], \
      edge [--rounds N] [--seconds S] [--workload small|large|close|tls|http2] [--headers all] [--json], \
+     live [--app next|django|go] [--dockerfile generated|hand-written] [--only time|memory] [--rounds N] [--logs DIR] [--json], \
      nodes NODES [ENVIRONMENTS] [--json], raft [--rounds N] [--kills N] [--seconds S] [--json], rollout [--docker] [--rounds N] [--json], or scale [--json]";
 
 fn main() -> ExitCode {
@@ -35,6 +38,7 @@ fn main() -> ExitCode {
             ["nodes", nodes, stopped_envs] => {
                 nodes::run(console, parse_number(nodes)?, parse_number(stopped_envs)?)
             }
+            ["live", args @ ..] => live::run(console, &live::Options::parse(args)?),
             ["raft", args @ ..] => raft::run(console, &raft::Options::parse(args)?),
             ["rollout", args @ ..] => {
                 let backend = if args.contains(&"--docker") { Backend::Docker } else { Backend::Processes };
@@ -52,4 +56,9 @@ fn main() -> ExitCode {
 
 fn parse_number<N: FromStr>(number: &str) -> Result<N> {
     number.parse().map_err(|_| TestError::new("expected a number"))
+}
+
+fn median(mut samples: Vec<f64>) -> f64 {
+    samples.sort_by(f64::total_cmp);
+    samples.get(samples.len() / 2).copied().unwrap_or_default()
 }

@@ -60,10 +60,19 @@ pub(super) fn idle_cluster_cpu(cluster: &Cluster) -> Result<Value> {
 
 /// Returns the proportional set size (PSS) of a process in bytes.
 pub(super) fn memory_bytes(pid: u32) -> Result<u64> {
-    let text = fs::read_to_string(format!("/proc/{pid}/smaps_rollup")).context(format!("process {pid}"))?;
-    let line = text.lines().find_map(|line| line.strip_prefix("Pss:"));
+    read_memory_entry(pid, "smaps_rollup", "Pss:")
+}
+
+/// Returns the resident memory of a process in bytes, without the pages that files back.
+pub(super) fn anonymous_memory_bytes(pid: u32) -> Result<u64> {
+    read_memory_entry(pid, "status", "RssAnon:")
+}
+
+fn read_memory_entry(pid: u32, file: &str, prefix: &str) -> Result<u64> {
+    let text = fs::read_to_string(format!("/proc/{pid}/{file}")).context(format!("process {pid}"))?;
+    let line = text.lines().find_map(|line| line.strip_prefix(prefix));
     let kib = line.and_then(|line| line.trim().strip_suffix(" kB")).and_then(|n| n.parse::<u64>().ok());
-    kib.map(|kib| kib * 1024).ok_or_else(|| TestError::new(format!("no Pss entry for process {pid}")))
+    kib.map(|kib| kib * 1024).ok_or_else(|| TestError::new(format!("no `{prefix}` entry for process {pid}")))
 }
 
 /// Returns the memory in bytes per idle keep-alive connection that has served one request.

@@ -1,7 +1,6 @@
 //! Compares the duration of a rolling update with the minimum that its health check and surge settings allow.
 
 mod baseline;
-mod instance;
 
 use std::collections::BTreeMap;
 use std::time::{Duration, SystemTime};
@@ -15,7 +14,8 @@ use temps_tests::cluster::{Cluster, DEPLOY_TIMEOUT};
 use temps_tests::console::{Console, Verdict};
 use temps_tests::error::{Result, TestError};
 
-use crate::usage;
+use crate::instance::HealthCheck;
+use crate::{median, usage};
 
 /// The size and surge limit of a rolling update.
 #[derive(Clone, Copy, Debug)]
@@ -28,9 +28,8 @@ pub(super) struct Case {
 
 const CASES: [Case; 2] = [Case { instances: 3, surge: 1 }, Case { instances: 50, surge: 10 }];
 
-/// Interval between health checks. An instance is healthy after `HEALTHY_THRESHOLD` passing checks.
-pub(super) const CHECK_INTERVAL: Duration = Duration::from_millis(500);
-pub(super) const HEALTHY_THRESHOLD: usize = 2;
+const HEALTH_CHECK: HealthCheck =
+    HealthCheck { path: "/up", interval: Duration::from_millis(500), healthy_threshold: 2 };
 
 /// Pairs of instance events whose time difference is reported.
 const MEASURED_EVENT_PAIRS: [(&str, &str); 5] = [
@@ -45,7 +44,7 @@ const MEASURED_EVENT_PAIRS: [(&str, &str); 5] = [
 pub(super) fn run(console: Console, backend: Backend, rounds: usize) -> Result<Verdict> {
     backend.check_supported()?;
     let cluster = Cluster::start_with_default_timings(backend, 3)?;
-    let hosts = instance::InstanceLauncher::new(&cluster)?;
+    let hosts = baseline::InstanceLauncher::new(&cluster)?;
     // The image build does not count as part of the update.
     let start_event = if backend == Backend::Docker { "starting" } else { "accepted" };
     let mut rows = Vec::new();
@@ -53,8 +52,8 @@ pub(super) fn run(console: Console, backend: Backend, rounds: usize) -> Result<V
         let Case { instances, surge } = case;
         let versioned_app = |version: usize| {
             app(case, version)?
-                .set("health.interval", format!("{}ms", CHECK_INTERVAL.as_millis()))?
-                .set("health.healthy_threshold", i64::try_from(HEALTHY_THRESHOLD)?)
+                .set("health.interval", format!("{}ms", HEALTH_CHECK.interval.as_millis()))?
+                .set("health.healthy_threshold", i64::try_from(HEALTH_CHECK.healthy_threshold)?)
         };
         cluster.deploy_ok(&versioned_app(0)?)?;
         let (mut cluster_times, mut baseline_times) = (Vec::new(), Vec::new());
@@ -104,11 +103,6 @@ fn app(Case { instances, surge }: Case, version: usize) -> Result<App> {
         .set("processes.web.instances", i64::try_from(instances)?)?
         .set("deploy.max_surge", i64::try_from(surge)?)?
         .set("deploy.deadline", "5m")
-}
-
-fn median(mut times: Vec<f64>) -> f64 {
-    times.sort_by(f64::total_cmp);
-    times.get(times.len() / 2).copied().unwrap_or_default()
 }
 
 /// Returns the seconds from the first event of kind `from` to the first of kind `to`.

@@ -16,8 +16,8 @@ use tokio::net::TcpStream;
 use super::multiplex::SharedConnection;
 use super::record::{AppResponse, Cause, Failure};
 use super::reply::{
-    REQUEST_NUMBER_HEADER, Reply, RequestBody, RequestResult, app_identity, check_reply, empty_body,
-    reset_failure,
+    REQUEST_NUMBER_HEADER, Reply, RequestBody, RequestResult, app_identity, check_page, check_reply,
+    empty_body, reset_failure,
 };
 use super::{RequestKind, multiplex, socket};
 use crate::error::format_chain;
@@ -96,6 +96,9 @@ pub(super) async fn send_and_verify(
             check_reply(response, |version, body| {
                 body.starts_with(format!("hello from {version} ").as_bytes())
             })
+        }
+        RequestKind::Page => {
+            check_page(&send(build_request(Method::GET, "/".to_owned(), empty_body())).await?)
         }
         RequestKind::Slow => {
             let duration_ms = kind.duration(number).as_millis();

@@ -86,7 +86,7 @@ impl FaultWindow {
 /// started.
 fn is_not_retryable(record: &RequestRecord) -> bool {
     match record.kind {
-        RequestKind::NewConnection | RequestKind::KeepAlive | RequestKind::Slow => false,
+        RequestKind::NewConnection | RequestKind::KeepAlive | RequestKind::Slow | RequestKind::Page => false,
         RequestKind::Http2 => record.number % 2 == 1,
         RequestKind::Post
         | RequestKind::Chunked

@@ -30,6 +30,8 @@ pub enum RequestKind {
     Http2,
     /// A POST with a side effect: it appends a line to the application's `COUNT_FILE`.
     Count,
+    /// A GET of the home page of any application. The page names its version as `release-N`.
+    Page,
 }
 
 impl RequestKind {
@@ -48,6 +50,7 @@ impl RequestKind {
             RequestKind::Events => "event stream of 3 s",
             RequestKind::Http2 => "HTTP/2 stream",
             RequestKind::Count => "POST, counted",
+            RequestKind::Page => "GET of a page",
         }
     }
 
@@ -64,7 +67,8 @@ impl RequestKind {
             | RequestKind::Download
             | RequestKind::Upload
             | RequestKind::Http2
-            | RequestKind::Count => Duration::ZERO,
+            | RequestKind::Count
+            | RequestKind::Page => Duration::ZERO,
         }
     }
 }

@@ -61,7 +61,7 @@ impl RequestMix {
         Self { host: host.to_owned(), project, rates }
     }
 
-    /// Returns a mix of all request kinds except `Count`, at rates that a busy machine can sustain.
+    /// Returns a mix of all request kinds except `Count` and `Page`, at rates that a busy machine can sustain.
     #[must_use]
     pub fn all_kinds(host: &str) -> Self {
         let rates = vec![

@@ -69,6 +69,17 @@ pub(super) fn check_reply(
     Ok(app.into_response(false))
 }
 
+/// Checks the response of an application that names its version in the page instead of a header.
+pub(super) fn check_page(reply: &Reply) -> RequestResult<AppResponse> {
+    let page = String::from_utf8_lossy(&reply.body);
+    let Some((_, rest)) = page.split_once("release-").filter(|_| reply.status == StatusCode::OK) else {
+        let detail = format!("expected a page with a version (status {}): {page:.120}", reply.status);
+        return Err(Failure::new(Cause::Body, detail));
+    };
+    let number: String = rest.chars().take_while(char::is_ascii_digit).collect();
+    Ok(AppResponse { version: format!("release-{number}"), ..AppResponse::default() })
+}
+
 pub(super) fn reset_failure(error: &hyper::Error) -> Failure {
     Failure::new(Cause::Reset, format_chain(error))
 }

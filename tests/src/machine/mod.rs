@@ -152,7 +152,7 @@ fn run(program: &str, arguments: &[&str]) -> Result<String> {
 }
 
 /// Runs a command and returns its stdout. Fails if it exits with an error.
-pub(crate) fn capture_stdout(mut command: Command, program: &str) -> Result<String> {
+pub fn capture_stdout(mut command: Command, program: &str) -> Result<String> {
     let output = command.output().context(program)?;
     if output.status.success() {
         return Ok(String::from_utf8_lossy(&output.stdout).into_owned());

@@ -20,6 +20,9 @@ const PREFIX_LEN: u8 = 24;
 /// number.
 const NAME_PREFIX: &str = "tt";
 
+/// The iptables chain through which counted packets pass.
+const COUNTER_CHAIN: &str = "COUNTED";
+
 /// A bridge with a subnet that is unused on this host. The host has the first address. The bridge is removed
 /// on drop.
 #[derive(Debug)]
@@ -196,24 +199,42 @@ impl NetNamespace {
 
     fn update_peer_rules(&self, action: &str, peers: &[Ipv4Addr]) -> Result {
         let rules = peers.iter().flat_map(|peer| [format!("INPUT -s {peer}"), format!("OUTPUT -d {peer}")]);
-        rules.into_iter().try_for_each(|rule| self.iptables(action, &rule))
+        rules.into_iter().try_for_each(|rule| self.update_drop_rule(action, &rule))
     }
 
     /// Silently drops packets that match an iptables rule, such as `INPUT -p tcp --dport 80`.
     pub fn block(&self, rule: &str) -> Result {
-        self.iptables("-I", rule)
+        self.update_drop_rule("-I", rule)
     }
 
     /// Undoes [`NetNamespace::block`].
     pub fn unblock(&self, rule: &str) -> Result {
-        self.iptables("-D", rule)
+        self.update_drop_rule("-D", rule)
     }
 
-    fn iptables(&self, action: &str, rule: &str) -> Result {
+    /// Starts counting the incoming packets that match an iptables rule, such as `-p tcp --dport 80`.
+    pub fn count_incoming(&self, rule: &str) -> Result {
+        self.iptables(&format!("-N {COUNTER_CHAIN}"))?;
+        self.iptables(&format!("-A {COUNTER_CHAIN} -j RETURN"))?;
+        self.iptables(&format!("-I INPUT {rule} -j {COUNTER_CHAIN}")).map(drop)
+    }
+
+    /// Returns the size of all packets counted since [`NetNamespace::count_incoming`], with their IP headers.
+    pub fn counted_bytes(&self) -> Result<u64> {
+        let table = self.iptables(&format!("-nvxL {COUNTER_CHAIN} 1"))?;
+        let bytes = table.split_whitespace().nth(1).and_then(|bytes| bytes.parse().ok());
+        bytes.ok_or_else(|| TestError::new(format!("iptables printed no byte count: {table}")))
+    }
+
+    fn update_drop_rule(&self, action: &str, rule: &str) -> Result {
+        self.iptables(&format!("{action} {rule} -j DROP")).map(drop)
+    }
+
+    fn iptables(&self, arguments: &str) -> Result<String> {
         let iptables = find_program("iptables").ok_or_else(|| TestError::new("iptables is not installed"))?;
         let mut command = self.command(iptables);
-        command.args(["-w", action]).args(rule.split(' ')).args(["-j", "DROP"]);
-        capture_stdout(command, "iptables").map(drop)
+        command.arg("-w").args(arguments.split(' '));
+        capture_stdout(command, "iptables")
     }
 
     /// Removes the addresses that the address helper added, as a reboot would.

@@ -1,62 +1,34 @@
-//! Starts and stops the sample application without a cluster.
+//! Starts, checks and stops an application without a cluster, for the baselines of deployments.
 
+use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::process::{Child, Command, Stdio};
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::{Duration, Instant};
 
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
-use temps_tests::app::App;
-use temps_tests::cluster::Cluster;
-use temps_tests::cluster::backend::Backend;
-use temps_tests::error::{Context, Result};
+use temps_tests::error::{Context, Result, TestError};
 use temps_tests::machine::{Machine, UnmanagedContainer};
 use temps_tests::paths;
 
-const IMAGE: &str = "by-hand";
 /// Containers use a dedicated network, as in a cluster. They start more slowly there than on the default
 /// network.
-const NETWORK: &str = "by-hand";
+pub(crate) const NETWORK: &str = "by-hand";
 const PORT: &str = "8080";
-/// Number of preallocated addresses, which exceeds the number of processes in one update.
-const ADDRESS_COUNT: usize = 256;
+/// Interval between polls of an application that is not listening yet.
+const POLL_INTERVAL: Duration = Duration::from_millis(2);
+const START_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Starts instances round-robin on the engines of a cluster's machines, or as local processes if there are no
-/// engines.
-pub(super) struct InstanceLauncher<'a> {
-    machines: Vec<&'a Machine>,
-    /// Addresses for local processes. They are allocated in advance, because a process spawned while a port
-    /// is being probed briefly holds that port.
-    addresses: Vec<SocketAddr>,
-    started_count: AtomicUsize,
-}
-
-impl<'a> InstanceLauncher<'a> {
-    pub(super) fn new(cluster: &'a Cluster) -> Result<Self> {
-        let mut machines = Vec::new();
-        if cluster.backend() == Backend::Docker {
-            let source = App::named(IMAGE, "v0")?.write(cluster.root(), Backend::Docker)?;
-            for node in &cluster.nodes {
-                node.machine()?.engine.build(IMAGE, &source)?;
-                node.machine()?.engine.create_network(NETWORK)?;
-                machines.push(node.machine()?);
-            }
-        }
-        let addresses = (0..ADDRESS_COUNT).map(|_| crate::ports::allocate()).collect::<Result<_>>()?;
-        Ok(Self { machines, addresses, started_count: AtomicUsize::new(0) })
-    }
-
-    pub(super) fn start(&self) -> Result<Instance<'a>> {
-        let number = self.started_count.fetch_add(1, Ordering::Relaxed);
-        match number.checked_rem(self.machines.len()) {
-            Some(index) => Instance::start_container(self.machines[index], &format!("{IMAGE}-{number}")),
-            None => Instance::start_process(self.addresses[number % ADDRESS_COUNT]),
-        }
-    }
+/// The checks that a new instance must pass, named as in `temps.toml`.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct HealthCheck {
+    pub(crate) path: &'static str,
+    pub(crate) interval: Duration,
+    pub(crate) healthy_threshold: usize,
 }
 
 /// A running instance, removed on drop.
-pub(super) struct Instance<'a> {
+pub(crate) struct Instance<'a> {
     address: SocketAddr,
     handle: InstanceHandle<'a>,
 }
@@ -67,18 +39,19 @@ enum InstanceHandle<'a> {
 }
 
 impl<'a> Instance<'a> {
-    fn start_process(address: SocketAddr) -> Result<Self> {
+    pub(crate) fn start_process(address: SocketAddr) -> Result<Self> {
         let mut command = Command::new(paths::hello_binary()?);
         command.env("PORT", address.port().to_string());
         command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
         Ok(Self { address, handle: InstanceHandle::Process(command.spawn()?) })
     }
 
-    fn start_container(machine: &'a Machine, name: &str) -> Result<Self> {
+    /// Starts a container on [`NETWORK`], which must exist.
+    pub(crate) fn start_container(machine: &'a Machine, name: &str, image: &str) -> Result<Self> {
         let variables = &[("PORT", PORT)];
         let id = machine.engine.create(&UnmanagedContainer {
             name,
-            image: IMAGE,
+            image,
             network: NETWORK,
             variables,
             ..UnmanagedContainer::default()
@@ -90,14 +63,44 @@ impl<'a> Instance<'a> {
         Ok(Self { address, handle: InstanceHandle::Container(machine, id) })
     }
 
-    pub(super) fn connect(&self) -> Result<TcpStream> {
+    /// Waits until the instance responds and then passes the remaining health checks.
+    pub(crate) fn await_health(&self, check: HealthCheck) -> Result {
+        let deadline = Instant::now() + START_TIMEOUT;
+        while !self.is_healthy(check.path) {
+            if Instant::now() > deadline {
+                return Err(TestError::new("the application did not become healthy"));
+            }
+            std::thread::sleep(POLL_INTERVAL);
+        }
+        for _ in 1..check.healthy_threshold {
+            std::thread::sleep(check.interval);
+            if !self.is_healthy(check.path) {
+                return Err(TestError::new("the application is no longer healthy"));
+            }
+        }
+        Ok(())
+    }
+
+    fn is_healthy(&self, path: &str) -> bool {
+        let probe = || {
+            let mut stream = self.connect()?;
+            let request = format!("GET {path} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n");
+            stream.write_all(request.as_bytes())?;
+            let mut response = String::new();
+            stream.read_to_string(&mut response)?;
+            Result::Ok(response)
+        };
+        probe().is_ok_and(|response| response.starts_with("HTTP/1.1 200"))
+    }
+
+    fn connect(&self) -> Result<TcpStream> {
         match &self.handle {
             InstanceHandle::Process(_) => Ok(TcpStream::connect(self.address)?),
             InstanceHandle::Container(machine, _) => machine.netns.connect(self.address),
         }
     }
 
-    pub(super) fn stop(mut self) -> Result {
+    pub(crate) fn stop(mut self) -> Result {
         match &mut self.handle {
             InstanceHandle::Process(process) => {
                 kill(Pid::from_raw(i32::try_from(process.id())?), Signal::SIGTERM)?;
