@@ -75,8 +75,9 @@ pub(super) fn run(console: Console, options: &Options) -> Result<Verdict> {
     let mut json = json!({ "changes": rows });
     if options.measures_memory {
         let measure = |megabytes| {
-            let name = format!("memory-{megabytes}");
+            let name = format!("memory-{megabytes}MB");
             with_cluster(console, options, &name, |cluster| memory::measure(cluster, megabytes))
+                .inspect(|memory| console.print(&format!("  {}", report::describe_memory(memory))))
         };
         json["memory"] = report::summarize_memory(console, &measure(300)?, &measure(3_000)?);
     }

@@ -74,11 +74,12 @@ pub(super) fn summarize_rounds(console: Console, rounds: &[Round]) -> Value {
     json
 }
 
+pub(super) fn describe_memory(MemoryUse { build_node, idle_bytes, peak_bytes, .. }: &MemoryUse) -> String {
+    let [idle, peak] = [idle_bytes, peak_bytes].map(|bytes| list_megabytes(bytes.iter().copied()));
+    format!("built on {build_node}; idle {idle}, peak {peak}")
+}
+
 pub(super) fn summarize_memory(console: Console, small: &MemoryUse, large: &MemoryUse) -> Value {
-    for MemoryUse { image_megabytes, build_node, idle_bytes, peak_bytes } in [small, large] {
-        let [idle, peak] = [idle_bytes, peak_bytes].map(|bytes| list_megabytes(bytes.iter().copied()));
-        console.print(&format!("  {image_megabytes:>4} MB, built on {build_node}: idle {idle}, peak {peak}"));
-    }
     let highest_peak = |memory: &MemoryUse| largest(memory.peak_bytes.iter().copied());
     let ratio = highest_peak(large) / highest_peak(small);
     console.print(&format!("  ratio of the highest peaks: {ratio:.2}  {}", Target::AtMost(1.0).judge(ratio)));
