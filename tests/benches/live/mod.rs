@@ -24,6 +24,8 @@ use source::{APPS, App, Dockerfile};
 const PROJECT: &str = "shop";
 /// The number of nodes, and of instances.
 const NODE_COUNT: usize = 3;
+/// How many failed requests of one case are printed.
+const MAX_PRINTED_FAILURES: usize = 10;
 
 /// Command-line options of the benchmark.
 pub(super) struct Options {
@@ -66,8 +68,8 @@ pub(super) fn run(console: Console, options: &Options) -> Result<Verdict> {
             change::measure(console, cluster, *app, *dockerfile, options.rounds)
         })?;
         let figures = report::summarize_rounds(console, &rounds);
-        failures
-            .extend(rounds.iter().flat_map(|round| &round.failures).map(|text| format!("{name}: {text}")));
+        let failed_requests = rounds.iter().flat_map(|round| &round.failures);
+        failures.extend(failed_requests.take(MAX_PRINTED_FAILURES).map(|text| format!("{name}: {text}")));
         rows.push(
             json!({ "app": app.name, "dockerfile": dockerfile.as_str(), "figures": figures, "rounds": rounds }),
         );
