@@ -116,7 +116,7 @@ impl DockerBuilder {
             }
             Source::Image { reference, id, .. } => {
                 log.write_status(&format!("storing {reference} ({id})"));
-                self.export_image(id, on_built, log).await.map_err(|error| match error {
+                self.export_image(id, task, on_built, log).await.map_err(|error| match error {
                     BuildFailure::Failed(reason) => BuildFailure::Failed(format!(
                         "{reason}; deploy `{reference}` again to look up its current image"
                     )),
@@ -132,7 +132,7 @@ impl DockerBuilder {
                 let image_id =
                     self.build_with_timeout(task, context, (dockerfile, options), *timeout, log).await?;
                 log.write_status(&format!("built {image_id}"));
-                self.export_image(&image_id, on_built, log).await
+                self.export_image(&image_id, task, on_built, log).await
             }
         }
     }
@@ -140,10 +140,14 @@ impl DockerBuilder {
     async fn export_image(
         &self,
         id: &str,
+        task: &BuildTask,
         on_built: OnBuilt<'_>,
         log: &mut BuildLog,
     ) -> Result<Artifact, BuildFailure> {
-        let result = self.images.export_with_report(id, on_built, |message| log.write_status(message)).await;
+        let result = self
+            .images
+            .export_with_report(id, &task.cache_scope, on_built, |message| log.write_status(message))
+            .await;
         result.map_err(|error| match error {
             ExportError::Transient(reason) => BuildFailure::Transient(reason),
             ExportError::NotFound(_) | ExportError::NoRoom(_) | ExportError::Failed(_) => {

@@ -22,9 +22,10 @@ mod stream;
 mod tags;
 mod watchdog;
 
+use std::collections::BTreeSet;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 
 use async_trait::async_trait;
 use bollard::models::SystemInfo;
@@ -61,6 +62,8 @@ pub struct ImageManager {
     /// removed.
     ledger: Option<Arc<dyn Ledger>>,
     pulled_images: PulledImages,
+    /// The cache scopes whose last image was mostly new.
+    scopes_with_large_change: Mutex<BTreeSet<String>>,
     /// Serializes image imports.
     import_lock: tokio::sync::Mutex<()>,
     /// Read-locked while an image is being built or imported and has no tag yet. Write-locked while untagged
@@ -100,6 +103,7 @@ impl ImageManager {
             key: NodeKey::open(&data_dir.join("engine-key.json"))?,
             ledger: None,
             pulled_images: PulledImages::open(data_dir.join("pulled-images.json"))?,
+            scopes_with_large_change: Mutex::default(),
             import_lock: tokio::sync::Mutex::default(),
             untagged_lock: tokio::sync::RwLock::default(),
         })

@@ -56,6 +56,11 @@ impl Blobs {
         self.entries().get(digest).map(|entry| entry.size)
     }
 
+    /// Whether a blob is present, and none of its chunks has been found to be corrupt since.
+    pub(super) fn is_intact(&self, digest: &str) -> bool {
+        self.entries().get(digest).is_some_and(|entry| self.pin.has_chunks_of(entry))
+    }
+
     /// Returns how much the store has grown.
     pub(super) fn new_bytes(&self) -> u64 {
         self.pin.new_bytes()

@@ -1,7 +1,7 @@
 //! Exports images from the engine into the store.
 
 use std::io;
-use std::sync::Arc;
+use std::sync::{Arc, PoisonError};
 
 use bollard::models::ImageInspect;
 use temps_core::model::{Artifact, ArtifactKind, DEFAULT_ARCH};
@@ -15,6 +15,11 @@ use super::{CLUSTER_LABEL, ImageManager, archive};
 use crate::build::OnBuilt;
 use crate::runtime::docker::{EngineError, Limitation};
 use crate::store::InsufficientSpace;
+
+/// How many times longer the engine takes to push a byte, which it compresses with gzip, than to put it in an archive.
+const PUSH_COST: u64 = 3;
+/// Below this size, either way is fast.
+const LARGE_CHANGE_BYTES: u64 = 50_000_000;
 
 #[derive(Debug, thiserror::Error)]
 pub enum ExportError {
@@ -51,14 +56,15 @@ impl ImageManager {
     /// # Errors
     /// Returns an [`ExportError`] and leaves no partial image in the store.
     pub async fn export(&self, id: &str) -> Result<Artifact, ExportError> {
-        self.export_with_report(id, &|_| {}, |_| {}).await
+        self.export_with_report(id, "", &|_| {}, |_| {}).await
     }
 
     /// Like [`Self::export`], but calls `on_found` before it begins to store the image, and `report` with messages
-    /// for the user.
+    /// for the user. `scope` is the same for successive images of one application.
     pub(crate) async fn export_with_report(
         &self,
         id: &str,
+        scope: &str,
         on_found: OnBuilt<'_>,
         mut report: impl FnMut(&str) + Send,
     ) -> Result<Artifact, ExportError> {
@@ -69,14 +75,15 @@ impl ImageManager {
         let blobs = self.open_blobs(id, &layers).await?;
         let known_sizes: Vec<_> = layers.iter().filter_map(|layer| blobs.size_of(layer)).collect();
         let size = details.size.and_then(|size| u64::try_from(size).ok()).unwrap_or_default();
-        self.store.check_space(size.saturating_sub(known_sizes.iter().sum()))?;
+        let new_size = size.saturating_sub(known_sizes.iter().sum());
+        self.store.check_space(new_size)?;
         let image_architecture =
             details.architecture.clone().filter(|name| !name.is_empty() && name != DEFAULT_ARCH);
         on_found(Artifact::unstored_image(id.to_owned(), image_architecture.clone()));
 
         let mut temporary_name = None;
         let mut pushed = None;
-        if self.can_push(&details).await {
+        if self.prefers_push(scope, new_size, size) && self.can_push(&details).await {
             let push = async {
                 let mut registry = self.prepare_push(id, Arc::clone(&blobs)).await?;
                 temporary_name = Some(pushed_name(&registry));
@@ -118,6 +125,20 @@ impl ImageManager {
             self.ledger.as_ref().is_none_or(|ledger| version::current(&ledger.state()) >= TIMINGS_FORMAT);
         let task = tokio::task::spawn_blocking(move || Blobs::new(&store, &id, &layers, split_headers));
         task.await.map_err(io::Error::other)?.map(Arc::new)
+    }
+
+    /// Whether to push an image of `size` bytes, of which `new_size` are in new layers.
+    ///
+    /// A push of mostly new layers is slower than reading the whole image, but the engine skips only layers that it has
+    /// pushed before. So it is worth it, unless the application's images are mostly new every time.
+    fn prefers_push(&self, scope: &str, new_size: u64, size: u64) -> bool {
+        let mut scopes = self.scopes_with_large_change.lock().unwrap_or_else(PoisonError::into_inner);
+        if new_size > LARGE_CHANGE_BYTES.max(size / PUSH_COST) {
+            scopes.insert(scope.to_owned())
+        } else {
+            scopes.remove(scope);
+            true
+        }
     }
 
     /// Whether the engine can reach this process, and the image may get a temporary name. Removing an image's only name

@@ -96,6 +96,11 @@ impl ChunkPin {
         Ok(digest)
     }
 
+    pub(crate) fn has_chunks_of(&self, entry: &Entry) -> bool {
+        let index = self.store.index();
+        entry.chunk_refs().all(|chunk| index.chunk_size(&chunk.digest).is_some())
+    }
+
     pub(crate) fn new_bytes(&self) -> u64 {
         self.new_bytes.load(Ordering::Relaxed)
     }

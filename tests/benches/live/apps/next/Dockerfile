@@ -3,7 +3,8 @@ WORKDIR /app
 COPY package.json package-lock.json ./
 RUN npm ci
 COPY . .
-RUN npm run build
+# Without the mount, every image would carry 14 MB of compiler cache that differs in each build.
+RUN --mount=type=cache,target=/app/.next/cache npm run build
 
 FROM node:22-slim
 ENV NODE_ENV=production
