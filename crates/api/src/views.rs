@@ -2,9 +2,9 @@
 
 use temps_core::command::{Outcome, Receipt, Resource};
 use temps_core::model::{
-    Artifact, ArtifactKind, ClusterState, Commit, DEFAULT_ARCH, Deployment, DeploymentKind, DesiredState,
-    Environment, EnvironmentStatus, Event, EventGroup, EventKind, Instance, Millis, Node, NodeId, NodeStatus,
-    ObservedState, Phase, Release, SettingOverride, Source,
+    Artifact, ArtifactKind, Cause, ClusterState, Commit, DEFAULT_ARCH, Deployment, DeploymentKind,
+    DesiredState, Environment, EnvironmentStatus, Event, EventGroup, EventKind, Instance, Millis, Node,
+    NodeId, NodeStatus, ObservedState, Phase, Release, SettingOverride, Source, Timings,
 };
 use temps_core::nodes::{capacity, outage, reach};
 use temps_core::routing::links;
@@ -79,6 +79,12 @@ impl<'a> ViewBuilder<'a> {
             taken_over_by: self.state.successor_of(d).map(|next| next.0),
             waits: temps_core::rollout::waiting::wait_message(self.state, d, self.now).unwrap_or_default(),
             commit: release.and_then(|r| r.spec.commit.as_ref()).map(commit_to_proto),
+            live_after_ms: d.time_to_live(),
+            stages: stages_to_proto(d),
+            path_prefix: release
+                .filter(|r| r.spec.processes.values().any(|process| process.http))
+                .map(|r| r.spec.routes.path_prefix.clone()),
+            build_failed: matches!(d.cause.as_deref(), Some(Cause::Build { .. })),
         }
     }
 
@@ -248,6 +254,18 @@ fn kind_name(event_kind: &EventKind) -> String {
         .and_then(|value| value.get("change").unwrap_or(value).get("kind"))
         .and_then(|kind| kind.as_str());
     kind.unwrap_or_default().to_owned()
+}
+
+fn stages_to_proto(deployment: &Deployment) -> Option<proto::StageDurations> {
+    let stages = deployment.stage_durations();
+    (deployment.timings != Timings::default()).then_some(proto::StageDurations {
+        upload_ms: stages.upload,
+        queue_ms: stages.queue,
+        build_ms: stages.build,
+        copy_ms: stages.copy,
+        release_command_ms: stages.release_command,
+        rollout_ms: stages.rollout,
+    })
 }
 
 pub(crate) fn instance_to_proto(state: &ClusterState, i: &Instance) -> proto::Instance {

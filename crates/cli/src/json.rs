@@ -44,6 +44,8 @@ pub(crate) fn deployment(d: &Deployment) -> Value {
         "created_at": time(Some(d.created_ms)),
         "ended_at": time(d.ended_ms),
         "duration_ms": d.duration_ms,
+        "live_after_ms": d.live_after_ms,
+        "stages": d.stages,
         "reason": text_or_null(&d.reason),
         "log_tail": d.log_tail,
         "requests": d.requests,

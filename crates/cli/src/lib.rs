@@ -17,7 +17,7 @@ mod timeline;
 mod watch;
 
 pub use client_only::client_main;
-pub use commands::{Commands, Deployer, PastDeployment, PushedCommit, SubmittedDeployment, run};
+pub use commands::{Commands, Deployer, PastDeployment, PushedCommit, SubmittedDeployment, WaitUntil, run};
 pub use exit::{Code, Failure};
 pub use help::COMMAND_GROUPS;
 pub use program::{block_on, command_line, parse_args};

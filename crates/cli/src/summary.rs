@@ -5,6 +5,7 @@ use temps_core::model::Phase;
 use temps_core::text;
 use temps_wire::proto::{Deployment, DeploymentDetail};
 use temps_wire::wording::failure::{self, Failure};
+use temps_wire::wording::timings;
 
 use crate::screen::escape;
 
@@ -19,21 +20,15 @@ pub(crate) fn format_phase(d: &Deployment) -> String {
 pub(crate) fn render(detail: &DeploymentDetail) -> String {
     let deployment = detail.deployment.clone().unwrap_or_default();
     match Phase::from_name(&deployment.phase) {
-        Some(Phase::Succeeded) => format_success(&deployment),
+        Some(Phase::Succeeded) => format_success(detail, &deployment),
+        Some(Phase::Watching) => format!("{} {}.", headline(&deployment), format_live(detail, None)),
         Some(Phase::RolledBack | Phase::Failed | Phase::Cancelled) => {
             Failure::from_detail(detail).as_ref().map(format_failure).unwrap_or_default()
         }
         Some(Phase::Superseded) => {
             format!("{} was superseded by a newer deployment and never started.", format_title(&deployment))
         }
-        Some(
-            Phase::Queued
-            | Phase::Building
-            | Phase::Releasing
-            | Phase::Stepping
-            | Phase::Watching
-            | Phase::Reverting,
-        )
+        Some(Phase::Queued | Phase::Building | Phase::Releasing | Phase::Stepping | Phase::Reverting)
         | None => headline(&deployment),
     }
 }
@@ -54,13 +49,17 @@ fn format_title(d: &Deployment) -> String {
     escape(&failure::deployment_summary(d).title())
 }
 
-fn format_success(d: &Deployment) -> String {
-    let headline = format!(
-        "{} succeeded: r{} is live after {}.",
-        format_title(d),
-        d.release,
-        text::duration(d.duration_ms)
-    );
+/// Formats where and how soon the release went live, such as `r7 is live at https://example.com/ after 26s`.
+#[must_use]
+pub(crate) fn format_live(detail: &DeploymentDetail, urls: Option<&str>) -> String {
+    let release = detail.deployment.as_ref().map_or(0, |d| d.release);
+    let place = urls.map(|urls| format!(" at {urls}")).unwrap_or_default();
+    let time = timings::live_after_ms(detail).map(|ms| format!(" after {}", text::duration(ms)));
+    format!("r{release} is live{place}{}", time.unwrap_or_default())
+}
+
+fn format_success(detail: &DeploymentDetail, d: &Deployment) -> String {
+    let headline = format!("{} succeeded: {}.", format_title(d), format_live(detail, None));
     match failure::traffic_summary(d) {
         Some(traffic) => format!("{headline} {traffic}"),
         None => headline,

@@ -17,7 +17,7 @@ use std::process::ExitCode;
 
 use nix::sys::resource::{Resource, setrlimit};
 use serde::Serialize;
-use temps_cli::{Code, Deployer, Failure, PushedCommit, escape};
+use temps_cli::{Code, Deployer, Failure, PushedCommit, WaitUntil, escape};
 use temps_core::model::Commit;
 use temps_core::previews::stored_branch;
 use temps_project::file::{ProjectFile, PushRules};
@@ -58,7 +58,7 @@ struct Hook {
     ticket: Option<QueueTicket>,
     /// The key from which each deployment's idempotency key is derived.
     idempotency_key: Option<String>,
-    is_detached: bool,
+    wait_until: WaitUntil,
     /// The environments of the deployments so far.
     environments: Vec<String>,
     /// The warnings about `temps.toml` so far, which the refs of a push would repeat.
@@ -80,7 +80,7 @@ pub async fn run() -> ExitCode {
         deployer,
         ticket: None,
         idempotency_key: None,
-        is_detached: true,
+        wait_until: WaitUntil::Accepted,
         environments: Vec::new(),
         warnings: BTreeSet::new(),
     };
@@ -148,7 +148,7 @@ impl Hook {
         })?;
         drop((ticket, export_dir));
         let deployment = submission.deployment();
-        let code = self.deployer.watch(submission, self.is_detached).await?;
+        let code = self.deployer.watch(submission, self.wait_until).await?;
         Ok(DeployOutcome::Submitted { deployment, code })
     }
 

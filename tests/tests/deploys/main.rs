@@ -9,6 +9,7 @@ mod diagnostics;
 mod drain;
 mod fidelity;
 mod health;
+mod live;
 mod order;
 mod passwords;
 mod reasons;
@@ -75,6 +76,7 @@ fn main() -> ExitCode {
         (Processes, "a_paused_deployment_waits_after_its_step", strategies::pause_waits_for_current_step),
         (Both, "redeploying_same_bundle_changes_nothing", order::identical_redeploy_is_noop),
         (Processes, "watch_period_does_not_block_next_deployment", order::watch_period_does_not_block),
+        (Processes, "until_live_returns_when_the_new_version_serves", live::returns_when_live),
         (Processes, "a_cancelled_deployment_leaves_one_version", order::cancel_restores_old_release),
         (Processes, "deployment_continues_after_cli_is_killed", order::survives_killed_cli),
         (

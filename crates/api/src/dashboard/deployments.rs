@@ -12,12 +12,14 @@ use temps_wire::proto::{
     RollbackRequest, StatusRequest,
 };
 use temps_wire::wording::failure::Failure;
+use temps_wire::wording::timings;
 use tonic::Status;
 
 use super::canvas::Canvas;
 use super::error_page::PageError;
 use super::layout::Layout;
 use super::outcome::{FormOutcome, OUTCOME_UNCHANGED, redirect_with_outcome};
+use super::phases::{PhaseProgress, phase_progress};
 use super::rollout::{Progress, Rollout, TimelineEntry};
 use super::session::{PostedForm, Session};
 use super::tabs::Tabs;
@@ -91,14 +93,6 @@ struct DeploymentPage {
     now: u64,
 }
 
-/// A phase in the progress indicator. `state` is `done`, `now`, `next` or `bad`.
-struct PhaseProgress {
-    state: &'static str,
-    name: &'static str,
-    /// The phase's duration, or the time elapsed so far.
-    duration: String,
-}
-
 #[derive(Template)]
 #[template(path = "instance.html")]
 struct InstancePage {
@@ -129,6 +123,12 @@ impl DeploymentPage {
                     .text
             }
         }
+    }
+
+    /// Returns the milliseconds until the release was live, unless the deployment has failed since.
+    fn live_after_ms(&self) -> Option<u64> {
+        let is_good = matches!(self.deployment.phase.as_str(), "watching" | "succeeded");
+        timings::live_after_ms(&self.detail).filter(|_| is_good)
     }
 
     /// Returns the labelled metrics from before, during and after the deployment.
@@ -277,36 +277,6 @@ pub(super) async fn detail_page(
 fn event_sort_key(event: &Event) -> String {
     let id = event.id.unwrap_or_default();
     format!("{}.{:06}", id.index, id.place)
-}
-
-/// Returns the deployment's past, current and upcoming phases.
-fn phase_progress(deployment: &Deployment, events: &[Event], now: u64) -> Vec<PhaseProgress> {
-    let event_time = |kind: &str| events.iter().find(|event| event.kind == kind).map(|event| event.wall_ms);
-    let succeeded = deployment.phase == "succeeded";
-    let succeeded_at = deployment.ended_ms.filter(|_| succeeded);
-    let replaced_at = event_time("watching").or(succeeded_at);
-    let phases = [
-        ("Build", event_time("building"), event_time("built"), false),
-        ("Release command", event_time("release_started"), event_time("release_done"), false),
-        ("Replace instances", event_time("starting"), replaced_at, true),
-        ("Watch for errors", event_time("watching"), succeeded_at, true),
-    ];
-    let to_progress =
-        |(name, started_at, ended_at, always_shown): (&'static str, Option<u64>, Option<u64>, bool)| {
-            let (state, duration) = match (started_at, ended_at) {
-                (Some(started_at), Some(ended_at)) => {
-                    ("done", text::duration(ended_at.saturating_sub(started_at)))
-                }
-                (Some(_), None) if deployment.ended => ("bad", String::new()),
-                (Some(started_at), None) => {
-                    ("now", text::duration(now.saturating_sub(started_at) / 1_000 * 1_000))
-                }
-                (None, _) if always_shown && !deployment.ended => ("next", String::new()),
-                (None, _) => return None,
-            };
-            Some(PhaseProgress { state, name, duration })
-        };
-    phases.into_iter().filter_map(to_progress).collect()
 }
 
 /// Handles the action buttons on the deployment page.

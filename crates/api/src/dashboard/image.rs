@@ -50,6 +50,7 @@ pub(super) async fn deploy(State(context): State<ApiContext>, form: PostedForm) 
         project,
         environment,
         supersede: fields.is_set("supersede"),
+        upload_ms: None,
     };
     let response = Operations::deploy(&context, caller, request).await?;
     redirect_to_deployment(&response)

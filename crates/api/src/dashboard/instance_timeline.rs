@@ -125,7 +125,13 @@ pub(super) fn build_timelines(
         let instance = instances.iter().find(|i| i.id == **id);
         let is_relevant =
             |event: &&Event| event.instance == **id || (is_node_event(&event.kind) && event.node == **node);
-        let events: Vec<_> = events.iter().filter(is_relevant).collect();
+        // An instance that starts while its image is being stored is healthy long before it serves.
+        let is_early = started_while_storing(events, id);
+        let events: Vec<_> = events
+            .iter()
+            .filter(is_relevant)
+            .filter(|event| !(is_early && event.kind == "healthy"))
+            .collect();
         let first_kind = events.iter().find(|event| !event.instance.is_empty())?.kind.as_str();
         let is_preexisting = first_kind != "starting";
         (first_kind != "release_started").then(|| InstanceTimeline {
@@ -137,6 +143,13 @@ pub(super) fn build_timelines(
         })
     };
     instance_nodes.iter().filter_map(to_timeline).collect()
+}
+
+fn started_while_storing(events: &[Event], instance: &str) -> bool {
+    let before_start = events.iter().take_while(|event| event.instance != instance);
+    let last_build_event =
+        before_start.filter(|event| matches!(event.kind.as_str(), "storing" | "built")).last();
+    last_build_event.is_some_and(|event| event.kind == "storing")
 }
 
 /// Splits an instance's events into consecutive segments. A pre-existing instance counts as serving until its
@@ -194,7 +207,7 @@ fn build_segments(events: &[&Event], (start, until): (u64, u64), checks: u32) ->
                 from,
                 to: event.wall_ms.max(from),
                 activity,
-                checks: event.attempts.unwrap_or(0),
+                checks: event.attempts.unwrap_or(if event.kind == "admitted" { checks } else { 0 }),
                 end_reason: EndReason::Transition,
             });
         }
@@ -334,5 +347,18 @@ mod tests {
     fn tolerates_clock_going_backwards() {
         let events = [event(5, "starting", "i9"), event(1, "healthy", "i9"), event(0, "drained", "i9")];
         assert_eq!(timelines_until(&events, 5).len(), 1);
+    }
+
+    #[test]
+    fn instance_that_starts_early_serves_only_once_admitted() {
+        let events = [
+            event(0, "storing", ""),
+            event(100, "starting", "i2"),
+            event(200, "healthy", "i2"),
+            event(800, "built", ""),
+            event(900, "admitted", "i2"),
+        ];
+        let timelines = build_timelines(&events, &[], 2, (1_000, 3_000));
+        assert_eq!(timelines[0].started_at(Activity::Serving), Some(1_900));
     }
 }

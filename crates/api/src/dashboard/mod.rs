@@ -25,6 +25,7 @@ mod live;
 mod logs;
 mod nodes;
 mod outcome;
+mod phases;
 mod plot;
 mod projects;
 mod rollout;

@@ -23,6 +23,8 @@ use crate::{limits, validate};
 /// Default and maximum number of deployments per response.
 const DEFAULT_LIMIT: u32 = 20;
 const MAX_LIMIT: u32 = 500;
+/// Upper bound for the upload time that a client reports.
+const MAX_UPLOAD_MS: u64 = 24 * 60 * 60 * 1_000;
 
 pub(crate) async fn list_deployments(
     context: &ApiContext,
@@ -90,13 +92,16 @@ pub(crate) async fn deploy(
     }
     validate::check_image_node(context, &source).await?;
     images::authorize_image(context, &caller, &source, &spec).await?;
+    // The upload time is only displayed, so it must not require a newer log format.
+    let records_timings = version::current(&context.ledger.state()) >= version::TIMINGS_FORMAT;
+    let upload_time = request.upload_ms.filter(|_| records_timings).map(|ms| ms.min(MAX_UPLOAD_MS));
     let command = Command::Deploy {
         project: request.project,
         environment: request.environment,
         source,
         spec,
         supersede: request.supersede,
-        upload_time: None,
+        upload_time,
     };
     Ok(settings::add_overrides(context, accepted_response(&context.propose(&caller, command).await?)?).await)
 }

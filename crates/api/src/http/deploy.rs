@@ -140,6 +140,7 @@ async fn deploy_request(context: &ApiContext, head: &Parts, body: DeployBody) ->
         source: codec::encode(&source).into(),
         spec: codec::encode(&spec).into(),
         supersede: body.supersede,
+        upload_ms: None,
     })
 }
 

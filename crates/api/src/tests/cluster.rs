@@ -257,6 +257,7 @@ pub(super) fn deploy_request_for(source: &Source) -> DeployRequest {
         source: codec::encode(source).into(),
         spec: codec::encode(&spec).into(),
         supersede: false,
+        upload_ms: None,
     }
 }
 

@@ -1,9 +1,13 @@
 use temps_core::command::{Action, Observation};
 use temps_core::model::{Artifact, ArtifactKind, DeploymentId, NodeFacts, NodeId, RuntimeKind, Source};
 use temps_ledger::Ledger;
-use temps_wire::proto::{Deployment, DeploymentDetail, GetDeploymentRequest, ListNodesRequest};
+use temps_wire::proto::{
+    DeployRequest, Deployment, DeploymentDetail, GetDeploymentRequest, ListNodesRequest,
+};
 
-use super::cluster::{Cluster, deploy, deploy_build, deploy_request_for, digest, send_deploy};
+use super::cluster::{
+    Cluster, deploy, deploy_build, deploy_request, deploy_request_for, digest, put_bundle, send_deploy,
+};
 use crate::views::ViewBuilder;
 
 async fn get_detail(cluster: &Cluster, number: u64) -> DeploymentDetail {
@@ -46,6 +50,17 @@ async fn deployment_view_shows_source_and_image() {
     let number = send_deploy(&cluster.client(), deploy_request_for(&image)).await.unwrap();
     let view = get_deployment(&cluster, number).await;
     assert_eq!((view.source.as_str(), view.image), ("image app:1.2", id));
+}
+
+#[tokio::test]
+async fn deployment_view_shows_upload_time_within_bounds() {
+    let cluster = Cluster::start(1).await;
+    for (content, reported_ms, shown_ms) in [("v1", 1_200, 1_200), ("v2", u64::MAX, 86_400_000)] {
+        put_bundle(&cluster.client(), &digest(content), content).await.unwrap();
+        let request = DeployRequest { upload_ms: Some(reported_ms), ..deploy_request(content) };
+        let view = get_deployment(&cluster, send_deploy(&cluster.client(), request).await.unwrap()).await;
+        assert_eq!((view.stages.unwrap().upload_ms, view.live_after_ms), (Some(shown_ms), None));
+    }
 }
 
 #[tokio::test]

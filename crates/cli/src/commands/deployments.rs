@@ -4,28 +4,28 @@ mod build_log;
 pub(super) mod metrics;
 mod redeploy;
 mod rollback;
+mod wait;
 
 use std::time::Duration;
 
 use serde_json::json;
-use temps_core::model::Phase;
 use temps_core::text;
 use temps_wire::client::Api;
 use temps_wire::proto::{
-    Accepted, CancelRequest, CoveredSetting, Deployment, DeploymentDetail, ListDeploymentsRequest,
-    PauseRequest, PromoteRequest, ResumeRequest,
+    Accepted, CancelRequest, CoveredSetting, Deployment, ListDeploymentsRequest, PauseRequest,
+    PromoteRequest, ResumeRequest,
 };
-use temps_wire::wording::{commit, responses};
+use temps_wire::wording::{commit, responses, timings};
 
 use super::project_argument::WithProject;
 use super::{Console, parse_deployment_number, parse_duration, why};
 use crate::exit::{Code, Failure};
-use crate::screen::{Table, Tone, escape};
+use crate::screen::{Table, escape};
 use crate::settings::{ConfirmArgs, Target};
-use crate::watch::{self, EventOutput, FollowOptions, follow, wait_for_interrupt};
-use crate::{json, summary, timeline};
+use crate::{json, summary, timeline, watch};
 
 pub(super) use rollback::{RollbackArgs, rollback};
+pub(super) use wait::{WaitArgs, wait_and_print_urls, wait_for_deployment};
 
 #[derive(Clone, Debug, clap::Subcommand)]
 pub enum DeploymentsCommand {
@@ -56,6 +56,9 @@ pub enum DeploymentsCommand {
         /// How long to wait; the deployment continues after a timeout
         #[arg(long, value_name = "DURATION", default_value = "15m", value_parser = parse_duration)]
         timeout: Duration,
+        /// Return as soon as the release is live; the cluster keeps watching it
+        #[arg(long)]
+        until_live: bool,
     },
     /// Print the events of a deployment
     Timeline {
@@ -134,20 +137,6 @@ pub(super) const EXIT_CODES_HELP: &str = "Exit codes:\n  0    live\n  3    faile
     4    failed and not rolled back, or paused\n  5    timed out; the deployment continues\n  6    another deployment is in progress or has superseded this one\n  \
     7    not logged in or permission denied\n  8    no node reachable, or no quorum\n  130  interrupted; the deployment continues";
 
-/// Flags that control whether and how long to wait for a deployment.
-#[derive(Clone, Copy, Debug, clap::Args)]
-pub(super) struct WaitArgs {
-    /// Return as soon as the cluster has accepted the deployment
-    #[arg(long)]
-    pub(super) detach: bool,
-    /// How long to wait; the deployment continues after a timeout
-    #[arg(long, value_name = "DURATION", default_value = "15m", value_parser = parse_duration)]
-    pub(super) timeout: Duration,
-    /// With --json, print one line per event instead of a single object at the end
-    #[arg(long, conflicts_with = "detach")]
-    pub(super) watch: bool,
-}
-
 pub(super) async fn run(console: &mut Console, command: DeploymentsCommand) -> Result<Code, Failure> {
     match command {
         DeploymentsCommand::List { name, target, limit } => {
@@ -155,20 +144,8 @@ pub(super) async fn run(console: &mut Console, command: DeploymentsCommand) -> R
             list(console, &target, limit).await
         }
         DeploymentsCommand::Show { number } => show(console, number).await,
-        DeploymentsCommand::Watch { number, timeout } => {
-            let output_mode = if console.screen.is_json() { EventOutput::Json } else { EventOutput::Text };
-            // Do not replay the log of a finished build.
-            let deployment = watch::get_deployment(&console.client()?, number)
-                .await
-                .ok()
-                .and_then(|detail| detail.deployment);
-            let show_build_log = deployment
-                .is_some_and(|d| matches!(Phase::from_name(&d.phase), Some(Phase::Queued | Phase::Building)));
-            watch_until_finished(
-                console,
-                FollowOptions { number, mode: output_mode, timeout, show_build_log, site: None },
-            )
-            .await
+        DeploymentsCommand::Watch { number, timeout, until_live } => {
+            wait::watch(console, number, timeout, until_live).await
         }
         DeploymentsCommand::Logs { number, follow, tail } => {
             build_log::show(console, number, follow, tail).await
@@ -281,6 +258,7 @@ fn render_details(d: &Deployment, created_at: &str) -> String {
         format!("  Replaces  {previous_release} with r{}", d.release),
         format!("  Took      {}", text::duration(d.duration_ms)),
     ];
+    lines.extend(timings::format_stages(d).map(|stages| format!("  Stages    {stages}")));
     for (name, value) in [("Paused by", &d.paused), ("Source", &d.source), ("Image", &d.image)] {
         if !value.is_empty() {
             lines.push(format!("  {name:<9} {}", escape(value)));
@@ -399,46 +377,6 @@ pub(super) fn report_no_change(
     Ok(Code::Success)
 }
 
-/// Waits for a deployment that was just accepted, unless `--detach` was given.
-pub(super) async fn wait_for_deployment(
-    console: &mut Console,
-    accepted: &Accepted,
-    wait_args: WaitArgs,
-) -> Result<Code, Failure> {
-    wait_and_print_urls(console, accepted, wait_args, None).await
-}
-
-/// Like [`wait_for_deployment`], but also prints the site's URLs as soon as the release is live.
-pub(super) async fn wait_and_print_urls(
-    console: &mut Console,
-    accepted: &Accepted,
-    wait_args: WaitArgs,
-    site: Option<watch::Site<'_>>,
-) -> Result<Code, Failure> {
-    let number = accepted.deployment;
-    print_overrides(console, &accepted.covered);
-    if wait_args.detach {
-        if console.screen.is_json() {
-            let overrides = json::setting_overrides(&accepted.covered);
-            console
-                .screen
-                .print_json(&json!({ "deployment": number, "detached": true, "covered": overrides }))?;
-        } else {
-            console.screen.print(&format!("Deployment #{number} accepted."))?;
-            console.screen.note(&format!("Follow it with  temps deployments watch {number}"));
-        }
-        return Ok(Code::Success);
-    }
-    console.screen.note(&format!("Deployment #{number} accepted"));
-    let output_mode =
-        if wait_args.watch && console.screen.is_json() { EventOutput::Json } else { EventOutput::Progress };
-    watch_until_finished(
-        console,
-        FollowOptions { number, mode: output_mode, timeout: wait_args.timeout, show_build_log: true, site },
-    )
-    .await
-}
-
 /// Prints a line for each cluster setting that overrides `temps.toml`.
 pub(super) fn print_overrides(console: &mut Console, overrides: &[CoveredSetting]) {
     for setting in overrides {
@@ -450,47 +388,4 @@ fn describe_override(setting: &CoveredSetting) -> String {
     let CoveredSetting { key, value, file } = setting;
     let file_value = file.as_ref().map_or("nothing".to_owned(), |file_value| escape(file_value));
     format!("{} is {} (set in the cluster); temps.toml sets {file_value}", escape(key), escape(value))
-}
-
-async fn watch_until_finished(console: &mut Console, options: FollowOptions<'_>) -> Result<Code, Failure> {
-    let client = console.client()?;
-    let detail = follow(&client, &mut console.screen, options, wait_for_interrupt()).await?;
-    report_outcome(console, &detail, options.mode)
-}
-
-/// Prints the deployment's outcome and maps it to an exit code.
-fn report_outcome(
-    console: &mut Console,
-    detail: &DeploymentDetail,
-    event_output: EventOutput,
-) -> Result<Code, Failure> {
-    let deployment = detail.deployment.clone().unwrap_or_default();
-    let code = Phase::from_name(&deployment.phase).and_then(Code::from_phase);
-    match event_output {
-        // With JSON events, print nothing more: the last event contains the outcome.
-        EventOutput::Json => {}
-        EventOutput::Progress if console.screen.is_json() => {
-            console.screen.print_json(&json::deployment_detail(detail))?
-        }
-        EventOutput::Text | EventOutput::Progress => {
-            let report = summary::render(detail);
-            let (headline, details) = report.split_at(report.find('\n').unwrap_or(report.len()));
-            if code == Some(Code::Success) {
-                console.screen.print(&format!(
-                    "{}{details}",
-                    console.screen.options.stdout_colours.paint(Tone::Success, headline)
-                ))?;
-            } else {
-                // Failure details are diagnostics, so they go to stderr.
-                console.screen.note(&format!(
-                    "{}{details}",
-                    console.screen.options.stderr_colours.paint(Tone::Error, headline)
-                ));
-            }
-        }
-    }
-    code.ok_or_else(|| {
-        let phase = escape(&deployment.phase);
-        Failure::other(format!("deployment #{} ended in the unknown phase \"{phase}\"", deployment.number))
-    })
 }

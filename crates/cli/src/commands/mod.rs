@@ -62,7 +62,7 @@ use crate::exit::{Code, Failure};
 use crate::screen::{OutputFormat, OutputOptions, Screen, Tone};
 use crate::settings::{EnvVars, GlobalArgs, Settings, Target};
 
-pub use deploy::{Deployer, PastDeployment, PushedCommit, SubmittedDeployment};
+pub use deploy::{Deployer, PastDeployment, PushedCommit, SubmittedDeployment, WaitUntil};
 
 /// The top-level client commands.
 #[derive(Clone, Debug, clap::Subcommand)]

@@ -12,6 +12,7 @@ mod domains;
 mod fake_cluster;
 mod import;
 mod lifecycle;
+mod live;
 mod metrics;
 mod misc;
 mod nodes;

@@ -124,6 +124,20 @@ Deployment #42 of my-app (production) failed in its release command; r6 is still
 }
 
 #[test]
+fn failure_to_store_the_image_is_a_build_failure_even_if_an_instance_started() {
+    let event = |kind: &str| Event { kind: kind.to_owned(), ..Event::default() };
+    let text = render(&DeploymentDetail {
+        deployment: Some(Deployment { build_failed: true, ..deployment("rolled_back") }),
+        instances: Vec::new(),
+        events: ["building", "storing", "starting", "reverting", "ended"].map(event).into(),
+    });
+    assert!(
+        text.contains("failed to build; r6 is still live") && text.contains("deployments logs 42"),
+        "{text}"
+    );
+}
+
+#[test]
 fn shows_only_last_twenty_log_lines() {
     let log_tail = (1..=50).map(|n| format!("line {n}")).collect();
     let deployment = Deployment { log_tail, ..deployment("failed") };

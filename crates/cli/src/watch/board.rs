@@ -8,9 +8,9 @@ use temps_wire::proto::Event;
 use crate::timeline;
 
 const REPLACING_PHASE: &str = "replacing instances";
-/// The phases that can precede [`REPLACING_PHASE`].
-const EARLY_PHASES: [&str; 4] =
-    ["waiting to start", "building the image", "storing the image", "running the release command"];
+/// The phases that end with the first event of an instance. Storing the image does not, because the first
+/// instance can start meanwhile.
+const EARLY_PHASES: [&str; 3] = ["waiting to start", "copying the image", "running the release command"];
 
 /// Tracks a deployment's current phase and its instances. Instances are listed in the order they first
 /// appeared.
@@ -48,7 +48,8 @@ impl ProgressBoard {
                 return;
             }
             "building" => return self.enter_phase("building the image", now),
-            "built" => return self.enter_phase("storing the image", now),
+            "storing" => return self.enter_phase("storing the image", now),
+            "built" => return self.enter_phase("copying the image", now),
             "release_started" => return self.enter_phase("running the release command", now),
             "release_done" => return self.enter_phase(REPLACING_PHASE, now),
             "watching" => return self.enter_phase("watching the release", now),
@@ -72,8 +73,7 @@ impl ProgressBoard {
         }
     }
 
-    /// Detects the end of the build from the build log. The `built` event is too late for this: it arrives
-    /// only after the image is stored, which can take minutes.
+    /// Detects the end of the build from the build log, because older log formats have no `storing` event.
     pub(super) fn apply_build_line(&mut self, line: &[u8], now: Instant) {
         if self.phase == "building the image" && line.starts_with(b"built sha256:") {
             self.enter_phase("storing the image", now);
@@ -176,7 +176,8 @@ mod tests {
         let mut board = ProgressBoard::new(start);
         for (kind, expected) in [
             ("building", "building the image  0s"),
-            ("built", "storing the image  0s"),
+            ("storing", "storing the image  0s"),
+            ("built", "copying the image  0s"),
             ("release_started", "running the release command  0s"),
             ("release_done", "replacing instances  0s"),
         ] {
@@ -187,6 +188,9 @@ mod tests {
         board.apply_build_line(b"built sha256:1a2b", start);
         assert_eq!(board.render_lines(start), ["storing the image  0s"]);
         board.apply(&event("starting", "i7"), start);
+        assert_eq!(board.render_lines(start), ["storing the image  0s", "i7 on n2  starting   0s"]);
+        board.apply(&event("built", ""), start);
+        board.apply(&event("admitted", "i7"), start);
         assert_eq!(board.render_lines(start)[0], "replacing instances  0s");
     }
 

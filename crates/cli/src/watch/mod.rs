@@ -10,9 +10,10 @@ mod urls;
 use std::time::Duration;
 
 use futures_util::StreamExt;
+use temps_core::model::Phase;
 use temps_core::text;
 use temps_wire::client::{Client, ClientError};
-use temps_wire::proto::{DeploymentDetail, EventId, GetDeploymentRequest, LogLine};
+use temps_wire::proto::{DeploymentDetail, Event, EventId, GetDeploymentRequest, LogLine};
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep, sleep_until, timeout_at};
 
 pub(crate) use build_log::{BuildLog, BuildLogQuery};
@@ -22,6 +23,7 @@ pub(crate) use urls::Site;
 
 use crate::exit::{Code, Failure};
 use crate::screen::Screen;
+use crate::summary;
 
 const REDRAW_INTERVAL: Duration = Duration::from_millis(500);
 /// Delay before reopening an event stream that closed early.
@@ -34,13 +36,16 @@ pub(crate) struct FollowOptions<'a> {
     pub(crate) number: u64,
     pub(crate) mode: EventOutput,
     pub(crate) timeout: Duration,
+    /// Whether to stop following when the watch period begins.
+    pub(crate) until_live: bool,
     /// Whether to stream the build log. `false` if the build has already finished.
     pub(crate) show_build_log: bool,
-    /// The environment whose URLs are printed once the release is live.
+    /// The site whose URLs are printed once the release is live. If `None`, the cluster is asked for it, which
+    /// older servers cannot answer.
     pub(crate) site: Option<Site<'a>>,
 }
 
-/// Follows a deployment and returns its final state.
+/// Follows a deployment and returns its final state. With `until_live`, its phase can also be `Watching`.
 ///
 /// # Errors
 /// Returns a [`Failure`] with code 130 if `interrupt` completes first, 5 on timeout, or 8 if no node is
@@ -78,6 +83,7 @@ async fn stream_events(
     let number = options.number;
     let mut last_event_id: Option<EventId> = None;
     let mut build_log: Option<BuildLog> = None;
+    let mut is_live = false;
     let mut ticks = interval(REDRAW_INTERVAL);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
@@ -101,7 +107,15 @@ async fn stream_events(
                     if matches!(event.kind.as_str(), "built" | "reverting" | "ended") {
                         drain_build_log(screen, printer, number, build_log.take()).await?;
                     }
+                    let live_detail = match is_live {
+                        true => None,
+                        false => announce_if_live(client, screen, printer, options, &event).await?,
+                    };
+                    is_live |= live_detail.is_some();
                     printer.event(screen, &event)?;
+                    if let Some(detail) = live_detail.filter(|_| options.until_live) {
+                        return Ok(detail);
+                    }
                     if event.kind == "accepted" && event.text.contains(", waiting for ") {
                         let wait_reason = get_deployment(client, number)
                             .await
@@ -109,10 +123,6 @@ async fn stream_events(
                             .and_then(|d| d.deployment)
                             .map(|d| d.waits);
                         printer.note(screen, &wait_reason.unwrap_or_default());
-                    }
-                    if event.kind == "watching" && !screen.is_json() {
-                        printer
-                            .note(screen, &release_live_message(client, options).await.unwrap_or_default());
                     }
                     if event.kind == "paused" && is_paused(client, number).await? {
                         return Err(paused_failure(number));
@@ -139,17 +149,45 @@ async fn stream_events(
     }
 }
 
-/// Returns the message announcing that the release is live, or `None` if the deployment has left the
-/// `Watching` phase.
-async fn release_live_message(client: &Client, options: FollowOptions<'_>) -> Option<String> {
-    let deployment =
-        get_deployment(client, options.number).await.ok()?.deployment.filter(|d| d.phase == "watching")?;
-    let urls = match options.site {
-        Some(site) => site.urls(client).await,
-        None => None,
+/// If `event` shows that the release has gone live and it is still being watched, prints that and returns the
+/// deployment.
+async fn announce_if_live(
+    client: &Client,
+    screen: &mut Screen,
+    printer: &mut ProgressPrinter,
+    options: FollowOptions<'_>,
+    event: &Event,
+) -> Result<Option<DeploymentDetail>, Failure> {
+    // Without a watch period there is no `watching` event, but a final release command can still have to run.
+    let can_mark_live = |event: &Event| matches!(event.kind.as_str(), "watching" | "release_started");
+    if !can_mark_live(event) {
+        return Ok(None);
+    }
+    let detail = loop {
+        let detail = match get_deployment(client, options.number).await {
+            Ok(detail) => detail,
+            Err(error) if options.until_live => return Err(stream_failure(options.number, error)),
+            Err(_) => return Ok(None),
+        };
+        match detail.deployment.as_ref().and_then(|deployment| Phase::from_name(&deployment.phase)) {
+            Some(Phase::Watching) => break detail,
+            // The node that responded lags behind the node that sent the event.
+            Some(Phase::Stepping) if event.kind == "watching" => sleep(RECONNECT_DELAY).await,
+            _ => return Ok(None),
+        }
     };
-    let url_suffix = urls.map(|urls| format!(" at {urls}")).unwrap_or_default();
-    Some(format!("r{} is live{url_suffix} and is being watched for errors", deployment.release))
+    // A replayed timeline can contain a release command that ran before the rollout.
+    if detail.events.iter().rfind(|event| can_mark_live(event)).is_some_and(|last| last.id != event.id) {
+        return Ok(None);
+    }
+    if options.mode != EventOutput::Json {
+        let urls = match options.site.or_else(|| Site::of(detail.deployment.as_ref()?)) {
+            Some(site) => site.urls(client).await,
+            None => None,
+        };
+        printer.note(screen, &summary::format_live(&detail, urls.as_deref()));
+    }
+    Ok(Some(detail))
 }
 
 /// Returns whether the deployment is still paused. Someone may have resumed it since the `Paused` event.

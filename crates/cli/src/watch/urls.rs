@@ -3,7 +3,9 @@
 use std::time::Duration;
 
 use temps_wire::client::Client;
-use temps_wire::proto::{ListDomainsRequest, ListDomainsResponse, ListNodesRequest, Node, StatusRequest};
+use temps_wire::proto::{
+    Deployment, ListDomainsRequest, ListDomainsResponse, ListNodesRequest, Node, StatusRequest,
+};
 use tokio::time::timeout;
 
 /// Kept short because the URLs are only informational.
@@ -19,7 +21,13 @@ pub(crate) struct Site<'a> {
     pub(crate) path_prefix: &'a str,
 }
 
-impl Site<'_> {
+impl<'a> Site<'a> {
+    /// Returns the site that a deployment changes, or `None` if its release does not serve HTTP.
+    pub(super) fn of(deployment: &'a Deployment) -> Option<Self> {
+        let Deployment { project, environment, path_prefix, .. } = deployment;
+        Some(Self { project, environment, path_prefix: path_prefix.as_deref()? })
+    }
+
     /// Returns the site's URLs joined by "and". Returns `None` if the site has no URL or the lookup times
     /// out.
     pub(crate) async fn urls(self, client: &Client) -> Option<String> {

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
-use temps_cli::{Code, Failure, escape};
+use temps_cli::{Code, Failure, WaitUntil, escape};
 use temps_core::pushed_refs::{BRANCH_PREFIX, TAG_PREFIX};
 use temps_project::file::ProjectFile;
 use temps_project::git::{self, FILES_REF_PREFIX, IDEMPOTENCY_KEY_OPTION, LISTED_OPTION};
@@ -89,15 +89,16 @@ impl Hook {
     }
 
     fn apply_options(&mut self, options: &[String]) {
-        self.is_detached = false;
+        self.wait_until = WaitUntil::Finished;
         for option in options {
             match option.strip_prefix(IDEMPOTENCY_KEY_OPTION) {
                 Some(key) => self.idempotency_key = Some(key.to_owned()),
-                None if option == "detach" => self.is_detached = true,
+                None if option == "detach" => self.wait_until = WaitUntil::Accepted,
+                None if option == "until-live" => self.wait_until = WaitUntil::Live,
                 None if option == LISTED_OPTION => {}
                 // `push.pushOption` sends the options of other servers to every remote.
                 None => self.deployer.warn(&format!(
-                    "the push option `{}` is ignored; Temps knows only `detach`",
+                    "the push option `{}` is ignored; Temps knows only `detach` and `until-live`",
                     escape(option)
                 )),
             }

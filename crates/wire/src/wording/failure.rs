@@ -32,7 +32,8 @@ impl Failure {
         if !matches!(phase, Phase::RolledBack | Phase::Failed | Phase::Cancelled) {
             return None;
         }
-        let stage = stage_reached(detail);
+        // Storing the image can fail after the first instance has started.
+        let stage = if deployment.build_failed { Stage::Building } else { stage_reached(detail) };
         let summary = deployment_summary(deployment);
         let mut facts = vec![("Why", deployment.reason.clone())];
         if let Some(instance) = failed_instance(detail, deployment).filter(|_| stage != Stage::Building) {

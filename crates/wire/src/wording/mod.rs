@@ -5,4 +5,5 @@ pub mod commit;
 pub mod failure;
 pub mod machine;
 pub mod responses;
+pub mod timings;
 pub mod usage;

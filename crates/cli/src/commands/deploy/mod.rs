@@ -13,6 +13,7 @@ mod upload;
 mod warnings;
 
 use std::path::{Path, PathBuf};
+use std::time::Instant;
 
 use temps_core::model::{Commit, PREVIEW_ENVIRONMENT, Source};
 use temps_project::build_plan::{self, AvailableRuntimes, BuildPlan, ProjectInput};
@@ -30,7 +31,7 @@ use crate::screen::{ConfirmMode, escape};
 use crate::settings::{ConfirmArgs, Target};
 use crate::watch::wait_for_interrupt;
 
-pub use pushed::{Deployer, PastDeployment, PushedCommit, SubmittedDeployment};
+pub use pushed::{Deployer, PastDeployment, PushedCommit, SubmittedDeployment, WaitUntil};
 
 #[derive(Clone, Debug, clap::Args)]
 #[command(after_help = HELP)]
@@ -135,6 +136,7 @@ impl DeployJob {
             source: codec::encode(source).into(),
             spec: codec::encode(&self.file.spec).into(),
             supersede: false,
+            upload_ms: None,
         }
     }
 }
@@ -163,12 +165,14 @@ async fn submit(
     // Fail early, before the slow packing and upload.
     let client = console.client()?;
     confirmation::confirm(console, &client, job, confirm_mode).await?;
+    let started_at = Instant::now();
     let source = tokio::select! {
         biased;
         () = wait_for_interrupt() => return Err(Failure::new(Code::Interrupted, "interrupted; nothing was deployed")),
         source = prepare_source(console, &client, job) => source?,
     };
-    let request = DeployRequest { supersede, ..job.request(&source) };
+    let upload_ms = u64::try_from(started_at.elapsed().as_millis()).ok().filter(|_| job.image.is_none());
+    let request = DeployRequest { supersede, upload_ms, ..job.request(&source) };
     tokio::select! {
         biased;
         () = wait_for_interrupt() => Err(unknown_outcome_error()),

@@ -24,6 +24,14 @@ const WATCH_TIMEOUT: Duration = Duration::from_secs(60 * 60);
 /// environment variables.
 pub struct Deployer(Console);
 
+/// How long a push waits for its deployment.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum WaitUntil {
+    Accepted,
+    Live,
+    Finished,
+}
+
 #[derive(Debug)]
 pub struct PushedCommit {
     pub project: String,
@@ -174,12 +182,15 @@ impl Deployer {
         Ok(SubmittedDeployment { job, accepted: response })
     }
 
-    /// Follows a deployment until it finishes. If `detach` is set, prints the command for following the
-    /// deployment and returns.
+    /// Follows a deployment for as long as `until` says.
     ///
     /// # Errors
     /// Fails if watching stops before the deployment finishes.
-    pub async fn watch(&mut self, submission: SubmittedDeployment, detach: bool) -> Result<Code, Failure> {
+    pub async fn watch(
+        &mut self,
+        submission: SubmittedDeployment,
+        until: WaitUntil,
+    ) -> Result<Code, Failure> {
         let SubmittedDeployment { job, mut accepted } = submission;
         if accepted.no_change {
             // If this commit's deployment is still in progress, follow it instead of reporting no change.
@@ -190,7 +201,12 @@ impl Deployer {
             &mut self.0,
             &job,
             &accepted,
-            WaitArgs { detach, timeout: WATCH_TIMEOUT, watch: false },
+            WaitArgs {
+                detach: until == WaitUntil::Accepted,
+                until_live: until == WaitUntil::Live,
+                timeout: WATCH_TIMEOUT,
+                watch: false,
+            },
         )
         .await
     }

@@ -5,6 +5,7 @@ use temps_core::model::format_percent;
 use temps_core::text;
 use temps_wire::proto::{DeploymentMetrics, GetMetricsRequest, MetricsReceipt, ReleaseMetrics};
 use temps_wire::wording::responses::failed_share;
+use temps_wire::wording::timings::format_stages;
 
 use crate::commands::Console;
 use crate::exit::{Code, Failure};
@@ -88,12 +89,14 @@ fn render(m: &DeploymentMetrics) -> String {
     let mut lines = vec![summary::headline(&deployment), String::new()];
     let durations = [
         ("Duration", Some(deployment.duration_ms)),
+        ("Live after", deployment.live_after_ms),
         ("Build time", m.build_ms),
         ("Time to healthy", m.time_to_healthy_ms),
         ("Drain time", m.drain_ms),
     ];
     let known_durations = durations.iter().filter_map(|(name, time)| Some((name, (*time)?)));
     lines.extend(known_durations.map(|(name, time)| format!("  {name:<16} {}", text::duration(time))));
+    lines.extend(format_stages(&deployment).map(|stages| format!("  {:<16} {stages}", "Stages")));
     lines.push(String::new());
     lines.push(render_table(m));
     lines.push(String::new());

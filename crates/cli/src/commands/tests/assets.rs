@@ -1,11 +1,10 @@
-//! Tests for listing and purging archived assets, and for the message that announces a live release.
+//! Tests for listing and purging archived assets.
 
 use clap::Parser;
 use serde_json::{Value, json};
-use temps_core::model::EventKind;
-use temps_wire::proto::{AssetArchive, EnvironmentStatus, ListAssetsResponse, Node, PurgeAssetsResponse};
+use temps_wire::proto::{AssetArchive, ListAssetsResponse, PurgeAssetsResponse};
 
-use super::{Cli, TestUser, detail, event};
+use super::{Cli, TestUser};
 
 #[tokio::test]
 async fn lists_archives() {
@@ -68,25 +67,4 @@ async fn purge_requires_confirmation_and_reports_remaining_assets() {
     let purge_requests: Vec<_> =
         user.cluster().purge_requests.iter().map(|purge| (purge.release, purge.all)).collect();
     assert_eq!(purge_requests, [(Some(12), false), (Some(11), false), (None, true)]);
-}
-
-#[tokio::test]
-async fn prints_url_when_release_goes_live() {
-    let user = TestUser::new().await;
-    user.write_file("temps.toml", "[project]\nname = \"my-app\"\n[processes.web]\ncommand = \"./server\"\n");
-    {
-        let mut cluster = user.cluster();
-        cluster.deployment_detail = detail("watching");
-        cluster.events = vec![event(1, "watching", &EventKind::Watching { duration: 120_000 })];
-        cluster.keep_stream_open = true;
-        let hosts = vec!["my-app.localhost".to_owned()];
-        cluster.environments = vec![EnvironmentStatus { hosts, ..EnvironmentStatus::default() }];
-        let (status, edge_http) = ("up".to_owned(), "0.0.0.0:8081".to_owned());
-        cluster.nodes = vec![Node { status, edge_http, runtime: "process".to_owned(), ..Node::default() }];
-    }
-    let output = user.run("deploy -y --timeout 3s").await;
-    assert!(
-        output.stderr.contains("r7 is live at http://my-app.localhost:8081/ and is being watched"),
-        "{output:?}"
-    );
 }

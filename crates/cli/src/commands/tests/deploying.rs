@@ -172,6 +172,7 @@ async fn interrupt_detaches_and_prints_next_steps() {
         number: 42,
         mode: EventOutput::Text,
         timeout: Duration::from_secs(60),
+        until_live: false,
         show_build_log: false,
         site: None,
     };
