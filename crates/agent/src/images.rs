@@ -14,6 +14,7 @@ mod import;
 mod key;
 mod login_check;
 mod logins;
+mod method;
 mod pulled;
 mod push;
 mod registry;
@@ -22,10 +23,9 @@ mod stream;
 mod tags;
 mod watchdog;
 
-use std::collections::BTreeSet;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use async_trait::async_trait;
 use bollard::models::SystemInfo;
@@ -40,6 +40,7 @@ pub(crate) use tags::{CLUSTER_LABEL, NODE_LABEL, is_internal_image};
 pub(crate) use watchdog::{classify_error, is_unavailable, long_timeout_client, with_watchdog};
 
 use self::logins::RegistryLogins;
+use self::method::LargeChanges;
 use self::pulled::PulledImages;
 use crate::runtime::StartError;
 use crate::runtime::docker::{Engine, ImageSource};
@@ -62,8 +63,7 @@ pub struct ImageManager {
     /// removed.
     ledger: Option<Arc<dyn Ledger>>,
     pulled_images: PulledImages,
-    /// The cache scopes whose last image was mostly new.
-    scopes_with_large_change: Mutex<BTreeSet<String>>,
+    large_changes: LargeChanges,
     /// Serializes image imports.
     import_lock: tokio::sync::Mutex<()>,
     /// Read-locked while an image is being built or imported and has no tag yet. Write-locked while untagged
@@ -103,7 +103,7 @@ impl ImageManager {
             key: NodeKey::open(&data_dir.join("engine-key.json"))?,
             ledger: None,
             pulled_images: PulledImages::open(data_dir.join("pulled-images.json"))?,
-            scopes_with_large_change: Mutex::default(),
+            large_changes: LargeChanges::default(),
             import_lock: tokio::sync::Mutex::default(),
             untagged_lock: tokio::sync::RwLock::default(),
         })

@@ -1,7 +1,7 @@
 //! Exports images from the engine into the store.
 
 use std::io;
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 
 use bollard::models::ImageInspect;
 use temps_core::model::{Artifact, ArtifactKind, DEFAULT_ARCH};
@@ -15,11 +15,6 @@ use super::{CLUSTER_LABEL, ImageManager, archive};
 use crate::build::OnBuilt;
 use crate::runtime::docker::{EngineError, Limitation};
 use crate::store::InsufficientSpace;
-
-/// How many times longer the engine takes to push a byte, which it compresses with gzip, than to put it in an archive.
-const PUSH_COST: u64 = 3;
-/// Below this size, either way is fast.
-const LARGE_CHANGE_BYTES: u64 = 50_000_000;
 
 #[derive(Debug, thiserror::Error)]
 pub enum ExportError {
@@ -83,7 +78,7 @@ impl ImageManager {
 
         let mut temporary_name = None;
         let mut pushed = None;
-        if self.prefers_push(scope, new_size, size) && self.can_push(&details).await {
+        if self.large_changes.prefers_push(scope, new_size, size) && self.can_push(&details).await {
             let push = async {
                 let mut registry = self.prepare_push(id, Arc::clone(&blobs)).await?;
                 temporary_name = Some(pushed_name(&registry));
@@ -125,20 +120,6 @@ impl ImageManager {
             self.ledger.as_ref().is_none_or(|ledger| version::current(&ledger.state()) >= TIMINGS_FORMAT);
         let task = tokio::task::spawn_blocking(move || Blobs::new(&store, &id, &layers, split_headers));
         task.await.map_err(io::Error::other)?.map(Arc::new)
-    }
-
-    /// Whether to push an image of `size` bytes, of which `new_size` are in new layers.
-    ///
-    /// A push of mostly new layers is slower than reading the whole image, but the engine skips only layers that it has
-    /// pushed before. So it is worth it, unless the application's images are mostly new every time.
-    fn prefers_push(&self, scope: &str, new_size: u64, size: u64) -> bool {
-        let mut scopes = self.scopes_with_large_change.lock().unwrap_or_else(PoisonError::into_inner);
-        if new_size > LARGE_CHANGE_BYTES.max(size / PUSH_COST) {
-            scopes.insert(scope.to_owned())
-        } else {
-            scopes.remove(scope);
-            true
-        }
     }
 
     /// Whether the engine can reach this process, and the image may get a temporary name. Removing an image's only name
