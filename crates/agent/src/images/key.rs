@@ -14,7 +14,7 @@ pub(crate) struct NodeKey([u8; 32]);
 
 impl NodeKey {
     /// Reads the key from `file`, generating it if necessary.
-    pub(super) fn open(file: &Path) -> io::Result<Self> {
+    pub(crate) fn open(file: &Path) -> io::Result<Self> {
         if let Some(key) = files::read_json(file)?.value() {
             return Ok(Self(key));
         }

@@ -1,7 +1,7 @@
 use serde_json::{Value, json};
 use temps_core::model::{Artifact, ArtifactKind};
 
-use super::{CHUNK_BYTES, Manifest};
+use super::{MAX_CHUNK_BYTES, Manifest};
 
 fn digest(letter: &str) -> String {
     letter.repeat(64)
@@ -58,7 +58,7 @@ fn accepts_exported_manifest() {
 
 #[test]
 fn rejects_unsafe_manifests() {
-    let oversized_len = CHUNK_BYTES as u64 + 1;
+    let oversized_len = MAX_CHUNK_BYTES as u64 + 1;
     let chunk = |bytes: u64, size: u64| json!([{"digest": digest("c"), "bytes": bytes, "size": size}]);
     let cases: Vec<(&str, Value, &str)> = vec![
         ("/version", json!(3), "version"),
@@ -145,7 +145,7 @@ fn parse_never_panics_on_mutated_input() {
         if let Ok(manifest) = Manifest::parse(&bytes) {
             // Every accepted manifest must be safe.
             assert!(manifest.entries.iter().all(|e| !e.name.starts_with('/') && !e.name.contains("..")));
-            assert!(manifest.chunk_refs().all(|p| p.size <= CHUNK_BYTES as u64));
+            assert!(manifest.chunk_refs().all(|p| p.size <= MAX_CHUNK_BYTES as u64));
         }
     }
 }
