@@ -20,7 +20,7 @@ use temps_tests::console;
 use temps_tests::error::{Result, TestError};
 
 const USAGE: &str = "usage: scripts/bench judge [--deployments N] [--json], back [--deployments N] [--json], \
-     edge [--rounds N] [--seconds S] [--workload small|large|close|tls|http2] [--headers all] [--json], \
+     edge [--rounds N] [--seconds S] [--workload small|large|close|tls|http2] [--headers all] [--count] [--json], \
      live [--app next|django|go] [--dockerfile generated|hand-written] [--only time|memory] [--rounds N] [--logs DIR] [--json], \
      nodes NODES [ENVIRONMENTS] [--json], raft [--rounds N] [--kills N] [--seconds S] [--json], rollout [--docker] [--rounds N] [--json], or scale [--json]";
 

@@ -59,7 +59,8 @@ pub(super) struct BaselineProxies {
 }
 
 impl BaselineProxies {
-    pub(super) fn start(headers: ForwardedHeaderSet) -> Result<Self> {
+    /// `wrapper` is a command that runs each proxy, or empty.
+    pub(super) fn start(headers: ForwardedHeaderSet, wrapper: &[&str]) -> Result<Self> {
         let directory = tempfile::Builder::new().prefix("temps-bench-").tempdir()?;
         let dir = directory.path().to_owned();
         let [nginx_ports, haproxy_ports] = [Ports::allocate()?, Ports::allocate()?];
@@ -87,18 +88,22 @@ impl BaselineProxies {
                 .chain([path(name)])
                 .collect()
         };
-        let commands: [(&str, Vec<String>); 3] = [
-            (CLIENT_CORE, nginx_command("application.conf")),
-            (PROXY_CORE, nginx_command("nginx.conf")),
-            (PROXY_CORE, vec!["haproxy".to_owned(), "-db".to_owned(), "-f".to_owned(), path("haproxy.cfg")]),
+        let commands: [(&str, &[&str], Vec<String>); 3] = [
+            (CLIENT_CORE, &[], nginx_command("application.conf")),
+            (PROXY_CORE, wrapper, nginx_command("nginx.conf")),
+            (
+                PROXY_CORE,
+                wrapper,
+                vec!["haproxy".to_owned(), "-db".to_owned(), "-f".to_owned(), path("haproxy.cfg")],
+            ),
         ];
         let mut child_processes = Vec::new();
-        for (n, (core, args)) in commands.iter().enumerate() {
-            let args: Vec<&str> = args.iter().map(String::as_str).collect();
+        for (n, (core, wrapper, args)) in commands.iter().enumerate() {
+            let args: Vec<&str> = wrapper.iter().copied().chain(args.iter().map(String::as_str)).collect();
             child_processes.push(ChildGuard::start(core, &args, &dir.join(format!("{n}.log")))?);
         }
         for (n, port) in [app_port, nginx_ports.http, haproxy_ports.http].into_iter().enumerate() {
-            wait::until("a proxy to listen", Duration::from_secs(10), || {
+            wait::until("a proxy to listen", Duration::from_secs(60), || {
                 TcpStream::connect(("127.0.0.1", port)).is_ok()
             })
             .with_log(&dir.join(format!("{n}.log")))?;

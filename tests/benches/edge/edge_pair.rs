@@ -49,17 +49,18 @@ pub(super) struct EdgePair {
 }
 
 impl EdgePair {
-    pub(super) fn start(baselines: &BaselineProxies, route_count: usize) -> Result<Self> {
+    /// `wrapper` is a command that runs the front edge, or empty.
+    pub(super) fn start(baselines: &BaselineProxies, route_count: usize, wrapper: &[&str]) -> Result<Self> {
         let directory = tempfile::Builder::new().prefix("temps-bench-edge-").tempdir()?;
         let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build()?;
         let authority = CertificateAuthority::new()?;
-        let start_edge = |node: u64, core: &str| {
+        let start_edge = |node: u64, core: &str, wrapper: &[&str]| {
             let dir = directory.path().join(format!("n{node}"));
             authority.issue_node_cert(node, &dir.join("identity"))?;
             let _guard = runtime.enter();
-            Edge::start(NodeId(node), &dir, core)
+            Edge::start(NodeId(node), &dir, core, wrapper)
         };
-        let (front, remote) = (start_edge(1, PROXY_CORE)?, start_edge(2, CLIENT_CORE)?);
+        let (front, remote) = (start_edge(1, PROXY_CORE, wrapper)?, start_edge(2, CLIENT_CORE, &[])?);
         let mut edges = Self {
             front,
             remote,
@@ -144,10 +145,10 @@ impl EdgePair {
 pub(super) const REMOTE_HOST: &str = "far.test";
 
 impl Edge {
-    fn start(node: NodeId, dir: &Path, core: &str) -> Result<Self> {
+    fn start(node: NodeId, dir: &Path, core: &str, wrapper: &[&str]) -> Result<Self> {
         let (ports, peer_port) = (Ports::allocate()?, crate::ports::allocate()?.port());
         let program = edge_binary()?;
-        let args = ["-c", core].map(Into::into).into_iter().chain([
+        let args = ["-c", core].into_iter().chain(wrapper.iter().copied()).map(Into::into).chain([
             program.into_os_string(),
             dir.as_os_str().to_owned(),
             "1".into(),

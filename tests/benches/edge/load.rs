@@ -1,4 +1,4 @@
-//! Takes one sample by running `wrk` or `h2load` for a few seconds.
+//! Generates load with `wrk` or `h2load`.
 
 use std::process::Command;
 use std::time::Duration;
@@ -42,6 +42,10 @@ impl Workload {
 
     pub(super) fn uses_tls(self) -> bool {
         matches!(self, Self::Tls | Self::Http2)
+    }
+
+    fn scheme_and_port(self, ports: Ports) -> (&'static str, u16) {
+        if self.uses_tls() { ("https", ports.https) } else { ("http", ports.http) }
     }
 
     fn path(self) -> &'static str {
@@ -88,7 +92,7 @@ pub(super) fn measure(
 ) -> Result<Sample> {
     let cpu_before = usage::cpu_time(pids)?;
     let stats = match workload {
-        Workload::Http2 => run_h2load(baselines, workload, ports.https, host, duration),
+        Workload::Http2 => run_h2load(baselines, workload, ports, host, duration),
         _ => run_wrk(baselines, workload, ports, host, duration),
     }?;
     let cpu_used = usage::cpu_time(pids)? - cpu_before;
@@ -102,6 +106,17 @@ pub(super) fn measure(
         cpu_us: cpu_used.as_secs_f64() * 1e6 / stats.requests,
         failed: stats.failed,
     })
+}
+
+/// Sends exactly `requests` requests, which must all succeed. `wrk` can only run for a given time.
+pub(super) fn send(workload: Workload, ports: Ports, host: &str, requests: u32) -> Result {
+    let mut h2load = h2load_command(workload, ports, host);
+    let output = h2load.arg(format!("-n{requests}")).output().context("h2load")?;
+    let text = String::from_utf8_lossy(&output.stdout);
+    if !text.contains(&format!("status codes: {requests} 2xx")) {
+        return Err(TestError::new(format!("requests failed: {text}")));
+    }
+    Ok(())
 }
 
 /// Statistics reported by the load generator.
@@ -129,7 +144,7 @@ fn run_wrk(
     if workload == Workload::ConnectionClose {
         wrk.args(["-H", "Connection: close"]);
     }
-    let (scheme, port) = if workload.uses_tls() { ("https", ports.https) } else { ("http", ports.http) };
+    let (scheme, port) = workload.scheme_and_port(ports);
     wrk.arg(format!("{scheme}://127.0.0.1:{port}/{}", workload.path()));
     let output = wrk.output().context("wrk")?;
     let text = String::from_utf8_lossy(&output.stdout).into_owned();
@@ -148,21 +163,34 @@ pub(super) fn has_h2load() -> bool {
     Command::new("h2load").arg("--version").output().is_ok()
 }
 
+/// Returns an `h2load` command that keeps 64 requests in flight.
+fn h2load_command(workload: Workload, ports: Ports, host: &str) -> Command {
+    let mut h2load = Command::new("taskset");
+    h2load.args(["-c", CLIENT_CORE, "h2load", "-t1"]);
+    h2load.args(if workload == Workload::Http2 { ["-c8", "-m8"] } else { ["-c64", "--h1"] });
+    if workload == Workload::ConnectionClose {
+        h2load.args(["-H", "Connection: close"]);
+    }
+    let (scheme, port) = workload.scheme_and_port(ports);
+    h2load.arg(format!("--connect-to=127.0.0.1:{port}"));
+    // Like `wrk` and browsers, leave the port out of the host.
+    h2load.arg(format!("{scheme}://{host}/{}", workload.path()));
+    h2load
+}
+
 /// Runs `h2load`, which logs each request. `wrk` does not support HTTP/2.
 fn run_h2load(
     baselines: &BaselineProxies,
     workload: Workload,
-    port: u16,
+    ports: Ports,
     host: &str,
     duration: Duration,
 ) -> Result<ClientStats> {
     let log = baselines.directory().join("requests");
     // h2load appends to an existing log.
     let _ = fs::remove_file(&log);
-    let mut h2load = Command::new("taskset");
-    h2load.args(["-c", CLIENT_CORE, "h2load", "-t1", "-c8", "-m8", &format!("-D{}", duration.as_secs())]);
-    h2load.arg(format!("--connect-to=127.0.0.1:{port}")).arg("--log-file").arg(&log);
-    h2load.arg(format!("https://{host}:{port}/{}", workload.path()));
+    let mut h2load = h2load_command(workload, ports, host);
+    h2load.arg(format!("-D{}", duration.as_secs())).arg("--log-file").arg(&log);
     let output = h2load.output().context("h2load")?;
     let stdout = || String::from_utf8_lossy(&output.stdout).into_owned();
     // Each line holds the start time, the status and the duration in microseconds.

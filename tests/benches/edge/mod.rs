@@ -3,6 +3,7 @@
 
 mod baselines;
 mod certificates;
+mod count;
 mod edge_pair;
 mod load;
 
@@ -32,6 +33,8 @@ pub(super) struct Options {
     duration: Duration,
     workloads: Vec<Workload>,
     headers: ForwardedHeaderSet,
+    /// Whether to count instructions and system calls instead of measuring times.
+    count: bool,
 }
 
 impl Options {
@@ -41,7 +44,9 @@ impl Options {
             duration: Duration::from_secs(3),
             workloads: Workload::ALL.to_vec(),
             headers: ForwardedHeaderSet::Standard,
+            count: args.contains(&"--count"),
         };
+        let args: Vec<&str> = args.iter().copied().filter(|arg| *arg != "--count").collect();
         for pair in args.chunks(2) {
             match pair {
                 ["--rounds", n] => options.rounds = n.parse().context("--rounds")?,
@@ -109,14 +114,17 @@ pub(super) fn run(console: Console, options: &Options) -> Result<Verdict> {
             "this benchmark needs two cores: one for the proxy, one for the client and the application",
         ));
     }
+    if options.count {
+        return count::run(console, options);
+    }
     let mut workloads = options.workloads.clone();
     if workloads.contains(&Workload::Http2) && !load::has_h2load() {
         console.print("skipping HTTP/2: h2load is not installed (Debian's nghttp2-client)");
         workloads.retain(|workload| *workload != Workload::Http2);
     }
-    let baselines = BaselineProxies::start(options.headers)?;
-    let one_route_pair = EdgePair::start(&baselines, 1)?;
-    let many_routes_pair = EdgePair::start(&baselines, LARGE_ROUTE_COUNT)?;
+    let baselines = BaselineProxies::start(options.headers, &[])?;
+    let one_route_pair = EdgePair::start(&baselines, 1, &[])?;
+    let many_routes_pair = EdgePair::start(&baselines, LARGE_ROUTE_COUNT, &[])?;
     let mut samples: BTreeMap<(Workload, Proxy), Vec<Sample>> = BTreeMap::new();
     for round in 0..options.rounds {
         // Vary the order in each round, because cleanup after one proxy's run may slow down the next. The
