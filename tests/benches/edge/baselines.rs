@@ -12,7 +12,7 @@ use temps_tests::error::{Context, Result};
 use temps_tests::wait;
 
 use super::load::Ports;
-use super::{CLIENT_CORE, PROXY_CORE, certificates};
+use super::{ON_CLIENT_CORE, certificates};
 
 /// A child process that is killed on drop.
 pub(super) struct ChildGuard {
@@ -20,12 +20,12 @@ pub(super) struct ChildGuard {
 }
 
 impl ChildGuard {
-    fn start(core: &str, args: &[&str], log: &Path) -> Result<Self> {
+    fn start(launcher: &[&str], args: &[String], log: &Path) -> Result<Self> {
         let log = fs::File::create(log)?;
-        let mut command = Command::new("taskset");
-        command.args(["-c", core]).args(args);
+        let mut command = Command::new(launcher[0]);
+        command.args(&launcher[1..]).args(args);
         command.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log);
-        Ok(Self { child: command.spawn().context(args.first().copied().unwrap_or_default())? })
+        Ok(Self { child: command.spawn().context(launcher[0])? })
     }
 }
 
@@ -59,8 +59,8 @@ pub(super) struct BaselineProxies {
 }
 
 impl BaselineProxies {
-    /// `wrapper` is a command that runs each proxy, or empty.
-    pub(super) fn start(headers: ForwardedHeaderSet, wrapper: &[&str]) -> Result<Self> {
+    /// `launcher` is the command prefix that runs each proxy.
+    pub(super) fn start(headers: ForwardedHeaderSet, launcher: &[&str]) -> Result<Self> {
         let directory = tempfile::Builder::new().prefix("temps-bench-").tempdir()?;
         let dir = directory.path().to_owned();
         let [nginx_ports, haproxy_ports] = [Ports::allocate()?, Ports::allocate()?];
@@ -88,19 +88,14 @@ impl BaselineProxies {
                 .chain([path(name)])
                 .collect()
         };
-        let commands: [(&str, &[&str], Vec<String>); 3] = [
-            (CLIENT_CORE, &[], nginx_command("application.conf")),
-            (PROXY_CORE, wrapper, nginx_command("nginx.conf")),
-            (
-                PROXY_CORE,
-                wrapper,
-                vec!["haproxy".to_owned(), "-db".to_owned(), "-f".to_owned(), path("haproxy.cfg")],
-            ),
+        let commands: [(&[&str], Vec<String>); 3] = [
+            (ON_CLIENT_CORE, nginx_command("application.conf")),
+            (launcher, nginx_command("nginx.conf")),
+            (launcher, vec!["haproxy".to_owned(), "-db".to_owned(), "-f".to_owned(), path("haproxy.cfg")]),
         ];
         let mut child_processes = Vec::new();
-        for (n, (core, wrapper, args)) in commands.iter().enumerate() {
-            let args: Vec<&str> = wrapper.iter().copied().chain(args.iter().map(String::as_str)).collect();
-            child_processes.push(ChildGuard::start(core, &args, &dir.join(format!("{n}.log")))?);
+        for (n, (launcher, args)) in commands.iter().enumerate() {
+            child_processes.push(ChildGuard::start(launcher, args, &dir.join(format!("{n}.log")))?);
         }
         for (n, port) in [app_port, nginx_ports.http, haproxy_ports.http].into_iter().enumerate() {
             wait::until("a proxy to listen", Duration::from_secs(60), || {

@@ -1,7 +1,7 @@
 //! Counts the user-space instructions and the system calls that each proxy needs for a request. Unlike times,
 //! these do not depend on what else the machine is doing.
 //!
-//! The proxies run under callgrind, which does not see the kernel's instructions.
+//! The proxies run under callgrind, which does not see the kernel's instructions. They need no core of their own.
 
 use std::collections::BTreeMap;
 use std::fs;

@@ -12,10 +12,10 @@ use temps_tests::error::{Result, TestError};
 use temps_tests::{faults, parallel, wait};
 use tokio::runtime::Runtime;
 
+use super::ON_CLIENT_CORE;
 use super::baselines::BaselineProxies;
 use super::certificates::CertificateAuthority;
 use super::load::Ports;
-use super::{CLIENT_CORE, PROXY_CORE};
 use crate::usage;
 
 /// Interval between routing table updates in the table update benchmark.
@@ -49,18 +49,18 @@ pub(super) struct EdgePair {
 }
 
 impl EdgePair {
-    /// `wrapper` is a command that runs the front edge, or empty.
-    pub(super) fn start(baselines: &BaselineProxies, route_count: usize, wrapper: &[&str]) -> Result<Self> {
+    /// `launcher` is the command prefix that runs the front edge.
+    pub(super) fn start(baselines: &BaselineProxies, route_count: usize, launcher: &[&str]) -> Result<Self> {
         let directory = tempfile::Builder::new().prefix("temps-bench-edge-").tempdir()?;
         let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build()?;
         let authority = CertificateAuthority::new()?;
-        let start_edge = |node: u64, core: &str, wrapper: &[&str]| {
+        let start_edge = |node: u64, launcher: &[&str]| {
             let dir = directory.path().join(format!("n{node}"));
             authority.issue_node_cert(node, &dir.join("identity"))?;
             let _guard = runtime.enter();
-            Edge::start(NodeId(node), &dir, core, wrapper)
+            Edge::start(NodeId(node), &dir, launcher)
         };
-        let (front, remote) = (start_edge(1, PROXY_CORE, wrapper)?, start_edge(2, CLIENT_CORE, &[])?);
+        let (front, remote) = (start_edge(1, launcher)?, start_edge(2, ON_CLIENT_CORE)?);
         let mut edges = Self {
             front,
             remote,
@@ -145,10 +145,10 @@ impl EdgePair {
 pub(super) const REMOTE_HOST: &str = "far.test";
 
 impl Edge {
-    fn start(node: NodeId, dir: &Path, core: &str, wrapper: &[&str]) -> Result<Self> {
+    fn start(node: NodeId, dir: &Path, launcher: &[&str]) -> Result<Self> {
         let (ports, peer_port) = (Ports::allocate()?, crate::ports::allocate()?.port());
         let program = edge_binary()?;
-        let args = ["-c", core].into_iter().chain(wrapper.iter().copied()).map(Into::into).chain([
+        let args = launcher[1..].iter().map(Into::into).chain([
             program.into_os_string(),
             dir.as_os_str().to_owned(),
             "1".into(),
@@ -158,7 +158,7 @@ impl Edge {
         ]);
         let options = LinkOptions {
             data_dir: dir.to_owned(),
-            program: "/usr/bin/taskset".into(),
+            program: launcher[0].into(),
             args: args.collect(),
             sockets: Default::default(),
         };

@@ -19,10 +19,11 @@ use crate::usage;
 use baselines::{BaselineProxies, ForwardedHeaderSet};
 use edge_pair::EdgePair;
 
-/// The core that the proxy under test is pinned to.
-pub(super) const PROXY_CORE: &str = "0";
+/// The command prefix that pins the proxy under test to its core.
+const ON_PROXY_CORE: &[&str] = &["taskset", "-c", "0"];
 /// The core that the client and the application are pinned to.
-pub(super) const CLIENT_CORE: &str = "1";
+const CLIENT_CORE: &str = "1";
+const ON_CLIENT_CORE: &[&str] = &["taskset", "-c", CLIENT_CORE];
 
 /// Number of routes in the large routing table.
 const LARGE_ROUTE_COUNT: usize = 10_000;
@@ -109,22 +110,22 @@ impl Proxy {
 }
 
 pub(super) fn run(console: Console, options: &Options) -> Result<Verdict> {
+    if options.count {
+        return count::run(console, options);
+    }
     if std::thread::available_parallelism()?.get() < 2 {
         return Err(TestError::new(
             "this benchmark needs two cores: one for the proxy, one for the client and the application",
         ));
-    }
-    if options.count {
-        return count::run(console, options);
     }
     let mut workloads = options.workloads.clone();
     if workloads.contains(&Workload::Http2) && !load::has_h2load() {
         console.print("skipping HTTP/2: h2load is not installed (Debian's nghttp2-client)");
         workloads.retain(|workload| *workload != Workload::Http2);
     }
-    let baselines = BaselineProxies::start(options.headers, &[])?;
-    let one_route_pair = EdgePair::start(&baselines, 1, &[])?;
-    let many_routes_pair = EdgePair::start(&baselines, LARGE_ROUTE_COUNT, &[])?;
+    let baselines = BaselineProxies::start(options.headers, ON_PROXY_CORE)?;
+    let one_route_pair = EdgePair::start(&baselines, 1, ON_PROXY_CORE)?;
+    let many_routes_pair = EdgePair::start(&baselines, LARGE_ROUTE_COUNT, ON_PROXY_CORE)?;
     let mut samples: BTreeMap<(Workload, Proxy), Vec<Sample>> = BTreeMap::new();
     for round in 0..options.rounds {
         // Vary the order in each round, because cleanup after one proxy's run may slow down the next. The
