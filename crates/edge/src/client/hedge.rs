@@ -40,6 +40,12 @@ pub(crate) struct Hedge<'a> {
 /// The peer that received the first attempt, and the release requested from it. `None` for a local instance.
 type FirstTarget<'a> = Option<(&'a Peer, Selector)>;
 
+/// Returns how long to wait before checking whether the first attempt is stuck. A local attempt waits both delays
+/// at once: setting a timer that expires before the worker's next tick costs system calls.
+fn hedge_delay(first_target: FirstTarget<'_>) -> Duration {
+    if first_target.is_some() { HEDGE_DELAY } else { HEDGE_DELAY + HUNG_NODE_HEDGE_DELAY }
+}
+
 impl Hedge<'_> {
     /// Like [`Attempts::try_instance`], with hedging.
     pub(crate) async fn try_instance(
@@ -73,7 +79,7 @@ impl Hedge<'_> {
     /// Returns the response of a hedged second attempt. Never completes if no such attempt is made or the
     /// attempt fails.
     async fn second_attempt(&self, first_target: FirstTarget<'_>, call: &Call) -> UpstreamResponse {
-        sleep(HEDGE_DELAY).await;
+        sleep(hedge_delay(first_target)).await;
         let Some(upstream) = Box::pin(self.try_other_target(first_target, call)).await else {
             return pending().await;
         };
@@ -104,7 +110,7 @@ impl Hedge<'_> {
                 }
                 unusable_decision => {
                     drop(unusable_decision);
-                    sleep(HEDGE_DELAY).await;
+                    sleep(hedge_delay(first_target)).await;
                     attempts.tried_targets = self.wait_until_stalled(first_target, call).await;
                     None
                 }
@@ -125,15 +131,18 @@ impl Hedge<'_> {
         };
         // With session affinity, another instance lacks the client's session, so wait longer before hedging.
         let threshold = if call.client.is_some() { Liveness::Silent } else { Liveness::Suspect };
+        let hung_instance = async {
+            sleep(HUNG_NODE_HEDGE_DELAY).await;
+            self.wait_for_hung_instance(Some(peer.node)).await;
+        };
         tokio::select! {
             () = peer.reachability.wait_for(threshold) => Exclusions { peers: vec![(peer.node, selector), (peer.node, Selector::Any)], ..Exclusions::default() },
-            () = self.wait_for_hung_instance(Some(peer.node)) => Exclusions::default(),
+            () = hung_instance => Exclusions::default(),
         }
     }
 
     async fn wait_for_hung_instance(&self, node: Option<NodeId>) {
         let (host, path) = self.route;
-        sleep(HUNG_NODE_HEDGE_DELAY).await;
         loop {
             let table_change = self.worker.table_changed.notified();
             if node
