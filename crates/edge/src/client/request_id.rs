@@ -94,11 +94,13 @@ impl IdGenerator {
 fn uuid_v7(ms: u128, random: u128) -> [u8; 36] {
     let bits = ms << 80 | random & ((1 << 80) - 1);
     let bits = bits & !(0xf << 76) | 0x7 << 76;
-    let mut bits = bits & !(0b11 << 62) | 0b10 << 62;
+    let bits = bits & !(0b11 << 62) | 0b10 << 62;
     let mut text = [b'-'; 36];
-    for i in (0..36).rev().filter(|i| !matches!(i, 8 | 13 | 18 | 23)) {
-        text[i] = b"0123456789abcdef"[usize::try_from(bits & 15).unwrap_or(0)];
-        bits >>= 4;
+    // Where the two digits of each byte go.
+    let positions = [0, 2, 4, 6, 9, 11, 14, 16, 19, 21, 24, 26, 28, 30, 32, 34];
+    for (byte, position) in bits.to_be_bytes().into_iter().zip(positions) {
+        text[position] = b"0123456789abcdef"[usize::from(byte >> 4)];
+        text[position + 1] = b"0123456789abcdef"[usize::from(byte & 15)];
     }
     text
 }
