@@ -199,19 +199,6 @@ impl Worker {
         self.table.borrow().as_ref()?.find(host, path).map(f)
     }
 
-    /// Returns the path prefix of the matching route if that route satisfies `predicate`.
-    pub(crate) fn route_prefix(
-        &self,
-        host: &str,
-        path: &str,
-        predicate: impl FnOnce(&Route) -> bool,
-    ) -> Option<Box<str>> {
-        let table = self.table.borrow();
-        let table = table.as_ref()?;
-        table.find(host, path).filter(|route| predicate(route))?;
-        table.hosts.find(host, path).map(|mount| mount.prefix.clone())
-    }
-
     /// See [`CompiledTable::is_peer`].
     pub(crate) fn is_peer(&self, subject: &CertSubject) -> Option<bool> {
         self.table.borrow().as_ref()?.is_peer(subject)

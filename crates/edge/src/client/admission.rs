@@ -13,7 +13,6 @@ use crate::client::requested_host::RequestedHost;
 use crate::routing::access::{self, Denial, Requester};
 use crate::routing::table::Route;
 use crate::upstream::forwarded_headers::{is_forwarding_header, is_secure};
-use crate::worker::Worker;
 
 /// Tells the application which prefix was stripped from the path.
 const FORWARDED_PREFIX: HeaderName = HeaderName::from_static("x-forwarded-prefix");
@@ -64,25 +63,20 @@ impl From<Denial> for LocalReply {
 
 /// Returns a local reply if the client must be redirected or denied access.
 pub(crate) fn redirect_or_deny<B>(
-    worker: &Worker,
+    route: &Route,
     client: &Client,
     requester: &Requester<'_>,
-    requested_host: &RequestedHost,
+    host: &RequestedHost,
     request: &Request<B>,
 ) -> Option<LocalReply> {
-    let (host, uri) = (requested_host.name(), request.uri());
     let headers = request.headers();
-    let reply = worker.with_route(host, uri.path(), |route| {
-        if let Some((target_host, aliases)) =
-            route.options.as_ref().and_then(|options| options.redirect.as_ref())
-            && aliases.iter().any(|alias| alias == host)
-        {
-            return redirect_location(is_secure(headers, client), target_host, &requested_host.header, uri)
-                .map(LocalReply::Redirect);
-        }
-        access::authorize(route, requester, headers).err().map(LocalReply::from)
-    });
-    reply.flatten()
+    if let Some((target_host, aliases)) = route.options.as_ref().and_then(|options| options.redirect.as_ref())
+        && aliases.iter().any(|alias| alias == host.name())
+    {
+        return redirect_location(is_secure(headers, client), target_host, &host.header, request.uri())
+            .map(LocalReply::Redirect);
+    }
+    access::authorize(route, requester, headers).err().map(LocalReply::from)
 }
 
 /// Builds the same URL on another host, keeping the requested port.
@@ -100,41 +94,32 @@ fn redirect_location(
     HeaderValue::try_from(format!("{scheme}://{target_host}{port}{path}")).ok()
 }
 
-/// Returns the URI to send to the application. A stripped prefix is reported in `X-Forwarded-Prefix`.
-pub(crate) fn upstream_uri(
-    worker: &Worker,
+/// Returns the URI to send to the application, unless it is `uri` itself. A stripped prefix is reported in
+/// `X-Forwarded-Prefix`.
+pub(crate) fn rewrite_uri(
+    route: &Route,
     requester: &Requester<'_>,
-    hostname: &str,
     uri: &Uri,
     headers: &mut HeaderMap,
-) -> Uri {
+) -> Option<Uri> {
+    let options = route.options.as_ref()?;
+    let mut new_uri = None;
     // A preflight without the password gets to say no more than its purpose requires.
-    let allows_preflight =
-        |route: &Route| route.options.as_ref().is_some_and(|options| options.allow_preflight);
-    let uri_without_query;
-    let uri = if requester.is_preflight
-        && worker.with_route(hostname, uri.path(), allows_preflight) == Some(true)
-    {
+    if requester.is_preflight && options.allow_preflight {
         remove_matching(headers, |name| {
             !(matches!(name, "host" | "origin")
                 || name.starts_with("access-control-request-")
                 || is_forwarding_header(name))
         });
-        uri_without_query = uri.path().parse::<Uri>().unwrap_or_default();
-        &uri_without_query
-    } else {
-        uri
-    };
-    let prefix = worker.route_prefix(hostname, uri.path(), |route| {
-        route.options.as_ref().is_some_and(|options| options.strip_prefix)
-    });
-    let Some(prefix) = prefix.filter(|prefix| !prefix.is_empty()) else { return uri.clone() };
-    let target = uri.path_and_query().map_or("/", PathAndQuery::as_str);
-    let rest = target.strip_prefix(&*prefix).unwrap_or(target);
+        new_uri = Some(uri.path().parse::<Uri>().unwrap_or_default());
+    }
+    let Some(prefix) = route.prefix.as_deref().filter(|_| options.strip_prefix) else { return new_uri };
+    let target = new_uri.as_ref().unwrap_or(uri).path_and_query().map_or("/", PathAndQuery::as_str);
+    let rest = target.strip_prefix(prefix).unwrap_or(target);
     let rest = if rest.starts_with('/') { rest.to_owned() } else { format!("/{rest}") };
-    let Ok(stripped_path) = PathAndQuery::try_from(rest) else { return uri.clone() };
-    if let Ok(prefix) = HeaderValue::try_from(&*prefix) {
+    let Ok(stripped_path) = PathAndQuery::try_from(rest) else { return new_uri };
+    if let Ok(prefix) = HeaderValue::try_from(prefix) {
         headers.insert(FORWARDED_PREFIX, prefix);
     }
-    Uri::from(stripped_path)
+    Some(Uri::from(stripped_path))
 }

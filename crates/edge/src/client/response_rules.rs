@@ -1,16 +1,16 @@
-//! Changes that a route's options make to its responses: the login cookie, the headers of previews, and
-//! redirects below a stripped prefix.
+//! Changes that a route's options make to its responses: the login cookie, the headers of previews,
+//! redirects below a stripped prefix, and HSTS.
 
-use http::header::{HeaderName, HeaderValue, LOCATION, VARY};
-use http::{Request, Response};
+use http::Response;
+use http::header::{HeaderMap, HeaderName, HeaderValue, LOCATION, VARY};
 
 use crate::client::body::ResponseBody;
 use crate::client::connections::Client;
-use crate::client::cookies;
 use crate::client::requested_host::RequestedHost;
+use crate::client::{cookies, tls};
 use crate::routing::access::{Requester, Rules};
+use crate::routing::table::Route;
 use crate::upstream::forwarded_headers::is_secure;
-use crate::worker::Worker;
 
 /// Controls indexing by search engines.
 const ROBOTS_TAG: HeaderName = HeaderName::from_static("x-robots-tag");
@@ -28,49 +28,52 @@ pub(super) struct ResponseRules {
     is_open_preflight: bool,
     /// The stripped prefix, if it is added to `Location`.
     redirect_prefix: Option<Box<str>>,
+    /// The HSTS `max-age` in seconds, on TLS connections only.
+    hsts_max_age: Option<u64>,
 }
 
 impl ResponseRules {
-    /// Returns `None` if the route has neither options nor a login cookie.
-    pub(super) fn for_request<B>(
-        worker: &Worker,
+    /// Returns `None` if the route has no options, no login cookie and no HSTS.
+    pub(super) fn for_request(
+        route: &Route,
         client: &Client,
         requester: &Requester<'_>,
-        hostname: &str,
-        request: &Request<B>,
+        headers: &HeaderMap,
     ) -> Option<Self> {
-        let (headers, path) = (request.headers(), request.uri().path());
-        let prefix = || worker.route_prefix(hostname, path, |_| true).filter(|prefix| !prefix.is_empty());
-        worker.with_route(hostname, path, |route| {
-            let (options, is_private) =
-                (route.options.as_ref(), route.access.rules().any(Rules::uses_cookie));
-            if options.is_none() && !is_private {
-                return None;
-            }
-            let is_preview = options.is_some_and(|options| options.preview);
-            let with_attributes = |cookie: &str| {
-                let scope = match prefix() {
-                    _ if is_preview => "Path=/; Max-Age=604800".to_owned(),
-                    prefix => format!("Path={}", prefix.as_deref().unwrap_or("/")),
-                };
-                let secure = if is_secure(headers, client) { "; Secure" } else { "" };
-                HeaderValue::try_from(format!("{cookie}; {scope}; HttpOnly; SameSite=Lax{secure}")).ok()
+        let (options, is_private) = (route.options.as_ref(), route.access.rules().any(Rules::uses_cookie));
+        let hsts_max_age = route.hsts_max_age.filter(|_| client.cert.is_some());
+        if options.is_none() && !is_private && hsts_max_age.is_none() {
+            return None;
+        }
+        let is_preview = options.is_some_and(|options| options.preview);
+        let with_attributes = |cookie: &str| {
+            let scope = match route.prefix.as_deref() {
+                _ if is_preview => "Path=/; Max-Age=604800".to_owned(),
+                prefix => format!("Path={}", prefix.unwrap_or("/")),
             };
-            let cookie = route.access.rules().find_map(|rules| rules.new_cookie(requester, headers));
-            Some(Self {
-                is_preview,
-                is_private,
-                login_cookie: cookie.and_then(with_attributes),
-                is_open_preflight: options.is_some_and(|options| options.allow_preflight)
-                    && requester.is_preflight,
-                redirect_prefix: options.filter(|options| options.rewrite_redirects).and_then(|_| prefix()),
-            })
-        })?
+            let secure = if is_secure(headers, client) { "; Secure" } else { "" };
+            HeaderValue::try_from(format!("{cookie}; {scope}; HttpOnly; SameSite=Lax{secure}")).ok()
+        };
+        let cookie = route.access.rules().find_map(|rules| rules.new_cookie(requester, headers));
+        Some(Self {
+            is_preview,
+            is_private,
+            login_cookie: cookie.and_then(with_attributes),
+            is_open_preflight: options.is_some_and(|options| options.allow_preflight)
+                && requester.is_preflight,
+            redirect_prefix: options
+                .filter(|options| options.rewrite_redirects)
+                .and_then(|_| route.prefix.clone()),
+            hsts_max_age,
+        })
     }
 
     pub(super) fn apply(self, host: &RequestedHost, response: &mut Response<ResponseBody>) {
         if self.is_open_preflight {
             keep_only_cors(response);
+        }
+        if let Some(seconds) = self.hsts_max_age {
+            tls::add_hsts(response, seconds);
         }
         let headers = response.headers_mut();
         if self.is_preview {

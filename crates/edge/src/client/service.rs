@@ -63,23 +63,15 @@ pub(crate) async fn serve(
         (None, Ok(host)) if webhooks::is_webhook(&request) => {
             Box::pin(webhooks::forward(&worker, &client, &host, &context, active_request, request)).await
         }
-        (None, Ok(host)) => match tls::challenge_or_redirect(&worker, &client, &host, &request)
-            .or_else(|| admission::redirect_or_deny(&worker, &client, &requester, &host, &request))
-        {
-            Some(reply) => {
+        (None, Ok(host)) => match admit(&worker, &client, &requester, &host, &request) {
+            Err(reply) => {
                 discard_request(request, context.reply(&reply, host.display_name(), active_request))
             }
-            None => {
-                let hsts_max_age = tls::hsts_max_age(&worker, &client, &host, request.uri());
-                let response_rules =
-                    ResponseRules::for_request(&worker, &client, &requester, host.name(), &request);
+            Ok(response_rules) => {
                 let mut response =
                     respond(&worker, &client, &host, (&context, &requester), active_request, request).await;
                 if let Some(response_rules) = response_rules {
                     response_rules.apply(&host, &mut response);
-                }
-                if let Some(seconds) = hsts_max_age {
-                    tls::add_hsts(&mut response, seconds);
                 }
                 response
             }
@@ -95,6 +87,25 @@ pub(crate) async fn serve(
         response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
     }
     Ok(compression::compress(negotiation, context.attach_to_response(response)))
+}
+
+/// Returns the changes to make to the response, or the edge's own reply if the request is not forwarded.
+fn admit(
+    worker: &Worker,
+    client: &Client,
+    requester: &Requester<'_>,
+    host: &RequestedHost,
+    request: &Request<Incoming>,
+) -> Result<Option<ResponseRules>, LocalReply> {
+    if let Some(reply) = tls::challenge_or_redirect(worker, client, host, request) {
+        return Err(reply);
+    }
+    let admit_to = |route: &Route| match admission::redirect_or_deny(route, client, requester, host, request)
+    {
+        Some(reply) => Err(reply),
+        None => Ok(ResponseRules::for_request(route, client, requester, request.headers())),
+    };
+    worker.with_route(host.name(), request.uri().path(), admit_to).unwrap_or(Ok(None))
 }
 
 /// Inserts the path `/` into a target that has a query but no path, such as `http://a.example?b`.
@@ -125,13 +136,17 @@ async fn respond(
     let mut headers = parts.headers;
     let options = sanitize_request(&mut headers, client);
     insert_forwarding_headers(&mut headers, client, &host.header, &context.id);
-    let withheld_from = worker.with_route(host.name(), parts.uri.path(), |route| {
-        route.access.withhold_password(requester, &mut headers)
-    });
-    let uri = admission::upstream_uri(worker, requester, host.name(), &parts.uri, &mut headers);
-    let mut call = Call::new(parts.method, &uri, headers, incoming, &options, upgrade);
-    call.password_withheld_from = withheld_from.unwrap_or_default();
-    let session = Session::from_request(worker, host.name(), &parts.uri, &call.headers);
+    let (hostname, path) = (host.name(), parts.uri.path());
+    let apply_route = |route: &Route| {
+        let withheld_from = route.access.withhold_password(requester, &mut headers);
+        let new_uri = admission::rewrite_uri(route, requester, &parts.uri, &mut headers);
+        (withheld_from, new_uri, Session::from_request(route, &parts.uri, &headers))
+    };
+    let (withheld_from, new_uri, session) =
+        worker.with_route(hostname, path, apply_route).unwrap_or_default();
+    let uri = new_uri.as_ref().unwrap_or(&parts.uri);
+    let mut call = Call::new(parts.method, uri, headers, incoming, &options, upgrade);
+    call.password_withheld_from = withheld_from;
     call.client = session.map(|session| session.client);
     call.is_logged = session.is_some();
     if let Some(record) = &context.record {
@@ -143,15 +158,10 @@ async fn respond(
     }
 
     let mut attempts = Attempts::default();
-    let hedge = Hedge { worker, requester, route: (host.name(), parts.uri.path()) };
+    let hedge = Hedge { worker, requester, route: (hostname, path) };
     let upload = call.upload.clone();
     let local_response = loop {
-        let upstream = match worker.choose(
-            host.name(),
-            parts.uri.path(),
-            (&call, requester),
-            &mut attempts.tried_targets,
-        ) {
+        let upstream = match worker.choose(hostname, path, (&call, requester), &mut attempts.tried_targets) {
             RouteDecision::Denied(denial) => {
                 break context.reply(&denial.into(), host.display_name(), active_request);
             }
@@ -165,7 +175,7 @@ async fn respond(
                 break maintenance::response(&settings, &call.headers, active_request);
             }
             RouteDecision::Unavailable(counters) => {
-                let timeout = wait_timeout(worker, host.name(), parts.uri.path());
+                let timeout = wait_timeout(worker, hostname, path);
                 let should_retry = attempts.failure.is_none()
                     && Box::pin(attempts.waiter.wait(worker, &counters, timeout)).await;
                 attempts.counters = Some(counters);
@@ -218,7 +228,7 @@ async fn respond(
         let instance = session.and_then(|_| upstream.instance(worker));
         match &counters {
             Some(counters) if miss::is_file_missing(&call, &upstream.response) => {
-                let miss = AssetMiss { worker, counters, requester, route: (host.name(), parts.uri.path()) };
+                let miss = AssetMiss { worker, counters, requester, route: (hostname, path) };
                 upstream = match Box::pin(miss.recover(&mut call, upstream)).await {
                     Recovery::Upstream(upstream) => *upstream,
                     Recovery::Archived(headers, body) => {
@@ -227,7 +237,7 @@ async fn respond(
                     }
                 };
             }
-            Some(counters) => miss::record_served(worker, counters, host.name(), &call, &upstream),
+            Some(counters) => miss::record_served(worker, counters, hostname, &call, &upstream),
             None => {}
         }
         if let Some(record) = &context.record {

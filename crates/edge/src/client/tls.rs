@@ -146,19 +146,6 @@ pub(crate) fn challenge_or_redirect<B>(
     keyring.find(host).and_then(|_| https_location(host, port, uri)).map(LocalReply::Redirect)
 }
 
-/// Returns the route's HSTS `max-age` in seconds, for TLS connections only.
-pub(crate) fn hsts_max_age(
-    worker: &Worker,
-    client: &Client,
-    requested_host: &RequestedHost,
-    uri: &Uri,
-) -> Option<u64> {
-    client
-        .cert
-        .as_ref()
-        .and_then(|_| worker.with_route(requested_host.name(), uri.path(), |route| route.hsts_max_age))?
-}
-
 /// Adds the HSTS header unless the application has set one.
 pub(crate) fn add_hsts(response: &mut Response<ResponseBody>, seconds: u64) {
     if let Entry::Vacant(entry) = response.headers_mut().entry(STRICT_TRANSPORT_SECURITY)

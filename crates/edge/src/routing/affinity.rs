@@ -12,7 +12,6 @@ use crate::routing::pick::{Exclusions, Pick, Selector, Tier, is_candidate};
 use crate::routing::reach::Liveness;
 use crate::routing::sticky::{cookie, fingerprint, is_browser, splitmix64};
 use crate::routing::table::{Backend, CompiledTable, Instance, LocalInstance, Route};
-use crate::worker::Worker;
 
 /// Headers that pass an [`AffinityClient`] to a peer edge.
 const CLIENT_HEADER: HeaderName = HeaderName::from_static("temps-client");
@@ -44,11 +43,9 @@ pub(crate) struct Session {
 
 impl Session {
     /// Returns `None` if the route does not use affinity. `headers` must already be sanitized.
-    pub(crate) fn from_request(worker: &Worker, host: &str, uri: &Uri, headers: &HeaderMap) -> Option<Self> {
-        let affinity_environment = |route: &Route| {
-            route.options.as_ref().filter(|options| options.affinity).map(|_| route.environment)
-        };
-        let environment = worker.with_route(host, uri.path(), affinity_environment).flatten()?;
+    pub(crate) fn from_request(route: &Route, uri: &Uri, headers: &HeaderMap) -> Option<Self> {
+        route.options.as_ref().filter(|options| options.affinity)?;
+        let environment = route.environment;
         let cookie_value = |name: &str| std::str::from_utf8(cookie(headers, name.as_bytes())?).ok();
         let cookie_id = cookie_value(CLIENT_COOKIE).and_then(|value| u64::from_str_radix(value, 16).ok());
         // Cross-origin and non-browser Socket.IO clients do not send cookies back.

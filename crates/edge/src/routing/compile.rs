@@ -336,6 +336,7 @@ impl Compiler {
             archives: spec.archives.iter().map(|archive| self.archives.get(archive)).collect(),
             serving_count: local_count + remote_backends.map(|c| u64::from(c.instances.max(1))).sum::<u64>(),
             environment: spec.environment,
+            prefix: Some(spec.path_prefix.trim_end_matches('/')).filter(|p| !p.is_empty()).map(Box::from),
             redirect_to_https: spec.redirect,
             hsts_max_age: spec.hsts,
             options: RouteOptions::from_options(&spec.options),

@@ -11,7 +11,7 @@ use tracing::warn;
 #[derive(Debug)]
 pub(crate) struct RouteMount {
     /// The path prefix, without a trailing `/`. Empty if it matches all paths.
-    pub(crate) prefix: Box<str>,
+    prefix: Box<str>,
     pub(super) environment: EnvironmentId,
     /// Index into the environment's routes.
     pub(super) route_index: usize,

@@ -182,6 +182,8 @@ impl Peer {
 #[derive(Debug)]
 pub(crate) struct Route {
     pub(crate) environment: EnvironmentId,
+    /// The path prefix, without a trailing `/`. `None` if the route matches all paths.
+    pub(crate) prefix: Option<Box<str>>,
     pub(crate) backends: Vec<Backend>,
     pub(crate) sticky: Option<StickyCookie>,
     pub(crate) maintenance: Option<Arc<Maintenance>>,
