@@ -105,10 +105,10 @@ macro_rules! settings {
     };
 }
 
+// New rows go last, because released versions list the settings in this order.
 settings! {
     HealthPath "health.path" Path health.path "Request path for health checks.";
     HealthInterval "health.interval" Duration [1, UNLIMITED] health.interval "Interval between health checks of an instance.";
-    StartInterval "health.start_interval" Duration [1, UNLIMITED] health.start_interval "Interval between the checks of a starting instance whose release has already been healthy.";
     HealthTimeout "health.timeout" Duration [1, MAX_HEALTH_TIMEOUT] health.timeout "Maximum time to wait for a health check response.";
     HealthyThreshold "health.healthy_threshold" Number [1, UNLIMITED] health.healthy_threshold "Consecutive successful health checks before an instance is marked ready.";
     UnhealthyThreshold "health.unhealthy_threshold" Number [1, UNLIMITED] health.unhealthy_threshold "Consecutive failed health checks before an instance is marked unready.";
@@ -132,6 +132,7 @@ settings! {
     NotFoundLimit "rollback.not_found_limit" Percent rollback.not_found_limit "Maximum share of requests that may get a 404 on paths that the previous release served. A value of 100% disables this check.";
     ArchiveAssets "assets.archive" Flag assets.archive "Whether content-hashed files are still served after their release is replaced.";
     KeepAssets "assets.keep" Duration [1, MAX_RETENTION] assets.keep "How long content-hashed files are served after their release is replaced.";
+    StartInterval "health.start_interval" Duration [1, UNLIMITED] health.start_interval "Interval between the checks of a starting instance whose release has already been healthy.";
 }
 
 impl Setting {

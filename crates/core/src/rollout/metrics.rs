@@ -83,8 +83,9 @@ impl Timings {
                 timings.drain_time = timings.drain_time.max(elapsed_since(started_at.get(instance)));
             } else if let EventKind::Building { .. } = &event.kind {
                 build_started_at = Some(event.wall_time);
-            } else if let EventKind::Built { .. } = &event.kind {
-                timings.build_time = elapsed_since(build_started_at.as_ref());
+            } else if let EventKind::Storing { .. } | EventKind::Built { .. } = &event.kind {
+                // Older log formats do not record when storing began.
+                timings.build_time = elapsed_since(build_started_at.take().as_ref()).or(timings.build_time);
             }
         }
         timings

@@ -15,6 +15,8 @@ pub fn wait_message(state: &ClusterState, deployment: &Deployment, now: Millis) 
         Phase::Building => "is building",
         Phase::Releasing => "is running its release command",
         Phase::Reverting => "is rolling back",
+        // The queued deployment takes over at once.
+        Phase::Watching if !active_deployment.contracts_schema => return None,
         _ => "is replacing instances",
     };
     let status = match &active_deployment.paused_by {

@@ -109,7 +109,7 @@ fn rejects_unsafe_manifests() {
     let mut manifest = valid_manifest();
     manifest["entries"] = Value::Array(vec![entry; 100_001]);
     assert!(parse(&manifest).expect_err("refused").contains("entries"));
-    assert!(Manifest::parse(&vec![b' '; 17 << 20]).expect_err("refused").contains("bytes"));
+    assert!(Manifest::parse(&vec![b' '; 81 << 20]).expect_err("refused").contains("bytes"));
     assert!(Manifest::parse("[".repeat(1 << 20).as_bytes()).is_err());
 }
 

@@ -8,6 +8,7 @@ use crate::model::{
     ReleaseCommand, Schema, Spec, StageDurations, Strategy,
 };
 use crate::nodes::assignment::{InstanceTask, assignment};
+use crate::rollout::metrics::metrics;
 
 const N1: NodeId = NodeId(1);
 
@@ -161,4 +162,5 @@ fn stages_add_up_to_the_time_until_live() {
     };
     assert_eq!((cluster.phase(), cluster.deployment().stage_durations()), (Phase::Succeeded, expected));
     assert_eq!(cluster.deployment().time_to_live(), Some(21_300));
+    assert_eq!(metrics(&cluster.state, cluster.deployment()).build_time, expected.build);
 }
