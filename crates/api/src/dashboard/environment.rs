@@ -360,7 +360,7 @@ fn group_settings(settings: &[Setting]) -> Vec<SettingsGroup> {
     let mut groups = Vec::<SettingsGroup>::new();
     for setting in settings {
         let key = setting.key.split('.').next().unwrap_or_default();
-        if groups.last().is_none_or(|group| group.key != key) {
+        if groups.iter().all(|group| group.key != key) {
             let (name, description) = match key {
                 "health" => ("Health checks", "When an instance is ready to receive requests"),
                 "deploy" => ("Rollout", "How a new release replaces the old one"),
@@ -378,7 +378,7 @@ fn group_settings(settings: &[Setting]) -> Vec<SettingsGroup> {
                 settings: Vec::new(),
             });
         }
-        if let Some(group) = groups.last_mut() {
+        if let Some(group) = groups.iter_mut().find(|group| group.key == key) {
             group.settings.push(setting.clone());
         }
     }
