@@ -17,6 +17,7 @@ pub mod images;
 mod keyed_lock;
 mod local;
 pub mod logs;
+mod mutex;
 mod options;
 mod reconciler;
 pub mod runtime;

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use std::convert::Infallible;
 use std::io;
 use std::net::Ipv4Addr;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
 use futures_util::StreamExt;
@@ -26,6 +26,7 @@ use tokio_util::task::AbortOnDropHandle;
 
 use super::blobs::Blobs;
 use super::stream;
+use crate::mutex::lock;
 
 const MAX_MANIFEST_BYTES: usize = 4 << 20;
 const MAX_READ_BUFFER_BYTES: usize = 128 << 10;
@@ -170,8 +171,4 @@ impl Shared {
 
 fn with_status(status: StatusCode) -> Builder {
     Response::builder().status(status)
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::io;
 use std::path::Path;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::Mutex;
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -17,6 +17,7 @@ use super::{
     ByteStream, CHUNKS_DIR, IMAGES_DIR, Manifest, PARTIAL_CHUNKS_DIR, PARTIAL_DIR, Store, StoreError,
     check_digest, hash_file, sync_dir,
 };
+use crate::mutex::lock;
 
 /// If a node sends no data for this long, the download moves on to the next node.
 const IDLE_TIMEOUT: Duration = if cfg!(test) { Duration::from_secs(3) } else { Duration::from_secs(20) };
@@ -150,10 +151,6 @@ impl Store {
         self.index().commit_chunk(&self.dir, &path, digest, bytes)?;
         Ok(())
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 impl<'a> Downloader<'a> {

@@ -8,7 +8,7 @@ use std::collections::VecDeque;
 use std::future::Future;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, SystemTime};
 
 use bollard::Docker;
@@ -16,6 +16,7 @@ use bollard::errors::Error as BollardError;
 use bollard::models::SystemInfo;
 
 use super::api_version;
+pub(super) use crate::mutex::lock;
 
 /// Timeout for calls that the engine serves from memory.
 pub(super) const QUICK_TIMEOUT: Duration = Duration::from_secs(5);
@@ -257,11 +258,6 @@ fn error_chain(error: &dyn std::error::Error) -> String {
         cause = inner.source();
     }
     text
-}
-
-/// Locks a mutex, ignoring poisoning: the guarded data is always consistent.
-pub(super) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 #[cfg(test)]
