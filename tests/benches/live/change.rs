@@ -52,7 +52,11 @@ pub(super) fn measure(
     transfer::start_counting(cluster)?;
     console.print("  deploying the first version");
     source.set_word(&word(0))?;
-    command::roll_out(cluster, &["deploy", &source.dir])?;
+    let first_deployment = command::roll_out(cluster, &["deploy", &source.dir])?;
+    let built_at = Build::read(cluster, first_deployment.number)?.ended_at;
+    let first_seconds = command::last_admission(&first_deployment)?.duration_since(built_at)?.as_secs_f64();
+    console.print(&format!("  first version: live {first_seconds:.1} s after its build"));
+    docker.await_pushes(cluster)?;
     let mut by_hand = ByHand::start(cluster, docker, &source)?;
     (1..=round_count)
         .map(|version| {

@@ -7,8 +7,9 @@ use std::process::{Command, Stdio};
 use temps_tests::cluster::Cluster;
 use temps_tests::error::{Context, Result, TestError};
 use temps_tests::machine::{Engine, capture_stdout};
-use temps_tests::{check, parallel};
+use temps_tests::{check, parallel, wait};
 
+use super::command::TIMEOUT;
 use super::source::Source;
 
 /// A `docker` command that can build with BuildKit, as Temps does.
@@ -42,6 +43,19 @@ impl Docker {
             images.iter().try_for_each(|(name, image)| self.run(engine, &["tag", image, name]))
         })?;
         Ok(fs::remove_file(archive)?)
+    }
+
+    /// Waits until no server pushes an image in the background, which would slow down the baseline.
+    pub(super) fn await_pushes(self, cluster: &Cluster) -> Result {
+        for node in 0..cluster.nodes.len() {
+            let engine = Some(cluster.engine(node)?);
+            wait::until("the background push to end", TIMEOUT, || {
+                let mut list = self.command(engine);
+                list.args(["images", "--quiet", "127.0.0.1:*/*/*"]);
+                capture_stdout(list, self.program).is_ok_and(|ids| ids.trim().is_empty())
+            })?;
+        }
+        Ok(())
     }
 
     /// Runs `docker save | docker load`.

@@ -4,13 +4,14 @@ use std::io;
 use std::sync::Arc;
 
 use bollard::models::ImageInspect;
+use futures_util::TryFutureExt;
 use temps_core::model::{Artifact, ArtifactKind, DEFAULT_ARCH};
 use temps_core::text;
 use temps_core::version::{self, TIMINGS_FORMAT};
 
 use super::blobs::Blobs;
 use super::find::is_real_name;
-use super::push::pushed_name;
+use super::method::Method;
 use super::{CLUSTER_LABEL, ImageManager, archive};
 use crate::build::OnBuilt;
 use crate::runtime::docker::{EngineError, Limitation};
@@ -50,14 +51,14 @@ impl ImageManager {
     ///
     /// # Errors
     /// Returns an [`ExportError`] and leaves no partial image in the store.
-    pub async fn export(&self, id: &str) -> Result<Artifact, ExportError> {
+    pub async fn export(self: &Arc<Self>, id: &str) -> Result<Artifact, ExportError> {
         self.export_with_report(id, "", &|_| {}, |_| {}).await
     }
 
     /// Like [`Self::export`], but calls `on_found` before it begins to store the image, and `report` with messages
     /// for the user. `scope` is the same for successive images of one application.
     pub(crate) async fn export_with_report(
-        &self,
+        self: &Arc<Self>,
         id: &str,
         scope: &str,
         on_found: OnBuilt<'_>,
@@ -76,31 +77,17 @@ impl ImageManager {
             details.architecture.clone().filter(|name| !name.is_empty() && name != DEFAULT_ARCH);
         on_found(Artifact::unstored_image(id.to_owned(), image_architecture.clone()));
 
-        let mut temporary_name = None;
-        let mut pushed = None;
-        if self.large_changes.prefers_push(scope, new_size, size) && self.can_push(&details).await {
-            let push = async {
-                let mut registry = self.prepare_push(id, Arc::clone(&blobs)).await?;
-                temporary_name = Some(pushed_name(&registry));
-                let config = self.push_missing_blobs(&mut registry, (id, &layers), &blobs).await?;
-                self.publish(id, config, &blobs).await
-            };
-            pushed = Some(push.await);
-        }
-        if let Some(Err(error)) = &pushed {
-            tracing::warn!(image = id, %error, "failed to export only the new layers");
-            report("the engine could not export only the new layers; exporting the whole image");
-        }
-        let result = match pushed {
-            Some(Ok(artifact)) => Ok(artifact),
-            Some(Err(_)) | None => self.export_by_save(id, size, &blobs).await,
+        let method = match self.can_push(&details).await {
+            true => self.large_changes.choose_method(scope, new_size, size),
+            false => Method::Save,
         };
-        if let Some(name) = temporary_name
-            && let Err(error) = self.untag(&name).await
-        {
-            tracing::warn!(image = id, %error, "failed to remove a temporary name");
+        let mut artifact = match method {
+            Method::Push => self.export_by_push((id, &layers), size, &blobs, &mut report).await?,
+            Method::Save | Method::SaveAndWarmUp(_) => self.export_by_save(id, size, &blobs).await?,
+        };
+        if let Method::SaveAndWarmUp(token) = method {
+            self.start_warm_up(id, token).await;
         }
-        let mut artifact = result?;
         if let ArtifactKind::Image { architecture, .. } = &mut artifact.kind {
             *architecture = image_architecture;
         }
@@ -130,6 +117,32 @@ impl ImageManager {
         let has_name =
             image.repo_tags.iter().chain(&image.repo_digests).flatten().any(|name| is_real_name(name));
         (is_ours || has_name) && matches!(Limitation::detect(&self.engine).await, Ok(None))
+    }
+
+    /// Reads the whole archive instead if the push fails.
+    async fn export_by_push(
+        &self,
+        (id, layers): (&str, &[String]),
+        size: u64,
+        blobs: &Arc<Blobs>,
+        mut report: impl FnMut(&str) + Send,
+    ) -> Result<Artifact, ExportError> {
+        let mut fall_back = |error: io::Error| {
+            tracing::warn!(image = id, %error, "failed to export only the new layers");
+            report("the engine could not export only the new layers; exporting the whole image");
+            self.export_by_save(id, size, blobs)
+        };
+        let mut registry = match self.prepare_push(id, Some(Arc::clone(blobs))).await {
+            Ok(registry) => registry,
+            Err(error) => return fall_back(error).await,
+        };
+        let push = self.push_missing_blobs(&mut registry, (id, layers), blobs);
+        let result = match push.and_then(|config| self.publish(id, config, blobs)).await {
+            Ok(artifact) => Ok(artifact),
+            Err(error) => fall_back(error).await,
+        };
+        self.finish_push(registry).await;
+        result
     }
 
     async fn export_by_save(&self, id: &str, size: u64, blobs: &Arc<Blobs>) -> Result<Artifact, ExportError> {

@@ -1,42 +1,64 @@
-//! Chooses between the two ways to export an image.
+//! Chooses how to export an image.
 
-use std::collections::BTreeSet;
-use std::sync::{Mutex, PoisonError};
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, Weak};
+
+use crate::mutex::lock;
 
 /// How many times longer the engine takes to push a byte, which it compresses with gzip, than to put it in an archive.
 const PUSH_COST: u64 = 3;
 /// Below this size, either way is fast.
 const LARGE_CHANGE_BYTES: u64 = 50_000_000;
 
-/// The cache scopes whose last image was mostly new.
+#[derive(Debug)]
+pub(super) enum Method {
+    Push,
+    Save,
+    /// Read the archive, and then push the image in the background, because the engine skips only layers that it has
+    /// pushed before. The token must live until that push ends.
+    SaveAndWarmUp(Arc<()>),
+}
+
+/// The cache scopes whose last image was mostly new, each with the token of its warm-up.
 #[derive(Debug, Default)]
-pub(super) struct LargeChanges(Mutex<BTreeSet<String>>);
+pub(super) struct LargeChanges(Mutex<BTreeMap<String, Weak<()>>>);
 
 impl LargeChanges {
-    /// Whether to push an image of `size` bytes, of which `new_size` are in new layers.
-    ///
-    /// A push of mostly new layers is slower than reading the whole image, but the engine skips only layers that it has
-    /// pushed before. So it is worth it, unless the application's images are mostly new every time.
-    pub(super) fn prefers_push(&self, scope: &str, new_size: u64, size: u64) -> bool {
-        let mut scopes = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        if new_size > LARGE_CHANGE_BYTES.max(size / PUSH_COST) {
-            scopes.insert(scope.to_owned())
-        } else {
-            scopes.remove(scope);
-            true
+    /// Chooses the method for an image of `size` bytes, of which `new_size` are in new layers.
+    pub(super) fn choose_method(&self, scope: &str, new_size: u64, size: u64) -> Method {
+        let mut scopes = lock(&self.0);
+        let is_large = new_size > LARGE_CHANGE_BYTES.max(size / PUSH_COST);
+        match scopes.get(scope) {
+            // If every image is mostly new, no later push would gain from a warm-up.
+            Some(warm_up) if is_large || warm_up.strong_count() > 0 => Method::Save,
+            None if is_large => {
+                let token = Arc::new(());
+                scopes.insert(scope.to_owned(), Arc::downgrade(&token));
+                Method::SaveAndWarmUp(token)
+            }
+            Some(_) | None => {
+                scopes.remove(scope);
+                Method::Push
+            }
         }
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::LargeChanges;
+    use super::{LargeChanges, Method};
 
     #[test]
-    fn stops_pushing_only_while_every_image_is_mostly_new() {
+    fn pushes_only_small_changes_and_not_during_a_warm_up() {
         let changes = LargeChanges::default();
-        let push = |scope, new_megabytes: u64| changes.prefers_push(scope, new_megabytes << 20, 800 << 20);
-        assert_eq!([800, 5, 400, 5].map(|size| push("layered", size)), [true; 4]);
-        assert_eq!([800, 400, 400, 5].map(|size| push("one layer", size)), [true, false, false, true]);
+        let choose = |scope, new_megabytes: u64| changes.choose_method(scope, new_megabytes << 20, 800 << 20);
+        let first = choose("app", 800);
+        assert!(matches!(first, Method::SaveAndWarmUp(_)));
+        assert!(matches!((choose("app", 5), choose("other", 5)), (Method::Save, Method::Push)));
+        drop(first);
+        assert!(matches!(choose("app", 5), Method::Push));
+        assert!(matches!(choose("app", 400), Method::SaveAndWarmUp(_)));
+        assert!(matches!(choose("app", 400), Method::Save));
+        assert!(matches!(choose("app", 5), Method::Push));
     }
 }

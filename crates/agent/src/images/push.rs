@@ -7,25 +7,44 @@
 use std::io;
 use std::sync::Arc;
 
-use bollard::query_parameters::{PushImageOptions, TagImageOptions};
-use futures_util::TryStreamExt;
+use bollard::query_parameters::PushImageOptions;
+use futures_util::{TryFutureExt, TryStreamExt};
 
 use super::blobs::Blobs;
 use super::registry::{PushedManifest, Registry};
-use super::watchdog::short_timeout_client;
 use super::{ImageManager, archive, classify_error, long_timeout_client, with_watchdog};
 
 const TAG: &str = "export";
 
 impl ImageManager {
-    /// Starts a registry for `blobs`, and gives the image a name in it. The caller must remove [`pushed_name`].
-    pub(super) async fn prepare_push(&self, id: &str, blobs: Arc<Blobs>) -> io::Result<Registry> {
+    /// Starts a registry for `blobs`, and gives the image a name in it until [`Self::finish_push`].
+    pub(super) async fn prepare_push(&self, id: &str, blobs: Option<Arc<Blobs>>) -> io::Result<Registry> {
         let name = format!("{}{}", self.push_prefix(), self.key.digest(["push", id]));
         let registry = Registry::start(&name, blobs).await?;
-        let options = TagImageOptions { repo: Some(registry.repository.clone()), tag: Some(TAG.to_owned()) };
-        let result = short_timeout_client(&self.engine).await?.tag_image(id, Some(options)).await;
-        result.map_err(|error| classify_error(&self.engine, error))?;
+        self.add_name(id, &registry.repository, TAG).await?;
         Ok(registry)
+    }
+
+    /// Removes the image's name in the registry. That deletes an image without another name.
+    pub(super) async fn finish_push(&self, registry: Registry) {
+        if let Err(error) = self.untag(&format!("{}:{TAG}", registry.repository)).await {
+            tracing::warn!(%error, "failed to remove the temporary name of an image");
+        }
+    }
+
+    /// Pushes a stored image in the background and discards the uploads, so that the next push can skip its layers.
+    pub(super) async fn start_warm_up(self: &Arc<Self>, id: &str, token: Arc<()>) {
+        let (images, registry) = (Arc::clone(self), self.prepare_push(id, None).await);
+        let warm_up = async move {
+            let _guards = (token, images.protect_untagged_images().await);
+            let mut registry = registry?;
+            let result = images.push(&mut registry).await;
+            images.finish_push(registry).await;
+            result
+        };
+        tokio::spawn(warm_up.inspect_err(|error| {
+            tracing::warn!(%error, "failed to push a stored image; the next export may take longer");
+        }));
     }
 
     /// Returns the prefix of the repositories that this node pushes to, without the host.
@@ -77,9 +96,4 @@ impl ImageManager {
             error = registry.failure() => Err(error),
         }
     }
-}
-
-/// Returns the name that [`ImageManager::prepare_push`] gave the image.
-pub(super) fn pushed_name(registry: &Registry) -> String {
-    format!("{}:{TAG}", registry.repository)
 }

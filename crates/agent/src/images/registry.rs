@@ -10,7 +10,7 @@ use std::net::Ipv4Addr;
 use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
-use futures_util::StreamExt;
+use futures_util::{StreamExt, TryStreamExt};
 use http_body_util::{BodyExt, Empty, Limited};
 use hyper::body::{Body, Incoming};
 use hyper::http::response::Builder;
@@ -58,15 +58,15 @@ pub(super) struct Registry {
 struct Shared {
     /// The prefix of the repository's paths.
     path: String,
-    blobs: Arc<Blobs>,
+    blobs: Option<Arc<Blobs>>,
     wanted: Mutex<BTreeSet<String>>,
     manifests: Mutex<Vec<PushedManifest>>,
     errors: mpsc::Sender<io::Error>,
 }
 
 impl Registry {
-    /// Starts a registry that adds uploads for the repository `name` to `blobs`.
-    pub(super) async fn start(name: &str, blobs: Arc<Blobs>) -> io::Result<Self> {
+    /// Starts a registry that adds uploads for the repository `name` to `blobs`, or else discards them.
+    pub(super) async fn start(name: &str, blobs: Option<Arc<Blobs>>) -> io::Result<Self> {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await?;
         let repository = format!("{}/{name}", listener.local_addr()?);
         let (error_tx, errors) = mpsc::channel(1);
@@ -162,9 +162,14 @@ impl Shared {
 
     /// Stores a blob, and returns the number of bytes received.
     async fn receive_blob(&self, body: Incoming) -> io::Result<usize> {
-        let (blobs, mut bytes) = (Arc::clone(&self.blobs), 0);
+        let (blobs, mut bytes) = (self.blobs.clone(), 0);
         let parts = body.into_data_stream().inspect(|part| bytes += part.as_ref().map_or(0, Bytes::len));
-        stream::consume(parts, move |reader| blobs.add(reader)).await.map_err(io::Error::other)??;
+        match blobs {
+            Some(blobs) => {
+                stream::consume(parts, move |reader| blobs.add(reader)).await.map_err(io::Error::other)??;
+            }
+            None => parts.try_for_each(|_| async { Ok(()) }).await.map_err(io::Error::other)?,
+        }
         Ok(bytes)
     }
 }

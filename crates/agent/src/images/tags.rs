@@ -48,8 +48,11 @@ impl ImageManager {
 
     /// Applies this node's tag for the artifact `digest` to the image `id`.
     pub(super) async fn tag(&self, id: &str, digest: &str) -> Result<(), EngineError> {
-        let options =
-            TagImageOptions { repo: Some(self.repository.clone()), tag: Some(self.short_tag(digest)) };
+        self.add_name(id, &self.repository, &self.short_tag(digest)).await
+    }
+
+    pub(super) async fn add_name(&self, id: &str, repository: &str, tag: &str) -> Result<(), EngineError> {
+        let options = TagImageOptions { repo: Some(repository.to_owned()), tag: Some(tag.to_owned()) };
         self.map_engine_error(short_timeout_client(&self.engine).await?.tag_image(id, Some(options)).await)
     }
 

@@ -14,7 +14,7 @@ use temps_agent::runtime::docker::ImageSource;
 use temps_agent::store::{ByteStream, Fetch, Store};
 use temps_core::model::{Artifact, NodeId};
 
-use crate::support::{Fixture, image_id, random_bytes};
+use crate::support::{Fixture, image_id, random_bytes, wait_until};
 
 const MIB: usize = 1024 * 1024;
 
@@ -140,8 +140,7 @@ async fn fetches_only_missing_chunks_from_two_nodes() {
 
 /// Builds two images on `builder` and runs both on `runner`. The chunks of their shared layer are unreadable on both
 /// nodes while the second image is exported and imported, so that neither may touch them.
-async fn check_shared_layer_is_not_moved_again(builder: &Fixture, runner: &Fixture, seed: u64) {
-    let base_layer = random_bytes(seed, 3 * MIB);
+async fn check_shared_layer_is_not_moved_again(builder: &Fixture, runner: &Fixture, base_layer: &[u8]) {
     let peers = FakePeers {
         store: builder.store.clone(),
         remaining_bytes: Mutex::new(0),
@@ -152,14 +151,17 @@ async fn check_shared_layer_is_not_moved_again(builder: &Fixture, runner: &Fixtu
         [(1, "one", "new layers: 2 of 2"), (2, "two", "new layers: 1 of 2")]
     {
         let dockerfile = b"FROM scratch\nCOPY base /\nCOPY word /\nCMD [\"/word\"]\n";
-        let files = [("Dockerfile", &dockerfile[..]), ("base", &base_layer), ("word", word.as_bytes())];
+        let files = [("Dockerfile", &dockerfile[..]), ("base", base_layer), ("word", word.as_bytes())];
         let image = builder.build(deployment, &files).await.expect("built");
         let log = builder.build_log(deployment).await.join("\n");
         assert!(log.contains(expected_log) && !log.contains("whole image"), "{log}");
-        let names =
-            builder.docker.inspect_image(&builder.images.tag_for(&image.digest)).await.expect("tagged");
-        let names = [names.repo_tags, names.repo_digests].into_iter().flatten().flatten().collect::<String>();
-        assert!(!names.contains("127.0.0.1"), "a temporary name is left: {names}");
+        let tag = builder.images.tag_for(&image.digest);
+        wait_until("the temporary name to be removed", || async {
+            let names = builder.docker.inspect_image(&tag).await.expect("tagged");
+            let mut names = [names.repo_tags, names.repo_digests].into_iter().flatten().flatten();
+            !names.any(|name| name.contains("127.0.0.1"))
+        })
+        .await;
         runner.store.fetch(&image, &[NodeId(3)], &peers).await.expect("fetched");
         if builder.docker_socket == runner.docker_socket {
             builder.remove_image(image_id(&image)).await;
@@ -190,7 +192,18 @@ async fn shared_layer_is_neither_exported_nor_imported_again() {
     let (Some(builder), Some(runner)) = (Fixture::new(test_name).await, Fixture::new(test_name).await) else {
         return;
     };
-    check_shared_layer_is_not_moved_again(&builder, &runner, 5).await;
+    check_shared_layer_is_not_moved_again(&builder, &runner, &random_bytes(5, 3 * MIB)).await;
+}
+
+/// A large first image is read from the engine's archive, which the engine does not remember.
+#[tokio::test(flavor = "multi_thread")]
+async fn large_shared_layer_is_not_exported_again() {
+    let test_name = "large_shared_layer_is_not_exported_again";
+    let (Some(builder), Some(runner)) = (Fixture::new(test_name).await, Fixture::new(test_name).await) else {
+        return;
+    };
+    let base_layer = [random_bytes(7, 3 * MIB), vec![0; 50 * MIB]].concat();
+    check_shared_layer_is_not_moved_again(&builder, &runner, &base_layer).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -318,7 +331,8 @@ async fn an_image_travels_between_engines_of_two_kinds() {
         let body = bollard::models::ContainerCreateBody { image: Some(name), ..Default::default() };
         let container = local_node.docker.create_container(None, body).await.expect("a container");
         local_node.docker.remove_container(&container.id, None).await.expect("removed");
-        check_shared_layer_is_not_moved_again(&remote_node, &local_node, seed + 10).await;
+        check_shared_layer_is_not_moved_again(&remote_node, &local_node, &random_bytes(seed + 10, 3 * MIB))
+            .await;
     }
 }
 
