@@ -65,6 +65,8 @@ enum TopCommand {
 }
 
 fn main() -> ExitCode {
+    // A server turns huge pages off, which the edge and the instances would otherwise inherit.
+    let _ = nix::sys::prctl::set_thp_disable(false);
     // A node runs many of these helper processes, so skip building the full clap parser, which costs memory
     // and time.
     let args: Vec<OsString> = std::env::args_os().take(5).collect();

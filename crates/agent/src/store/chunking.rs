@@ -7,6 +7,7 @@
 use std::io::{self, BufRead, Read, Write};
 
 use fastcdc::v2020::FastCDC;
+use zstd::zstd_safe::compress_bound;
 
 use super::manifest::MAX_CHUNK_BYTES;
 use super::{ChunkPin, ChunkRef, Entry};
@@ -99,21 +100,24 @@ struct ChunkWriter<'a> {
     compressor: zstd::bulk::Compressor<'static>,
     /// Bytes that are not in a chunk yet. A cut needs [`MAX_CUT_BYTES`] of them, except at the end of the file.
     pending: Vec<u8>,
+    /// Reused, because the allocator keeps freed blocks of many sizes for a while.
+    compressed: Vec<u8>,
     chunks: Vec<ChunkRef>,
 }
 
 impl<'a> ChunkWriter<'a> {
     fn new(pin: &'a ChunkPin) -> io::Result<Self> {
         let compressor = zstd::bulk::Compressor::new(COMPRESSION_LEVEL)?;
-        Ok(Self { pin, compressor, pending: Vec::with_capacity(MAX_CUT_BYTES), chunks: Vec::new() })
+        let [pending, compressed] = [MAX_CUT_BYTES, compress_bound(MAX_CUT_BYTES)].map(Vec::with_capacity);
+        Ok(Self { pin, compressor, pending, compressed, chunks: Vec::new() })
     }
 
     fn cut(&mut self) -> io::Result<()> {
         let cutter = FastCDC::new(&self.pending, MIN_CUT_BYTES, AVERAGE_CUT_BYTES, MAX_CUT_BYTES);
         let (_, size) = cutter.cut(0, self.pending.len());
-        let compressed = self.compressor.compress(&self.pending[..size])?;
-        let digest = self.pin.put(&compressed)?;
-        self.chunks.push(ChunkRef { digest, bytes: compressed.len() as u64, size: size as u64 });
+        let bytes = self.compressor.compress_to_buffer(&self.pending[..size], &mut self.compressed)?;
+        let digest = self.pin.put(&self.compressed)?;
+        self.chunks.push(ChunkRef { digest, bytes: bytes as u64, size: size as u64 });
         self.pending.copy_within(size.., 0);
         self.pending.truncate(self.pending.len() - size);
         Ok(())
@@ -146,13 +150,23 @@ struct ChunkReader<'a> {
     pin: &'a ChunkPin,
     decompressor: zstd::bulk::Decompressor<'static>,
     remaining_chunks: std::slice::Iter<'a, ChunkRef>,
+    compressed: Vec<u8>,
     current: io::Cursor<Vec<u8>>,
 }
 
 impl<'a> ChunkReader<'a> {
     fn new(pin: &'a ChunkPin, chunks: &'a [ChunkRef]) -> io::Result<Self> {
-        let decompressor = zstd::bulk::Decompressor::new()?;
-        Ok(Self { pin, decompressor, remaining_chunks: chunks.iter(), current: io::Cursor::default() })
+        let buffer = |size_of: fn(&ChunkRef) -> u64| {
+            let largest = chunks.iter().map(size_of).max().unwrap_or_default();
+            Vec::with_capacity(usize::try_from(largest).unwrap_or(usize::MAX).min(MAX_CHUNK_BYTES))
+        };
+        Ok(Self {
+            pin,
+            decompressor: zstd::bulk::Decompressor::new()?,
+            remaining_chunks: chunks.iter(),
+            compressed: buffer(|chunk| chunk.bytes),
+            current: io::Cursor::new(buffer(|chunk| chunk.size)),
+        })
     }
 }
 
@@ -161,13 +175,16 @@ impl BufRead for ChunkReader<'_> {
         if self.current.fill_buf()?.is_empty()
             && let Some(chunk) = self.remaining_chunks.next()
         {
-            let size = usize::try_from(chunk.size).unwrap_or(MAX_CHUNK_BYTES);
-            let compressed = self.pin.get(chunk)?;
-            let bytes =
-                compressed.and_then(|compressed| self.decompressor.decompress(&compressed, size).ok());
-            let damaged_error = || io::Error::other(DamagedChunk(chunk.digest.clone()));
-            self.current =
-                io::Cursor::new(bytes.filter(|bytes| bytes.len() == size).ok_or_else(damaged_error)?);
+            self.current.set_position(0);
+            let content = self.current.get_mut();
+            content.clear();
+            let is_intact = self.pin.read_chunk(chunk, &mut self.compressed)?
+                && self.decompressor.decompress_to_buffer(&self.compressed, content).is_ok()
+                && content.len() as u64 == chunk.size;
+            if !is_intact {
+                content.clear();
+                return Err(io::Error::other(DamagedChunk(chunk.digest.clone())));
+            }
         }
         self.current.fill_buf()
     }

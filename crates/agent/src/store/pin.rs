@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::fs;
-use std::io::{self, Write};
+use std::io::{self, Read, Write};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -111,17 +111,19 @@ impl ChunkPin {
         }
     }
 
-    /// Reads a chunk without decompressing it. Returns `None` if it is corrupt or missing.
-    pub(super) fn get(&self, chunk: &ChunkRef) -> io::Result<Option<Vec<u8>>> {
-        let path = self.store.chunk_path(&chunk.digest);
+    /// Reads a chunk into `buffer` without decompressing it. Returns `false` if it is corrupt or missing.
+    pub(super) fn read_chunk(&self, chunk: &ChunkRef, buffer: &mut Vec<u8>) -> io::Result<bool> {
+        let mut file = match fs::File::open(self.store.chunk_path(&chunk.digest)) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(false),
+            result => result?,
+        };
         // Check the size first, to avoid reading an oversized file.
-        let size_matches = fs::metadata(&path).is_ok_and(|metadata| metadata.len() == chunk.bytes);
-        match if size_matches { fs::read(path) } else { Ok(Vec::new()) } {
-            Ok(bytes) if hex::encode(Sha256::digest(&bytes)) == chunk.digest => Ok(Some(bytes)),
-            Ok(_) => Ok(None),
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-            Err(error) => Err(error),
+        if file.metadata()?.len() != chunk.bytes {
+            return Ok(false);
         }
+        buffer.clear();
+        file.read_to_end(buffer)?;
+        Ok(hex::encode(Sha256::digest(buffer)) == chunk.digest)
     }
 
     /// Stores the manifest of an image whose chunks are all pinned.

@@ -112,6 +112,8 @@ pub(crate) fn exit_code(error: &anyhow::Error) -> u8 {
 /// Runs the server until it receives a stop signal or hits a fatal error.
 pub(crate) fn main(mut arguments: ServerArguments) -> Result<()> {
     crate::log_to_stderr();
+    // With huge pages, the allocator's partly used blocks double the server's memory.
+    let _ = nix::sys::prctl::set_thp_disable(true);
     let sockets = socket_activation::take_sockets()?;
     let mut raw_config = config::read(arguments.config.as_deref())?;
     raw_config.name = arguments.name.take().or(raw_config.name);
