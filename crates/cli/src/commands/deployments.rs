@@ -251,11 +251,16 @@ async fn show(console: &mut Console, number: u64) -> Result<Code, Failure> {
 }
 
 fn render_details(d: &Deployment, created_at: &str) -> String {
-    let previous_release = d.from_release.map_or("no release".to_owned(), |release| format!("r{release}"));
+    let change = match d.from_release {
+        // A release becomes current only when its watch period ends.
+        Some(previous) if previous == d.release => format!("Restores  r{previous}"),
+        Some(previous) => format!("Replaces  r{previous} with r{}", d.release),
+        None => format!("Replaces  no release with r{}", d.release),
+    };
     let rollback_text = if d.rollback_target { "yes" } else { "no" };
     let mut lines = vec![
         format!("  Created   {created_at} by {}", escape(&d.by)),
-        format!("  Replaces  {previous_release} with r{}", d.release),
+        format!("  {change}"),
         format!("  Took      {}", text::duration(d.duration_ms)),
     ];
     lines.extend(timings::format_stages(d).map(|stages| format!("  Stages    {stages}")));
