@@ -72,6 +72,26 @@ pub(crate) fn survives_machine_loss(_: &mut Cluster) -> Result {
     cluster.close()
 }
 
+/// The builder loses power when it has started the first instance, but the image exists nowhere else.
+pub(crate) fn survives_builder_loss_while_storing(_: &mut Cluster) -> Result {
+    let mut cluster = Cluster::start_with(Backend::Docker, 3, "3s")?;
+    let builder = builder_node(&cluster, &cluster.deploy_ok(&App::quick("v1")?)?)?;
+    // These layers take a few seconds to store.
+    let steps: Vec<_> = (0..12).map(|n| format!("COPY hello /copy-{n}")).collect();
+    let number = cluster.deploy_detached(&App::quick("v2")?.with_build_step(&steps.join("\n")))?;
+    cluster.await_deployment(number, "to start early", DEPLOY_TIMEOUT, |d| d.has_event("starting"))?;
+    cluster.nodes[builder].power_off()?;
+    let deployment = await_finished_on_survivors(&cluster, builder, number)?;
+    check_eq!(deployment.phase, "succeeded", "{}", deployment.timeline());
+    check!(builder_node(&cluster, &deployment)? != builder, "{}", deployment.timeline());
+    let last_build = deployment.events.iter().rposition(|event| event.kind == "building");
+    let first_admission = deployment.events.iter().position(|event| event.kind == "admitted");
+    check!(last_build < first_admission, "traffic before the image was safe:\n{}", deployment.timeline());
+    cluster.heal()?;
+    cluster.await_settled("hello", 3, "v2")?;
+    cluster.close()
+}
+
 /// Waits for a deployment to finish, without querying the lost node.
 fn await_finished_on_survivors(cluster: &Cluster, lost_node: usize, number: u64) -> Result<Deployment> {
     let other_nodes: Vec<usize> = (0..3).filter(|node| *node != lost_node).collect();

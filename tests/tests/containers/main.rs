@@ -70,6 +70,7 @@ const CASES: &[(&str, TestFn)] = &[
     ("reports_full_disk_before_deploying", disk::reports_full_disk),
     ("partitioned_leader_commits_nothing", partitions::isolated_leader_commits_nothing),
     ("build_and_rollback_survive_machine_loss", lost::survives_machine_loss),
+    ("deployment_survives_builder_loss_while_storing", lost::survives_builder_loss_while_storing),
 ];
 
 fn main() -> ExitCode {
