@@ -64,6 +64,8 @@ pub struct ImageManager {
     ledger: Option<Arc<dyn Ledger>>,
     pulled_images: PulledImages,
     large_changes: LargeChanges,
+    /// Held while an image is pushed in the background.
+    warm_up_lock: Arc<tokio::sync::Mutex<()>>,
     /// Serializes image imports.
     import_lock: tokio::sync::Mutex<()>,
     /// Read-locked while an image is being built or imported and has no tag yet. Write-locked while untagged
@@ -104,6 +106,7 @@ impl ImageManager {
             ledger: None,
             pulled_images: PulledImages::open(data_dir.join("pulled-images.json"))?,
             large_changes: LargeChanges::default(),
+            warm_up_lock: Arc::default(),
             import_lock: tokio::sync::Mutex::default(),
             untagged_lock: tokio::sync::RwLock::default(),
         })

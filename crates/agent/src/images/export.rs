@@ -83,10 +83,10 @@ impl ImageManager {
         };
         let mut artifact = match method {
             Method::Push => self.export_by_push((id, &layers), size, &blobs, &mut report).await?,
-            Method::Save | Method::SaveAndWarmUp(_) => self.export_by_save(id, size, &blobs).await?,
+            Method::Save | Method::SaveAndWarmUp => self.export_by_save(id, size, &blobs).await?,
         };
-        if let Method::SaveAndWarmUp(token) = method {
-            self.start_warm_up(id, token).await;
+        if method == Method::SaveAndWarmUp {
+            self.start_warm_up(id, scope).await;
         }
         if let ArtifactKind::Image { architecture, .. } = &mut artifact.kind {
             *architecture = image_architecture;

@@ -6,6 +6,7 @@
 
 use std::io;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bollard::query_parameters::PushImageOptions;
 use futures_util::{TryFutureExt, TryStreamExt};
@@ -15,6 +16,7 @@ use super::registry::{PushedManifest, Registry};
 use super::{ImageManager, archive, classify_error, long_timeout_client, with_watchdog};
 
 const TAG: &str = "export";
+const WARM_UP_TIMEOUT: Duration = Duration::from_secs(600);
 
 impl ImageManager {
     /// Starts a registry for `blobs`, and gives the image a name in it until [`Self::finish_push`].
@@ -33,18 +35,21 @@ impl ImageManager {
     }
 
     /// Pushes a stored image in the background and discards the uploads, so that the next push can skip its layers.
-    pub(super) async fn start_warm_up(self: &Arc<Self>, id: &str, token: Arc<()>) {
+    pub(super) async fn start_warm_up(self: &Arc<Self>, id: &str, scope: &str) {
+        // One at a time, because each keeps a core busy and delays the removal of untagged images.
+        let Ok(permit) = Arc::clone(&self.warm_up_lock).try_lock_owned() else { return };
         let (images, registry) = (Arc::clone(self), self.prepare_push(id, None).await);
         let warm_up = async move {
-            let _guards = (token, images.protect_untagged_images().await);
+            let _guards = (permit, images.protect_untagged_images().await);
             let mut registry = registry?;
-            let result = images.push(&mut registry).await;
+            let result = tokio::time::timeout(WARM_UP_TIMEOUT, images.push(&mut registry)).await;
             images.finish_push(registry).await;
-            result
+            result?
         };
-        tokio::spawn(warm_up.inspect_err(|error| {
+        let log_failure = |error: io::Error| {
             tracing::warn!(%error, "failed to push a stored image; the next export may take longer");
-        }));
+        };
+        self.large_changes.spawn_warm_up(scope, warm_up.unwrap_or_else(log_failure));
     }
 
     /// Returns the prefix of the repositories that this node pushes to, without the host.
