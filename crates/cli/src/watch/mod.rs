@@ -28,6 +28,8 @@ use crate::summary;
 const REDRAW_INTERVAL: Duration = Duration::from_millis(500);
 /// Delay before reopening an event stream that closed early.
 const RECONNECT_DELAY: Duration = Duration::from_millis(500);
+/// How long the following events wait for a lagging node to confirm that the release is live.
+const MAX_LAG_WAIT: Duration = Duration::from_secs(5);
 /// How long to wait for the remaining log lines of a finished build.
 const BUILD_LOG_DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -163,6 +165,7 @@ async fn announce_if_live(
     if !can_mark_live(event) {
         return Ok(None);
     }
+    let give_up_at = Instant::now() + MAX_LAG_WAIT;
     let detail = loop {
         let detail = match get_deployment(client, options.number).await {
             Ok(detail) => detail,
@@ -172,7 +175,11 @@ async fn announce_if_live(
         match detail.deployment.as_ref().and_then(|deployment| Phase::from_name(&deployment.phase)) {
             Some(Phase::Watching) => break detail,
             // The node that responded lags behind the node that sent the event.
-            Some(Phase::Stepping) if event.kind == "watching" => sleep(RECONNECT_DELAY).await,
+            Some(Phase::Stepping)
+                if event.kind == "watching" && (options.until_live || Instant::now() < give_up_at) =>
+            {
+                sleep(RECONNECT_DELAY).await
+            }
             _ => return Ok(None),
         }
     };
