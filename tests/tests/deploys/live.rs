@@ -34,6 +34,13 @@ pub(crate) fn returns_when_live(cluster: &mut Cluster) -> Result {
     let total_ms = stages.as_object().map(|stages| stages.values().filter_map(Value::as_u64).sum::<u64>());
     check_eq!(total_ms, deployment["live_after_ms"].as_u64(), "{deployment}");
 
+    // The watched release is the one that a restart repeats.
+    cluster.cli().json(&["env", "set", "-p", "hello", "GREETING=hello"])?;
+    let output = cluster.cli().run(&["restart", "-p", "hello", "-y", "--until-live"])?;
+    check_eq!(output.code, 0, "{output:#?}");
+    let response = http_client::get(edge, host, "/")?;
+    check_eq!(response.version(), "v2", "the version after a restart");
+
     // The next deployment ends the watch period. It fails before it is live, and exits as without the flag.
     let path = cluster.write_app(&App::quick("v3")?.env("NEVER_HEALTHY", "1")?)?;
     let output = cluster.cli().run(&["deploy", "-p", "hello", &path, "-y", "--until-live"])?;

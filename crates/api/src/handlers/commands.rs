@@ -15,7 +15,7 @@ use temps_core::model::{
 use temps_wire::proto::{CommandInput, CommandOutput, StartCommand};
 use tonic::{Status, Streaming};
 
-use super::environments::find;
+use super::environments::{find, live_release};
 use crate::auth::caller::Caller;
 use crate::auth::scope::Scope;
 use crate::context::ApiContext;
@@ -138,9 +138,8 @@ fn select_node<'a>(
     limits::check_environment(&start.project, &start.environment)?;
     let environment = find(state, &start.project, &start.environment)?;
     let target = format!("{} ({})", start.project, start.environment);
-    let release = state.release(environment.current);
-    let release =
-        release.ok_or_else(|| Status::failed_precondition(format!("{target} has no release yet")))?;
+    let release = live_release(state, environment)
+        .ok_or_else(|| Status::failed_precondition(format!("{target} has no release yet")))?;
     let processes = &release.spec.processes;
     if start.process.is_empty() {
         let default_process =
@@ -160,7 +159,7 @@ fn select_node<'a>(
         instances.filter(|i| i.process == start.process && i.observed == ObservedState::Ready && !i.lost)
     };
     if start.beside {
-        let instance = ready_instances().max_by_key(|i| (Some(i.release) == environment.current, i.id));
+        let instance = ready_instances().max_by_key(|i| (i.release == release.id, i.id));
         let instance = instance.ok_or_else(|| {
             Status::failed_precondition(format!(
                 "process `{}` of {target} has no ready instance",

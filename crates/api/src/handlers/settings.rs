@@ -4,7 +4,9 @@
 mod description;
 
 use temps_core::command::{Command, SettingsChange};
-use temps_core::model::{ClusterState, DeploymentId, Environment, Release, Setting, Settings, Spec, Value};
+use temps_core::model::{
+    ClusterState, DeploymentId, Environment, Phase, Release, Setting, Settings, Spec, Value,
+};
 use temps_wire::proto::{
     self, Accepted, GetSettingsRequest, GetSettingsResponse, RedeployRequest, SetSettingsRequest,
     SetSettingsResponse,
@@ -40,7 +42,7 @@ pub(crate) async fn set(
     let no_change = context.propose_change(&caller, Command::SetSettings(change)).await?;
     let state = context.read_best_effort().await.state;
     let updated_env = state.environment(&project_name, &environment_name);
-    let deployment = updated_env.and_then(|environment| current_deployment(&state, environment));
+    let deployment = updated_env.and_then(|environment| deployment_to_restart(&state, environment));
     Ok(SetSettingsResponse { no_change, deployment: deployment.map(|id| id.0) })
 }
 
@@ -52,7 +54,7 @@ pub(crate) async fn get(
     limits::check_environment(&request.project, &request.environment)?;
     let state = context.read_best_effort().await.state;
     let environment = environments::find(&state, &request.project, &request.environment)?;
-    let release = state.release(environment.current);
+    let release = environments::live_release(&state, environment);
     let file_spec = release.map(Release::file_spec).unwrap_or_default();
     let settings: Vec<_> = Setting::ALL
         .iter()
@@ -62,7 +64,7 @@ pub(crate) async fn get(
         pending: release.is_some() && settings.iter().any(|setting| setting.next != setting.running),
         settings,
         release: release.map(|release| release.id.0),
-        deployment: current_deployment(&state, environment).map(|id| id.0),
+        deployment: deployment_to_restart(&state, environment).map(|id| id.0),
     })
 }
 
@@ -99,11 +101,18 @@ fn parse_key(key: &str) -> ApiResult<Setting> {
     })
 }
 
-/// Returns the deployment that rolled out the current release.
-fn current_deployment(state: &ClusterState, environment: &Environment) -> Option<DeploymentId> {
-    let current_release = environment.current?;
-    let mut deployments = state.deployments_of(environment.id);
-    deployments.find(|d| d.phase.is_terminal() && d.to == current_release).map(|d| d.id)
+/// Returns the deployment that a restart repeats. A restart runs after the deployments that are under way, so it must
+/// repeat the last of them, or it would undo them.
+fn deployment_to_restart(state: &ClusterState, environment: &Environment) -> Option<DeploymentId> {
+    let live_release = environments::live_release(state, environment)?;
+    let unfinished = [state.queued_deployment(environment.id), state.active_deployment(environment.id)];
+    let mut finished = state.deployments_of(environment.id).filter(|d| d.phase.is_terminal());
+    unfinished
+        .into_iter()
+        .flatten()
+        .find(|d| d.cancelled_by.is_none() && d.phase != Phase::Reverting)
+        .or_else(|| finished.find(|d| d.to == live_release.id))
+        .map(|d| d.id)
 }
 
 /// Converts a setting to its API message. `file_spec` is the running release's `temps.toml`, or the defaults
