@@ -152,6 +152,10 @@ impl Plan<'_> {
         let needs_all = configured.is_some() || self.gems.needs_project_files();
         let inputs = if needs_all { vec!["."] } else { self.input.tree.uploaded_files(&INSTALL_INPUTS) };
         out.copy(&inputs, "./");
+        let tree = self.input.tree;
+        if !needs_all && tree.paths_with_prefix("vendor/cache/").any(|path| tree.is_uploaded(path)) {
+            out.line("COPY vendor/cache vendor/cache");
+        }
         let edits = self.gemfile_edits(report);
         if !edits.is_empty() {
             out.step_with_caches(&[GEM_CACHE], edits.join(" && "));

@@ -83,7 +83,6 @@ impl<'a> Gems<'a> {
         ];
         words.iter().any(|word| code.contains(word))
             || code.lines().any(|line| line.contains("File.") && !line.contains("version"))
-            || self.tree.has_directory("vendor/cache")
     }
 }
 

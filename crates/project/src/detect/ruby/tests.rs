@@ -92,7 +92,7 @@ fn chooses_what_serves_the_project() {
 
 #[test]
 fn adapts_the_build() {
-    let cases: [(Files<'_>, &str, bool); 17] = [
+    let cases: [(Files<'_>, &str, bool); 18] = [
         (&[("Gemfile.lock", "PLATFORMS\n  arm64-darwin-21\n")], "--add-platform", true),
         (
             &[("Gemfile.lock", "PLATFORMS\n  x64-mingw-ucrt\n")],
@@ -123,6 +123,7 @@ fn adapts_the_build() {
             true,
         ),
         (&[("Gemfile.lock", "PLATFORMS\n  ruby\n")], "--add-platform", false),
+        (&[("vendor/cache/a-1.gem", "")], " ./\nCOPY vendor/cache vendor/cache\nRUN ", true),
         (&[("Gemfile", "gem 'rails'")], "gem \"puma\"", true),
         (&[("Gemfile", "gem 'rails'\ngem 'a', path: 'a'")], "COPY . ./\n", true),
         (
