@@ -1,5 +1,6 @@
 //! The baseline: the same replacement with `docker` commands, on the same engines.
 
+use std::sync::OnceLock;
 use std::time::{Duration, Instant};
 
 use serde::Serialize;
@@ -14,6 +15,8 @@ use crate::instance::{HealthCheck, Instance, NETWORK};
 /// The defaults of Temps.
 const HEALTH_CHECK: HealthCheck =
     HealthCheck { path: "/", interval: Duration::from_secs(5), healthy_threshold: 2 };
+/// The defaults of Temps for a release that has been healthy.
+const ROLLBACK_CHECK: HealthCheck = HealthCheck { interval: Duration::from_millis(250), ..HEALTH_CHECK };
 
 /// The duration of each stage of a replacement.
 #[derive(Debug, Serialize)]
@@ -68,9 +71,23 @@ impl<'a> ByHand<'a> {
         })
     }
 
+    /// Starts the version before `version` on all engines at once. Returns the seconds until the first container is
+    /// healthy, and removes them again.
+    pub(super) fn time_rollback(&self, version: usize) -> Result<f64> {
+        let (nodes, image) = (&self.cluster.nodes, image_name(version - 1));
+        let (started_at, first_healthy_after) = (Instant::now(), OnceLock::new());
+        parallel::all(nodes.len(), |n| {
+            let instance = Instance::start_container(nodes[n].machine()?, "rollback", &image)?;
+            instance.await_health(ROLLBACK_CHECK)?;
+            first_healthy_after.get_or_init(|| started_at.elapsed());
+            instance.stop()
+        })?;
+        Ok(first_healthy_after.into_inner().unwrap_or_default().as_secs_f64())
+    }
+
     /// Returns the image's name. Temps never deploys the same word, so neither finds the other's layers.
     fn build(&self, version: usize) -> Result<String> {
-        let name = format!("by-hand-{version}");
+        let name = image_name(version);
         self.source.set_word(&name)?;
         self.docker.build(self.cluster.engine(0)?, self.source, &name)?;
         Ok(name)
@@ -82,4 +99,8 @@ impl<'a> ByHand<'a> {
             docker.copy(image, cluster.engine(0)?, cluster.engine(n + 1)?)
         })
     }
+}
+
+fn image_name(version: usize) -> String {
+    format!("by-hand-{version}")
 }

@@ -32,6 +32,7 @@ pub(super) struct Round {
     /// One entry for each node.
     pub(super) transfers: Vec<Transfer>,
     pub(super) rollback_seconds: f64,
+    pub(super) by_hand_rollback_seconds: f64,
     pub(super) requests: usize,
     /// The requests that failed.
     pub(super) failures: Vec<String>,
@@ -85,7 +86,8 @@ fn measure_round(
         RequestMix::new(&format!("{PROJECT}.localhost"), vec![(RequestKind::Page, REQUEST_RATE.into())]);
     // The baseline runs under the load too, so that both have the same CPU time left.
     let (load_started_at, load) = (SystemTime::now(), Load::start(cluster.edges(), mix));
-    let by_hand = by_hand.replace(version)?;
+    let by_hand_stages = by_hand.replace(version)?;
+    let by_hand_rollback_seconds = by_hand.time_rollback(version)?;
 
     source.set_word(&word(version))?;
     let before = snapshots()?;
@@ -110,7 +112,8 @@ fn measure_round(
         build_seconds: build.ended_at.duration_since(build.started_at)?.as_secs_f64(),
         build_to_live_seconds: live_at.duration_since(build.ended_at)?.as_secs_f64(),
         command_to_live_seconds: live_at.duration_since(deployed_at)?.as_secs_f64(),
-        by_hand,
+        by_hand: by_hand_stages,
+        by_hand_rollback_seconds,
         transfers,
         rollback_seconds: restored_at.duration_since(rolled_back_at).unwrap_or(Duration::ZERO).as_secs_f64(),
         requests: visits.records.len(),

@@ -19,7 +19,7 @@ enum Target {
 /// A figure's JSON name, its label, its target, and how to get it from a round.
 type Figure = (&'static str, &'static str, Target, fn(&Round) -> f64);
 
-const FIGURES: [Figure; 11] = [
+const FIGURES: [Figure; 13] = [
     ("build_seconds", "build (s)", Target::None, |round| round.build_seconds),
     ("by_hand_build_seconds", "  by hand", Target::None, |round| round.by_hand.build_seconds),
     ("build_to_live_seconds", "end of build to live (s)", Target::AtMost(12.0), |round| {
@@ -40,6 +40,10 @@ const FIGURES: [Figure; 11] = [
         largest(round.transfers.iter().map(|transfer| transfer.received_bytes))
     }),
     ("rollback_seconds", "rollback (s)", Target::AtMost(3.0), |round| round.rollback_seconds),
+    ("by_hand_rollback_seconds", "  by hand", Target::None, |round| round.by_hand_rollback_seconds),
+    ("rollback_ratio", "  ratio", Target::None, |round| {
+        round.rollback_seconds / round.by_hand_rollback_seconds
+    }),
     ("failed_requests", "failed requests", Target::AtMost(0.0), |round| round.failures.len() as f64),
 ];
 
