@@ -21,6 +21,8 @@ use readiness::ReadinessGate;
 
 /// Timeout for reading the log tail after a failed check.
 const LOG_READ_TIMEOUT: Duration = Duration::from_secs(1);
+/// Timeout for connecting again before a refused connection is blamed on the application's listen address.
+const RECHECK_TIMEOUT: Duration = Duration::from_millis(50);
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct HealthStatus {
@@ -185,7 +187,7 @@ impl HealthMonitor {
             CheckMethod::Http(Some(address)) => {
                 let protocol = self.task.process.protocol;
                 let result = probe::check(*address, connection, &self.task.host, health, protocol).await;
-                return Some(self.add_listen_hint(result, address.port()).await);
+                return Some(self.add_listen_hint(result, *address).await);
             }
             CheckMethod::Http(None) => failed_result("the instance has no address".to_owned()),
             CheckMethod::Command(command) => {
@@ -200,16 +202,23 @@ impl HealthMonitor {
     }
 
     /// Adds a hint to a "connection refused" result if the application listens on a different address.
-    async fn add_listen_hint(&self, result: CheckResult, port: u16) -> CheckResult {
+    async fn add_listen_hint(&self, result: CheckResult, address: SocketAddr) -> CheckResult {
+        let port = address.port();
         if result.text != probe::connection_refused_message(port) {
             return result;
         }
         let instance = &self.task.instance;
         let listeners = self.runtime.listen_addresses(instance.id).await;
-        match sockets::explain_wrong_address(port, &instance.process, &listeners, self.runtime.kind()) {
-            Some(reason) => CheckResult { text: format!("{}: {reason}", result.text), ..result },
-            None => result,
+        let Some(reason) =
+            sockets::explain_wrong_address(port, &instance.process, &listeners, self.runtime.kind())
+        else {
+            return result;
+        };
+        // The application may have begun to listen on the right address since the check.
+        if probe::wait_for_listener(address, Instant::now() + RECHECK_TIMEOUT).await.is_some() {
+            return result;
         }
+        CheckResult { text: format!("{}: {reason}", result.text), ..result }
     }
 
     /// Returns the last log lines. Uses a short timeout, so that a slow read does not delay a status report.
