@@ -17,6 +17,7 @@ pub(crate) mod environments;
 pub(crate) mod explain;
 pub(crate) mod history;
 pub(crate) mod images;
+pub(crate) mod jobs;
 pub(crate) mod lifecycle;
 pub(crate) mod logs;
 pub(crate) mod metrics;

@@ -14,8 +14,8 @@ use crate::auth::scope::Scope::{Anywhere, Cluster, Deployment, Domain, Instance,
 use crate::context::{ApiContext, with_stale_header};
 use crate::handlers::{
     addresses, assets, audit, backup_destinations, backups, build_log, bundles, cluster, commands,
-    deployments, doctor, domains, environments, explain, history, images, lifecycle, logs, metrics, nodes,
-    notifications, previews, pushes, repositories, secrets, settings, traffic, usage, users, watch,
+    deployments, doctor, domains, environments, explain, history, images, jobs, lifecycle, logs, metrics,
+    nodes, notifications, previews, pushes, repositories, secrets, settings, traffic, usage, users, watch,
 };
 use crate::result::{ApiResult, ApiStream};
 
@@ -200,6 +200,11 @@ operations! {
     set_maintenance: SetMaintenanceRequest => SetMaintenanceResponse, Deployer, |r| Project(&r.project), "changing maintenance mode", environments::set_maintenance;
     list_assets: ListAssetsRequest => ListAssetsResponse, Viewer, |r| Project(&r.project), "reading", assets::list;
     purge_assets: PurgeAssetsRequest => PurgeAssetsResponse, Deployer, |r| Project(&r.project), "purging assets", assets::purge;
+    list_jobs: ListJobsRequest => ListJobsResponse, Viewer, |r| Project(&r.project), "reading", jobs::list;
+    run_job: JobRequest => RunJobResponse, Deployer, |r| Project(&r.project), "running a job", jobs::run;
+    cancel_job: JobRequest => JobChanged, Deployer, |r| Project(&r.project), "cancelling a job", jobs::cancel;
+    pause_job: JobRequest => JobChanged, Deployer, |r| Project(&r.project), "pausing a job", jobs::pause;
+    resume_job: JobRequest => JobChanged, Deployer, |r| Project(&r.project), "resuming a job", jobs::resume;
     list_domains: ListDomainsRequest => ListDomainsResponse, Viewer, |_| Listing, "reading", domains::list;
     add_domain: AddDomainRequest => DomainChanged, Deployer, |r| Project(&r.project), "adding a domain", domains::add;
     remove_domain: RemoveDomainRequest => DomainChanged, Deployer, |r| Domain(&r.name), "removing a domain", domains::remove;

@@ -4,8 +4,9 @@
 
 use std::path::{Component, Path};
 
-use temps_core::model::{Artifact, ArtifactKind, ClusterState, Millis, Source, Spec};
+use temps_core::model::{Artifact, ArtifactKind, ClusterState, MAX_JOBS, Millis, Source, Spec};
 use temps_core::names::is_variable_name;
+use temps_schedule::Schedule;
 use tonic::Status;
 
 use crate::context::ApiContext;
@@ -54,6 +55,16 @@ pub(crate) fn decode_spec(encoded: &[u8]) -> ApiResult<Spec> {
         check_command_length(&process.command)?;
         check_command_length(process.check.as_deref().unwrap_or_default())?;
         check_text_length("the stop signal", process.stop_signal.as_deref().unwrap_or_default())?;
+    }
+    check_names("job name", spec.jobs.keys())?;
+    if spec.jobs.len() > MAX_JOBS {
+        return Err(invalid_argument(format!("a release can have at most {MAX_JOBS} jobs")));
+    }
+    for (name, job) in &spec.jobs {
+        check_command_length(&job.command)?;
+        check_text_length("a job's process", &job.process)?;
+        Schedule::parse(&job.schedule.expression, &job.schedule.timezone)
+            .map_err(|error| invalid_argument(format!("job {name:?}: {error}; {}", error.help())))?;
     }
     if let Some(release) = &spec.release {
         check_command_length(&release.command)?;

@@ -105,7 +105,7 @@ impl<'a> ViewBuilder<'a> {
         let is_visible = |i: &&Instance| {
             let may_still_be_running =
                 i.lost && i.desired != DesiredState::Gone && i.observed < ObservedState::Exited;
-            i.occupies_node() || may_still_be_running
+            (i.occupies_node() || may_still_be_running) && i.job().is_none()
         };
         let mut deployments = self.state.deployments_of(e.id);
         let last_finished_deployment =
@@ -306,6 +306,7 @@ pub(crate) fn instance_state(i: &Instance) -> &'static str {
         (_, ObservedState::Exited) => "exited",
         (DesiredState::Stop, _) => "stopping",
         (DesiredState::Drain, _) => "draining",
+        (DesiredState::Run, ObservedState::Starting) if i.job().is_some() => "running",
         (DesiredState::Run, ObservedState::Pending | ObservedState::Starting) => "starting",
         (DesiredState::Run, ObservedState::Unready) => "unready",
         (DesiredState::Run, ObservedState::Ready) if i.admitted.is_some() => "serving",

@@ -1,5 +1,5 @@
 //! Background tasks that run on the leader (duties): planning, tracking node liveness, ordering certificates,
-//! saving backups, polling repositories, moving public addresses, and sending notifications.
+//! saving backups, timing jobs, polling repositories, moving public addresses, and sending notifications.
 //!
 //! This crate does not know what a plan contains or what runs on a node. A deposed leader is harmless for two
 //! reasons. Each plan carries the state revision that it was computed from, so stale plans are rejected.
@@ -13,6 +13,7 @@ mod download;
 mod duty;
 mod floating;
 mod forge;
+mod jobs;
 mod lease;
 #[cfg(test)]
 mod mock;
@@ -30,6 +31,7 @@ pub use backups::{BackupEncoder, BackupSaver, DailyBackups};
 pub use certificates::CertificateManager;
 pub use download::{Download, DownloadRequest, public_addresses};
 pub use duty::Duty;
+pub use jobs::JobTimer;
 pub use notify::{Notifier, QuorumAlarm};
 pub use public_addresses::AddressMover;
 pub use repositories::{GitClient, Origin, PendingCommit, RemoteRefs, RepositoryWatcher, Verdict};

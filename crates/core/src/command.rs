@@ -6,6 +6,7 @@ mod addresses;
 mod authority;
 mod backups;
 mod certificates;
+mod jobs;
 mod join;
 mod lifecycle;
 mod notify;
@@ -31,6 +32,7 @@ pub use addresses::AddressCommand;
 pub use authority::CaRotation;
 pub use backups::BackupCommand;
 pub use certificates::AcmeUpdate;
+pub use jobs::{JobCommand, JobOperation};
 pub use join::NewNode;
 pub use lifecycle::Lifecycle;
 pub use notify::{DeliveryAttempt, DeliveryFailure, NewChannel, NotifyCommand};
@@ -44,7 +46,7 @@ pub use settings::SettingsChange;
 
 /// The newest log format that this binary supports. A node refuses any [`Entry`] in a newer format. See
 /// [`crate::version`].
-pub const LOG_FORMAT: u16 = 17;
+pub const LOG_FORMAT: u16 = 18;
 
 /// An entry in the replicated log.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -173,6 +175,7 @@ pub enum Command {
     },
     /// Stops, starts or removes environments and projects.
     Lifecycle(Lifecycle),
+    Jobs(JobCommand),
     /// Sets or removes variables for the next release.
     SetVariables {
         project: String,

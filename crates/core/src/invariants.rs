@@ -2,7 +2,9 @@
 //!
 //! Tests and the simulation check them after each log entry.
 
-use crate::model::{ClusterState, DesiredState, Instance, ObservedState, Phase, RELEASE_PROCESS};
+use crate::model::{
+    ClusterState, DesiredState, Environment, Instance, ObservedState, Phase, RELEASE_PROCESS,
+};
 use crate::routing::acknowledged::{is_served_by_all_edges, withdrawn_everywhere};
 
 /// Checks the invariants of a state.
@@ -42,7 +44,17 @@ pub fn check(state: &ClusterState) -> Result<(), String> {
             return Err(format!("{environment} has {queued_count} queued deployments"));
         }
     }
+    state.environments.values().try_for_each(check_jobs)?;
     check_audit(state)
+}
+
+fn check_jobs(environment: &Environment) -> Result<(), String> {
+    for (name, job) in &environment.jobs {
+        if job.runs.iter().filter(|run| run.start.is_some() && run.end.is_none()).count() > 1 {
+            return Err(format!("the runs of job {name} of {} overlap", environment.id));
+        }
+    }
+    Ok(())
 }
 
 /// Checks that the newest audit entry is chained to its predecessor. Older entries were checked when they

@@ -11,7 +11,8 @@ use std::collections::BTreeMap;
 
 use crate::model::{
     Cause, CertificateId, CertificateOrigin, ClusterState, Deployment, DeploymentKind, DeploymentSnapshot,
-    Event, EventGroup, EventKind, InstanceId, MachineEvent, Millis, NodeId, Notification, Phase, Topic,
+    Event, EventGroup, EventKind, InstanceId, JobProblem, MachineEvent, Millis, NodeId, Notification, Phase,
+    Topic,
 };
 use crate::nodes::outage;
 use crate::routing::{address, domains};
@@ -56,6 +57,10 @@ pub fn topic(event: &Event) -> Option<Topic> {
         EventKind::AppDown { .. } => Some(Topic::AppDown),
         EventKind::AppRecovered { .. } => Some(Topic::AppRecovered),
         EventKind::OutOfMemory { .. } => Some(Topic::OutOfMemory),
+        EventKind::JobProblem { problem, .. } => match **problem {
+            JobProblem::Failed { .. } => Some(Topic::JobFailed),
+            JobProblem::Late { .. } | JobProblem::Skipped { .. } => Some(Topic::JobMissed),
+        },
         EventKind::Machine { change } => match change {
             MachineEvent::NodeDegraded { .. } => if_cluster_wide(Topic::NodeDegraded),
             MachineEvent::NodeRecovered { .. } => if_cluster_wide(Topic::NodeRecovered),
@@ -111,7 +116,7 @@ fn is_planned_reboot(state: &ClusterState, kind: &EventKind) -> bool {
     state.nodes.get(node).and_then(|node| node.rebooting).is_some_and(|reboot| !reboot.overdue)
 }
 
-/// Adds the application's name and the cause of the outage to an outage notification.
+/// Adds the application's name and the next step to a notification about an outage or a job.
 fn describe_application(state: &ClusterState, event: &Event, notification: &mut Notification) {
     let Some(environment) = event.environment.and_then(|id| state.environments.get(&id)) else { return };
     let subject = format!("{} ({})", notification.project, notification.environment);
@@ -131,6 +136,16 @@ fn describe_application(state: &ClusterState, event: &Event, notification: &mut 
         notification
             .details
             .push(format!("Raise the process's `memory` in temps.toml. Next: temps status {target}"));
+    } else if let EventKind::JobProblem { job, problem } = &event.kind {
+        notification.title = format!("Job {job} of {subject} {}.", problem.describe());
+        notification.details.push(match **problem {
+            JobProblem::Failed { run, .. } => {
+                format!("The run is not retried. Next: temps jobs logs {job} --run {run} {target}")
+            }
+            JobProblem::Late { .. } | JobProblem::Skipped { .. } => {
+                format!("Next: temps jobs show {job} {target}")
+            }
+        });
     }
 }
 
@@ -216,6 +231,8 @@ fn advice(topic: Topic) -> Option<&'static str> {
         | Topic::AppDown
         | Topic::AppRecovered
         | Topic::OutOfMemory
+        | Topic::JobFailed
+        | Topic::JobMissed
         | Topic::NodeRecovered
         | Topic::QuorumRestored
         | Topic::PreviewRemoved => None,
@@ -281,6 +298,8 @@ fn describe_deployment(
         | Topic::AppDown
         | Topic::AppRecovered
         | Topic::OutOfMemory
+        | Topic::JobFailed
+        | Topic::JobMissed
         | Topic::NodeDegraded
         | Topic::NodeRecovered
         | Topic::QuorumLost

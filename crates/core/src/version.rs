@@ -50,9 +50,12 @@ pub const REFS_FORMAT: u16 = 16;
 /// `health.start_interval`. From this format on, nodes write version 2 of image manifests.
 pub const TIMINGS_FORMAT: u16 = 17;
 
+/// Adds scheduled jobs.
+pub const JOBS_FORMAT: u16 = 18;
+
 /// The newest log format of each program version, keyed by (major, minor). A test checks that the current
 /// version has a row.
-const FORMATS_BY_VERSION: [((u32, u32), u16); 12] = [
+const FORMATS_BY_VERSION: [((u32, u32), u16); 13] = [
     ((0, 1), FIRST_FORMAT),
     ((0, 2), LIFECYCLE_FORMAT),
     ((0, 3), RECOVERY_FORMAT),
@@ -65,6 +68,7 @@ const FORMATS_BY_VERSION: [((u32, u32), u16); 12] = [
     ((0, 10), MACHINES_FORMAT),
     ((0, 11), REFS_FORMAT),
     ((0, 12), TIMINGS_FORMAT),
+    ((0, 13), JOBS_FORMAT),
 ];
 
 /// Returns the newest log format that a program version supports. Unknown versions are assumed to support the

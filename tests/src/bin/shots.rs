@@ -157,6 +157,7 @@ impl ScreenshotSession<'_> {
             ("environment-deployments", "/projects/hello/production/deployments"),
             ("logs", "/projects/hello/production/logs"),
             ("variables", "/projects/hello/production/variables"),
+            ("jobs", "/projects/hello/production/jobs"),
             ("environment-domains", "/projects/hello/production/domains"),
             ("settings", "/projects/hello/production/settings"),
             ("deployments", "/deployments"),

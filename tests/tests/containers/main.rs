@@ -9,6 +9,7 @@ mod disk;
 mod images;
 mod import;
 mod isolation;
+mod jobs;
 mod links;
 mod lost;
 mod orphans;
@@ -39,6 +40,9 @@ const CASES: &[(&str, TestFn)] = &[
     ("resolves_image_tag_once", tags::resolves_tag_once),
     ("release_command_runs_once", release::runs_once),
     ("failed_release_command_changes_nothing", release::failure_changes_nothing),
+    ("jobs_run_on_schedule_and_on_request_and_report_failures", jobs::runs_and_reports),
+    ("jobs_run_once_while_leaders_die", jobs::survives_leader_kills),
+    ("jobs_never_overlap_across_a_partition", jobs::never_overlaps_across_a_partition),
     ("killed_agent_leaves_no_orphaned_container", orphans::adopts_after_server_kill),
     ("removes_orphans_but_not_unmanaged_containers", orphans::removes_only_orphans),
     ("waits_for_slow_graceful_shutdown", stops::waits_for_slow_shutdown),

@@ -120,7 +120,10 @@ struct VariableValuesPage {
 
 /// Returns the environment's status and whether the environment exists. An environment is not created until
 /// something is first set in it.
-async fn load_environment(session: &Session, tabs: &Tabs) -> Result<(EnvironmentStatus, bool), Status> {
+pub(super) async fn load_environment(
+    session: &Session,
+    tabs: &Tabs,
+) -> Result<(EnvironmentStatus, bool), Status> {
     let (context, caller) = (&session.context, || session.caller.clone());
     let (project, environment) = (tabs.project.clone(), tabs.environment.clone());
     let request = StatusRequest { project: project.clone(), environment: environment.clone() };

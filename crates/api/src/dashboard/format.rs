@@ -58,11 +58,21 @@ pub(super) fn deployment_status(deployment: &Deployment) -> StatusLabel {
 pub(super) fn instance_status(state: &str) -> StatusLabel {
     let (icon, tone) = match state {
         "serving" => ("ok", ""),
-        "starting" | "ready" => ("run", "run"),
+        "starting" | "ready" | "running" => ("run", "run"),
         "draining" | "stopping" | "gone" => ("stop", ""),
         _ => ("bad", "bad"),
     };
     StatusLabel::new(icon, tone, state)
+}
+
+pub(super) fn job_run_status(state: &str) -> StatusLabel {
+    let (icon, tone) = match state {
+        "succeeded" => ("ok", ""),
+        "waiting" | "running" => ("run", "run"),
+        "cancelled" => ("stop", ""),
+        _ => ("bad", "bad"),
+    };
+    StatusLabel::new(icon, tone, state.replace('_', " "))
 }
 
 /// Converts a `u64`, `&u64`, `&&u64` and so on to a `u64`. Needed because templates pass their arguments by

@@ -43,6 +43,8 @@ pub(super) struct LogsQuery {
     /// If non-empty, the log includes health check requests.
     #[serde(default)]
     checks: String,
+    /// The only instance to show, such as a run of a job.
+    instance: Option<u64>,
 }
 
 impl LogsQuery {
@@ -74,13 +76,15 @@ impl EnvironmentLogsPage {
         // The process name comes from the URL and is untrusted.
         let is_known_process = query.process == RELEASE_PROCESS || self.processes.contains(&query.process);
         let process = if is_known_process { format!(" --process {}", query.process) } else { String::new() };
-        format!("temps logs -p {project} -e {environment}{process} --tail {}", query.tail())
+        let instance = query.instance.map(|id| format!(" --instance i{id}")).unwrap_or_default();
+        format!("temps logs -p {project} -e {environment}{process}{instance} --tail {}", query.tail())
     }
 
     /// Returns the URL that filters the log by `level`.
     fn level_url(&self, level: &str) -> String {
         let params = [("process", self.query.process.as_str()), ("level", level), ("q", &self.query.q)];
-        format!("?{}", serde_urlencoded::to_string(params).unwrap_or_default())
+        let instance = self.query.instance.map(|id| format!("&instance={id}")).unwrap_or_default();
+        format!("?{}{instance}", serde_urlencoded::to_string(params).unwrap_or_default())
     }
 
     /// Whether the selected process is missing from the latest release, for example because it was removed.
@@ -239,6 +243,7 @@ pub(super) async fn environment_logs(
         tail: query.tail(),
         level: query.level.clone(),
         search: query.q.clone(),
+        instance: query.instance,
         ..LogsRequest::default()
     };
     let mut lines: Vec<LogLine> = Operations::logs(context, caller(), request).await?.try_collect().await?;

@@ -19,6 +19,7 @@ mod format;
 mod home;
 mod image;
 mod instance_timeline;
+mod jobs;
 mod layout;
 mod lists;
 mod live;
@@ -84,6 +85,8 @@ pub(crate) fn routes(context: &ApiContext) -> Router<ApiContext> {
         .route("/projects/{project}/{environment}", get(environment::overview_page))
         .route("/projects/{project}/{environment}/deployments", get(deployments::list_for_environment))
         .route("/projects/{project}/{environment}/logs", get(logs::environment_logs))
+        .route("/projects/{project}/{environment}/jobs", get(jobs::list_page))
+        .route("/projects/{project}/{environment}/jobs/{job}/{action}", post(jobs::handle_action))
         .route(
             "/projects/{project}/{environment}/{action}",
             get(environment::tab_page).post(projects::handle_action),

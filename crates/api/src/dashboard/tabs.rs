@@ -9,10 +9,11 @@ pub(super) struct Tabs {
 }
 
 /// Each tab's last path segment and label.
-const TABS: [(&str, &str); 6] = [
+const TABS: [(&str, &str); 7] = [
     ("", "Overview"),
     ("deployments", "Deployments"),
     ("logs", "Logs"),
+    ("jobs", "Jobs"),
     ("variables", "Variables"),
     ("domains", "Domains"),
     ("settings", "Settings"),

@@ -15,7 +15,7 @@ use temps_core::model::{
 use temps_wire::proto::{CommandInput, CommandOutput, StartCommand};
 use tonic::{Status, Streaming};
 
-use super::environments::{find, live_release};
+use super::environments::find;
 use crate::auth::caller::Caller;
 use crate::auth::scope::Scope;
 use crate::context::ApiContext;
@@ -138,7 +138,8 @@ fn select_node<'a>(
     limits::check_environment(&start.project, &start.environment)?;
     let environment = find(state, &start.project, &start.environment)?;
     let target = format!("{} ({})", start.project, start.environment);
-    let release = live_release(state, environment)
+    let release = state
+        .live_release(environment)
         .ok_or_else(|| Status::failed_precondition(format!("{target} has no release yet")))?;
     let processes = &release.spec.processes;
     if start.process.is_empty() {

@@ -1,7 +1,7 @@
 //! Handlers for projects and environments: status, scaling, variables and maintenance mode.
 
 use temps_core::command::Command;
-use temps_core::model::{ClusterState, Environment, Maintenance, Phase, Redacted, Release, Role};
+use temps_core::model::{ClusterState, Environment, Maintenance, Redacted, Role};
 use temps_core::nodes::capacity;
 use temps_wire::proto::{
     CreateProjectRequest, CreateProjectResponse, ListProjectsRequest, ListProjectsResponse,
@@ -164,14 +164,6 @@ pub(crate) fn select_environments<'a>(
     };
     let matches_name = |e: &&Environment| environment.is_empty() || e.name == environment;
     Ok(state.environments.values().filter(matches_project).filter(matches_name).collect())
-}
-
-/// Returns the release that users see as live. It becomes `environment.current` only after its watch period.
-pub(crate) fn live_release<'a>(state: &'a ClusterState, environment: &Environment) -> Option<&'a Release> {
-    let watched = state
-        .active_deployment(environment.id)
-        .filter(|d| d.phase == Phase::Watching && d.cancelled_by.is_none());
-    state.release(watched.map(|d| d.to).or(environment.current))
 }
 
 pub(crate) fn find<'a>(

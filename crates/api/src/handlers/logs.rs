@@ -160,6 +160,8 @@ impl LogQuery {
         let newest_deployment = state.deployments_of(self.environment).next().map(|d| d.id);
         let mut crashed_ids: Vec<_> = candidates()
             .filter(|i| i.exit.as_ref().is_some_and(|exit| !exit.requested))
+            // The runs of a frequent job would displace the crashes.
+            .filter(|i| i.job().is_none() || !self.process.is_empty())
             .map(|i| i.id)
             .collect();
         crashed_ids.sort_unstable_by_key(|id| Reverse(*id));

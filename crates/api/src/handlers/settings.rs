@@ -54,7 +54,7 @@ pub(crate) async fn get(
     limits::check_environment(&request.project, &request.environment)?;
     let state = context.read_best_effort().await.state;
     let environment = environments::find(&state, &request.project, &request.environment)?;
-    let release = environments::live_release(&state, environment);
+    let release = state.live_release(environment);
     let file_spec = release.map(Release::file_spec).unwrap_or_default();
     let settings: Vec<_> = Setting::ALL
         .iter()
@@ -104,7 +104,7 @@ fn parse_key(key: &str) -> ApiResult<Setting> {
 /// Returns the deployment that a restart repeats. A restart runs after the deployments that are under way, so it must
 /// repeat the last of them, or it would undo them.
 fn deployment_to_restart(state: &ClusterState, environment: &Environment) -> Option<DeploymentId> {
-    let live_release = environments::live_release(state, environment)?;
+    let live_release = state.live_release(environment)?;
     let unfinished = [state.queued_deployment(environment.id), state.active_deployment(environment.id)];
     let mut finished = state.deployments_of(environment.id).filter(|d| d.phase.is_terminal());
     unfinished

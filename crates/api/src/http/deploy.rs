@@ -19,7 +19,7 @@ use super::openapi::{ApiDoc, ParamSource};
 use super::problem::HttpError;
 use super::{extract, json_response, read_request};
 use crate::context::ApiContext;
-use crate::handlers::{environments, images};
+use crate::handlers::images;
 use crate::result::ApiResult;
 
 const DEPLOY_PATH: &str = "/projects/{project}/environments/{environment}/deployments";
@@ -146,7 +146,7 @@ async fn deploy_request(context: &ApiContext, head: &Parts, body: DeployBody) ->
 
 pub(crate) fn current_release(context: &ApiContext, project: &str, environment: &str) -> Option<Release> {
     let state = context.ledger.state();
-    environments::live_release(&state, state.environment(project, environment)?).cloned()
+    state.live_release(state.environment(project, environment)?).cloned()
 }
 
 fn no_release_error() -> Status {

@@ -90,6 +90,11 @@ table! {
     put "/projects/{project}/environments/{environment}/maintenance" set_maintenance body SetMaintenanceRequest => SetMaintenanceResponse, "projects", "Turn maintenance mode on or off";
     get "/projects/{project}/environments/{environment}/assets" list_assets query ListAssetsRequest => ListAssetsResponse, "projects", "List the asset archives of recent releases";
     post "/projects/{project}/environments/{environment}/assets/purge" purge_assets body PurgeAssetsRequest => PurgeAssetsResponse, "projects", "Delete the asset archive of one release or of all releases";
+    get "/projects/{project}/environments/{environment}/jobs" list_jobs query ListJobsRequest => ListJobsResponse, "projects", "List the scheduled jobs and their recent runs";
+    post "/projects/{project}/environments/{environment}/jobs/{job}/run" run_job body JobRequest => RunJobResponse, "projects", "Run a job now";
+    post "/projects/{project}/environments/{environment}/jobs/{job}/cancel" cancel_job body JobRequest => JobChanged, "projects", "End the waiting and running runs of a job";
+    post "/projects/{project}/environments/{environment}/jobs/{job}/pause" pause_job body JobRequest => JobChanged, "projects", "Suspend the schedule of a job";
+    post "/projects/{project}/environments/{environment}/jobs/{job}/resume" resume_job body JobRequest => JobChanged, "projects", "Continue the schedule of a job";
 
     get "/repositories" list_repositories query ListRepositoriesRequest => ListRepositoriesResponse, "repositories", "List connected repositories and the deployment status of their commits";
     put "/projects/{project}/repository" connect_repository body ConnectRepositoryRequest => ConnectRepositoryResponse, "repositories", "Connect a project to a repository, so that branches and pull requests are deployed";

@@ -126,6 +126,7 @@ async fn every_page_renders_with_strict_csp() {
         "/projects/shop/production",
         "/projects/shop/production/deployments",
         "/projects/shop/production/logs",
+        "/projects/shop/production/jobs",
         "/projects/shop/production/variables",
         "/projects/shop/production/domains",
         "/projects/shop/production/settings",

@@ -169,7 +169,7 @@ fn is_transient(error: &ClientError) -> bool {
     matches!(error, ClientError::Unreachable { .. } | ClientError::NoQuorum { .. })
 }
 
-fn print_line(screen: &mut Screen, line: &LogLine) -> io::Result<()> {
+pub(super) fn print_line(screen: &mut Screen, line: &LogLine) -> io::Result<()> {
     if screen.is_json() {
         return screen.print_json_line(&json!({
             "time": timeline::timestamp(line.wall_ms).map(|at| at.to_string()),

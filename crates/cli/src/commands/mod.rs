@@ -19,6 +19,7 @@ mod git_remote;
 mod grant;
 mod import;
 mod init;
+mod jobs;
 mod known_nodes;
 mod lifecycle;
 mod login;
@@ -111,6 +112,9 @@ pub enum Commands {
     Run(exec::RunArgs),
     /// Run a command inside a running instance
     Exec(exec::ExecArgs),
+    /// List, run and pause scheduled jobs
+    #[command(subcommand, visible_alias = "job")]
+    Jobs(jobs::JobsCommand),
     /// Set, list and remove environment variables
     #[command(subcommand)]
     Env(env::EnvCommand),
@@ -297,6 +301,7 @@ impl Console {
             Commands::Repositories(args) => repositories::run(self, args).await,
             Commands::Maintenance(args) => maintenance::run(self, args).await,
             Commands::Assets(args) => assets::run(self, args).await,
+            Commands::Jobs(args) => jobs::run(self, args).await,
             Commands::Domains(args) => domains::run(self, args).await,
             Commands::Notifications(args) => notifications::run(self, args).await,
             Commands::Nodes(args) => nodes::run(self, args).await,

@@ -48,6 +48,7 @@ pub(super) async fn require_for_release(
         version::PREVIEWS_FORMAT => "a preview, [files], a build option or a container option",
         version::NETWORK_FORMAT => "[network] or a port without HTTP",
         version::ASSETS_FORMAT => "[assets] or `not_found_limit`",
+        version::JOBS_FORMAT => "[jobs]",
         _ => "a setting in temps.toml",
     };
     require(console, format, feature).await

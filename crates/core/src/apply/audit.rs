@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use crate::audit::{MAX_ENTRIES, hash, parse_actor};
 use crate::command::{
-    Access, AddressCommand, BackupCommand, CaRotation, Command, Entry, Lifecycle, Outcome, Reboot,
-    RegistryChange, RepositoryCommand, Resource, SecretsChange, SettingsChange,
+    Access, AddressCommand, BackupCommand, CaRotation, Command, Entry, JobCommand, Lifecycle, Outcome,
+    Reboot, RegistryChange, RepositoryCommand, Resource, SecretsChange, SettingsChange,
 };
 use crate::model::{
     ActorKind, AuditEntry, AuditOutcome, ClusterState, DeploymentId, Grant, Index, NodeId, UserId, short_hash,
@@ -116,6 +116,7 @@ fn describe_command(state: &ClusterState, command: &Command) -> Option<AuditActi
         | Command::Report { .. }
         | Command::Liveness { .. }
         | Command::RecordRefs(_)
+        | Command::Jobs(JobCommand::Due { .. })
         | Command::Notify(_) => return None,
         Command::Access(access) => return self::describe_access(state, access),
         Command::Init { domain, .. } => cluster_action("cluster found", domain.clone()),
@@ -198,6 +199,11 @@ fn describe_command(state: &ClusterState, command: &Command) -> Option<AuditActi
             )
         }
         Command::Lifecycle(request) => self::describe_lifecycle(request),
+        Command::Jobs(JobCommand::Control { project, environment, job, operation }) => project_action(
+            operation.audit_name(),
+            project,
+            format!("{}: {job}", target_label(project, environment)),
+        ),
         Command::SetVariables { project, environment, set, remove } => {
             let object =
                 format!("{}: {}", target_label(project, environment), describe_changes(set.keys(), remove));

@@ -16,6 +16,7 @@ mod control;
 mod degraded;
 mod domains;
 mod instances;
+mod jobs;
 mod lifecycle;
 mod nodes;
 mod notify;
@@ -38,6 +39,7 @@ use crate::command::{Command, Entry, LOG_FORMAT, Outcome, Receipt, Rejection, Re
 use crate::model::{ClusterState, DeploymentId, EnvironmentId, Event, EventId, EventKind, Index, Millis};
 use crate::version;
 
+pub use jobs::MAX_CLOCK_SKEW;
 pub(crate) use pushed_refs::has_pending_config;
 pub use recovery::{Recovery, next_node_id, recover};
 pub use secrets::check_registry_login;
@@ -83,6 +85,7 @@ pub fn apply(state: &mut ClusterState, index: Index, entry: &Entry) -> Receipt {
     }
     let outcome = change.run(&entry.command).unwrap_or_else(Outcome::Rejected);
     if matches!(outcome, Outcome::Done(_)) {
+        change.update_jobs();
         change.update_drained_flags();
         change.track_outages();
     }
@@ -145,6 +148,7 @@ fn affects_planner(command: &Command) -> bool {
         | Command::Promote { .. }
         | Command::Scale { .. }
         | Command::Lifecycle(_)
+        | Command::Jobs(_)
         | Command::SetVariables { .. }
         | Command::SetSecrets(_)
         | Command::AddDomain { .. }
@@ -208,6 +212,7 @@ impl ApplyContext<'_> {
             Command::Promote { deployment, all } => self.promote(*deployment, *all),
             Command::Scale { project, environment, instances } => self.scale(project, environment, instances),
             Command::Lifecycle(request) => self.apply_lifecycle(request),
+            Command::Jobs(request) => self.apply_jobs(request),
             Command::SetVariables { project, environment, set, remove } => {
                 self.set_variables(project, environment, set, remove)
             }

@@ -54,6 +54,7 @@ impl ApplyContext<'_> {
         let id = EnvironmentId(self.state.last_ids.environment);
         let environment = Environment {
             archives: BTreeMap::new(),
+            jobs: BTreeMap::new(),
             id,
             project,
             name: name.to_owned(),

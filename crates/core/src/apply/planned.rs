@@ -36,6 +36,9 @@ impl ApplyContext<'_> {
             }
             Action::Build { deployment, node } => self.start_build(*deployment, *node),
             Action::RunReleaseCommand { deployment, node } => self.run_release_command(*deployment, *node),
+            Action::StartJob { environment, job, release, node } => {
+                self.start_job(*environment, job, *release, *node)
+            }
             Action::Proceed { deployment } => self.complete_phase(*deployment),
             Action::Admit { instance } => self.admit_instance(*instance),
             Action::Drain { instance, reason } => self.drain(*instance, reason),

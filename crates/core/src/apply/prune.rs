@@ -62,6 +62,7 @@ fn prune_records(
     let is_orphan = |i: &Instance| {
         i.desired == DesiredState::Gone
             && i.deployment.is_none_or(|deployment| !state.deployments.contains_key(&deployment))
+            && !is_listed_job_run(state, i)
     };
     for id in candidates {
         match state.instances.get(&id).is_some_and(is_orphan) {
@@ -91,6 +92,12 @@ fn prune_records(
         }
     }
     orphans
+}
+
+/// Whether a job's history has the instance. Such an instance is deleted with its run.
+fn is_listed_job_run(state: &ClusterState, instance: &Instance) -> bool {
+    let job = instance.job().and_then(|job| state.environments.get(&instance.environment)?.jobs.get(job));
+    job.is_some_and(|job| job.run_of(instance.id).is_some())
 }
 
 /// Returns the environment's deployments that should be pruned now.

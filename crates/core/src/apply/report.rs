@@ -204,6 +204,10 @@ impl ApplyContext<'_> {
             return false;
         }
         let (environment, attempts, exit) = (instance.environment, instance.attempts, instance.exit.clone());
+        if instance.job().is_some() {
+            self.observe_job_run(&old_instance, report.observed);
+            return true;
+        }
         if instance.process == RELEASE_PROCESS {
             self.observe_release_command(&old_instance, report.observed);
             return true;

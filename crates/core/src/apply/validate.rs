@@ -4,11 +4,12 @@ use super::invalid;
 use crate::command::Rejection;
 use crate::containers;
 use crate::model::{
-    ArtifactKind, Commit, DeployRules, MILLION, Maintenance, Order, Placement, PreviewRules, ProcessSpec,
-    Protocol, RELEASE_PROCESS, Redacted, RouteOptions, RouteRules, SecretForm, Source, Spec, Strategy,
-    Variables,
+    ArtifactKind, Commit, DeployRules, MAX_JOBS, MILLION, Maintenance, Order, Placement, PreviewRules,
+    ProcessSpec, Protocol, RELEASE_PROCESS, Redacted, RouteOptions, RouteRules, SecretForm, Source, Spec,
+    Strategy, Variables, job_process,
 };
 use crate::names::{MAX_NAME_LEN, MAX_SECRET_NAME_LEN, is_secret_name, is_valid_name, is_variable_name};
+use crate::nodes::assignment::job_process_spec;
 use crate::rollout::strategy::{MAX_CANARY_STEPS, is_cookie_name};
 use crate::routing::links;
 use crate::routing::network::Network;
@@ -47,6 +48,7 @@ pub(super) fn spec(spec: &Spec, version: u16) -> Result<(), Rejection> {
         self::check_process(process, p)?;
     }
     check_optional_sections(spec)?;
+    check_jobs(spec)?;
     rules(spec)?;
     for name in &spec.routes.domains {
         check_domain(name, version)?;
@@ -223,6 +225,27 @@ fn check_process(name: &str, spec: &ProcessSpec) -> Result<(), Rejection> {
     Ok(())
 }
 
+/// The API checks the schedules, because this crate cannot interpret them.
+fn check_jobs(spec: &Spec) -> Result<(), Rejection> {
+    if spec.jobs.len() > MAX_JOBS {
+        return Err(invalid(format!("a release can have at most {MAX_JOBS} jobs")));
+    }
+    for (job, job_spec) in &spec.jobs {
+        name("job", job)?;
+        if job_spec.command.trim().is_empty() || job_spec.timeout == 0 {
+            return Err(invalid(format!("job {job:?} needs a command, and a timeout that is longer than 0")));
+        }
+        let process = job_process_spec(spec, job_spec).ok_or_else(|| {
+            invalid(format!(
+                "job {job:?} names the process {:?}, which the release does not have",
+                job_spec.process
+            ))
+        })?;
+        check_process(&job_process(job), &process)?;
+    }
+    Ok(())
+}
+
 fn check_optional_sections(spec: &Spec) -> Result<(), Rejection> {
     if let Some(release) = &spec.release
         && (release.command.trim().is_empty() || release.command.contains('\0') || release.timeout == 0)
@@ -276,6 +299,13 @@ pub(super) fn source(source: &Source, spec: &Spec) -> Result<(), Rejection> {
                         "process {name:?} has memory or CPU limits, which only containers can enforce; deploy an image, or remove the limits"
                     )));
                 }
+            }
+            if let Some((name, _)) =
+                spec.jobs.iter().find(|(_, job)| job.memory.is_some() || job.cpus.is_some())
+            {
+                return Err(invalid(format!(
+                    "job {name:?} has memory or CPU limits, which only containers can enforce; deploy an image, or remove the limits"
+                )));
             }
             let has_default_options = spec.processes.values().all(|process| process.container.is_default());
             if !has_default_options || !spec.files.is_empty() {

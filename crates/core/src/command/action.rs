@@ -14,6 +14,8 @@ pub enum Action {
     Build { deployment: DeploymentId, node: NodeId },
     /// Runs a deployment's release command once, on the given node.
     RunReleaseCommand { deployment: DeploymentId, node: NodeId },
+    /// Starts a job's waiting run.
+    StartJob { environment: EnvironmentId, job: String, release: ReleaseId, node: NodeId },
     /// Moves a deployment to its next phase once the prerequisites are met.
     Proceed { deployment: DeploymentId },
     Start {

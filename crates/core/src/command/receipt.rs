@@ -38,6 +38,8 @@ pub enum Resource {
     #[serde(rename = "person")]
     User(UserId),
     Session(SessionId),
+    /// The number of a run of the job that the command names.
+    JobRun(u64),
 }
 
 /// Why a command was rejected.

@@ -15,6 +15,7 @@ use super::deployment::Deployment;
 use super::event::Event;
 use super::id::{EnvironmentId, Index, Millis, NodeId, ProjectId, ReleaseId, TokenId};
 use super::instance::Instance;
+use super::job::Job;
 use super::maintenance::Maintenance;
 use super::node::Node;
 use super::notify::Notifications;
@@ -123,6 +124,9 @@ pub struct Environment {
     /// Asset archives of the current and recent releases.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub archives: BTreeMap<ReleaseId, Archive>,
+    /// The jobs of the live release, and those of releases that a rollback could restore.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub jobs: BTreeMap<String, Job>,
 }
 
 /// An immutable, deployable version of an environment: source, artifact, configuration and variables.

@@ -9,6 +9,7 @@ pub use self::machine::MachineEvent;
 use super::deployment::{Cause, Phase};
 use super::finding::Finding;
 use super::id::{DeploymentId, EnvironmentId, Index, InstanceId, Millis, NodeId, ReleaseId};
+use super::job::JobProblem;
 use super::records::{MAX_GROUPS, Record};
 use super::settings::SettingsChanged;
 
@@ -255,6 +256,11 @@ pub enum EventKind {
     /// An event about node health, a reboot or a public address.
     Machine {
         change: MachineEvent,
+    },
+    /// A run of a job failed or was missed.
+    JobProblem {
+        job: String,
+        problem: Box<JobProblem>,
     },
     /// The deployment finished.
     Ended {

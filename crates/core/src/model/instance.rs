@@ -4,8 +4,10 @@ use serde::{Deserialize, Serialize};
 
 use super::id::{DeploymentId, EnvironmentId, Index, InstanceId, Millis, NodeId, ReleaseId};
 use super::is_default;
+use super::job::job_of_process;
 use super::reason::InstanceDecisions;
 use super::records::{MAX_GROUPS, Record};
+use super::spec::is_one_off_process;
 
 /// The state that the planner wants an instance to reach. It never moves back to an earlier variant.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -67,6 +69,12 @@ impl Exit {
     #[must_use]
     pub fn is_crash(&self) -> bool {
         !self.requested && !self.external_cause
+    }
+
+    /// Returns whether a one-off command succeeded.
+    #[must_use]
+    pub fn is_success(&self) -> bool {
+        self.code == Some(0) && self.error.is_none() && !self.requested && !self.external_cause
     }
 
     /// Returns `exit code 1`, `signal 9`, `out of memory`, or the error message.
@@ -204,6 +212,18 @@ impl Instance {
             hung: false,
             rebalanced: false,
         }
+    }
+
+    /// See [`is_one_off_process`].
+    #[must_use]
+    pub fn is_one_off(&self) -> bool {
+        is_one_off_process(&self.process)
+    }
+
+    /// Returns the name of the job that the instance runs, if any.
+    #[must_use]
+    pub fn job(&self) -> Option<&str> {
+        job_of_process(&self.process)
     }
 
     /// Returns whether the instance is active: its desired state is `Run`, it has not exited, and it is not

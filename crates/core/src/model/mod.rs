@@ -15,6 +15,7 @@ mod evidence;
 mod finding;
 mod id;
 mod instance;
+mod job;
 mod maintenance;
 mod network;
 mod node;
@@ -58,6 +59,10 @@ pub use id::{
     ReleaseId, SessionId, TokenId, UserId,
 };
 pub use instance::{DesiredState, Endpoint, Exit, Instance, InstanceGroup, ObservedState};
+pub use job::{
+    CronSchedule, Job, JobProblem, JobRun, JobSpec, MAX_JOBS, RunEnd, RunOutcome, RunStart, job_of_process,
+    job_process,
+};
 pub use maintenance::Maintenance;
 pub use network::NetworkRules;
 pub use node::{
@@ -85,7 +90,7 @@ pub use small_map::SmallMap;
 pub use spec::{
     CanaryStep, DEFAULT_PORT, DeployRules, Health, Https, Order, Placement, ProcessSpec, Protocol,
     RELEASE_PROCESS, ReleaseCommand, RollbackRules, RouteOptions, RouteRules, Schema, Spec, Strategy,
-    Variables,
+    Variables, is_one_off_process,
 };
 pub use timings::{StageDurations, Timings};
 pub use tls::{Acme, AcmeDns, Certificate, CertificateOrigin, Challenge, Order as CertificateOrder, Tls};

@@ -97,6 +97,10 @@ pub enum Topic {
     QuorumRestored,
     /// A provider failed to update a public address.
     AddressFailed,
+    /// A run of a job failed, timed out or was lost with its node.
+    JobFailed,
+    /// A job did not run when it was due.
+    JobMissed,
     /// A preview was removed. Only the project's forge is notified.
     PreviewRemoved,
     /// A user requested a test notification.
@@ -105,7 +109,7 @@ pub enum Topic {
 
 impl Topic {
     /// All topics that a channel can subscribe to.
-    pub const ALL: [Topic; 22] = [
+    pub const ALL: [Topic; 24] = [
         Topic::Started,
         Topic::Succeeded,
         Topic::RolledBack,
@@ -128,6 +132,8 @@ impl Topic {
         Topic::QuorumLost,
         Topic::QuorumRestored,
         Topic::AddressFailed,
+        Topic::JobFailed,
+        Topic::JobMissed,
     ];
 
     /// Returns the user-facing name.
@@ -156,6 +162,8 @@ impl Topic {
             Topic::QuorumLost => "quorum_lost",
             Topic::QuorumRestored => "quorum_restored",
             Topic::AddressFailed => "address_failed",
+            Topic::JobFailed => "job_failed",
+            Topic::JobMissed => "job_missed",
             Topic::PreviewRemoved => "preview_removed",
             Topic::Test => "test",
         }

@@ -132,6 +132,15 @@ impl ClusterState {
         most_served_release.map(|(release, _)| *release).or(environment.current)
     }
 
+    /// Returns the release that users see as live. It becomes `environment.current` only after its watch period.
+    #[must_use]
+    pub fn live_release(&self, environment: &Environment) -> Option<&Release> {
+        let watched = self
+            .active_deployment(environment.id)
+            .filter(|d| d.phase == Phase::Watching && d.cancelled_by.is_none());
+        self.release(watched.map(|d| d.to).or(environment.current))
+    }
+
     /// Returns an environment's instances, excluding removed ones.
     pub fn instances_in(
         &self,

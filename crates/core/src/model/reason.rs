@@ -17,29 +17,61 @@ pub enum Reason {
         total_steps: u32,
     },
     /// Like `Step`, but for a deployment that has already finished all its steps.
-    Deployment { deployment: DeploymentId },
+    Deployment {
+        deployment: DeploymentId,
+    },
     /// The first instance of a deployment starts on the builder, before the image is stored and copied.
-    EarlyStart { deployment: DeploymentId },
+    EarlyStart {
+        deployment: DeploymentId,
+    },
     /// The instance started early, from an image that the deployment no longer uses.
-    ImageRebuilt { deployment: DeploymentId },
+    ImageRebuilt {
+        deployment: DeploymentId,
+    },
     /// The instance runs the release command.
-    ReleaseCommand { deployment: DeploymentId },
+    ReleaseCommand {
+        deployment: DeploymentId,
+    },
+    /// The instance is the given run of a job.
+    JobRun {
+        number: u64,
+    },
+    JobTimedOut,
+    JobCancelled,
+    /// The node of a job's run was lost. The run must not continue or begin if the node returns.
+    JobAbandoned,
     /// Keeps the previous release at full capacity while a deployment is in progress.
-    Refill { deployment: DeploymentId },
+    Refill {
+        deployment: DeploymentId,
+    },
     /// A rollback restores the previous release or removes the new one.
     #[serde(rename = "taken_back")]
-    RolledBack { deployment: DeploymentId },
+    RolledBack {
+        deployment: DeploymentId,
+    },
     /// Replaces an instance that crashed.
-    Crashed { instance: InstanceId },
+    Crashed {
+        instance: InstanceId,
+    },
     /// Replaces an instance that was terminated externally, by the operating system or an operator.
     #[serde(rename = "ended")]
-    Terminated { instance: InstanceId },
+    Terminated {
+        instance: InstanceId,
+    },
     /// Removes or replaces an instance that fails its health check.
-    Unhealthy { instance: InstanceId },
+    Unhealthy {
+        instance: InstanceId,
+    },
     /// Replaces an instance on a lost node.
-    NodeLost { instance: InstanceId, node: NodeId },
+    NodeLost {
+        instance: InstanceId,
+        node: NodeId,
+    },
     /// Removes or replaces an instance on a draining node.
-    NodeDrained { instance: InstanceId, node: NodeId },
+    NodeDrained {
+        instance: InstanceId,
+        node: NodeId,
+    },
     /// Removes or replaces an instance because its node is degraded and cannot start it or route requests to
     /// it.
     NodeDegraded {
@@ -61,9 +93,13 @@ pub enum Reason {
     ScaleDown,
     /// The instance is no longer needed because a lost node came back.
     #[serde(rename = "returned")]
-    NodeReturned { node: NodeId },
+    NodeReturned {
+        node: NodeId,
+    },
     /// The instance is no longer needed because a node stopped draining.
-    Uncordoned { node: NodeId },
+    Uncordoned {
+        node: NodeId,
+    },
     /// The release has no such process.
     #[serde(rename = "no_process")]
     ProcessRemoved,

@@ -10,6 +10,7 @@ use super::archive::AssetRules;
 use super::commit::Commit;
 use super::container::{ContainerOptions, InjectedFiles};
 use super::id::Millis;
+use super::job::{JobSpec, job_of_process};
 use super::network::NetworkRules;
 use super::preview::PreviewRules;
 use super::redacted::Redacted;
@@ -60,6 +61,8 @@ pub struct Spec {
     /// Determines which static assets are still served after the release is replaced.
     #[serde(default, skip_serializing_if = "AssetRules::is_default")]
     pub assets: AssetRules,
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub jobs: BTreeMap<String, JobSpec>,
 }
 
 /// One process of a release, for example `web`.
@@ -137,6 +140,12 @@ pub enum Order {
 
 /// The reserved process name of instances that run a release command.
 pub const RELEASE_PROCESS: &str = "release";
+
+/// Whether the instances of a process run a command that is expected to exit: a release command or a job.
+#[must_use]
+pub fn is_one_off_process(name: &str) -> bool {
+    name == RELEASE_PROCESS || job_of_process(name).is_some()
+}
 
 /// A command that runs once before a release's first instance starts. If the command fails, the deployment is
 /// rolled back before any instance is replaced.

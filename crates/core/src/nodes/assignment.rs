@@ -11,8 +11,8 @@ use crate::changes::ChangeTracker;
 use crate::model::{
     Artifact, ClusterState, ContainerOptions, DeployRules, Deployment, DeploymentId, DeploymentKind,
     Environment, EnvironmentId, EnvironmentStatus, Health, Index, InjectedFiles, Instance, InstanceId,
-    Millis, NodeId, ObservedState, PREVIEW_ENVIRONMENT, Phase, ProcessSpec, RELEASE_PROCESS, Records,
-    Release, ReleaseCommand, ReleaseId, Source, Spec, Variables,
+    JobSpec, Millis, NodeId, ObservedState, Order, PREVIEW_ENVIRONMENT, Phase, ProcessSpec, RELEASE_PROCESS,
+    Records, Release, ReleaseCommand, ReleaseId, Source, Spec, Variables, job_of_process,
 };
 use crate::routing::acknowledged::{awaited_index, withdrawn_everywhere};
 use crate::routing::links;
@@ -298,7 +298,6 @@ fn instance_task(state: &ClusterState, instance: &Instance) -> Option<InstanceTa
         Some(command) => ProcessSpec { command, instances: 1, ..ProcessSpec::default() },
         None => process_spec(release, &instance.process)?,
     };
-    let run_once = instance.process == RELEASE_PROCESS;
     let project = state.projects.get(&environment.project)?;
     let health = &release.spec.health;
     let host = match &health.host {
@@ -311,7 +310,7 @@ fn instance_task(state: &ClusterState, instance: &Instance) -> Option<InstanceTa
     Some(InstanceTask {
         instance: instance.clone(),
         artifact: instance_artifact(state, release, instance)?,
-        run_once,
+        run_once: instance.is_one_off(),
         volumes: release.spec.volumes.clone(),
         variables: release.variables.clone(),
         files: release.files.clone(),
@@ -355,15 +354,37 @@ fn instance_artifact(state: &ClusterState, release: &Release, instance: &Instanc
     })
 }
 
-/// Returns the spec of a release's process. For the release command, only the command is set.
+/// Returns the spec of a release's process or job. For the release command, only the command is set.
 #[must_use]
 pub fn process_spec(release: &Release, name: &str) -> Option<ProcessSpec> {
+    if let Some(job) = job_of_process(name) {
+        return job_process_spec(&release.spec, release.spec.jobs.get(job)?);
+    }
     if name != RELEASE_PROCESS {
         return release.spec.processes.get(name).cloned();
     }
     let ReleaseCommand { command, keep_entrypoint, .. } = release.spec.release.clone()?;
     let container = ContainerOptions { keep_entrypoint, ..ContainerOptions::default() };
     Some(ProcessSpec { command, container, instances: 1, ..ProcessSpec::default() })
+}
+
+/// Returns the spec of a job's instances. They are exclusive, so that a node that is cut off stops its run before
+/// another node starts the next.
+pub(crate) fn job_process_spec(spec: &Spec, job: &JobSpec) -> Option<ProcessSpec> {
+    let process = spec.processes.get(&job.process)?;
+    Some(ProcessSpec {
+        command: job.command.clone(),
+        instances: 1,
+        memory: job.memory.or(process.memory),
+        cpus: job.cpus.or(process.cpus),
+        // The stop signal of the image is meant for its server.
+        stop_signal: Some("SIGTERM".to_owned()),
+        drain_timeout: Some(0),
+        order: Order::StopFirst,
+        exclusive: true,
+        container: process.container.clone(),
+        ..ProcessSpec::default()
+    })
 }
 
 /// Returns the time between sending the stop signal and killing a process. A non-HTTP process has no drain

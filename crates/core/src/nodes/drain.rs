@@ -49,6 +49,8 @@ pub enum WaitReason {
     Stuck(Obstacle),
     /// The instance is a release command, which is allowed to finish.
     ReleaseCommand,
+    /// The instance is a run of a job, which is allowed to finish.
+    Job,
     /// Waiting for every edge to route to the given replacement instance.
     Replacement(InstanceId),
     /// The instance cannot be replaced yet because of the `max_surge` and `max_unavailable` limits.
@@ -62,7 +64,7 @@ pub enum WaitReason {
 /// Returns the environments whose instances cannot move off `node`, each with the first obstacle found.
 #[must_use]
 pub fn stuck_environments(state: &ClusterState, node: NodeId) -> Vec<StuckEnvironment> {
-    let is_active = |i: &&Instance| i.is_active() && i.process != RELEASE_PROCESS;
+    let is_active = |i: &&Instance| i.is_active() && !i.is_one_off();
     let running_releases: BTreeSet<_> =
         state.instances_on(node).filter(is_active).map(|i| (i.environment, i.release)).collect();
     let mut stuck_envs: Vec<StuckEnvironment> = Vec::new();
@@ -228,6 +230,7 @@ fn unreplicated_releases(state: &ClusterState, node: NodeId) -> Vec<ReleaseId> {
 fn wait_reason(state: &ClusterState, instance: &Instance) -> WaitReason {
     match instance.desired {
         DesiredState::Run if instance.process == RELEASE_PROCESS => return WaitReason::ReleaseCommand,
+        DesiredState::Run if instance.job().is_some() => return WaitReason::Job,
         DesiredState::Run if instance.observed == ObservedState::Exited => return WaitReason::Stopping,
         DesiredState::Run => {}
         DesiredState::Drain => return WaitReason::Draining,
@@ -273,6 +276,9 @@ impl RemainingItem {
             RemainingItem::Instance(id, reason) => match reason {
                 WaitReason::Stuck(obstacle) => format!("{} ({})", obstacle.describe(node), obstacle.remedy()),
                 WaitReason::ReleaseCommand => "waiting for its release command to finish".to_owned(),
+                WaitReason::Job => {
+                    "waiting for the job to finish; `temps jobs cancel` ends it now".to_owned()
+                }
                 WaitReason::Replacement(replacement) => {
                     let target = state
                         .instances

@@ -1,6 +1,6 @@
 //! Checks whether a node can be removed permanently.
 
-use super::assignment::stop_grace_period;
+use super::assignment::{process_spec, stop_grace_period};
 use super::drain::{display_name, releases_only_on};
 use crate::command::Rejection;
 use crate::model::{ClusterState, Instance, Millis, Node, NodeId, NodeStatus, ObservedState, Phase};
@@ -96,11 +96,12 @@ fn removal_blocker(state: &ClusterState, node: &Node) -> Option<String> {
 fn running_exclusive_process(state: &ClusterState, node: &Node) -> Option<(String, Millis)> {
     let is_lost = |i: &&Instance| i.lost && i.observed < ObservedState::Exited;
     state.instances_on(node.id).filter(is_lost).find_map(|i| {
-        let spec = &state.releases.get(&i.release)?.spec;
+        let release = state.releases.get(&i.release)?;
+        let spec = &release.spec;
         // An instance with volumes keeps running when its node is lost. It is replaced only at an operator's
         // request.
         let is_pinned = !spec.volumes.is_empty() && version::current(state) >= version::MACHINES_FORMAT;
-        let process = spec.processes.get(&i.process).filter(|p| p.exclusive && !is_pinned)?;
+        let process = &process_spec(release, &i.process).filter(|p| p.exclusive && !is_pinned)?;
         let stop_deadline =
             i.lost_at?.saturating_add(stop_grace_period(spec, process)).saturating_add(LOST_NODE_STOP_MARGIN);
         let environment = display_name(state, state.environments.get(&i.environment));

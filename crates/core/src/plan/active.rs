@@ -113,6 +113,7 @@ fn has_timers(environment: &Environment) -> bool {
 fn is_steady(state: &ClusterState, environment: &Environment, nodes: &NodeSummary) -> bool {
     if matches!(environment.status, EnvironmentStatus::Removing { .. })
         || state.open_deployments_of(environment.id).next().is_some()
+        || environment.jobs.values().any(|job| job.waiting_run().is_some())
     {
         return false;
     }

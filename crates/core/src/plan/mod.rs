@@ -7,6 +7,7 @@ mod converge;
 mod early_start;
 mod evict;
 mod goal;
+mod jobs;
 mod placement;
 mod prepare;
 mod previews;
@@ -18,7 +19,7 @@ mod takeover;
 use crate::command::Action;
 use crate::model::{
     ClusterState, Deployment, DeploymentKind, DesiredState, Environment, EnvironmentStatus, Instance, Millis,
-    ObservedState, Phase, RELEASE_PROCESS, Reason, ReleaseId, Step,
+    ObservedState, Phase, Reason, ReleaseId, Step,
 };
 use crate::rollout::strategy::{limits, peak_instance_count};
 use active::PlanScope;
@@ -27,6 +28,7 @@ use early_start::EarlyStart;
 use evict::should_evict;
 pub(crate) use goal::LOST_NODE_STOP_MARGIN;
 use goal::{Goal, Stage};
+pub use jobs::{JobWait, place_job};
 
 /// The actions to take now, and the time at which to plan again if the cluster state does not change.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -101,6 +103,7 @@ fn plan_environment(state: &ClusterState, environment: &Environment, now: Millis
     }
     plan_expiry(state, environment, now, plan);
     stop_finished_instances(state, environment, now, plan);
+    jobs::plan_runs(state, environment, now, plan);
     match state.active_deployment(environment.id) {
         Some(deployment) => match takeover::plan_takeover(state, deployment, now) {
             actions if actions.is_empty() => advance_deployment(state, environment, deployment, now, plan),
@@ -168,7 +171,7 @@ fn process_names(
     release: Option<ReleaseId>,
 ) -> std::collections::BTreeSet<String> {
     let desired_names = state.release(release).into_iter().flat_map(|r| r.spec.processes.keys().cloned());
-    let instances = state.instances_in(environment.id).filter(|i| i.process != RELEASE_PROCESS);
+    let instances = state.instances_in(environment.id).filter(|i| !i.is_one_off());
     desired_names.chain(instances.map(|i| i.process.clone())).collect()
 }
 

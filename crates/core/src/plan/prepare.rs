@@ -1,11 +1,11 @@
 //! Plans the phases before the first step: building and replicating the image, and running the
 //! release command. Users see no change during these phases.
 
-use super::rollback::is_success;
 use super::{Plan, placement, rollback};
 use crate::command::Action;
 use crate::model::{
-    Cause, ClusterState, Deployment, Environment, Millis, Node, NodeId, NodeStatus, Phase, Release, Source,
+    Cause, ClusterState, Deployment, Environment, Instance, Millis, Node, NodeId, NodeStatus, Phase, Release,
+    Source,
 };
 use crate::nodes::retained::ARTIFACT_REPLICAS;
 use crate::rollout::schema;
@@ -95,7 +95,7 @@ fn plan_release_command(
         return Some(Action::RunReleaseCommand { deployment: deployment.id, node });
     };
     let exit = state.instances.get(&id).and_then(|i| i.exit.as_ref());
-    exit.filter(|exit| is_success(exit)).map(|_| Action::Proceed { deployment: deployment.id })
+    exit.filter(|exit| exit.is_success()).map(|_| Action::Proceed { deployment: deployment.id })
 }
 
 /// Runs a backward-incompatible schema migration after all instances of other releases have been removed.
@@ -111,7 +111,9 @@ pub(super) fn plan_schema_contraction(
     if deployment.command_instance.is_none()
         && !schema::has_no_instances(state, |release_id| release_id != deployment.to, environment)
     {
-        if plan.check_due(now, deadline) {
+        // A job's run has its own timeout.
+        let is_old_run = |i: &Instance| i.job().is_some() && i.release != deployment.to && i.occupies_node();
+        if !state.instances_in(environment.id).any(is_old_run) && plan.check_due(now, deadline) {
             let waiting_for = "instances of the previous release to exit on every node".to_owned();
             let timeout = release.spec.deploy.deadline;
             let cause = Cause::Deadline { timeout, waiting_for, log_tail: Vec::new() };

@@ -1,10 +1,11 @@
 //! Lifecycle of previews: they sleep when idle, expire when no longer needed, and run a cleanup command on
 //! removal.
 
-use super::{Plan, placement, rollback};
+use super::{Plan, placement};
 use crate::command::Action;
 use crate::model::{
-    ClusterState, DesiredState, Environment, EnvironmentStatus, Instance, Millis, RELEASE_PROCESS, Reason,
+    ClusterState, DesiredState, Environment, EnvironmentStatus, Exit, Instance, Millis, RELEASE_PROCESS,
+    Reason,
 };
 use crate::previews::is_branch_deleted;
 
@@ -61,7 +62,7 @@ pub(super) fn start_cleanup(state: &ClusterState, environment: &Environment) -> 
         .as_ref()
         .filter(|preview| preview.create_command_ran || preview.rules.create_command.is_none())?;
     preview.rules.delete_command.as_ref()?;
-    let has_succeeded = |i: &Instance| i.exit.as_ref().is_some_and(rollback::is_success);
+    let has_succeeded = |i: &Instance| i.exit.as_ref().is_some_and(Exit::is_success);
     if cleanup_instances(state, environment).any(has_succeeded)
         || cleanup_instances(state, environment).count() >= MAX_CLEANUP_ATTEMPTS
     {

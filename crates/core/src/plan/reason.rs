@@ -62,6 +62,10 @@ fn replacement_reason(state: &ClusterState, previous: &Instance) -> Option<Reaso
             Reason::Step { .. }
             | Reason::Deployment { .. }
             | Reason::ReleaseCommand { .. }
+            | Reason::JobRun { .. }
+            | Reason::JobTimedOut
+            | Reason::JobCancelled
+            | Reason::JobAbandoned
             | Reason::EarlyStart { .. }
             | Reason::ImageRebuilt { .. }
             | Reason::Refill { .. }

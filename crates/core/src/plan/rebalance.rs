@@ -30,7 +30,11 @@ pub(super) fn is_imbalanced(state: &ClusterState, environment: &Environment, rel
 /// Marks the next instance to rebalance. Only called if the environment has no deployment in progress.
 pub(super) fn plan_move(state: &ClusterState, environment: &Environment, now: Millis, plan: &mut Plan) {
     let Some(release) = state.release(environment.current) else { return };
-    let is_settled = || state.instances_in(environment.id).all(|i| i.lost || i.is_serving() && !i.rebalanced);
+    let is_settled = || {
+        state
+            .instances_in(environment.id)
+            .all(|i| i.lost || i.job().is_some() || i.is_serving() && !i.rebalanced)
+    };
     if plan.rebalance_count >= MAX_CONCURRENT_MOVES
         || plan.actions.len() > plan.environment_start
         || !is_settled()
@@ -45,8 +49,10 @@ pub(super) fn plan_move(state: &ClusterState, environment: &Environment, now: Mi
         };
         let spread = TopologySpread::new(state, environment, process, release, &[]);
         let Some(instance) = instance_to_move(state, environment, process, &spread, target) else { continue };
-        let mut starting_instances =
-            state.instances_on(target.id).rev().filter(|i| i.is_active() && !i.was_ready);
+        let mut starting_instances = state
+            .instances_on(target.id)
+            .rev()
+            .filter(|i| i.is_active() && !i.was_ready && i.job().is_none());
         if !target.unreachable
             && plan.check_due(now, target.stability.stable_at)
             && starting_instances.nth(MAX_CONCURRENT_MOVES - 1).is_none()

@@ -140,7 +140,7 @@ fn can_proceed(state: &ClusterState, deployment: &Deployment, release: &Release)
         }
         DesiredState::Gone => true,
     };
-    state.instances_in(deployment.environment).all(allows_progress)
+    state.instances_in(deployment.environment).filter(|i| i.job().is_none()).all(allows_progress)
         && node_wait_reason(state, deployment, release).is_none()
         && connection_wait_reason(state, deployment).is_none()
 }
@@ -243,7 +243,7 @@ pub(super) fn release_command_failure(
     let timeout = release.spec.release.as_ref().map_or(0, |r| r.timeout);
     let no_retry_note = "the command's outcome is unknown, so it is not retried";
     let reason = match &instance.exit {
-        Some(exit) if is_success(exit) => return None,
+        Some(exit) if exit.is_success() => return None,
         Some(exit) if exit.external_cause => format!("{}; {no_retry_note}", exit.describe()),
         Some(exit) => exit.describe(),
         None if instance.lost => format!("the node was lost; {no_retry_note}"),
@@ -255,9 +255,4 @@ pub(super) fn release_command_failure(
     };
     let log_tail = instance.exit.as_ref().map(|e| e.log_tail.clone()).unwrap_or_default();
     Some(Cause::ReleaseCommand { instance: instance.id, node: instance.node, reason, log_tail })
-}
-
-/// Whether a release command succeeded.
-pub(super) fn is_success(exit: &Exit) -> bool {
-    exit.code == Some(0) && exit.error.is_none() && !exit.requested && !exit.external_cause
 }

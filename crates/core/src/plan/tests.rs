@@ -12,6 +12,7 @@ use crate::routing::table_builder::routes;
 mod addresses;
 mod drains;
 mod early_start;
+mod jobs;
 mod lifecycle;
 mod machines;
 mod memory;
@@ -166,6 +167,7 @@ fn describe_action(action: &Action) -> Option<String> {
         Action::End { phase, .. } => Some(phase.as_str().to_owned()),
         Action::Build { node, .. } => Some(format!("build on {node}")),
         Action::RunReleaseCommand { node, .. } => Some(format!("release command on {node}")),
+        Action::StartJob { job, release, node, .. } => Some(format!("job {job} of {release} on {node}")),
         Action::Proceed { .. } => Some("proceed".to_owned()),
         Action::DeleteEnvironment { .. } => Some("forget".to_owned()),
         Action::Sleep { .. } => Some("sleep".to_owned()),

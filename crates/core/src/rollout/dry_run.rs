@@ -8,7 +8,7 @@ use crate::apply::apply;
 use crate::command::{Command, Entry, LOG_FORMAT, Observation, Outcome, Rejection, Resource};
 use crate::model::{
     Artifact, ClusterState, Deployment, DeploymentId, DesiredState, Endpoint, Exit, Instance, Millis, NodeId,
-    ObservedState, RELEASE_PROCESS, Release, SettingOverride, Source, Spec, Step,
+    ObservedState, Release, SettingOverride, Source, Spec, Step,
 };
 use crate::nodes::assignment::assignment;
 use crate::plan::plan;
@@ -243,7 +243,7 @@ pub fn simulated_report(state: &ClusterState, node: NodeId) -> Vec<Observation> 
 }
 
 fn instance_observation(instance: &Instance, observed: ObservedState) -> Observation {
-    let is_command = instance.process == RELEASE_PROCESS;
+    let is_command = instance.is_one_off();
     Observation::Instance {
         instance: instance.id,
         observed: if is_command { observed.max(ObservedState::Exited) } else { observed },

@@ -107,6 +107,7 @@ fn describe_event(
         | EventKind::AppRecovered { .. }
         | EventKind::OutOfMemory { .. }
         | EventKind::Machine { .. }
+        | EventKind::JobProblem { .. }
         | EventKind::Watching { .. }
         | EventKind::Reverting { .. }
         | EventKind::Ended { .. }
@@ -188,6 +189,10 @@ fn describe_reason(state: &ClusterState, instance: &Instance, kind: DecisionKind
         Reason::ReleaseCommand { deployment } => {
             format!("to run the release command of deployment {deployment}")
         }
+        Reason::JobRun { number } => format!("run {number} of job {}", instance.job().unwrap_or_default()),
+        Reason::JobTimedOut => "the job's timeout expired".to_owned(),
+        Reason::JobCancelled => "the run was cancelled".to_owned(),
+        Reason::JobAbandoned => "its node was lost".to_owned(),
         Reason::Refill { deployment } => {
             format!("to keep release {release} at full capacity during deployment {deployment}")
         }

@@ -6,8 +6,8 @@
 #![deny(clippy::wildcard_enum_match_arm, clippy::match_wildcard_for_single_variants)]
 
 use super::{
-    ASSETS_FORMAT, FIRST_FORMAT, LIFECYCLE_FORMAT, MACHINES_FORMAT, NETWORK_FORMAT, PREVIEWS_FORMAT,
-    RECOVERY_FORMAT, REFS_FORMAT, SECRETS_FORMAT, TIMINGS_FORMAT,
+    ASSETS_FORMAT, FIRST_FORMAT, JOBS_FORMAT, LIFECYCLE_FORMAT, MACHINES_FORMAT, NETWORK_FORMAT,
+    PREVIEWS_FORMAT, RECOVERY_FORMAT, REFS_FORMAT, SECRETS_FORMAT, TIMINGS_FORMAT,
 };
 use crate::command::{
     Access, AcmeUpdate, Action, AddressCommand, BackupCommand, CaRotation, Command, LOG_FORMAT, Lifecycle,
@@ -19,7 +19,8 @@ pub(super) fn for_command(command: &Command) -> u16 {
     match command {
         Command::Upgrade => LOG_FORMAT,
         Command::RecordRefs(_) => REFS_FORMAT,
-        Command::Deploy { upload_time: Some(_), .. } => TIMINGS_FORMAT,
+        Command::Jobs(_) => JOBS_FORMAT,
+        Command::Deploy { spec, upload_time: Some(_), .. } => TIMINGS_FORMAT.max(for_spec(spec)),
         Command::Deploy { source, spec, .. } => for_source(source).max(for_spec(spec)),
         Command::Plan { actions, .. } => actions.iter().map(for_action).max().unwrap_or(FIRST_FORMAT),
         Command::Report { observations, .. } => {
@@ -170,6 +171,7 @@ pub(super) fn for_spec(spec: &Spec) -> u16 {
         rollback,
         release,
         health,
+        jobs,
         deploy: _,
         variables: _,
         schema: _,
@@ -181,6 +183,7 @@ pub(super) fn for_spec(spec: &Spec) -> u16 {
             !assets.is_default() || rollback.not_found_limit != RollbackRules::default().not_found_limit,
             ASSETS_FORMAT,
         ),
+        (!jobs.is_empty(), JOBS_FORMAT),
         (health.start_interval != Health::default().start_interval, TIMINGS_FORMAT),
         (routes.options.pass_authorization.is_some() || routes.options.allow_preflight, REFS_FORMAT),
         (routes.options.rewrite_redirects.is_some(), REFS_FORMAT),
@@ -202,6 +205,11 @@ pub(super) fn for_spec(spec: &Spec) -> u16 {
 fn for_action(action: &Action) -> u16 {
     match action {
         Action::Start { reason: Some(Reason::EarlyStart { .. }), .. } => TIMINGS_FORMAT,
+        Action::StartJob { .. }
+        | Action::Stop {
+            reason: Some(Reason::JobTimedOut | Reason::JobCancelled | Reason::JobAbandoned),
+            ..
+        } => JOBS_FORMAT,
         Action::Sleep { .. } | Action::Expire { .. } => PREVIEWS_FORMAT,
         Action::Rebalance { .. }
         | Action::ReportDegraded { .. }
@@ -275,6 +283,7 @@ fn for_topic(topic: Topic) -> u16 {
         | Topic::QuorumLost
         | Topic::QuorumRestored
         | Topic::AddressFailed => MACHINES_FORMAT,
+        Topic::JobFailed | Topic::JobMissed => JOBS_FORMAT,
         Topic::PreviewRemoved => REFS_FORMAT,
         Topic::BackupFailed => SECRETS_FORMAT,
         Topic::Started

@@ -10,6 +10,7 @@ mod build_steps;
 mod bundled;
 mod canary;
 mod container;
+mod jobs;
 mod placement;
 mod preview;
 mod problem;

@@ -10,7 +10,7 @@ use super::{container, raw};
 
 /// The name of the process that serves HTTP by default. If `temps.toml` defines no processes, a process with
 /// this name is created implicitly.
-const WEB_PROCESS: &str = "web";
+pub(super) const WEB_PROCESS: &str = "web";
 /// Signals that a process can catch to shut down gracefully. Other signals either kill or suspend the process
 /// immediately, or do not request a shutdown.
 const STOP_SIGNALS: [&str; 11] = [

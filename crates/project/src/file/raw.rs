@@ -21,6 +21,7 @@ pub(super) struct RawFile {
     pub(super) project: Project,
     pub(super) build: Build,
     pub(super) processes: BTreeMap<Spanned<String>, Process>,
+    pub(super) jobs: BTreeMap<Spanned<String>, Job>,
     pub(super) deploy: Deploy,
     pub(super) release: Option<Spanned<Release>>,
     pub(super) schema: Option<Spanned<Schema>>,
@@ -72,6 +73,18 @@ pub(super) struct Process {
     pub(super) tmpfs: OptionalList,
     pub(super) ulimits: Option<BTreeMap<String, u64>>,
     pub(super) extra_hosts: Option<BTreeMap<String, String>>,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(deny_unknown_fields, default)]
+pub(super) struct Job {
+    pub(super) command: OptionalText,
+    pub(super) schedule: OptionalText,
+    pub(super) timezone: OptionalText,
+    pub(super) timeout: OptionalDuration,
+    pub(super) process: OptionalText,
+    pub(super) memory: Option<Memory>,
+    pub(super) cpus: Option<Cpus>,
 }
 
 #[derive(Debug, Default, Deserialize)]

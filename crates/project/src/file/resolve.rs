@@ -12,8 +12,8 @@ use toml::de::DeTable;
 use super::problem::Problem;
 use super::validate::Problems;
 use super::{
-    ProjectFile, assets, build, canary, container, placement, preview, process, push, raw, routing, settings,
-    versions,
+    ProjectFile, assets, build, canary, container, jobs, placement, preview, process, push, raw, routing,
+    settings, versions,
 };
 use crate::names;
 
@@ -41,6 +41,7 @@ pub(super) fn resolve(
         assets: assets::parse_rules(&raw.assets, &mut problems),
         ..Spec::default()
     };
+    base_spec.jobs = jobs::parse_jobs(raw, &base_spec, &mut problems);
     if let Err(reason) = links::check(&base_spec) {
         let first_network_entry = raw.network.links.keys().chain(&raw.network.allow).next();
         problems.0.push(Problem::new(first_network_entry.map(Spanned::span), reason));

@@ -65,6 +65,7 @@ static ROOT_KEYS: LazyLock<Vec<Key>> = LazyLock::new(|| {
             "network",
             const { &[Key { name: "links", kind: ValueKind::AnyKeys }, value_key("allow")] },
         ),
+        Key { name: "jobs", kind: ValueKind::NamedTables(JOB_KEYS) },
         Key { name: "volumes", kind: ValueKind::AnyKeys },
         table_key("push", PUSH_KEYS),
         table_key("preview", PREVIEW_KEYS),
@@ -130,6 +131,16 @@ const fn privileged_key(name: &'static str) -> Key {
     let help = "list the specific capability that the application needs in `cap_add`, and allow that capability in the node's configuration";
     Key { name, kind: ValueKind::Unsupported(reason, help) }
 }
+
+const JOB_KEYS: &[Key] = &[
+    value_key("command"),
+    value_key("schedule"),
+    value_key("timezone"),
+    value_key("timeout"),
+    value_key("process"),
+    value_key("memory"),
+    value_key("cpus"),
+];
 
 const BUILD_KEYS: &[Key] = &[
     value_key("image"),

@@ -5,7 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::Serialize;
 use temps_core::model::{
-    BuildOptions, CanaryStep, ContainerOptions, Https, NetworkRules, Order, ProcessSpec, Protocol, Spec,
+    BuildOptions, CanaryStep, ContainerOptions, Https, JobSpec, NetworkRules, Order, ProcessSpec, Protocol,
+    Spec,
 };
 use temps_core::text::parse::duration::format;
 
@@ -19,6 +20,8 @@ pub struct FileView<'a> {
     project: Project<'a>,
     build: Build<'a>,
     processes: BTreeMap<&'a str, Process<'a>>,
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    jobs: BTreeMap<&'a str, Job<'a>>,
     health: Section<'a, ()>,
     deploy: Section<'a, Canary<'a>>,
     rollback: Section<'a, ()>,
@@ -93,6 +96,19 @@ struct Process<'a> {
     check: Option<&'a str>,
     #[serde(flatten)]
     container: Container<'a>,
+}
+
+#[derive(Debug, Serialize)]
+struct Job<'a> {
+    command: &'a str,
+    schedule: &'a str,
+    timezone: &'a str,
+    timeout: String,
+    process: &'a str,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    memory: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    cpus: Option<f64>,
 }
 
 #[derive(Debug, Serialize)]
@@ -228,6 +244,7 @@ impl<'a> FileView<'a> {
                 steps: &build.steps,
             },
             processes: spec.processes.iter().map(|(name, p)| (name.as_str(), process_view(p))).collect(),
+            jobs: spec.jobs.iter().map(|(name, job)| (name.as_str(), job_view(job))).collect(),
             health: Section { name: "health", spec, nested_table: None },
             deploy: Section { name: "deploy", spec, nested_table: canary_view(spec) },
             rollback: Section { name: "rollback", spec, nested_table: None },
@@ -302,7 +319,7 @@ fn process_view(p: &ProcessSpec) -> Process<'_> {
         extra_ports: p.extra_ports.iter().copied().collect(),
         instances: p.instances,
         memory: p.memory.map(amount::format_memory),
-        cpus: p.cpus.map(|millicores| f64::from(millicores) / 1_000.0),
+        cpus: p.cpus.map(to_cores),
         drain_timeout: p.drain_timeout.map(format),
         stop_signal: p.stop_signal.as_deref(),
         order: match p.order {
@@ -314,6 +331,22 @@ fn process_view(p: &ProcessSpec) -> Process<'_> {
         check: p.check.as_deref(),
         container: container_view(&p.container),
     }
+}
+
+fn job_view(job: &JobSpec) -> Job<'_> {
+    Job {
+        command: &job.command,
+        schedule: &job.schedule.expression,
+        timezone: &job.schedule.timezone,
+        timeout: format(job.timeout),
+        process: &job.process,
+        memory: job.memory.map(amount::format_memory),
+        cpus: job.cpus.map(to_cores),
+    }
+}
+
+fn to_cores(millicores: u32) -> f64 {
+    f64::from(millicores) / 1_000.0
 }
 
 fn container_view(options: &ContainerOptions) -> Container<'_> {

@@ -3,6 +3,9 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
+use temps_core::model::MAX_JOBS;
+use temps_schedule::Schedule;
+
 use super::draft::{Draft, process_section};
 use super::files::Repository;
 use super::node::Node;
@@ -65,6 +68,7 @@ pub(super) fn parse(contents: &str, path: &Path, directory: &Path) -> Result<Dra
             "No process serves HTTP, because none is named web. To change that, set `http = true`.",
         );
     }
+    import_jobs(&mut draft, &manifest["cron"]);
     manifest["addons"].items().iter().for_each(|addon| {
         let Some(name) = addon.text().or_else(|| addon["plan"].text()) else { return };
         draft.add_note(format!("The add-on {name} was skipped: run that service yourself, and set its address with `temps secrets set`."));
@@ -96,6 +100,23 @@ fn parse_procfile<'a>(draft: &mut Draft, text: &'a str) -> Result<BTreeMap<&'a s
         }
     }
     Ok(commands)
+}
+
+/// Imports Dokku's scheduled tasks, which have no names.
+fn import_jobs(draft: &mut Draft, tasks: &Node) {
+    for (task, number) in tasks.items().iter().zip(1..=MAX_JOBS) {
+        let schedule = task["schedule"].parse(|text| Schedule::parse(text, "UTC").is_ok().then_some(text));
+        let (Some(command), Some(schedule)) = (task["command"].text(), schedule) else {
+            task.skip("a job needs a command and a schedule of five cron fields");
+            continue;
+        };
+        let (section, line) = (format!("jobs.cron-{number}"), draft.command_from_line(command));
+        draft.set(&section, "command", line);
+        draft.set(&section, "schedule", schedule);
+        draft.add_note(
+            "Jobs follow UTC and are stopped after an hour. To change that, set `timezone` and `timeout`.",
+        );
+    }
 }
 
 fn import_variables(draft: &mut Draft, variables: &Node) {

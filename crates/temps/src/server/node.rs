@@ -7,8 +7,8 @@ use temps_agent::store::Store;
 use temps_agent::{Agent, AgentOptions};
 use temps_api::ApiContext;
 use temps_control::{
-    AddressMover, BackupEncoder, BackupSaver, CertificateManager, DailyBackups, Duty, Notifier, QuorumAlarm,
-    RepositoryWatcher, Scheduler,
+    AddressMover, BackupEncoder, BackupSaver, CertificateManager, DailyBackups, Duty, JobTimer, Notifier,
+    QuorumAlarm, RepositoryWatcher, Scheduler,
 };
 use temps_core::model::{ClusterState, NodeId};
 use temps_core::routing::table::EdgeReport;
@@ -225,6 +225,7 @@ impl Node {
         tasks.spawn(|shutdown| RepositoryWatcher::new(ledger(), seal.clone(), fetcher).run(shutdown));
         tasks.spawn(|shutdown| AddressMover::new(ledger(), seal.clone(), edge).run(shutdown));
         tasks.spawn(|shutdown| Notifier::new(ledger(), seal, cluster_id).run(shutdown));
+        tasks.spawn(|shutdown| JobTimer::new(ledger()).run(shutdown));
         tasks.spawn(|shutdown| BackupSaver::new(ledger(), encoder).run(shutdown));
         Ok(())
     }

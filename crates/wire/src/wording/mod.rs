@@ -3,6 +3,7 @@
 pub mod address;
 pub mod commit;
 pub mod failure;
+pub mod jobs;
 pub mod machine;
 pub mod responses;
 pub mod timings;

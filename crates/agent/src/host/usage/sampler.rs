@@ -30,7 +30,8 @@ pub async fn run_sampler(
             - Duration::from_nanos(since_epoch.subsec_nanos().into());
         tokio::time::sleep(sample_delay).await;
         let (state, node) = (ledger.state(), ledger.node());
-        let local_instances = state.instances_on(node).filter(|i| i.occupies_node());
+        // Each instance gets its own time series, so the runs of a frequent job would evict the others.
+        let local_instances = state.instances_on(node).filter(|i| i.occupies_node() && i.job().is_none());
         let environments: BTreeMap<_, _> = local_instances.map(|i| (i.id, i.environment)).collect();
         let ids: Vec<_> = environments.keys().copied().collect();
         let samples = runtime.usage(&ids).await.into_iter();

@@ -12,7 +12,7 @@ use bollard::query_parameters::EventsOptionsBuilder;
 use futures_util::TryStreamExt;
 use jiff::Timestamp;
 use nix::sys::signal::Signal;
-use temps_core::model::{Exit, InstanceId, RELEASE_PROCESS};
+use temps_core::model::{Exit, InstanceId, is_one_off_process};
 
 use super::DockerRuntime;
 use super::container::{Container, PROCESS_LABEL, State};
@@ -109,7 +109,7 @@ async fn determine_exit(
                     || ran_out_of_memory(&container.id);
             } else if exit.code == Some(0)
                 && container.exited_early()
-                && container.label(PROCESS_LABEL) != RELEASE_PROCESS
+                && !is_one_off_process(container.label(PROCESS_LABEL))
             {
                 exit.error = Some(DAEMONIZED_MESSAGE.to_owned());
             }

@@ -1,15 +1,22 @@
 //! `--dry-run`: shows what would be deployed. Also shows the rollout plan if the cluster is reachable.
 
+use std::collections::BTreeMap;
+
 use serde_json::{Value, json};
-use temps_core::model::{NodeId, Source};
+use temps_core::model::{NodeId, Source, Spec};
 use temps_project::build_plan::{AvailableRuntimes, BuildPlan};
 use temps_project::file::FileView;
 use temps_project::{Decision, DetectedProject};
+use temps_schedule::Schedule;
 
 use super::{Console, DeployJob, confirmation, image, plan, runtimes, send, warnings};
 use crate::commands::deployments::print_overrides;
 use crate::exit::{Code, Failure};
 use crate::screen::escape;
+use crate::timeline;
+
+/// Number of due times shown for each job.
+const DUE_TIME_COUNT: usize = 3;
 
 pub(super) async fn run(console: &mut Console, job: &DeployJob) -> Result<Code, Failure> {
     confirmation::warn_about_project_file(console, job);
@@ -38,6 +45,7 @@ pub(super) async fn run(console: &mut Console, job: &DeployJob) -> Result<Code, 
         let mut output_json = json!({ "environment": job.environment, "spec": view });
         output_json[summary.key] = summary.json;
         output_json["plan"] = json!(plan.as_ref().map(plan::to_json));
+        output_json["next_runs"] = json!(next_runs(&job.file.spec, |_, time| crate::json::time(Some(time))));
         console.screen.print_json(&output_json)?;
     } else {
         let spec = toml::to_string(&view).map_err(Failure::other)?;
@@ -48,6 +56,12 @@ pub(super) async fn run(console: &mut Console, job: &DeployJob) -> Result<Code, 
             summary.description,
             spec.trim_end()
         ))?;
+        let next_runs = next_runs(&job.file.spec, Schedule::format);
+        if !next_runs.is_empty() {
+            let lines: Vec<_> =
+                next_runs.iter().map(|(job, times)| format!("# {job}: {}", times.join(", "))).collect();
+            console.screen.print(&format!("\n# --- the next runs of the jobs ---\n{}", lines.join("\n")))?;
+        }
         if let Some(DetectedProject { decisions, dockerfile, .. }) = &summary.detected {
             console
                 .screen
@@ -62,6 +76,16 @@ pub(super) async fn run(console: &mut Console, job: &DeployJob) -> Result<Code, 
     }
     console.screen.note("This was a dry run; nothing was changed.");
     Ok(Code::Success)
+}
+
+/// Returns the next due times of each job, converted by `format`.
+fn next_runs<T>(spec: &Spec, format: impl Fn(&Schedule, u64) -> T) -> BTreeMap<&str, Vec<T>> {
+    let jobs = spec.jobs.iter().filter_map(|(name, job)| {
+        let schedule = Schedule::parse(&job.schedule.expression, &job.schedule.timezone).ok()?;
+        let times = schedule.times_after(timeline::now_ms()).take(DUE_TIME_COUNT);
+        Some((name.as_str(), times.map(|time| format(&schedule, time)).collect()))
+    });
+    jobs.collect()
 }
 
 /// Formats each decision as a comment line: its subject, its value and, in parentheses, the reason.

@@ -110,6 +110,7 @@ impl EventKind {
                 format!("Instance {instance} on {} ran out of memory", node_name(*node))
             }
             EventKind::Machine { change } => change.describe(node_name),
+            EventKind::JobProblem { job, problem } => format!("Job {job} {}", problem.describe()),
             EventKind::Ended { phase, errors } => describe_end(*phase, *errors),
             EventKind::Scaled { process, instances } => format!("Scaled {process} to {instances}"),
             EventKind::Stopped { actor } => format!("Stopped by {actor}: requests now get a 503 response"),

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::{ArtifactTask, IncomingImage};
 use crate::model::{
     Artifact, ArtifactKind, ClusterState, Deployment, DeploymentId, EnvironmentId, Instance, NodeId,
-    NodeStatus, Phase, RELEASE_PROCESS, Release, ReleaseId,
+    NodeStatus, Phase, Release, ReleaseId,
 };
 use crate::nodes::retained::{RetainedIndex, artifact};
 use crate::nodes::retention::should_store;
@@ -153,9 +153,7 @@ fn upcoming_release(state: &ClusterState, node: NodeId, release: &Release) -> Op
 }
 
 fn runs_environment(state: &ClusterState, node: NodeId, environment: EnvironmentId) -> bool {
-    state
-        .instances_in(environment)
-        .any(|i| i.node == node && i.occupies_node() && i.process != RELEASE_PROCESS)
+    state.instances_in(environment).any(|i| i.node == node && i.occupies_node() && !i.is_one_off())
 }
 
 /// Returns the unstored images that `node` will fetch once they are stored, to run them or to keep the second copy.

@@ -21,6 +21,7 @@ fn deploy(state: &mut ClusterState, n: u64, name: &str, spec: Spec) {
     };
     state.projects.insert(project.id, project);
     let environment = Environment {
+        jobs: [].into(),
         id: EnvironmentId(n),
         project: ProjectId(n),
         name: "production".to_owned(),

@@ -3,8 +3,9 @@
 use rand::Rng;
 use rand::rngs::StdRng;
 use temps_core::command::{
-    Access, Action, AddressCommand, Command, DeliveryAttempt, DeliveryFailure, Lifecycle, NewChannel,
-    NewCode, NotifyCommand, Observation, Reboot, RefChanges, RefTarget, SettingsChange,
+    Access, Action, AddressCommand, Command, DeliveryAttempt, DeliveryFailure, JobCommand, JobOperation,
+    Lifecycle, NewChannel, NewCode, NotifyCommand, Observation, Reboot, RefChanges, RefTarget,
+    SettingsChange,
 };
 use temps_core::model::{
     AddressMethod, Cause, ChannelId, DeploymentId, Endpoint, EnvironmentId, EventId, Exit, Grant, InstanceId,
@@ -56,6 +57,7 @@ pub(crate) fn random_command(rng: &mut StdRng, revision: u64) -> Command {
             Command::RecordRefs(RefChanges { project, directory: String::new(), refs, sender: None })
         }
         1 => Command::Rollback { project, environment, to: Some(DeploymentId(random_number(rng))) },
+        2 if revision.is_multiple_of(4) => Command::Jobs(random_job_command(rng, project, environment)),
         2 => Command::Scale {
             project,
             environment,
@@ -85,6 +87,18 @@ fn random_address_command(rng: &mut StdRng, node: NodeId) -> AddressCommand {
         2 => AddressCommand::Offer { address, node, offer: Ok(()) },
         3 => AddressCommand::Assign { address, epoch, nodes: [node].into() },
         _ => AddressCommand::Applied { address, epoch, outcome: Err("\x1b[2J".repeat(500)) },
+    }
+}
+
+fn random_job_command(rng: &mut StdRng, project: String, environment: String) -> JobCommand {
+    let job = "report".to_owned();
+    let operations = [JobOperation::Run, JobOperation::Cancel, JobOperation::Pause, JobOperation::Resume];
+    match operations.get(rng.random_range(0..6)) {
+        Some(&operation) => JobCommand::Control { project, environment, job, operation },
+        None => {
+            let [id, after, due_at, skipped_count] = [(); 4].map(|()| random_number(rng));
+            JobCommand::Due { environment: EnvironmentId(id), job, after, due_at, skipped_count }
+        }
     }
 }
 

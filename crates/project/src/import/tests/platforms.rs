@@ -45,6 +45,18 @@ fn imports_fly_and_heroku() {
 }
 
 #[test]
+fn dokku_cron_tasks_become_jobs() {
+    let app_json = r#"{ "cron": [{ "command": "npm run mail", "schedule": "@daily" }, { "command": "x", "schedule": "@every 5m" }] }"#;
+    let imported = import_files(&[("app.json", app_json), ("Procfile", "web: npm start\n")]);
+    let jobs = parse_imported(&imported).spec.jobs;
+    assert_eq!(
+        (jobs.len(), &*jobs["cron-1"].command, &*jobs["cron-1"].schedule.expression),
+        (1, "npm run mail", "@daily")
+    );
+    assert_notes(&imported, &["`cron[1]` was skipped"]);
+}
+
+#[test]
 fn kamal_names_what_ruby_computes_and_keeps_the_settings_of_roles() {
     let config = r#"<% require "dotenv" %>
 service: shop
