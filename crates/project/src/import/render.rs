@@ -11,10 +11,11 @@ use crate::file::{self, Problem};
 /// The defaults that differ most between tools.
 const DEFAULTS_COMMENT: &str =
     "# Unless set below, Temps uses its own check intervals and SIGTERM, sets PORT, and redirects to HTTPS.";
-const SECTIONS: [&str; 12] = [
+const SECTIONS: [&str; 13] = [
     "project",
     "build",
     "processes",
+    "jobs",
     "health",
     "release",
     "deploy",
