@@ -74,7 +74,7 @@ pub(crate) fn runs_and_reports(cluster: &mut Cluster) -> Result {
     await_run(cluster, "cron", "tick", 1, "succeeded")?;
     check_eq!(jobs(&["pause", "tick"])?.code, 0, "exit code");
     check!(jobs(&["list"])?.stdout.contains("paused by"), "the list does not show the pause");
-    cli.text(&["notifications", "rm", "hook", "-y"])?;
+    cli.text(&["notifications", "rm", "hook"])?;
     cluster.await_no_stray_containers("cron", 3, DEPLOY_TIMEOUT)
 }
 

@@ -113,8 +113,11 @@ impl ApplyContext<'_> {
         let Some(job) = self.job_mut(id, name) else { return 0 };
         let number = job.runs.last().map_or(1, |run| run.number + 1);
         job.runs.push(JobRun { number, due_at, requested_by, start: None, end: None });
+        // The due times that a hanging run makes the job miss must not push that run out of the history.
+        let is_mostly_missed = job.runs.iter().filter(|run| run.start.is_none()).count() > MAX_RUNS / 2;
+        let is_expendable = |run: &JobRun| run.end.is_some() && (run.start.is_none() || !is_mostly_missed);
         if job.runs.len() > MAX_RUNS
-            && let Some(oldest) = job.runs.iter().position(|run| run.end.is_some())
+            && let Some(oldest) = job.runs.iter().position(is_expendable)
         {
             let run = job.runs.remove(oldest);
             self.delete_run_instance(&run);
@@ -165,7 +168,7 @@ impl ApplyContext<'_> {
 
     /// Starts a run's timeout when its command is first observed running.
     pub(super) fn observe_job_run(&mut self, before: &Instance, observed: ObservedState) {
-        self.extend_contraction_deadline(before.environment);
+        self.extend_contraction_deadline(before.environment, before.release);
         let name = before.job().unwrap_or_default();
         let spec = self.state.releases.get(&before.release).and_then(|release| release.spec.jobs.get(name));
         let has_started = before.observed == ObservedState::Pending && observed == ObservedState::Starting;
@@ -177,12 +180,12 @@ impl ApplyContext<'_> {
     }
 
     /// A release command that runs last waits for the runs of the previous release, however long they take.
-    fn extend_contraction_deadline(&mut self, id: EnvironmentId) {
+    fn extend_contraction_deadline(&mut self, id: EnvironmentId, run_release: ReleaseId) {
         let waiting_deployment = self
             .state
             .active_deployment(id)
             .filter(|d| d.phase == Phase::Watching && d.contracts_schema && d.command_instance.is_none());
-        let Some(release) = waiting_deployment.map(|d| d.to) else { return };
+        let Some(release) = waiting_deployment.map(|d| d.to).filter(|to| *to != run_release) else { return };
         let deadline = self.state.clock.saturating_add(self.phase_timeout(release, Phase::Watching));
         if let Some(deployment) = self.state.active_deployment_mut(id) {
             deployment.deadline = deployment.deadline.max(Some(deadline));
@@ -206,10 +209,15 @@ impl ApplyContext<'_> {
 
     fn record_outcome(&mut self, id: EnvironmentId, name: &str) -> Option<()> {
         let job = self.job(id, name)?;
-        let instance = job.running()?.instance;
+        let RunStart { instance, node, release, .. } = job.running()?;
         let run = job.run_of(instance)?.number;
         let outcome = self.state.instances.get(&instance).map_or(Some(RunOutcome::Unknown), outcome_of)?;
         self.end_runs(id, name, &outcome, |other| other.number == run);
+        self.extend_contraction_deadline(id, release);
+        // A reboot waits for the run, and that time does not make it overdue.
+        if self.state.nodes.get(&node).is_some_and(|node| node.rebooting.is_some()) {
+            self.state.nodes.get_mut(&node)?.rebooting.as_mut()?.since = self.state.clock;
+        }
         if outcome == RunOutcome::Succeeded {
             self.job_mut(id, name)?.failure_reported_at = None;
         } else if outcome.failure().is_some() {

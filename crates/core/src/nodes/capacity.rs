@@ -17,8 +17,17 @@ pub fn reserved_memory(state: &ClusterState, node: NodeId) -> u64 {
 fn total_reserved<'a>(state: &'a ClusterState, instances: impl Iterator<Item = &'a Instance>) -> u64 {
     state
         .with_process_specs(instances)
-        .filter_map(|(_, process)| process?.memory)
+        .filter_map(|(instance, process)| match process {
+            Some(process) => process.memory,
+            None => job_memory(&state.releases.get(&instance.release)?.spec, instance.job()?),
+        })
         .fold(0, u64::saturating_add)
+}
+
+/// Returns the memory that a run of a job reserves.
+pub(crate) fn job_memory(spec: &Spec, job: &str) -> Option<u64> {
+    let job = spec.jobs.get(job)?;
+    job.memory.or_else(|| spec.processes.get(&job.process)?.memory)
 }
 
 /// Whether a node has `needed` bytes of memory left after subtracting `reserved`. Always true if the node has

@@ -54,7 +54,11 @@ pub(super) fn plan_runs(state: &ClusterState, environment: &Environment, now: Mi
         plan.actions.push(Action::Stop { instance: instance.id, reason: Some(reason) });
     }
     for (name, _) in environment.jobs.iter().filter(|(_, job)| job.waiting_run().is_some()) {
-        if let Ok((release, node)) = place_job(state, environment, name, now) {
+        // One start for each plan, so that the placement of the next run accounts for this one.
+        if !plan.has_job_start
+            && let Ok((release, node)) = place_job(state, environment, name, now)
+        {
+            plan.has_job_start = true;
             let (environment, job) = (environment.id, name.clone());
             plan.actions.push(Action::StartJob { environment, job, release: release.id, node });
         }
@@ -90,8 +94,7 @@ pub fn place_job<'a>(
     }
     let release =
         state.live_release(environment).filter(|r| r.spec.jobs.contains_key(name)).ok_or(JobWait::Node)?;
-    let digest = release.artifact.as_ref().map(|artifact| artifact.digest.as_str());
-    let node = placement::pick_task_node(state, environment, release, digest).ok_or(JobWait::Node)?;
+    let node = placement::pick_job_node(state, environment, release, name).ok_or(JobWait::Node)?;
     Ok((release, node))
 }
 

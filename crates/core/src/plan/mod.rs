@@ -42,6 +42,7 @@ pub struct Plan {
     loads: placement::NodeLoads,
     /// Number of instances that this plan rebalances.
     rebalance_count: usize,
+    has_job_start: bool,
 }
 
 impl Plan {

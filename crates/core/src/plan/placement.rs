@@ -273,6 +273,22 @@ pub(super) fn pick_task_node(
         .map(|n| n.id)
 }
 
+/// Picks the node for a run of a job. Like [`pick_task_node`], but enough memory matters more than the artifact.
+pub(super) fn pick_job_node(
+    state: &ClusterState,
+    environment: &Environment,
+    release: &Release,
+    job: &str,
+) -> Option<NodeId> {
+    let needed_bytes = capacity::job_memory(&release.spec, job).unwrap_or_default();
+    let rank = |n: &&Node| {
+        let fits = capacity::has_free_memory(n, capacity::reserved_memory(state, n.id), needed_bytes);
+        let has_artifact = release.artifact.as_ref().is_some_and(|a| n.artifacts.contains(&a.digest));
+        (n.unreachable, !fits, !has_artifact, instance_count(state, n.id), n.id)
+    };
+    candidate_nodes(state, environment, release).min_by_key(rank).map(|n| n.id)
+}
+
 /// Returns the lowest slot that is not used by a running instance of the release.
 pub(super) fn free_slot(state: &ClusterState, goal: &Goal<'_>, release: ReleaseId, plan: &Plan) -> u32 {
     let used_slots: BTreeSet<u32> = state

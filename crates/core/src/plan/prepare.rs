@@ -112,10 +112,13 @@ pub(super) fn plan_schema_contraction(
         && !schema::has_no_instances(state, |release_id| release_id != deployment.to, environment)
     {
         // A job's run has its own timeout.
-        let is_old_run = |i: &Instance| i.job().is_some() && i.release != deployment.to && i.occupies_node();
-        if !state.instances_in(environment.id).any(is_old_run) && plan.check_due(now, deadline) {
+        let is_old_run = |i: &&Instance| i.job().is_some() && i.release != deployment.to;
+        let mut old_runs = state.instances_in(environment.id).filter(is_old_run);
+        let timeout = release.spec.deploy.deadline;
+        let lost_deadlines = old_runs.clone().filter_map(|i| Some(i.lost_at?.saturating_add(timeout)));
+        let deadline = lost_deadlines.fold(deadline, Millis::max);
+        if !old_runs.any(Instance::occupies_node) && plan.check_due(now, deadline) {
             let waiting_for = "instances of the previous release to exit on every node".to_owned();
-            let timeout = release.spec.deploy.deadline;
             let cause = Cause::Deadline { timeout, waiting_for, log_tail: Vec::new() };
             plan.actions.push(Action::Fail { deployment: deployment.id, cause });
         }

@@ -127,7 +127,8 @@ pub(crate) fn active_names(state: &ClusterState, environment: &Environment) -> V
     let mut entries = BTreeMap::new();
     // Names from the newer release take precedence.
     let releases = [environment.current, state.active_deployment(environment.id).map(|d| d.to)];
-    let releases = releases.into_iter().filter_map(|id| state.release(id));
+    let runs = state.instances_in(environment.id).filter(|i| i.job().is_some());
+    let releases = runs.map(|i| Some(i.release)).chain(releases).filter_map(|id| state.release(id));
     for release in releases.filter(|release| release.source.runtime() == RuntimeKind::Docker) {
         for name in names(&release.spec) {
             let Ok(link) = resolve(state, environment, &release.spec, &name) else { continue };

@@ -271,3 +271,36 @@ fn recovery_repeats_no_run_and_a_trial_starts_none() {
         assert_eq!((cluster.job().handled_until, cluster.job().schedule.is_none()), (wall_time, is_trial));
     }
 }
+
+#[test]
+fn missed_runs_do_not_push_a_hanging_run_out_of_the_history() {
+    let mut cluster = with_job();
+    let instance = cluster.start_run();
+    for _ in 0..30 {
+        cluster.pass_due_time();
+    }
+    cluster.exit_run(instance, 1);
+    cluster.pass_due_time();
+    assert_eq!((cluster.run_states()[0], cluster.run_states().len()), ("failed", 20));
+}
+
+#[test]
+fn simultaneous_runs_spread_over_the_nodes_and_reserve_memory() {
+    let (mut cluster, mut spec) = (with_first_release(), spec_with_job());
+    spec.jobs.insert("backup".to_owned(), spec.jobs["report"].clone());
+    cluster.deploy_with(bundle('b'), spec);
+    cluster.roll_out_beside_jobs();
+    let release = cluster.state.releases.get_mut(&crate::model::ReleaseId(2)).unwrap();
+    std::sync::Arc::make_mut(&mut release.spec).jobs.get_mut("backup").unwrap().memory = Some(1 << 30);
+    for job in ["backup", "report"] {
+        let [project, environment, job] = ["shop", "production", job].map(str::to_owned);
+        cluster.write(Command::Jobs(JobCommand::Control {
+            project,
+            environment,
+            job,
+            operation: JobOperation::Run,
+        }));
+    }
+    assert_eq!(cluster.plan(), ["job backup of r2 on n1", "job report of r2 on n2"]);
+    assert_eq!(crate::nodes::capacity::reserved_memory(&cluster.state, NodeId(1)), 1 << 30);
+}
