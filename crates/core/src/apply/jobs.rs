@@ -73,10 +73,9 @@ impl ApplyContext<'_> {
     fn control_job(&mut self, id: EnvironmentId, name: &str, operation: JobOperation) -> ApplyResult {
         let (actor, now) = (self.actor.to_owned(), self.wall_time);
         let Some(job) = self.job_mut(id, name) else { return unchanged() };
-        let open_run = job.runs.iter().find(|run| run.end.is_none());
         let is_changed = match operation {
             JobOperation::Run => {
-                if let Some(run) = open_run {
+                if let Some(run) = job.open_run() {
                     let (number, state) = (run.number, run.state());
                     let reason = format!(
                         "run {number} of job {name} is still {state}; wait for it, or use `temps jobs cancel {name}`"

@@ -105,6 +105,12 @@ pub fn job_of_process(process: &str) -> Option<&str> {
 }
 
 impl Job {
+    /// Returns the oldest run that is waiting or running.
+    #[must_use]
+    pub fn open_run(&self) -> Option<&JobRun> {
+        self.runs.iter().find(|run| run.end.is_none())
+    }
+
     /// Returns the run that starts next.
     #[must_use]
     pub fn waiting_run(&self) -> Option<&JobRun> {

@@ -5,6 +5,7 @@
 
 use std::collections::BTreeMap;
 
+use super::assignment::job_process_spec;
 use crate::model::{ClusterState, Environment, Instance, Node, NodeId, Spec};
 use crate::text;
 
@@ -26,8 +27,7 @@ fn total_reserved<'a>(state: &'a ClusterState, instances: impl Iterator<Item = &
 
 /// Returns the memory that a run of a job reserves.
 pub(crate) fn job_memory(spec: &Spec, job: &str) -> Option<u64> {
-    let job = spec.jobs.get(job)?;
-    job.memory.or_else(|| spec.processes.get(&job.process)?.memory)
+    job_process_spec(spec, spec.jobs.get(job)?)?.memory
 }
 
 /// Whether a node has `needed` bytes of memory left after subtracting `reserved`. Always true if the node has

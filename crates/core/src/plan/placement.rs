@@ -266,11 +266,14 @@ pub(super) fn pick_task_node(
     artifact_digest: Option<&str>,
 ) -> Option<NodeId> {
     candidate_nodes(state, environment, release)
-        .min_by_key(|n| {
-            let lacks_artifact = artifact_digest.is_some_and(|digest| !n.artifacts.contains(digest));
-            (n.unreachable, lacks_artifact, instance_count(state, n.id), n.id)
-        })
+        .min_by_key(|n| (n.unreachable, task_rank(state, n, artifact_digest)))
         .map(|n| n.id)
+}
+
+/// Ranks a node for a one-off task; the lowest is best.
+fn task_rank(state: &ClusterState, node: &Node, artifact_digest: Option<&str>) -> (bool, usize, NodeId) {
+    let lacks_artifact = artifact_digest.is_some_and(|digest| !node.artifacts.contains(digest));
+    (lacks_artifact, instance_count(state, node.id), node.id)
 }
 
 /// Picks the node for a run of a job. Like [`pick_task_node`], but enough memory matters more than the artifact.
@@ -281,10 +284,10 @@ pub(super) fn pick_job_node(
     job: &str,
 ) -> Option<NodeId> {
     let needed_bytes = capacity::job_memory(&release.spec, job).unwrap_or_default();
+    let digest = release.artifact.as_ref().map(|artifact| artifact.digest.as_str());
     let rank = |n: &&Node| {
         let fits = capacity::has_free_memory(n, capacity::reserved_memory(state, n.id), needed_bytes);
-        let has_artifact = release.artifact.as_ref().is_some_and(|a| n.artifacts.contains(&a.digest));
-        (n.unreachable, !fits, !has_artifact, instance_count(state, n.id), n.id)
+        (n.unreachable, !fits, task_rank(state, n, digest))
     };
     candidate_nodes(state, environment, release).min_by_key(rank).map(|n| n.id)
 }

@@ -40,7 +40,7 @@ pub(super) fn plan_lifecycle(state: &ClusterState, environment: &Environment, no
     } else if environment.status.is_active()
         && environment.current.is_some()
         && rules.sleep_after > 0
-        && environment.jobs.values().all(|job| job.runs.iter().all(|run| run.end.is_some()))
+        && environment.jobs.values().all(|job| job.open_run().is_none())
         && plan.check_due(now, preview.used_at.max(preview.deployed_at).saturating_add(rules.sleep_after))
     {
         plan.actions.push(Action::Sleep { environment: id });
