@@ -20,7 +20,7 @@ const BYTES_AS_TEXT_ATTRS: &str =
 const BINARY_MESSAGES: [&str; 4] = ["BackupChunk", "BundleChunk", "CommandInput", "DeployRequest"];
 
 /// Messages that carry secrets, directly or in encoded payloads. `src/proto.rs` implements `Debug` for them.
-const SECRET_MESSAGES: [&str; 29] = [
+const SECRET_MESSAGES: [&str; 30] = [
     ".temps.v1.AcmeDns",
     ".temps.v1.AddAddressRequest",
     ".temps.v1.AddBackupPlaceRequest",
@@ -50,6 +50,7 @@ const SECRET_MESSAGES: [&str; 29] = [
     ".temps.v1.SlackReceiver",
     ".temps.v1.StartCommand",
     ".temps.v1.WebhookReceiver",
+    ".temps.v1.VolumeKey",
 ];
 
 /// The Raft RPCs. They are generated as a separate service, so that the Raft crate can implement them. On the

@@ -11,6 +11,7 @@ mod rollback;
 mod rollout;
 mod simulation;
 mod usage;
+mod volumes;
 
 use std::process::ExitCode;
 use std::str::FromStr;
@@ -22,7 +23,7 @@ use temps_tests::error::{Result, TestError};
 const USAGE: &str = "usage: scripts/bench judge [--deployments N] [--json], back [--deployments N] [--json], \
      edge [--rounds N] [--seconds S] [--workload small|large|close|tls|http2] [--headers all] [--count] [--json], \
      live [--app next|django|go] [--dockerfile generated|hand-written] [--only time|memory] [--rounds N] [--logs DIR] [--json], \
-     nodes NODES [ENVIRONMENTS] [--json], raft [--rounds N] [--kills N] [--seconds S] [--json], rollout [--docker] [--rounds N] [--json], or scale [--json]";
+     nodes NODES [ENVIRONMENTS] [--json], raft [--rounds N] [--kills N] [--seconds S] [--json], rollout [--docker] [--rounds N] [--json], scale [--json], or volumes [MEGABYTES] [--json]";
 
 fn main() -> ExitCode {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
@@ -48,6 +49,8 @@ fn main() -> ExitCode {
                     _ => Err(TestError::new(USAGE)),
                 }
             }
+            ["volumes"] => volumes::run(console, &[500, 5_000]),
+            ["volumes", megabytes] => volumes::run(console, &[parse_number(megabytes)?]),
             ["edge", args @ ..] => edge::run(console, &edge::Options::parse(args)?),
             _ => Err(TestError::new(USAGE)),
         }

@@ -16,5 +16,6 @@ pub mod machine;
 pub mod parallel;
 pub mod paths;
 pub mod services;
+pub mod stateful;
 pub mod suite;
 pub mod wait;

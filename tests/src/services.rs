@@ -1,7 +1,7 @@
 //! External services that a cluster under test talks to: real servers where possible, fakes otherwise.
 
 pub mod acme;
-mod conda;
+pub mod conda;
 pub mod garage;
 pub mod gitea;
 pub mod log_collector;

@@ -146,7 +146,8 @@ impl HealthMonitor {
                 return;
             }
             let mut delay = health.interval;
-            if let Some(result) = result {
+            let was_paused = || self.runtime.was_paused_since(self.task.instance.environment, started_at);
+            if let Some(result) = result.filter(|result| result.passed || !was_paused()) {
                 let was_refused = |address: &SocketAddr| {
                     result.text.starts_with(&probe::connection_refused_message(address.port()))
                 };

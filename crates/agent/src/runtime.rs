@@ -12,12 +12,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
-use std::time::{Duration, SystemTime};
+use std::time::{Duration, Instant, SystemTime};
 
 use async_trait::async_trait;
 use futures_util::stream::BoxStream;
 use temps_core::history::Usage;
-use temps_core::model::{Artifact, ClusterState, Endpoint, Exit, InstanceId, RuntimeKind};
+use temps_core::model::{Artifact, ClusterState, Endpoint, EnvironmentId, Exit, InstanceId, RuntimeKind};
 use temps_core::nodes::assignment::InstanceTask;
 
 use self::exec::{Exec, ExecTarget};
@@ -171,6 +171,11 @@ pub trait Runtime: Send + Sync + 'static {
     /// Returns a user-facing reason if the runtime cannot currently start instances, or `None` if it is
     /// healthy.
     async fn problem(&self) -> Option<String>;
+
+    /// Whether a backup has kept an environment's instances from responding at any time since `since`.
+    fn was_paused_since(&self, _environment: EnvironmentId, _since: Instant) -> bool {
+        false
+    }
 
     /// Runs a health check command in an instance's environment and with its variables, for at most
     /// `timeout`.

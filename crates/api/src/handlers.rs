@@ -26,6 +26,7 @@ pub(crate) mod notifications;
 pub(crate) mod previews;
 pub(crate) mod providers;
 pub(crate) mod pushes;
+mod remaining_volumes;
 pub(crate) mod repositories;
 pub(crate) mod secrets;
 pub(crate) mod settings;

@@ -15,7 +15,8 @@ use crate::context::{ApiContext, with_stale_header};
 use crate::handlers::{
     addresses, assets, audit, backup_destinations, backups, build_log, bundles, cluster, commands,
     deployments, doctor, domains, environments, explain, history, images, jobs, lifecycle, logs, metrics,
-    nodes, notifications, previews, pushes, repositories, secrets, settings, traffic, usage, users, watch,
+    nodes, notifications, previews, pushes, repositories, secrets, settings, traffic, usage, users, volumes,
+    watch,
 };
 use crate::result::{ApiResult, ApiStream};
 
@@ -205,6 +206,13 @@ operations! {
     cancel_job: JobRequest => JobChanged, Deployer, |r| Project(&r.project), "cancelling a job", jobs::cancel;
     pause_job: JobRequest => JobChanged, Deployer, |r| Project(&r.project), "pausing a job", jobs::pause;
     resume_job: JobRequest => JobChanged, Deployer, |r| Project(&r.project), "resuming a job", jobs::resume;
+    list_volumes: ListVolumesRequest => ListVolumesResponse, Viewer, |_| Listing, "reading", volumes::list;
+    back_up_volumes: VolumesRequest => VolumeTaskStarted, Deployer, |r| Project(&r.project), "backing up volumes", volumes::back_up;
+    restore_volumes: RestoreVolumesRequest => VolumeTaskStarted, Admin, |r| Project(&r.project), "restoring volumes", volumes::restore;
+    move_volumes: MoveVolumesRequest => VolumeTaskStarted, Admin, |r| Project(&r.project), "moving volumes", volumes::move_to;
+    cancel_volume_task: VolumesRequest => VolumesChanged, Admin, |r| Project(&r.project), "cancelling the work on volumes", volumes::cancel;
+    remove_volume: RemoveVolumeRequest => VolumesChanged, Admin, |r| Project(&r.project), "removing a volume", volumes::remove;
+    show_volume_key: ShowVolumeKeyRequest => VolumeKey, Admin, |_| Cluster, "showing the key of the volumes' backups", volumes::show_key;
     list_domains: ListDomainsRequest => ListDomainsResponse, Viewer, |_| Listing, "reading", domains::list;
     add_domain: AddDomainRequest => DomainChanged, Deployer, |r| Project(&r.project), "adding a domain", domains::add;
     remove_domain: RemoveDomainRequest => DomainChanged, Deployer, |r| Domain(&r.name), "removing a domain", domains::remove;

@@ -56,6 +56,11 @@ pub(crate) fn decode_spec(encoded: &[u8]) -> ApiResult<Spec> {
         check_command_length(process.check.as_deref().unwrap_or_default())?;
         check_text_length("the stop signal", process.stop_signal.as_deref().unwrap_or_default())?;
     }
+    if let Some(schedule) = spec.backup.as_ref().and_then(|rules| rules.schedule.as_ref()) {
+        Schedule::parse(&schedule.expression, &schedule.timezone)
+            .map_err(|error| invalid_argument(format!("[backup]: {error}; {}", error.help())))?;
+    }
+    check_names("backup destination", spec.backup.as_ref().and_then(|rules| rules.to.as_ref()).into_iter())?;
     check_names("job name", spec.jobs.keys())?;
     if spec.jobs.len() > MAX_JOBS {
         return Err(invalid_argument(format!("a release can have at most {MAX_JOBS} jobs")));

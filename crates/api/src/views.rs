@@ -148,7 +148,11 @@ impl<'a> ViewBuilder<'a> {
             last: last_finished_deployment.map(|d| self.deployment(d)),
             outage: outage_cause(self.state, e),
             preview: e.preview.is_some(),
-            risks: release.map(|r| outage::availability_warnings(self.state, e, r)).unwrap_or_default(),
+            risks: release
+                .into_iter()
+                .flat_map(|r| outage::availability_warnings(self.state, e, r))
+                .chain(temps_core::volumes::warnings(self.state, e))
+                .collect(),
         }
     }
 

@@ -10,7 +10,10 @@ pub const COMMAND_GROUPS: [(&str, &[&str]); 8] = [
     ("Get started", &["dev", "login", "init", "import"]),
     ("Deploy", &["deploy", "deployments", "previews", "repositories", "projects"]),
     ("Configure applications", &["env", "secrets", "domains", "registries", "assets"]),
-    ("Operate applications", &["scale", "restart", "stop", "start", "maintenance", "run", "exec", "jobs"]),
+    (
+        "Operate applications",
+        &["scale", "restart", "stop", "start", "maintenance", "run", "exec", "jobs", "volumes"],
+    ),
     ("Monitor", &["status", "logs", "metrics", "doctor", "notifications"]),
     ("Run a cluster", &["server", "nodes", "cluster", "backups", "address-helper"]),
     ("Control access", &["tokens", "people", "audit"]),

@@ -1,5 +1,5 @@
 //! Background tasks that run on the leader (duties): planning, tracking node liveness, ordering certificates,
-//! saving backups, timing jobs, polling repositories, moving public addresses, and sending notifications.
+//! saving backups, timing jobs and the backups of volumes, polling repositories, moving public addresses, and sending notifications.
 //!
 //! This crate does not know what a plan contains or what runs on a node. A deposed leader is harmless for two
 //! reasons. Each plan carries the state revision that it was computed from, so stale plans are rejected.
@@ -26,6 +26,7 @@ mod resolve;
 mod scheduler;
 #[cfg(test)]
 mod testing;
+mod volumes;
 
 pub use backups::{BackupEncoder, BackupSaver, DailyBackups};
 pub use certificates::CertificateManager;
@@ -36,3 +37,4 @@ pub use notify::{Notifier, QuorumAlarm};
 pub use public_addresses::AddressMover;
 pub use repositories::{GitClient, Origin, PendingCommit, RemoteRefs, RepositoryWatcher, Verdict};
 pub use scheduler::Scheduler;
+pub use volumes::VolumeTimer;

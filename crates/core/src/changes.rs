@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use crate::model::{
-    ClusterState, Deployment, Environment, EnvironmentId, Instance, Project, Records, Release,
+    ClusterState, Deployment, Environment, EnvironmentId, Instance, Project, Records, Release, VolumeSet,
 };
 
 /// Keeps the previous cluster state for comparison with the next one.
@@ -22,11 +22,12 @@ struct Snapshot {
     releases: Records<Release>,
     deployments: Records<Deployment>,
     instances: Records<Instance>,
+    volumes: Records<VolumeSet>,
 }
 
 impl ChangeTracker {
     /// Returns the environments that changed since the last call. A change to an environment's project,
-    /// releases, deployments or instances also counts. Returns `None` if a full scan is needed: on the first
+    /// releases, deployments, instances or volumes also counts. Returns `None` if a full scan is needed: on the first
     /// call, or after a domain change.
     pub(crate) fn changed_environments(&mut self, state: &ClusterState) -> Option<BTreeSet<EnvironmentId>> {
         let previous = self.previous.replace(Snapshot {
@@ -35,6 +36,7 @@ impl ChangeTracker {
             releases: state.releases.clone(),
             deployments: state.deployments.clone(),
             instances: state.instances.clone(),
+            volumes: state.volumes.clone(),
         });
         if self.domain != state.domain || self.domains != state.domains {
             self.domain.clone_from(&state.domain);
@@ -48,6 +50,7 @@ impl ChangeTracker {
         let changed_ids = changed_ids.chain(previous.releases.diff(&state.releases).map(|r| r.environment));
         let changed_ids =
             changed_ids.chain(previous.deployments.diff(&state.deployments).map(|d| d.environment));
+        let changed_ids = changed_ids.chain(previous.volumes.diff(&state.volumes).map(|set| set.id));
         Some(changed_ids.chain(previous.instances.diff(&state.instances).map(|i| i.environment)).collect())
     }
 }

@@ -17,6 +17,7 @@ mod receipt;
 mod repositories;
 mod secrets;
 mod settings;
+mod volumes;
 
 use std::collections::BTreeMap;
 
@@ -43,10 +44,11 @@ pub use receipt::{Outcome, Receipt, Rejection, Resource};
 pub use repositories::{NewRepository, RepositoryCommand};
 pub use secrets::{NewLogin, NewSecret, RegistryChange, SecretsChange};
 pub use settings::SettingsChange;
+pub use volumes::{TaskRequest, VolumeCommand};
 
 /// The newest log format that this binary supports. A node refuses any [`Entry`] in a newer format. See
 /// [`crate::version`].
-pub const LOG_FORMAT: u16 = 18;
+pub const LOG_FORMAT: u16 = 19;
 
 /// An entry in the replicated log.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -176,6 +178,7 @@ pub enum Command {
     /// Stops, starts or removes environments and projects.
     Lifecycle(Lifecycle),
     Jobs(JobCommand),
+    Volumes(VolumeCommand),
     /// Sets or removes variables for the next release.
     SetVariables {
         project: String,

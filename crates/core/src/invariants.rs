@@ -3,7 +3,7 @@
 //! Tests and the simulation check them after each log entry.
 
 use crate::model::{
-    ClusterState, DesiredState, Environment, Instance, ObservedState, Phase, RELEASE_PROCESS,
+    ClusterState, DesiredState, Environment, Instance, ObservedState, Phase, RELEASE_PROCESS, TaskStage,
 };
 use crate::routing::acknowledged::{is_served_by_all_edges, withdrawn_everywhere};
 
@@ -25,6 +25,13 @@ pub fn check(state: &ClusterState) -> Result<(), String> {
             && volume_node != Some(instance.node)
         {
             return Err(format!("{} is not on the node that has its volumes", instance.id));
+        }
+        let task = crate::volumes::task(state, instance.environment);
+        if task.is_some_and(|task| matches!(task.stage, TaskStage::SavingChanges | TaskStage::LoadingChanges))
+            && instance.desired != DesiredState::Gone
+            && instance.observed < ObservedState::Exited
+        {
+            return Err(format!("{} runs while the last changes to its volumes are copied", instance.id));
         }
     }
     for deployment in state.deployments.keys() {

@@ -25,3 +25,4 @@ pub mod routing;
 mod state_hash;
 pub mod text;
 pub mod version;
+pub mod volumes;

@@ -61,6 +61,8 @@ pub fn topic(event: &Event) -> Option<Topic> {
             JobProblem::Failed { .. } => Some(Topic::JobFailed),
             JobProblem::Late { .. } | JobProblem::Skipped { .. } => Some(Topic::JobMissed),
         },
+        EventKind::VolumeTaskFailed { .. } | EventKind::VolumeMissing { .. } => Some(Topic::VolumeFailed),
+        EventKind::VolumesReplaced { .. } => None,
         EventKind::Machine { change } => match change {
             MachineEvent::NodeDegraded { .. } => if_cluster_wide(Topic::NodeDegraded),
             MachineEvent::NodeRecovered { .. } => if_cluster_wide(Topic::NodeRecovered),
@@ -116,7 +118,7 @@ fn is_planned_reboot(state: &ClusterState, kind: &EventKind) -> bool {
     state.nodes.get(node).and_then(|node| node.rebooting).is_some_and(|reboot| !reboot.overdue)
 }
 
-/// Adds the application's name and the next step to a notification about an outage or a job.
+/// Adds the application's name and the next step to a notification about an outage, a job or volumes.
 fn describe_application(state: &ClusterState, event: &Event, notification: &mut Notification) {
     let Some(environment) = event.environment.and_then(|id| state.environments.get(&id)) else { return };
     let subject = format!("{} ({})", notification.project, notification.environment);
@@ -136,6 +138,14 @@ fn describe_application(state: &ClusterState, event: &Event, notification: &mut 
         notification
             .details
             .push(format!("Raise the process's `memory` in temps.toml. Next: temps status {target}"));
+    } else if let EventKind::VolumeTaskFailed { task, failure } = &event.kind {
+        notification.title = format!("The {} of the volumes of {subject} failed.", task.as_str());
+        notification.details.push(format!("Reason: {}", failure.describe(&|node| state.node_name(node))));
+        notification.details.push(format!("Next: temps volumes show {target}"));
+    } else if let EventKind::VolumeMissing { volume, node } = &event.kind {
+        notification.title =
+            format!("The volume {volume} of {subject} is missing on {}.", state.node_name(*node));
+        notification.details.push(format!("Next: temps volumes restore {target}"));
     } else if let EventKind::JobProblem { job, problem } = &event.kind {
         notification.title = format!("Job {job} of {subject} {}.", problem.describe());
         notification.details.push(match **problem {
@@ -233,6 +243,7 @@ fn advice(topic: Topic) -> Option<&'static str> {
         | Topic::OutOfMemory
         | Topic::JobFailed
         | Topic::JobMissed
+        | Topic::VolumeFailed
         | Topic::NodeRecovered
         | Topic::QuorumRestored
         | Topic::PreviewRemoved => None,
@@ -300,6 +311,7 @@ fn describe_deployment(
         | Topic::OutOfMemory
         | Topic::JobFailed
         | Topic::JobMissed
+        | Topic::VolumeFailed
         | Topic::NodeDegraded
         | Topic::NodeRecovered
         | Topic::QuorumLost

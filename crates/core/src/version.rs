@@ -53,9 +53,12 @@ pub const TIMINGS_FORMAT: u16 = 17;
 /// Adds scheduled jobs.
 pub const JOBS_FORMAT: u16 = 18;
 
+/// Volumes have records, backups, restores and moves.
+pub const VOLUMES_FORMAT: u16 = 19;
+
 /// The newest log format of each program version, keyed by (major, minor). A test checks that the current
 /// version has a row.
-const FORMATS_BY_VERSION: [((u32, u32), u16); 13] = [
+const FORMATS_BY_VERSION: [((u32, u32), u16); 14] = [
     ((0, 1), FIRST_FORMAT),
     ((0, 2), LIFECYCLE_FORMAT),
     ((0, 3), RECOVERY_FORMAT),
@@ -69,6 +72,7 @@ const FORMATS_BY_VERSION: [((u32, u32), u16); 13] = [
     ((0, 11), REFS_FORMAT),
     ((0, 12), TIMINGS_FORMAT),
     ((0, 13), JOBS_FORMAT),
+    ((0, 14), VOLUMES_FORMAT),
 ];
 
 /// Returns the newest log format that a program version supports. Unknown versions are assumed to support the
@@ -140,6 +144,13 @@ pub fn for_command(state: &ClusterState, command: &Command) -> Result<u16, Rejec
         if nodes_older_than(ISOLATION_FORMAT).next().is_none() && needs_isolation_format(state, command) {
             return Ok(ISOLATION_FORMAT);
         }
+    }
+    // With an older log format, the drain would be refused.
+    if let Command::DrainNode { node } = command
+        && state.environments.values().any(|environment| environment.volume_node == Some(*node))
+        && nodes_older_than(VOLUMES_FORMAT).next().is_none()
+    {
+        required_format = VOLUMES_FORMAT;
     }
     if required_format <= active_format {
         let should_upgrade = active_format < LIFECYCLE_FORMAT

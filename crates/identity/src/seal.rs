@@ -69,6 +69,12 @@ impl Seal {
         secret
     }
 
+    /// Returns the password of the restic repositories that hold the backups of volumes. It must never change.
+    #[must_use]
+    pub fn volume_password(&self) -> String {
+        hex::encode(self.derive("the backups of volumes"))
+    }
+
     /// Encrypts `secret`. It can only be decrypted with the same `purpose`.
     ///
     /// # Errors

@@ -107,6 +107,7 @@ pub(crate) struct Config {
     pub(crate) instance_ports: RangeInclusive<u16>,
     pub(crate) runtime: RuntimeChoice,
     pub(crate) docker_socket: PathBuf,
+    pub(crate) restic_image: String,
     /// Linux capabilities that applications may request, even though they can be used to take over the
     /// machine.
     pub(crate) allowed_capabilities: BTreeSet<String>,
@@ -225,6 +226,7 @@ pub(crate) fn resolve(raw: RawConfig) -> Result<Config> {
         instance_ports: parse_port_range("ports", raw.ports.as_deref().unwrap_or("20000-29999"))?,
         runtime: runtime::parse_runtime_choice(raw.runtime.as_deref())?,
         docker_socket: runtime::resolve_socket_path(raw.docker.socket)?,
+        restic_image: runtime::resolve_restic_image(raw.docker.restic_image),
         allowed_capabilities: runtime::parse_capabilities(&raw.docker.capabilities)?,
         labels: runtime::validate_labels(raw.labels)?,
         edge_http,

@@ -27,6 +27,7 @@ const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(2);
 enum TrafficClass {
     Control,
     Bulk,
+    Volumes,
 }
 
 /// Connection pool for all other nodes. Clones share their connections.
@@ -89,6 +90,12 @@ impl Peers {
         consensus::PeerClient::new(self.channel(class, node, address))
             .max_decoding_message_size(MAX_MESSAGE_BYTES)
             .max_encoding_message_size(MAX_MESSAGE_BYTES)
+    }
+
+    /// Returns the connection over which volumes are copied.
+    #[must_use]
+    pub fn volume_channel(&self, node: NodeId, address: &str) -> Channel {
+        self.channel(TrafficClass::Volumes, node, address)
     }
 
     fn client_for(&self, class: TrafficClass, node: NodeId, address: &str) -> PeerClient<Channel> {

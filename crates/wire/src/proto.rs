@@ -63,6 +63,7 @@ redacted_debug! {
     ConnectRepositoryResponse { forge, webhook_path }
     CreateJoinTokenResponse {}
     CreateTokenResponse {}
+    VolumeKey {}
     DeployRequest { project, environment, supersede }
     EmailReceiver { host, port, security, user, from, to }
     JoinRequest { name, control, edge_peer, edge_http, version }

@@ -51,6 +51,8 @@ pub struct RequestMix {
     pub project: String,
     /// Requests per second for each kind, summed over all edges.
     pub rates: Vec<(RequestKind, f64)>,
+    /// How much later than expected a response may be complete.
+    pub patience: Duration,
 }
 
 impl RequestMix {
@@ -58,7 +60,7 @@ impl RequestMix {
     #[must_use]
     pub fn new(host: &str, rates: Vec<(RequestKind, f64)>) -> Self {
         let project = host.split('.').next().unwrap_or_default().to_owned();
-        Self { host: host.to_owned(), project, rates }
+        Self { host: host.to_owned(), project, rates, patience: RESPONSE_TIMEOUT }
     }
 
     /// Returns a mix of all request kinds except `Count` and `Page`, at rates that a busy machine can sustain.
@@ -120,6 +122,7 @@ pub struct Load {
 struct LoadState {
     host: String,
     project: String,
+    patience: Duration,
     targets: Vec<Target>,
     pools: Vec<ConnectionPool>,
     started: Instant,
@@ -138,6 +141,7 @@ impl Load {
         let state = Arc::new(LoadState {
             host: mix.host,
             project: mix.project,
+            patience: mix.patience,
             pools: targets.iter().map(|t| ConnectionPool::new(t.address)).collect(),
             targets,
             started,
@@ -243,7 +247,7 @@ async fn schedule_requests(state: &Arc<LoadState>, kind: RequestKind, rate: f64,
 async fn send_and_record(state: Arc<LoadState>, kind: RequestKind, due_at: Instant) {
     let number = state.next_request_number.fetch_add(1, Ordering::SeqCst);
     let index = usize::try_from(number).unwrap_or(0) % state.targets.len().max(1);
-    let deadline = due_at + kind.duration(number) + RESPONSE_TIMEOUT;
+    let deadline = due_at + kind.duration(number) + state.patience;
     let sent_at = state.started.elapsed();
     let request = exchange::send_and_verify(kind, number, &state.pools[index], &state.host);
     let outcome = match tokio::time::timeout_at(deadline.into(), request).await {

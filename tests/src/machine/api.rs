@@ -152,6 +152,12 @@ impl Engine {
         })
     }
 
+    pub fn remove_volume(&self, name: &str) -> Result {
+        self.call("remove a volume", async |docker| {
+            docker.remove_volume(name, None::<bollard::query_parameters::RemoveVolumeOptions>).await
+        })
+    }
+
     /// Creates a volume and returns its directory.
     pub fn create_volume(&self, name: &str, labels: HashMap<String, String>) -> Result<PathBuf> {
         let request =

@@ -1,6 +1,7 @@
-//! A real S3 server on loopback (Garage from conda-forge) with one bucket.
+//! A real S3 server (Garage from conda-forge) with one bucket.
 
 use std::fs::{self, File};
+use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
@@ -16,7 +17,8 @@ pub const REGION: &str = "garage";
 /// An access key that can write to the bucket, but not read from it.
 pub const WRITE_ONLY_KEY: &str = "GK111111111111111111111111";
 const READ_ONLY_KEY: &str = "GK222222222222222222222222";
-/// The secret of both access keys.
+pub const READ_WRITE_KEY: &str = "GK333333333333333333333333";
+/// The secret of all access keys.
 pub const SECRET_KEY: &str = "5ec2e75ec2e75ec2e75ec2e75ec2e75ec2e75ec2e75ec2e75ec2e75ec2e75ec2";
 const START_TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -31,11 +33,12 @@ pub struct Garage {
 
 impl Garage {
     /// Starts the server. Skips the test unless `scripts/tools conda garage` has installed it.
-    pub fn start(parent: &Path) -> Result<Self> {
+    pub fn start(parent: &Path, ip: IpAddr) -> Result<Self> {
         let program = conda::find_program("garage")?;
         let dir = parent.join("garage");
         fs::create_dir_all(&dir)?;
         let [rpc, api] = free_addresses()?;
+        let api = SocketAddr::new(ip, api.port());
         let (config_path, dir_path) = (dir.join("garage.toml"), dir.display());
         let configuration = format!(
             r#"metadata_dir = "{dir_path}/meta"
@@ -75,7 +78,14 @@ api_bind_addr = "{api}"
             garage.run(&["key", "import", "--yes", key, SECRET_KEY])?;
             garage.run(&["bucket", "allow", permission, BUCKET, "--key", key])?;
         }
+        garage.run(&["key", "import", "--yes", READ_WRITE_KEY, SECRET_KEY])?;
+        garage.run(&["bucket", "allow", "--read", "--write", BUCKET, "--key", READ_WRITE_KEY])?;
         Ok(garage)
+    }
+
+    #[must_use]
+    pub fn pid(&self) -> u32 {
+        self.child.id()
     }
 
     /// Saves an object of the bucket to `file`.

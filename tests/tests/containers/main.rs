@@ -21,6 +21,8 @@ mod secrets;
 mod stops;
 mod tags;
 mod usage;
+mod volume_backups;
+mod volume_moves;
 mod volumes;
 mod workers;
 
@@ -59,6 +61,21 @@ const CASES: &[(&str, TestFn)] = &[
     ("reports_container_and_machine_resource_usage", usage::reports_memory_usage),
     ("volume_stays_on_its_node", volumes::data_persists),
     ("database_survives_quorum_loss_and_never_starts_on_empty_volumes", volumes::survives_quorum_loss),
+    ("volumes_survive_a_drain_and_the_loss_of_their_machine", volume_moves::survive_drain_and_machine_loss),
+    ("volumes_of_500_mb_are_drained_without_a_failed_request", volume_moves::large_drain_fails_no_request),
+    (
+        "volumes_keep_one_writer_when_a_server_dies_at_each_stage_of_a_move",
+        volume_moves::survive_server_kills,
+    ),
+    (
+        "volumes_keep_one_writer_when_a_machine_dies_at_each_stage_of_a_move",
+        volume_moves::survive_power_losses,
+    ),
+    ("volumes_survive_the_loss_of_the_whole_cluster", volume_backups::survive_the_cluster),
+    (
+        "volumes_report_a_flipped_bit_a_full_disk_and_an_unreachable_bucket",
+        volume_backups::report_faults_and_lose_nothing,
+    ),
     ("application_reads_secret_from_file", secrets::mounted_as_file),
     ("instances_run_only_on_nodes_with_required_labels", volumes::honors_required_labels),
     ("isolation_of_volumes_with_similar_names", isolation::volumes::similar_names_do_not_collide),

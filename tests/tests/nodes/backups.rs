@@ -12,7 +12,7 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A write-only key is enough for a backup that the recovery key opens. A wrong key shows the store's reason.
 pub(crate) fn uploads_to_bucket(cluster: &mut Cluster) -> Result {
-    let (garage, cli) = (Garage::start(cluster.root())?, cluster.cli());
+    let (garage, cli) = (Garage::start(cluster.root(), std::net::Ipv4Addr::LOCALHOST.into())?, cluster.cli());
     let [recovery_key, secret_file, backup] =
         ["recovery.key", "s3.key", "downloaded.age"].map(|name| cluster.root().join(name));
     cli.text(&["cluster", "recovery-key", "--file", &recovery_key.to_string_lossy()])?;

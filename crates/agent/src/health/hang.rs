@@ -13,6 +13,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until};
 
 use super::probe;
+use crate::runtime::Runtime;
 
 /// Minimum interval between the extra health checks that detect a hang.
 const MIN_CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -22,6 +23,7 @@ pub(crate) async fn watch_for_hang(
     task: &InstanceTask,
     address: Option<SocketAddr>,
     mut edge_reports: watch::Receiver<EdgeReport>,
+    runtime: &dyn Runtime,
     report: impl Fn(bool),
 ) {
     let (Some(health), Some(address)) = (&task.health, address) else { return std::future::pending().await };
@@ -31,7 +33,8 @@ pub(crate) async fn watch_for_hang(
         let started_at = Instant::now();
         let result = probe::check(address, None, &task.host, health, task.process.protocol).await;
         let timed_out = !result.passed && started_at.elapsed() >= Duration::from_millis(health.timeout);
-        let is_hung_now = timed_out && (is_hung || is_stalled(&edge_reports.borrow()));
+        let was_paused = runtime.was_paused_since(task.instance.environment, started_at.into_std());
+        let is_hung_now = timed_out && !was_paused && (is_hung || is_stalled(&edge_reports.borrow()));
         if is_hung_now != is_hung {
             is_hung = is_hung_now;
             report(is_hung);

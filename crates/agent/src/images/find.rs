@@ -131,6 +131,24 @@ impl ImageManager {
         }
     }
 
+    /// Returns the ID of an image that the node itself needs, and pulls it if it is missing. It is never pruned.
+    ///
+    /// # Errors
+    /// See [`FindError`].
+    pub async fn ensure_tool_image(&self, reference: &str) -> Result<String, FindError> {
+        if let Ok(image) = self.find(reference, false).await {
+            return Ok(image.id);
+        }
+        if let Some(
+            ImageReference::Tag { repository, tag } | ImageReference::Digest { repository, digest: tag },
+        ) = parse_reference(reference)
+        {
+            let pull_error = |reason| not_found(reference, &format!("it could not be pulled ({reason})"));
+            self.pull(repository, tag).await?.map_err(pull_error)?;
+        }
+        Ok(self.find(reference, false).await?.id)
+    }
+
     async fn find_local(&self, name: &str) -> Result<Option<FoundImage>, EngineError> {
         Ok(self.inspect(name).await?.as_ref().and_then(FoundImage::from_inspect))
     }

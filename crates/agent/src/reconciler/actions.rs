@@ -110,11 +110,12 @@ impl Reconciler {
         let monitor =
             HealthMonitor { runtime: Arc::clone(&self.runtime), task: task.clone(), running: run_info };
         let (event_tx, edge) = (self.event_tx.clone(), self.edge.clone());
+        let runtime = Arc::clone(&self.runtime);
         instance.hung = task.instance.hung;
         instance.health_task = Some(self.tasks.spawn(async move {
             tokio::select! {
                 () = monitor.run(health, |id, health| drop(event_tx.send(Event::HealthChecked(id, health)))) => {}
-                () = hang::watch_for_hang(&task, address, edge, |hung| drop(event_tx.send(Event::Hung(id, hung)))) => {}
+                () = hang::watch_for_hang(&task, address, edge, &*runtime, |hung| drop(event_tx.send(Event::Hung(id, hung)))) => {}
             }
         }));
     }

@@ -23,6 +23,7 @@ mod limitation;
 mod liveness;
 mod network;
 mod oom;
+mod raw_call;
 mod secrets;
 mod start;
 mod state_dir;
@@ -38,7 +39,7 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::{Duration, SystemTime};
+use std::time::{Duration, Instant, SystemTime};
 use std::{fs, io};
 
 use async_trait::async_trait;
@@ -68,6 +69,7 @@ use state_dir::{InstanceRecord, StateDir};
 pub use self::engine::{Engine, EngineError};
 pub use self::holders::HostNameConfig;
 pub use self::limitation::Limitation;
+pub use self::volumes::{Pause, Tool, ToolOptions, ToolOutput};
 
 /// Keeps debug logging compiled out: below info level, bollard logs entire requests, including the values of
 /// environment variables.
@@ -395,6 +397,10 @@ impl Runtime for DockerRuntime {
 
     async fn problem(&self) -> Option<String> {
         self.engine.ping().await.err().map(|error| error.to_string())
+    }
+
+    fn was_paused_since(&self, environment: EnvironmentId, since: Instant) -> bool {
+        self.volumes.pauses.was_paused_since(environment, since)
     }
 
     async fn check(&self, instance: InstanceId, command: &str, timeout: Duration) -> Result<(), String> {

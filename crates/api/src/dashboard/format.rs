@@ -65,7 +65,7 @@ pub(super) fn instance_status(state: &str) -> StatusLabel {
     StatusLabel::new(icon, tone, state)
 }
 
-pub(super) fn job_run_status(state: &str) -> StatusLabel {
+pub(super) fn run_status(state: &str) -> StatusLabel {
     let (icon, tone) = match state {
         "succeeded" => ("ok", ""),
         "waiting" | "running" => ("run", "run"),

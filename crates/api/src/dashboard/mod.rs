@@ -36,6 +36,7 @@ mod tabs;
 mod track_record;
 mod traffic_lanes;
 mod usage_lanes;
+mod volumes;
 
 use std::sync::LazyLock;
 
@@ -87,6 +88,8 @@ pub(crate) fn routes(context: &ApiContext) -> Router<ApiContext> {
         .route("/projects/{project}/{environment}/logs", get(logs::environment_logs))
         .route("/projects/{project}/{environment}/jobs", get(jobs::list_page))
         .route("/projects/{project}/{environment}/jobs/{job}/{action}", post(jobs::handle_action))
+        .route("/projects/{project}/{environment}/volumes", get(volumes::list_page))
+        .route("/projects/{project}/{environment}/volumes/{action}", post(volumes::handle_action))
         .route(
             "/projects/{project}/{environment}/{action}",
             get(environment::tab_page).post(projects::handle_action),

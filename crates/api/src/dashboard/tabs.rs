@@ -9,11 +9,12 @@ pub(super) struct Tabs {
 }
 
 /// Each tab's last path segment and label.
-const TABS: [(&str, &str); 7] = [
+const TABS: [(&str, &str); 8] = [
     ("", "Overview"),
     ("deployments", "Deployments"),
     ("logs", "Logs"),
     ("jobs", "Jobs"),
+    ("volumes", "Volumes"),
     ("variables", "Variables"),
     ("domains", "Domains"),
     ("settings", "Settings"),

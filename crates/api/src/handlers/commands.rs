@@ -141,6 +141,11 @@ fn select_node<'a>(
     let release = state
         .live_release(environment)
         .ok_or_else(|| Status::failed_precondition(format!("{target} has no release yet")))?;
+    if temps_core::volumes::is_held(state, environment.id) {
+        return Err(Status::failed_precondition(format!(
+            "the volumes of {target} are being replaced; try again in a moment"
+        )));
+    }
     let processes = &release.spec.processes;
     if start.process.is_empty() {
         let default_process =

@@ -115,6 +115,9 @@ fn check_applications(state: &ClusterState) -> Vec<Diagnosis> {
                 check.add_warning(format!("{project}: {risk}"), "");
             }
         }
+        for warning in temps_core::volumes::warnings(state, environment) {
+            check.add_warning(format!("{project} ({name}): {warning}"), "");
+        }
     }
     check.findings_or_ok("no application is down")
 }

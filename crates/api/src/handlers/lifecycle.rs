@@ -7,7 +7,7 @@ use temps_wire::proto::{
     StartEnvironmentRequest, StopEnvironmentRequest,
 };
 
-use super::volumes;
+use super::remaining_volumes;
 use crate::auth::caller::Caller;
 use crate::context::ApiContext;
 use crate::limits;
@@ -77,7 +77,7 @@ async fn remove(
 ) -> ApiResult<LifecycleChanged> {
     // List the volumes first, because the removal may immediately delete the environments from the cluster
     // state.
-    let volumes = volumes::list_remaining_volumes(context, &project, environment.as_deref()).await;
+    let volumes = remaining_volumes::list(context, &project, environment.as_deref()).await;
     let references = match environment {
         None => describe_references(&context.ledger.state(), caller, &project),
         Some(_) => Vec::new(),

@@ -183,6 +183,19 @@ fn remaining_item_view(state: &ClusterState, node: &Node, item: &RemainingItem) 
                 ..LeftOnNode::default()
             }
         }
+        RemainingItem::Volumes(id) => {
+            let (project, environment) = environment_names(*id);
+            let stuck =
+                state.volumes.get(id).is_some_and(|set| set.task.is_none() && set.move_failures.is_some());
+            LeftOnNode {
+                project,
+                environment,
+                state: "volumes".to_owned(),
+                why: reason,
+                stuck,
+                ..LeftOnNode::default()
+            }
+        }
         RemainingItem::Address(_) => {
             LeftOnNode { state: "moving".to_owned(), why: reason, ..LeftOnNode::default() }
         }

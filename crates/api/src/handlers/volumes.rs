@@ -1,49 +1,224 @@
-//! Lists the volumes that remain on the nodes after an environment is removed. Volume names are known only to
-//! the node that stores the volumes.
+//! Handlers that list, back up, restore, move and remove volumes.
 
-use futures_util::future::join_all;
-use temps_core::history::Resolution;
-use temps_core::model::{Environment, EnvironmentId, Node};
-use temps_wire::proto::{NodeUsageRequest, RemainingVolume};
+use temps_core::command::{Command, Resource, TaskRequest, VolumeCommand};
+use temps_core::model::{
+    ClusterState, FinishedTask, NodeId, Snapshot, TaskFailure, TaskKind, Volume, VolumeBackup, VolumeId,
+    VolumeSet, VolumeTask,
+};
+use temps_core::volumes;
+use temps_identity::seal::Seal;
+use temps_schedule::Schedule;
+use temps_wire::proto::{
+    self, EnvironmentVolumes, ListVolumesRequest, ListVolumesResponse, MoveVolumesRequest,
+    RemoveVolumeRequest, RestoreVolumesRequest, ShowVolumeKeyRequest, VolumeKey, VolumeTaskStarted,
+    VolumesChanged, VolumesRequest,
+};
+use tonic::Status;
 
-use super::history::await_peer_response;
+use crate::auth::caller::Caller;
 use crate::context::ApiContext;
+use crate::limits;
+use crate::result::ApiResult;
 
-/// Returns the volumes of one or all environments of a project. Preview volumes are omitted, because they are
-/// deleted with the preview.
-pub(crate) async fn list_remaining_volumes(
+pub(crate) async fn list(
     context: &ApiContext,
-    project: &str,
-    environment: Option<&str>,
-) -> Vec<RemainingVolume> {
+    caller: Caller,
+    request: ListVolumesRequest,
+) -> ApiResult<ListVolumesResponse> {
     let state = context.read_best_effort().await.state;
-    let Some(project) = state.project(project) else { return Vec::new() };
-    let is_selected = |e: &&Environment| e.preview.is_none() && environment.is_none_or(|name| e.name == name);
-    let environments = state.environments_of(project.id).filter(is_selected);
-    let locations = environments
-        .filter_map(|environment| Some((environment, state.nodes.get(&environment.volume_node?)?)));
-    let queries = locations.map(|(environment, node)| async move {
-        let to_volume =
-            |name| RemainingVolume { environment: environment.name.clone(), node: node.name.clone(), name };
-        match volume_names(context, node, environment.id).await {
-            Some(names) => names.into_iter().map(Some).map(to_volume).collect(),
-            None => vec![to_volume(None)],
-        }
+    let matches = |filter: &str, name: &str| filter.is_empty() || filter == name;
+    let is_selected = |set: &&VolumeSet| {
+        caller.can_view(&set.project)
+            && matches(&request.project, &set.project)
+            && matches(&request.environment, &set.environment)
+    };
+    let mut environments: Vec<_> =
+        state.volumes.values().filter(is_selected).map(|set| set_view(&state, set)).collect();
+    environments.retain(|e| !e.removed || !e.volumes.is_empty());
+    environments.sort_by(|a, b| {
+        (&a.project, &a.environment, a.removed).cmp(&(&b.project, &b.environment, b.removed))
     });
-    join_all(queries).await.concat()
+    Ok(ListVolumesResponse { environments })
 }
 
-async fn volume_names(context: &ApiContext, node: &Node, environment: EnvironmentId) -> Option<Vec<String>> {
-    if node.id == context.ledger.node() {
-        return context.volumes.list(environment).await;
+pub(crate) async fn back_up(
+    context: &ApiContext,
+    caller: Caller,
+    request: VolumesRequest,
+) -> ApiResult<VolumeTaskStarted> {
+    begin(context, &caller, (request.project, request.environment), TaskRequest::Backup).await
+}
+
+pub(crate) async fn restore(
+    context: &ApiContext,
+    caller: Caller,
+    request: RestoreVolumesRequest,
+) -> ApiResult<VolumeTaskStarted> {
+    let RestoreVolumesRequest { project, environment, backup, node } = request;
+    limits::check_text_length("the backup's ID", &backup)?;
+    let (backup, node) = (Some(backup).filter(|id| !id.is_empty()), find_node(context, &node).await?);
+    begin(context, &caller, (project, environment), TaskRequest::Restore { backup, node }).await
+}
+
+pub(crate) async fn move_to(
+    context: &ApiContext,
+    caller: Caller,
+    request: MoveVolumesRequest,
+) -> ApiResult<VolumeTaskStarted> {
+    let node = find_node(context, &request.node).await?;
+    begin(context, &caller, (request.project, request.environment), TaskRequest::Move { node }).await
+}
+
+pub(crate) async fn cancel(
+    context: &ApiContext,
+    caller: Caller,
+    request: VolumesRequest,
+) -> ApiResult<VolumesChanged> {
+    let VolumesRequest { project, environment } = request;
+    limits::check_environment(&project, &environment)?;
+    let command = Command::Volumes(VolumeCommand::Cancel { project, environment });
+    Ok(VolumesChanged { no_change: context.propose_change(&caller, command).await? })
+}
+
+pub(crate) async fn remove(
+    context: &ApiContext,
+    caller: Caller,
+    request: RemoveVolumeRequest,
+) -> ApiResult<VolumesChanged> {
+    limits::check_text_length("the project's name", &request.project)?;
+    let command = Command::Volumes(VolumeCommand::Remove {
+        project: request.project,
+        volume: VolumeId(request.volume),
+    });
+    Ok(VolumesChanged { no_change: context.propose_change(&caller, command).await? })
+}
+
+pub(crate) async fn show_key(
+    context: &ApiContext,
+    caller: Caller,
+    _: ShowVolumeKeyRequest,
+) -> ApiResult<VolumeKey> {
+    context.propose(&caller, Command::Volumes(VolumeCommand::ShowKey)).await?;
+    Ok(VolumeKey { password: Seal::from_identity(&context.identity).volume_password() })
+}
+
+async fn begin(
+    context: &ApiContext,
+    caller: &Caller,
+    (project, environment): (String, String),
+    request: TaskRequest,
+) -> ApiResult<VolumeTaskStarted> {
+    limits::check_environment(&project, &environment)?;
+    match context
+        .propose(caller, Command::Volumes(VolumeCommand::Request { project, environment, request }))
+        .await?
+        .result()
+    {
+        Ok(Resource::VolumeTask(task)) => Ok(VolumeTaskStarted { task }),
+        _ => Err(Status::internal("the cluster began no task")),
     }
-    let request = NodeUsageRequest {
-        environment: environment.0,
-        step_s: Resolution::TenSeconds.seconds(),
-        with_volumes: true,
-        ..NodeUsageRequest::default()
+}
+
+async fn find_node(context: &ApiContext, name: &str) -> ApiResult<Option<NodeId>> {
+    if name.is_empty() {
+        return Ok(None);
+    }
+    limits::check_text_length("the node's name", name)?;
+    let state = context.read_best_effort().await.state;
+    let node = state.nodes.values().find(|node| node.name == name).map(|node| node.id);
+    node.map(Some)
+        .ok_or_else(|| Status::not_found(format!("there is no node {name:?}; see `temps nodes list`")))
+}
+
+fn set_view(state: &ClusterState, set: &VolumeSet) -> EnvironmentVolumes {
+    let (environment, schedule) = (state.environments.get(&set.id), volumes::schedule(state, set));
+    let parsed_schedule = schedule.as_ref().and_then(|s| Schedule::parse(&s.expression, &s.timezone).ok());
+    let (schedule, timezone) = schedule.map(|s| (s.expression, s.timezone)).unwrap_or_default();
+    let running_task = set.task.iter().map(|task| running_task_view(state, set, task));
+    EnvironmentVolumes {
+        project: set.project.clone(),
+        environment: set.environment.clone(),
+        removed: environment.is_none(),
+        node: volumes::node_of(state, set).map(|node| state.node_name(node)).unwrap_or_default(),
+        volumes: set.volumes.iter().map(|volume| volume_view(state, set, volume)).collect(),
+        schedule,
+        timezone,
+        next_backup_ms: parsed_schedule.and_then(|schedule| schedule.times_after(set.handled_until).next()),
+        backups: set.backups.iter().map(|backup| backup_view(state, backup)).collect(),
+        tasks: running_task.chain(set.history.iter().map(|task| finished_task_view(state, task))).collect(),
+        move_pause: volumes::describe_move_pause(set),
+        warnings: environment.map(|environment| volumes::warnings(state, environment)).unwrap_or_default(),
+    }
+}
+
+fn volume_view(state: &ClusterState, set: &VolumeSet, volume: &Volume) -> proto::Volume {
+    let volume_state = if volume.generation != set.generation {
+        "replaced"
+    } else if state.up_nodes().all(|node| node.id != volume.node) {
+        "lost"
+    } else if volume.is_missing {
+        "missing"
+    } else if volumes::is_in_use(state, set, volume) {
+        "in_use"
+    } else {
+        "unused"
     };
-    let mut client = context.peers.bulk_client(node.id, &node.control_addr);
-    let usage = await_peer_response(node, client.node_usage(request)).await.ok()?;
-    usage.volumes_listed.then_some(usage.volumes)
+    proto::Volume {
+        id: volume.id.0,
+        name: volume.name.clone(),
+        node: state.node_name(volume.node),
+        bytes: volume.bytes,
+        state: volume_state.to_owned(),
+    }
+}
+
+fn backup_view(state: &ClusterState, VolumeBackup { snapshot, place }: &VolumeBackup) -> proto::VolumeBackup {
+    proto::VolumeBackup {
+        id: snapshot.id.clone(),
+        taken_ms: snapshot.taken_at,
+        bytes: snapshot.bytes,
+        place: volumes::place_name(state, place),
+        available: volumes::is_available(state, place),
+    }
+}
+
+fn running_task_view(state: &ClusterState, set: &VolumeSet, task: &VolumeTask) -> proto::VolumeTask {
+    proto::VolumeTask {
+        id: task.id,
+        state: "running".to_owned(),
+        detail: volumes::describe_stage(state, set, task),
+        requested_by: task.requested_by.clone().unwrap_or_default(),
+        started_ms: task.started_at,
+        node: state.node_name(task.target),
+        ..kind_view(task.kind, task.snapshot.as_ref())
+    }
+}
+
+fn finished_task_view(state: &ClusterState, task: &FinishedTask) -> proto::VolumeTask {
+    let (outcome, detail) = match &task.failure {
+        None => ("succeeded", String::new()),
+        Some(TaskFailure::Cancelled) => ("cancelled", String::new()),
+        Some(failure) => ("failed", failure.describe(&|node| state.node_name(node))),
+    };
+    proto::VolumeTask {
+        id: task.id,
+        state: outcome.to_owned(),
+        detail,
+        requested_by: task.requested_by.clone().unwrap_or_default(),
+        started_ms: task.started_at,
+        ended_ms: Some(task.ended_at),
+        node: task.target.map(|node| state.node_name(node)).unwrap_or_default(),
+        ..kind_view(task.kind, task.snapshot.as_ref())
+    }
+}
+
+/// The snapshots of a move are no backups.
+fn kind_view(kind: TaskKind, snapshot: Option<&Snapshot>) -> proto::VolumeTask {
+    let backup = snapshot.filter(|_| kind != TaskKind::Move);
+    proto::VolumeTask {
+        kind: kind.as_str().to_owned(),
+        backup: backup.map(|snapshot| snapshot.id.clone()).unwrap_or_default(),
+        backup_ms: backup.map(|snapshot| snapshot.taken_at),
+        ..proto::VolumeTask::default()
+    }
 }

@@ -95,6 +95,13 @@ table! {
     post "/projects/{project}/environments/{environment}/jobs/{job}/cancel" cancel_job body JobRequest => JobChanged, "projects", "End the waiting and running runs of a job";
     post "/projects/{project}/environments/{environment}/jobs/{job}/pause" pause_job body JobRequest => JobChanged, "projects", "Suspend the schedule of a job";
     post "/projects/{project}/environments/{environment}/jobs/{job}/resume" resume_job body JobRequest => JobChanged, "projects", "Continue the schedule of a job";
+    get "/volumes" list_volumes query ListVolumesRequest => ListVolumesResponse, "projects", "List volumes with their backups and tasks";
+    post "/volumes/key" show_volume_key body ShowVolumeKeyRequest => VolumeKey, "cluster", "Show the password of the backups of volumes";
+    post "/projects/{project}/environments/{environment}/volumes/backup" back_up_volumes body VolumesRequest => VolumeTaskStarted, "projects", "Back up the volumes";
+    post "/projects/{project}/environments/{environment}/volumes/restore" restore_volumes body RestoreVolumesRequest => VolumeTaskStarted, "projects", "Restore a backup into new volumes";
+    post "/projects/{project}/environments/{environment}/volumes/move" move_volumes body MoveVolumesRequest => VolumeTaskStarted, "projects", "Move the volumes to another node";
+    post "/projects/{project}/environments/{environment}/volumes/cancel" cancel_volume_task body VolumesRequest => VolumesChanged, "projects", "Cancel the running backup, restore or move";
+    delete "/projects/{project}/volumes/{volume}" remove_volume query RemoveVolumeRequest => VolumesChanged, "projects", "Delete a volume that is not in use";
 
     get "/repositories" list_repositories query ListRepositoriesRequest => ListRepositoriesResponse, "repositories", "List connected repositories and the deployment status of their commits";
     put "/projects/{project}/repository" connect_repository body ConnectRepositoryRequest => ConnectRepositoryResponse, "repositories", "Connect a project to a repository, so that branches and pull requests are deployed";

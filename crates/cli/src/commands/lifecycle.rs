@@ -38,7 +38,7 @@ pub struct StopArgs {
 pub struct StartArgs {
     #[command(flatten)]
     target: Target,
-    /// Start with empty volumes if the node that held them was removed
+    /// Start with empty volumes in place of those that are missing, or were lost with their node
     #[arg(long)]
     empty_volumes: bool,
 }
@@ -186,9 +186,9 @@ pub(super) async fn remove(console: &mut Console, args: RemoveArgs) -> Result<Co
     } else {
         console.screen.print(&format!("Removed {subject}."))?;
         if !volumes.is_empty() {
-            console.screen.print(
-                "These volumes keep their data until you run `docker volume rm NAME` on their node:",
-            )?;
+            console
+                .screen
+                .print("These volumes keep their data until you delete them with `temps volumes rm`:")?;
         }
         for volume in &volumes {
             console.screen.print(&escape(&describe_volume(&project, volume)))?;

@@ -47,6 +47,7 @@ mod tokens;
 mod traffic;
 mod usage;
 mod versions;
+mod volumes;
 mod why;
 
 use std::cell::OnceCell;
@@ -115,6 +116,9 @@ pub enum Commands {
     /// List, run and pause scheduled jobs
     #[command(subcommand, visible_alias = "job")]
     Jobs(jobs::JobsCommand),
+    /// List, back up, restore and move volumes
+    #[command(subcommand, visible_alias = "volume")]
+    Volumes(volumes::VolumesCommand),
     /// Set, list and remove environment variables
     #[command(subcommand)]
     Env(env::EnvCommand),
@@ -302,6 +306,7 @@ impl Console {
             Commands::Maintenance(args) => maintenance::run(self, args).await,
             Commands::Assets(args) => assets::run(self, args).await,
             Commands::Jobs(args) => jobs::run(self, args).await,
+            Commands::Volumes(args) => volumes::run(self, args).await,
             Commands::Domains(args) => domains::run(self, args).await,
             Commands::Notifications(args) => notifications::run(self, args).await,
             Commands::Nodes(args) => nodes::run(self, args).await,

@@ -49,6 +49,7 @@ pub(super) async fn require_for_release(
         version::NETWORK_FORMAT => "[network] or a port without HTTP",
         version::ASSETS_FORMAT => "[assets] or `not_found_limit`",
         version::JOBS_FORMAT => "[jobs]",
+        version::VOLUMES_FORMAT => "[backup]",
         _ => "a setting in temps.toml",
     };
     require(console, format, feature).await

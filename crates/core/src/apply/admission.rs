@@ -18,6 +18,11 @@ impl ApplyContext<'_> {
         source: &Source,
         spec: &Spec,
     ) -> Result<(), Rejection> {
+        let destination =
+            spec.backup.as_ref().and_then(|rules| rules.to.as_ref()).filter(|_| spec.preview.is_none());
+        if let Some(name) = destination.filter(|name| !self.state.backup_destinations.contains_key(*name)) {
+            return Err(invalid(crate::volumes::prepare::unknown_destination(name)));
+        }
         self.check_placement(environment, source, spec)?;
         self.check_disk_headroom(environment, source, spec)
     }

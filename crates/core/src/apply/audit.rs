@@ -5,7 +5,8 @@ use std::sync::Arc;
 use crate::audit::{MAX_ENTRIES, hash, parse_actor};
 use crate::command::{
     Access, AddressCommand, BackupCommand, CaRotation, Command, Entry, JobCommand, Lifecycle, Outcome,
-    Reboot, RegistryChange, RepositoryCommand, Resource, SecretsChange, SettingsChange,
+    Reboot, RegistryChange, RepositoryCommand, Resource, SecretsChange, SettingsChange, TaskRequest,
+    VolumeCommand,
 };
 use crate::model::{
     ActorKind, AuditEntry, AuditOutcome, ClusterState, DeploymentId, Grant, Index, NodeId, UserId, short_hash,
@@ -117,6 +118,12 @@ fn describe_command(state: &ClusterState, command: &Command) -> Option<AuditActi
         | Command::Liveness { .. }
         | Command::RecordRefs(_)
         | Command::Jobs(JobCommand::Due { .. })
+        | Command::Volumes(
+            VolumeCommand::Due { .. }
+            | VolumeCommand::Finished { .. }
+            | VolumeCommand::Found { .. }
+            | VolumeCommand::Deleted { .. },
+        )
         | Command::Notify(_) => return None,
         Command::Access(access) => return self::describe_access(state, access),
         Command::Init { domain, .. } => cluster_action("cluster found", domain.clone()),
@@ -204,6 +211,21 @@ fn describe_command(state: &ClusterState, command: &Command) -> Option<AuditActi
             project,
             format!("{}: {job}", target_label(project, environment)),
         ),
+        Command::Volumes(VolumeCommand::Request { project, environment, request }) => {
+            let kind = match request {
+                TaskRequest::Backup => "volume backup",
+                TaskRequest::Restore { .. } => "volume restore",
+                TaskRequest::Move { .. } => "volume move",
+            };
+            project_action(kind, project, target_label(project, environment))
+        }
+        Command::Volumes(VolumeCommand::Cancel { project, environment }) => {
+            project_action("volume cancel", project, target_label(project, environment))
+        }
+        Command::Volumes(VolumeCommand::Remove { project, volume }) => {
+            project_action("volume remove", project, format!("{project}: {volume}"))
+        }
+        Command::Volumes(VolumeCommand::ShowKey) => cluster_action("volume key show", String::new()),
         Command::SetVariables { project, environment, set, remove } => {
             let object =
                 format!("{}: {}", target_label(project, environment), describe_changes(set.keys(), remove));

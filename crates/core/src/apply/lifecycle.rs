@@ -7,7 +7,7 @@ use super::{ApplyContext, ApplyResult, done, invalid, not_found, unchanged};
 use crate::command::{Lifecycle, Rejection};
 use crate::model::{
     Cause, Certificate, Deployment, Environment, EnvironmentId, EnvironmentStatus, EventKind, Instance,
-    NodeId, Phase,
+    NodeId, Phase, TaskFailure,
 };
 use crate::nodes::outage;
 use crate::routing::domains;
@@ -72,7 +72,11 @@ impl ApplyContext<'_> {
         let env = self.require_environment(project, environment)?;
         let (id, is_startable) = (env.id, env.current.is_some() && !env.status.is_active());
         let lost_volume_node = self.state.environments.get_mut(&id).and_then(|env| env.volumes_lost.take());
-        if lost_volume_node.is_some() && !is_startable {
+        let had_lost_volumes = self.give_up_lost_volumes(id);
+        if had_lost_volumes {
+            self.reset_backoff(id);
+        }
+        if (lost_volume_node.is_some() || had_lost_volumes) && !is_startable {
             done()
         } else {
             self.start_environment(project, environment)
@@ -88,6 +92,9 @@ impl ApplyContext<'_> {
         let needs_volumes = self.state.release(current).is_some_and(|r| !r.spec.volumes.is_empty());
         if needs_volumes && matches!(status, EnvironmentStatus::Active | EnvironmentStatus::Asleep) {
             self.check_outage(id);
+            if let Some(set) = self.state.volumes.get_mut(&id) {
+                set.is_stopped_by_loss = true;
+            }
             self.end_deployments(id);
             self.set_status(id, EnvironmentStatus::Stopped);
             self.emit(None, Some(id), EventKind::Stopped { actor: self.actor.to_owned() });
@@ -172,6 +179,8 @@ impl ApplyContext<'_> {
         if with_project && state.environments_of(project).next().is_none() {
             state.projects.remove(&project);
         }
+        self.end_task(id, Some(TaskFailure::Cancelled));
+        self.prune_volume_set(id);
         self.prune_repositories();
         let state = &mut *self.state;
         let remaining_domains = domains::names(state);

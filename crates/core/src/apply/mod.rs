@@ -33,6 +33,7 @@ mod repositories;
 mod secrets;
 mod settings;
 mod validate;
+mod volumes;
 
 use crate::audit::parse_actor;
 use crate::command::{Command, Entry, LOG_FORMAT, Outcome, Receipt, Rejection, Resource};
@@ -68,6 +69,8 @@ pub fn apply(state: &mut ClusterState, index: Index, entry: &Entry) -> Receipt {
     let draft = audit::draft_entry(state, entry);
     let actor = parse_actor(&entry.actor).0;
     let is_upgrade = entry.version > version::current(state);
+    let adopts_volumes =
+        is_upgrade && entry.version >= version::VOLUMES_FORMAT && state.version < version::VOLUMES_FORMAT;
     if entry.version > version::FIRST_FORMAT {
         state.version = state.version.max(entry.version);
     }
@@ -83,8 +86,12 @@ pub fn apply(state: &mut ClusterState, index: Index, entry: &Entry) -> Receipt {
         // Older log formats kept repositories connected after their project was removed.
         change.prune_repositories();
     }
+    if adopts_volumes {
+        change.adopt_volumes();
+    }
     let outcome = change.run(&entry.command).unwrap_or_else(Outcome::Rejected);
     if matches!(outcome, Outcome::Done(_)) {
+        change.update_volumes();
         change.update_jobs();
         change.update_drained_flags();
         change.track_outages();
@@ -149,6 +156,7 @@ fn affects_planner(command: &Command) -> bool {
         | Command::Scale { .. }
         | Command::Lifecycle(_)
         | Command::Jobs(_)
+        | Command::Volumes(_)
         | Command::SetVariables { .. }
         | Command::SetSecrets(_)
         | Command::AddDomain { .. }
@@ -213,6 +221,7 @@ impl ApplyContext<'_> {
             Command::Scale { project, environment, instances } => self.scale(project, environment, instances),
             Command::Lifecycle(request) => self.apply_lifecycle(request),
             Command::Jobs(request) => self.apply_jobs(request),
+            Command::Volumes(request) => self.apply_volumes(request),
             Command::SetVariables { project, environment, set, remove } => {
                 self.set_variables(project, environment, set, remove)
             }

@@ -3,7 +3,8 @@
 use super::{ApplyContext, ApplyResult, done, not_found, unchanged};
 use crate::command::Rejection;
 use crate::model::{DesiredState, EventKind, Instance, Node, NodeId};
-use crate::nodes::{drain, removal};
+use crate::nodes::drain::{self, Departure};
+use crate::nodes::removal;
 use crate::version::MACHINES_FORMAT;
 
 impl ApplyContext<'_> {
@@ -41,7 +42,7 @@ impl ApplyContext<'_> {
         if node.draining {
             return unchanged();
         }
-        let stuck_envs = drain::stuck_environments(self.state, id);
+        let stuck_envs = drain::stuck_environments(self.state, id, Departure::Drain);
         if !stuck_envs.is_empty() {
             return Err(Rejection::Conflict { reason: drain::refusal_message(self.state, id, &stuck_envs) });
         }
@@ -65,6 +66,7 @@ impl ApplyContext<'_> {
     /// Deletes a node from the cluster state. Returns whether the node existed.
     pub(super) fn delete_node(&mut self, id: NodeId) -> bool {
         let Some(node) = self.state.nodes.remove(&id) else { return false };
+        self.forget_volumes_on(id);
         let orphaned_envs: Vec<_> =
             self.state.environments.values().filter(|e| e.volume_node == Some(id)).map(|e| e.id).collect();
         for address in self.state.addresses.values_mut() {

@@ -312,6 +312,9 @@ impl ApplyContext<'_> {
         release: ReleaseId,
         node: NodeId,
     ) -> bool {
+        if crate::volumes::is_held(self.state, environment) {
+            return false;
+        }
         let has_volumes = self.state.releases.get(&release).is_some_and(|r| !r.spec.volumes.is_empty());
         let environment = self.state.environments.get_mut(&environment).filter(|_| has_volumes);
         environment.is_none_or(|environment| *environment.volume_node.get_or_insert(node) == node)

@@ -83,7 +83,7 @@ fn check_can_reboot(state: &ClusterState, id: NodeId, force: bool) -> Result<(),
             node.name
         ));
     }
-    let stuck_envs = drain::stuck_environments(state, id);
+    let stuck_envs = drain::stuck_environments(state, id, drain::Departure::Reboot);
     if force || stuck_envs.is_empty() {
         return Ok(());
     }

@@ -49,6 +49,7 @@ pub fn recover(state: &mut ClusterState, recovery: &Recovery) {
         signature: recovery.signature.clone(),
         former_nodes,
     };
+    let adopts_volumes = state.version < crate::version::VOLUMES_FORMAT;
     state.version = LOG_FORMAT;
     state.index += RECOVERY_INDEX_GAP;
     state.revision += 1;
@@ -63,6 +64,9 @@ pub fn recover(state: &mut ClusterState, recovery: &Recovery) {
         actor: "recovery",
         event_seq: 0,
     };
+    if adopts_volumes {
+        change.adopt_volumes();
+    }
     for node in &recovery.abandoned_nodes {
         change.delete_node(*node);
     }

@@ -4,9 +4,9 @@ use super::invalid;
 use crate::command::Rejection;
 use crate::containers;
 use crate::model::{
-    ArtifactKind, Commit, DeployRules, MAX_JOBS, MILLION, Maintenance, Order, Placement, PreviewRules,
-    ProcessSpec, Protocol, RELEASE_PROCESS, Redacted, RouteOptions, RouteRules, SecretForm, Source, Spec,
-    Strategy, Variables, job_process,
+    ArtifactKind, BackupRules, Commit, DeployRules, MAX_JOBS, MILLION, Maintenance, Order, Placement,
+    PreviewRules, ProcessSpec, Protocol, RELEASE_PROCESS, Redacted, Retention, RouteOptions, RouteRules,
+    SecretForm, Source, Spec, Strategy, Variables, job_process,
 };
 use crate::names::{MAX_NAME_LEN, MAX_SECRET_NAME_LEN, is_secret_name, is_valid_name, is_variable_name};
 use crate::nodes::assignment::job_process_spec;
@@ -251,6 +251,16 @@ fn check_optional_sections(spec: &Spec) -> Result<(), Rejection> {
         && (release.command.trim().is_empty() || release.command.contains('\0') || release.timeout == 0)
     {
         return Err(invalid("the release command must not be empty, and its timeout must be longer than 0"));
+    }
+    if let Some(BackupRules { to, keep, max_pause, .. }) = &spec.backup {
+        to.iter().try_for_each(|to| name("backup destination", to))?;
+        let is_excessive =
+            keep.last.max(keep.daily).max(keep.weekly).max(keep.monthly) > Retention::MAX_COUNT;
+        if keep.last == 0 || is_excessive || *max_pause == 0 {
+            return Err(invalid(
+                "[backup] must keep 1 to 100 backups of each kind, and allow a pause longer than 0",
+            ));
+        }
     }
     for (volume, path) in &spec.volumes {
         name("volume", volume)?;

@@ -40,6 +40,8 @@ pub enum Resource {
     Session(SessionId),
     /// The number of a run of the job that the command names.
     JobRun(u64),
+    /// The ID of a backup, restore or move of volumes.
+    VolumeTask(u64),
 }
 
 /// Why a command was rejected.

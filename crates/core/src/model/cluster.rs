@@ -31,6 +31,7 @@ use super::shared_map::SharedMap;
 use super::spec::{Spec, Variables};
 use super::tls::Tls;
 use super::users::{Grant, Users};
+use super::volume::VolumeSet;
 use crate::command::Receipt;
 use crate::nodes::retention::DerivedState;
 
@@ -230,6 +231,8 @@ pub struct ClusterState {
     pub deployments: Records<Deployment>,
     /// Instances. Removed instances stay here as long as their deployment is retained.
     pub instances: Records<Instance>,
+    #[serde(default, skip_serializing_if = "Records::is_empty")]
+    pub volumes: Records<VolumeSet>,
     /// Normalised domains added manually to environments. Does not include domains declared in `temps.toml`.
     #[serde(default)]
     pub domains: Arc<BTreeMap<String, EnvironmentId>>,
@@ -314,6 +317,7 @@ impl ClusterState {
         self.releases.clear_changes();
         self.deployments.clear_changes();
         self.instances.clear_changes();
+        self.volumes.clear_changes();
         self.events.clear_changes();
     }
 }
@@ -373,4 +377,6 @@ pub struct LastIds {
     pub instance: u64,
     /// Shared by API tokens and join tokens.
     pub token: u64,
+    #[serde(default, skip_serializing_if = "super::is_default")]
+    pub volume: u64,
 }

@@ -12,6 +12,7 @@ use super::id::{DeploymentId, EnvironmentId, Index, InstanceId, Millis, NodeId, 
 use super::job::JobProblem;
 use super::records::{MAX_GROUPS, Record};
 use super::settings::SettingsChanged;
+use super::volume_task::{TaskFailure, TaskKind};
 
 /// Identifies an event. IDs sort by log index, then by position within the log entry.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -261,6 +262,20 @@ pub enum EventKind {
     JobProblem {
         job: String,
         problem: Box<JobProblem>,
+    },
+    /// A backup, restore or move of the environment's volumes failed.
+    VolumeTaskFailed {
+        task: TaskKind,
+        failure: TaskFailure,
+    },
+    /// A restore or move succeeded.
+    VolumesReplaced {
+        task: TaskKind,
+        node: NodeId,
+    },
+    VolumeMissing {
+        volume: String,
+        node: NodeId,
     },
     /// The deployment finished.
     Ended {

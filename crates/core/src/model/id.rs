@@ -40,6 +40,11 @@ id!(
     "r"
 );
 id!(
+    /// One copy of a volume on one node, shown as `v3`. Never reused.
+    VolumeId,
+    "v"
+);
+id!(
     /// A deployment, shown as `#42`. Unique across the cluster.
     DeploymentId,
     "#"

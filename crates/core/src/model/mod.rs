@@ -38,6 +38,8 @@ mod timings;
 mod tls;
 mod traffic;
 mod users;
+mod volume;
+mod volume_task;
 
 pub use archive::{Archive, ArchiveContent, AssetRules, StoredArchive};
 pub use artifact::{Artifact, ArtifactKind, RuntimeKind, Source};
@@ -56,7 +58,7 @@ pub use evidence::{AllowedRates, Evidence, MILLION, Ratio, RatioPair, Score, Tra
 pub use finding::{Finding, Verdict, format_percent};
 pub use id::{
     CertificateId, ChannelId, DeploymentId, EnvironmentId, Index, InstanceId, Millis, NodeId, ProjectId,
-    ReleaseId, SessionId, TokenId, UserId,
+    ReleaseId, SessionId, TokenId, UserId, VolumeId,
 };
 pub use instance::{DesiredState, Endpoint, Exit, Instance, InstanceGroup, ObservedState};
 pub use job::{
@@ -100,6 +102,8 @@ pub use traffic::{
 pub use users::{
     Grant, MAX_SESSION_LIFETIME, OneTimeCode, SESSION_COOKIE, SESSION_IDLE_TIMEOUT, Session, User, Users,
 };
+pub use volume::{BackupPlace, BackupRules, Deletion, Retention, Snapshot, Volume, VolumeBackup, VolumeSet};
+pub use volume_task::{FailureSeries, FinishedTask, TaskFailure, TaskKind, TaskStage, VolumeTask};
 
 /// Lets serde skip fields that have their default value, because older log formats lack these fields.
 fn is_default<T: Default + PartialEq>(value: &T) -> bool {

@@ -101,6 +101,8 @@ pub enum Topic {
     JobFailed,
     /// A job did not run when it was due.
     JobMissed,
+    /// A backup, restore or move of volumes failed, or a volume disappeared.
+    VolumeFailed,
     /// A preview was removed. Only the project's forge is notified.
     PreviewRemoved,
     /// A user requested a test notification.
@@ -109,7 +111,7 @@ pub enum Topic {
 
 impl Topic {
     /// All topics that a channel can subscribe to.
-    pub const ALL: [Topic; 24] = [
+    pub const ALL: [Topic; 25] = [
         Topic::Started,
         Topic::Succeeded,
         Topic::RolledBack,
@@ -134,6 +136,7 @@ impl Topic {
         Topic::AddressFailed,
         Topic::JobFailed,
         Topic::JobMissed,
+        Topic::VolumeFailed,
     ];
 
     /// Returns the user-facing name.
@@ -164,6 +167,7 @@ impl Topic {
             Topic::AddressFailed => "address_failed",
             Topic::JobFailed => "job_failed",
             Topic::JobMissed => "job_missed",
+            Topic::VolumeFailed => "volume_failed",
             Topic::PreviewRemoved => "preview_removed",
             Topic::Test => "test",
         }

@@ -40,6 +40,8 @@ pub enum Reason {
     JobCancelled,
     /// The node of a job's run was lost. The run must not continue or begin if the node returns.
     JobAbandoned,
+    /// The environment's volumes are being moved or restored.
+    VolumesReplaced,
     /// Keeps the previous release at full capacity while a deployment is in progress.
     Refill {
         deployment: DeploymentId,

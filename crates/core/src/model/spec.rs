@@ -15,6 +15,7 @@ use super::network::NetworkRules;
 use super::preview::PreviewRules;
 use super::redacted::Redacted;
 use super::small_map::SmallMap;
+use super::volume::BackupRules;
 
 /// Environment variables by name. Values are redacted in debug output.
 pub type Variables = BTreeMap<String, Redacted>;
@@ -46,8 +47,7 @@ pub struct Spec {
     /// The database schema versions that the release provides and supports.
     #[serde(default)]
     pub schema: Option<Schema>,
-    /// Absolute mount paths, by volume name. An environment with volumes is pinned to the node on which it
-    /// first ran.
+    /// Absolute mount paths, by volume name. All instances run on the node that has the volumes.
     #[serde(default)]
     pub volumes: BTreeMap<String, String>,
     /// Files injected into every container.
@@ -63,6 +63,9 @@ pub struct Spec {
     pub assets: AssetRules,
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub jobs: BTreeMap<String, JobSpec>,
+    /// `None` without a `[backup]` section.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub backup: Option<BackupRules>,
 }
 
 /// One process of a release, for example `web`.

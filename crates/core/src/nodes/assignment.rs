@@ -108,6 +108,12 @@ pub struct InstanceTask {
     pub run_once: bool,
     /// Mount paths by volume name.
     pub volumes: BTreeMap<String, String>,
+    /// The generation of the volumes.
+    pub volume_generation: Index,
+    /// The volumes that must already exist. The others are created.
+    pub expected_volumes: BTreeSet<String>,
+    /// The volumes that a user has removed, and that must be deleted before they are created again.
+    pub removed_volumes: BTreeSet<String>,
     /// Environment variables, excluding `PORT`.
     pub variables: Variables,
     /// Secrets provided as files, by file name.
@@ -279,7 +285,7 @@ fn build_secrets(release: &Release) -> Variables {
 }
 
 /// Returns the task for a one-off command (`temps run`). The task is configured like an instance of `process`
-/// in the current release. Returns `None` if there is no such process.
+/// in the current release. Returns `None` if there is no such process, or while the volumes are being replaced.
 #[must_use]
 pub fn standalone_task(
     state: &ClusterState,
@@ -287,7 +293,8 @@ pub fn standalone_task(
     process: &str,
     node: NodeId,
 ) -> Option<InstanceTask> {
-    let release = state.environments.get(&environment)?.current?;
+    let release =
+        state.environments.get(&environment).filter(|e| !crate::volumes::is_held(state, e.id))?.current?;
     instance_task(state, &Instance::new(InstanceId(0), environment, release, process, node))
 }
 
@@ -299,6 +306,7 @@ fn instance_task(state: &ClusterState, instance: &Instance) -> Option<InstanceTa
         None => process_spec(release, &instance.process)?,
     };
     let project = state.projects.get(&environment.project)?;
+    let volume_set = state.volumes.get(&environment.id);
     let health = &release.spec.health;
     let host = match &health.host {
         Some(host) => host.clone(),
@@ -312,6 +320,13 @@ fn instance_task(state: &ClusterState, instance: &Instance) -> Option<InstanceTa
         artifact: instance_artifact(state, release, instance)?,
         run_once: instance.is_one_off(),
         volumes: release.spec.volumes.clone(),
+        volume_generation: volume_set.map_or(0, |set| set.generation),
+        expected_volumes: volume_set
+            .iter()
+            .flat_map(|set| set.current())
+            .map(|volume| volume.name.clone())
+            .collect(),
+        removed_volumes: volume_set.iter().flat_map(|set| set.removed_names()).cloned().collect(),
         variables: release.variables.clone(),
         files: release.files.clone(),
         extra_files: release.spec.files.clone(),

@@ -5,8 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::public_addresses;
 use crate::model::{
     ClusterState, DeploymentId, DesiredState, Environment, EnvironmentId, Index, Instance, InstanceId, Node,
-    NodeId, NodeStatus, ObservedState, Phase, RELEASE_PROCESS, ReleaseId, RuntimeKind,
+    NodeId, NodeStatus, ObservedState, Phase, RELEASE_PROCESS, ReleaseId, RuntimeKind, TaskKind, VolumeSet,
 };
+use crate::volumes;
 
 /// Why an environment's instances cannot move to another node.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -22,6 +23,14 @@ pub enum Obstacle {
     OthersUnavailable(String),
 }
 
+/// Why instances leave a node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Departure {
+    Drain,
+    /// Volumes stay on the node.
+    Reboot,
+}
+
 /// An environment with instances that cannot be moved off a node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StuckEnvironment {
@@ -34,6 +43,8 @@ pub struct StuckEnvironment {
 pub enum RemainingItem {
     /// An instance that is running or stopping.
     Instance(InstanceId, WaitReason),
+    /// An environment's volumes have not moved yet.
+    Volumes(EnvironmentId),
     /// A deployment's image is being built on the node.
     Build(DeploymentId),
     /// The node has the only copy of a retained release's artifact.
@@ -47,6 +58,8 @@ pub enum RemainingItem {
 pub enum WaitReason {
     /// The instance cannot run anywhere else.
     Stuck(Obstacle),
+    /// The instance moves with its volumes.
+    Volumes,
     /// The instance is a release command, which is allowed to finish.
     ReleaseCommand,
     /// The instance is a run of a job, which is allowed to finish.
@@ -63,14 +76,14 @@ pub enum WaitReason {
 
 /// Returns the environments whose instances cannot move off `node`, each with the first obstacle found.
 #[must_use]
-pub fn stuck_environments(state: &ClusterState, node: NodeId) -> Vec<StuckEnvironment> {
+pub fn stuck_environments(state: &ClusterState, node: NodeId, departure: Departure) -> Vec<StuckEnvironment> {
     let is_active = |i: &&Instance| i.is_active() && !i.is_one_off();
     let running_releases: BTreeSet<_> =
         state.instances_on(node).filter(is_active).map(|i| (i.environment, i.release)).collect();
     let mut stuck_envs: Vec<StuckEnvironment> = Vec::new();
     for (environment, release) in running_releases {
         if stuck_envs.last().is_none_or(|s| s.environment != environment)
-            && let Some(obstacle) = obstacle(state, node, environment, release)
+            && let Some(obstacle) = obstacle(state, node, environment, release, departure)
         {
             stuck_envs.push(StuckEnvironment { environment, obstacle });
         }
@@ -85,10 +98,12 @@ pub fn obstacle(
     node: NodeId,
     environment: EnvironmentId,
     release: ReleaseId,
+    departure: Departure,
 ) -> Option<Obstacle> {
     let environment = state.environments.get(&environment)?;
     let release = state.releases.get(&release)?;
-    if !release.spec.volumes.is_empty() && environment.volume_node == Some(node) {
+    let can_move = departure == Departure::Drain && state.volumes.contains_key(&environment.id);
+    if !release.spec.volumes.is_empty() && environment.volume_node == Some(node) && !can_move {
         return Some(Obstacle::Volumes);
     }
     let other_nodes: Vec<&Node> = state.nodes.values().filter(|n| n.id != node).collect();
@@ -165,7 +180,7 @@ impl Obstacle {
     pub fn remedy(&self) -> &'static str {
         match self {
             Obstacle::Volumes => {
-                "back up the data and redeploy without the `[volumes]` section, or cordon the node instead: `temps nodes cordon`"
+                "a drain moves them once all nodes run version 0.14 or later; a reboot does not"
             }
             Obstacle::NoOtherNode => "add another node first: `temps cluster token`",
             Obstacle::Runtime(_) => "add a node with that runtime",
@@ -186,6 +201,7 @@ pub fn remaining_items(state: &ClusterState, node: NodeId) -> Vec<RemainingItem>
     let builds = running_builds(state, node).map(RemainingItem::Build);
     let addresses = public_addresses::pending_moves(state, node).cloned().map(RemainingItem::Address);
     instances
+        .chain(unmoved_volumes(state, node).map(RemainingItem::Volumes))
         .chain(builds)
         .chain(unreplicated_releases(state, node).into_iter().map(RemainingItem::OnlyCopy))
         .chain(addresses)
@@ -205,6 +221,7 @@ pub fn may_power_off(state: &ClusterState, node: NodeId) -> bool {
 /// log entry.
 pub(crate) fn is_drained(state: &ClusterState, node: NodeId) -> bool {
     instances(state, node).next().is_none()
+        && unmoved_volumes(state, node).next().is_none()
         && running_builds(state, node).next().is_none()
         && unreplicated_releases(state, node).is_empty()
         && public_addresses::pending_moves(state, node).next().is_none()
@@ -212,6 +229,31 @@ pub(crate) fn is_drained(state: &ClusterState, node: NodeId) -> bool {
 
 fn instances(state: &ClusterState, node: NodeId) -> impl Iterator<Item = &Instance> {
     state.instances_on(node).filter(|i| i.occupies_node())
+}
+
+/// Returns the environments whose volumes must leave a node, or have left it for instances that do not serve yet.
+fn unmoved_volumes(state: &ClusterState, node: NodeId) -> impl Iterator<Item = EnvironmentId> {
+    let is_evacuated = state.nodes.get(&node).is_some_and(volumes::is_evacuated);
+    let is_unmoved = move |set: &&VolumeSet| {
+        let is_arriving =
+            set.task.as_ref().is_some_and(|task| task.kind == TaskKind::Move && task.requested_by.is_none());
+        volumes::node_of(state, set) == Some(node)
+            || is_arriving && set.volumes.iter().any(|volume| volume.node == node)
+    };
+    state.volumes.values().filter(move |set| is_evacuated && is_unmoved(set)).map(|set| set.id)
+}
+
+fn describe_move(state: &ClusterState, set: &VolumeSet) -> String {
+    match (&set.task, &set.move_failures) {
+        (Some(task), _) => volumes::describe_stage(state, set, task),
+        (None, Some(failures)) => {
+            format!(
+                "the move failed and will be retried: {}",
+                failures.last.describe(&|id| state.node_name(id))
+            )
+        }
+        (None, None) => format!("waiting to move; {}", volumes::describe_move_pause(set)),
+    }
 }
 
 fn running_builds(state: &ClusterState, node: NodeId) -> impl Iterator<Item = DeploymentId> {
@@ -236,8 +278,14 @@ fn wait_reason(state: &ClusterState, instance: &Instance) -> WaitReason {
         DesiredState::Drain => return WaitReason::Draining,
         DesiredState::Stop | DesiredState::Gone => return WaitReason::Stopping,
     }
-    if let Some(obstacle) = obstacle(state, instance.node, instance.environment, instance.release) {
+    let is_evacuated = state.nodes.get(&instance.node).is_some_and(volumes::is_evacuated);
+    let departure = if is_evacuated { Departure::Drain } else { Departure::Reboot };
+    if let Some(obstacle) = obstacle(state, instance.node, instance.environment, instance.release, departure)
+    {
         return WaitReason::Stuck(obstacle);
+    }
+    if state.releases.get(&instance.release).is_some_and(|release| !release.spec.volumes.is_empty()) {
+        return WaitReason::Volumes;
     }
     let is_applied_by_edges =
         |index: Index| crate::routing::acknowledged::is_served_by_all_edges(state, index);
@@ -275,6 +323,7 @@ impl RemainingItem {
         match self {
             RemainingItem::Instance(id, reason) => match reason {
                 WaitReason::Stuck(obstacle) => format!("{} ({})", obstacle.describe(node), obstacle.remedy()),
+                WaitReason::Volumes => "it moves with its volumes".to_owned(),
                 WaitReason::ReleaseCommand => "waiting for its release command to finish".to_owned(),
                 WaitReason::Job => {
                     "waiting for the job to finish; `temps jobs cancel` ends it now".to_owned()
@@ -298,6 +347,9 @@ impl RemainingItem {
                 },
                 WaitReason::Stopping => "stopping".to_owned(),
             },
+            RemainingItem::Volumes(id) => {
+                state.volumes.get(id).map(|set| describe_move(state, set)).unwrap_or_default()
+            }
             RemainingItem::Build(id) => format!("the image of deployment {id} is being built on this node"),
             RemainingItem::Address(name) => format!("waiting for the address {name} to point to other nodes"),
             RemainingItem::OnlyCopy(id) => format!("release {id} is being copied to another node"),

@@ -1,6 +1,6 @@
 //! Detects application outages, explains their cause, and warns about single points of failure.
 
-use super::drain::obstacle;
+use super::drain::{Departure, obstacle};
 use super::reach;
 use crate::model::{ClusterState, DesiredState, Environment, Instance, NodeStatus, ObservedState, Release};
 
@@ -38,9 +38,12 @@ pub fn cause(state: &ClusterState, environment: &Environment, process: &str) -> 
     let volume_node = environment.volume_node.filter(|_| has_volumes).and_then(|id| state.nodes.get(&id));
     if let Some(volume_node) = volume_node.filter(|volume_node| volume_node.status == NodeStatus::Lost) {
         return format!(
-            "its volumes are on lost node {}; the application restarts when that node is back",
+            "its volumes are on lost node {}; the application restarts when that node is back, or after `temps volumes restore`",
             volume_node.name
         );
+    }
+    if let Some(task) = crate::volumes::task(state, environment.id).filter(|task| task.holds_instances()) {
+        return format!("it is stopped for the {} of its volumes", task.kind.as_str());
     }
     let mut newest_first: Vec<_> = state.instances_of(environment.id, process).collect();
     newest_first.reverse();
@@ -71,14 +74,14 @@ fn describe_failure(state: &ClusterState, instance: &Instance) -> Option<String>
 }
 
 /// If an environment's volumes were on a removed node, returns a message that explains how to start the
-/// environment with empty volumes.
+/// environment again.
 #[must_use]
 pub fn lost_volumes_message(state: &ClusterState, environment: &Environment) -> Option<String> {
     let node = state.node_name(environment.volumes_lost?);
     let project = state.project_of_environment(environment.id)?;
+    let flags = format!("-p {project} -e {}", environment.name);
     Some(format!(
-        "its volumes were lost with {node}; start the environment with empty volumes using `temps start --empty-volumes -p {project} -e {}`",
-        environment.name
+        "its volumes were lost with {node}; restore their last backup with `temps volumes restore {flags}`, or start with empty volumes using `temps start --empty-volumes {flags}`"
     ))
 }
 
@@ -100,7 +103,7 @@ pub fn availability_warnings(
     let warnings = server_processes.filter(|(name, _)| state.desired_count(environment, spec, name) == 1).map(|(name, process)| {
         let node = state.instances_in(environment.id).rfind(|i| i.process == *name && i.is_active()).map(|i| i.node);
         let machine = node.map_or_else(|| "its machine".to_owned(), |node| state.node_name(node));
-        let impact = match node.and_then(|node| obstacle(state, node, environment.id, release.id)) {
+        let impact = match node.and_then(|node| obstacle(state, node, environment.id, release.id, Departure::Reboot)) {
             Some(blocker) => format!("the process is down until that machine is back ({})", blocker.describe(&machine)),
             None if state.nodes.len() == 2 => "the process is down until that machine is back (a two-node cluster loses quorum if either node fails)".to_owned(),
             None if process.exclusive => "the process is down for up to a minute, because two instances must never run at once".to_owned(),

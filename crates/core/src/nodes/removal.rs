@@ -3,8 +3,11 @@
 use super::assignment::{process_spec, stop_grace_period};
 use super::drain::{display_name, releases_only_on};
 use crate::command::Rejection;
-use crate::model::{ClusterState, Instance, Millis, Node, NodeId, NodeStatus, ObservedState, Phase};
+use crate::model::{
+    BackupPlace, ClusterState, Instance, Millis, Node, NodeId, NodeStatus, ObservedState, Phase, VolumeSet,
+};
 use crate::plan::LOST_NODE_STOP_MARGIN;
+use crate::volumes;
 use crate::{text, version};
 
 /// Checks that a node can be removed now. `force` allows the removal even if data would be lost.
@@ -50,8 +53,18 @@ pub fn check(state: &ClusterState, id: NodeId, force: bool) -> Result<(), Reject
         .collect();
     if !volume_envs.is_empty() {
         return conflict_error(format!(
-            "the volumes of {} are on {name} and would be lost with the node. Back up the volumes, then use --force; each affected environment will be left stopped",
+            "the volumes of {} are on {name} and would be lost with the node. Move them with `temps nodes drain {name}`, or if the node is lost, use `temps volumes restore`. With --force, each affected environment will be left stopped",
             volume_envs.join(", ")
+        ));
+    }
+    let has_only_copy = |set: &&VolumeSet| {
+        let is_intact = set.current().all(|volume| !volume.is_missing && volumes::is_up(state, volume.node));
+        !is_intact && set.backups.first().is_some_and(|backup| backup.place == BackupPlace::Node(id))
+    };
+    if let Some(set) = state.volumes.values().find(has_only_copy) {
+        return conflict_error(format!(
+            "{name} has the last backup of the lost volumes of {} ({}); restore them first, or use --force",
+            set.project, set.environment
         ));
     }
     let unreplicated_ids = releases_only_on(state, id);

@@ -100,7 +100,8 @@ impl ClusterState {
         let releases = self.releases.changed().filter_map(|id| self.releases.get(id));
         let instances = self.instances.changed().filter_map(|id| self.instances.get(id));
         let ids = deployments.map(|d| d.environment).chain(releases.map(|r| r.environment));
-        ids.chain(instances.map(|i| i.environment)).chain(self.environments.changed().copied()).collect()
+        let ids = ids.chain(self.environments.changed().chain(self.volumes.changed()).copied());
+        ids.chain(instances.map(|i| i.environment)).collect()
     }
 
     /// Returns the environments that need planning.

@@ -114,6 +114,7 @@ fn is_steady(state: &ClusterState, environment: &Environment, nodes: &NodeSummar
     if matches!(environment.status, EnvironmentStatus::Removing { .. })
         || state.open_deployments_of(environment.id).next().is_some()
         || environment.jobs.values().any(|job| job.waiting_run().is_some())
+        || crate::volumes::is_held(state, environment.id)
     {
         return false;
     }

@@ -32,8 +32,9 @@ pub(super) fn reason(state: &ClusterState, instance: &Instance) -> Option<Reason
         return None;
     };
     let environment = state.environments.get(&instance.environment)?;
-    let mut candidates =
-        placement::candidate_nodes(state, environment, state.releases.get(&instance.release)?);
+    // An instance with volumes leaves its node only with them.
+    let release = state.releases.get(&instance.release).filter(|release| release.spec.volumes.is_empty())?;
+    let mut candidates = placement::candidate_nodes(state, environment, release);
     candidates.any(|other| current_node.draining || other.id != node && !other.unreachable).then_some(reason)
 }
 

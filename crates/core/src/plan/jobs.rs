@@ -4,7 +4,7 @@ use super::{LOST_NODE_STOP_MARGIN, Plan, placement};
 use crate::command::Action;
 use crate::model::{
     ClusterState, DesiredState, Environment, Instance, Millis, NodeId, ObservedState, Phase, RELEASE_PROCESS,
-    Reason, Release, Strategy,
+    Reason, Release, Strategy, TaskStage,
 };
 use crate::nodes::assignment::{process_spec, stop_grace_period};
 
@@ -15,6 +15,7 @@ pub enum JobWait {
     ReleaseCommand,
     /// The deployment must not run two releases at once.
     Recreation,
+    Volumes,
     Node,
 }
 
@@ -25,6 +26,7 @@ impl JobWait {
             Self::PreviousRun => "the previous run has not exited yet",
             Self::ReleaseCommand => "a release command is running",
             Self::Recreation => "a deployment is recreating the application",
+            Self::Volumes => "the volumes are being moved or restored",
             Self::Node => "no node can run the release",
         }
     }
@@ -84,6 +86,10 @@ pub fn place_job<'a>(
     }
     if instances().any(|i| i.process == RELEASE_PROCESS && i.is_active()) {
         return Err(JobWait::ReleaseCommand);
+    }
+    let task = crate::volumes::task(state, environment.id);
+    if task.is_some_and(|task| task.stage == TaskStage::Waiting || task.holds_instances()) {
+        return Err(JobWait::Volumes);
     }
     let replacement = state
         .active_deployment(environment.id)

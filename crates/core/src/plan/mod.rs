@@ -15,6 +15,7 @@ mod reason;
 mod rebalance;
 mod rollback;
 mod takeover;
+mod volumes;
 
 use crate::command::Action;
 use crate::model::{
@@ -104,6 +105,9 @@ fn plan_environment(state: &ClusterState, environment: &Environment, now: Millis
     }
     plan_expiry(state, environment, now, plan);
     stop_finished_instances(state, environment, now, plan);
+    if crate::volumes::is_held(state, environment.id) {
+        return volumes::stop_instances(state, environment, plan);
+    }
     jobs::plan_runs(state, environment, now, plan);
     match state.active_deployment(environment.id) {
         Some(deployment) => match takeover::plan_takeover(state, deployment, now) {

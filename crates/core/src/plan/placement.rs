@@ -95,10 +95,14 @@ pub(super) fn candidate_nodes<'a>(
         !matches!(artifact.kind, ArtifactKind::Bundle)
             || state.nodes.values().any(|n| is_suitable(n) && n.matches_arch(artifact))
     });
+    // Until its volumes have left a cordoned node, an application can run nowhere else.
+    let has_record = has_volumes && state.volumes.contains_key(&environment.id);
+    let is_exempt =
+        move |n: &Node| has_record && environment.volume_node == Some(n.id) && n.rebooting.is_none();
     let eligible_nodes = move || {
         state
             .up_nodes()
-            .filter(move |n| !is_blocked && !n.cordoned && n.facts.problem.is_none())
+            .filter(move |n| !is_blocked && (!n.cordoned || is_exempt(n)) && n.facts.problem.is_none())
             .filter(move |n| is_suitable(n) && artifact.is_none_or(|artifact| n.matches_arch(artifact)))
     };
     let least_loaded_node = || {

@@ -66,6 +66,7 @@ fn replacement_reason(state: &ClusterState, previous: &Instance) -> Option<Reaso
             | Reason::JobTimedOut
             | Reason::JobCancelled
             | Reason::JobAbandoned
+            | Reason::VolumesReplaced
             | Reason::EarlyStart { .. }
             | Reason::ImageRebuilt { .. }
             | Reason::Refill { .. }

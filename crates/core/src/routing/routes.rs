@@ -58,6 +58,7 @@ pub(crate) fn environment_routes(
     }
     let mut options = release.map_or_else(Options::default, options);
     options.preview = environment.preview.is_some();
+    options.long_wait = crate::volumes::task(state, environment.id).is_some();
     options.affinity |= guards.any_has_affinity();
     // A branch must not weaken the password of its preview.
     if !options.preview {
@@ -79,6 +80,7 @@ pub(crate) fn environment_routes(
         maintenance: maintenance.clone(),
         local_targets: local_instances.clone(),
         hung_nodes: hung_nodes.clone(),
+        options: Options { long_wait: options.long_wait, ..Options::default() },
         ..Route::default()
     };
     let archives = readable_archives(environment, release, &guards);

@@ -223,6 +223,10 @@ pub struct Options {
     /// Whether a stripped prefix is added to the `Location` of responses.
     #[serde(default)]
     pub rewrite_redirects: bool,
+    /// Whether more requests may wait for an instance, and for longer, because the application is paused for its
+    /// volumes or is about to be.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub long_wait: bool,
 }
 
 /// Pins each client to one of two releases. A client whose cookie hash is below `share` goes to `release`,

@@ -108,6 +108,9 @@ fn describe_event(
         | EventKind::OutOfMemory { .. }
         | EventKind::Machine { .. }
         | EventKind::JobProblem { .. }
+        | EventKind::VolumeTaskFailed { .. }
+        | EventKind::VolumesReplaced { .. }
+        | EventKind::VolumeMissing { .. }
         | EventKind::Watching { .. }
         | EventKind::Reverting { .. }
         | EventKind::Ended { .. }
@@ -190,6 +193,7 @@ fn describe_reason(state: &ClusterState, instance: &Instance, kind: DecisionKind
             format!("to run the release command of deployment {deployment}")
         }
         Reason::JobRun { number } => format!("run {number} of job {}", instance.job().unwrap_or_default()),
+        Reason::VolumesReplaced => "its volumes are being moved or restored".to_owned(),
         Reason::JobTimedOut => "the job's timeout expired".to_owned(),
         Reason::JobCancelled => "the run was cancelled".to_owned(),
         Reason::JobAbandoned => "its node was lost".to_owned(),

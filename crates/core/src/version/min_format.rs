@@ -7,7 +7,7 @@
 
 use super::{
     ASSETS_FORMAT, FIRST_FORMAT, JOBS_FORMAT, LIFECYCLE_FORMAT, MACHINES_FORMAT, NETWORK_FORMAT,
-    PREVIEWS_FORMAT, RECOVERY_FORMAT, REFS_FORMAT, SECRETS_FORMAT, TIMINGS_FORMAT,
+    PREVIEWS_FORMAT, RECOVERY_FORMAT, REFS_FORMAT, SECRETS_FORMAT, TIMINGS_FORMAT, VOLUMES_FORMAT,
 };
 use crate::command::{
     Access, AcmeUpdate, Action, AddressCommand, BackupCommand, CaRotation, Command, LOG_FORMAT, Lifecycle,
@@ -20,6 +20,7 @@ pub(super) fn for_command(command: &Command) -> u16 {
         Command::Upgrade => LOG_FORMAT,
         Command::RecordRefs(_) => REFS_FORMAT,
         Command::Jobs(_) => JOBS_FORMAT,
+        Command::Volumes(_) => VOLUMES_FORMAT,
         Command::Deploy { spec, upload_time: Some(_), .. } => TIMINGS_FORMAT.max(for_spec(spec)),
         Command::Deploy { source, spec, .. } => for_source(source).max(for_spec(spec)),
         Command::Plan { actions, .. } => actions.iter().map(for_action).max().unwrap_or(FIRST_FORMAT),
@@ -172,6 +173,7 @@ pub(super) fn for_spec(spec: &Spec) -> u16 {
         release,
         health,
         jobs,
+        backup,
         deploy: _,
         variables: _,
         schema: _,
@@ -184,6 +186,7 @@ pub(super) fn for_spec(spec: &Spec) -> u16 {
             ASSETS_FORMAT,
         ),
         (!jobs.is_empty(), JOBS_FORMAT),
+        (backup.is_some(), VOLUMES_FORMAT),
         (health.start_interval != Health::default().start_interval, TIMINGS_FORMAT),
         (routes.options.pass_authorization.is_some() || routes.options.allow_preflight, REFS_FORMAT),
         (routes.options.rewrite_redirects.is_some(), REFS_FORMAT),
@@ -210,6 +213,8 @@ fn for_action(action: &Action) -> u16 {
             reason: Some(Reason::JobTimedOut | Reason::JobCancelled | Reason::JobAbandoned),
             ..
         } => JOBS_FORMAT,
+        Action::Drain { reason: Some(Reason::VolumesReplaced), .. }
+        | Action::Stop { reason: Some(Reason::VolumesReplaced), .. } => VOLUMES_FORMAT,
         Action::Sleep { .. } | Action::Expire { .. } => PREVIEWS_FORMAT,
         Action::Rebalance { .. }
         | Action::ReportDegraded { .. }
@@ -284,6 +289,7 @@ fn for_topic(topic: Topic) -> u16 {
         | Topic::QuorumRestored
         | Topic::AddressFailed => MACHINES_FORMAT,
         Topic::JobFailed | Topic::JobMissed => JOBS_FORMAT,
+        Topic::VolumeFailed => VOLUMES_FORMAT,
         Topic::PreviewRemoved => REFS_FORMAT,
         Topic::BackupFailed => SECRETS_FORMAT,
         Topic::Started

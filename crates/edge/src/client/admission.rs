@@ -27,6 +27,8 @@ pub(crate) struct RouteOptions {
     pub(crate) preview: bool,
     pub(crate) allow_preflight: bool,
     pub(crate) rewrite_redirects: bool,
+    /// See [`Options::long_wait`].
+    pub(crate) long_wait: bool,
 }
 
 impl RouteOptions {
@@ -43,12 +45,22 @@ impl RouteOptions {
             affinity,
             compress,
             preview,
+            long_wait,
             login_cookie: _,
             allow_preflight,
             rewrite_redirects,
         } = options.clone();
         let rewrite_redirects = rewrite_redirects && strip_prefix;
-        Some(Self { redirect, strip_prefix, affinity, compress, preview, allow_preflight, rewrite_redirects })
+        Some(Self {
+            redirect,
+            strip_prefix,
+            affinity,
+            compress,
+            preview,
+            allow_preflight,
+            rewrite_redirects,
+            long_wait,
+        })
     }
 }
 

@@ -7,7 +7,6 @@
 
 use std::convert::Infallible;
 use std::rc::Rc;
-use std::time::Duration;
 
 use http::header::{CONNECTION, HeaderValue};
 use http::uri::PathAndQuery;
@@ -38,9 +37,6 @@ use crate::routing::table::Route;
 use crate::upstream::call::Call;
 use crate::upstream::forwarded_headers::insert_forwarding_headers;
 use crate::worker::{RouteDecision, Worker};
-
-/// How long a request waits for a sleeping preview to start.
-const PREVIEW_WAKE_TIMEOUT: Duration = Duration::from_secs(90);
 
 /// Handles one client request.
 pub(crate) async fn serve(
@@ -175,9 +171,8 @@ async fn respond(
                 break maintenance::response(&settings, &call.headers, active_request);
             }
             RouteDecision::Unavailable(counters) => {
-                let timeout = wait_timeout(worker, hostname, path);
                 let should_retry = attempts.failure.is_none()
-                    && Box::pin(attempts.waiter.wait(worker, &counters, timeout)).await;
+                    && Box::pin(attempts.waiter.wait(worker, &counters, (hostname, path))).await;
                 attempts.counters = Some(counters);
                 if should_retry {
                     // No application has received the request, and targets that refused it may have
@@ -264,13 +259,4 @@ async fn respond(
         };
     };
     discard(parts.version, upload, local_response)
-}
-
-/// Returns how long a request waits for an instance. Previews get longer, because they may have to wake up.
-fn wait_timeout(worker: &Worker, host: &str, path: &str) -> Duration {
-    let is_preview = |route: &Route| route.options.as_ref().is_some_and(|options| options.preview);
-    match worker.with_route(host, path, is_preview) {
-        Some(true) => worker.limits.wait_timeout.max(PREVIEW_WAKE_TIMEOUT),
-        Some(false) | None => worker.limits.wait_timeout,
-    }
 }

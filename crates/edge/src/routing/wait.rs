@@ -3,14 +3,20 @@
 use std::rc::Rc;
 use std::time::Duration;
 
+use temps_core::volumes::MAX_REQUEST_WAIT;
 use tokio::time::{Instant, timeout_at};
 
 use crate::counters::CounterHandle;
+use crate::routing::table::Route;
 use crate::worker::Worker;
 
 /// Maximum number of queued requests per environment and worker. Each one keeps its headers in memory and its
 /// connection open.
 const MAX_QUEUED: u64 = 512;
+/// The same during a planned pause.
+const MAX_QUEUED_IN_PAUSE: u64 = 8_192;
+/// How long a request waits for a sleeping preview to start.
+const PREVIEW_WAKE_TIMEOUT: Duration = Duration::from_secs(90);
 
 /// Retry interval while the routing table is unchanged. An instance that refused connections may have
 /// recovered in the meantime.
@@ -33,12 +39,13 @@ impl Waiter {
         &mut self,
         worker: &Worker,
         counters: &Rc<CounterHandle>,
-        timeout: Duration,
+        (host, path): (&str, &str),
     ) -> bool {
+        let (timeout, max_queued) = limits(worker, host, path);
         let now = Instant::now();
         let deadline = match &self.0 {
             Some(slot) => slot.deadline,
-            None if counters.waiting_requests() >= MAX_QUEUED => return false,
+            None if counters.waiting_requests() >= max_queued => return false,
             None => now + timeout,
         };
         if now >= deadline {
@@ -51,6 +58,17 @@ impl Waiter {
         // Retry when a new routing table arrives or the poll interval elapses.
         let _ = timeout_at(deadline.min(now + POLL_INTERVAL), worker.table_changed.notified()).await;
         true
+    }
+}
+
+/// Returns how long a request of a route may wait, and how many.
+fn limits(worker: &Worker, host: &str, path: &str) -> (Duration, u64) {
+    let flags = |route: &Route| route.options.as_ref().map(|options| (options.long_wait, options.preview));
+    let timeout = worker.limits.wait_timeout;
+    match worker.with_route(host, path, flags).flatten() {
+        Some((true, _)) => (timeout.max(Duration::from_millis(MAX_REQUEST_WAIT)), MAX_QUEUED_IN_PAUSE),
+        Some((false, true)) => (timeout.max(PREVIEW_WAKE_TIMEOUT), MAX_QUEUED),
+        Some((false, false)) | None => (timeout, MAX_QUEUED),
     }
 }
 

@@ -53,7 +53,7 @@ fn parse_job(
     Some(JobSpec { command: command?, schedule: schedule?, timeout, process, memory, cpus })
 }
 
-fn parse_schedule(
+pub(super) fn parse_schedule(
     expression: &Spanned<String>,
     zone: &raw::OptionalText,
     problems: &mut Problems,

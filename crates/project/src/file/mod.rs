@@ -5,6 +5,7 @@
 
 mod amount;
 mod assets;
+mod backup;
 mod build;
 mod build_steps;
 mod bundled;

@@ -22,6 +22,7 @@ pub(super) struct RawFile {
     pub(super) build: Build,
     pub(super) processes: BTreeMap<Spanned<String>, Process>,
     pub(super) jobs: BTreeMap<Spanned<String>, Job>,
+    pub(super) backup: Option<Backup>,
     pub(super) deploy: Deploy,
     pub(super) release: Option<Spanned<Release>>,
     pub(super) schema: Option<Spanned<Schema>>,
@@ -73,6 +74,21 @@ pub(super) struct Process {
     pub(super) tmpfs: OptionalList,
     pub(super) ulimits: Option<BTreeMap<String, u64>>,
     pub(super) extra_hosts: Option<BTreeMap<String, String>>,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(deny_unknown_fields, default)]
+pub(super) struct Backup {
+    pub(super) enabled: Option<bool>,
+    pub(super) to: OptionalText,
+    pub(super) schedule: OptionalText,
+    pub(super) timezone: OptionalText,
+    pub(super) pause: Option<bool>,
+    pub(super) max_pause: OptionalDuration,
+    pub(super) keep_last: OptionalNumber,
+    pub(super) keep_daily: OptionalNumber,
+    pub(super) keep_weekly: OptionalNumber,
+    pub(super) keep_monthly: OptionalNumber,
 }
 
 #[derive(Debug, Default, Deserialize)]

@@ -12,8 +12,8 @@ use toml::de::DeTable;
 use super::problem::Problem;
 use super::validate::Problems;
 use super::{
-    ProjectFile, assets, build, canary, container, jobs, placement, preview, process, push, raw, routing,
-    settings, versions,
+    ProjectFile, assets, backup, build, canary, container, jobs, placement, preview, process, push, raw,
+    routing, settings, versions,
 };
 use crate::names;
 
@@ -36,6 +36,7 @@ pub(super) fn resolve(
         release: build::parse_release_command(raw.release.as_ref(), &mut problems),
         schema: raw.schema.as_ref().and_then(|value| versions::parse_schema(value, &mut problems)),
         volumes: placement::parse_volumes(&raw.volumes, &mut problems),
+        backup: raw.backup.as_ref().map(|section| backup::parse_rules(section, &mut problems)),
         placement: placement::merge(&Placement::default(), &raw.placement, &mut problems),
         network: parse_network(&raw.network),
         assets: assets::parse_rules(&raw.assets, &mut problems),

@@ -67,6 +67,7 @@ static ROOT_KEYS: LazyLock<Vec<Key>> = LazyLock::new(|| {
         ),
         Key { name: "jobs", kind: ValueKind::NamedTables(JOB_KEYS) },
         Key { name: "volumes", kind: ValueKind::AnyKeys },
+        table_key("backup", BACKUP_KEYS),
         table_key("push", PUSH_KEYS),
         table_key("preview", PREVIEW_KEYS),
         Key { name: "files", kind: ValueKind::AnyKeys },
@@ -131,6 +132,19 @@ const fn privileged_key(name: &'static str) -> Key {
     let help = "list the specific capability that the application needs in `cap_add`, and allow that capability in the node's configuration";
     Key { name, kind: ValueKind::Unsupported(reason, help) }
 }
+
+const BACKUP_KEYS: &[Key] = &[
+    value_key("enabled"),
+    value_key("to"),
+    value_key("schedule"),
+    value_key("timezone"),
+    value_key("pause"),
+    value_key("max_pause"),
+    value_key("keep_last"),
+    value_key("keep_daily"),
+    value_key("keep_weekly"),
+    value_key("keep_monthly"),
+];
 
 const JOB_KEYS: &[Key] = &[
     value_key("command"),

@@ -10,6 +10,7 @@ use temps_core::model::{
 };
 use temps_core::text::parse::duration::format;
 
+use super::backup::BackupView;
 use super::settings::Section;
 use super::{PreviewSettings, ProjectFile, PushRules, amount};
 
@@ -36,6 +37,8 @@ pub struct FileView<'a> {
     network: &'a NetworkRules,
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     volumes: &'a BTreeMap<String, String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    backup: Option<BackupView<'a>>,
     #[serde(skip_serializing_if = "Option::is_none")]
     push: Option<Push<'a>>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -284,6 +287,7 @@ impl<'a> FileView<'a> {
             },
             network: &spec.network,
             volumes: &spec.volumes,
+            backup: spec.backup.as_ref().map(BackupView::new),
             push: (*push != PushRules::default()).then_some(Push {
                 paths: &push.paths,
                 branches: &push.branches,

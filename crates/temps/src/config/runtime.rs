@@ -28,6 +28,12 @@ pub(crate) struct RawDocker {
     pub(crate) socket: Option<PathBuf>,
     #[serde(default)]
     pub(crate) capabilities: Vec<String>,
+    pub(crate) restic_image: Option<String>,
+}
+
+/// The image in which volumes are backed up, restored and moved.
+pub(super) fn resolve_restic_image(image: Option<String>) -> String {
+    image.unwrap_or_else(|| "restic/restic:0.18.1".to_owned())
 }
 
 /// Parses the Linux capabilities that applications may request on this node.

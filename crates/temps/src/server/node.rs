@@ -8,7 +8,7 @@ use temps_agent::{Agent, AgentOptions};
 use temps_api::ApiContext;
 use temps_control::{
     AddressMover, BackupEncoder, BackupSaver, CertificateManager, DailyBackups, Duty, JobTimer, Notifier,
-    QuorumAlarm, RepositoryWatcher, Scheduler,
+    QuorumAlarm, RepositoryWatcher, Scheduler, VolumeTimer,
 };
 use temps_core::model::{ClusterState, NodeId};
 use temps_core::routing::table::EdgeReport;
@@ -19,6 +19,7 @@ use temps_identity::seal::Seal;
 use temps_identity::{ClusterCa, NodeIdentity};
 use temps_ledger::{Ledger, wall_clock};
 use temps_raft::{GrpcTransport, OpenOptions, RaftLedger, SnapshotSettings, StoreKey};
+use temps_volumes::VolumeNode;
 use temps_wire::backup::Backup;
 use temps_wire::peers::Peers;
 use temps_wire::serve::serve;
@@ -139,7 +140,15 @@ impl Node {
         };
         let fetcher = Arc::new(GitFetcher::new(repositories.clone(), context.clone()));
         let api = temps_api::routes(context.clone());
-        let routes = Routes::from(api.into_axum_router().merge(self.ledger.routes()));
+        let volume_node = Arc::new(VolumeNode {
+            ledger: Arc::clone(&ledger),
+            peers: self.peers.clone(),
+            data_dir: self.config.data_dir.clone(),
+            password: Seal::from_identity(&self.identity).volume_password(),
+            engine: components.volume_engine,
+        });
+        let peer_routes = self.ledger.routes().merge(temps_volumes::peer_routes(Arc::clone(&volume_node)));
+        let routes = Routes::from(api.into_axum_router().merge(peer_routes));
 
         let mut tasks = Tasks::default();
         let cert_resolver = Arc::new(SniCertificates::default());
@@ -189,6 +198,7 @@ impl Node {
         tasks.spawn(|shutdown| agent.run(shutdown));
         tasks.spawn(|shutdown| repositories.run(shutdown));
         if !recovery::is_trial(&self.config.data_dir) {
+            tasks.spawn(|shutdown| temps_volumes::run(volume_node, shutdown));
             self.spawn_controllers(&mut tasks, seal, reports, fetcher)?;
         }
         Ok(tasks)
@@ -226,6 +236,7 @@ impl Node {
         tasks.spawn(|shutdown| AddressMover::new(ledger(), seal.clone(), edge).run(shutdown));
         tasks.spawn(|shutdown| Notifier::new(ledger(), seal, cluster_id).run(shutdown));
         tasks.spawn(|shutdown| JobTimer::new(ledger()).run(shutdown));
+        tasks.spawn(|shutdown| VolumeTimer::new(ledger()).run(shutdown));
         tasks.spawn(|shutdown| BackupSaver::new(ledger(), encoder).run(shutdown));
         Ok(())
     }

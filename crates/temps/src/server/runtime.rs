@@ -27,6 +27,7 @@ use temps_edge::EdgeConfig;
 use temps_identity::NodeIdentity;
 use temps_identity::seal::Seal;
 use temps_ledger::Ledger;
+use temps_volumes::VolumeEngine;
 use tracing::{info, warn};
 
 use super::adapters::containers::{BuildLogAdapter, EngineVolumes, ImageAdapter, NoopBuildLogs, NoopImages};
@@ -42,6 +43,7 @@ pub(super) struct RuntimeComponents {
     pub(super) builder: Option<Arc<dyn Build>>,
     pub(super) images: Arc<dyn backends::Images>,
     pub(super) volumes: Arc<dyn backends::Volumes>,
+    pub(super) volume_engine: Option<VolumeEngine>,
     pub(super) build_logs: Arc<dyn backends::BuildLogs>,
     /// Directories that deployments write to; their free disk space is monitored.
     pub(super) disk_paths: Vec<PathBuf>,
@@ -272,6 +274,7 @@ impl RuntimeFactory<'_> {
                 builder: None,
                 images: Arc::new(NoopImages),
                 volumes: Arc::new(EngineVolumes(None)),
+                volume_engine: None,
                 build_logs: Arc::new(NoopBuildLogs),
                 disk_paths: vec![data_dir],
             }),
@@ -291,6 +294,11 @@ impl RuntimeFactory<'_> {
                 let runtime = Arc::new(self.docker_runtime(&images)?);
                 Ok(RuntimeComponents {
                     volumes: Arc::new(EngineVolumes(Some(Arc::clone(&runtime)))),
+                    volume_engine: Some(VolumeEngine {
+                        runtime: Arc::clone(&runtime),
+                        images: Arc::clone(&images),
+                        restic_image: self.config.restic_image.clone(),
+                    }),
                     runtime,
                     builder: Some(Arc::new(builder)),
                     images: Arc::new(ImageAdapter::new(images)),

@@ -83,6 +83,7 @@ pub fn remaining_item(item: &LeftOnNode) -> String {
     let environment = format!("{}, {}", item.project, item.environment);
     match (item.instance.as_str(), item.state.as_str()) {
         ("", "building") => format!("build ({environment})"),
+        ("", "volumes") => format!("volumes ({environment})"),
         ("", "moving") => "public address".to_owned(),
         ("", _) => format!("copy ({environment})"),
         (instance, _) => format!("{instance} ({} of {environment})", item.process),

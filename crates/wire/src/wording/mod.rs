@@ -8,3 +8,4 @@ pub mod machine;
 pub mod responses;
 pub mod timings;
 pub mod usage;
+pub mod volumes;

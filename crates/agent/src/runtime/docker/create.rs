@@ -14,9 +14,10 @@ use super::container::{
     DIGEST_LABEL, INSTANCE_LABEL, NODE_LABEL, PORT_LABEL, PROCESS_LABEL, RELEASE_LABEL, ResourceOwner,
     STOP_GRACE_LABEL,
 };
-use super::defaults::{base_host_config, volume_labels};
+use super::defaults::base_host_config;
 use super::entrypoint::{has_init, resolve_process};
 use super::network::SharedResources;
+use super::volumes::Tenant;
 use crate::runtime::{InstanceJob, PYTHON_UNBUFFERED};
 
 /// Default size of `/dev/shm` in bytes. Browsers and databases need more than the engine's default of 64 MiB,
@@ -144,7 +145,7 @@ fn environment(job: &InstanceJob, port: Option<u16>, config: &ImageConfig) -> Ve
 /// Returns a container's labels. Every label is set, even if empty, so that none is inherited from the image.
 fn container_labels(owner: &ResourceOwner, job: &InstanceJob, port: Option<u16>) -> HashMap<String, String> {
     let task = &job.task;
-    let mut labels = volume_labels(owner, job);
+    let mut labels = Tenant::of_task(task).labels(owner);
     labels.extend(
         [
             (NODE_LABEL, owner.node.to_string()),

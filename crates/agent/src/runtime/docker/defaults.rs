@@ -4,23 +4,13 @@ use std::collections::HashMap;
 
 use bollard::models::{HostConfig, HostConfigLogConfig, RestartPolicy, RestartPolicyNameEnum};
 
-use super::container::{CLUSTER_LABEL, ENVIRONMENT_LABEL, PREVIEW_LABEL, PROJECT_LABEL, ResourceOwner};
-use crate::runtime::InstanceJob;
+use super::container::{CLUSTER_LABEL, PROJECT_LABEL, ResourceOwner};
 
 /// Returns the labels shared by all resources of a project.
 pub(super) fn project_labels(owner: &ResourceOwner, project: &str) -> HashMap<String, String> {
     [(CLUSTER_LABEL, owner.cluster.clone()), (PROJECT_LABEL, project.to_owned())]
         .map(|(name, value)| (name.to_owned(), value))
         .into()
-}
-
-pub(super) fn volume_labels(owner: &ResourceOwner, job: &InstanceJob) -> HashMap<String, String> {
-    let mut labels = project_labels(owner, &job.task.project);
-    labels.insert(ENVIRONMENT_LABEL.to_owned(), job.task.environment.clone());
-    if job.task.preview {
-        labels.insert(PREVIEW_LABEL.to_owned(), "1".to_owned());
-    }
-    labels
 }
 
 /// Returns the hardened host configuration shared by all containers.

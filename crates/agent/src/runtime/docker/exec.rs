@@ -153,6 +153,7 @@ async fn create_container(
     }
     let image = &runtime.images.ensure(&job.task.artifact).await.map_err(|error| error.to_string())?;
     let config = start::image_config(runtime, image).await.map_err(|error| error.to_string())?;
+    let _pause_guard = runtime.volumes.pauses.delay(job.task.instance.environment).await;
     // Hold the lock so that the network is not removed as unused before this container joins it.
     let _network_guard = runtime.network_use_lock.read().await;
     let shared_resources = network::ensure_resources(runtime, job).await.map_err(describe_error)?;

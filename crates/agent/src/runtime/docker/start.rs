@@ -119,6 +119,7 @@ async fn create_and_start(
         ..InstanceRecord::default()
     })?;
 
+    let _pause_guard = runtime.volumes.pauses.delay(task.instance.environment).await;
     // Hold the lock so that the network is not removed as unused before this container joins it.
     let _network_guard = runtime.network_use_lock.read().await;
     let shared_resources = network::ensure_resources(runtime, job).await?;

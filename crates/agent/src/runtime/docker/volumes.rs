@@ -2,10 +2,14 @@
 //!
 //! A volume is named `temps-<cluster>-<project>.<environment>.<volume>.<environment id>`. The parts cannot
 //! contain a dot, and IDs are never reused. Each volume name therefore belongs to one environment, even if a
-//! later environment has the same name. Volumes created before version 0.8 keep their ambiguous names; see
+//! later environment has the same name. A volume that a restore or move has filled has `.g<generation>` before the
+//! ID. Volumes created before version 0.8 keep their ambiguous names; see
 //! [`legacy`].
 
 mod legacy;
+mod pause;
+mod stored;
+mod tool;
 
 use std::collections::HashMap;
 use std::io;
@@ -14,24 +18,30 @@ use std::sync::Arc;
 
 use bollard::models::{Mount, MountType, Volume, VolumeCreateRequest};
 use bollard::query_parameters::{ListVolumesOptionsBuilder, RemoveVolumeOptions};
-use temps_core::model::{ClusterState, EnvironmentId};
+use temps_core::model::{ClusterState, EnvironmentId, Index, VolumeSet};
+use temps_core::nodes::assignment::InstanceTask;
 
 use self::legacy::VolumeClaims;
+use self::pause::Pauses;
 use super::container::{CLUSTER_LABEL, ENVIRONMENT_LABEL, PREVIEW_LABEL, PROJECT_LABEL, ResourceOwner};
-use super::defaults::volume_labels;
+use super::defaults::project_labels;
 use super::engine::{Engine, EngineError, QUICK_TIMEOUT, SLOW_TIMEOUT};
 use crate::runtime::InstanceJob;
+
+pub use self::pause::Pause;
+pub use self::tool::{Tool, ToolOptions, ToolOutput};
 
 /// This cluster's volumes in the engine.
 pub(super) struct Volumes {
     engine: Arc<Engine>,
     owner: ResourceOwner,
     claims: VolumeClaims,
+    pub(super) pauses: Pauses,
 }
 
 /// An environment that may own a volume.
 #[derive(Clone, Copy, Debug)]
-struct Tenant<'a> {
+pub(super) struct Tenant<'a> {
     id: EnvironmentId,
     project: &'a str,
     environment: &'a str,
@@ -41,10 +51,11 @@ struct Tenant<'a> {
 impl Volumes {
     /// Loads the recorded owners of legacy volumes from `data_dir`, the node's data directory.
     pub(super) fn open(engine: Arc<Engine>, owner: ResourceOwner, data_dir: &Path) -> io::Result<Self> {
-        Ok(Self { engine, owner, claims: VolumeClaims::open(data_dir.join("volume-owners.json"))? })
+        let claims = VolumeClaims::open(data_dir.join("volume-owners.json"))?;
+        Ok(Self { engine, owner, claims, pauses: Pauses::open(data_dir.join("paused"))? })
     }
 
-    /// Returns the mounts for a job's volumes, creating any volume that does not exist yet.
+    /// Returns the mounts for a job's volumes, creating those that have never existed.
     pub(super) async fn mounts(&self, job: &InstanceJob) -> Result<Vec<Mount>, EngineError> {
         let mut mounts = Vec::new();
         for (volume, target) in &job.task.volumes {
@@ -104,13 +115,15 @@ impl Volumes {
     /// Creates one of a job's volumes if needed, and returns its name in the engine.
     async fn ensure(&self, job: &InstanceJob, volume: &str) -> Result<String, EngineError> {
         let task = &job.task;
-        let tenant = Tenant {
-            id: task.instance.environment,
-            project: &task.project,
-            environment: &task.environment,
-            preview: task.preview,
-        };
-        let name = tenant.volume_name(&self.owner, volume);
+        let tenant = Tenant::of_task(task);
+        let name = tenant.volume_name(&self.owner, volume, task.volume_generation);
+        if task.removed_volumes.contains(volume) {
+            let socket = self.engine.socket().to_string_lossy().into_owned();
+            return Err(EngineError::Unavailable {
+                socket,
+                reason: format!("the removed volume {name} still exists"),
+            });
+        }
         if let Some(existing_volume) = self.inspect(&name).await? {
             if is_labelled(&existing_volume) && !tenant.matches_labels(&existing_volume) {
                 return Err(EngineError::Refused(format!(
@@ -119,7 +132,9 @@ impl Volumes {
             }
             return Ok(name);
         }
-        if let Some(existing_volume) = self.inspect(&legacy::volume_name(&self.owner, tenant, volume)).await?
+        if task.volume_generation == 0
+            && let Some(existing_volume) =
+                self.inspect(&legacy::volume_name(&self.owner, tenant, volume)).await?
         {
             if self.claims.claim(&existing_volume, tenant).map_err(owner_record_error)? {
                 return Ok(existing_volume.name);
@@ -132,13 +147,25 @@ impl Volumes {
                 "the existing volume belongs to a different environment; creating an empty volume instead"
             );
         }
+        if task.expected_volumes.contains(volume) {
+            return Err(EngineError::Refused(format!(
+                "the volume {volume} is missing; use `temps volumes restore`, or `temps start --empty-volumes`"
+            )));
+        }
+        self.create(tenant, &name).await?;
+        Ok(name)
+    }
+
+    async fn create(&self, tenant: Tenant<'_>, name: &str) -> Result<(), EngineError> {
         let request = VolumeCreateRequest {
-            name: Some(name.clone()),
-            labels: Some(volume_labels(&self.owner, job)),
+            name: Some(name.to_owned()),
+            labels: Some(tenant.labels(&self.owner)),
             ..VolumeCreateRequest::default()
         };
-        self.engine.call(SLOW_TIMEOUT, |docker| async move { docker.create_volume(request).await }).await?;
-        Ok(name)
+        self.engine
+            .call(SLOW_TIMEOUT, |docker| async move { docker.create_volume(request).await })
+            .await
+            .map(drop)
     }
 
     async fn inspect(&self, name: &str) -> Result<Option<Volume>, EngineError> {
@@ -179,9 +206,39 @@ impl Volumes {
     }
 }
 
-impl Tenant<'_> {
-    fn volume_name(self, owner: &ResourceOwner, volume: &str) -> String {
-        format!("{}{}.{}.{volume}.{}", name_prefix(owner), self.project, self.environment, self.id)
+impl<'a> Tenant<'a> {
+    pub(super) fn of_task(task: &'a InstanceTask) -> Self {
+        Self {
+            id: task.instance.environment,
+            project: &task.project,
+            environment: &task.environment,
+            preview: task.preview,
+        }
+    }
+
+    fn of_set(set: &'a VolumeSet) -> Self {
+        Self { id: set.id, project: &set.project, environment: &set.environment, preview: set.preview }
+    }
+
+    /// Returns the labels of the environment's volumes and containers.
+    pub(super) fn labels(self, owner: &ResourceOwner) -> HashMap<String, String> {
+        let mut labels = project_labels(owner, self.project);
+        labels.insert(ENVIRONMENT_LABEL.to_owned(), self.environment.to_owned());
+        if self.preview {
+            labels.insert(PREVIEW_LABEL.to_owned(), "1".to_owned());
+        }
+        labels
+    }
+
+    fn volume_name(self, owner: &ResourceOwner, volume: &str, generation: Index) -> String {
+        let generation = if generation == 0 { String::new() } else { format!(".g{generation}") };
+        format!(
+            "{}{}.{}.{volume}{generation}.{}",
+            name_prefix(owner),
+            self.project,
+            self.environment,
+            self.id
+        )
     }
 
     /// Whether a volume's labels refer to this environment. Always `false` if this environment is a preview

@@ -111,6 +111,15 @@ impl EventKind {
             }
             EventKind::Machine { change } => change.describe(node_name),
             EventKind::JobProblem { job, problem } => format!("Job {job} {}", problem.describe()),
+            EventKind::VolumeTaskFailed { task, failure } => {
+                format!("The {} of the volumes failed: {}", task.as_str(), failure.describe(node_name))
+            }
+            EventKind::VolumesReplaced { task, node } => {
+                format!("The {} of the volumes is complete: they are on {}", task.as_str(), node_name(*node))
+            }
+            EventKind::VolumeMissing { volume, node } => {
+                format!("The volume {volume} is missing on {}", node_name(*node))
+            }
             EventKind::Ended { phase, errors } => describe_end(*phase, *errors),
             EventKind::Scaled { process, instances } => format!("Scaled {process} to {instances}"),
             EventKind::Stopped { actor } => format!("Stopped by {actor}: requests now get a 503 response"),

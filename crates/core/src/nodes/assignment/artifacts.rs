@@ -5,10 +5,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::{ArtifactTask, IncomingImage};
 use crate::model::{
     Artifact, ArtifactKind, ClusterState, Deployment, DeploymentId, EnvironmentId, Instance, NodeId,
-    NodeStatus, Phase, Release, ReleaseId,
+    NodeStatus, Phase, Release, ReleaseId, TaskKind,
 };
 use crate::nodes::retained::{RetainedIndex, artifact};
 use crate::nodes::retention::should_store;
+use crate::volumes;
 
 /// Caches the inputs of the previous artifact selection, so that the next selection can be incremental.
 #[derive(Clone, Debug, Default)]
@@ -50,6 +51,9 @@ impl ArtifactSelector {
             digests.extend(local_digests.map(String::as_str).chain(retained_index.under_replicated()));
             let used_releases =
                 state.instances_on(node).map(|i| i.release).chain(state.active_deployments().map(|d| d.to));
+            let arriving_releases =
+                volumes::tasks(state).filter_map(|(set, _)| state.environments.get(&set.id)?.current);
+            let used_releases = used_releases.chain(arriving_releases);
             digests.extend(
                 used_releases.filter_map(|id| artifact(state.releases.get(&id)?)).map(|a| &*a.digest),
             );
@@ -144,6 +148,11 @@ fn is_used_on_node(state: &ClusterState, node: NodeId, release: &Release) -> boo
 /// Returns the release's id if the release is about to replace instances on `node`. The node prefetches the
 /// artifact so that the new instances can start without delay.
 fn upcoming_release(state: &ClusterState, node: NodeId, release: &Release) -> Option<ReleaseId> {
+    let receives_volumes = volumes::task(state, release.environment)
+        .is_some_and(|task| task.kind != TaskKind::Backup && task.target == node);
+    if receives_volumes && state.environments.get(&release.environment)?.current == Some(release.id) {
+        return Some(release.id);
+    }
     let is_upcoming = matches!(
         deployment_for_release(state, release)?.phase,
         Phase::Building | Phase::Releasing | Phase::Stepping

@@ -1,0 +1,266 @@
+//! `temps volumes`: lists, backs up, restores, moves and removes volumes.
+
+mod task;
+mod view;
+
+use std::collections::BTreeSet;
+
+use serde_json::json;
+use temps_core::text;
+use temps_core::version::VOLUMES_FORMAT;
+use temps_wire::client::{Api, Client};
+use temps_wire::proto::{
+    EnvironmentVolumes, ListVolumesRequest, MoveVolumesRequest, RemoveVolumeRequest, RestoreVolumesRequest,
+    ShowVolumeKeyRequest, VolumesRequest,
+};
+
+use super::{Console, versions};
+use crate::exit::{Code, Failure};
+use crate::screen::escape;
+use crate::settings::{ConfirmArgs, Target};
+
+#[derive(Clone, Debug, clap::Subcommand)]
+pub enum VolumesCommand {
+    /// List the volumes of all projects, with their size, node and last backup
+    #[command(visible_alias = "ls")]
+    List {
+        /// Only this project
+        #[arg(short, long, value_name = "NAME")]
+        project: Option<String>,
+        /// Only this environment
+        #[arg(short, long, value_name = "NAME")]
+        environment: Option<String>,
+    },
+    /// Show an application's volumes, their backups, and the last backups, restores and moves
+    Show(Target),
+    /// Back up an application's volumes now
+    Backup(TaskArgs),
+    /// Restart an application with a backup of its volumes; the current volumes are kept
+    Restore {
+        /// The ID of a backup, from `temps volumes show` [default: the newest]
+        #[arg(long, value_name = "ID")]
+        backup: Option<String>,
+        /// The node for the restored volumes [default: their own node if it is available]
+        #[arg(long, value_name = "NODE")]
+        to: Option<String>,
+        #[command(flatten)]
+        task: TaskArgs,
+        #[command(flatten)]
+        consent: ConfirmArgs,
+    },
+    /// Move an application with its volumes to another node; the old volumes are kept
+    Move {
+        /// The new node [default: the one with the fewest instances]
+        #[arg(long, value_name = "NODE")]
+        to: Option<String>,
+        #[command(flatten)]
+        task: TaskArgs,
+        #[command(flatten)]
+        consent: ConfirmArgs,
+    },
+    /// Cancel the running backup, restore or move
+    Cancel(Target),
+    /// Permanently delete volumes that are not in use
+    #[command(visible_alias = "remove")]
+    Rm {
+        /// Their IDs from `temps volumes list`, such as v3
+        #[arg(value_name = "ID", required = true, value_parser = parse_id)]
+        volumes: Vec<u64>,
+        #[command(flatten)]
+        consent: ConfirmArgs,
+    },
+    /// Print the password with which restic opens the backups
+    Key,
+}
+
+#[derive(Clone, Debug, clap::Args)]
+pub struct TaskArgs {
+    #[command(flatten)]
+    target: Target,
+    /// Return as soon as the work has begun
+    #[arg(long)]
+    detach: bool,
+}
+
+fn parse_id(text: &str) -> Result<u64, String> {
+    let number = text.strip_prefix('v').and_then(|digits| digits.parse().ok());
+    number.ok_or_else(|| "use an ID from `temps volumes list`, such as v3".to_owned())
+}
+
+pub(super) async fn run(console: &mut Console, command: VolumesCommand) -> Result<Code, Failure> {
+    versions::require(console, VOLUMES_FORMAT, "`temps volumes`").await?;
+    let client = console.client()?;
+    match command {
+        VolumesCommand::List { project, environment } => {
+            let sets = fetch(&client, &project.unwrap_or_default(), &environment.unwrap_or_default()).await?;
+            if console.screen.is_json() {
+                console.screen.print_json(
+                    &json!({ "environments": sets.iter().map(view::set_json).collect::<Vec<_>>() }),
+                )?;
+            } else {
+                console.screen.print(&view::volumes_table(&sets))?;
+            }
+        }
+        VolumesCommand::Show(target) => {
+            let set = fetch_target(console, &target).await?;
+            if console.screen.is_json() {
+                console.screen.print_json(&view::set_json(&set))?;
+            } else {
+                let description = view::describe_set(&set, &console.screen.options.zone);
+                console.screen.print(&description)?;
+            }
+        }
+        VolumesCommand::Backup(args) => {
+            let set = fetch_target(console, &args.target).await?;
+            let started = client.send(&request_for(&set), Api::back_up_volumes).await?;
+            return task::follow(console, &set, started.task, &args).await;
+        }
+        VolumesCommand::Restore { backup, to, task, consent } => {
+            return restore(console, backup, to, &task, consent).await;
+        }
+        VolumesCommand::Move { to, task, consent } => {
+            let set = fetch_target(console, &task.target).await?;
+            let question = format!(
+                "Move {} off {}? While it moves, {}.",
+                view::subject(&set),
+                escape(&set.node),
+                set.move_pause
+            );
+            let mode = console.settings.confirm_mode(consent);
+            console.screen.confirm(&question, mode)?;
+            let VolumesRequest { project, environment } = request_for(&set);
+            let request = MoveVolumesRequest { project, environment, node: to.unwrap_or_default() };
+            let started = client.send(&request, Api::move_volumes).await?;
+            return task::follow(console, &set, started.task, &task).await;
+        }
+        VolumesCommand::Cancel(target) => {
+            let set = fetch_target(console, &target).await?;
+            let no_change = client.send(&request_for(&set), Api::cancel_volume_task).await?.no_change;
+            if console.screen.is_json() {
+                console.screen.print_json(&json!({ "project": set.project, "environment": set.environment, "no_change": no_change }))?;
+            } else {
+                console.screen.print(if no_change {
+                    "No backup, restore or move is running."
+                } else {
+                    "Cancelled."
+                })?;
+            }
+        }
+        VolumesCommand::Rm { volumes, consent } => remove(console, &volumes, consent).await?,
+        VolumesCommand::Key => {
+            let password = client.send(&ShowVolumeKeyRequest {}, Api::show_volume_key).await?.password;
+            if console.screen.is_json() {
+                console.screen.print_json(&json!({ "password": password }))?;
+            } else {
+                console.screen.print(&password)?;
+            }
+        }
+    }
+    Ok(Code::Success)
+}
+
+/// Says how long a drain pauses the applications that have volumes on `node`.
+pub(super) async fn announce_moves(console: &mut Console, node: &str) {
+    // An older cluster has no such operation, and refuses the drain.
+    let Ok(client) = console.client() else { return };
+    for set in fetch(&client, "", "").await.unwrap_or_default().iter().filter(|set| set.node == node) {
+        let size =
+            text::bytes(set.volumes.iter().filter(|v| v.state != "replaced").filter_map(|v| v.bytes).sum());
+        console.screen.note(&format!(
+            "{} moves with its volumes ({size}): {}.",
+            view::subject(set),
+            escape(&set.move_pause)
+        ));
+    }
+}
+
+async fn restore(
+    console: &mut Console,
+    backup: Option<String>,
+    node: Option<String>,
+    args: &TaskArgs,
+    consent: ConfirmArgs,
+) -> Result<Code, Failure> {
+    let set = fetch_target(console, &args.target).await?;
+    let mut backups = set
+        .backups
+        .iter()
+        .filter(|known| known.available && backup.as_ref().is_none_or(|id| *id == known.id));
+    let source = match backups.next() {
+        Some(known) => view::describe_backup(&known.id, known.taken_ms, &console.screen.options.zone),
+        None => backup
+            .as_ref()
+            .map_or_else(|| "the newest backup".to_owned(), |id| format!("backup {}", escape(id))),
+    };
+    let question = format!(
+        "Restart {} with {source}? It loses what was written since, which stays only in the current volumes.",
+        view::subject(&set)
+    );
+    let mode = console.settings.confirm_mode(consent);
+    console.screen.confirm(&question, mode)?;
+    let VolumesRequest { project, environment } = request_for(&set);
+    let request = RestoreVolumesRequest {
+        project,
+        environment,
+        backup: backup.unwrap_or_default(),
+        node: node.unwrap_or_default(),
+    };
+    let started = console.client()?.send(&request, Api::restore_volumes).await?;
+    task::follow(console, &set, started.task, args).await
+}
+
+async fn remove(console: &mut Console, ids: &[u64], consent: ConfirmArgs) -> Result<(), Failure> {
+    let client = console.client()?;
+    let sets = fetch(&client, "", "").await?;
+    let (mut requests, mut descriptions) = (Vec::new(), Vec::new());
+    for id in ids.iter().collect::<BTreeSet<_>>() {
+        let found =
+            sets.iter().find_map(|set| Some((set, set.volumes.iter().find(|volume| volume.id == *id)?)));
+        let (set, volume) = found.ok_or_else(|| {
+            Failure::other(format!("there is no volume v{id}")).help("see  temps volumes list")
+        })?;
+        requests.push(RemoveVolumeRequest { project: set.project.clone(), volume: *id });
+        descriptions.push(format!(
+            "v{id} ({} of {} on {})",
+            escape(&volume.name),
+            view::subject(set),
+            escape(&volume.node)
+        ));
+    }
+    let mode = console.settings.confirm_mode(consent);
+    console.screen.confirm(&format!("Permanently delete {}?", descriptions.join(", ")), mode)?;
+    for (request, description) in requests.iter().zip(descriptions) {
+        client.send(request, Api::remove_volume).await?;
+        if !console.screen.is_json() {
+            console.screen.print(&format!("Removed {description}."))?;
+        }
+    }
+    if console.screen.is_json() {
+        console.screen.print_json(
+            &json!({ "removed": requests.iter().map(|r| format!("v{}", r.volume)).collect::<Vec<_>>() }),
+        )?;
+    }
+    Ok(())
+}
+
+fn request_for(set: &EnvironmentVolumes) -> VolumesRequest {
+    VolumesRequest { project: set.project.clone(), environment: set.environment.clone() }
+}
+
+async fn fetch(
+    client: &Client,
+    project: &str,
+    environment: &str,
+) -> Result<Vec<EnvironmentVolumes>, Failure> {
+    let request = ListVolumesRequest { project: project.to_owned(), environment: environment.to_owned() };
+    Ok(client.send(&request, Api::list_volumes).await?.environments)
+}
+
+async fn fetch_target(console: &mut Console, target: &Target) -> Result<EnvironmentVolumes, Failure> {
+    let (project, environment) = (console.project(target)?, console.environment(target)?);
+    let set = fetch(&console.client()?, &project, &environment).await?.into_iter().find(|set| !set.removed);
+    set.ok_or_else(|| {
+        Failure::other(escape(&format!("{project} ({environment}) has no volumes")))
+            .help("see  temps volumes list")
+    })
+}

@@ -1,0 +1,89 @@
+//! Follows a backup, restore or move until it ends.
+
+use std::time::Duration;
+
+use serde_json::json;
+use temps_wire::proto::{EnvironmentVolumes, VolumeTask};
+use temps_wire::wording::volumes as wording;
+
+use super::{Console, TaskArgs, fetch, view};
+use crate::exit::{Code, Failure};
+use crate::screen::escape;
+use crate::watch::wait_for_interrupt;
+
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
+
+pub(super) async fn follow(
+    console: &mut Console,
+    set: &EnvironmentVolumes,
+    id: u64,
+    args: &TaskArgs,
+) -> Result<Code, Failure> {
+    let flags = escape(&format!("-p {} -e {}", set.project, set.environment));
+    let hint = format!("The work continues. Follow it with  temps volumes show {flags}");
+    if args.detach {
+        if console.screen.is_json() {
+            console.screen.print_json(
+                &json!({ "project": set.project, "environment": set.environment, "task": { "id": id } }),
+            )?;
+        } else {
+            console.screen.print(&hint)?;
+        }
+        return Ok(Code::Success);
+    }
+    let task = tokio::select! {
+        () = wait_for_interrupt() => None,
+        task = await_end(console, set, id) => Some(task?),
+    };
+    let Some(task) = task else {
+        console.screen.note(&hint);
+        return Ok(Code::Interrupted);
+    };
+    if console.screen.is_json() {
+        console.screen.print_json(&json!({ "project": set.project, "environment": set.environment, "task": view::task_json(&task) }))?;
+    }
+    let (subject, node, duration) = (view::subject(set), escape(&task.node), wording::duration(&task));
+    let backup =
+        view::describe_backup(&task.backup, task.backup_ms.unwrap_or_default(), &console.screen.options.zone);
+    let summary = match (task.state.as_str(), task.kind.as_str()) {
+        ("succeeded", "backup") => {
+            format!("Saved backup {} of {subject} and read it back, in {duration}.", escape(&task.backup))
+        }
+        ("succeeded", "restore") => format!("Restored {backup} of {subject} on {node}, in {duration}."),
+        ("succeeded", _) => format!("Moved {subject} to {node}, in {duration}."),
+        ("cancelled", kind) => {
+            return Err(Failure::new(Code::Conflict, format!("the {} was cancelled", escape(kind))));
+        }
+        (_, kind) => return Err(Failure::other(escape(&format!("the {kind} failed: {}", task.detail)))),
+    };
+    if !console.screen.is_json() {
+        console.screen.print(&summary)?;
+        if task.kind != "backup" {
+            console.screen.note(&format!(
+                "Old volumes are kept until you delete them. See  temps volumes list {flags}"
+            ));
+        }
+    }
+    Ok(Code::Success)
+}
+
+async fn await_end(console: &mut Console, set: &EnvironmentVolumes, id: u64) -> Result<VolumeTask, Failure> {
+    let (client, mut printed_detail) = (console.client()?, String::new());
+    loop {
+        let sets = fetch(&client, &set.project, &set.environment).await?;
+        let mut tasks = sets.iter().flat_map(|set| &set.tasks);
+        match tasks.clone().find(|task| task.id == id) {
+            Some(task) if task.ended_ms.is_some() => return Ok(task.clone()),
+            Some(task) if task.detail != printed_detail => {
+                console.screen.note(&escape(&task.detail));
+                printed_detail.clone_from(&task.detail);
+            }
+            None if sets.is_empty() || tasks.any(|task| task.id > id) => {
+                return Err(Failure::other("the cluster no longer has a record of this task"));
+            }
+            // A node without a quorum may be behind.
+            Some(_) | None => {}
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+}

@@ -1,0 +1,335 @@
+//! Begins, advances and ends backups, restores and moves.
+//!
+//! A restore or move fills the volumes of a new generation. One log entry makes those the current ones, while no
+//! instance runs. Any failure before that entry leaves the application with the volumes that it had.
+
+use std::collections::BTreeSet;
+
+use super::super::{ApplyContext, ApplyResult, done, unchanged};
+use crate::command::{Outcome, Rejection, Resource, TaskRequest};
+use crate::model::{
+    BackupPlace, Deletion, DesiredState, EnvironmentId, EnvironmentStatus, EventKind, FailureSeries,
+    FinishedTask, Index, Instance, Millis, Node, NodeId, ObservedState, Snapshot, TaskFailure, TaskKind,
+    TaskStage, VolumeBackup, VolumeSet, VolumeTask,
+};
+use crate::nodes::outage;
+use crate::routing::acknowledged::is_served_by_all_edges;
+use crate::volumes::{self, prepare};
+
+const HISTORY_LENGTH: usize = 10;
+/// Limits the disk space that requests for restores and moves can fill with old copies.
+const MAX_GENERATIONS: usize = 10;
+/// The delay of the first retry. It doubles with each failure.
+const RETRY_DELAY: Millis = 30_000;
+const MAX_RETRY_DELAY: Millis = 60 * 60_000;
+const DAY: Millis = 24 * 60 * 60_000;
+/// How long a node keeps its backups of an environment after they have begun to go elsewhere.
+const FORMER_PLACE_RETENTION: Millis = 30 * DAY;
+
+pub(super) fn busy_error(task: &VolumeTask) -> Rejection {
+    let kind = task.kind.as_str();
+    Rejection::Conflict {
+        reason: format!("a {kind} of the volumes is in progress; wait for it, or use `temps volumes cancel`"),
+    }
+}
+
+impl ApplyContext<'_> {
+    pub(super) fn request_task(&mut self, id: EnvironmentId, request: &TaskRequest) -> ApplyResult {
+        let Some(set) = self.state.volumes.get(&id) else { return unchanged() };
+        if let Some(task) = &set.task {
+            return Err(busy_error(task));
+        }
+        let generations: BTreeSet<_> = set.volumes.iter().map(|volume| volume.generation).collect();
+        if *request != TaskRequest::Backup && generations.len() >= MAX_GENERATIONS {
+            let reason =
+                format!("the volumes have {MAX_GENERATIONS} copies; delete old ones with `temps volumes rm`");
+            return Err(Rejection::Conflict { reason });
+        }
+        self.begin_task(id, request, Some(self.actor.to_owned()))
+            .map_err(|reason| Rejection::Conflict { reason })?;
+        Ok(Outcome::Done(Resource::VolumeTask(self.index)))
+    }
+
+    pub(super) fn begin_due_task(
+        &mut self,
+        id: EnvironmentId,
+        after: Index,
+        request: &TaskRequest,
+        refusal: Option<&str>,
+    ) -> ApplyResult {
+        if !self.state.volumes.get(&id).is_some_and(|set| set.task.is_none() && set.last_task() == after) {
+            return unchanged();
+        }
+        let Some(reason) = refusal else {
+            return self.begin_task(id, request, None).map_or_else(|_| unchanged(), |()| done());
+        };
+        let task = FinishedTask {
+            id: self.index,
+            kind: request.kind(),
+            requested_by: None,
+            started_at: self.wall_time,
+            ended_at: self.wall_time,
+            target: None,
+            snapshot: None,
+            failure: Some(TaskFailure::Reported(reason.to_owned())),
+        };
+        self.record_finished(id, task);
+        done()
+    }
+
+    fn begin_task(
+        &mut self,
+        id: EnvironmentId,
+        request: &TaskRequest,
+        requested_by: Option<String>,
+    ) -> Result<(), String> {
+        let Some(set) = self.state.volumes.get(&id) else { return Ok(()) };
+        let prepare::PreparedTask { stage, target, place, snapshot } =
+            prepare::prepare(self.state, set, request)?;
+        let (kind, started_at) = (request.kind(), self.wall_time);
+        let task =
+            VolumeTask { id: self.index, kind, stage, requested_by, started_at, target, place, snapshot };
+        if let Some(set) = self.state.volumes.get_mut(&id) {
+            if let (TaskKind::Backup, BackupPlace::Node(node)) = (kind, &task.place) {
+                set.deletions.remove(&(*node, Deletion::Backups));
+            }
+            set.task = Some(task);
+        }
+        Ok(())
+    }
+
+    pub(super) fn cancel_task(&mut self, id: EnvironmentId) -> ApplyResult {
+        match volumes::task(self.state, id).map(|task| task.stage) {
+            None => unchanged(),
+            Some(TaskStage::Starting) => Err(Rejection::Conflict {
+                reason: "it is too late: the application already has its new volumes".to_owned(),
+            }),
+            Some(_) => {
+                self.end_task(id, Some(TaskFailure::Cancelled));
+                done()
+            }
+        }
+    }
+
+    pub(super) fn finish_stage(
+        &mut self,
+        id: EnvironmentId,
+        position: (Index, TaskStage),
+        result: Result<&[Snapshot], &String>,
+    ) -> ApplyResult {
+        let Some(task) = self.task_mut(id).filter(|task| (task.id, task.stage) == position) else {
+            return unchanged();
+        };
+        let snapshots = match result {
+            Ok(snapshots) => snapshots,
+            Err(reason) => {
+                self.end_task(id, Some(TaskFailure::Reported(reason.clone())));
+                return done();
+            }
+        };
+        let Some(snapshot) = snapshots.first() else { return unchanged() };
+        match (task.kind, task.stage) {
+            (_, TaskStage::Waiting | TaskStage::Stopping | TaskStage::Starting) => return unchanged(),
+            (_, TaskStage::Saving) => task.stage = TaskStage::Loading,
+            (_, TaskStage::Loading) => task.stage = TaskStage::Waiting,
+            (_, TaskStage::SavingChanges) => task.stage = TaskStage::LoadingChanges,
+            (_, TaskStage::LoadingChanges) => {}
+        }
+        task.snapshot = Some(snapshot.clone());
+        if task.kind == TaskKind::Backup {
+            let place = task.place.clone();
+            self.record_backups(id, &place, snapshots);
+            self.end_task(id, None);
+        } else if position.1 == TaskStage::LoadingChanges {
+            self.switch_volumes(id);
+        }
+        done()
+    }
+
+    /// Makes one transition that needs no node's work. Returns `None` if there is none.
+    pub(super) fn advance_task(&mut self, id: EnvironmentId) -> Option<()> {
+        let state = &*self.state;
+        let (task, environment) = (volumes::task(state, id)?, state.environments.get(&id));
+        let source = environment.and_then(|e| state.nodes.get(&e.volume_node?));
+        let is_drain_cancelled = task.kind == TaskKind::Move
+            && task.requested_by.is_none()
+            && task.stage < TaskStage::Stopping
+            && source.is_some_and(|node| !node.draining);
+        let environment = environment.filter(|e| !matches!(e.status, EnvironmentStatus::Removing { .. }));
+        let Some(environment) = environment.filter(|_| !is_drain_cancelled) else {
+            self.end_task(id, Some(TaskFailure::Cancelled));
+            return None;
+        };
+        if let Some(node) = self.task_nodes(id).into_iter().find(|node| !volumes::is_up(state, *node)) {
+            self.end_task(id, Some(TaskFailure::NodeLost(node)));
+            return None;
+        }
+        let instances = || state.instances_in(id);
+        let image = state.release(environment.current).and_then(|release| release.artifact.as_ref());
+        let has_image = |node: &Node| image.is_some_and(|image| node.artifacts.contains(&image.digest));
+        let can_start = environment.status.is_active() && state.up_nodes().any(has_image);
+        match task.stage {
+            TaskStage::Saving | TaskStage::Loading | TaskStage::SavingChanges | TaskStage::LoadingChanges => {
+                return None;
+            }
+            TaskStage::Waiting => {
+                let is_busy = state.active_deployment(id).is_some()
+                    || instances().any(|i| i.is_one_off() && i.is_active());
+                if is_busy || can_start && !state.nodes.get(&task.target).is_some_and(has_image) {
+                    return None;
+                }
+                self.task_mut(id)?.stage = TaskStage::Stopping;
+            }
+            TaskStage::Stopping if task.kind == TaskKind::Move => {
+                if instances().any(|i| i.observed < ObservedState::Exited) {
+                    return None;
+                }
+                self.task_mut(id)?.stage = TaskStage::SavingChanges;
+            }
+            // What still runs on a broken node can write only to the old volumes.
+            TaskStage::Stopping => {
+                let is_broken = source.is_some_and(|node| node.facts.problem.is_some());
+                let is_running = |i: &Instance| i.observed < ObservedState::Exited && !i.lost;
+                if instances().any(|i| is_running(i) && !(is_broken && i.desired == DesiredState::Stop)) {
+                    return None;
+                }
+                self.switch_volumes(id);
+            }
+            TaskStage::Starting => {
+                let is_served =
+                    |i: &Instance| i.admitted.is_some_and(|index| is_served_by_all_edges(state, index));
+                let is_serving = outage::missing_process(state, environment).is_none()
+                    && instances().filter(|i| i.is_serving()).all(is_served);
+                if can_start && !is_serving {
+                    return None;
+                }
+                self.end_task(id, None);
+            }
+        }
+        Some(())
+    }
+
+    /// Returns the nodes without which the task cannot finish.
+    pub(super) fn task_nodes(&self, id: EnvironmentId) -> Vec<NodeId> {
+        let Some(task) = volumes::task(self.state, id) else { return Vec::new() };
+        let mut nodes = vec![task.target];
+        if let (BackupPlace::Node(node), true) = (&task.place, task.stage <= TaskStage::Loading) {
+            nodes.push(*node);
+        }
+        if task.kind == TaskKind::Move && task.stage < TaskStage::LoadingChanges {
+            nodes.extend(self.state.environments.get(&id).and_then(|e| e.volume_node.or(e.volumes_lost)));
+        }
+        nodes
+    }
+
+    /// Makes the task's volumes the current ones.
+    fn switch_volumes(&mut self, id: EnvironmentId) {
+        let Some(mut set) = self.state.volumes.get(&id).cloned() else { return };
+        let Some(task) = &mut set.task else { return };
+        task.stage = TaskStage::Starting;
+        let (generation, node, names) =
+            (task.id, task.target, task.snapshot.iter().flat_map(|s| s.volumes.clone()).collect::<Vec<_>>());
+        set.volumes.retain(|volume| !volume.is_missing);
+        set.volumes.extend(names.iter().map(|name| self.new_volume(name, generation, node)));
+        set.generation = generation;
+        let is_stopped_by_loss = std::mem::take(&mut set.is_stopped_by_loss);
+        self.state.volumes.insert(id, set);
+        self.prune_volume_set(id);
+        // A node removes instances that are not assigned to it, as soon as it can.
+        let is_left = |i: &Instance| i.environment == id && i.desired != DesiredState::Gone;
+        self.state.instances.update_where(is_left, |instance| instance.desired = DesiredState::Gone);
+        if let Some(environment) = self.state.environments.get_mut(&id) {
+            (environment.volume_node, environment.volumes_lost) = (Some(node), None);
+        }
+        self.reset_backoff(id);
+        if is_stopped_by_loss {
+            self.set_status(id, EnvironmentStatus::Active);
+            self.emit(None, Some(id), EventKind::Started { actor: "the restore".to_owned() });
+        }
+    }
+
+    fn record_backups(&mut self, id: EnvironmentId, place: &BackupPlace, snapshots: &[Snapshot]) {
+        let now = self.wall_time;
+        let Some(set) = self.state.volumes.get_mut(&id) else { return };
+        let new_backups = snapshots
+            .iter()
+            .map(|snapshot| VolumeBackup { snapshot: snapshot.clone(), place: place.clone() });
+        let former_backups = std::mem::replace(&mut set.backups, new_backups.collect());
+        let is_recent =
+            |backup: &VolumeBackup| now.saturating_sub(backup.snapshot.taken_at) < FORMER_PLACE_RETENTION;
+        for backup in former_backups.iter().filter(|backup| backup.place != *place) {
+            if former_backups.iter().any(|other| other.place == backup.place && is_recent(other)) {
+                set.backups.push(backup.clone());
+            } else if let BackupPlace::Node(node) = backup.place {
+                set.deletions.insert((node, Deletion::Backups));
+            }
+        }
+        set.backups[1..].sort_by_key(|backup| std::cmp::Reverse(backup.snapshot.taken_at));
+    }
+
+    pub(in crate::apply) fn end_task(&mut self, id: EnvironmentId, failure: Option<TaskFailure>) {
+        let Some(set) = self.state.volumes.get_mut(&id) else { return };
+        let Some(task) = set.task.take() else { return };
+        if task.kind != TaskKind::Backup && task.id != set.generation {
+            set.deletions.insert((task.target, Deletion::Generation(task.id)));
+        }
+        let VolumeTask { id: task_id, kind, requested_by, started_at, target, snapshot, .. } = task;
+        let (ended_at, target) = (self.wall_time, Some(target));
+        self.record_finished(
+            id,
+            FinishedTask { id: task_id, kind, requested_by, started_at, ended_at, target, snapshot, failure },
+        );
+        self.prune_volume_set(id);
+    }
+
+    fn record_finished(&mut self, id: EnvironmentId, task: FinishedTask) {
+        let now = self.state.clock;
+        let Some(set) = self.state.volumes.get_mut(&id) else { return };
+        let event = match (update_failures(set, &task, now), &task.failure, task.target) {
+            (true, Some(failure), _) => {
+                Some(EventKind::VolumeTaskFailed { task: task.kind, failure: failure.clone() })
+            }
+            (_, None, Some(node)) if task.kind != TaskKind::Backup => {
+                Some(EventKind::VolumesReplaced { task: task.kind, node })
+            }
+            _ => None,
+        };
+        if task.kind == TaskKind::Backup {
+            set.handled_until = task.ended_at;
+        }
+        set.history.insert(0, task);
+        set.history.truncate(HISTORY_LENGTH);
+        if let Some(event) = event.filter(|_| self.state.environments.contains_key(&id)) {
+            self.emit(None, Some(id), event);
+        }
+    }
+
+    fn task_mut(&mut self, id: EnvironmentId) -> Option<&mut VolumeTask> {
+        self.state.volumes.get_mut(&id)?.task.as_mut()
+    }
+}
+
+/// Schedules the retry of a failed task. Returns whether to report the failure: a repeated one is reported daily.
+fn update_failures(set: &mut VolumeSet, task: &FinishedTask, now: Millis) -> bool {
+    let is_cancelled = task.failure == Some(TaskFailure::Cancelled);
+    let series = match task.kind {
+        TaskKind::Backup if is_cancelled => return false,
+        TaskKind::Backup => &mut set.backup_failures,
+        TaskKind::Move => &mut set.move_failures,
+        TaskKind::Restore => return !is_cancelled,
+    };
+    let previous = series.take();
+    let Some(failure) = &task.failure else { return false };
+    let count = previous.as_ref().map_or(1, |series| series.count.saturating_add(1));
+    let is_known =
+        |series: &FailureSeries| series.last.is_like(failure) && now < series.reported_at.saturating_add(DAY);
+    let reported_at = previous.filter(is_known).map(|series| series.reported_at);
+    let retry_at = now.saturating_add((RETRY_DELAY << (count - 1).min(10)).min(MAX_RETRY_DELAY));
+    *series = Some(FailureSeries {
+        count,
+        last: failure.clone(),
+        retry_at,
+        reported_at: reported_at.unwrap_or(now),
+    });
+    reported_at.is_none() && !is_cancelled
+}

@@ -1,0 +1,83 @@
+//! Commands for volumes.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+use crate::model::{Deletion, EnvironmentId, Index, NodeId, Snapshot, TaskKind, TaskStage, VolumeId};
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum VolumeCommand {
+    /// A user's request for a task.
+    Request {
+        project: String,
+        environment: String,
+        request: TaskRequest,
+    },
+    Cancel {
+        project: String,
+        environment: String,
+    },
+    Remove {
+        project: String,
+        volume: VolumeId,
+    },
+    /// Records in the audit log that the password of the backups was shown.
+    ShowKey,
+    /// The leader begins a scheduled backup, or the move of a drain.
+    Due {
+        environment: EnvironmentId,
+        /// The set's last task. The command has no effect if there has been another.
+        after: Index,
+        request: TaskRequest,
+        /// Why the task cannot begin, in which case it is recorded as failed.
+        refusal: Option<String>,
+    },
+    /// A node has finished a stage. A backup yields all backups in its repository, newest first; a stage that saves or
+    /// loads yields its snapshot.
+    Finished {
+        environment: EnvironmentId,
+        task: Index,
+        stage: TaskStage,
+        result: Result<Vec<Snapshot>, String>,
+    },
+    /// The volumes of one generation that a node has, with their sizes if it has measured them.
+    Found {
+        environment: EnvironmentId,
+        node: NodeId,
+        generation: Index,
+        volumes: BTreeMap<String, Option<u64>>,
+    },
+    Deleted {
+        environment: EnvironmentId,
+        node: NodeId,
+        deletion: Deletion,
+    },
+}
+
+/// Without a `node`, the cluster chooses one.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum TaskRequest {
+    Backup,
+    /// `backup` is the ID of a snapshot, or `None` for the newest.
+    Restore {
+        backup: Option<String>,
+        node: Option<NodeId>,
+    },
+    Move {
+        node: Option<NodeId>,
+    },
+}
+
+impl TaskRequest {
+    #[must_use]
+    pub fn kind(&self) -> TaskKind {
+        match self {
+            Self::Backup => TaskKind::Backup,
+            Self::Restore { .. } => TaskKind::Restore,
+            Self::Move { .. } => TaskKind::Move,
+        }
+    }
+}

@@ -1,0 +1,124 @@
+//! A backup, restore or move of an environment's volumes.
+
+use serde::{Deserialize, Serialize};
+
+use super::id::{Index, Millis, NodeId};
+use super::volume::{BackupPlace, Snapshot};
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum TaskKind {
+    Backup,
+    Restore,
+    Move,
+}
+
+impl TaskKind {
+    #[must_use]
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Backup => "backup",
+            Self::Restore => "restore",
+            Self::Move => "move",
+        }
+    }
+}
+
+/// A backup has only the first stage. A restore skips it, and the two stages for changes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum TaskStage {
+    /// The volumes' node writes a snapshot.
+    Saving,
+    /// The target fills new volumes from the snapshot.
+    Loading,
+    /// Deployments and jobs finish, and the target fetches the image.
+    Waiting,
+    /// The instances are drained and stopped.
+    Stopping,
+    SavingChanges,
+    LoadingChanges,
+    /// The new volumes are the current ones, and the instances start.
+    Starting,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct VolumeTask {
+    /// The index of the entry that began the task.
+    pub id: Index,
+    pub kind: TaskKind,
+    pub stage: TaskStage,
+    /// `None` for a scheduled backup, or the move of a drain.
+    pub requested_by: Option<String>,
+    /// Wall-clock time.
+    pub started_at: Millis,
+    /// The node that has the volumes in the end.
+    pub target: NodeId,
+    /// The repository. That of a move is a temporary one on the target.
+    pub place: BackupPlace,
+    /// The snapshot to load. A restore without one takes the newest in the repository, which may be newer than the
+    /// state of a restored cluster.
+    pub snapshot: Option<Snapshot>,
+}
+
+impl VolumeTask {
+    /// Whether no instance may run.
+    #[must_use]
+    pub fn holds_instances(&self) -> bool {
+        (TaskStage::Stopping..TaskStage::Starting).contains(&self.stage)
+    }
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FinishedTask {
+    pub id: Index,
+    pub kind: TaskKind,
+    pub requested_by: Option<String>,
+    /// Wall-clock times.
+    pub started_at: Millis,
+    pub ended_at: Millis,
+    /// `None` if the task could not begin.
+    pub target: Option<NodeId>,
+    /// The snapshot that was saved or restored.
+    pub snapshot: Option<Snapshot>,
+    pub failure: Option<TaskFailure>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum TaskFailure {
+    /// A node's message, in the form `problem: details`.
+    Reported(String),
+    NodeLost(NodeId),
+    Cancelled,
+}
+
+impl TaskFailure {
+    #[must_use]
+    pub fn describe(&self, node_name: &dyn Fn(NodeId) -> String) -> String {
+        match self {
+            Self::Reported(reason) => reason.clone(),
+            Self::NodeLost(node) => format!("{} was lost", node_name(*node)),
+            Self::Cancelled => "it was cancelled".to_owned(),
+        }
+    }
+
+    /// Whether two failures differ at most in their details.
+    pub(crate) fn is_like(&self, other: &Self) -> bool {
+        match (self, other) {
+            (Self::Reported(a), Self::Reported(b)) => a.split(": ").next() == b.split(": ").next(),
+            _ => self == other,
+        }
+    }
+}
+
+/// Consecutive failures of one kind of task.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FailureSeries {
+    pub count: u32,
+    pub last: TaskFailure,
+    /// When the task is tried again, on the cluster clock.
+    pub retry_at: Millis,
+    /// When a failure was last reported, on the cluster clock.
+    pub reported_at: Millis,
+}

@@ -1,0 +1,203 @@
+//! What follows from the records of volumes: their rules, who works on a task, and what users are told.
+
+pub mod prepare;
+
+use crate::model::{
+    BackupPlace, BackupRules, ClusterState, CronSchedule, Environment, EnvironmentId, Millis, Node, NodeId,
+    NodeStatus, Phase, TaskKind, TaskStage, Volume, VolumeBackup, VolumeSet, VolumeTask,
+};
+use crate::text;
+
+/// How long a request waits at the edge while its application's volumes have a task.
+pub const MAX_REQUEST_WAIT: Millis = 90_000;
+/// The pause of a move if nothing has changed since its first pass, and the rate at which changes are copied. See
+/// docs/volumes.md.
+const MIN_MOVE_PAUSE: Millis = 6_000;
+const MOVE_BYTES_PER_MS: u64 = 30_000;
+
+#[must_use]
+pub fn task(state: &ClusterState, environment: EnvironmentId) -> Option<&VolumeTask> {
+    state.volumes.get(&environment)?.task.as_ref()
+}
+
+pub fn tasks(state: &ClusterState) -> impl Iterator<Item = (&VolumeSet, &VolumeTask)> {
+    state.volumes.in_group(()).filter_map(|set| Some((set, set.task.as_ref()?)))
+}
+
+/// Whether nothing may run in an environment, because its volumes are being replaced.
+#[must_use]
+pub fn is_held(state: &ClusterState, environment: EnvironmentId) -> bool {
+    task(state, environment).is_some_and(VolumeTask::holds_instances)
+}
+
+/// Returns the node that has the current volumes.
+#[must_use]
+pub fn node_of(state: &ClusterState, set: &VolumeSet) -> Option<NodeId> {
+    state.environments.get(&set.id)?.volume_node
+}
+
+/// Returns the node that works on the task's stage. While the cluster stops or starts instances, the target enforces
+/// the time limit.
+#[must_use]
+pub fn worker(state: &ClusterState, set: &VolumeSet, task: &VolumeTask) -> Option<NodeId> {
+    match task.stage {
+        TaskStage::Saving | TaskStage::SavingChanges => node_of(state, set),
+        TaskStage::Loading
+        | TaskStage::Waiting
+        | TaskStage::Stopping
+        | TaskStage::LoadingChanges
+        | TaskStage::Starting => Some(task.target),
+    }
+}
+
+/// Whether volumes must leave a node. They stay during a reboot.
+#[must_use]
+pub fn is_evacuated(node: &Node) -> bool {
+    node.draining && node.rebooting.is_none() && node.status == NodeStatus::Up
+}
+
+pub(crate) fn is_up(state: &ClusterState, node: NodeId) -> bool {
+    state.nodes.get(&node).is_some_and(|node| node.status == NodeStatus::Up)
+}
+
+/// Returns the `[backup]` rules of the live release.
+#[must_use]
+pub fn rules(state: &ClusterState, set: &VolumeSet) -> BackupRules {
+    let spec = state.environments.get(&set.id).and_then(|e| state.live_release(e)).map(|r| &r.spec);
+    let default_rules = || BackupRules { enabled: !set.is_adopted, ..BackupRules::default() };
+    let mut rules = spec.and_then(|spec| spec.backup.clone()).unwrap_or_else(default_rules);
+    rules.enabled &= !set.preview && spec.is_some_and(|spec| !spec.volumes.is_empty());
+    rules
+}
+
+/// Returns the schedule of the backups, or `None` if they are off. The default differs between environments.
+#[must_use]
+pub fn schedule(state: &ClusterState, set: &VolumeSet) -> Option<CronSchedule> {
+    let rules = rules(state, set);
+    let nightly = || CronSchedule {
+        expression: format!("{} 3 * * *", set.id.0 % 60 * 7 % 60),
+        timezone: "UTC".to_owned(),
+    };
+    rules.enabled.then(|| rules.schedule.unwrap_or_else(nightly))
+}
+
+/// Whether a backup is due at once, because the last one is on a node that has received the volumes or is leaving.
+#[must_use]
+pub fn is_backup_misplaced(state: &ClusterState, set: &VolumeSet) -> bool {
+    let (Some(VolumeBackup { place: BackupPlace::Node(holder), .. }), Some(node)) =
+        (set.backups.first(), node_of(state, set))
+    else {
+        return false;
+    };
+    let is_unsafe = *holder == node || state.nodes.get(holder).is_none_or(is_evacuated);
+    is_unsafe && prepare::backup_node(state, set, node) != *holder
+}
+
+/// Whether a backup should not pause the application yet, because that would count against a new release.
+#[must_use]
+pub fn is_release_analyzed(state: &ClusterState, environment: EnvironmentId) -> bool {
+    let deployment = state.active_deployment(environment);
+    deployment.is_some_and(|d| matches!(d.phase, Phase::Stepping | Phase::Watching | Phase::Reverting))
+}
+
+#[must_use]
+pub fn is_available(state: &ClusterState, place: &BackupPlace) -> bool {
+    match place {
+        BackupPlace::Node(node) => is_up(state, *node),
+        BackupPlace::Destination(name) => state.backup_destinations.contains_key(name),
+    }
+}
+
+#[must_use]
+pub fn place_name(state: &ClusterState, place: &BackupPlace) -> String {
+    match place {
+        BackupPlace::Node(node) => format!("node {}", state.node_name(*node)),
+        BackupPlace::Destination(name) => name.clone(),
+    }
+}
+
+/// Whether a release that runs, or is being deployed, mounts the volume.
+#[must_use]
+pub fn is_in_use(state: &ClusterState, set: &VolumeSet, volume: &Volume) -> bool {
+    let Some(environment) = state.environments.get(&set.id).filter(|_| volume.generation == set.generation)
+    else {
+        return false;
+    };
+    let running = state.instances_in(set.id).map(|i| i.release);
+    let mut releases =
+        running.chain(environment.current).chain(state.open_deployments_of(set.id).map(|d| d.to));
+    releases.any(|id| state.releases.get(&id).is_some_and(|r| r.spec.volumes.contains_key(&volume.name)))
+}
+
+/// Says how long a move stops the application.
+#[must_use]
+pub fn describe_move_pause(set: &VolumeSet) -> String {
+    let longest = MIN_MOVE_PAUSE.saturating_add(set.bytes() / MOVE_BYTES_PER_MS);
+    let [min, max, wait] =
+        [MIN_MOVE_PAUSE, longest, MAX_REQUEST_WAIT].map(|ms| text::duration(ms / 1_000 * 1_000));
+    let range =
+        if min == max { min } else { format!("{min} (up to {max} if all its data changes meanwhile)") };
+    format!(
+        "the application pauses for about {range}, plus its time to stop and start; requests wait for up to {wait}"
+    )
+}
+
+#[must_use]
+pub fn describe_stage(state: &ClusterState, set: &VolumeSet, task: &VolumeTask) -> String {
+    let (target, place) = (state.node_name(task.target), place_name(state, &task.place));
+    match task.stage {
+        TaskStage::Saving if task.kind == TaskKind::Move => format!("copying the volumes to {target}"),
+        TaskStage::Saving if is_release_analyzed(state, set.id) && rules(state, set).pause => {
+            format!("saving to {place}; the pause waits for the deployment to finish")
+        }
+        TaskStage::Saving => format!("saving to {place} and reading the backup back"),
+        TaskStage::Loading => format!("filling new volumes on {target}"),
+        TaskStage::Waiting => {
+            format!("waiting for deployments and jobs to finish, and for the image to reach {target}")
+        }
+        TaskStage::Stopping => "stopping the application".to_owned(),
+        TaskStage::SavingChanges => format!("copying the last changes to {target}"),
+        TaskStage::LoadingChanges => format!("applying the last changes on {target}"),
+        TaskStage::Starting => format!("starting the application on {target}"),
+    }
+}
+
+/// Returns what endangers an environment's data.
+#[must_use]
+pub fn warnings(state: &ClusterState, environment: &Environment) -> Vec<String> {
+    let Some(set) = state.volumes.get(&environment.id) else { return Vec::new() };
+    let flags = format!("-p {} -e {}", set.project, set.environment);
+    let describe_missing = |volume: &Volume| {
+        format!(
+            "the volume {} is missing on {}; see `temps volumes list {flags}`",
+            volume.name,
+            state.node_name(volume.node)
+        )
+    };
+    let mut warnings: Vec<_> =
+        set.current().filter(|volume| volume.is_missing).map(describe_missing).collect();
+    let spec = state.live_release(environment).map(|release| &release.spec);
+    let is_enabled = rules(state, set).enabled;
+    let is_on_own_node =
+        set.backups.first().map(|b| &b.place) == environment.volume_node.map(BackupPlace::Node).as_ref();
+    if let Some(failures) = set.backup_failures.as_ref().filter(|_| is_enabled) {
+        warnings.push(format!(
+            "the backup of its volumes fails: {}",
+            failures.last.describe(&|id| state.node_name(id))
+        ));
+    } else if set.is_adopted
+        && !set.preview
+        && spec.is_some_and(|s| !s.volumes.is_empty() && s.backup.is_none())
+    {
+        warnings.push(
+            "its volumes have no scheduled backups. Add the line `[backup]` to temps.toml and deploy; each backup pauses the application for a few seconds"
+                .to_owned(),
+        );
+    } else if is_enabled && is_on_own_node && !set.backups.is_empty() {
+        warnings.push(
+            "its volumes are backed up on their own machine only. Add a node, or set `to` under [backup] to a destination of `temps backups`"
+                .to_owned(),
+        );
+    }
+    warnings
+}

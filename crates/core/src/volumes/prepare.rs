@@ -1,0 +1,192 @@
+//! Checks a request for a backup, restore or move, and chooses its nodes and its repository.
+
+use std::cmp::Reverse;
+
+use super::{is_available, is_evacuated, is_up, node_of, place_name, rules};
+use crate::command::TaskRequest;
+use crate::model::{
+    BackupPlace, ClusterState, EnvironmentStatus, InstanceGroup, Node, NodeId, NodeStatus, RuntimeKind,
+    Snapshot, TaskStage, VolumeSet,
+};
+use crate::nodes::{capacity, outage};
+use crate::text;
+
+/// Free space that a task leaves on a node, in bytes.
+pub const DISK_RESERVE: u64 = 512 << 20;
+
+/// The parts of a task that are chosen when it begins.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct PreparedTask {
+    pub stage: TaskStage,
+    pub target: NodeId,
+    pub place: BackupPlace,
+    pub snapshot: Option<Snapshot>,
+}
+
+/// # Errors
+/// Why the task cannot begin, and what to do.
+pub fn prepare(state: &ClusterState, set: &VolumeSet, request: &TaskRequest) -> Result<PreparedTask, String> {
+    let environment = state.environments.get(&set.id);
+    if environment.is_none_or(|e| matches!(e.status, EnvironmentStatus::Removing { .. })) {
+        return Err("the environment is being removed".to_owned());
+    }
+    match request {
+        TaskRequest::Backup if set.preview => Err("previews have no backups".to_owned()),
+        TaskRequest::Backup => {
+            let node = source(state, set)?;
+            if set.current().next().is_none() {
+                return Err("there is no volume yet; try again once the application has started".to_owned());
+            }
+            let place =
+                destination(state, set)?.unwrap_or_else(|| BackupPlace::Node(backup_node(state, set, node)));
+            Ok(PreparedTask { stage: TaskStage::Saving, target: node, place, snapshot: None })
+        }
+        TaskRequest::Move { node } => {
+            let source = source(state, set)?;
+            if *node == Some(source) {
+                return Err(format!("the volumes are already on {}", state.node_name(source)));
+            }
+            // The target holds the data twice until the move ends.
+            let target = pick_target(state, set, *node, Some(source), set.bytes().saturating_mul(2))?;
+            Ok(PreparedTask {
+                stage: TaskStage::Saving,
+                target,
+                place: BackupPlace::Node(target),
+                snapshot: None,
+            })
+        }
+        TaskRequest::Restore { backup, node } => {
+            let (place, snapshot) = find_backup(state, set, backup.as_deref())?;
+            let target = pick_target(state, set, *node, None, snapshot.map_or(set.bytes(), |s| s.bytes))?;
+            let snapshot = snapshot.filter(|_| backup.is_some()).cloned();
+            Ok(PreparedTask { stage: TaskStage::Loading, target, place, snapshot })
+        }
+    }
+}
+
+/// Returns the node from which the volumes can be read.
+fn source(state: &ClusterState, set: &VolumeSet) -> Result<NodeId, String> {
+    let Some(node) = node_of(state, set) else {
+        let loss = state.environments.get(&set.id).and_then(|e| outage::lost_volumes_message(state, e));
+        return Err(loss.unwrap_or_else(|| "the application has not started yet".to_owned()));
+    };
+    let name = state.node_name(node);
+    if !is_up(state, node) {
+        return Err(format!(
+            "the volumes are on {name}, which is lost; bring it back, or use `temps volumes restore`"
+        ));
+    }
+    match set.current().find(|volume| volume.is_missing) {
+        Some(volume) => Err(format!(
+            "the volume {} is missing on {name}; use `temps volumes restore`, or give it up with `temps start --empty-volumes`",
+            volume.name
+        )),
+        None => Ok(node),
+    }
+}
+
+fn destination(state: &ClusterState, set: &VolumeSet) -> Result<Option<BackupPlace>, String> {
+    match rules(state, set).to.filter(|_| !set.preview) {
+        Some(name) if !state.backup_destinations.contains_key(&name) => Err(unknown_destination(&name)),
+        name => Ok(name.map(BackupPlace::Destination)),
+    }
+}
+
+pub(crate) fn unknown_destination(name: &str) -> String {
+    format!(
+        "`to` under [backup] names {name:?}, which is not a destination of this cluster; add it with `temps backups add`"
+    )
+}
+
+/// Returns the node that stores the next backup of volumes on `own_node`. That is `own_node` only as a last resort.
+pub(super) fn backup_node(state: &ClusterState, set: &VolumeSet, own_node: NodeId) -> NodeId {
+    let rank = |node: &&Node| {
+        let last_use = set.backups.iter().position(|backup| backup.place == BackupPlace::Node(node.id));
+        let is_unfit = is_evacuated(node) || node.facts.problem.is_some();
+        (is_unfit, last_use.unwrap_or(usize::MAX), Reverse(node.facts.free_disk), node.id)
+    };
+    state.up_nodes().filter(|node| node.id != own_node).min_by_key(rank).map_or(own_node, |node| node.id)
+}
+
+/// Returns the place of a backup, and the backup if the state knows it.
+fn find_backup<'a>(
+    state: &ClusterState,
+    set: &'a VolumeSet,
+    id: Option<&str>,
+) -> Result<(BackupPlace, Option<&'a Snapshot>), String> {
+    let mut backups = set.backups.iter().filter(|backup| id.is_none_or(|id| backup.snapshot.id == id));
+    let newest = backups.clone().next();
+    if let Some(backup) = backups.find(|backup| is_available(state, &backup.place)) {
+        return Ok((backup.place.clone(), Some(&backup.snapshot)));
+    }
+    // A cluster that was restored from its own backup does not know of later backups in the destination.
+    match (destination(state, set).ok().flatten().filter(|_| id.is_none()), newest, id) {
+        (Some(place), ..) => Ok((place, None)),
+        (None, Some(backup), _) => Err(format!(
+            "the backup is in {}, which is not available; bring it back first",
+            place_name(state, &backup.place)
+        )),
+        (None, None, Some(id)) => {
+            Err(format!("there is no backup {id:?}; `temps volumes show` lists the backups"))
+        }
+        (None, None, None) => Err("the volumes have no backup".to_owned()),
+    }
+}
+
+/// Prefers the node that has the volumes, and avoids the one that has their backups.
+fn pick_target(
+    state: &ClusterState,
+    set: &VolumeSet,
+    requested: Option<NodeId>,
+    excluded: Option<NodeId>,
+    bytes: u64,
+) -> Result<NodeId, String> {
+    let nodes =
+        state.nodes.values().filter(|n| Some(n.id) != excluded && requested.is_none_or(|id| id == n.id));
+    let rank = |node: &&Node| {
+        let has_backups =
+            set.backups.first().is_some_and(|backup| backup.place == BackupPlace::Node(node.id));
+        let is_new = node_of(state, set) != Some(node.id);
+        (
+            node.unreachable,
+            is_new,
+            has_backups,
+            state.instances.count(InstanceGroup::ByNode(node.id)),
+            node.id,
+        )
+    };
+    let suitable_nodes = nodes.clone().filter(|node| unsuitability(state, set, node, bytes).is_none());
+    suitable_nodes.min_by_key(rank).map(|node| node.id).ok_or_else(|| {
+        let describe =
+            |node: &Node| Some(format!("{} {}", node.name, unsuitability(state, set, node, bytes)?));
+        let reasons: Vec<_> = nodes.filter_map(describe).collect();
+        let reasons =
+            if reasons.is_empty() { "there is no other node".to_owned() } else { reasons.join(", ") };
+        format!("no node can take the volumes: {reasons}")
+    })
+}
+
+fn unsuitability(state: &ClusterState, set: &VolumeSet, node: &Node, bytes: u64) -> Option<String> {
+    let environment = state.environments.get(&set.id)?;
+    let release = state.live_release(environment);
+    let needed_bytes = bytes.saturating_add(DISK_RESERVE);
+    if node.status == NodeStatus::Lost {
+        Some("is lost".to_owned())
+    } else if node.cordoned {
+        Some("is cordoned".to_owned())
+    } else if let Some(problem) = &node.facts.problem {
+        Some(format!("is degraded ({problem})"))
+    } else if !node.can_run(RuntimeKind::Docker) {
+        Some("does not run containers".to_owned())
+    } else if release.is_some_and(|r| !node.has_labels(&r.spec.placement.required_labels)) {
+        Some("lacks the labels in `placement.require`".to_owned())
+    } else if release.and_then(|r| r.artifact.as_ref()).is_some_and(|image| !node.matches_arch(image)) {
+        Some("has another CPU architecture than the image".to_owned())
+    } else if let Some(free) = node.facts.free_disk.filter(|free| *free < needed_bytes) {
+        Some(format!("has {} free and needs {}", text::bytes(free), text::bytes(needed_bytes)))
+    } else {
+        let lacks_memory =
+            capacity::check(state, &[node], Some(environment), (&release?.spec, &environment.scale));
+        lacks_memory.err().map(|_| "has too little memory".to_owned())
+    }
+}

@@ -1,0 +1,160 @@
+//! Reports which volumes this node has and their sizes, and deletes what the cluster state lists.
+
+use std::collections::BTreeMap;
+use std::error::Error;
+use std::io;
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+use temps_core::command::VolumeCommand;
+use temps_core::model::{ClusterState, Deletion, VolumeSet};
+use temps_core::volumes;
+use tokio::fs;
+use tokio::sync::watch;
+use tokio::time::sleep;
+use tracing::{debug, warn};
+
+use crate::{VolumeEngine, VolumeNode, location};
+
+const INTERVAL: Duration = Duration::from_secs(2);
+const MIN_MEASURE_INTERVAL: Duration = Duration::from_secs(15);
+const MAX_MEASURE_INTERVAL: Duration = Duration::from_secs(6 * 3_600);
+/// Measuring takes at most one part in this many of the time.
+const MEASURE_TIME_RATIO: u32 = 200;
+
+/// Bytes by the engine's name of a volume.
+type Sizes = BTreeMap<String, u64>;
+type Result = std::result::Result<(), Box<dyn Error + Send + Sync>>;
+
+/// Never returns.
+pub(crate) async fn run(node: &VolumeNode) {
+    let (size_sender, sizes) = watch::channel(Sizes::new());
+    let tidy = async {
+        loop {
+            sleep(INTERVAL).await;
+            let (state, sizes) = (node.ledger.state(), sizes.borrow().clone());
+            for set in state.volumes.values() {
+                let result = report_volumes(node, &state, set, &sizes).await;
+                if let Err(error) = result.and(delete_listed(node, set).await) {
+                    debug!(project = set.project, environment = set.environment, %error, "failed to report or delete volumes");
+                }
+            }
+            if let Err(error) = delete_finished_moves(node).await {
+                warn!(%error, "failed to delete the repository of a move");
+            }
+        }
+    };
+    match &node.engine {
+        Some(engine) => _ = tokio::join!(tidy, measure(node, engine, size_sender), resume_leftovers(engine)),
+        None => tidy.await,
+    }
+}
+
+async fn resume_leftovers(engine: &VolumeEngine) {
+    loop {
+        if let Err(error) = engine.runtime.resume_containers().await {
+            warn!(%error, "failed to resume the containers that a backup has paused");
+        }
+        sleep(INTERVAL).await;
+    }
+}
+
+async fn measure(node: &VolumeNode, engine: &VolumeEngine, sizes: watch::Sender<Sizes>) {
+    let has_volumes = |state: &ClusterState| {
+        state.volumes.values().any(|set| set.current().any(|volume| volume.node == node.ledger.node()))
+    };
+    loop {
+        let (started_at, has_volumes) = (Instant::now(), has_volumes(&node.ledger.state()));
+        if !has_volumes {
+            sleep(INTERVAL).await;
+            continue;
+        }
+        match engine.runtime.measure_volumes().await {
+            Ok(measured) => _ = sizes.send_replace(measured),
+            Err(error) => debug!(%error, "failed to measure the volumes"),
+        }
+        sleep((started_at.elapsed() * MEASURE_TIME_RATIO).clamp(MIN_MEASURE_INTERVAL, MAX_MEASURE_INTERVAL))
+            .await;
+    }
+}
+
+async fn report_volumes(node: &VolumeNode, state: &ClusterState, set: &VolumeSet, sizes: &Sizes) -> Result {
+    let own_node = node.ledger.node();
+    let Some(engine) = node.engine.as_ref().filter(|_| volumes::node_of(state, set) == Some(own_node)) else {
+        return Ok(());
+    };
+    let mut found = engine.runtime.find_volumes(set, set.generation).await?;
+    found.retain(|name, _| set.removed_names().all(|removed| removed != name));
+    let volumes: BTreeMap<_, _> =
+        found.into_iter().map(|(name, engine_name)| (name, sizes.get(&engine_name).copied())).collect();
+    // A growing volume must not fill the log.
+    let is_similar = |old: Option<u64>, new: u64| old.is_some_and(|old| old.abs_diff(new) <= old / 20);
+    let is_recorded = |(name, bytes): (&String, &Option<u64>)| {
+        set.current()
+            .any(|v| v.name == *name && !v.is_missing && bytes.is_none_or(|bytes| is_similar(v.bytes, bytes)))
+    };
+    if volumes.iter().all(is_recorded) && set.current().all(|v| v.is_missing || volumes.contains_key(&v.name))
+    {
+        return Ok(());
+    }
+    Ok(node
+        .propose(VolumeCommand::Found {
+            environment: set.id,
+            node: own_node,
+            generation: set.generation,
+            volumes,
+        })
+        .await?)
+}
+
+async fn delete_listed(node: &VolumeNode, set: &VolumeSet) -> Result {
+    for entry @ (own_node, deletion) in set.deletions.iter().filter(|(id, _)| *id == node.ledger.node()) {
+        // A server that has just started may be behind the log, and the name may belong to a new volume by now.
+        node.ledger.barrier().await?;
+        if !node.ledger.state().volumes.get(&set.id).is_some_and(|set| set.deletions.contains(entry)) {
+            continue;
+        }
+        match (deletion, &node.engine) {
+            (Deletion::Backups, _) => remove_dir(&location::backups_dir(&node.data_dir, set)).await?,
+            (_, None) => continue,
+            (Deletion::Volume { name, generation }, Some(engine)) => {
+                if let Some(engine_name) = engine.runtime.find_volumes(set, *generation).await?.get(name) {
+                    engine.runtime.delete_volume(engine_name).await?;
+                }
+            }
+            (Deletion::Generation(generation), Some(engine)) => {
+                for engine_name in engine.runtime.find_volumes(set, *generation).await?.values() {
+                    engine.runtime.delete_volume(engine_name).await?;
+                }
+            }
+        }
+        node.propose(VolumeCommand::Deleted {
+            environment: set.id,
+            node: *own_node,
+            deletion: deletion.clone(),
+        })
+        .await?;
+    }
+    Ok(())
+}
+
+async fn delete_finished_moves(node: &VolumeNode) -> Result {
+    let Ok(mut entries) = fs::read_dir(location::moves_dir(&node.data_dir)).await else { return Ok(()) };
+    while let Some(entry) = entries.next_entry().await? {
+        let is_used = || {
+            volumes::tasks(&node.ledger.state())
+                .any(|(set, task)| entry.file_name() == *location::move_name(set.id, task.id))
+        };
+        if !is_used() && node.ledger.barrier().await.is_ok() && !is_used() {
+            remove_dir(&entry.path()).await?;
+        }
+    }
+    Ok(())
+}
+
+async fn remove_dir(dir: &Path) -> io::Result<()> {
+    match fs::remove_dir_all(dir).await {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        result => result,
+    }
+}

@@ -1,0 +1,205 @@
+//! Serves a directory by restic's REST protocol, version 2. The directory has the layout of a local repository, so
+//! restic can also open it directly.
+
+use std::io::{self, SeekFrom};
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use axum::body::Body;
+use axum::response::{IntoResponse, Response};
+use futures_util::TryStreamExt;
+use http::header::{CONTENT_LENGTH, CONTENT_TYPE, RANGE};
+use http::{HeaderMap, Method, Request, StatusCode};
+use nix::fcntl::{PosixFadviseAdvice, posix_fadvise};
+use serde_json::{Value, json};
+use temps_agent::store::free_space;
+use temps_core::text;
+use temps_core::volumes::prepare::DISK_RESERVE;
+use tokio::fs::{self, File};
+use tokio::io::{AsyncReadExt, AsyncSeekExt, AsyncWriteExt};
+use tokio_util::io::ReaderStream;
+
+const FILE_TYPES: [&str; 5] = ["data", "index", "keys", "locks", "snapshots"];
+const LIST_CONTENT_TYPE: &str = "application/vnd.x.restic.rest.v2";
+const READ_BUFFER_BYTES: usize = 256 << 10;
+/// Holds files while they are written.
+const TEMPORARY_DIR: &str = "tmp";
+const MAX_WRITE_TIME: Duration = Duration::from_secs(3_600);
+
+/// `path` is relative to the repository.
+pub(crate) async fn respond(dir: &Path, path: &str, request: Request<Body>) -> Response {
+    let (head, body) = request.into_parts();
+    let result = match (&head.method, parse_path(path)) {
+        (&Method::POST, Some(Resource::Repository)) => create(dir).await,
+        (&Method::GET, Some(Resource::List(file_type))) => list(dir, file_type).await,
+        (&Method::GET | &Method::HEAD, Some(Resource::File(file))) => {
+            read(&dir.join(file), &head.method, &head.headers).await
+        }
+        (&Method::POST, Some(Resource::File(file))) => write(dir, &file, body).await,
+        (&Method::DELETE, Some(Resource::File(file))) => {
+            fs::remove_file(dir.join(file)).await.map(|()| ().into_response())
+        }
+        _ => return StatusCode::BAD_REQUEST.into_response(),
+    };
+    result.unwrap_or_else(|error| {
+        let status = match error.kind() {
+            io::ErrorKind::NotFound => StatusCode::NOT_FOUND,
+            io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => StatusCode::INSUFFICIENT_STORAGE,
+            _ => StatusCode::INTERNAL_SERVER_ERROR,
+        };
+        (status, error.to_string()).into_response()
+    })
+}
+
+enum Resource<'a> {
+    Repository,
+    List(&'a str),
+    File(PathBuf),
+}
+
+fn parse_path(path: &str) -> Option<Resource<'_>> {
+    let is_id = |name: &str| name.len() == 64 && name.bytes().all(|byte| byte.is_ascii_hexdigit());
+    match path.split_once('/') {
+        None if path.is_empty() => Some(Resource::Repository),
+        None if path == "config" => Some(Resource::File(path.into())),
+        Some((file_type, "")) if FILE_TYPES.contains(&file_type) => Some(Resource::List(file_type)),
+        Some(("data", name)) if is_id(name) => {
+            Some(Resource::File(["data", &name[..2], name].iter().collect()))
+        }
+        Some((file_type, name)) if FILE_TYPES.contains(&file_type) && is_id(name) => {
+            Some(Resource::File(path.into()))
+        }
+        _ => None,
+    }
+}
+
+async fn create(dir: &Path) -> io::Result<Response> {
+    for name in FILE_TYPES {
+        fs::create_dir_all(dir.join(name)).await?;
+    }
+    for parent in dir.ancestors().take(4) {
+        sync_dir(parent).await;
+    }
+    Ok(().into_response())
+}
+
+async fn list(dir: &Path, file_type: &str) -> io::Result<Response> {
+    if file_type == "locks" {
+        let _ = clear_temporary_files(dir).await;
+    }
+    let (mut dirs, mut files) = (vec![dir.join(file_type)], Vec::<Value>::new());
+    while let Some(dir) = dirs.pop() {
+        let mut entries = fs::read_dir(dir).await?;
+        while let Some(entry) = entries.next_entry().await? {
+            match entry.metadata().await {
+                Ok(metadata) if metadata.is_dir() => dirs.push(entry.path()),
+                Ok(metadata) => {
+                    files.push(json!({ "name": entry.file_name().to_string_lossy(), "size": metadata.len() }))
+                }
+                Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+                Err(error) => return Err(error),
+            }
+        }
+    }
+    Ok(([(CONTENT_TYPE, LIST_CONTENT_TYPE)], Value::from(files).to_string()).into_response())
+}
+
+async fn read(path: &Path, method: &Method, headers: &HeaderMap) -> io::Result<Response> {
+    let mut file = File::open(path).await?;
+    let size = file.metadata().await?.len();
+    let (status, start, end) = match headers.get(RANGE).map(|range| parse_range(range.to_str().ok()?, size)) {
+        None => (StatusCode::OK, 0, size),
+        Some(Some((start, end))) => (StatusCode::PARTIAL_CONTENT, start, end),
+        Some(None) => return Ok(StatusCode::RANGE_NOT_SATISFIABLE.into_response()),
+    };
+    file.seek(SeekFrom::Start(start)).await?;
+    let body = match *method {
+        Method::HEAD => Body::empty(),
+        _ => Body::from_stream(ReaderStream::with_capacity(file.take(end - start), READ_BUFFER_BYTES)),
+    };
+    Ok((status, [(CONTENT_LENGTH, end - start)], body).into_response())
+}
+
+/// Returns the first byte of a range, and the one after its last.
+fn parse_range(range: &str, size: u64) -> Option<(u64, u64)> {
+    let (start, last) = range.strip_prefix("bytes=")?.split_once('-')?;
+    let end = if last.is_empty() { size } else { last.parse::<u64>().ok()?.saturating_add(1).min(size) };
+    Some((start.parse().ok()?, end)).filter(|(start, end)| start < end)
+}
+
+async fn write(dir: &Path, file: &Path, body: Body) -> io::Result<Response> {
+    // Locks and indexes may use the reserve, because deleting data needs them.
+    let free_bytes = free_space(dir)?;
+    if file.starts_with("data") && free_bytes < DISK_RESERVE {
+        let message = format!("{} has {} free", dir.display(), text::bytes(free_bytes));
+        return Err(io::Error::new(io::ErrorKind::StorageFull, message));
+    }
+    let (path, temporary_dir) = (dir.join(file), dir.join(TEMPORARY_DIR));
+    let parent = path.parent().unwrap_or(dir);
+    if !fs::try_exists(parent).await? {
+        fs::create_dir_all(parent).await?;
+        sync_dir(parent.parent().unwrap_or(dir)).await;
+    }
+    fs::create_dir_all(&temporary_dir).await?;
+    let (temporary_file, temporary_path) = tempfile::NamedTempFile::new_in(temporary_dir)?.into_parts();
+    let (mut output, mut chunks) = (File::from_std(temporary_file), body.into_data_stream());
+    while let Some(chunk) = chunks.try_next().await.map_err(io::Error::other)? {
+        output.write_all(&chunk).await?;
+    }
+    output.flush().await?;
+    output.sync_all().await?;
+    // The backup is then read back from the disk, and not from memory.
+    let _ = posix_fadvise(&output, 0, 0, PosixFadviseAdvice::POSIX_FADV_DONTNEED);
+    fs::rename(&temporary_path, &path).await?;
+    sync_dir(parent).await;
+    Ok(().into_response())
+}
+
+/// Deletes the files that a killed server has left incomplete.
+async fn clear_temporary_files(dir: &Path) -> io::Result<()> {
+    let mut entries = fs::read_dir(dir.join(TEMPORARY_DIR)).await?;
+    while let Some(entry) = entries.next_entry().await? {
+        if entry.metadata().await?.modified()?.elapsed().is_ok_and(|age| age > MAX_WRITE_TIME) {
+            fs::remove_file(entry.path()).await?;
+        }
+    }
+    Ok(())
+}
+
+/// Some network file systems cannot sync a directory.
+async fn sync_dir(dir: &Path) {
+    if let Ok(dir) = File::open(dir).await {
+        let _ = dir.sync_all().await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{parse_path, parse_range};
+
+    #[test]
+    fn paths_stay_inside_the_repository() {
+        let id = "a".repeat(64);
+        assert!(parse_path(&format!("data/{id}")).is_some());
+        for path in [
+            "..",
+            "../config",
+            "/config",
+            "data/../config",
+            "tmp/",
+            &format!("../{id}"),
+            &format!("data/{id}/"),
+        ] {
+            assert!(parse_path(path).is_none(), "{path}");
+        }
+    }
+
+    #[test]
+    fn ranges_end_with_the_file() {
+        let ranges = ["bytes=0-3", "bytes=4-", "bytes=8-99", "bytes=10-", "bytes=5-2", "bytes=-4"];
+        assert_eq!(
+            ranges.map(|range| parse_range(range, 10)),
+            [Some((0, 4)), Some((4, 10)), Some((8, 10)), None, None, None]
+        );
+    }
+}

@@ -1,0 +1,41 @@
+//! Volumes and their tasks.
+
+use temps_core::text;
+
+use crate::proto::{EnvironmentVolumes, Volume, VolumeBackup, VolumeTask};
+
+#[must_use]
+pub fn size(volume: &Volume) -> String {
+    volume.bytes.map_or_else(|| "-".to_owned(), text::bytes)
+}
+
+#[must_use]
+pub fn state(volume: &Volume) -> String {
+    volume.state.replace('_', " ")
+}
+
+#[must_use]
+pub fn duration(task: &VolumeTask) -> String {
+    let millis = task.ended_ms.map(|ended| ended.saturating_sub(task.started_ms));
+    millis.map_or_else(|| "-".to_owned(), |millis| text::duration(millis.div_ceil(1_000) * 1_000))
+}
+
+#[must_use]
+pub fn details(task: &VolumeTask) -> String {
+    match (task.state.as_str(), task.kind.as_str()) {
+        ("succeeded", "backup") => format!("backup {}", task.backup),
+        ("succeeded", "restore") => format!("backup {} on {}", task.backup, task.node),
+        ("succeeded", _) => format!("to {}", task.node),
+        _ => task.detail.clone(),
+    }
+}
+
+#[must_use]
+pub fn place(backup: &VolumeBackup) -> String {
+    if backup.available { backup.place.clone() } else { format!("{} (not available)", backup.place) }
+}
+
+#[must_use]
+pub fn running_task(set: &EnvironmentVolumes) -> Option<&VolumeTask> {
+    set.tasks.first().filter(|task| task.ended_ms.is_none())
+}

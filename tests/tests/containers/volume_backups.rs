@@ -1,0 +1,180 @@
+//! Backups and restores of volumes, with real restic, SQLite and Garage.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use nix::sys::signal::Signal;
+use temps_tests::cluster::Cluster;
+use temps_tests::cluster::deployment::{json_list, json_str};
+use temps_tests::error::Result;
+use temps_tests::machine::capture_stdout;
+use temps_tests::services::conda;
+use temps_tests::services::garage::{BUCKET, Garage, READ_WRITE_KEY, REGION, SECRET_KEY};
+use temps_tests::services::webhook::WebhookReceiver;
+use temps_tests::stateful::{self, Data, PROJECT, TIMEOUT, run_task, run_task_ok, show};
+use temps_tests::{check, faults, wait};
+
+/// Creates the recovery key, and returns its path.
+fn create_recovery_key(cluster: &Cluster) -> Result<String> {
+    let path = cluster.root().join("recovery.key").to_string_lossy().into_owned();
+    cluster.cli().text(&["cluster", "recovery-key", "--file", &path])?;
+    Ok(path)
+}
+
+fn add_bucket(cluster: &Cluster) -> Result<Garage> {
+    let (garage, secret_file) =
+        (Garage::start(cluster.root(), cluster.host_ip())?, cluster.root().join("s3.key"));
+    fs::write(&secret_file, SECRET_KEY)?;
+    let (to, secret_path) = (format!("s3://{BUCKET}/temps"), secret_file.to_string_lossy());
+    let store = ["--to", &to, "--s3-endpoint", &garage.endpoint, "--region", REGION];
+    let key = ["--access-key", READ_WRITE_KEY, "--secret-key-file", &secret_path];
+    cluster.cli().text(&[&["backups", "add", "offsite"][..], &store, &key].concat())?;
+    Ok(garage)
+}
+
+/// The cluster's backup is older than any backup of the volumes.
+pub(crate) fn survive_the_cluster(_: &mut Cluster) -> Result {
+    let mut cluster = stateful::start_cluster("15s")?;
+    let key = create_recovery_key(&cluster)?;
+    let garage = add_bucket(&cluster)?;
+    stateful::deploy(&cluster, &[("to", "offsite"), ("schedule", "* * * * *")])?;
+    let cluster_backup = cluster.root().join("cluster.age").to_string_lossy().into_owned();
+    cluster.cli().text(&["backups", "save", &cluster_backup])?;
+    let data = Data::current(&cluster)?;
+    data.add_uploads("first", 20_000_000)?;
+    wait::until("a scheduled backup", TIMEOUT, || !json_list(&show(&cluster), "backups").is_empty())?;
+    let (checksums, rows) = (data.checksums()?, data.row_count()?);
+    run_task_ok(&cluster, &["backup"])?;
+    let volume =
+        data.db.parent().and_then(Path::file_name).unwrap_or_default().to_string_lossy().into_owned();
+    let password = cluster.cli().text(&["volumes", "key"])?;
+    cluster.nodes.iter_mut().try_for_each(|node| node.destroy())?;
+
+    // As in the documentation.
+    let (cluster_id, target) = (volume.split('-').nth(1).unwrap_or_default(), cluster.root().join("by-hand"));
+    let mut restic = Command::new(conda::find_program("restic")?);
+    restic.env_clear().env("RESTIC_PASSWORD", password.trim()).env("AWS_DEFAULT_REGION", REGION);
+    restic.env("AWS_ACCESS_KEY_ID", READ_WRITE_KEY).env("AWS_SECRET_ACCESS_KEY", SECRET_KEY);
+    restic.args([
+        "-r",
+        &format!("s3:{}/{BUCKET}/temps/volumes/{cluster_id}/{PROJECT}.production.e1", garage.endpoint),
+    ]);
+    restic
+        .args(["restore", "latest:/volumes", "--tag", "verified", "--no-lock", "--no-cache", "--target"])
+        .arg(&target);
+    capture_stdout(restic, "restic")?;
+    let by_hand = Data { node: 0, db: target.join("db"), uploads: target.join("uploads") };
+    by_hand.check_database(rows)?;
+    check!(by_hand.checksums()? == checksums, "the uploads that restic alone restored differ");
+
+    let mut node = cluster.new_node("n4", "15s")?;
+    node.launch(&["--restore", &cluster_backup, "--key-file", &key])?;
+    cluster.nodes = vec![node];
+    stateful::install_restic(&cluster, 0)?;
+    wait::until("the new machine to run containers", TIMEOUT, || {
+        cluster.cli().json(&["nodes", "list"]).is_ok_and(|nodes| nodes.to_string().contains("docker"))
+    })?;
+    run_task_ok(&cluster, &["restore"])?;
+    stateful::deploy(&cluster, &[("to", "offsite")])?;
+    let restored = Data::current(&cluster)?;
+    restored.check_continues(&by_hand)?;
+    check!(restored.checksums()? == checksums, "the restored uploads differ");
+    cluster.close()
+}
+
+/// A small file system that is unmounted on drop.
+struct SmallDisk(PathBuf);
+
+impl SmallDisk {
+    fn mount(&self, options: &str) -> Result {
+        fs::create_dir_all(&self.0)?;
+        let mut command = Command::new("mount");
+        command.args(["-t", "tmpfs", "-o", options, "tmpfs"]).arg(&self.0);
+        capture_stdout(command, "mount").map(drop)
+    }
+}
+
+impl Drop for SmallDisk {
+    fn drop(&mut self) {
+        let _ = Command::new("umount").arg("--lazy").arg(&self.0).status();
+    }
+}
+
+fn flip_bit_in_largest_file(dir: &Path) -> Result {
+    let mut command = Command::new("find");
+    command.arg(dir).args(["-type", "f", "-printf", "%020s %p\n"]);
+    let files = capture_stdout(command, "find")?;
+    let path = files.lines().max().and_then(|line| line.split_once(' ')).unwrap_or_default().1;
+    let mut bytes = fs::read(path)?;
+    let middle = bytes.len() / 2;
+    bytes[middle] ^= 1;
+    Ok(fs::write(path, bytes)?)
+}
+
+pub(crate) fn report_faults_and_lose_nothing(_: &mut Cluster) -> Result {
+    let cluster = stateful::start_cluster("15s")?;
+    let (receiver, disk) = (WebhookReceiver::subscribe(&cluster)?, SmallDisk(cluster.root().join("nas")));
+    let await_notification = |text: &str| {
+        wait::until(&format!("a notification with {text:?}"), TIMEOUT, || {
+            let webhooks = receiver.received_webhooks();
+            webhooks.iter().any(|webhook| {
+                webhook.body["topic"] == "volume_failed" && webhook.body.to_string().contains(text)
+            })
+        })
+    };
+    let expect_failure = |text: &str| {
+        let task = run_task(&cluster, &["backup"])?;
+        check!(json_str(&task, "detail").contains(text), "{task}");
+        await_notification(text)
+    };
+    create_recovery_key(&cluster)?;
+    // Temps leaves 512 MiB free.
+    disk.mount("size=570m")?;
+    cluster.cli().text(&["backups", "add", "nas", "--to", &disk.0.to_string_lossy()])?;
+    stateful::deploy(&cluster, &[("to", "nas")])?;
+    let data = Data::current(&cluster)?;
+    data.add_uploads("first", 20_000_000)?;
+    let (first_checksums, first_rows) = (data.checksums()?, data.row_count()?);
+    let first_backup = json_str(&run_task_ok(&cluster, &["backup"])?, "backup");
+
+    flip_bit_in_largest_file(&disk.0)?;
+    expect_failure("the backups are damaged")?;
+    run_task_ok(&cluster, &["backup"])?;
+
+    data.add_uploads("second", 100_000_000)?;
+    expect_failure("is full")?;
+    run_task_ok(&cluster, &["restore", "--backup", &first_backup])?;
+    let restored = Data::current(&cluster)?;
+    restored.check_database(first_rows)?;
+    check!(restored.checksums()? == first_checksums, "the first backup is damaged");
+    check!(restored != data && data.checksums()?.len() == 1_200, "the restore changed the old volumes");
+
+    let garage = add_bucket(&cluster)?;
+    stateful::deploy(&cluster, &[("to", "offsite")])?;
+    run_task_ok(&cluster, &["backup"])?;
+    faults::signal(garage.pid(), Signal::SIGSTOP)?;
+    expect_failure("cannot open the repository in offsite")?;
+    faults::signal(garage.pid(), Signal::SIGCONT)?;
+    wait::until("the retry to succeed", TIMEOUT, || show(&cluster)["tasks"][0]["state"] == "succeeded")?;
+
+    // As after `docker volume prune`.
+    cluster.cli().text(&["stop", "-p", PROJECT, "-y"])?;
+    cluster.await_no_stray_containers(PROJECT, 0, TIMEOUT)?;
+    let (engine, volume) =
+        (cluster.engine(restored.node)?, restored.uploads.parent().and_then(Path::file_name));
+    engine.remove_volume(&volume.unwrap_or_default().to_string_lossy())?;
+    await_notification("is missing")?;
+    cluster.cli().run(&["start", "-p", PROJECT])?;
+    wait::until("the start to be refused", TIMEOUT, || {
+        cluster
+            .cli()
+            .run(&["status", "-p", PROJECT])
+            .is_ok_and(|output| output.stdout.contains("temps volumes restore"))
+    })?;
+    check!(!restored.uploads.exists(), "an empty volume was created");
+    run_task_ok(&cluster, &["restore"])?;
+    check!(Data::current(&cluster)?.checksums()? == first_checksums, "the uploads differ");
+    drop(disk);
+    cluster.close()
+}

@@ -1,0 +1,136 @@
+//! Volumes that leave their machine: by a drain, by a move that fails halfway, and by a restore.
+
+use temps_tests::cluster::Cluster;
+use temps_tests::cluster::deployment::{json_list, json_str};
+use temps_tests::error::Result;
+use temps_tests::stateful::{self, Data, PROJECT, TIMEOUT, run_task_ok, show};
+use temps_tests::{check, check_eq, wait};
+
+/// Backs up and drains under load, and returns the new volumes.
+fn back_up_and_drain(cluster: &Cluster, upload_bytes: u64) -> Result<Data> {
+    stateful::deploy(cluster, &[])?;
+    let old = Data::current(cluster)?;
+    old.add_uploads("first", upload_bytes)?;
+    let checksums = old.checksums()?;
+    let load = stateful::start_load(cluster);
+    run_task_ok(cluster, &["backup"])?;
+    let output = cluster.cli().run(&["nodes", "drain", &cluster.nodes[old.node].name, "--detach"])?;
+    check!(output.code == 0 && output.stderr.contains("the application pauses for about"), "{output:#?}");
+    wait::until("the drain", TIMEOUT, || {
+        cluster
+            .cli()
+            .run(&["nodes", "drain", &cluster.nodes[old.node].name, "--timeout", "30s"])
+            .is_ok_and(|o| o.code == 0)
+    })?;
+    let report = load.stop()?;
+    check!(report.has_no_failures(), "{}", report.table());
+    let new = Data::current(cluster)?;
+    check!(new.node != old.node && new.checksums()? == checksums, "the uploads differ after the move");
+    new.check_continues(&old)?;
+
+    let volumes = show(cluster);
+    for volume in json_list(&volumes, "volumes") {
+        let output = cluster.cli().run(&["volumes", "rm", &json_str(volume, "id"), "-y"])?;
+        check_eq!(output.code, if volume["state"] == "replaced" { 0 } else { 6 }, "{volume}: {output:#?}");
+    }
+    wait::until("the old volumes to be deleted", TIMEOUT, || !old.db.exists() && !old.uploads.exists())?;
+    cluster.cli().text(&["nodes", "uncordon", &cluster.nodes[old.node].name])?;
+    Ok(new)
+}
+
+pub(crate) fn survive_drain_and_machine_loss(_: &mut Cluster) -> Result {
+    let mut cluster = stateful::start_cluster("5s")?;
+    let data = back_up_and_drain(&cluster, 5_000_000)?;
+    let (checksums, rows) = (data.checksums()?, data.row_count()?);
+    run_task_ok(&cluster, &["backup"])?;
+    cluster.nodes[data.node].destroy()?;
+    wait::until("the loss to be noticed", TIMEOUT, || show(&cluster)["volumes"][0]["state"] == "lost")?;
+    let summary = cluster.cli().text(&["volumes", "restore", "-p", PROJECT, "-y"])?;
+    check!(summary.contains("s old)") || summary.contains("m old)"), "{summary}");
+    let restored = Data::current(&cluster)?;
+    restored.check_database(rows)?;
+    check!(restored.checksums()? == checksums, "the restored uploads differ");
+    cluster.close()
+}
+
+pub(crate) fn large_drain_fails_no_request(_: &mut Cluster) -> Result {
+    let cluster = stateful::start_cluster("15s")?;
+    back_up_and_drain(&cluster, 500_000_000)?;
+    cluster.close()
+}
+
+/// Parts of what `temps volumes show` says in each stage.
+const STAGES: [&str; 6] = [
+    "copying the volumes",
+    "filling new volumes",
+    "stopping the application",
+    "copying the last changes",
+    "applying the last changes",
+    "starting the application",
+];
+
+pub(crate) fn survive_server_kills(_: &mut Cluster) -> Result {
+    interrupt_each_stage(|cluster, node| {
+        cluster.nodes[node].kill()?;
+        cluster.nodes[node].restart()
+    })
+}
+
+pub(crate) fn survive_power_losses(_: &mut Cluster) -> Result {
+    interrupt_each_stage(|cluster, node| {
+        cluster.nodes[node].power_off()?;
+        wait::until("the loss to be noticed", TIMEOUT, || cluster.up_node_count() == 2)?;
+        cluster.nodes[node].power_on()
+    })
+}
+
+fn interrupt_each_stage(interrupt: fn(&mut Cluster, usize) -> Result) -> Result {
+    let mut cluster = stateful::start_cluster("5s")?;
+    stateful::deploy(&cluster, &[])?;
+    let mut data = Data::current(&cluster)?;
+    data.add_uploads("first", 10_000_000)?;
+    let checksums = data.checksums()?;
+    for (index, stage) in STAGES.into_iter().enumerate() {
+        for is_source in [true, false] {
+            let (target, case) = ((data.node + 1) % 3, format!("{stage}, source: {is_source}"));
+            wait::until("all nodes to be healthy", TIMEOUT, || {
+                cluster.cli().run(&["status", "--check"]).is_ok_and(|output| output.code == 0)
+            })?;
+            let id = stateful::start_task(&cluster, &["move", "--to", &cluster.nodes[target].name])?;
+            // A short stage may pass between two polls.
+            wait::until(stage, TIMEOUT, || {
+                let task = show(&cluster)["tasks"][0].take();
+                task["state"] == "succeeded"
+                    || STAGES[index..].iter().any(|stage| json_str(&task, "detail").contains(stage))
+            })?;
+            interrupt(&mut cluster, if is_source { data.node } else { target })?;
+            let task = stateful::await_task(&cluster, id, TIMEOUT)?;
+            let current = Data::current(&cluster)?;
+            let rows = current.row_count()?;
+            wait::until("the writer to write", TIMEOUT, || {
+                current.row_count().is_ok_and(|count| count > rows)
+            })?;
+            check!(task["state"] != "succeeded" || current.node == target, "{case}: {task}");
+            check!(current.checksums()? == checksums, "{case}: the uploads differ");
+            if current != data {
+                current.check_continues(&data)?;
+            }
+            current.check_database(rows)?;
+            let containers = cluster.containers_of(PROJECT)?;
+            let writers = containers
+                .iter()
+                .filter(|c| c.container.is_running() && c.container.label("process") == "writer");
+            check_eq!(writers.count(), 1, "{case}: writers");
+            for volume in
+                json_list(&show(&cluster), "volumes").iter().filter(|volume| volume["state"] == "replaced")
+            {
+                cluster.cli().text(&["volumes", "rm", &json_str(volume, "id"), "-y"])?;
+            }
+            data = current;
+        }
+    }
+    wait::until("incomplete copies to be deleted", TIMEOUT, || {
+        (0..3).filter_map(|node| cluster.engine(node).ok()?.volumes().ok()).flatten().count() == 2
+    })?;
+    cluster.close()
+}
