@@ -53,6 +53,8 @@ pub fn start_cluster(lease: &str) -> Result<Cluster> {
 pub fn install_restic(cluster: &Cluster, node: usize) -> Result {
     let dir = cluster.root().join(format!("restic-image-{node}"));
     copy_program(&conda::find_program("restic")?, &dir.join("root"), "usr/bin/restic")?;
+    // restic needs the dynamic loader, which `ldd` does not list for it.
+    copy_program(Path::new("/bin/sh"), &dir.join("root"), "bin/sh")?;
     copy_program(Path::new("/bin/busybox"), &dir.join("root"), "bin/busybox")?;
     for name in ["sleep", "sync"] {
         std::os::unix::fs::symlink("busybox", dir.join("root/bin").join(name))?;
