@@ -51,7 +51,7 @@ pub fn start_cluster(lease: &str) -> Result<Cluster> {
 }
 
 pub fn install_restic(cluster: &Cluster, node: usize) -> Result {
-    let dir = cluster.root().join(format!("restic-image-{node}"));
+    let dir = cluster.root().join(format!("restic-image-{}", cluster.nodes[node].name));
     copy_program(&conda::find_program("restic")?, &dir.join("root"), "usr/bin/restic")?;
     // restic needs the dynamic loader, which `ldd` does not list for it.
     copy_program(Path::new("/bin/sh"), &dir.join("root"), "bin/sh")?;

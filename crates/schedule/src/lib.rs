@@ -12,6 +12,8 @@ use jiff::tz::{AmbiguousOffset, TimeZone};
 
 const MAX_EXPRESSION_BYTES: usize = 256;
 const MINUTE: u64 = 60_000;
+/// The name of each field, and its number of values.
+const FIELDS: [(&str, u32); 5] = [("minute", 60), ("hour", 24), ("day", 31), ("month", 12), ("weekday", 7)];
 
 #[derive(Clone, Debug)]
 pub struct Schedule {
@@ -126,6 +128,12 @@ fn parse_cron(expression: &str) -> Result<Cron, String> {
     if !is_name && field_count != 5 {
         return Err(format!("it needs 5 fields, not {field_count}"));
     }
+    if !is_name {
+        expression
+            .split_whitespace()
+            .zip(FIELDS)
+            .try_for_each(|(field, limits)| check_field(field, limits))?;
+    }
     // `5/15` is common for `5-59/15`.
     let parser =
         CronParser::builder().seconds(Seconds::Disallowed).year(Year::Disallowed).sloppy_ranges(true).build();
@@ -141,6 +149,29 @@ fn parse_cron(expression: &str) -> Result<Cron, String> {
         Ok(_) => Ok(cron),
         Err(_) => Err("there is no such date".to_owned()),
     }
+}
+
+/// Explains common mistakes that `croner` accepts, or reports in its own terms.
+fn check_field(field: &str, (name, value_count): (&str, u32)) -> Result<(), String> {
+    for part in field.split(',') {
+        let (range, step) = part.split_once('/').unwrap_or((part, ""));
+        let bounds = range
+            .split_once('-')
+            .and_then(|(from, to)| Some((from.parse::<u32>().ok()?, to.parse::<u32>().ok()?)));
+        if step.parse().is_ok_and(|step: u32| step > value_count) {
+            return Err(format!("the step {step} is larger than the range of the {name} field"));
+        }
+        // Sunday is both 0 and 7.
+        if let Some((from, to)) = bounds.filter(|(from, to)| from > to && (name, *to) != ("weekday", 0)) {
+            return Err(format!(
+                "the range {from}-{to} runs backwards; write two ranges, separated by a comma"
+            ));
+        }
+        if let Some(word) = range.split(|c: char| !c.is_alphabetic()).find(|word| word.len() > 4) {
+            return Err(format!("{word:?} is too long; names have three letters, such as MON or JAN"));
+        }
+    }
+    Ok(())
 }
 
 /// Rounds down to a second, because `croner` counts in seconds.

@@ -75,3 +75,13 @@ fn finds_the_last_due_time_of_a_long_period() {
     assert_eq!(last("@daily", millis("2027-06-01T00:00Z"), "2027-06-01T10:00Z"), None);
     assert_eq!(last("@daily", millis("2030-01-01T00:00Z"), "2027-06-01T10:00Z"), None);
 }
+
+#[test]
+fn explains_common_mistakes() {
+    for (expression, reason) in
+        [("*/90 * * * *", "step 90"), ("0 22-2 * * *", "runs backwards"), ("0 0 * * Monday", "three letters")]
+    {
+        let error = crate::Schedule::parse(expression, "UTC").unwrap_err().to_string();
+        assert!(error.contains(reason), "{error}");
+    }
+}

@@ -158,6 +158,7 @@ impl ScreenshotSession<'_> {
             ("logs", "/projects/hello/production/logs"),
             ("variables", "/projects/hello/production/variables"),
             ("jobs", "/projects/hello/production/jobs"),
+            ("volumes", "/projects/hello/production/volumes"),
             ("environment-domains", "/projects/hello/production/domains"),
             ("settings", "/projects/hello/production/settings"),
             ("deployments", "/deployments"),

@@ -103,9 +103,9 @@ impl Drop for SmallDisk {
 
 fn flip_bit_in_largest_file(dir: &Path) -> Result {
     let mut command = Command::new("find");
-    command.arg(dir).args(["-type", "f", "-printf", "%020s %p\n"]);
+    command.arg(dir).args(["-type", "f", "-printf", "%20s %p\n"]);
     let files = capture_stdout(command, "find")?;
-    let path = files.lines().max().and_then(|line| line.split_once(' ')).unwrap_or_default().1;
+    let path = files.lines().max().and_then(|line| line.trim_start().split_once(' ')).unwrap_or_default().1;
     let mut bytes = fs::read(path)?;
     let middle = bytes.len() / 2;
     bytes[middle] ^= 1;

@@ -214,5 +214,5 @@ fn unknown_job(JobRequest { project, environment, job }: &JobRequest) -> Failure
     let message = format!(
         "there is no job {job:?} in the live release of {project} ({environment}); see `temps jobs list`"
     );
-    Failure::new(Code::Usage, message)
+    Failure::other(message)
 }

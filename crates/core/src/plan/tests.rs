@@ -25,6 +25,7 @@ mod schema;
 mod strategies;
 mod takeover;
 mod traffic;
+mod volumes;
 mod workers;
 
 /// A three-node test cluster whose agents act immediately, one observation at a time.

@@ -11,6 +11,7 @@ use crate::file::{self, Problem};
 /// The defaults that differ most between tools.
 const DEFAULTS_COMMENT: &str =
     "# Unless set below, Temps uses its own check intervals and SIGTERM, sets PORT, and redirects to HTTPS.";
+/// The order of the sections. Any other follows them.
 const SECTIONS: [&str; 13] = [
     "project",
     "build",
@@ -75,7 +76,8 @@ fn add_user_tasks(draft: &mut Draft) {
 
 fn to_text(draft: &Draft, source_name: &str) -> Result<String, String> {
     let mut sections = Vec::new();
-    for name in SECTIONS {
+    let other_names = draft.table.keys().map(String::as_str).filter(|name| !SECTIONS.contains(name));
+    for name in SECTIONS.into_iter().chain(other_names) {
         let Some(section) =
             draft.table.get(name).filter(|value| value.as_table().is_some_and(|t| !t.is_empty()))
         else {

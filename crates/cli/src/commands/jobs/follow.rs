@@ -7,7 +7,7 @@ use temps_wire::proto::{JobRequest, JobRun, LogLine, LogsRequest};
 
 use super::{fetch_job, unknown_job};
 use crate::commands::logs::print_line;
-use crate::exit::{Code, Failure};
+use crate::exit::Failure;
 use crate::screen::{Screen, escape};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(300);
@@ -120,12 +120,16 @@ impl Position {
         screen: &mut Screen,
     ) -> Result<(), Failure> {
         let mut lines = client.send(request, Api::logs).await?;
-        let mut repeated = *self;
+        let (mut repeated, mut new_count) = (*self, 0);
         while let Some(line) = lines.message().await.map_err(ClientError::from)? {
             if !repeated.skips(&line) {
+                new_count += 1;
                 print_line(screen, &line)?;
                 self.advance(&line);
             }
+        }
+        if !request.follow && new_count >= MAX_LINES {
+            screen.warn(&format!("lines may be missing before the last {MAX_LINES}"));
         }
         Ok(())
     }
@@ -162,6 +166,6 @@ async fn fetch_run(client: &Client, request: &JobRequest, number: Option<u64>) -
             }
             None => format!("job {job} has not run yet; run it with `temps jobs run {job}`"),
         };
-        Failure::new(Code::Usage, message)
+        Failure::other(message)
     })
 }

@@ -130,7 +130,7 @@ impl Cluster {
 }
 
 /// Returns the spec of a single exclusive instance with a volume.
-fn database_spec() -> Spec {
+pub(super) fn database_spec() -> Spec {
     let mut spec = web_spec(1);
     spec.volumes.insert("data".to_owned(), "/data".to_owned());
     let process = spec.processes.get_mut("web").unwrap();

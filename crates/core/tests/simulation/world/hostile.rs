@@ -5,12 +5,13 @@ use rand::rngs::StdRng;
 use temps_core::command::{
     Access, Action, AddressCommand, Command, DeliveryAttempt, DeliveryFailure, JobCommand, JobOperation,
     Lifecycle, NewChannel, NewCode, NotifyCommand, Observation, Reboot, RefChanges, RefTarget,
-    SettingsChange,
+    SettingsChange, TaskRequest, VolumeCommand,
 };
 use temps_core::model::{
     AddressMethod, Cause, ChannelId, DeploymentId, Endpoint, EnvironmentId, EventId, Exit, Grant, InstanceId,
     LatencyHistogram, Memory, NodeFacts, NodeId, ObservedState, Phase, Receiver, Redacted, ReleaseCounts,
-    ReleaseId, Role, SessionId, Setting, Settings, Strategy, TokenId, Traffic, TrafficStats, UserId, Value,
+    ReleaseId, Role, SessionId, Setting, Settings, Strategy, TaskStage, TokenId, Traffic, TrafficStats,
+    UserId, Value, VolumeId,
 };
 
 fn random_number(rng: &mut StdRng) -> u64 {
@@ -58,6 +59,7 @@ pub(crate) fn random_command(rng: &mut StdRng, revision: u64) -> Command {
         }
         1 => Command::Rollback { project, environment, to: Some(DeploymentId(random_number(rng))) },
         2 if revision.is_multiple_of(4) => Command::Jobs(random_job_command(rng, project, environment)),
+        2 if revision % 4 == 1 => Command::Volumes(random_volume_command(rng, project, environment)),
         2 => Command::Scale {
             project,
             environment,
@@ -99,6 +101,31 @@ fn random_job_command(rng: &mut StdRng, project: String, environment: String) ->
             let [id, after, due_at, skipped_count] = [(); 4].map(|()| random_number(rng));
             JobCommand::Due { environment: EnvironmentId(id), job, after, due_at, skipped_count }
         }
+    }
+}
+
+fn random_volume_command(rng: &mut StdRng, project: String, environment: String) -> VolumeCommand {
+    let [id, number] = [(); 2].map(|()| random_number(rng));
+    let (id, node) = (EnvironmentId(id), NodeId(number));
+    match rng.random_range(0..6) {
+        0 => VolumeCommand::Request { project, environment, request: TaskRequest::Move { node: Some(node) } },
+        1 => VolumeCommand::Cancel { project, environment },
+        2 => VolumeCommand::Remove { project, volume: VolumeId(number) },
+        3 => {
+            VolumeCommand::Due { environment: id, after: number, request: TaskRequest::Backup, refusal: None }
+        }
+        4 => VolumeCommand::Finished {
+            environment: id,
+            task: number,
+            stage: TaskStage::Loading,
+            result: Ok(Vec::new()),
+        },
+        _ => VolumeCommand::Found {
+            environment: id,
+            node,
+            generation: 0,
+            volumes: [(project, Some(u64::MAX))].into(),
+        },
     }
 }
 
