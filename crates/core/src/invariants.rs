@@ -30,6 +30,7 @@ pub fn check(state: &ClusterState) -> Result<(), String> {
         if task.is_some_and(|task| matches!(task.stage, TaskStage::SavingChanges | TaskStage::LoadingChanges))
             && instance.desired != DesiredState::Gone
             && instance.observed < ObservedState::Exited
+            && !release.spec.volumes.is_empty()
         {
             return Err(format!("{} runs while the last changes to its volumes are copied", instance.id));
         }

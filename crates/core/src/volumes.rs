@@ -3,8 +3,8 @@
 pub mod prepare;
 
 use crate::model::{
-    BackupPlace, BackupRules, ClusterState, CronSchedule, Environment, EnvironmentId, Millis, Node, NodeId,
-    NodeStatus, Phase, TaskKind, TaskStage, Volume, VolumeBackup, VolumeSet, VolumeTask,
+    BackupPlace, BackupRules, ClusterState, CronSchedule, Environment, EnvironmentId, Instance, Millis, Node,
+    NodeId, NodeStatus, Phase, TaskKind, TaskStage, Volume, VolumeBackup, VolumeSet, VolumeTask,
 };
 use crate::text;
 
@@ -28,6 +28,16 @@ pub fn tasks(state: &ClusterState) -> impl Iterator<Item = (&VolumeSet, &VolumeT
 #[must_use]
 pub fn is_held(state: &ClusterState, environment: EnvironmentId) -> bool {
     task(state, environment).is_some_and(VolumeTask::holds_instances)
+}
+
+/// Whether requests should wait longer than usual for an instance.
+pub(crate) fn may_pause(state: &ClusterState, environment: EnvironmentId) -> bool {
+    state.volumes.get(&environment).is_some_and(|set| set.task.is_some() || set.is_restarting)
+}
+
+/// Whether an instance mounts volumes.
+pub(crate) fn has_mounts(state: &ClusterState, instance: &Instance) -> bool {
+    state.releases.get(&instance.release).is_some_and(|release| !release.spec.volumes.is_empty())
 }
 
 /// Returns the node that has the current volumes.

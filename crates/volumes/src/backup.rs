@@ -17,6 +17,8 @@ const MAX_DEPLOYMENT_WAIT: Duration = Duration::from_secs(15 * 60);
 const PAUSE_ATTEMPTS: usize = 3;
 const CLEANUP_TIMEOUT: Duration = Duration::from_secs(120);
 const WEEK: Millis = 7 * 24 * 60 * 60_000;
+/// Whoever may deploy can change `[backup]`, but cannot erase the last week with it.
+const MIN_RETENTION: &str = "--keep-within-daily=7d";
 const PRUNE_PROBLEM: &str = "cannot delete old backups";
 
 /// Returns the backups in the repository, beginning with the new one.
@@ -109,8 +111,10 @@ async fn delete_old_backups(restic: &Restic, keep: Retention) -> Result {
     let Retention { last, daily, weekly, monthly } = keep;
     let policy = [("last", last), ("daily", daily), ("weekly", weekly), ("monthly", monthly)];
     let policy = policy.map(|(period, count)| format!("--keep-{period}={count}"));
-    let arguments: Vec<_> =
-        ["forget", "--group-by="].into_iter().chain(policy.iter().map(String::as_str)).collect();
+    let arguments: Vec<_> = ["forget", "--group-by=", MIN_RETENTION]
+        .into_iter()
+        .chain(policy.iter().map(String::as_str))
+        .collect();
     restic.run(PRUNE_PROBLEM, &arguments).await?;
     if restic.run(PRUNE_PROBLEM, &["prune"]).await.is_ok() {
         return Ok(());

@@ -67,10 +67,18 @@ pub(crate) async fn locate(
     let subpath = format!("volumes/{cluster}/{}", repository_name(set));
     match &destination.target {
         // Creating the directory could fill the disk beneath a share that is not mounted.
-        BackupTarget::Directory { path } => match tokio::fs::metadata(path).await {
-            Ok(_) => Ok(Location::Directory(Path::new(path).join(subpath))),
-            Err(error) => Err(format!("the destination's directory is not available: {path}: {error}")),
-        },
+        BackupTarget::Directory { path } => {
+            let dir = Path::new(path).join(subpath);
+            let has_backups = set.backups.iter().any(|backup| backup.place == task.place);
+            let expected_dir = if has_backups { &dir } else { Path::new(path) };
+            match tokio::fs::metadata(expected_dir).await {
+                Ok(_) => Ok(Location::Directory(dir)),
+                Err(error) => Err(format!(
+                    "the destination's directory is not available: {}: {error}. Mount it, or create it to begin a new repository",
+                    expected_dir.display()
+                )),
+            }
+        }
         BackupTarget::Bucket { endpoint, bucket, prefix, region, access_key, secret_key } => {
             let parts = [endpoint.trim_end_matches('/'), bucket, prefix, &subpath];
             let url = parts.into_iter().filter(|part| !part.is_empty()).collect::<Vec<_>>().join("/");

@@ -11,13 +11,14 @@ use temps_core::model::{Millis, Snapshot};
 use temps_ledger::wall_clock;
 
 use crate::Result;
-use crate::restic::{Restic, parse_time, short_id};
+use crate::restic::{Restic, VOLUMES_DIR, parse_time, short_id};
 
 /// Linux writes a dirty page back within 35 seconds by default.
 const RECENT: Millis = 60_000;
 /// restic compares every file with every pattern.
 const MAX_PATTERNS: usize = 200;
 const PROBLEM: &str = "cannot save the volumes";
+const LOAD_PROBLEM: &str = "cannot fill the new volumes";
 
 pub(crate) async fn first(restic: &Restic) -> Result<Snapshot> {
     let started_at = wall_clock();
@@ -54,6 +55,35 @@ pub(crate) async fn second(restic: &Restic, first: &Snapshot) -> Result<Snapshot
         (Some(snapshot), Ok(())) => Ok(snapshot),
         (_, result) => Err(missing_snapshot(result)),
     }
+}
+
+/// Restores a snapshot. Unless `options` say otherwise, restic compares the content of files that exist.
+pub(crate) async fn load(restic: &Restic, snapshot: &Snapshot, options: &[&str]) -> Result {
+    let source = format!("{}:{VOLUMES_DIR}", snapshot.id);
+    let arguments =
+        ["restore", &source, "--target", VOLUMES_DIR, "--no-lock", "--exclude-xattr", "security.selinux"];
+    restic.run(LOAD_PROBLEM, &[&arguments, options].concat()).await
+}
+
+/// Turns volumes that equal `first` into `second`, without reading the files that are the same in both.
+pub(crate) async fn load_changes(restic: &Restic, first: &Snapshot, second: &Snapshot) -> Result {
+    let mut modified_files = Patterns::default();
+    let on_change = |change: Value| {
+        if change["modifier"].as_str().is_some_and(|modifier| modifier.contains(['M', '?'])) {
+            change["path"].as_str().into_iter().for_each(|path| modified_files.add(path));
+        }
+    };
+    let diff = ["diff", "--no-lock", &first.id, &second.id];
+    tokio::try_join!(
+        load(restic, second, &["--overwrite", "if-changed", "--delete"]),
+        restic.read(LOAD_PROBLEM, &diff, on_change)
+    )?;
+    if modified_files.patterns.is_empty() {
+        return Ok(());
+    }
+    // `if-changed` skips a file that was replaced by one with the same size and time.
+    let paths = modified_files.patterns.iter().filter_map(|pattern| pattern.strip_prefix(VOLUMES_DIR));
+    load(restic, second, &paths.flat_map(|path| ["--include", path]).collect::<Vec<_>>()).await
 }
 
 /// restic may write a snapshot and still fail, if it could not read a file.

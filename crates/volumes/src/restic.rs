@@ -34,6 +34,8 @@ pub(crate) struct Restic {
     /// The engine's names of the mounted volumes, by their keys in `[volumes]`.
     volumes: BTreeMap<String, String>,
     place: String,
+    /// The snapshot with which this container has filled its volumes.
+    pub(crate) loaded: Option<Snapshot>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -104,7 +106,7 @@ impl Restic {
             socket_dir: relay.is_some().then_some((&socket_dir, SOCKET_DIR)),
         };
         let tool = engine.runtime.start_tool(options).await.map_err(engine_error)?;
-        Ok(Self { tool, relay, variables, volumes, place })
+        Ok(Self { tool, relay, variables, volumes, place, loaded: None })
     }
 
     pub(crate) fn volumes(&self) -> &BTreeMap<String, String> {
@@ -153,7 +155,9 @@ impl Restic {
         mut on_value: impl FnMut(Value),
     ) -> Result {
         let on_line = |line: &[u8]| serde_json::from_slice(line).into_iter().for_each(&mut on_value);
-        self.check(problem, &[&["restic", "--json", "--quiet"], arguments].concat(), on_line).await
+        // `diff` would leave out the changes.
+        let verbosity = if arguments.first() == Some(&"diff") { "--verbose=0" } else { "--quiet" };
+        self.check(problem, &[&["restic", "--json", verbosity], arguments].concat(), on_line).await
     }
 
     /// Returns all snapshots, newest first.

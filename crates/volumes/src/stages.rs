@@ -3,14 +3,19 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use temps_core::model::{ClusterState, Millis, Snapshot, TaskKind, TaskStage, VolumeSet, VolumeTask};
-use temps_core::text;
+use temps_agent::runtime::docker::VolumeUsers;
+use temps_core::model::{ClusterState, Millis, Snapshot, TaskKind, TaskStage, Volume, VolumeSet, VolumeTask};
+use temps_core::{text, volumes};
 
-use crate::restic::{Access, Listed, Restic, VOLUMES_DIR};
+use crate::restic::{Access, Listed, Restic};
 use crate::{Result, VolumeEngine, VolumeNode, backup, engine_error, passes};
 
 const MINUTE: Millis = 60_000;
-/// Time limits of the stages in which the cluster works.
+/// Time limits of the stages. Those that copy get more for each byte, while the application runs and while it is stopped.
+const MAX_COPYING: Millis = 120 * MINUTE;
+const SLOWEST_BYTES_PER_MS: u64 = 200;
+const MAX_STOPPED: Millis = 5 * MINUTE;
+const SLOWEST_STOPPED_BYTES_PER_MS: u64 = 5_000;
 const MAX_WAITING: Millis = 120 * MINUTE;
 const MAX_STOPPING: Millis = 15 * MINUTE;
 const MAX_STARTING: Millis = 5 * MINUTE;
@@ -27,32 +32,37 @@ pub(crate) struct Stage<'a> {
 impl Stage<'_> {
     /// `session` keeps restic's container between the passes of a move, which shortens the pause.
     pub(crate) async fn run(&self, session: &mut Option<Restic>) -> Result<Vec<Snapshot>> {
+        let bytes = self.set.bytes().max(self.task.snapshot.as_ref().map_or(0, |snapshot| snapshot.bytes));
+        let (limit, problem) = match self.task.stage {
+            TaskStage::Saving | TaskStage::Loading => {
+                (MAX_COPYING + bytes / SLOWEST_BYTES_PER_MS, "the volumes were not copied")
+            }
+            TaskStage::SavingChanges | TaskStage::LoadingChanges => {
+                (MAX_STOPPED + bytes / SLOWEST_STOPPED_BYTES_PER_MS, "the last changes were not copied")
+            }
+            TaskStage::Waiting => {
+                (MAX_WAITING, "deployments and jobs did not finish, or the image did not arrive,")
+            }
+            TaskStage::Stopping => (MAX_STOPPING, "the application did not stop"),
+            TaskStage::Starting => {
+                (MAX_STARTING, "the application has its new volumes, but did not become healthy")
+            }
+        };
+        let result = tokio::time::timeout(Duration::from_millis(limit), self.work(session)).await;
+        result
+            .unwrap_or_else(|_| Err(format!("{problem} within {}", text::duration(limit / MINUTE * MINUTE))))
+    }
+
+    async fn work(&self, session: &mut Option<Restic>) -> Result<Vec<Snapshot>> {
         let snapshot = match self.task.stage {
             TaskStage::Saving if self.task.kind == TaskKind::Backup => {
                 return Box::pin(backup::run(self)).await;
             }
-            TaskStage::Saving => {
-                let restic = self.restic(session, self.current_volumes().await?, Access::Read).await?;
-                restic.open_for_writing().await?;
-                passes::first(restic).await?
-            }
+            TaskStage::Saving => self.save(session).await?,
             TaskStage::SavingChanges => self.save_changes(session).await?,
             TaskStage::Loading | TaskStage::LoadingChanges => self.load(session).await?,
-            TaskStage::Waiting => {
-                return expire(
-                    MAX_WAITING,
-                    "deployments and jobs did not finish, or the image did not arrive,",
-                )
-                .await;
-            }
-            TaskStage::Stopping => return expire(MAX_STOPPING, "the application did not stop").await,
-            TaskStage::Starting => {
-                return expire(
-                    MAX_STARTING,
-                    "the application has its new volumes, but did not become healthy",
-                )
-                .await;
-            }
+            // The cluster does the work.
+            TaskStage::Waiting | TaskStage::Stopping | TaskStage::Starting => std::future::pending().await,
         };
         Ok(vec![snapshot])
     }
@@ -68,26 +78,41 @@ impl Stage<'_> {
         }
     }
 
-    async fn save_changes(&self, session: &mut Option<Restic>) -> Result<Snapshot> {
-        let first = self.task.snapshot.as_ref().ok_or("the first pass is not recorded")?;
+    async fn save(&self, session: &mut Option<Restic>) -> Result<Snapshot> {
         let volumes = self.current_volumes().await?;
+        if volumes.is_empty() {
+            return Ok(Snapshot::default());
+        }
+        // A command that is noticed only after the stop would cost a pause at each attempt.
+        self.check_unused(&volumes, VolumeUsers::Commands).await?;
+        let restic = self.restic(session, volumes.clone(), Access::Read).await?;
+        restic.open_for_writing().await?;
+        let snapshot = passes::first(restic).await?;
+        self.check_unused(&volumes, VolumeUsers::Commands).await.map(|()| snapshot)
+    }
+
+    async fn save_changes(&self, session: &mut Option<Restic>) -> Result<Snapshot> {
+        let volumes = self.current_volumes().await?;
+        if volumes.is_empty() {
+            return Ok(Snapshot::default());
+        }
+        let first = self.task.snapshot.as_ref().filter(|first| !first.volumes.is_empty());
+        let first = first.ok_or("the first volume was created during the move")?;
+        self.check_unused(&volumes, VolumeUsers::All).await?;
+        let snapshot =
+            passes::second(self.restic(session, volumes.clone(), Access::Read).await?, first).await?;
+        self.check_unused(&volumes, VolumeUsers::All).await.map(|()| snapshot)
+    }
+
+    async fn check_unused(&self, volumes: &BTreeMap<String, String>, users: VolumeUsers) -> Result {
         let names: Vec<_> = volumes.values().cloned().collect();
-        let check_unused = async || match self
-            .engine
-            .runtime
-            .are_volumes_used(self.set.id, &names)
-            .await
-            .map_err(engine_error)?
-        {
+        match self.engine.runtime.are_volumes_used(self.set.id, &names, users).await.map_err(engine_error)? {
             true => {
                 Err("another container uses the volumes: end it, for example a `temps run`, and try again"
                     .to_owned())
             }
             false => Ok(()),
-        };
-        check_unused().await?;
-        let snapshot = passes::second(self.restic(session, volumes, Access::Read).await?, first).await?;
-        check_unused().await.map(|()| snapshot)
+        }
     }
 
     async fn load(&self, session: &mut Option<Restic>) -> Result<Snapshot> {
@@ -95,26 +120,24 @@ impl Stage<'_> {
             (Some(snapshot), TaskKind::Move) => snapshot.clone(),
             (requested, _) => self.find_backup(session, requested.as_ref()).await?,
         };
+        if snapshot.volumes.is_empty() {
+            return Ok(snapshot);
+        }
         let mut volumes = BTreeMap::new();
         for name in &snapshot.volumes {
             let engine_name = self.engine.runtime.create_volume(self.set, self.task.id, name).await;
             volumes.insert(name.clone(), engine_name.map_err(engine_error)?);
         }
         let restic = self.restic(session, volumes, Access::Write).await?;
-        let source = format!("{}:{VOLUMES_DIR}", snapshot.id);
-        let mut arguments = vec![
-            "restore",
-            &source,
-            "--target",
-            VOLUMES_DIR,
-            "--no-lock",
-            "--exclude-xattr",
-            "security.selinux",
-        ];
-        if self.task.stage == TaskStage::LoadingChanges {
-            arguments.extend(["--overwrite", "if-changed", "--delete"]);
+        match (self.task.stage, restic.loaded.take()) {
+            (TaskStage::LoadingChanges, Some(first)) => {
+                passes::load_changes(restic, &first, &snapshot).await?
+            }
+            // After a restart of this node, no file is trusted.
+            (TaskStage::LoadingChanges, None) => passes::load(restic, &snapshot, &["--delete"]).await?,
+            _ => passes::load(restic, &snapshot, &[]).await?,
         }
-        restic.run("cannot fill the new volumes", &arguments).await?;
+        restic.loaded = Some(snapshot.clone());
         restic.sync().await.map(|()| snapshot)
     }
 
@@ -127,7 +150,20 @@ impl Stage<'_> {
         let snapshots = if restic.open().await? { restic.snapshots().await? } else { Vec::new() };
         let mut backups = snapshots.into_iter().filter(Listed::is_backup).map(|listed| listed.snapshot);
         let backup = backups.find(|backup| requested.is_none_or(|requested| requested.id == backup.id));
-        backup.ok_or_else(|| "the repository has no such backup".to_owned())
+        let backup = backup.ok_or("the repository has no such backup")?;
+        let would_be_emptied = |volume: &&Volume| {
+            let is_intact = !volume.is_missing && self.state.up_nodes().any(|node| node.id == volume.node);
+            is_intact
+                && !backup.volumes.contains(&volume.name)
+                && volumes::is_in_use(self.state, self.set, volume)
+        };
+        match self.set.current().find(would_be_emptied) {
+            Some(volume) => Err(format!(
+                "the backup is older than the volume {}: choose a newer one, or first deploy without that volume",
+                volume.name
+            )),
+            None => Ok(backup),
+        }
     }
 
     async fn restic<'a>(
@@ -135,16 +171,11 @@ impl Stage<'_> {
         session: &'a mut Option<Restic>,
         volumes: BTreeMap<String, String>,
         access: Access,
-    ) -> Result<&'a Restic> {
+    ) -> Result<&'a mut Restic> {
         let restic = match session.take().filter(|restic| *restic.volumes() == volumes) {
             Some(restic) => restic,
             None => Restic::start(self, volumes, access).await?,
         };
         Ok(session.insert(restic))
     }
-}
-
-async fn expire(limit: Millis, problem: &str) -> Result<Vec<Snapshot>> {
-    tokio::time::sleep(Duration::from_millis(limit)).await;
-    Err(format!("{problem} within {}", text::duration(limit)))
 }

@@ -76,6 +76,10 @@ const CASES: &[(&str, TestFn)] = &[
         "volumes_report_a_flipped_bit_a_full_disk_and_an_unreachable_bucket",
         volume_backups::report_faults_and_lose_nothing,
     ),
+    (
+        "volumes_move_files_that_were_replaced_between_the_passes",
+        volume_moves::copy_files_replaced_between_the_passes,
+    ),
     ("application_reads_secret_from_file", secrets::mounted_as_file),
     ("instances_run_only_on_nodes_with_required_labels", volumes::honors_required_labels),
     ("isolation_of_volumes_with_similar_names", isolation::volumes::similar_names_do_not_collide),

@@ -1,5 +1,9 @@
 //! Volumes that leave their machine: by a drain, by a move that fails halfway, and by a restore.
 
+use std::fs::{self, File};
+use std::io::Write;
+use std::time::{Duration, SystemTime};
+
 use temps_tests::cluster::Cluster;
 use temps_tests::cluster::deployment::{json_list, json_str};
 use temps_tests::error::Result;
@@ -56,6 +60,31 @@ pub(crate) fn survive_drain_and_machine_loss(_: &mut Cluster) -> Result {
 pub(crate) fn large_drain_fails_no_request(_: &mut Cluster) -> Result {
     let cluster = stateful::start_cluster("15s")?;
     back_up_and_drain(&cluster, 500_000_000)?;
+    cluster.close()
+}
+
+/// As `rsync --times` does it. Neither restic nor the move may trust the file's size and time.
+pub(crate) fn copy_files_replaced_between_the_passes(_: &mut Cluster) -> Result {
+    let cluster = stateful::start_cluster("15s")?;
+    stateful::deploy(&cluster, &[])?;
+    let old = Data::current(&cluster)?;
+    let write = |content: &str| -> Result {
+        let mut file = File::create(old.uploads.join("logo.png"))?;
+        file.write_all(content.as_bytes())?;
+        Ok(file.set_modified(SystemTime::UNIX_EPOCH + Duration::from_secs(1_000_000))?)
+    };
+    write("first")?;
+    old.add_uploads("deleted", 1_000_000)?;
+    // Files that are younger are left to the second pass anyway.
+    wait::sleep(Duration::from_secs(61))?;
+    let id = stateful::start_task(&cluster, &["move"])?;
+    wait::until("the first pass", TIMEOUT, || {
+        !json_str(&show(&cluster)["tasks"][0], "detail").contains(STAGES[0])
+    })?;
+    write("other")?;
+    fs::remove_dir_all(old.uploads.join("deleted 0"))?;
+    check_eq!(stateful::await_task(&cluster, id, TIMEOUT)?["state"], "succeeded", "the move");
+    check_eq!(Data::current(&cluster)?.checksums()?, old.checksums()?, "the uploads");
     cluster.close()
 }
 

@@ -64,8 +64,9 @@ impl ApplyContext<'_> {
         for id in self.state.changed_environments() {
             self.ensure_volume_set(id, VolumeSet::default());
         }
-        for id in volumes::tasks(self.state).map(|(set, _)| set.id).collect::<Vec<_>>() {
+        for id in self.state.volumes.ids_in_group(()).collect::<Vec<_>>() {
             while self.advance_task(id).is_some() {}
+            self.finish_restart(id);
         }
     }
 

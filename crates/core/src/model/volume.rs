@@ -73,6 +73,8 @@ pub struct VolumeSet {
     pub deletions: BTreeSet<(NodeId, Deletion)>,
     /// Whether the environment was stopped because its node was removed. A restore then starts it.
     pub is_stopped_by_loss: bool,
+    /// Whether the instances that a failed task has stopped are starting again.
+    pub is_restarting: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -97,7 +99,7 @@ pub struct VolumeBackup {
 }
 
 /// A snapshot in a restic repository.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Snapshot {
     /// The first hexadecimal digits of restic's ID.
     pub id: String,
@@ -157,12 +159,12 @@ impl VolumeSet {
     }
 }
 
-/// Indexes the sets that have a task.
+/// Indexes the sets that have a task, or are restarting.
 impl Record for VolumeSet {
     type Id = EnvironmentId;
     type Group = ();
 
     fn groups(&self) -> [Option<()>; MAX_GROUPS] {
-        [self.task.as_ref().map(drop), None, None, None, None, None]
+        [(self.task.is_some() || self.is_restarting).then_some(()), None, None, None, None, None]
     }
 }

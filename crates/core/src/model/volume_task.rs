@@ -90,6 +90,7 @@ pub enum TaskFailure {
     /// A node's message, in the form `problem: details`.
     Reported(String),
     NodeLost(NodeId),
+    NodeDegraded(NodeId),
     Cancelled,
 }
 
@@ -99,6 +100,7 @@ impl TaskFailure {
         match self {
             Self::Reported(reason) => reason.clone(),
             Self::NodeLost(node) => format!("{} was lost", node_name(*node)),
+            Self::NodeDegraded(node) => format!("{} is degraded", node_name(*node)),
             Self::Cancelled => "it was cancelled".to_owned(),
         }
     }

@@ -284,7 +284,7 @@ fn wait_reason(state: &ClusterState, instance: &Instance) -> WaitReason {
     {
         return WaitReason::Stuck(obstacle);
     }
-    if state.releases.get(&instance.release).is_some_and(|release| !release.spec.volumes.is_empty()) {
+    if volumes::has_mounts(state, instance) {
         return WaitReason::Volumes;
     }
     let is_applied_by_edges =

@@ -224,11 +224,10 @@ fn count_possibly_running(state: &ClusterState, goal: &Goal<'_>, now: Millis, pl
         .instances_of(goal.environment.id, goal.process)
         .filter(|i| i.lost && i.desired != DesiredState::Gone && i.observed < ObservedState::Exited);
     // An instance with volumes keeps running after its node's lease expires.
-    let has_volumes =
-        |i: &Instance| state.releases.get(&i.release).is_some_and(|release| !release.spec.volumes.is_empty());
     lost_instances
         .filter(|i| {
-            has_volumes(i) || !plan.check_due(now, i.lost_at.unwrap_or(now).saturating_add(stop_delay))
+            crate::volumes::has_mounts(state, i)
+                || !plan.check_due(now, i.lost_at.unwrap_or(now).saturating_add(stop_delay))
         })
         .count()
 }

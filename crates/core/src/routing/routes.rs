@@ -58,7 +58,7 @@ pub(crate) fn environment_routes(
     }
     let mut options = release.map_or_else(Options::default, options);
     options.preview = environment.preview.is_some();
-    options.long_wait = crate::volumes::task(state, environment.id).is_some();
+    options.long_wait = crate::volumes::may_pause(state, environment.id);
     options.affinity |= guards.any_has_affinity();
     // A branch must not weaken the password of its preview.
     if !options.preview {

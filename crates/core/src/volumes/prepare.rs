@@ -101,9 +101,10 @@ pub(crate) fn unknown_destination(name: &str) -> String {
 /// Returns the node that stores the next backup of volumes on `own_node`. That is `own_node` only as a last resort.
 pub(super) fn backup_node(state: &ClusterState, set: &VolumeSet, own_node: NodeId) -> NodeId {
     let rank = |node: &&Node| {
-        let last_use = set.backups.iter().position(|backup| backup.place == BackupPlace::Node(node.id));
+        // The longest history stays in use, even if its node has missed a backup.
+        let first_use = set.backups.iter().rposition(|backup| backup.place == BackupPlace::Node(node.id));
         let is_unfit = is_evacuated(node) || node.facts.problem.is_some();
-        (is_unfit, last_use.unwrap_or(usize::MAX), Reverse(node.facts.free_disk), node.id)
+        (is_unfit, Reverse(first_use), Reverse(node.facts.free_disk), node.id)
     };
     state.up_nodes().filter(|node| node.id != own_node).min_by_key(rank).map_or(own_node, |node| node.id)
 }

@@ -28,7 +28,7 @@ use super::defaults::project_labels;
 use super::engine::{Engine, EngineError, QUICK_TIMEOUT, SLOW_TIMEOUT};
 use crate::runtime::InstanceJob;
 
-pub use self::pause::Pause;
+pub use self::pause::{Pause, VolumeUsers};
 pub use self::tool::{Tool, ToolOptions, ToolOutput};
 
 /// This cluster's volumes in the engine.

@@ -8,9 +8,9 @@ use std::collections::BTreeSet;
 use super::super::{ApplyContext, ApplyResult, done, unchanged};
 use crate::command::{Outcome, Rejection, Resource, TaskRequest};
 use crate::model::{
-    BackupPlace, Deletion, DesiredState, EnvironmentId, EnvironmentStatus, EventKind, FailureSeries,
-    FinishedTask, Index, Instance, Millis, Node, NodeId, ObservedState, Snapshot, TaskFailure, TaskKind,
-    TaskStage, VolumeBackup, VolumeSet, VolumeTask,
+    BackupPlace, ClusterState, Deletion, DesiredState, Environment, EnvironmentId, EnvironmentStatus,
+    EventKind, FailureSeries, FinishedTask, Index, Instance, Millis, Node, NodeId, ObservedState, Snapshot,
+    TaskFailure, TaskKind, TaskStage, Volume, VolumeBackup, VolumeSet, VolumeTask,
 };
 use crate::nodes::outage;
 use crate::routing::acknowledged::is_served_by_all_edges;
@@ -23,8 +23,6 @@ const MAX_GENERATIONS: usize = 10;
 const RETRY_DELAY: Millis = 30_000;
 const MAX_RETRY_DELAY: Millis = 60 * 60_000;
 const DAY: Millis = 24 * 60 * 60_000;
-/// How long a node keeps its backups of an environment after they have begun to go elsewhere.
-const FORMER_PLACE_RETENTION: Millis = 30 * DAY;
 
 pub(super) fn busy_error(task: &VolumeTask) -> Rejection {
     let kind = task.kind.as_str();
@@ -164,7 +162,13 @@ impl ApplyContext<'_> {
             self.end_task(id, Some(TaskFailure::NodeLost(node)));
             return None;
         }
-        let instances = || state.instances_in(id);
+        if task.holds_instances()
+            && state.nodes.get(&task.target).is_some_and(|node| node.facts.problem.is_some())
+        {
+            self.end_task(id, Some(TaskFailure::NodeDegraded(task.target)));
+            return None;
+        }
+        let instances = || state.instances_in(id).filter(|i| volumes::has_mounts(state, i));
         let image = state.release(environment.current).and_then(|release| release.artifact.as_ref());
         let has_image = |node: &Node| image.is_some_and(|image| node.artifacts.contains(&image.digest));
         let can_start = environment.status.is_active() && state.up_nodes().any(has_image);
@@ -196,17 +200,27 @@ impl ApplyContext<'_> {
                 self.switch_volumes(id);
             }
             TaskStage::Starting => {
-                let is_served =
-                    |i: &Instance| i.admitted.is_some_and(|index| is_served_by_all_edges(state, index));
-                let is_serving = outage::missing_process(state, environment).is_none()
-                    && instances().filter(|i| i.is_serving()).all(is_served);
-                if can_start && !is_serving {
+                let lacks_volume = state.volumes.get(&id)?.current().any(|volume| volume.is_missing);
+                if can_start && !lacks_volume && !is_serving(state, environment) {
                     return None;
                 }
                 self.end_task(id, None);
             }
         }
         Some(())
+    }
+
+    pub(super) fn finish_restart(&mut self, id: EnvironmentId) {
+        let state = &*self.state;
+        let is_over = || {
+            state.notifications.outages.contains_key(&id)
+                || state.environments.get(&id).is_none_or(|e| is_serving(state, e))
+        };
+        if state.volumes.get(&id).is_some_and(|set| set.is_restarting && is_over())
+            && let Some(set) = self.state.volumes.get_mut(&id)
+        {
+            set.is_restarting = false;
+        }
     }
 
     /// Returns the nodes without which the task cannot finish.
@@ -229,14 +243,25 @@ impl ApplyContext<'_> {
         task.stage = TaskStage::Starting;
         let (generation, node, names) =
             (task.id, task.target, task.snapshot.iter().flat_map(|s| s.volumes.clone()).collect::<Vec<_>>());
+        // A lost volume that the backup lacks stays missing, and is not replaced by an empty one.
+        let is_absent =
+            |volume: &&Volume| !names.contains(&volume.name) && volumes::is_in_use(self.state, &set, volume);
+        let absent_names: Vec<_> =
+            set.current().filter(is_absent).map(|volume| volume.name.clone()).collect();
         set.volumes.retain(|volume| !volume.is_missing);
+        for name in absent_names {
+            set.volumes.push(Volume { is_missing: true, ..self.new_volume(&name, generation, node) });
+            self.emit(None, Some(id), EventKind::VolumeMissing { volume: name, node });
+        }
         set.volumes.extend(names.iter().map(|name| self.new_volume(name, generation, node)));
         set.generation = generation;
         let is_stopped_by_loss = std::mem::take(&mut set.is_stopped_by_loss);
         self.state.volumes.insert(id, set);
         self.prune_volume_set(id);
         // A node removes instances that are not assigned to it, as soon as it can.
-        let is_left = |i: &Instance| i.environment == id && i.desired != DesiredState::Gone;
+        let instances = self.state.instances_in(id).filter(|i| volumes::has_mounts(self.state, i));
+        let left_ids: Vec<_> = instances.map(|i| i.id).collect();
+        let is_left = |i: &Instance| left_ids.contains(&i.id);
         self.state.instances.update_where(is_left, |instance| instance.desired = DesiredState::Gone);
         if let Some(environment) = self.state.environments.get_mut(&id) {
             (environment.volume_node, environment.volumes_lost) = (Some(node), None);
@@ -249,14 +274,18 @@ impl ApplyContext<'_> {
     }
 
     fn record_backups(&mut self, id: EnvironmentId, place: &BackupPlace, snapshots: &[Snapshot]) {
-        let now = self.wall_time;
+        let Some(keep) = self.state.volumes.get(&id).map(|set| volumes::rules(self.state, set).keep) else {
+            return;
+        };
+        // A place that is no longer used keeps its backups until all are older than any that the rules keep.
+        let (now, retention) =
+            (self.wall_time, u64::from(keep.daily.max(keep.weekly * 7).max(keep.monthly.max(1) * 31)) * DAY);
         let Some(set) = self.state.volumes.get_mut(&id) else { return };
         let new_backups = snapshots
             .iter()
             .map(|snapshot| VolumeBackup { snapshot: snapshot.clone(), place: place.clone() });
         let former_backups = std::mem::replace(&mut set.backups, new_backups.collect());
-        let is_recent =
-            |backup: &VolumeBackup| now.saturating_sub(backup.snapshot.taken_at) < FORMER_PLACE_RETENTION;
+        let is_recent = |backup: &VolumeBackup| now.saturating_sub(backup.snapshot.taken_at) < retention;
         for backup in former_backups.iter().filter(|backup| backup.place != *place) {
             if former_backups.iter().any(|other| other.place == backup.place && is_recent(other)) {
                 set.backups.push(backup.clone());
@@ -270,6 +299,7 @@ impl ApplyContext<'_> {
     pub(in crate::apply) fn end_task(&mut self, id: EnvironmentId, failure: Option<TaskFailure>) {
         let Some(set) = self.state.volumes.get_mut(&id) else { return };
         let Some(task) = set.task.take() else { return };
+        set.is_restarting |= task.holds_instances();
         if task.kind != TaskKind::Backup && task.id != set.generation {
             set.deletions.insert((task.target, Deletion::Generation(task.id)));
         }
@@ -307,6 +337,13 @@ impl ApplyContext<'_> {
     fn task_mut(&mut self, id: EnvironmentId) -> Option<&mut VolumeTask> {
         self.state.volumes.get_mut(&id)?.task.as_mut()
     }
+}
+
+/// Whether every edge routes to instances of all processes.
+fn is_serving(state: &ClusterState, environment: &Environment) -> bool {
+    let is_served = |i: &Instance| i.admitted.is_some_and(|index| is_served_by_all_edges(state, index));
+    outage::missing_process(state, environment).is_none()
+        && state.instances_in(environment.id).filter(|i| i.is_serving()).all(is_served)
 }
 
 /// Schedules the retry of a failed task. Returns whether to report the failure: a repeated one is reported daily.

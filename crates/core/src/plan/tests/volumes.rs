@@ -123,7 +123,9 @@ fn a_move_that_fails_at_any_stage_leaves_the_old_side_running() {
             } else {
                 cluster.finish_stage(Some("the disk is full"))
             }
+            assert_eq!(cluster.route().options.long_wait, stage > Stopping, "{stage:?}");
             cluster.advance(0);
+            assert!(!cluster.route().options.long_wait);
             assert_eq!((cluster.stage(), cluster.serving_nodes()), (None, vec![1]), "{stage:?}");
             assert_eq!(cluster.volume_set().deletions, [(NodeId(2), Deletion::Generation(task))].into());
             assert!(cluster.notification_topics().contains(&"volume_failed"));
@@ -211,4 +213,16 @@ fn volumes_of_an_older_format_are_adopted_without_backups() {
     );
     let warnings = volumes::warnings(&cluster.state, &cluster.state.environments[&ENVIRONMENT]);
     assert!(warnings[0].contains("Add the line `[backup]`"), "{warnings:?}");
+}
+
+#[test]
+fn backups_return_to_the_node_with_their_history() {
+    let mut cluster = Cluster::with_volume();
+    cluster.back_up();
+    cluster.mark_node_lost(2);
+    cluster.back_up();
+    cluster.boot_node(2);
+    cluster.back_up();
+    let places: Vec<_> = cluster.volume_set().backups.iter().map(|backup| backup.place.clone()).collect();
+    assert_eq!(places, [2, 3].map(|node| BackupPlace::Node(NodeId(node))));
 }

@@ -15,15 +15,19 @@ use temps_core::model::EnvironmentId;
 use tokio::sync::{OwnedRwLockReadGuard, OwnedRwLockWriteGuard, RwLock};
 
 use super::super::DockerRuntime;
+use super::super::container::COMMAND_LABEL;
 use super::super::engine::{EngineError, QUICK_TIMEOUT, lock};
 use crate::files;
 
 /// Time for an application to work off the requests that have waited.
 const CATCH_UP_TIME: Duration = Duration::from_secs(10);
+/// How long the list is kept after a pause, because a slow engine may carry out a request that has timed out.
+const LATE_PAUSE_TIME: Duration = Duration::from_secs(120);
 
 pub(in super::super) struct Pauses {
     dir: PathBuf,
     environments: Mutex<BTreeMap<EnvironmentId, Gate>>,
+    resume_lock: tokio::sync::Mutex<()>,
 }
 
 #[derive(Clone, Default)]
@@ -32,6 +36,14 @@ struct Gate {
     lock: Arc<RwLock<()>>,
     is_paused: bool,
     resumed_at: Option<Instant>,
+}
+
+/// Selects the containers that mount a volume.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum VolumeUsers {
+    All,
+    /// Those of `temps run`.
+    Commands,
 }
 
 /// Keeps containers from starting. Dropping it resumes nothing: call [`DockerRuntime::resume_containers`] afterwards.
@@ -43,7 +55,7 @@ pub struct Pause {
 impl Pauses {
     pub(super) fn open(dir: PathBuf) -> io::Result<Self> {
         files::create_private_dir(&dir)?;
-        Ok(Self { dir, environments: Mutex::default() })
+        Ok(Self { dir, environments: Mutex::default(), resume_lock: tokio::sync::Mutex::default() })
     }
 
     /// Waits for the end of a pause, and delays the next while the guard lives.
@@ -74,10 +86,14 @@ impl DockerRuntime {
     ) -> io::Result<Pause> {
         let pauses = &self.volumes.pauses;
         let guard = pauses.update(environment, |gate| Arc::clone(&gate.lock)).write_owned().await;
-        let users = self.volume_users(environment, volumes).await?;
+        let users = self.volume_users(environment, volumes, VolumeUsers::All).await?;
         let running: Vec<_> =
             users.iter().filter(|(_, state)| **state == State::RUNNING).map(|(id, _)| id).collect();
-        files::write_json(&pauses.dir.join(environment.0.to_string()), &running)?;
+        let list = pauses.dir.join(environment.0.to_string());
+        let mut listed: Vec<String> = files::read_json(&list)?.value().unwrap_or_default();
+        listed.retain(|id| users.get(id) == Some(&State::PAUSED));
+        listed.extend(running.iter().copied().cloned());
+        files::write_json(&list, &listed)?;
         pauses.update(environment, |gate| gate.is_paused = true);
         let pause = |id| {
             self.engine.call(QUICK_TIMEOUT, move |docker| async move { docker.pause_container(id).await })
@@ -101,7 +117,7 @@ impl DockerRuntime {
         environment: EnvironmentId,
         volumes: &[String],
     ) -> io::Result<bool> {
-        let users = self.volume_users(environment, volumes).await?;
+        let users = self.volume_users(environment, volumes, VolumeUsers::All).await?;
         Ok(users.keys().eq(&pause.containers) && users.values().all(|state| *state == State::PAUSED))
     }
 
@@ -111,6 +127,7 @@ impl DockerRuntime {
     /// Fails if the engine is unavailable. The next call tries again.
     pub async fn resume_containers(&self) -> io::Result<()> {
         let pauses = &self.volumes.pauses;
+        let _resuming = pauses.resume_lock.lock().await;
         for entry in fs::read_dir(&pauses.dir)? {
             let path = entry?.path();
             let Some(environment) =
@@ -122,18 +139,16 @@ impl DockerRuntime {
             else {
                 continue;
             };
-            for id in files::read_json::<Vec<String>>(&path)?.value().unwrap_or_default() {
-                let request = self
-                    .engine
-                    .call(QUICK_TIMEOUT, |docker| async move { docker.unpause_container(&id).await });
-                // The engine refuses if the container is not paused.
-                if let Err(error @ EngineError::Unavailable { .. }) = request.await {
-                    return Err(error.into());
-                }
-            }
-            pauses.update(environment, |gate| {
-                (gate.is_paused, gate.resumed_at) = (false, Some(Instant::now()))
+            let ids = files::read_json::<Vec<String>>(&path)?.value().unwrap_or_default();
+            let results = join_all(ids.iter().map(|id| self.resume_container(id))).await;
+            let was_paused = results.into_iter().collect::<Result<Vec<_>, _>>()?.contains(&true);
+            let resumed_at = pauses.update(environment, |gate| {
+                let is_new = std::mem::take(&mut gate.is_paused) || was_paused;
+                *gate.resumed_at.insert(gate.resumed_at.filter(|_| !is_new).unwrap_or_else(Instant::now))
             });
+            if resumed_at.elapsed() < LATE_PAUSE_TIME {
+                continue;
+            }
             if let Err(error) = fs::remove_file(&path)
                 && error.kind() != io::ErrorKind::NotFound
             {
@@ -143,12 +158,32 @@ impl DockerRuntime {
         Ok(())
     }
 
+    /// Returns whether the container was paused.
+    async fn resume_container(&self, id: &str) -> Result<bool, EngineError> {
+        let request =
+            self.engine.call(QUICK_TIMEOUT, |docker| async move { docker.inspect_container(id, None).await });
+        match request.await.map(|container| container.state.and_then(|state| state.paused)) {
+            Ok(Some(true)) => {}
+            Ok(_) | Err(EngineError::NotFound(_)) => return Ok(false),
+            Err(error) => return Err(error),
+        }
+        self.engine
+            .call(QUICK_TIMEOUT, |docker| async move { docker.unpause_container(id).await })
+            .await
+            .map(|()| true)
+    }
+
     /// Whether a container other than the environment's tool may write to one of the volumes.
     ///
     /// # Errors
     /// Fails if the engine is unavailable.
-    pub async fn are_volumes_used(&self, environment: EnvironmentId, volumes: &[String]) -> io::Result<bool> {
-        Ok(!self.volume_users(environment, volumes).await?.is_empty())
+    pub async fn are_volumes_used(
+        &self,
+        environment: EnvironmentId,
+        volumes: &[String],
+        users: VolumeUsers,
+    ) -> io::Result<bool> {
+        Ok(!self.volume_users(environment, volumes, users).await?.is_empty())
     }
 
     /// Returns the running and paused containers that mount one of the volumes, by ID.
@@ -156,13 +191,16 @@ impl DockerRuntime {
         &self,
         environment: EnvironmentId,
         volumes: &[String],
+        users: VolumeUsers,
     ) -> Result<BTreeMap<String, State>, EngineError> {
         if volumes.is_empty() {
             return Ok(BTreeMap::new());
         }
-        let options = ListContainersOptionsBuilder::new()
-            .filters(&HashMap::from([("volume", volumes.to_vec())]))
-            .build();
+        let mut filters = HashMap::from([("volume", volumes.to_vec())]);
+        if users == VolumeUsers::Commands {
+            filters.insert("label", vec![COMMAND_LABEL.to_owned()]);
+        }
+        let options = ListContainersOptionsBuilder::new().filters(&filters).build();
         let request = self
             .engine
             .call(QUICK_TIMEOUT, |docker| async move { docker.list_containers(Some(options)).await });
