@@ -38,7 +38,7 @@ pub struct VolumeNode {
 pub struct VolumeEngine {
     pub runtime: Arc<DockerRuntime>,
     pub images: Arc<ImageManager>,
-    /// An image with `restic` 0.18 or later, `sleep` and `sync`.
+    /// An image with `restic` 0.18 or later, `rm`, `sleep` and `sync`.
     pub restic_image: String,
 }
 

@@ -60,24 +60,41 @@ pub(crate) async fn second(restic: &Restic, first: &Snapshot) -> Result<Snapshot
 /// Restores a snapshot. Unless `options` say otherwise, restic compares the content of files that exist.
 pub(crate) async fn load(restic: &Restic, snapshot: &Snapshot, options: &[&str]) -> Result {
     let source = format!("{}:{VOLUMES_DIR}", snapshot.id);
-    let arguments =
-        ["restore", &source, "--target", VOLUMES_DIR, "--no-lock", "--exclude-xattr", "security.selinux"];
+    let arguments = [
+        "restore",
+        &source,
+        "--target",
+        VOLUMES_DIR,
+        "--no-lock",
+        "--sparse",
+        "--exclude-xattr",
+        "security.selinux",
+    ];
     restic.run(LOAD_PROBLEM, &[&arguments, options].concat()).await
 }
 
 /// Turns volumes that equal `first` into `second`, without reading the files that are the same in both.
 pub(crate) async fn load_changes(restic: &Restic, first: &Snapshot, second: &Snapshot) -> Result {
-    let mut modified_files = Patterns::default();
-    let on_change = |change: Value| {
-        if change["modifier"].as_str().is_some_and(|modifier| modifier.contains(['M', '?'])) {
-            change["path"].as_str().into_iter().for_each(|path| modified_files.add(path));
+    let (mut modified_files, mut retyped_paths) = (Patterns::default(), Vec::new());
+    let on_change = |change: Value| match (change["modifier"].as_str(), change["path"].as_str()) {
+        (Some(modifier), Some(path)) if modifier.contains('T') && retyped_paths.len() < MAX_PATTERNS => {
+            retyped_paths.push(path.trim_end_matches('/').to_owned());
         }
+        (Some(modifier), Some(path)) if modifier.contains(['M', '?']) => modified_files.add(path),
+        _ => {}
     };
-    let diff = ["diff", "--no-lock", &first.id, &second.id];
-    tokio::try_join!(
-        load(restic, second, &["--overwrite", "if-changed", "--delete"]),
-        restic.read(LOAD_PROBLEM, &diff, on_change)
-    )?;
+    let (options, diff) =
+        (["--overwrite", "if-changed", "--delete"], ["diff", "--no-lock", &first.id, &second.id]);
+    let (load_result, diff_result) =
+        tokio::join!(load(restic, second, &options), restic.read(LOAD_PROBLEM, &diff, on_change));
+    diff_result?;
+    if load_result.is_err() && !retyped_paths.is_empty() {
+        // restic cannot replace a tree of directories with a file or link.
+        restic.remove(&retyped_paths).await?;
+        load(restic, second, &options).await?;
+    } else {
+        load_result?;
+    }
     if modified_files.patterns.is_empty() {
         return Ok(());
     }

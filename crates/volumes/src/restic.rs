@@ -177,6 +177,12 @@ impl Restic {
         self.check("cannot write the volumes to the disk", &arguments, |_| ()).await
     }
 
+    pub(crate) async fn remove(&self, paths: &[String]) -> Result {
+        let arguments: Vec<_> =
+            ["rm", "-rf", "--"].into_iter().chain(paths.iter().map(String::as_str)).collect();
+        self.check("cannot replace a directory", &arguments, |_| ()).await
+    }
+
     pub(crate) fn paths(&self) -> impl Iterator<Item = String> {
         self.volumes.keys().map(|name| format!("{VOLUMES_DIR}/{name}"))
     }

@@ -73,7 +73,7 @@ impl Stage<'_> {
             self.engine.runtime.find_volumes(self.set, self.set.generation).await.map_err(engine_error)?;
         found.retain(|name, _| self.set.removed_names().all(|removed| removed != name));
         match self.set.current().find(|volume| !found.contains_key(&volume.name)) {
-            Some(volume) => Err(format!("the volume {} is missing", volume.name)),
+            Some(volume) => Err(format!("the volume `{}` is missing", volume.name)),
             None => Ok(found),
         }
     }

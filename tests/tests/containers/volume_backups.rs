@@ -80,6 +80,7 @@ pub(crate) fn survive_the_cluster(_: &mut Cluster) -> Result {
     let restored = Data::current(&cluster)?;
     restored.check_continues(&by_hand)?;
     check!(restored.checksums()? == checksums, "the restored uploads differ");
+    drop(garage);
     cluster.close()
 }
 
@@ -175,6 +176,6 @@ pub(crate) fn report_faults_and_lose_nothing(_: &mut Cluster) -> Result {
     check!(!restored.uploads.exists(), "an empty volume was created");
     run_task_ok(&cluster, &["restore"])?;
     check!(Data::current(&cluster)?.checksums()? == first_checksums, "the uploads differ");
-    drop(disk);
+    drop((disk, garage));
     cluster.close()
 }

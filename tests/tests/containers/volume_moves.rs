@@ -75,6 +75,8 @@ pub(crate) fn copy_files_replaced_between_the_passes(_: &mut Cluster) -> Result 
     };
     write("first")?;
     old.add_uploads("deleted", 1_000_000)?;
+    fs::create_dir_all(old.uploads.join("tree/branch"))?;
+    fs::write(old.uploads.join("tree/branch/leaf"), "leaf")?;
     // Files that are younger are left to the second pass anyway.
     wait::sleep(Duration::from_secs(61))?;
     let id = stateful::start_task(&cluster, &["move"])?;
@@ -82,6 +84,8 @@ pub(crate) fn copy_files_replaced_between_the_passes(_: &mut Cluster) -> Result 
         !json_str(&show(&cluster)["tasks"][0], "detail").contains(STAGES[0])
     })?;
     write("other")?;
+    fs::rename(old.uploads.join("tree"), old.uploads.join("renamed"))?;
+    std::os::unix::fs::symlink("renamed", old.uploads.join("tree"))?;
     fs::remove_dir_all(old.uploads.join("deleted 0"))?;
     check_eq!(stateful::await_task(&cluster, id, TIMEOUT)?["state"], "succeeded", "the move");
     check_eq!(Data::current(&cluster)?.checksums()?, old.checksums()?, "the uploads");

@@ -111,7 +111,7 @@ pub(super) async fn run(console: &mut Console, command: VolumesCommand) -> Resul
             }
         }
         VolumesCommand::Backup(args) => {
-            let set = fetch_target(console, &args.target).await?;
+            let set = task::fetch_when_idle(console, &args.target).await?;
             let started = client.send(&request_for(&set), Api::back_up_volumes).await?;
             return task::follow(console, &set, started.task, &args).await;
         }
@@ -119,7 +119,7 @@ pub(super) async fn run(console: &mut Console, command: VolumesCommand) -> Resul
             return restore(console, backup, to, &task, consent).await;
         }
         VolumesCommand::Move { to, task, consent } => {
-            let set = fetch_target(console, &task.target).await?;
+            let set = task::fetch_when_idle(console, &task.target).await?;
             let question = format!(
                 "Move {} off {}? While it moves, {}.",
                 view::subject(&set),
@@ -181,7 +181,7 @@ async fn restore(
     args: &TaskArgs,
     consent: ConfirmArgs,
 ) -> Result<Code, Failure> {
-    let set = fetch_target(console, &args.target).await?;
+    let set = task::fetch_when_idle(console, &args.target).await?;
     let mut backups = set
         .backups
         .iter()
@@ -219,6 +219,12 @@ async fn remove(console: &mut Console, ids: &[u64], consent: ConfirmArgs) -> Res
         let (set, volume) = found.ok_or_else(|| {
             Failure::other(format!("there is no volume v{id}")).help("see  temps volumes list")
         })?;
+        if volume.state == "in_use" {
+            let message = format!("{} uses v{id}; nothing was removed", view::subject(set));
+            return Err(
+                Failure::new(Code::Conflict, message).help("remove it from [volumes] and deploy first")
+            );
+        }
         requests.push(RemoveVolumeRequest { project: set.project.clone(), volume: *id });
         descriptions.push(format!(
             "v{id} ({} of {} on {})",

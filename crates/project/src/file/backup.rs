@@ -44,6 +44,14 @@ impl<'a> BackupView<'a> {
 pub(super) fn parse_rules(raw: &raw::Backup, problems: &mut Problems) -> BackupRules {
     let defaults = BackupRules::default();
     if let Some(name) = &raw.to {
+        if name.get_ref().contains('/') {
+            problems.report_with_help(
+                name.span(),
+                "`to` takes the name of a destination",
+                "add one with `temps backups add`",
+            );
+            return defaults;
+        }
         problems.check_name("backup destination", name);
     }
     if let (Some(zone), None) = (&raw.timezone, &raw.schedule) {

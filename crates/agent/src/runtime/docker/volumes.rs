@@ -16,7 +16,7 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
-use bollard::models::{Mount, MountType, Volume, VolumeCreateRequest};
+use bollard::models::{Mount, MountType, MountVolumeOptions, Volume, VolumeCreateRequest};
 use bollard::query_parameters::{ListVolumesOptionsBuilder, RemoveVolumeOptions};
 use temps_core::model::{ClusterState, EnvironmentId, Index, VolumeSet};
 use temps_core::nodes::assignment::InstanceTask;
@@ -59,10 +59,14 @@ impl Volumes {
     pub(super) async fn mounts(&self, job: &InstanceJob) -> Result<Vec<Mount>, EngineError> {
         let mut mounts = Vec::new();
         for (volume, target) in &job.task.volumes {
+            // The engine would give an empty volume the content, owner and mode of the image's directory.
+            let is_restored = job.task.volume_generation != 0 && job.task.expected_volumes.contains(volume);
             mounts.push(Mount {
                 typ: Some(MountType::VOLUME),
                 source: Some(self.ensure(job, volume).await?),
                 target: Some(target.clone()),
+                volume_options: is_restored
+                    .then(|| MountVolumeOptions { no_copy: Some(true), ..Default::default() }),
                 ..Mount::default()
             });
         }
@@ -149,7 +153,7 @@ impl Volumes {
         }
         if task.expected_volumes.contains(volume) {
             return Err(EngineError::Refused(format!(
-                "the volume {volume} is missing; use `temps volumes restore`, or `temps start --empty-volumes`"
+                "the volume `{volume}` is missing; use `temps volumes restore`, or `temps start --empty-volumes`"
             )));
         }
         self.create(tenant, &name).await?;

@@ -6,12 +6,27 @@ use serde_json::json;
 use temps_wire::proto::{EnvironmentVolumes, VolumeTask};
 use temps_wire::wording::volumes as wording;
 
-use super::{Console, TaskArgs, fetch, view};
+use super::{Console, TaskArgs, fetch, fetch_target, view};
 use crate::exit::{Code, Failure};
 use crate::screen::escape;
+use crate::settings::Target;
 use crate::watch::wait_for_interrupt;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
+
+/// Returns an application's volumes, after any backup that the cluster has begun by itself.
+pub(super) async fn fetch_when_idle(
+    console: &mut Console,
+    target: &Target,
+) -> Result<EnvironmentVolumes, Failure> {
+    let set = fetch_target(console, target).await?;
+    let backup =
+        wording::running_task(&set).filter(|task| task.kind == "backup" && task.requested_by.is_empty());
+    let Some(backup) = backup else { return Ok(set) };
+    console.screen.note("Waiting for an automatic backup to finish.");
+    await_end(console, &set, backup.id).await?;
+    fetch_target(console, target).await
+}
 
 pub(super) async fn follow(
     console: &mut Console,

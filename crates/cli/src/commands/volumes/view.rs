@@ -26,7 +26,8 @@ fn age(time_ms: u64) -> String {
 
 pub(super) fn volumes_table(sets: &[EnvironmentVolumes]) -> String {
     if sets.iter().all(|set| set.volumes.is_empty()) {
-        return "There are no volumes. Add [volumes] to temps.toml, and deploy.".to_owned();
+        return "No volumes were found. An application gets them from [volumes] in its temps.toml."
+            .to_owned();
     }
     let mut table =
         Table::new(["ID", "PROJECT", "ENVIRONMENT", "NAME", "NODE", "SIZE", "STATE", "LAST BACKUP"]);

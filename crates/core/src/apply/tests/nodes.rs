@@ -235,7 +235,7 @@ fn removal_that_loses_data_requires_force() {
     cluster.mark_lost(1);
     assert_eq!(
         cluster.write_err(remove_node(1)),
-        "the volumes of shop (production) are on n1 and would be lost with the node. Back up the volumes, then use --force; each affected environment will be left stopped"
+        "the volumes of shop (production) are on n1 and would be lost with the node. Move them with `temps nodes drain n1`, or if the node is lost, use `temps volumes restore`. With --force, each affected environment will be left stopped"
     );
     cluster.write_ok(remove_by_force(1));
     assert_eq!(cluster.state.environments[&EnvironmentId(1)].volume_node, None);
