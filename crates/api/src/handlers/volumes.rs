@@ -25,7 +25,15 @@ pub(crate) async fn list(
     caller: Caller,
     request: ListVolumesRequest,
 ) -> ApiResult<ListVolumesResponse> {
+    limits::check_text_length("the project's name", &request.project)?;
     let state = context.read_best_effort().await.state;
+    let project = &request.project;
+    // The volumes of a removed project are still listed.
+    let exists =
+        state.project(project).is_some() || state.volumes.values().any(|set| set.project == *project);
+    if !project.is_empty() && (!exists || !caller.can_view(project)) {
+        return Err(Status::not_found(format!("there is no project {project:?}")));
+    }
     let matches = |filter: &str, name: &str| filter.is_empty() || filter == name;
     let is_selected = |set: &&VolumeSet| {
         caller.can_view(&set.project)
