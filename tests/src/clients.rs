@@ -2,6 +2,7 @@
 
 pub mod chrome;
 pub mod cli;
+pub mod dashboard;
 pub mod http_client;
 pub mod linearizability;
 pub mod registers;

@@ -9,4 +9,5 @@ pub mod mail;
 pub mod name_server;
 pub mod resolver;
 pub(crate) mod server;
+pub mod tls_proxy;
 pub mod webhook;

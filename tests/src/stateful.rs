@@ -76,23 +76,30 @@ fn copy_program(program: &Path, root: &Path, path: &str) -> Result {
     Ok(())
 }
 
-/// Deploys the application. `backup` has keys of `[backup]`.
-pub fn deploy(cluster: &Cluster, backup: &[(&str, &str)]) -> Result {
-    let mut app = App::named(PROJECT, "v1")?
+pub fn app() -> Result<App> {
+    Ok(App::named(PROJECT, "v1")?
         .set("processes.web.instances", 1)?
         .set("processes.writer.command", "/busybox sh /writer.sh")?
         .set("processes.writer.exclusive", true)?
         .set("volumes.db", "/db")?
         .set("volumes.uploads", "/uploads")?
         .with_file("writer.sh", WRITER)
-        .with_build_step("COPY root /");
-    for (key, value) in backup {
-        app = app.set(&format!("backup.{key}"), *value)?;
-    }
-    let dir = cluster.write_app(&app)?;
+        .with_build_step("COPY root /"))
+}
+
+/// Deploys the application. `backup` has keys of `[backup]`.
+pub fn deploy(cluster: &Cluster, backup: &[(&str, &str)]) -> Result {
+    let app =
+        backup.iter().try_fold(app()?, |app, (key, value)| app.set(&format!("backup.{key}"), *value))?;
+    deploy_app(cluster, &app, &[])
+}
+
+/// Deploys a variation of [`app`].
+pub fn deploy_app(cluster: &Cluster, app: &App, flags: &[&str]) -> Result {
+    let dir = cluster.write_app(app)?;
     copy_program(Path::new("/usr/bin/sqlite3"), &Path::new(&dir).join("root"), "usr/bin/sqlite3")?;
     copy_program(Path::new("/bin/busybox"), &Path::new(&dir).join("root"), "busybox")?;
-    cluster.cli().text(&["deploy", "-p", PROJECT, &dir, "-y"])?;
+    cluster.cli().text(&[&["deploy", "-p", PROJECT, &dir, "-y"], flags].concat())?;
     wait::until("the volumes to be recorded", TIMEOUT, || json_list(&show(cluster), "volumes").len() >= 2)
 }
 

@@ -3,35 +3,25 @@
 //! How far each schedule has been handled is in the replicated state, so a new leader continues where the previous one
 //! stopped, and a leader whose clock is behind repeats nothing.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use temps_core::command::{Command, JobCommand};
-use temps_core::model::{ClusterState, CronSchedule, EnvironmentId, Millis};
+use temps_core::model::{ClusterState, EnvironmentId, Millis};
 use temps_ledger::{Ledger, Proposal, wall_clock};
-use temps_schedule::Schedule;
 use tracing::warn;
 
+use crate::due_times::DueTimes;
 use crate::duty::Duty;
 
 /// Limits the time spent on counting the due times of a long outage.
 const MAX_SKIPPED_COUNT: usize = 1_000;
 
+type JobKey = (EnvironmentId, String);
+
 pub struct JobTimer {
     ledger: Arc<dyn Ledger>,
-    due_times: DueTimes,
-}
-
-/// Finds the jobs that are due. Caches the next due time of each job.
-#[derive(Default)]
-struct DueTimes(BTreeMap<(EnvironmentId, String), NextDueTime>);
-
-struct NextDueTime {
-    source: CronSchedule,
-    after: Millis,
-    /// The schedule and its first time after `after`. `None` if this node cannot interpret the schedule.
-    next: Option<(Schedule, Millis)>,
+    due_times: DueTimes<JobKey>,
 }
 
 impl JobTimer {
@@ -47,7 +37,7 @@ impl Duty for JobTimer {
     }
 
     async fn tick(&mut self) -> Duration {
-        for command in self.due_times.due_jobs(&self.ledger.state(), wall_clock()) {
+        for command in due_jobs(&mut self.due_times, &self.ledger.state(), wall_clock()) {
             let proposal =
                 Proposal { key: None, actor: "planner".to_owned(), command: Command::Jobs(command) };
             if let Err(error) = self.ledger.propose(proposal).await {
@@ -60,45 +50,24 @@ impl Duty for JobTimer {
     }
 }
 
-impl DueTimes {
-    fn due_jobs(&mut self, state: &ClusterState, now: Millis) -> Vec<JobCommand> {
-        let (mut previous, mut commands) = (std::mem::take(&mut self.0), Vec::new());
-        for environment in state.environments.values() {
-            for (name, job) in &environment.jobs {
-                let Some(source) = &job.schedule else { continue };
-                let (key, after) = ((environment.id, name.clone()), job.handled_until);
-                let cached =
-                    previous.remove(&key).filter(|cached| cached.after == after && cached.source == *source);
-                let entry = cached.unwrap_or_else(|| NextDueTime::new(source, after));
-                if let Some((due_at, skipped_count)) = entry.newest_due_time(now) {
-                    let (environment, job) = key.clone();
-                    commands.push(JobCommand::Due { environment, job, after, due_at, skipped_count });
-                }
-                self.0.insert(key, entry);
-            }
+fn due_jobs(due_times: &mut DueTimes<JobKey>, state: &ClusterState, now: Millis) -> Vec<JobCommand> {
+    let mut commands = Vec::new();
+    for environment in state.environments.values() {
+        for (name, job) in &environment.jobs {
+            let Some(source) = &job.schedule else { continue };
+            let (environment, after) = (environment.id, job.handled_until);
+            let Some(schedule) = due_times.due_schedule((environment, name.clone()), source, after, now)
+            else {
+                continue;
+            };
+            let Some(due_at) = schedule.last_between(after, now) else { continue };
+            let skipped_times = schedule.times_after(after).take_while(|time| *time < due_at);
+            let skipped_count = skipped_times.take(MAX_SKIPPED_COUNT).count() as u64;
+            commands.push(JobCommand::Due { environment, job: name.clone(), after, due_at, skipped_count });
         }
-        commands
     }
-}
-
-impl NextDueTime {
-    fn new(source: &CronSchedule, after: Millis) -> Self {
-        let schedule = Schedule::parse(&source.expression, &source.timezone)
-            .inspect_err(|error| warn!(%error, "a job does not run while this node is the leader"));
-        let next = schedule.ok().and_then(|schedule| {
-            let time = schedule.times_after(after).next()?;
-            Some((schedule, time))
-        });
-        Self { source: source.clone(), after, next }
-    }
-
-    /// Returns the newest time that is due at `now`, and the number of earlier ones.
-    fn newest_due_time(&self, now: Millis) -> Option<(Millis, u64)> {
-        let (schedule, _) = self.next.as_ref().filter(|(_, time)| *time <= now)?;
-        let due_at = schedule.last_between(self.after, now)?;
-        let skipped_times = schedule.times_after(self.after).take_while(|time| *time < due_at);
-        Some((due_at, skipped_times.take(MAX_SKIPPED_COUNT).count() as u64))
-    }
+    due_times.drop_unused();
+    commands
 }
 
 #[cfg(test)]

@@ -10,6 +10,7 @@ mod backups;
 mod certificates;
 mod dns;
 mod download;
+mod due_times;
 mod duty;
 mod floating;
 mod forge;

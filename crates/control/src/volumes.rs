@@ -5,22 +5,25 @@ use std::time::Duration;
 
 use temps_core::apply::MAX_CLOCK_SKEW;
 use temps_core::command::{Command, TaskRequest, VolumeCommand};
-use temps_core::model::{ClusterState, FailureSeries, Millis, NodeStatus, TaskFailure, TaskStage, VolumeSet};
+use temps_core::model::{
+    ClusterState, EnvironmentId, FailureSeries, Millis, NodeStatus, TaskStage, VolumeSet,
+};
 use temps_core::volumes::{self, prepare};
 use temps_ledger::{Ledger, Proposal, wall_clock};
-use temps_schedule::Schedule;
 use tracing::warn;
 
+use crate::due_times::DueTimes;
 use crate::duty::Duty;
 
 pub struct VolumeTimer {
     ledger: Arc<dyn Ledger>,
+    due_times: DueTimes<EnvironmentId>,
 }
 
 impl VolumeTimer {
     #[must_use]
     pub fn new(ledger: Arc<dyn Ledger>) -> Self {
-        Self { ledger }
+        Self { ledger, due_times: DueTimes::default() }
     }
 }
 
@@ -30,7 +33,9 @@ impl Duty for VolumeTimer {
     }
 
     async fn tick(&mut self) -> Duration {
-        if let Some(command) = next_task(&self.ledger.state(), self.ledger.now(), wall_clock()) {
+        let command = next_task(&mut self.due_times, &self.ledger.state(), self.ledger.now(), wall_clock());
+        self.due_times.drop_unused();
+        if let Some(command) = command {
             let proposal =
                 Proposal { key: None, actor: "planner".to_owned(), command: Command::Volumes(command) };
             if let Err(error) = self.ledger.propose(proposal).await {
@@ -41,13 +46,19 @@ impl Duty for VolumeTimer {
     }
 }
 
-/// Returns the due task that has waited longest. A node's volumes have one such task at a time.
-fn next_task(state: &ClusterState, now: Millis, wall_now: Millis) -> Option<VolumeCommand> {
+/// Returns the due task that has waited longest. A node's volumes have one such task at a time. Tasks that users request
+/// do not count, so that one project cannot hold up the backups of others.
+fn next_task(
+    due_times: &mut DueTimes<EnvironmentId>,
+    state: &ClusterState,
+    now: Millis,
+    wall_now: Millis,
+) -> Option<VolumeCommand> {
     let busy_nodes: Vec<_> = volumes::tasks(state)
-        .filter(|(_, task)| task.stage != TaskStage::Waiting)
+        .filter(|(_, task)| task.requested_by.is_none() && task.stage != TaskStage::Waiting)
         .filter_map(|(set, _)| volumes::node_of(state, set))
         .collect();
-    let due_request = |set: &VolumeSet| {
+    let mut due_request = |set: &VolumeSet| {
         let node = state.nodes.get(&volumes::node_of(state, set)?)?;
         if set.task.is_some()
             || node.status != NodeStatus::Up
@@ -64,11 +75,10 @@ fn next_task(state: &ClusterState, now: Millis, wall_now: Millis) -> Option<Volu
         let source = volumes::schedule(state, set).filter(|_| set.current().next().is_some())?;
         let is_due = match &set.backup_failures {
             Some(series) if now >= series.retry_at => true,
-            None if volumes::is_backup_misplaced(state, set) && !was_cancelled(set) => true,
+            None if volumes::is_backup_urgent(state, set) => true,
             _ => {
-                let schedule = Schedule::parse(&source.expression, &source.timezone).ok()?;
                 set.handled_until > wall_now.saturating_add(MAX_CLOCK_SKEW)
-                    || schedule.times_after(set.handled_until).next()? <= wall_now
+                    || due_times.due_schedule(set.id, &source, set.handled_until, wall_now).is_some()
             }
         };
         is_due.then_some(TaskRequest::Backup)
@@ -77,8 +87,4 @@ fn next_task(state: &ClusterState, now: Millis, wall_now: Millis) -> Option<Volu
     let (set, request) = due_sets.min_by_key(|(set, _)| set.last_task())?;
     let refusal = prepare::prepare(state, set, &request).err();
     Some(VolumeCommand::Due { environment: set.id, after: set.last_task(), request, refusal })
-}
-
-fn was_cancelled(set: &VolumeSet) -> bool {
-    set.history.first().is_some_and(|task| task.failure == Some(TaskFailure::Cancelled))
 }

@@ -2,11 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use crate::model::Millis;
+use crate::model::{DAY, Millis};
 use crate::text;
 use crate::text::parse::duration;
 
-const DAY: Millis = 86_400_000;
 /// Largest number accepted in a duration such as `90d`.
 const MAX_DAYS: u32 = 3_650;
 

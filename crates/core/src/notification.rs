@@ -10,9 +10,9 @@ mod legacy;
 use std::collections::BTreeMap;
 
 use crate::model::{
-    Cause, CertificateId, CertificateOrigin, ClusterState, Deployment, DeploymentKind, DeploymentSnapshot,
-    Event, EventGroup, EventKind, InstanceId, JobProblem, MachineEvent, Millis, NodeId, Notification, Phase,
-    Topic,
+    Cause, CertificateId, CertificateOrigin, ClusterState, DAY, Deployment, DeploymentKind,
+    DeploymentSnapshot, Event, EventGroup, EventKind, InstanceId, JobProblem, MachineEvent, Millis, NodeId,
+    Notification, Phase, Topic,
 };
 use crate::nodes::outage;
 use crate::routing::{address, domains};
@@ -22,7 +22,6 @@ use crate::{text, version};
 const MAX_TITLE_CHARS: usize = 300;
 const MAX_LINE_CHARS: usize = 600;
 
-const DAY: Millis = 24 * 60 * 60 * 1_000;
 /// Expiry warnings are sent this many days before a certificate expires. Sorted in ascending order.
 const EXPIRY_WARNING_DAYS: [u32; 2] = [3, 14];
 

@@ -4,7 +4,7 @@ pub mod prepare;
 
 use crate::model::{
     BackupPlace, BackupRules, ClusterState, CronSchedule, Environment, EnvironmentId, Instance, Millis, Node,
-    NodeId, NodeStatus, Phase, TaskKind, TaskStage, Volume, VolumeBackup, VolumeSet, VolumeTask,
+    NodeId, NodeStatus, Phase, TaskFailure, TaskKind, TaskStage, Volume, VolumeBackup, VolumeSet, VolumeTask,
 };
 use crate::text;
 
@@ -66,7 +66,8 @@ pub fn is_evacuated(node: &Node) -> bool {
     node.draining && node.rebooting.is_none() && node.status == NodeStatus::Up
 }
 
-pub(crate) fn is_up(state: &ClusterState, node: NodeId) -> bool {
+#[must_use]
+pub fn is_up(state: &ClusterState, node: NodeId) -> bool {
     state.nodes.get(&node).is_some_and(|node| node.status == NodeStatus::Up)
 }
 
@@ -91,14 +92,18 @@ pub fn schedule(state: &ClusterState, set: &VolumeSet) -> Option<CronSchedule> {
     rules.enabled.then(|| rules.schedule.unwrap_or_else(nightly))
 }
 
-/// Whether a backup is due at once, because the last one is on a node that has received the volumes or is leaving.
+/// Whether a backup is due at once: the last one was lost with its node, or is on a node that has received the volumes
+/// or is leaving. A user can decline it by cancelling.
 #[must_use]
-pub fn is_backup_misplaced(state: &ClusterState, set: &VolumeSet) -> bool {
-    let (Some(VolumeBackup { place: BackupPlace::Node(holder), .. }), Some(node)) =
-        (set.backups.first(), node_of(state, set))
-    else {
-        return false;
-    };
+pub fn is_backup_urgent(state: &ClusterState, set: &VolumeSet) -> bool {
+    let was_cancelled = set.history.first().is_some_and(|task| task.failure == Some(TaskFailure::Cancelled));
+    let Some(node) = node_of(state, set).filter(|_| !was_cancelled) else { return false };
+    let last_task = set.history.iter().find(|task| task.kind == TaskKind::Backup && task.failure.is_none());
+    let newest = set.backups.first();
+    if last_task.is_some_and(|task| task.snapshot.as_ref() != newest.map(|backup| &backup.snapshot)) {
+        return true;
+    }
+    let Some(VolumeBackup { place: BackupPlace::Node(holder), .. }) = newest else { return false };
     let is_unsafe = *holder == node || state.nodes.get(holder).is_none_or(is_evacuated);
     is_unsafe && prepare::backup_node(state, set, node) != *holder
 }
@@ -203,7 +208,7 @@ pub fn warnings(state: &ClusterState, environment: &Environment) -> Vec<String> 
             "its volumes have no scheduled backups. Add the line `[backup]` to temps.toml and deploy; each backup pauses the application for a few seconds"
                 .to_owned(),
         );
-    } else if is_enabled && is_on_own_node && !set.backups.is_empty() {
+    } else if is_enabled && is_on_own_node && !set.backups.is_empty() && !is_backup_urgent(state, set) {
         warnings.push(
             "its volumes are backed up on their own machine only. Add a node, or set `to` under [backup] to a destination of `temps backups`"
                 .to_owned(),

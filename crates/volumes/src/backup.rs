@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use serde_json::Value;
-use temps_core::model::{BackupRules, Millis, Retention, Snapshot};
+use temps_core::model::{BackupRules, DAY, Millis, Retention, Snapshot};
 use temps_core::{text, volumes};
 use tokio::time::timeout;
 
@@ -16,7 +16,7 @@ const MAX_DEPLOYMENT_WAIT: Duration = Duration::from_secs(15 * 60);
 /// The pause is repeated if a container started or stopped during it.
 const PAUSE_ATTEMPTS: usize = 3;
 const CLEANUP_TIMEOUT: Duration = Duration::from_secs(120);
-const WEEK: Millis = 7 * 24 * 60 * 60_000;
+const WEEK: Millis = 7 * DAY;
 /// Whoever may deploy can change `[backup]`, but cannot erase the last week with it.
 const MIN_RETENTION: &str = "--keep-within-daily=7d";
 const PRUNE_PROBLEM: &str = "cannot delete old backups";
@@ -48,7 +48,11 @@ pub(crate) async fn run(stage: &Stage<'_>) -> Result<Vec<Snapshot>> {
     if backups.first().is_none_or(|listed| listed.original != snapshot.id) {
         return Err("the new backup was not kept: the repository has backups from the future; check the nodes' clocks".to_owned());
     }
-    if backups.get(1).is_some_and(|previous| previous.snapshot.taken_at / WEEK != snapshot.taken_at / WEEK) {
+    // The state records a backup only after its check, so an interrupted check is repeated.
+    let recorded = stage.set.backups.iter().find(|backup| backup.place == stage.task.place);
+    if backups.len() > 1
+        && recorded.is_none_or(|backup| backup.snapshot.taken_at / WEEK != snapshot.taken_at / WEEK)
+    {
         check(&restic).await?;
     }
     Ok(backups.into_iter().map(|listed| listed.snapshot).collect())
@@ -78,7 +82,7 @@ async fn save(stage: &Stage<'_>, restic: &Restic, rules: &BackupRules) -> Result
             Ok(runtime.is_intact(&pause, id, &names).await.map_err(engine_error)?.then_some(snapshot))
         };
         let result: Result<_> = paused_pass.await;
-        runtime.resume_containers().await.map_err(engine_error)?;
+        runtime.resume_containers(id).await.map_err(engine_error)?;
         if let Some(snapshot) = result? {
             return Ok(snapshot);
         }

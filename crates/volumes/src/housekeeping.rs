@@ -33,10 +33,12 @@ pub(crate) async fn run(node: &VolumeNode) {
         loop {
             sleep(INTERVAL).await;
             let (state, sizes) = (node.ledger.state(), sizes.borrow().clone());
+            if let Err(error) = report_volumes(node, &state, &sizes).await {
+                debug!(%error, "failed to report the volumes");
+            }
             for set in state.volumes.values() {
-                let result = report_volumes(node, &state, set, &sizes).await;
-                if let Err(error) = result.and(delete_listed(node, set).await) {
-                    debug!(project = set.project, environment = set.environment, %error, "failed to report or delete volumes");
+                if let Err(error) = delete_listed(node, set).await {
+                    debug!(project = set.project, environment = set.environment, %error, "failed to delete volumes");
                 }
             }
             if let Err(error) = delete_finished_moves(node).await {
@@ -52,7 +54,7 @@ pub(crate) async fn run(node: &VolumeNode) {
 
 async fn resume_leftovers(engine: &VolumeEngine) {
     loop {
-        if let Err(error) = engine.runtime.resume_containers().await {
+        if let Err(error) = engine.runtime.resume_all_containers().await {
             warn!(%error, "failed to resume the containers that a backup has paused");
         }
         sleep(INTERVAL).await;
@@ -78,33 +80,39 @@ async fn measure(node: &VolumeNode, engine: &VolumeEngine, sizes: watch::Sender<
     }
 }
 
-async fn report_volumes(node: &VolumeNode, state: &ClusterState, set: &VolumeSet, sizes: &Sizes) -> Result {
+async fn report_volumes(node: &VolumeNode, state: &ClusterState, sizes: &Sizes) -> Result {
     let own_node = node.ledger.node();
-    let Some(engine) = node.engine.as_ref().filter(|_| volumes::node_of(state, set) == Some(own_node)) else {
-        return Ok(());
-    };
-    let mut found = engine.runtime.find_volumes(set, set.generation).await?;
-    found.retain(|name, _| set.removed_names().all(|removed| removed != name));
-    let volumes: BTreeMap<_, _> =
-        found.into_iter().map(|(name, engine_name)| (name, sizes.get(&engine_name).copied())).collect();
+    let sets: Vec<_> =
+        state.volumes.values().filter(|set| volumes::node_of(state, set) == Some(own_node)).collect();
+    let Some(engine) = node.engine.as_ref().filter(|_| !sets.is_empty()) else { return Ok(()) };
+    let list = engine.runtime.list_volumes().await?;
+    for set in sets {
+        let volumes = list
+            .current(set)
+            .into_iter()
+            .map(|(name, engine_name)| (name, sizes.get(&engine_name).copied()))
+            .collect();
+        if !is_recorded(set, &volumes) {
+            node.propose(VolumeCommand::Found {
+                environment: set.id,
+                node: own_node,
+                generation: set.generation,
+                volumes,
+            })
+            .await?;
+        }
+    }
+    Ok(())
+}
+
+fn is_recorded(set: &VolumeSet, found: &BTreeMap<String, Option<u64>>) -> bool {
     // A growing volume must not fill the log.
     let is_similar = |old: Option<u64>, new: u64| old.is_some_and(|old| old.abs_diff(new) <= old / 20);
-    let is_recorded = |(name, bytes): (&String, &Option<u64>)| {
+    let has_record = |(name, bytes): (&String, &Option<u64>)| {
         set.current()
             .any(|v| v.name == *name && !v.is_missing && bytes.is_none_or(|bytes| is_similar(v.bytes, bytes)))
     };
-    if volumes.iter().all(is_recorded) && set.current().all(|v| v.is_missing || volumes.contains_key(&v.name))
-    {
-        return Ok(());
-    }
-    Ok(node
-        .propose(VolumeCommand::Found {
-            environment: set.id,
-            node: own_node,
-            generation: set.generation,
-            volumes,
-        })
-        .await?)
+    found.iter().all(has_record) && set.current().all(|v| v.is_missing || found.contains_key(&v.name))
 }
 
 async fn delete_listed(node: &VolumeNode, set: &VolumeSet) -> Result {
@@ -118,12 +126,15 @@ async fn delete_listed(node: &VolumeNode, set: &VolumeSet) -> Result {
             (Deletion::Backups, _) => remove_dir(&location::backups_dir(&node.data_dir, set)).await?,
             (_, None) => continue,
             (Deletion::Volume { name, generation }, Some(engine)) => {
-                if let Some(engine_name) = engine.runtime.find_volumes(set, *generation).await?.get(name) {
+                if let Some(engine_name) =
+                    engine.runtime.list_volumes().await?.generation(set, *generation).get(name)
+                {
                     engine.runtime.delete_volume(engine_name).await?;
                 }
             }
             (Deletion::Generation(generation), Some(engine)) => {
-                for engine_name in engine.runtime.find_volumes(set, *generation).await?.values() {
+                for engine_name in engine.runtime.list_volumes().await?.generation(set, *generation).values()
+                {
                     engine.runtime.delete_volume(engine_name).await?;
                 }
             }

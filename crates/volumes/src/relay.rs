@@ -6,7 +6,6 @@ use std::convert::Infallible;
 use std::error::Error;
 use std::io;
 use std::os::fd::AsRawFd;
-use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
@@ -60,7 +59,6 @@ struct Shared {
 
 impl Relay {
     pub(crate) fn start(dir: &Path, upstream: Upstream, place: String) -> io::Result<Self> {
-        std::fs::DirBuilder::new().recursive(true).mode(0o700).create(dir)?;
         let _ = std::fs::remove_file(dir.join(SOCKET_NAME));
         // The path of a socket is limited to 107 bytes, and that of the data directory is not.
         let dir = std::fs::File::open(dir)?;

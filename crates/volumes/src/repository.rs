@@ -1,7 +1,10 @@
 //! Serves a directory by restic's REST protocol, version 2. The directory has the layout of a local repository, so
 //! restic can also open it directly.
+//!
+//! Each request is one blocking task. With a task for each chunk, as in `tokio::fs`, a busy machine keeps adding threads.
 
-use std::io::{self, SeekFrom};
+use std::fs::{self, File};
+use std::io::{self, Read, Seek, SeekFrom, Write};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -15,32 +18,23 @@ use serde_json::{Value, json};
 use temps_agent::store::free_space;
 use temps_core::text;
 use temps_core::volumes::prepare::DISK_RESERVE;
-use tokio::fs::{self, File};
-use tokio::io::{AsyncReadExt, AsyncSeekExt, AsyncWriteExt};
-use tokio_util::io::ReaderStream;
+use tokio::runtime::Handle;
+use tokio::sync::mpsc;
+use tokio::task::spawn_blocking;
+use tokio_stream::wrappers::ReceiverStream;
 
 const FILE_TYPES: [&str; 5] = ["data", "index", "keys", "locks", "snapshots"];
 const LIST_CONTENT_TYPE: &str = "application/vnd.x.restic.rest.v2";
-const READ_BUFFER_BYTES: usize = 256 << 10;
+const READ_BUFFER_BYTES: u64 = 64 << 10;
 /// Holds files while they are written.
 const TEMPORARY_DIR: &str = "tmp";
 const MAX_WRITE_TIME: Duration = Duration::from_secs(3_600);
 
 /// `path` is relative to the repository.
 pub(crate) async fn respond(dir: &Path, path: &str, request: Request<Body>) -> Response {
-    let (head, body) = request.into_parts();
-    let result = match (&head.method, parse_path(path)) {
-        (&Method::POST, Some(Resource::Repository)) => create(dir).await,
-        (&Method::GET, Some(Resource::List(file_type))) => list(dir, file_type).await,
-        (&Method::GET | &Method::HEAD, Some(Resource::File(file))) => {
-            read(&dir.join(file), &head.method, &head.headers).await
-        }
-        (&Method::POST, Some(Resource::File(file))) => write(dir, &file, body).await,
-        (&Method::DELETE, Some(Resource::File(file))) => {
-            fs::remove_file(dir.join(file)).await.map(|()| ().into_response())
-        }
-        _ => return StatusCode::BAD_REQUEST.into_response(),
-    };
+    let (dir, path) = (dir.to_owned(), path.to_owned());
+    let result =
+        spawn_blocking(move || handle(&dir, &path, request)).await.map_err(io::Error::other).flatten();
     result.unwrap_or_else(|error| {
         let status = match error.kind() {
             io::ErrorKind::NotFound => StatusCode::NOT_FOUND,
@@ -49,6 +43,22 @@ pub(crate) async fn respond(dir: &Path, path: &str, request: Request<Body>) -> R
         };
         (status, error.to_string()).into_response()
     })
+}
+
+fn handle(dir: &Path, path: &str, request: Request<Body>) -> io::Result<Response> {
+    let (head, body) = request.into_parts();
+    match (&head.method, parse_path(path)) {
+        (&Method::POST, Some(Resource::Repository)) => create(dir),
+        (&Method::GET, Some(Resource::List(file_type))) => list(dir, file_type),
+        (&Method::GET | &Method::HEAD, Some(Resource::File(file))) => {
+            read(&dir.join(file), &head.method, &head.headers)
+        }
+        (&Method::POST, Some(Resource::File(file))) => write(dir, &file, body),
+        (&Method::DELETE, Some(Resource::File(file))) => {
+            fs::remove_file(dir.join(file)).map(|()| ().into_response())
+        }
+        _ => Ok(StatusCode::BAD_REQUEST.into_response()),
+    }
 }
 
 enum Resource<'a> {
@@ -73,25 +83,25 @@ fn parse_path(path: &str) -> Option<Resource<'_>> {
     }
 }
 
-async fn create(dir: &Path) -> io::Result<Response> {
+fn create(dir: &Path) -> io::Result<Response> {
     for name in FILE_TYPES {
-        fs::create_dir_all(dir.join(name)).await?;
+        fs::create_dir_all(dir.join(name))?;
     }
     for parent in dir.ancestors().take(4) {
-        sync_dir(parent).await;
+        try_sync_dir(parent);
     }
     Ok(().into_response())
 }
 
-async fn list(dir: &Path, file_type: &str) -> io::Result<Response> {
+fn list(dir: &Path, file_type: &str) -> io::Result<Response> {
     if file_type == "locks" {
-        let _ = clear_temporary_files(dir).await;
+        let _ = clear_temporary_files(dir);
     }
     let (mut dirs, mut files) = (vec![dir.join(file_type)], Vec::<Value>::new());
     while let Some(dir) = dirs.pop() {
-        let mut entries = fs::read_dir(dir).await?;
-        while let Some(entry) = entries.next_entry().await? {
-            match entry.metadata().await {
+        for entry in fs::read_dir(dir)? {
+            let entry = entry?;
+            match entry.metadata() {
                 Ok(metadata) if metadata.is_dir() => dirs.push(entry.path()),
                 Ok(metadata) => {
                     files.push(json!({ "name": entry.file_name().to_string_lossy(), "size": metadata.len() }))
@@ -104,20 +114,35 @@ async fn list(dir: &Path, file_type: &str) -> io::Result<Response> {
     Ok(([(CONTENT_TYPE, LIST_CONTENT_TYPE)], Value::from(files).to_string()).into_response())
 }
 
-async fn read(path: &Path, method: &Method, headers: &HeaderMap) -> io::Result<Response> {
-    let mut file = File::open(path).await?;
-    let size = file.metadata().await?.len();
+fn read(path: &Path, method: &Method, headers: &HeaderMap) -> io::Result<Response> {
+    let mut file = File::open(path)?;
+    let size = file.metadata()?.len();
     let (status, start, end) = match headers.get(RANGE).map(|range| parse_range(range.to_str().ok()?, size)) {
         None => (StatusCode::OK, 0, size),
         Some(Some((start, end))) => (StatusCode::PARTIAL_CONTENT, start, end),
         Some(None) => return Ok(StatusCode::RANGE_NOT_SATISFIABLE.into_response()),
     };
-    file.seek(SeekFrom::Start(start)).await?;
+    file.seek(SeekFrom::Start(start))?;
     let body = match *method {
         Method::HEAD => Body::empty(),
-        _ => Body::from_stream(ReaderStream::with_capacity(file.take(end - start), READ_BUFFER_BYTES)),
+        _ => stream(file.take(end - start)),
     };
     Ok((status, [(CONTENT_LENGTH, end - start)], body).into_response())
+}
+
+fn stream(mut file: io::Take<File>) -> Body {
+    let (sender, chunks) = mpsc::channel(2);
+    spawn_blocking(move || {
+        while file.limit() > 0 {
+            let mut chunk = vec![0; file.limit().min(READ_BUFFER_BYTES) as usize];
+            let result = file.read_exact(&mut chunk).map(|()| chunk);
+            let has_failed = result.is_err();
+            if sender.blocking_send(result).is_err() || has_failed {
+                break;
+            }
+        }
+    });
+    Body::from_stream(ReceiverStream::new(chunks))
 }
 
 /// Returns the first byte of a range, and the one after its last.
@@ -127,7 +152,7 @@ fn parse_range(range: &str, size: u64) -> Option<(u64, u64)> {
     Some((start.parse().ok()?, end)).filter(|(start, end)| start < end)
 }
 
-async fn write(dir: &Path, file: &Path, body: Body) -> io::Result<Response> {
+fn write(dir: &Path, file: &Path, body: Body) -> io::Result<Response> {
     // Locks and indexes may use the reserve, because deleting data needs them.
     let free_bytes = free_space(dir)?;
     if file.starts_with("data") && free_bytes < DISK_RESERVE {
@@ -136,41 +161,38 @@ async fn write(dir: &Path, file: &Path, body: Body) -> io::Result<Response> {
     }
     let (path, temporary_dir) = (dir.join(file), dir.join(TEMPORARY_DIR));
     let parent = path.parent().unwrap_or(dir);
-    if !fs::try_exists(parent).await? {
-        fs::create_dir_all(parent).await?;
-        sync_dir(parent.parent().unwrap_or(dir)).await;
+    if !parent.try_exists()? {
+        fs::create_dir_all(parent)?;
+        try_sync_dir(parent.parent().unwrap_or(dir));
     }
-    fs::create_dir_all(&temporary_dir).await?;
-    let (temporary_file, temporary_path) = tempfile::NamedTempFile::new_in(temporary_dir)?.into_parts();
-    let (mut output, mut chunks) = (File::from_std(temporary_file), body.into_data_stream());
-    while let Some(chunk) = chunks.try_next().await.map_err(io::Error::other)? {
-        output.write_all(&chunk).await?;
+    fs::create_dir_all(&temporary_dir)?;
+    let (mut output, temporary_path) = tempfile::NamedTempFile::new_in(temporary_dir)?.into_parts();
+    let mut chunks = body.into_data_stream();
+    while let Some(chunk) = Handle::current().block_on(chunks.try_next()).map_err(io::Error::other)? {
+        output.write_all(&chunk)?;
     }
-    output.flush().await?;
-    output.sync_all().await?;
+    output.sync_all()?;
     // The backup is then read back from the disk, and not from memory.
     let _ = posix_fadvise(&output, 0, 0, PosixFadviseAdvice::POSIX_FADV_DONTNEED);
-    fs::rename(&temporary_path, &path).await?;
-    sync_dir(parent).await;
+    fs::rename(&temporary_path, &path)?;
+    try_sync_dir(parent);
     Ok(().into_response())
 }
 
 /// Deletes the files that a killed server has left incomplete.
-async fn clear_temporary_files(dir: &Path) -> io::Result<()> {
-    let mut entries = fs::read_dir(dir.join(TEMPORARY_DIR)).await?;
-    while let Some(entry) = entries.next_entry().await? {
-        if entry.metadata().await?.modified()?.elapsed().is_ok_and(|age| age > MAX_WRITE_TIME) {
-            fs::remove_file(entry.path()).await?;
+fn clear_temporary_files(dir: &Path) -> io::Result<()> {
+    for entry in fs::read_dir(dir.join(TEMPORARY_DIR))? {
+        let entry = entry?;
+        if entry.metadata()?.modified()?.elapsed().is_ok_and(|age| age > MAX_WRITE_TIME) {
+            fs::remove_file(entry.path())?;
         }
     }
     Ok(())
 }
 
 /// Some network file systems cannot sync a directory.
-async fn sync_dir(dir: &Path) {
-    if let Ok(dir) = File::open(dir).await {
-        let _ = dir.sync_all().await;
-    }
+fn try_sync_dir(dir: &Path) {
+    let _ = File::open(dir).and_then(|dir| dir.sync_all());
 }
 
 #[cfg(test)]

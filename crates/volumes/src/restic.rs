@@ -1,8 +1,13 @@
 //! Runs restic in a container that mounts an environment's volumes, and reads its output.
 
 use std::collections::BTreeMap;
+use std::fs::{self, DirBuilder};
+use std::io;
+use std::os::unix::fs::DirBuilderExt;
+use std::path::Path;
 use std::time::Duration;
 
+use base64::prelude::{BASE64_STANDARD, Engine};
 use jiff::Timestamp;
 use serde_json::Value;
 use temps_agent::runtime::docker::{Tool, ToolOptions, ToolOutput};
@@ -16,7 +21,11 @@ use crate::{Result, engine_error};
 
 /// The directory that contains the volumes, in the container and in snapshots.
 pub(crate) const VOLUMES_DIR: &str = "/volumes";
-const SOCKET_DIR: &str = "/run/temps";
+/// Has the socket of the relay, or the root certificates for a bucket.
+const SHARED_DIR: &str = "/run/temps";
+const ROOTS_FILE: &str = "roots.pem";
+/// Go lets the heap grow by this percentage between collections; its default is 100.
+const GC_PERCENT: u32 = 20;
 /// The tag of a snapshot that was read back.
 pub(crate) const VERIFIED_TAG: &str = "verified";
 /// restic's tag for a copy of a damaged snapshot, which lacks the damaged content.
@@ -75,17 +84,24 @@ impl Restic {
             format!("{name} lacks restic's image: {error}. Load it there, or set `restic_image` under [docker] in server.toml")
         })?;
         let own = (node.ledger.node(), &*node.data_dir, engine.runtime.cluster());
-        let (socket_dir, place) =
+        let (shared_dir, place) =
             (node.data_dir.join("restic").join(set.id.to_string()), volumes::place_name(state, &task.place));
+        let dir_error = |error| format!("cannot prepare {}: {error}", shared_dir.display());
+        DirBuilder::new().recursive(true).mode(0o700).create(&shared_dir).map_err(dir_error)?;
         let start_relay = |upstream| {
-            let relay = Relay::start(&socket_dir, upstream, place.clone());
-            let variable = format!("RESTIC_REPOSITORY=rest:http+unix://{SOCKET_DIR}/{SOCKET_NAME}:/");
-            relay
-                .map(|relay| (Some(relay), vec![variable]))
-                .map_err(|error| format!("cannot create a socket for restic: {error}"))
+            let relay = Relay::start(&shared_dir, upstream, place.clone());
+            let variable = format!("RESTIC_REPOSITORY=rest:http+unix://{SHARED_DIR}/{SOCKET_NAME}:/");
+            relay.map(|relay| (Some(relay), vec![variable])).map_err(dir_error)
         };
         let (relay, mut variables) = match location::locate(state, set, task, own).await? {
-            Location::Bucket(variables) => (None, variables),
+            Location::Bucket(mut variables) => {
+                let path = shared_dir.join(ROOTS_FILE);
+                let task = tokio::task::spawn_blocking(move || write_root_certificates(&path));
+                task.await.map_err(io::Error::other).flatten().map_err(dir_error)?;
+                // Go trusts them in addition to the image's directory of certificates.
+                variables.push(format!("SSL_CERT_FILE={SHARED_DIR}/{ROOTS_FILE}"));
+                (None, variables)
+            }
             Location::Directory(dir) => start_relay(Upstream::Directory(dir))?,
             Location::Peer { node: peer, address } => start_relay(Upstream::Peer {
                 channel: node.peers.volume_channel(peer, &address),
@@ -93,8 +109,11 @@ impl Restic {
                 task: task.id,
             })?,
         };
-        variables
-            .extend([format!("RESTIC_PASSWORD={}", node.password), "RESTIC_CACHE_DIR=/tmp/cache".to_owned()]);
+        variables.extend([
+            format!("RESTIC_PASSWORD={}", node.password),
+            "RESTIC_CACHE_DIR=/tmp/cache".to_owned(),
+            format!("GOGC={GC_PERCENT}"),
+        ]);
         let options = ToolOptions {
             environment: set.id,
             image: &image,
@@ -103,7 +122,8 @@ impl Restic {
                 .map(|(name, source)| (format!("{VOLUMES_DIR}/{name}"), source.clone()))
                 .collect(),
             may_write: access == Access::Write,
-            socket_dir: relay.is_some().then_some((&socket_dir, SOCKET_DIR)),
+            shared_dir: (&shared_dir, SHARED_DIR),
+            has_network: relay.is_none(),
         };
         let tool = engine.runtime.start_tool(options).await.map_err(engine_error)?;
         Ok(Self { tool, relay, variables, volumes, place, loaded: None })
@@ -203,6 +223,17 @@ impl Restic {
             result = run => result.map_err(engine_error),
         }
     }
+}
+
+/// Writes the certificates that this machine trusts, so that restic accepts every bucket that the server does.
+fn write_root_certificates(path: &Path) -> io::Result<()> {
+    let to_pem = |der: &[u8]| {
+        format!("-----BEGIN CERTIFICATE-----\n{}\n-----END CERTIFICATE-----\n", BASE64_STANDARD.encode(der))
+    };
+    fs::write(
+        path,
+        rustls_native_certs::load_native_certs().certs.iter().map(|der| to_pem(der)).collect::<String>(),
+    )
 }
 
 pub(crate) fn short_id(value: &Value) -> Option<String> {

@@ -4,8 +4,9 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use temps_agent::runtime::docker::VolumeUsers;
-use temps_core::model::{ClusterState, Millis, Snapshot, TaskKind, TaskStage, Volume, VolumeSet, VolumeTask};
-use temps_core::{text, volumes};
+use temps_core::model::{ClusterState, Millis, Snapshot, TaskKind, TaskStage, VolumeSet, VolumeTask};
+use temps_core::text;
+use temps_core::volumes::prepare;
 
 use crate::restic::{Access, Listed, Restic};
 use crate::{Result, VolumeEngine, VolumeNode, backup, engine_error, passes};
@@ -61,6 +62,9 @@ impl Stage<'_> {
             TaskStage::Saving => self.save(session).await?,
             TaskStage::SavingChanges => self.save_changes(session).await?,
             TaskStage::Loading | TaskStage::LoadingChanges => self.load(session).await?,
+            TaskStage::Waiting | TaskStage::Stopping if self.task.kind == TaskKind::Restore => {
+                return Err(self.await_obsolete_backup().await);
+            }
             // The cluster does the work.
             TaskStage::Waiting | TaskStage::Stopping | TaskStage::Starting => std::future::pending().await,
         };
@@ -69,9 +73,7 @@ impl Stage<'_> {
 
     /// Returns the engine's names of the current volumes. Fails if one is missing.
     pub(crate) async fn current_volumes(&self) -> Result<BTreeMap<String, String>> {
-        let mut found =
-            self.engine.runtime.find_volumes(self.set, self.set.generation).await.map_err(engine_error)?;
-        found.retain(|name, _| self.set.removed_names().all(|removed| removed != name));
+        let found = self.engine.runtime.list_volumes().await.map_err(engine_error)?.current(self.set);
         match self.set.current().find(|volume| !found.contains_key(&volume.name)) {
             Some(volume) => Err(format!("the volume `{}` is missing", volume.name)),
             None => Ok(found),
@@ -151,19 +153,16 @@ impl Stage<'_> {
         let mut backups = snapshots.into_iter().filter(Listed::is_backup).map(|listed| listed.snapshot);
         let backup = backups.find(|backup| requested.is_none_or(|requested| requested.id == backup.id));
         let backup = backup.ok_or("the repository has no such backup")?;
-        let would_be_emptied = |volume: &&Volume| {
-            let is_intact = !volume.is_missing && self.state.up_nodes().any(|node| node.id == volume.node);
-            is_intact
-                && !backup.volumes.contains(&volume.name)
-                && volumes::is_in_use(self.state, self.set, volume)
+        prepare::check_completeness(self.state, self.set, &backup).map(|()| backup)
+    }
+
+    /// Completes with the reason if a deployment adds a volume that the loaded backup lacks.
+    async fn await_obsolete_backup(&self) -> String {
+        let find_reason = |state: &ClusterState| {
+            prepare::check_completeness(state, state.volumes.get(&self.set.id)?, self.task.snapshot.as_ref()?)
+                .err()
         };
-        match self.set.current().find(would_be_emptied) {
-            Some(volume) => Err(format!(
-                "the backup is older than the volume {}: choose a newer one, or first deploy without that volume",
-                volume.name
-            )),
-            None => Ok(backup),
-        }
+        self.node.wait_for(find_reason).await
     }
 
     async fn restic<'a>(

@@ -59,7 +59,7 @@ async fn work_on(
         () = run_stages(&node, engine, environment, task) => {}
     }
     // Housekeeping resumes the containers if this fails, and the next task or server removes the tool.
-    if let Err(error) = engine.runtime.resume_containers().await {
+    if let Err(error) = engine.runtime.resume_containers(environment).await {
         warn!(%environment, %error, "failed to resume the containers after a backup");
     }
     if let Err(error) = engine.runtime.remove_tool(environment).await {
@@ -116,11 +116,15 @@ impl VolumeNode {
     }
 
     pub(crate) async fn wait_until(&self, condition: impl Fn(&ClusterState) -> bool) {
+        self.wait_for(|state| condition(state).then_some(())).await;
+    }
+
+    pub(crate) async fn wait_for<T>(&self, find: impl Fn(&ClusterState) -> Option<T>) -> T {
         let mut changes = self.ledger.changes();
         loop {
             changes.mark_unchanged();
-            if condition(&self.ledger.state()) {
-                return;
+            if let Some(found) = find(&self.ledger.state()) {
+                return found;
             }
             if changes.changed().await.is_err() {
                 return std::future::pending().await;

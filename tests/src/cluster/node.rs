@@ -51,6 +51,8 @@ pub struct Node {
     pub config: NodeConfig,
     /// Overrides the server's log filter. Takes effect at the next start.
     pub log_filter: Option<&'static str>,
+    /// A file of root certificates that replaces the machine's. Takes effect at the next start.
+    pub root_certificates: Option<PathBuf>,
     /// Named sockets to pass to the server at its next start, as systemd socket activation does.
     pub sockets: Vec<(&'static str, TcpListener)>,
     binary: PathBuf,
@@ -85,6 +87,7 @@ impl Node {
             name: name.to_owned(),
             config,
             log_filter: None,
+            root_certificates: None,
             sockets: Vec::new(),
             binary: binary.to_owned(),
             dir,
@@ -229,6 +232,7 @@ lease = "{lease}"
         if let Some(log_filter) = self.log_filter {
             command.env("TEMPS_LOG", log_filter);
         }
+        command.envs(self.root_certificates.iter().map(|path| ("SSL_CERT_FILE", path)));
         if !self.sockets.is_empty() {
             let names: Vec<_> = self.sockets.iter().map(|(name, _)| *name).collect();
             command.env("LISTEN_FDS", names.len().to_string()).env("LISTEN_FDNAMES", names.join(":"));

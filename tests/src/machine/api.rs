@@ -152,6 +152,10 @@ impl Engine {
         })
     }
 
+    pub fn pause_container(&self, container: &str) -> Result {
+        self.call("pause", async |docker| docker.pause_container(container).await)
+    }
+
     pub fn remove_volume(&self, name: &str) -> Result {
         self.call("remove a volume", async |docker| {
             docker.remove_volume(name, None::<bollard::query_parameters::RemoveVolumeOptions>).await

@@ -45,6 +45,12 @@ impl IsolatedNetwork {
     /// Forwards connections to `address` in this network to the same address on the host. Fails if the
     /// address is in use in this network.
     pub fn forward(&self, address: SocketAddr) -> Result {
+        if !address.ip().is_loopback() {
+            run(
+                "ip",
+                &["-n", &self.namespace, "address", "replace", &address.ip().to_string(), "dev", "lo"],
+            )?;
+        }
         let enter_namespace = self.enter_namespace_fn()?;
         let bind_thread =
             thread::spawn(move || enter_namespace().and_then(|()| std::net::TcpListener::bind(address)));

@@ -26,6 +26,7 @@ const START_TIMEOUT: Duration = Duration::from_secs(30);
 #[derive(Debug)]
 pub struct Garage {
     pub endpoint: String,
+    pub address: SocketAddr,
     program: PathBuf,
     config_path: PathBuf,
     child: Child,
@@ -60,7 +61,7 @@ api_bind_addr = "{api}"
         command.arg("-c").arg(&config_path).arg("server");
         let child =
             command.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log).spawn().context("garage")?;
-        let garage = Self { endpoint: format!("http://{api}"), program, config_path, child };
+        let garage = Self { endpoint: format!("http://{api}"), address: api, program, config_path, child };
         wait::until("Garage to respond", START_TIMEOUT, || garage.run(&["status"]).is_ok())?;
         let node = garage.run(&["node", "id", "--quiet"])?;
         garage.run(&[

@@ -63,6 +63,9 @@ pub(crate) fn runs_and_reports(cluster: &mut Cluster) -> Result {
         jobs(&["logs", "report", "--run", "1"])?.stdout.contains("exited with code 0"),
         "the log of the first run"
     );
+    for command in ["run", "show", "logs", "pause"] {
+        check_eq!(jobs(&[command, "unknown"])?.code, 1, "exit code of `jobs {command}` for an unknown job");
+    }
     let output = jobs(&["run", "stuck"])?;
     check!(output.code == 1 && output.stderr.contains("within its timeout"), "{output:#?}");
     wait::until("two notifications", DEPLOY_TIMEOUT, || {

@@ -81,6 +81,14 @@ const CASES: &[(&str, TestFn)] = &[
         volume_moves::copy_files_replaced_between_the_passes,
     ),
     ("application_reads_secret_from_file", secrets::mounted_as_file),
+    (
+        "volumes_refuse_unsafe_tasks_and_keep_owners_and_holes",
+        volume_moves::refuse_unsafe_tasks_and_keep_attributes,
+    ),
+    (
+        "volumes_keep_a_week_of_backups_and_reach_a_bucket_with_a_private_ca",
+        volume_backups::follow_retention_and_destinations,
+    ),
     ("instances_run_only_on_nodes_with_required_labels", volumes::honors_required_labels),
     ("isolation_of_volumes_with_similar_names", isolation::volumes::similar_names_do_not_collide),
     ("isolation_of_volumes_from_a_removed_project", isolation::volumes::recreated_project_starts_empty),

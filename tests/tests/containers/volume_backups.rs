@@ -4,6 +4,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use jiff::{SignedDuration, Timestamp};
 use nix::sys::signal::Signal;
 use temps_tests::cluster::Cluster;
 use temps_tests::cluster::deployment::{json_list, json_str};
@@ -11,9 +12,10 @@ use temps_tests::error::Result;
 use temps_tests::machine::capture_stdout;
 use temps_tests::services::conda;
 use temps_tests::services::garage::{BUCKET, Garage, READ_WRITE_KEY, REGION, SECRET_KEY};
+use temps_tests::services::tls_proxy::TlsProxy;
 use temps_tests::services::webhook::WebhookReceiver;
 use temps_tests::stateful::{self, Data, PROJECT, TIMEOUT, run_task, run_task_ok, show};
-use temps_tests::{check, faults, wait};
+use temps_tests::{check, check_eq, faults, wait};
 
 /// Creates the recovery key, and returns its path.
 fn create_recovery_key(cluster: &Cluster) -> Result<String> {
@@ -23,14 +25,17 @@ fn create_recovery_key(cluster: &Cluster) -> Result<String> {
 }
 
 fn add_bucket(cluster: &Cluster) -> Result<Garage> {
-    let (garage, secret_file) =
-        (Garage::start(cluster.root(), cluster.host_ip())?, cluster.root().join("s3.key"));
+    let garage = Garage::start(cluster.root(), cluster.host_ip())?;
+    add_destination(cluster, &garage.endpoint).map(|()| garage)
+}
+
+fn add_destination(cluster: &Cluster, endpoint: &str) -> Result {
+    let secret_file = cluster.root().join("s3.key");
     fs::write(&secret_file, SECRET_KEY)?;
     let (to, secret_path) = (format!("s3://{BUCKET}/temps"), secret_file.to_string_lossy());
-    let store = ["--to", &to, "--s3-endpoint", &garage.endpoint, "--region", REGION];
+    let store = ["--to", &to, "--s3-endpoint", endpoint, "--region", REGION];
     let key = ["--access-key", READ_WRITE_KEY, "--secret-key-file", &secret_path];
-    cluster.cli().text(&[&["backups", "add", "offsite"][..], &store, &key].concat())?;
-    Ok(garage)
+    cluster.cli().text(&[&["backups", "add", "offsite"][..], &store, &key].concat()).map(drop)
 }
 
 /// The cluster's backup is older than any backup of the volumes.
@@ -177,5 +182,73 @@ pub(crate) fn report_faults_and_lose_nothing(_: &mut Cluster) -> Result {
     run_task_ok(&cluster, &["restore"])?;
     check!(Data::current(&cluster)?.checksums()? == first_checksums, "the uploads differ");
     drop((disk, garage));
+    cluster.close()
+}
+
+/// restic itself makes the backups of earlier days, as copies of a real one.
+pub(crate) fn follow_retention_and_destinations(_: &mut Cluster) -> Result {
+    let mut cluster = stateful::start_cluster("15s")?;
+    let share = cluster.root().join("nas");
+    fs::create_dir(&share)?;
+    create_recovery_key(&cluster)?;
+    cluster.cli().text(&["backups", "add", "nas", "--to", &share.to_string_lossy()])?;
+    stateful::deploy(&cluster, &[("to", "nas")])?;
+    let data = Data::current(&cluster)?;
+    let first_backup = json_str(&run_task_ok(&cluster, &["backup"])?, "backup");
+    let repository =
+        fs::read_dir(share.join("volumes"))?.flatten().map(|entry| entry.path()).collect::<PathBuf>();
+    let (password, now) = (cluster.cli().text(&["volumes", "key"])?, Timestamp::now());
+    let date = |days: i64| (now - SignedDuration::from_hours(24 * days)).strftime("%F").to_string();
+    for (days, hour) in [(1, 12), (1, 11), (3, 12), (6, 12), (10, 12), (40, 12)] {
+        let mut restic = Command::new(conda::find_program("restic")?);
+        restic.env_clear().env("RESTIC_PASSWORD", password.trim()).env("TZ", "UTC");
+        restic.arg("-r").arg(repository.join(format!("{PROJECT}.production.e1")));
+        restic.args([
+            "--no-cache",
+            "rewrite",
+            &first_backup,
+            "--new-time",
+            &format!("{} {hour}:00:00", date(days)),
+        ]);
+        capture_stdout(restic, "restic")?;
+    }
+    let check_kept = |days: &[i64]| -> Result {
+        run_task_ok(&cluster, &["backup"])?;
+        let to_date = |backup: &serde_json::Value| {
+            let time = backup["taken_at"].as_str()?.parse::<Timestamp>().ok()?;
+            Some(time.strftime("%F").to_string()).filter(|day| *day < date(0))
+        };
+        let kept: Vec<_> = json_list(&show(&cluster), "backups").iter().filter_map(to_date).collect();
+        check_eq!(kept, days.iter().map(|days| date(*days)).collect::<Vec<_>>(), "the earlier backups");
+        Ok(())
+    };
+    check_kept(&[1, 3, 6, 10, 40])?;
+    let mut app = stateful::app()?.set("backup.to", "nas")?.set("backup.keep_last", 1)?;
+    for period in ["daily", "weekly", "monthly"] {
+        app = app.set(&format!("backup.keep_{period}"), 0)?;
+    }
+    stateful::deploy_app(&cluster, &app, &[])?;
+    check_kept(&[1, 3, 6])?;
+
+    // As if the share were not mounted.
+    fs::rename(share.join("volumes"), cluster.root().join("unmounted"))?;
+    let task = run_task(&cluster, &["backup"])?;
+    check!(json_str(&task, "detail").contains("Mount it") && !share.join("volumes").exists(), "{task}");
+
+    let garage = Garage::start(cluster.root(), cluster.host_ip())?;
+    let (proxy, roots) = (TlsProxy::start(garage.address)?, cluster.root().join("roots.pem"));
+    fs::write(&roots, &proxy.root_certificate)?;
+    for node in &mut cluster.nodes {
+        node.root_certificates = Some(roots.clone());
+        node.kill()?;
+    }
+    cluster.heal()?;
+    add_destination(&cluster, &format!("https://{}", proxy.address))?;
+    stateful::deploy(&cluster, &[("to", "offsite")])?;
+    let rows = data.row_count()?;
+    run_task_ok(&cluster, &["backup"])?;
+    run_task_ok(&cluster, &["restore"])?;
+    Data::current(&cluster)?.check_database(rows)?;
+    drop((proxy, garage));
     cluster.close()
 }

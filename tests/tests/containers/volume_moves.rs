@@ -2,8 +2,11 @@
 
 use std::fs::{self, File};
 use std::io::Write;
+use std::os::unix::fs::{MetadataExt, chown};
+use std::path::PathBuf;
 use std::time::{Duration, SystemTime};
 
+use temps_tests::clients::dashboard::{sign_in, url_at};
 use temps_tests::cluster::Cluster;
 use temps_tests::cluster::deployment::{json_list, json_str};
 use temps_tests::error::Result;
@@ -89,6 +92,69 @@ pub(crate) fn copy_files_replaced_between_the_passes(_: &mut Cluster) -> Result 
     fs::remove_dir_all(old.uploads.join("deleted 0"))?;
     check_eq!(stateful::await_task(&cluster, id, TIMEOUT)?["state"], "succeeded", "the move");
     check_eq!(Data::current(&cluster)?.checksums()?, old.checksums()?, "the uploads");
+    cluster.close()
+}
+
+pub(crate) fn refuse_unsafe_tasks_and_keep_attributes(_: &mut Cluster) -> Result {
+    let mut cluster = stateful::start_cluster("15s")?;
+    stateful::deploy(&cluster, &[])?;
+    let old = Data::current(&cluster)?;
+    let chrome = sign_in(&cluster, "vera", 0)?;
+    chrome.open(&url_at(&cluster, 0, &format!("/projects/{PROJECT}/production/volumes")))?;
+    chrome.click("form[action$='/backup'] button")?;
+    wait::until("the backup", TIMEOUT, || !json_list(&show(&cluster), "backups").is_empty())?;
+    chrome.await_text("main", &json_str(&show(&cluster)["backups"][0], "id"))?;
+    chrome.check_tables_fit()?;
+
+    // A server that dies during the pause resumes the application when it starts again.
+    cluster.nodes[old.node].kill()?;
+    let engine = cluster.engine(old.node)?;
+    let web =
+        engine.containers_of(PROJECT)?.into_iter().find(|c| c.label("process") == "web").map(|c| c.name);
+    let web = web.unwrap_or_default();
+    engine.pause_container(&web)?;
+    cluster.heal()?;
+    wait::until("the application to resume", TIMEOUT, || {
+        cluster
+            .engine(old.node)
+            .and_then(|engine| engine.inspect(&web))
+            .is_ok_and(|c| c["State"]["Status"] == "running")
+    })?;
+
+    let expect_failure = |cluster: &Cluster, task: &str, text: &str| -> Result {
+        let task = stateful::run_task(cluster, &[task])?;
+        check!(task["state"] == "failed" && json_str(&task, "detail").contains(text), "{task}");
+        Ok(())
+    };
+    stateful::deploy_app(&cluster, &stateful::app()?.set("volumes.empty", "/empty")?, &["--detach"])?;
+    expect_failure(&cluster, "restore", "older than the volume empty")?;
+
+    let has_command = || {
+        let containers = cluster.engine(old.node).and_then(|engine| engine.containers_of(PROJECT));
+        containers.is_ok_and(|list| list.iter().any(|c| c.is_running() && !c.label("command").is_empty()))
+    };
+    let mut command = cluster.cli().start(&["run", "-p", PROJECT, "--", "/busybox", "sleep", "600"])?;
+    let result = wait::until("the command", TIMEOUT, has_command)
+        .and_then(|()| expect_failure(&cluster, "move", "`temps run`"));
+    command.kill().and_then(|()| command.wait())?;
+    result.and_then(|()| wait::until("the command to end", TIMEOUT, || !has_command()))?;
+
+    let empty_dir = |data: &Data| PathBuf::from(data.db.to_string_lossy().replace(".db.", ".empty."));
+    chown(empty_dir(&old), Some(1_234), Some(1_234))?;
+    File::create(old.uploads.join("sparse"))?.set_len(200_000_000)?;
+    chrome.open(&url_at(&cluster, 0, &format!("/projects/{PROJECT}/production/volumes")))?;
+    chrome.click_and_confirm("form[action$='/move'] button")?;
+    wait::until("the move", TIMEOUT, || {
+        json_list(&show(&cluster), "tasks")
+            .iter()
+            .any(|task| task["kind"] == "move" && task["state"] == "succeeded")
+    })?;
+    chrome.await_text("main", "replaced")?;
+    let new = Data::current(&cluster)?;
+    let sparse = fs::metadata(new.uploads.join("sparse"))?;
+    check!(new.node != old.node && sparse.len() == 200_000_000 && sparse.blocks() < 10_000, "{sparse:?}");
+    check_eq!(fs::metadata(empty_dir(&new))?.uid(), 1_234, "the owner of the empty volume");
+    drop(chrome);
     cluster.close()
 }
 

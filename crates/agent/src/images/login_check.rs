@@ -11,6 +11,7 @@ use super::logins::server_address;
 
 /// Shorter than a client's timeout, so that an unreachable registry gives a warning instead of an error.
 const TIMEOUT: Duration = Duration::from_secs(5);
+const MAX_RESPONSE_BYTES: usize = 64 << 10;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum LoginError {
@@ -29,7 +30,7 @@ impl ImageManager {
         let credentials = json!({ "username": login.user, "password": login.password.0, "serveraddress": server_address(host) });
         let (status, body) = tokio::time::timeout(
             TIMEOUT,
-            self.engine.call_raw(Method::POST, "/auth", credentials.to_string()),
+            self.engine.call_raw(Method::POST, "/auth", credentials.to_string(), MAX_RESPONSE_BYTES),
         )
         .await
         .map_err(|_| {

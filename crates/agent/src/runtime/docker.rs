@@ -69,7 +69,7 @@ use state_dir::{InstanceRecord, StateDir};
 pub use self::engine::{Engine, EngineError};
 pub use self::holders::HostNameConfig;
 pub use self::limitation::Limitation;
-pub use self::volumes::{Pause, Tool, ToolOptions, ToolOutput, VolumeUsers};
+pub use self::volumes::{Pause, Tool, ToolOptions, ToolOutput, VolumeList, VolumeUsers};
 
 /// Keeps debug logging compiled out: below info level, bollard logs entire requests, including the values of
 /// environment variables.

@@ -65,6 +65,12 @@ pub(crate) async fn restore(
     let RestoreVolumesRequest { project, environment, backup, node } = request;
     limits::check_text_length("the backup's ID", &backup)?;
     let (backup, node) = (Some(backup).filter(|id| !id.is_empty()), find_node(context, &node).await?);
+    if backup.is_none() && caller.can_view(&project) {
+        let state = context.read_best_effort().await.state;
+        let set = state.environment(&project, &environment).and_then(|e| state.volumes.get(&e.id));
+        set.map_or(Ok(()), |set| volumes::prepare::check_newest_backup(&state, set))
+            .map_err(Status::already_exists)?;
+    }
     begin(context, &caller, (project, environment), TaskRequest::Restore { backup, node }).await
 }
 
@@ -162,7 +168,7 @@ fn set_view(state: &ClusterState, set: &VolumeSet) -> EnvironmentVolumes {
 fn volume_view(state: &ClusterState, set: &VolumeSet, volume: &Volume) -> proto::Volume {
     let volume_state = if volume.generation != set.generation {
         "replaced"
-    } else if state.up_nodes().all(|node| node.id != volume.node) {
+    } else if !volumes::is_up(state, volume.node) {
         "lost"
     } else if volume.is_missing {
         "missing"

@@ -182,11 +182,8 @@ async fn restore(
     consent: ConfirmArgs,
 ) -> Result<Code, Failure> {
     let set = task::fetch_when_idle(console, &args.target).await?;
-    let mut backups = set
-        .backups
-        .iter()
-        .filter(|known| known.available && backup.as_ref().is_none_or(|id| *id == known.id));
-    let source = match backups.next() {
+    let mut backups = set.backups.iter().filter(|known| backup.as_ref().is_none_or(|id| *id == known.id));
+    let source = match backups.next().filter(|known| known.available) {
         Some(known) => view::describe_backup(&known.id, known.taken_ms, &console.screen.options.zone),
         None => backup
             .as_ref()

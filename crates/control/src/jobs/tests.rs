@@ -14,7 +14,7 @@ use temps_core::model::{
 use temps_core::plan::plan;
 use temps_core::rollout::dry_run::simulated_report;
 
-use super::DueTimes;
+use super::{DueTimes, due_jobs};
 use crate::testing::new_node_request;
 
 const MINUTE: Millis = 60_000;
@@ -151,7 +151,7 @@ fn daily_jobs_run_once_a_day_for_two_years_in_twenty_zones_whoever_leads() {
         simulation.now += rng.random_range(0..8 * 60 * MINUTE);
         let (offset, due_times) = &mut leaders[rng.random_range(0..3)];
         let wall_time = simulation.now + *offset;
-        let commands = due_times.due_jobs(&simulation.state, wall_time);
+        let commands = due_jobs(due_times, &simulation.state, wall_time);
         // A deposed leader's proposals may be written again much later.
         if rng.random_bool(0.1) {
             simulation.queue(wall_time, std::mem::replace(&mut delayed_commands, commands.clone()));
@@ -184,7 +184,7 @@ fn outage_makes_up_only_the_newest_run_and_is_reported() {
     let mut due_times = DueTimes::default();
     for minutes in [60, 130, 400, 401] {
         simulation.now = START + minutes * MINUTE;
-        let commands = due_times.due_jobs(&simulation.state, simulation.now);
+        let commands = due_jobs(&mut due_times, &simulation.state, simulation.now);
         simulation.queue(simulation.now, commands);
     }
     assert_eq!(simulation.started["job-0"], [60, 120, 360].map(|minutes| START + minutes * MINUTE));

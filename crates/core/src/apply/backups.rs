@@ -2,11 +2,10 @@
 
 use super::{ApplyContext, ApplyResult, done, invalid, not_found, unchanged, validate};
 use crate::command::{BackupCommand, Rejection};
-use crate::model::{BackupDestination, BackupFailure, BackupTarget, EventKind, Millis, SavedBackup};
+use crate::model::{BackupDestination, BackupFailure, BackupTarget, DAY, EventKind, Millis, SavedBackup};
 use crate::text;
 
 const MINUTE: Millis = 60 * 1_000;
-const DAY: Millis = 24 * 60 * MINUTE;
 const MIN_INTERVAL: Millis = 5 * MINUTE;
 const MAX_INTERVAL: Millis = 31 * DAY;
 /// Delay before retrying a failed backup, unless the next backup is due sooner.

@@ -52,7 +52,7 @@ impl ApplyContext<'_> {
     /// Creates the records of volumes that were created before the log had such records.
     pub(super) fn adopt_volumes(&mut self) {
         for id in self.state.environments.keys().copied().collect::<Vec<_>>() {
-            self.ensure_volume_set(id, VolumeSet { is_adopted: true, ..VolumeSet::default() });
+            self.ensure_volume_set(id, true);
         }
     }
 
@@ -62,7 +62,7 @@ impl ApplyContext<'_> {
             return;
         }
         for id in self.state.changed_environments() {
-            self.ensure_volume_set(id, VolumeSet::default());
+            self.ensure_volume_set(id, false);
         }
         for id in self.state.volumes.ids_in_group(()).collect::<Vec<_>>() {
             while self.advance_task(id).is_some() {}
@@ -70,7 +70,7 @@ impl ApplyContext<'_> {
         }
     }
 
-    fn ensure_volume_set(&mut self, id: EnvironmentId, template: VolumeSet) {
+    fn ensure_volume_set(&mut self, id: EnvironmentId, is_adopted: bool) {
         let environment = self.state.environments.get(&id).filter(|e| e.volume_node.is_some());
         let Some(environment) = environment.filter(|_| !self.state.volumes.contains_key(&id)) else { return };
         let set = VolumeSet {
@@ -79,7 +79,8 @@ impl ApplyContext<'_> {
             environment: environment.name.clone(),
             preview: environment.preview.is_some(),
             handled_until: self.wall_time,
-            ..template
+            is_adopted,
+            ..VolumeSet::default()
         };
         self.state.volumes.insert(id, set);
     }

@@ -57,7 +57,7 @@ pub use event::{Event, EventGroup, EventId, EventKind, MachineEvent};
 pub use evidence::{AllowedRates, Evidence, MILLION, Ratio, RatioPair, Score, TrafficSample};
 pub use finding::{Finding, Verdict, format_percent};
 pub use id::{
-    CertificateId, ChannelId, DeploymentId, EnvironmentId, Index, InstanceId, Millis, NodeId, ProjectId,
+    CertificateId, ChannelId, DAY, DeploymentId, EnvironmentId, Index, InstanceId, Millis, NodeId, ProjectId,
     ReleaseId, SessionId, TokenId, UserId, VolumeId,
 };
 pub use instance::{DesiredState, Endpoint, Exit, Instance, InstanceGroup, ObservedState};

@@ -2,11 +2,11 @@
 
 use std::cmp::Reverse;
 
-use super::{is_available, is_evacuated, is_up, node_of, place_name, rules};
+use super::{is_available, is_evacuated, is_in_use, is_up, node_of, place_name, rules};
 use crate::command::TaskRequest;
 use crate::model::{
     BackupPlace, ClusterState, EnvironmentStatus, InstanceGroup, Node, NodeId, NodeStatus, RuntimeKind,
-    Snapshot, TaskStage, VolumeSet,
+    Snapshot, TaskStage, Volume, VolumeSet,
 };
 use crate::nodes::{capacity, outage};
 use crate::text;
@@ -132,6 +132,35 @@ fn find_backup<'a>(
         }
         (None, None, None) => Err("the volumes have no backup".to_owned()),
     }
+}
+
+/// # Errors
+/// Fails if a restore without an ID would use an older backup than the newest.
+pub fn check_newest_backup(state: &ClusterState, set: &VolumeSet) -> Result<(), String> {
+    let available = set.backups.iter().find(|backup| is_available(state, &backup.place));
+    match (set.backups.first(), available) {
+        (Some(newest), Some(older)) if newest != older => Err(format!(
+            "the newest backup is in {}, which is not available; bring it back, or choose an older one with `--backup {}`",
+            place_name(state, &newest.place),
+            older.snapshot.id
+        )),
+        _ => Ok(()),
+    }
+}
+
+/// # Errors
+/// Fails if the backup lacks a volume that is intact and in use.
+pub fn check_completeness(state: &ClusterState, set: &VolumeSet, backup: &Snapshot) -> Result<(), String> {
+    let would_be_emptied = |volume: &&Volume| {
+        let is_intact = !volume.is_missing && is_up(state, volume.node);
+        is_intact && !backup.volumes.contains(&volume.name) && is_in_use(state, set, volume)
+    };
+    set.current().find(would_be_emptied).map_or(Ok(()), |volume| {
+        Err(format!(
+            "the backup is older than the volume {}: choose a newer one, or first deploy without that volume",
+            volume.name
+        ))
+    })
 }
 
 /// Prefers the node that has the volumes, and avoids the one that has their backups.

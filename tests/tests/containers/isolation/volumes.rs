@@ -10,7 +10,7 @@ use temps_tests::clients::cli::Cli;
 use temps_tests::cluster::Cluster;
 use temps_tests::cluster::backend::Backend;
 use temps_tests::error::{Result, TestError};
-use temps_tests::{check, check_eq, paths, wait};
+use temps_tests::{check, check_eq, paths, stateful, wait};
 
 use super::{app, append_to_file, deploy_preview, deployer_cli, read_file};
 
@@ -73,7 +73,7 @@ fn create_legacy_volume(
     Ok(name)
 }
 
-/// Volumes stay isolated after an upgrade from each binary in `TEMPS_RELEASED`. If it lists none, the test
+/// Volumes are adopted and stay isolated after an upgrade from each binary in `TEMPS_RELEASED`. If it lists none, the test
 /// creates volumes in the legacy format instead.
 pub(crate) fn stay_isolated_after_upgrade(_: &mut Cluster) -> Result {
     match paths::released_binaries() {
@@ -111,10 +111,27 @@ fn upgrade_from(old_binary: Option<PathBuf>) -> Result {
         has_volume(&cluster, &stale_volume).is_ok_and(|exists| !exists)
     })?;
 
+    if old_binary.is_some() {
+        wait::until("the new log format", TIMEOUT, || cli.text(&["cluster", "upgrade", "-y"]).is_ok())?;
+        wait::until("the volume to be adopted", TIMEOUT, || {
+            cli.json(&["volumes", "show", "-p", "old-db"])
+                .is_ok_and(|set| set["volumes"][0]["state"] == "in_use")
+        })?;
+        let status = cli.run(&["status", "-p", "old-db"])?;
+        check!(status.stdout.contains("Add the line `[backup]`"), "{status:#?}");
+        stateful::install_restic(&cluster, 0)?;
+        cli.text(&["volumes", "backup", "-p", "old-db"])?;
+    }
+
     deploy(&cluster, &cli, app_with_volume("old", "v2")?, "db-production")?;
     check_eq!(read_file(&cluster, "old-db-production")?, "", "data of the similarly named environment");
     deploy(&cluster, &cli, app_with_volume("old-db", "v2")?, "production")?;
     check_eq!(read_file(&cluster, "old-db")?, "orders", "the owner's data");
+    if old_binary.is_some() {
+        append_to_file(&cluster, "old-db", "a mistake")?;
+        cli.text(&["volumes", "restore", "-p", "old-db", "-y"])?;
+        check_eq!(read_file(&cluster, "old-db")?, "orders", "the restored data");
+    }
     deploy(&cluster, &cli, app_with_volume("gone-x", "v1")?, "production")?;
     check_eq!(
         read_file(&cluster, "gone-x")?,

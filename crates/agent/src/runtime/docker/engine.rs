@@ -14,6 +14,7 @@ use std::time::{Duration, SystemTime};
 use bollard::Docker;
 use bollard::errors::Error as BollardError;
 use bollard::models::SystemInfo;
+use bollard::query_parameters::RemoveContainerOptionsBuilder;
 
 use super::api_version;
 pub(super) use crate::mutex::lock;
@@ -154,6 +155,17 @@ impl Engine {
         match tokio::time::timeout(timeout, response_future).await {
             Ok(result) => result,
             Err(_) => Err(self.timeout_error(timeout)),
+        }
+    }
+
+    /// Kills and removes a container and its anonymous volumes. Succeeds if it is gone or is being removed.
+    pub(super) async fn discard_container(&self, id: &str) -> Result<(), EngineError> {
+        let options = RemoveContainerOptionsBuilder::new().v(true).force(true).build();
+        let request =
+            self.call(SLOW_TIMEOUT, |docker| async move { docker.remove_container(id, Some(options)).await });
+        match request.await {
+            Err(EngineError::NotFound(_) | EngineError::Conflict(_)) => Ok(()),
+            result => result,
         }
     }
 

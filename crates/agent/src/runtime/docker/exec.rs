@@ -8,8 +8,8 @@ use bollard::container::{AttachContainerResults, LogOutput};
 use bollard::exec::{StartExecOptions, StartExecResults};
 use bollard::models::{ContainerCreateBody, ContainerSummary, ExecConfig};
 use bollard::query_parameters::{
-    AttachContainerOptionsBuilder, RemoveContainerOptionsBuilder, ResizeContainerTTYOptionsBuilder,
-    ResizeExecOptionsBuilder, StopContainerOptionsBuilder,
+    AttachContainerOptionsBuilder, ResizeContainerTTYOptionsBuilder, ResizeExecOptionsBuilder,
+    StopContainerOptionsBuilder,
 };
 use futures_util::stream::{BoxStream, StreamExt};
 use nix::sys::signal::Signal;
@@ -153,7 +153,7 @@ async fn create_container(
     }
     let image = &runtime.images.ensure(&job.task.artifact).await.map_err(|error| error.to_string())?;
     let config = start::image_config(runtime, image).await.map_err(|error| error.to_string())?;
-    let _pause_guard = runtime.volumes.pauses.delay(job.task.instance.environment).await;
+    let _pause_guard = runtime.volumes.await_use(&job.task).await.map_err(|error| error.to_string())?;
     // Hold the lock so that the network is not removed as unused before this container joins it.
     let _network_guard = runtime.network_use_lock.read().await;
     let shared_resources = network::ensure_resources(runtime, job).await.map_err(describe_error)?;
@@ -246,12 +246,7 @@ async fn exit_code(runtime: &DockerRuntime, id: &str) -> Option<i32> {
 }
 
 async fn remove_container(engine: &Engine, id: &str) {
-    let options = RemoveContainerOptionsBuilder::new().v(true).force(true).build();
-    let remove_request =
-        engine.call(SLOW_TIMEOUT, |docker| async move { docker.remove_container(id, Some(options)).await });
-    if let Err(error) = remove_request.await
-        && !matches!(error, EngineError::NotFound(_) | EngineError::Conflict(_))
-    {
+    if let Err(error) = engine.discard_container(id).await {
         // The container is cleaned up after the next server start.
         tracing::warn!(container = id, %error, "failed to remove the container of a one-off command");
     }

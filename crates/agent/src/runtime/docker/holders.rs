@@ -14,9 +14,7 @@ use bollard::models::{
     ContainerCreateBody, EndpointSettings, HostConfig, Mount, MountType, NetworkingConfig, RestartPolicy,
     RestartPolicyNameEnum,
 };
-use bollard::query_parameters::{
-    CreateContainerOptionsBuilder, ImportImageOptions, RemoveContainerOptionsBuilder,
-};
+use bollard::query_parameters::{CreateContainerOptionsBuilder, ImportImageOptions};
 use bytes::Bytes;
 use futures_util::TryStreamExt;
 use futures_util::future::join_all;
@@ -177,7 +175,7 @@ async fn ensure_name_container(
             let is_running = info.state.and_then(|state| state.running) == Some(true);
             let is_usable = is_running && network_mode.as_deref() == Some(network);
             if !is_usable {
-                remove(engine, container_name).await?;
+                engine.discard_container(container_name).await?;
             }
             is_usable
         }
@@ -297,17 +295,6 @@ fn image_archive(name: &str) -> io::Result<Bytes> {
         archive.append_data(&mut header, name, content)?;
     }
     Ok(Bytes::from(archive.into_inner()?))
-}
-
-/// Removes the helper container for a host name. Succeeds if the container does not exist.
-pub(super) async fn remove(engine: &Engine, container: &str) -> Result<(), EngineError> {
-    let options = RemoveContainerOptionsBuilder::new().force(true).build();
-    let remove_request = engine
-        .call(SLOW_TIMEOUT, |docker| async move { docker.remove_container(container, Some(options)).await });
-    match remove_request.await {
-        Ok(()) | Err(EngineError::NotFound(_) | EngineError::Conflict(_)) => Ok(()),
-        Err(error) => Err(error),
-    }
 }
 
 #[cfg(test)]

@@ -199,7 +199,7 @@ pub(super) async fn remove_if_unused(runtime: &DockerRuntime, names: EnvNames<'_
     };
     let Some(name_containers) = unused_name_containers(engine, owner, names).await else { return };
     for id in name_containers.iter().filter_map(|container| container.id.as_deref()) {
-        if let Err(error) = holders::remove(engine, id).await {
+        if let Err(error) = engine.discard_container(id).await {
             tracing::debug!(container = id, %error, "failed to remove the container of an internal host name");
         }
     }

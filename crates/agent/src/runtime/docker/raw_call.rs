@@ -12,8 +12,6 @@ use tokio::net::UnixStream;
 
 use super::engine::Engine;
 
-const MAX_RESPONSE_BYTES: usize = 64 << 20;
-
 impl Engine {
     /// Sends a request with a JSON body, which may be empty. Has no timeout.
     pub(crate) async fn call_raw(
@@ -21,6 +19,7 @@ impl Engine {
         method: Method,
         path: &str,
         body: String,
+        max_response_bytes: usize,
     ) -> Result<(StatusCode, Value), Box<dyn Error + Send + Sync>> {
         let stream = UnixStream::connect(self.socket()).await?;
         let prefix = self.path_prefix().await?;
@@ -34,7 +33,7 @@ impl Engine {
         // The connection ends when `sender` is dropped.
         let exchange = async move {
             let (head, body) = sender.send_request(request).await?.into_parts();
-            let body = Limited::new(body, MAX_RESPONSE_BYTES).collect().await?.to_bytes();
+            let body = Limited::new(body, max_response_bytes).collect().await?.to_bytes();
             Ok((head.status, serde_json::from_slice(&body).unwrap_or_default()))
         };
         tokio::join!(exchange, connection).0

@@ -5,7 +5,7 @@
 use std::time::Duration;
 
 use bollard::models::ImageConfig;
-use bollard::query_parameters::{CreateContainerOptionsBuilder, RemoveContainerOptionsBuilder};
+use bollard::query_parameters::CreateContainerOptionsBuilder;
 use temps_core::model::ArtifactKind;
 
 use super::DockerRuntime;
@@ -80,17 +80,7 @@ async fn try_start(
             State::Exited if !has_started => return Ok(AttemptOutcome::Started(container)),
             State::Running | State::Exited => return Err(StartError::AlreadyExited),
             State::Unstarted if has_started => return Err(StartError::AlreadyExited),
-            State::Unstarted => {
-                let options = RemoveContainerOptionsBuilder::new().v(true).force(true).build();
-                let id = container.id.as_str();
-                let remove_request = runtime.engine.call(SLOW_TIMEOUT, |docker| async move {
-                    docker.remove_container(id, Some(options)).await
-                });
-                match remove_request.await {
-                    Ok(()) | Err(EngineError::NotFound(_) | EngineError::Conflict(_)) => {}
-                    Err(error) => return Err(error.into()),
-                }
-            }
+            State::Unstarted => runtime.engine.discard_container(&container.id).await?,
         },
         None if has_started => return Err(StartError::AlreadyExited),
         None => {}
@@ -119,7 +109,7 @@ async fn create_and_start(
         ..InstanceRecord::default()
     })?;
 
-    let _pause_guard = runtime.volumes.pauses.delay(task.instance.environment).await;
+    let _pause_guard = runtime.volumes.await_use(task).await?;
     // Hold the lock so that the network is not removed as unused before this container joins it.
     let _network_guard = runtime.network_use_lock.read().await;
     let shared_resources = network::ensure_resources(runtime, job).await?;

@@ -11,7 +11,7 @@ mod pause;
 mod stored;
 mod tool;
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
@@ -20,15 +20,17 @@ use bollard::models::{Mount, MountType, MountVolumeOptions, Volume, VolumeCreate
 use bollard::query_parameters::{ListVolumesOptionsBuilder, RemoveVolumeOptions};
 use temps_core::model::{ClusterState, EnvironmentId, Index, VolumeSet};
 use temps_core::nodes::assignment::InstanceTask;
+use tokio::sync::OwnedRwLockReadGuard;
 
 use self::legacy::VolumeClaims;
 use self::pause::Pauses;
 use super::container::{CLUSTER_LABEL, ENVIRONMENT_LABEL, PREVIEW_LABEL, PROJECT_LABEL, ResourceOwner};
 use super::defaults::project_labels;
 use super::engine::{Engine, EngineError, QUICK_TIMEOUT, SLOW_TIMEOUT};
-use crate::runtime::InstanceJob;
+use crate::runtime::{InstanceJob, StartError};
 
 pub use self::pause::{Pause, VolumeUsers};
+pub use self::stored::VolumeList;
 pub use self::tool::{Tool, ToolOptions, ToolOutput};
 
 /// This cluster's volumes in the engine.
@@ -55,6 +57,22 @@ impl Volumes {
         Ok(Self { engine, owner, claims, pauses: Pauses::open(data_dir.join("paused"))? })
     }
 
+    /// Waits until a container may start with the task's volumes. No backup pauses them while the guard lives.
+    pub(super) async fn await_use(
+        &self,
+        task: &InstanceTask,
+    ) -> Result<Option<OwnedRwLockReadGuard<()>>, StartError> {
+        if task.volumes.is_empty() {
+            return Ok(None);
+        }
+        match task.removed_volumes.iter().find(|name| task.volumes.contains_key(*name)) {
+            Some(name) => {
+                Err(StartError::Unavailable(format!("the removed volume `{name}` is still being deleted")))
+            }
+            None => Ok(Some(self.pauses.delay(task.instance.environment).await)),
+        }
+    }
+
     /// Returns the mounts for a job's volumes, creating those that have never existed.
     pub(super) async fn mounts(&self, job: &InstanceJob) -> Result<Vec<Mount>, EngineError> {
         let mut mounts = Vec::new();
@@ -76,11 +94,17 @@ impl Volumes {
     /// Returns the names of an environment's volumes, including volumes that its current release does not
     /// mount.
     pub(super) async fn names_for(&self, environment: EnvironmentId) -> Result<Vec<String>, EngineError> {
-        let mut names: Vec<_> = self.list().await?.into_iter().map(|volume| volume.name).collect();
-        names.retain(|name| {
-            parse_environment_id(name).or_else(|| self.claims.owner(name)) == Some(environment)
-        });
-        names.sort();
+        Ok(self.names_by_environment().await?.remove(&environment).unwrap_or_default())
+    }
+
+    async fn names_by_environment(&self) -> Result<BTreeMap<EnvironmentId, Vec<String>>, EngineError> {
+        let mut names = BTreeMap::<_, Vec<_>>::new();
+        for Volume { name, .. } in self.list().await? {
+            if let Some(id) = parse_environment_id(&name).or_else(|| self.claims.owner(&name)) {
+                names.entry(id).or_default().push(name);
+            }
+        }
+        names.values_mut().for_each(|names| names.sort());
         Ok(names)
     }
 
@@ -121,13 +145,6 @@ impl Volumes {
         let task = &job.task;
         let tenant = Tenant::of_task(task);
         let name = tenant.volume_name(&self.owner, volume, task.volume_generation);
-        if task.removed_volumes.contains(volume) {
-            let socket = self.engine.socket().to_string_lossy().into_owned();
-            return Err(EngineError::Unavailable {
-                socket,
-                reason: format!("the removed volume {name} still exists"),
-            });
-        }
         if let Some(existing_volume) = self.inspect(&name).await? {
             if is_labelled(&existing_volume) && !tenant.matches_labels(&existing_volume) {
                 return Err(EngineError::Refused(format!(

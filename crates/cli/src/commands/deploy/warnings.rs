@@ -37,6 +37,11 @@ pub(super) async fn warn_about_unused_settings(
             console.screen.warn(&port::port_ignored_warning(value, name));
         }
     }
+    if job.file.spec.backup.is_some() && job.file.spec.volumes.is_empty() {
+        console.screen.warn(
+            "[backup] has no effect: it applies only to the directories in [volumes], and there are none",
+        );
+    }
     if let Some(package) = job.affinity_package {
         console.screen.note(&format!(
             "Affinity is on, because {package} needs each client to stay on one instance; \

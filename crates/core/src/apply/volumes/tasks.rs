@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use super::super::{ApplyContext, ApplyResult, done, unchanged};
 use crate::command::{Outcome, Rejection, Resource, TaskRequest};
 use crate::model::{
-    BackupPlace, ClusterState, Deletion, DesiredState, Environment, EnvironmentId, EnvironmentStatus,
+    BackupPlace, ClusterState, DAY, Deletion, DesiredState, Environment, EnvironmentId, EnvironmentStatus,
     EventKind, FailureSeries, FinishedTask, Index, Instance, Millis, Node, NodeId, ObservedState, Snapshot,
     TaskFailure, TaskKind, TaskStage, Volume, VolumeBackup, VolumeSet, VolumeTask,
 };
@@ -22,7 +22,6 @@ const MAX_GENERATIONS: usize = 10;
 /// The delay of the first retry. It doubles with each failure.
 const RETRY_DELAY: Millis = 30_000;
 const MAX_RETRY_DELAY: Millis = 60 * 60_000;
-const DAY: Millis = 24 * 60 * 60_000;
 
 pub(super) fn busy_error(task: &VolumeTask) -> Rejection {
     let kind = task.kind.as_str();
@@ -126,13 +125,12 @@ impl ApplyContext<'_> {
             }
         };
         let Some(snapshot) = snapshots.first() else { return unchanged() };
-        match (task.kind, task.stage) {
-            (_, TaskStage::Waiting | TaskStage::Stopping | TaskStage::Starting) => return unchanged(),
-            (_, TaskStage::Saving) => task.stage = TaskStage::Loading,
-            (_, TaskStage::Loading) => task.stage = TaskStage::Waiting,
-            (_, TaskStage::SavingChanges) => task.stage = TaskStage::LoadingChanges,
-            (_, TaskStage::LoadingChanges) => {}
-        }
+        task.stage = match task.stage {
+            TaskStage::Waiting | TaskStage::Stopping | TaskStage::Starting => return unchanged(),
+            TaskStage::Saving => TaskStage::Loading,
+            TaskStage::Loading => TaskStage::Waiting,
+            TaskStage::SavingChanges | TaskStage::LoadingChanges => TaskStage::LoadingChanges,
+        };
         task.snapshot = Some(snapshot.clone());
         if task.kind == TaskKind::Backup {
             let place = task.place.clone();
@@ -260,9 +258,11 @@ impl ApplyContext<'_> {
         self.prune_volume_set(id);
         // A node removes instances that are not assigned to it, as soon as it can.
         let instances = self.state.instances_in(id).filter(|i| volumes::has_mounts(self.state, i));
-        let left_ids: Vec<_> = instances.map(|i| i.id).collect();
-        let is_left = |i: &Instance| left_ids.contains(&i.id);
-        self.state.instances.update_where(is_left, |instance| instance.desired = DesiredState::Gone);
+        for instance in instances.map(|i| i.id).collect::<Vec<_>>() {
+            if let Some(instance) = self.state.instances.get_mut(&instance) {
+                instance.desired = DesiredState::Gone;
+            }
+        }
         if let Some(environment) = self.state.environments.get_mut(&id) {
             (environment.volume_node, environment.volumes_lost) = (Some(node), None);
         }

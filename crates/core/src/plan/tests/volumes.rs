@@ -226,3 +226,41 @@ fn backups_return_to_the_node_with_their_history() {
     let places: Vec<_> = cluster.volume_set().backups.iter().map(|backup| backup.place.clone()).collect();
     assert_eq!(places, [2, 3].map(|node| BackupPlace::Node(NodeId(node))));
 }
+
+#[test]
+fn a_backup_that_is_lost_with_its_node_is_replaced_at_once() {
+    let mut cluster = Cluster::with_volume();
+    let is_urgent = |cluster: &Cluster| volumes::is_backup_urgent(&cluster.state, cluster.volume_set());
+    assert!(!is_urgent(&cluster));
+    cluster.back_up();
+    assert!(!is_urgent(&cluster));
+    cluster.mark_node_lost(2);
+    cluster.write(Command::RemoveNode { node: NodeId(2), force: true });
+    assert!(is_urgent(&cluster));
+    cluster.back_up();
+    assert!(!is_urgent(&cluster));
+}
+
+#[test]
+fn a_move_to_the_node_of_the_backups_causes_a_backup_and_no_warning() {
+    let mut cluster = Cluster::with_volume();
+    cluster.back_up();
+    cluster.write(request(TaskRequest::Move { node: Some(NodeId(2)) }));
+    cluster.work_until(None);
+    assert!(volumes::is_backup_urgent(&cluster.state, cluster.volume_set()));
+    assert!(volumes::warnings(&cluster.state, &cluster.state.environments[&ENVIRONMENT]).is_empty());
+}
+
+#[test]
+fn an_older_backup_does_not_pass_for_the_newest() {
+    let mut cluster = Cluster::with_volume();
+    let check =
+        |cluster: &Cluster| volumes::prepare::check_newest_backup(&cluster.state, cluster.volume_set());
+    cluster.back_up();
+    cluster.mark_node_lost(2);
+    cluster.back_up();
+    cluster.boot_node(2);
+    assert_eq!(check(&cluster), Ok(()));
+    cluster.mark_node_lost(3);
+    assert!(check(&cluster).unwrap_err().starts_with("the newest backup is in node n3"));
+}

@@ -27,13 +27,13 @@ const LATE_PAUSE_TIME: Duration = Duration::from_secs(120);
 pub(in super::super) struct Pauses {
     dir: PathBuf,
     environments: Mutex<BTreeMap<EnvironmentId, Gate>>,
-    resume_lock: tokio::sync::Mutex<()>,
 }
 
-#[derive(Clone, Default)]
+#[derive(Default)]
 struct Gate {
     /// Read-locked while a container starts, write-locked during a pause.
     lock: Arc<RwLock<()>>,
+    resume_lock: Arc<tokio::sync::Mutex<()>>,
     is_paused: bool,
     resumed_at: Option<Instant>,
 }
@@ -55,11 +55,11 @@ pub struct Pause {
 impl Pauses {
     pub(super) fn open(dir: PathBuf) -> io::Result<Self> {
         files::create_private_dir(&dir)?;
-        Ok(Self { dir, environments: Mutex::default(), resume_lock: tokio::sync::Mutex::default() })
+        Ok(Self { dir, environments: Mutex::default() })
     }
 
     /// Waits for the end of a pause, and delays the next while the guard lives.
-    pub(in super::super) async fn delay(&self, environment: EnvironmentId) -> OwnedRwLockReadGuard<()> {
+    pub(super) async fn delay(&self, environment: EnvironmentId) -> OwnedRwLockReadGuard<()> {
         self.update(environment, |gate| Arc::clone(&gate.lock)).read_owned().await
     }
 
@@ -121,41 +121,40 @@ impl DockerRuntime {
         Ok(users.keys().eq(&pause.containers) && users.values().all(|state| *state == State::PAUSED))
     }
 
-    /// Resumes the containers of every [`Pause`] that has been dropped, or that an earlier server has left.
+    /// Calls [`DockerRuntime::resume_containers`] for every environment, also those that an earlier server has paused.
+    ///
+    /// # Errors
+    /// Fails if one call does. The others are made all the same.
+    pub async fn resume_all_containers(&self) -> io::Result<()> {
+        let parse_name = |entry: io::Result<fs::DirEntry>| entry.ok()?.file_name().to_str()?.parse().ok();
+        let environments: Vec<_> =
+            fs::read_dir(&self.volumes.pauses.dir)?.filter_map(parse_name).map(EnvironmentId).collect();
+        join_all(environments.into_iter().map(|id| self.resume_containers(id))).await.into_iter().collect()
+    }
+
+    /// Resumes an environment's containers, unless its [`Pause`] lives.
     ///
     /// # Errors
     /// Fails if the engine is unavailable. The next call tries again.
-    pub async fn resume_containers(&self) -> io::Result<()> {
+    pub async fn resume_containers(&self, environment: EnvironmentId) -> io::Result<()> {
         let pauses = &self.volumes.pauses;
-        let _resuming = pauses.resume_lock.lock().await;
-        for entry in fs::read_dir(&pauses.dir)? {
-            let path = entry?.path();
-            let Some(environment) =
-                path.file_name().and_then(|name| name.to_str()?.parse().ok()).map(EnvironmentId)
-            else {
-                continue;
-            };
-            let Ok(_guard) = pauses.update(environment, |gate| Arc::clone(&gate.lock)).try_read_owned()
-            else {
-                continue;
-            };
-            let ids = files::read_json::<Vec<String>>(&path)?.value().unwrap_or_default();
-            let results = join_all(ids.iter().map(|id| self.resume_container(id))).await;
-            let was_paused = results.into_iter().collect::<Result<Vec<_>, _>>()?.contains(&true);
-            let resumed_at = pauses.update(environment, |gate| {
-                let is_new = std::mem::take(&mut gate.is_paused) || was_paused;
-                *gate.resumed_at.insert(gate.resumed_at.filter(|_| !is_new).unwrap_or_else(Instant::now))
-            });
-            if resumed_at.elapsed() < LATE_PAUSE_TIME {
-                continue;
-            }
-            if let Err(error) = fs::remove_file(&path)
-                && error.kind() != io::ErrorKind::NotFound
-            {
-                return Err(error);
-            }
+        let (pause_lock, resume_lock) =
+            pauses.update(environment, |gate| (Arc::clone(&gate.lock), Arc::clone(&gate.resume_lock)));
+        let _resuming = resume_lock.lock().await;
+        let (Ok(_guard), list) = (pause_lock.try_read(), pauses.dir.join(environment.0.to_string())) else {
+            return Ok(());
+        };
+        if !list.try_exists()? {
+            return Ok(());
         }
-        Ok(())
+        let ids = files::read_json::<Vec<String>>(&list)?.value().unwrap_or_default();
+        let results = join_all(ids.iter().map(|id| self.resume_container(id))).await;
+        let was_paused = results.into_iter().collect::<Result<Vec<_>, _>>()?.contains(&true);
+        let resumed_at = pauses.update(environment, |gate| {
+            let is_new = std::mem::take(&mut gate.is_paused) || was_paused;
+            *gate.resumed_at.insert(gate.resumed_at.filter(|_| !is_new).unwrap_or_else(Instant::now))
+        });
+        if resumed_at.elapsed() < LATE_PAUSE_TIME { Ok(()) } else { fs::remove_file(&list) }
     }
 
     /// Returns whether the container was paused.

@@ -6,41 +6,59 @@ use std::time::Duration;
 
 use hyper::Method;
 use serde_json::Value;
-use temps_core::model::{Index, VolumeSet};
+use temps_core::model::{EnvironmentId, Index, VolumeSet};
 
 use super::super::DockerRuntime;
+use super::super::container::ResourceOwner;
 use super::super::engine::EngineError;
 use super::{Tenant, legacy};
 
 /// The engine walks through every volume.
 const MEASURE_TIMEOUT: Duration = Duration::from_secs(600);
+const MAX_USAGE_BYTES: usize = 64 << 20;
 
-impl DockerRuntime {
+/// The volumes that the engine had at one moment.
+pub struct VolumeList {
+    owner: ResourceOwner,
+    names: BTreeMap<EnvironmentId, Vec<String>>,
+}
+
+impl VolumeList {
     /// Returns the engine's names of one generation's volumes, by their keys in `[volumes]`.
-    ///
-    /// # Errors
-    /// Fails if the engine is unavailable.
-    pub async fn find_volumes(
-        &self,
-        set: &VolumeSet,
-        generation: Index,
-    ) -> Result<BTreeMap<String, String>, EngineError> {
+    #[must_use]
+    pub fn generation(&self, set: &VolumeSet, generation: Index) -> BTreeMap<String, String> {
         let (tenant, mut found) = (Tenant::of_set(set), BTreeMap::new());
         let legacy_prefix = legacy::volume_name(&self.owner, tenant, "");
-        for engine_name in self.volumes.names_for(set.id).await? {
+        for engine_name in self.names.get(&set.id).into_iter().flatten() {
             match engine_name.split('.').nth(2) {
-                Some(name) if tenant.volume_name(&self.owner, name, generation) == engine_name => {
-                    found.insert(name.to_owned(), engine_name);
+                Some(name) if tenant.volume_name(&self.owner, name, generation) == *engine_name => {
+                    found.insert(name.to_owned(), engine_name.clone());
                 }
                 Some(_) => {}
                 None => {
                     if let Some(name) = engine_name.strip_prefix(&legacy_prefix).filter(|_| generation == 0) {
-                        found.entry(name.to_owned()).or_insert(engine_name);
+                        found.entry(name.to_owned()).or_insert_with(|| engine_name.clone());
                     }
                 }
             }
         }
-        Ok(found)
+        found
+    }
+
+    /// Like [`VolumeList::generation`] for the current one, without the volumes that await deletion.
+    #[must_use]
+    pub fn current(&self, set: &VolumeSet) -> BTreeMap<String, String> {
+        let mut found = self.generation(set, set.generation);
+        found.retain(|name, _| set.removed_names().all(|removed| removed != name));
+        found
+    }
+}
+
+impl DockerRuntime {
+    /// # Errors
+    /// Fails if the engine is unavailable.
+    pub async fn list_volumes(&self) -> Result<VolumeList, EngineError> {
+        Ok(VolumeList { owner: self.owner.clone(), names: self.volumes.names_by_environment().await? })
     }
 
     /// Creates a volume unless it exists, and returns the engine's name for it.
@@ -71,7 +89,8 @@ impl DockerRuntime {
     /// Fails if the engine is unavailable.
     pub async fn measure_volumes(&self) -> io::Result<BTreeMap<String, u64>> {
         // bollard knows only the newest form of the response.
-        let request = self.engine.call_raw(Method::GET, "/system/df?type=volume", String::new());
+        let request =
+            self.engine.call_raw(Method::GET, "/system/df?type=volume", String::new(), MAX_USAGE_BYTES);
         let (status, usage) =
             tokio::time::timeout(MEASURE_TIMEOUT, request).await?.map_err(io::Error::other)?;
         if !status.is_success() {

@@ -14,7 +14,7 @@ use temps_core::model::EnvironmentId;
 use super::super::container::{CLUSTER_LABEL, COMMAND_LABEL, NODE_LABEL};
 use super::super::defaults::base_host_config;
 use super::super::engine::{Engine, EngineError, QUICK_TIMEOUT, SLOW_TIMEOUT};
-use super::super::{DockerRuntime, check, holders};
+use super::super::{DockerRuntime, check};
 
 /// What root needs to read any file, and to restore its owner, mode and attributes.
 const CAPABILITIES: [&str; 6] = ["CHOWN", "DAC_OVERRIDE", "FOWNER", "FSETID", "MKNOD", "SETFCAP"];
@@ -31,9 +31,10 @@ pub struct ToolOptions<'a> {
     /// The engine's names of the volumes, by mount path.
     pub volumes: BTreeMap<String, String>,
     pub may_write: bool,
-    /// A directory of this machine, and where it is mounted read-only. Without one, the container has the machine's
-    /// network; with one, it has no network.
-    pub socket_dir: Option<(&'a Path, &'a str)>,
+    /// A directory of this machine, and where it is mounted read-only.
+    pub shared_dir: (&'a Path, &'a str),
+    /// Whether the container has the machine's network, or none.
+    pub has_network: bool,
 }
 
 #[derive(Debug)]
@@ -72,8 +73,8 @@ impl DockerRuntime {
             .volumes
             .iter()
             .map(|(path, name)| mount(MountType::VOLUME, name, path, !options.may_write));
-        let socket =
-            options.socket_dir.map(|(dir, path)| mount(MountType::BIND, &dir.to_string_lossy(), path, true));
+        let (dir, path) = options.shared_dir;
+        let shared_dir = mount(MountType::BIND, &dir.to_string_lossy(), path, true);
         // The next server removes what has the label of a command.
         let labels = [
             (CLUSTER_LABEL, self.owner.cluster.clone()),
@@ -87,8 +88,8 @@ impl DockerRuntime {
             working_dir: Some("/tmp".to_owned()),
             labels: Some(HashMap::from(labels.map(|(name, value)| (name.to_owned(), value)))),
             host_config: Some(HostConfig {
-                network_mode: Some(if socket.is_some() { "none" } else { "host" }.to_owned()),
-                mounts: Some(volumes.chain(socket).collect()),
+                network_mode: Some(if options.has_network { "host" } else { "none" }.to_owned()),
+                mounts: Some(volumes.chain([shared_dir]).collect()),
                 cap_add: Some(CAPABILITIES.map(str::to_owned).into()),
                 ..base_host_config()
             }),
@@ -112,7 +113,7 @@ impl DockerRuntime {
     /// # Errors
     /// Fails if the engine is unavailable.
     pub async fn remove_tool(&self, environment: EnvironmentId) -> Result<(), EngineError> {
-        holders::remove(&self.engine, &self.tool_name(environment)).await
+        self.engine.discard_container(&self.tool_name(environment)).await
     }
 }
 
