@@ -93,6 +93,7 @@ const CASES: &[(&str, TestFn)] = &[
     ("isolation_of_volumes_with_similar_names", isolation::volumes::similar_names_do_not_collide),
     ("isolation_of_volumes_from_a_removed_project", isolation::volumes::recreated_project_starts_empty),
     ("isolation_of_volumes_of_an_earlier_release", isolation::volumes::stay_isolated_after_upgrade),
+    ("volumes_of_released_versions_are_adopted", isolation::volumes::are_adopted_after_upgrade),
     ("isolation_of_each_resource_from_each_actor", isolation::table::enforces_access_matrix),
     ("isolation_of_build_caches", isolation::builds::caches_are_private),
     ("isolation_of_images", isolation::images::private_to_project),

@@ -1,6 +1,6 @@
 //! Handlers that list, back up, restore, move and remove volumes.
 
-use temps_core::command::{Command, Resource, TaskRequest, VolumeCommand};
+use temps_core::command::{Command, Rejection, Resource, TaskRequest, VolumeCommand};
 use temps_core::model::{
     ClusterState, FinishedTask, NodeId, Snapshot, TaskFailure, TaskKind, Volume, VolumeBackup, VolumeId,
     VolumeSet, VolumeTask,
@@ -18,6 +18,7 @@ use tonic::Status;
 use crate::auth::caller::Caller;
 use crate::context::ApiContext;
 use crate::limits;
+use crate::refusal::rejection_status;
 use crate::result::ApiResult;
 
 pub(crate) async fn list(
@@ -69,7 +70,7 @@ pub(crate) async fn restore(
         let state = context.read_best_effort().await.state;
         let set = state.environment(&project, &environment).and_then(|e| state.volumes.get(&e.id));
         set.map_or(Ok(()), |set| volumes::prepare::check_newest_backup(&state, set))
-            .map_err(Status::already_exists)?;
+            .map_err(|reason| rejection_status(&Rejection::Conflict { reason }))?;
     }
     begin(context, &caller, (project, environment), TaskRequest::Restore { backup, node }).await
 }

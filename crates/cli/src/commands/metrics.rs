@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use serde_json::{Value, json};
+use temps_core::model::DAY;
 use temps_core::text;
 use temps_wire::client::Api;
 use temps_wire::proto::{
@@ -48,8 +49,6 @@ const DEFAULT_STEPS_MS: [u64; 9] =
     [1_000, 10_000, 60_000, 300_000, 900_000, 3_600_000, 10_800_000, 43_200_000, 86_400_000];
 /// Width of the longest bar, in characters.
 const MAX_BAR_WIDTH: u64 = 24;
-/// Time ranges of at least one day show dates as well as times.
-const DAY_MS: u64 = 86_400_000;
 
 pub(super) async fn run(console: &mut Console, args: MetricsArgs) -> Result<Code, Failure> {
     if args.all {
@@ -111,7 +110,7 @@ pub(super) async fn run(console: &mut Console, args: MetricsArgs) -> Result<Code
 /// Returns the shortest step that yields at most `MAX_DEFAULT_ROWS` rows.
 fn default_step(since_ms: u64) -> u64 {
     let preset_step = DEFAULT_STEPS_MS.into_iter().find(|step| since_ms.div_ceil(*step) <= MAX_DEFAULT_ROWS);
-    preset_step.unwrap_or_else(|| since_ms.div_ceil(MAX_DEFAULT_ROWS).next_multiple_of(DAY_MS))
+    preset_step.unwrap_or_else(|| since_ms.div_ceil(MAX_DEFAULT_ROWS).next_multiple_of(DAY))
 }
 
 fn to_json(project: &str, environment: &str, history: &GetHistoryResponse) -> Value {
@@ -168,8 +167,9 @@ fn render(title: &str, h: &GetHistoryResponse, options: &OutputOptions) -> Strin
         ),
         String::new(),
     ];
+    // Time ranges of at least one day show dates as well as times.
     let format_time = |at: u64| match h.to_ms.saturating_sub(h.from_ms) {
-        0..DAY_MS => timeline::time_of_day(at, &options.zone),
+        0..DAY => timeline::time_of_day(at, &options.zone),
         _ => timeline::format_date(at, &options.zone),
     };
     // Interleave gaps and deployment events with the rows, in time order.

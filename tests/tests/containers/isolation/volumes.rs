@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 use std::fs;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use temps_tests::app::App;
@@ -73,7 +73,7 @@ fn create_legacy_volume(
     Ok(name)
 }
 
-/// Volumes are adopted and stay isolated after an upgrade from each binary in `TEMPS_RELEASED`. If it lists none, the test
+/// Volumes stay isolated after an upgrade from each binary in `TEMPS_RELEASED`. If it lists none, the test
 /// creates volumes in the legacy format instead.
 pub(crate) fn stay_isolated_after_upgrade(_: &mut Cluster) -> Result {
     match paths::released_binaries() {
@@ -111,27 +111,10 @@ fn upgrade_from(old_binary: Option<PathBuf>) -> Result {
         has_volume(&cluster, &stale_volume).is_ok_and(|exists| !exists)
     })?;
 
-    if old_binary.is_some() {
-        wait::until("the new log format", TIMEOUT, || cli.text(&["cluster", "upgrade", "-y"]).is_ok())?;
-        wait::until("the volume to be adopted", TIMEOUT, || {
-            cli.json(&["volumes", "show", "-p", "old-db"])
-                .is_ok_and(|set| set["volumes"][0]["state"] == "in_use")
-        })?;
-        let status = cli.run(&["status", "-p", "old-db"])?;
-        check!(status.stdout.contains("Add the line `[backup]`"), "{status:#?}");
-        stateful::install_restic(&cluster, 0)?;
-        cli.text(&["volumes", "backup", "-p", "old-db"])?;
-    }
-
     deploy(&cluster, &cli, app_with_volume("old", "v2")?, "db-production")?;
     check_eq!(read_file(&cluster, "old-db-production")?, "", "data of the similarly named environment");
     deploy(&cluster, &cli, app_with_volume("old-db", "v2")?, "production")?;
     check_eq!(read_file(&cluster, "old-db")?, "orders", "the owner's data");
-    if old_binary.is_some() {
-        append_to_file(&cluster, "old-db", "a mistake")?;
-        cli.text(&["volumes", "restore", "-p", "old-db", "-y"])?;
-        check_eq!(read_file(&cluster, "old-db")?, "orders", "the restored data");
-    }
     deploy(&cluster, &cli, app_with_volume("gone-x", "v1")?, "production")?;
     check_eq!(
         read_file(&cluster, "gone-x")?,
@@ -156,5 +139,39 @@ fn upgrade_from(old_binary: Option<PathBuf>) -> Result {
     deploy(&cluster, &cli, app_with_volume("old-db", "v3")?, "production")?;
     check_eq!(read_file(&cluster, "old-db")?, "", "data of the recreated project");
     check!(has_volume(&cluster, &shared_volume)?, "another project's data was deleted with a preview");
+    cluster.close()
+}
+
+/// A volume of each binary in `TEMPS_RELEASED` gets a record, a backup and a restore.
+pub(crate) fn are_adopted_after_upgrade(_: &mut Cluster) -> Result {
+    paths::released_binaries()?.iter().try_for_each(|binary| adopt_from(binary))
+}
+
+fn adopt_from(old_binary: &Path) -> Result {
+    let mut cluster = Cluster::start_n_with_binary(Backend::Docker, 1, old_binary)?;
+    let deploy = |cluster: &Cluster, cli: &Cli, version: &str| {
+        cli.text(&["deploy", "-p", "old-db", &cluster.write_app(&app_with_volume("old-db", version)?)?, "-y"])
+    };
+    deploy(&cluster, &cluster.cli(), "v1")?;
+    append_to_file(&cluster, "old-db", "orders")?;
+    let cli = Cli { binary: paths::temps_binary()?, ..cluster.cli() };
+    cluster.nodes[0].kill()?;
+    cluster.nodes[0].use_binary(&cli.binary);
+    cluster.heal()?;
+
+    wait::until("the new log format", TIMEOUT, || cli.text(&["cluster", "upgrade", "-y"]).is_ok())?;
+    wait::until("the volume to be adopted", TIMEOUT, || {
+        cli.json(&["volumes", "show", "-p", "old-db"]).is_ok_and(|set| set["volumes"][0]["state"] == "in_use")
+    })?;
+    let status = cli.run(&["status", "-p", "old-db"])?;
+    check!(status.stdout.contains("Add the line `[backup]`"), "{status:#?}");
+    stateful::install_restic(&cluster, 0)?;
+    cli.text(&["volumes", "backup", "-p", "old-db"])?;
+
+    deploy(&cluster, &cli, "v2")?;
+    check_eq!(read_file(&cluster, "old-db")?, "orders", "the owner's data");
+    append_to_file(&cluster, "old-db", "a mistake")?;
+    cli.text(&["volumes", "restore", "-p", "old-db", "-y"])?;
+    check_eq!(read_file(&cluster, "old-db")?, "orders", "the restored data");
     cluster.close()
 }

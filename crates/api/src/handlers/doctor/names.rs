@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 
 use futures_util::{StreamExt, stream};
-use temps_core::model::{CertificateOrigin, ClusterState};
+use temps_core::model::{CertificateOrigin, ClusterState, DAY};
 use temps_core::routing::domains;
 use temps_identity::token::Fingerprint;
 use temps_ledger::wall_clock;
@@ -18,7 +18,6 @@ use crate::result::ApiResult;
 /// Limits on DNS lookups: the total number of names, and the number of concurrent lookups.
 const MAX_CHECKED_NAMES: usize = 100;
 const MAX_CONCURRENT_LOOKUPS: usize = 50;
-const DAY_MS: u64 = 24 * 60 * 60 * 1_000;
 /// Warn this many days before a certificate expires. Applies to certificates that are not renewed
 /// automatically.
 const EXPIRY_WARNING_DAYS: u64 = 14;
@@ -106,7 +105,7 @@ pub(super) fn check_certificates(state: &ClusterState) -> Vec<Diagnosis> {
             (Some(_), Some(reason)) => check
                 .add_warning(format!("the certificate of {name} cannot be renewed: {reason}"), verify_hint),
             (Some(certificate), None) => {
-                let days_left = (certificate.not_after - now) / DAY_MS;
+                let days_left = (certificate.not_after - now) / DAY;
                 let auto_renews = certificate.origin == CertificateOrigin::Acme && state.tls.acme.is_some();
                 if days_left < EXPIRY_WARNING_DAYS && !auto_renews {
                     check.add_warning(

@@ -126,10 +126,9 @@ impl DockerRuntime {
     /// # Errors
     /// Fails if one call does. The others are made all the same.
     pub async fn resume_all_containers(&self) -> io::Result<()> {
-        let parse_name = |entry: io::Result<fs::DirEntry>| entry.ok()?.file_name().to_str()?.parse().ok();
-        let environments: Vec<_> =
-            fs::read_dir(&self.volumes.pauses.dir)?.filter_map(parse_name).map(EnvironmentId).collect();
-        join_all(environments.into_iter().map(|id| self.resume_containers(id))).await.into_iter().collect()
+        let entries = fs::read_dir(&self.volumes.pauses.dir)?.collect::<io::Result<Vec<_>>>()?;
+        let environments = entries.iter().filter_map(|entry| entry.file_name().to_str()?.parse().ok());
+        join_all(environments.map(|id| self.resume_containers(EnvironmentId(id)))).await.into_iter().collect()
     }
 
     /// Resumes an environment's containers, unless its [`Pause`] lives.
