@@ -64,7 +64,7 @@ pub fn install_restic(cluster: &Cluster, node: usize) -> Result {
 }
 
 /// Copies a program and its libraries into the tree at `root`.
-fn copy_program(program: &Path, root: &Path, path: &str) -> Result {
+pub fn copy_program(program: &Path, root: &Path, path: &str) -> Result {
     let output = Command::new("ldd").arg(program).output().context("ldd")?;
     let output = String::from_utf8_lossy(&output.stdout);
     let libraries =

@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use temps_tests::clients::http_client;
 use temps_tests::cluster::Cluster;
 use temps_tests::error::{Context, Result, TestError};
+use temps_tests::stateful::copy_program;
 use temps_tests::{check, check_eq, paths};
 
 /// Project kinds and their files. The fake tools start the server only if these files are in the image, so
@@ -89,6 +90,7 @@ const FAKE_TOOLS: &[(&str, &str)] = &[
 
 const BASE_DOCKERFILE: &str = "\
 FROM scratch
+COPY gnu /
 COPY bin /bin
 RUN [\"/bin/busybox\", \"--install\", \"-s\", \"/bin\"]
 RUN mkdir -p -m 777 /etc/nginx/conf.d
@@ -111,6 +113,10 @@ fn write_base_context(parent: &Path) -> Result<PathBuf> {
     fs::write(dir.join("Dockerfile"), BASE_DOCKERFILE)?;
     let busybox = Path::new("/bin/busybox");
     fs::copy(busybox, bin_dir.join("busybox")).context("/bin/busybox; scripts/setup installs it")?;
+    // Every build stage has GNU's tools. BusyBox's shell would prefer its own.
+    for path in ["bin/sh", "bin/find", "bin/tar"] {
+        copy_program(&Path::new("/").join(path), &dir.join("gnu"), path)?;
+    }
     let hello_binary = paths::hello_binary()?;
     fs::copy(&hello_binary, bin_dir.join("hello")).context(hello_binary.display())?;
     for (name, script) in FAKE_TOOLS {
