@@ -1,5 +1,6 @@
 //! Tests the loss of a machine that a build or rollback depends on.
 
+use std::fs;
 use std::time::{Duration, Instant};
 
 use temps_tests::app::App;
@@ -72,20 +73,30 @@ pub(crate) fn survives_machine_loss(_: &mut Cluster) -> Result {
     cluster.close()
 }
 
-/// The builder loses power when it has started the first instance, but the image exists nowhere else.
+/// The builder loses power when the first instance is healthy, but the image exists nowhere else.
 pub(crate) fn survives_builder_loss_while_storing(_: &mut Cluster) -> Result {
     let mut cluster = Cluster::start_with(Backend::Docker, 3, "3s")?;
     let builder = builder_node(&cluster, &cluster.deploy_ok(&App::quick("v1")?)?)?;
-    // These layers take a few seconds to store.
-    let steps: Vec<_> = (0..12).map(|n| format!("COPY hello /copy-{n}")).collect();
-    let number = cluster.deploy_detached(&App::quick("v2")?.with_build_step(&steps.join("\n")))?;
-    cluster.await_deployment(number, "to start early", DEPLOY_TIMEOUT, |d| d.has_event("starting"))?;
+    // Without these directories, no node can fetch a chunk.
+    let download_dirs: Vec<_> =
+        cluster.nodes.iter().map(|node| node.dir().join("artifacts/partial-chunks")).collect();
+    download_dirs.iter().try_for_each(fs::remove_dir)?;
+    let number = cluster.deploy_detached(&App::quick("v2")?.with_build_step("COPY hello /copy"))?;
+    let early =
+        cluster.await_deployment(number, "to start early", DEPLOY_TIMEOUT, |d| d.has_event("healthy"))?;
     cluster.nodes[builder].power_off()?;
+    download_dirs.iter().try_for_each(fs::create_dir)?;
+    check_eq!(early.phase, "building", "{}", early.timeline());
     let deployment = await_finished_on_survivors(&cluster, builder, number)?;
     check_eq!(deployment.phase, "succeeded", "{}", deployment.timeline());
     check!(builder_node(&cluster, &deployment)? != builder, "{}", deployment.timeline());
     let last_build = deployment.events.iter().rposition(|event| event.kind == "building");
-    let first_admission = deployment.events.iter().position(|event| event.kind == "admitted");
+    // The timeline also shows the replacement of the builder's instance of v1, which may serve at any time.
+    let instances = || early.instances.iter().chain(&deployment.instances);
+    let is_new = |id: &str| instances().any(|i| i.id == id && i.release == deployment.release);
+    check!(early.events.iter().any(|event| is_new(&event.instance)), "{}", early.timeline());
+    let first_admission =
+        deployment.events.iter().position(|event| event.kind == "admitted" && is_new(&event.instance));
     check!(last_build < first_admission, "traffic before the image was safe:\n{}", deployment.timeline());
     cluster.heal()?;
     cluster.await_settled("hello", 3, "v2")?;
