@@ -1,6 +1,8 @@
 //! A node's API listener: accepts TLS, serves HTTP/2 and HTTP/1.1, and identifies the peer of each
 //! connection.
 
+mod request_body;
+
 use std::io;
 use std::net::IpAddr;
 use std::pin::pin;
@@ -26,6 +28,8 @@ use tonic::service::Routes;
 use tonic::{Request, Status};
 use tower::Service;
 use tracing::{debug, warn};
+
+use request_body::RequestBody;
 
 /// The identity from the caller's verified node certificate, or `None` if the caller presented no
 /// certificate.
@@ -233,9 +237,9 @@ async fn serve_connection(
         request.extensions_mut().insert(shutdown_signal.clone());
         let mut routes = routes.clone();
         async move {
-            std::future::poll_fn(|cx| Service::<http::Request<Incoming>>::poll_ready(&mut routes, cx))
+            std::future::poll_fn(|cx| Service::<http::Request<RequestBody>>::poll_ready(&mut routes, cx))
                 .await?;
-            routes.call(request).await
+            routes.call(RequestBody::wrap(request)).await
         }
     });
     // The HTTP/1.1 and HTTP/2 timeouts start only once the first byte arrives, so the wait for that byte

@@ -10,12 +10,14 @@ use temps_core::model::NodeId;
 use temps_core::routing::table::{Certificates, ServerCertificate};
 use temps_identity::error::TlsError;
 use temps_identity::resolver::SniCertificates;
-use temps_identity::tls::{Credentials, HTTP2, pinned_client_config};
+use temps_identity::tls::{Credentials, HTTP1, HTTP2, pinned_client_config};
 use temps_identity::{CLUSTER_DNS_NAME, NodeIdentity, generate_csr, node_name};
 use time::OffsetDateTime;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
+use tokio_rustls::TlsConnector;
 use tonic::service::Routes;
 use tonic::{Code, Request, Response, Status};
 
@@ -188,6 +190,25 @@ async fn rejects_tls_versions_below_1_3() {
             .with_no_client_auth();
     tls12_config.alpn_protocols = vec![b"h2".to_vec()];
     assert!(call_join(&server, CLUSTER_DNS_NAME, Arc::new(tls12_config)).await.is_err());
+}
+
+#[tokio::test]
+async fn connection_survives_response_that_precedes_request_body() {
+    let node = bootstrap_node();
+    let server = start_server(&node).await;
+    let config = Credentials::from_identity(&node).unwrap().client_config(&[HTTP1]).unwrap();
+    let tcp = TcpStream::connect(server.address).await.unwrap();
+    let name = node_name(NodeId(1)).try_into().unwrap();
+    let mut tls = TlsConnector::from(Arc::new(config)).connect(name, tcp).await.unwrap();
+    for _ in 0..2 {
+        tls.write_all(b"POST /unknown HTTP/1.1\r\nhost: n1\r\ncontent-length: 2\r\n\r\n").await.unwrap();
+        let mut head = Vec::new();
+        while !head.ends_with(b"\r\n\r\n") {
+            head.push(tls.read_u8().await.expect("the connection stays open"));
+        }
+        assert!(head.starts_with(b"HTTP/1.1 "), "{head:?}");
+        tls.write_all(b"{}").await.unwrap();
+    }
 }
 
 #[tokio::test]

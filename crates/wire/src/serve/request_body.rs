@@ -1,0 +1,77 @@
+//! Keeps an HTTP/1.1 connection usable after a response that did not need the request's body.
+//!
+//! If a body is dropped before it has arrived, hyper closes the connection, possibly without `Connection: close`. The
+//! client then loses the response, or the next request that it sends.
+
+use std::pin::Pin;
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
+
+use bytes::Bytes;
+use http::header::EXPECT;
+use http::{Request, Version};
+use hyper::body::{Body, Frame, Incoming, SizeHint};
+use tokio::runtime::Handle;
+
+/// The size of the largest JSON request. Beyond either limit, the connection is closed.
+const MAX_DISCARDED_BYTES: usize = 4 << 20;
+const DISCARD_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// A body whose remainder is read and discarded when it is dropped.
+pub(super) struct RequestBody {
+    /// `None` once the body has ended.
+    remainder: Option<Incoming>,
+    needs_discard: bool,
+}
+
+impl RequestBody {
+    pub(super) fn wrap(request: Request<Incoming>) -> Request<Self> {
+        // HTTP/2 resets only the stream, and a client that awaits `100 Continue` should not send its body in vain.
+        let needs_discard = request.version() < Version::HTTP_2 && !request.headers().contains_key(EXPECT);
+        request.map(|body| Self { remainder: Some(body), needs_discard })
+    }
+}
+
+impl Body for RequestBody {
+    type Data = Bytes;
+    type Error = hyper::Error;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+    ) -> Poll<Option<hyper::Result<Frame<Bytes>>>> {
+        let Some(body) = &mut self.remainder else { return Poll::Ready(None) };
+        let frame = ready!(Pin::new(body).poll_frame(context));
+        if frame.is_none() {
+            self.remainder = None;
+        }
+        Poll::Ready(frame)
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.remainder.as_ref().is_none_or(Body::is_end_stream)
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        self.remainder.as_ref().map_or_else(|| SizeHint::with_exact(0), Body::size_hint)
+    }
+}
+
+impl Drop for RequestBody {
+    fn drop(&mut self) {
+        if let Some(body) = self.remainder.take().filter(|body| self.needs_discard && !body.is_end_stream())
+            && let Ok(runtime) = Handle::try_current()
+        {
+            runtime.spawn(async { tokio::time::timeout(DISCARD_TIMEOUT, discard(body)).await });
+        }
+    }
+}
+
+async fn discard(mut body: Incoming) {
+    let mut bytes = 0;
+    while bytes <= MAX_DISCARDED_BYTES
+        && let Some(Ok(frame)) = std::future::poll_fn(|context| Pin::new(&mut body).poll_frame(context)).await
+    {
+        bytes += frame.data_ref().map_or(0, Bytes::len);
+    }
+}
