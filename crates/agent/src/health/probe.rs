@@ -55,9 +55,9 @@ pub(crate) async fn wait_for_listener(
             if let Ok(stream) = TcpStream::connect(address).await {
                 return stream;
             }
-            // Back off for applications that start slowly. The backoff adds at most 10% to the time until the
+            // Back off for applications that start slowly. The backoff adds at most 2% to the time until the
             // listener is detected.
-            tokio::time::sleep((start.elapsed() / 10).clamp(MIN_CONNECT_DELAY, 20 * MIN_CONNECT_DELAY)).await;
+            tokio::time::sleep((start.elapsed() / 50).clamp(MIN_CONNECT_DELAY, 20 * MIN_CONNECT_DELAY)).await;
         }
     };
     timeout_at(deadline.into(), connect_loop).await.ok()
