@@ -19,7 +19,6 @@ mod pulled;
 mod push;
 mod registry;
 mod save;
-mod stream;
 mod tags;
 mod watchdog;
 

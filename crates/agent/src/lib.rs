@@ -22,6 +22,7 @@ mod options;
 mod reconciler;
 pub mod runtime;
 pub mod store;
+mod stream;
 mod supervise;
 #[cfg(test)]
 mod testing;

@@ -5,6 +5,7 @@
 //! chunks are present. Other nodes read both manifests and chunks by digest. The store does not otherwise
 //! interpret artifacts or track which ones are in use.
 
+mod chunk_id;
 mod chunking;
 mod fetch;
 mod index;
@@ -15,17 +16,17 @@ mod scan;
 mod space;
 
 use std::collections::BTreeSet;
-use std::io::{self, SeekFrom};
+use std::io::{self, Seek, SeekFrom};
 use std::path::{Path, PathBuf};
 use std::pin::Pin;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use futures_util::{Stream, StreamExt};
 use sha2::{Digest, Sha256};
 use temps_core::model::{Artifact, ArtifactKind};
 use tokio::fs::{self, File};
-use tokio::io::{AsyncReadExt, AsyncSeekExt, AsyncWriteExt};
+use tokio::io::AsyncWriteExt;
 use tokio::sync::watch;
 
 pub(crate) use chunking::DamagedChunk;
@@ -35,12 +36,10 @@ pub(crate) use pin::ChunkPin;
 pub(crate) use space::check as check_space;
 pub use space::{FREE_SPACE_MARGIN, InsufficientSpace, free_space};
 
-use crate::files;
 use crate::keyed_lock::KeyedLock;
+use crate::{files, stream};
 use index::{Index, StoredArtifact};
 use progress::ProgressLists;
-
-const READ_BUFFER_BYTES: usize = 128 * 1024;
 
 /// The content of an artifact as a byte stream. The stream may start at an offset.
 pub type ByteStream = Pin<Box<dyn Stream<Item = io::Result<Bytes>> + Send>>;
@@ -190,19 +189,24 @@ impl Store {
         let not_found_error =
             || io::Error::new(io::ErrorKind::NotFound, format!("{digest} is not stored on this node"));
         let path = self.find(digest).ok_or_else(not_found_error)?;
-        if offset == 0 && !self.has(digest) && hash_file(path.clone()).await? != digest {
+        let expected_digest = (offset == 0 && !self.has(digest)).then(|| digest.to_owned());
+        let open = move || -> io::Result<_> {
+            let mut file = std::fs::File::open(path)?;
+            if let Some(digest) = expected_digest
+                && hash_reader(&mut file)? != digest
+            {
+                return Ok(None);
+            }
+            file.seek(SeekFrom::Start(offset))?;
+            Ok(Some(file))
+        };
+        let Some(file) = tokio::task::spawn_blocking(open).await?? else {
             // The requester will fall back to another node, and this node will fetch the chunk again.
             tracing::warn!(digest, "stored chunk is corrupt");
             self.evict_corrupt(digest);
             return Err(not_found_error());
-        }
-        let mut file = File::open(path).await?;
-        file.seek(SeekFrom::Start(offset)).await?;
-        Ok(Box::pin(futures_util::stream::try_unfold(file, |mut file| async move {
-            let mut chunk = BytesMut::with_capacity(READ_BUFFER_BYTES);
-            let n = file.read_buf(&mut chunk).await?;
-            Ok((n > 0).then(|| (chunk.freeze(), file)))
-        })))
+        };
+        Ok(Box::pin(stream::read(file)))
     }
 
     /// Returns the path of an artifact or chunk, if it is stored.
@@ -320,12 +324,13 @@ async fn sync_dir(dir: PathBuf) -> io::Result<()> {
 
 /// Returns the SHA-256 digest of a file.
 pub(crate) async fn hash_file(path: PathBuf) -> io::Result<String> {
-    let task = tokio::task::spawn_blocking(move || {
-        let mut hash = Sha256::new();
-        io::copy(&mut std::fs::File::open(path)?, &mut hash)?;
-        Ok(hex::encode(hash.finalize()))
-    });
-    task.await.map_err(io::Error::other)?
+    tokio::task::spawn_blocking(move || hash_reader(std::fs::File::open(path)?)).await?
+}
+
+fn hash_reader(mut reader: impl io::Read) -> io::Result<String> {
+    let mut hash = Sha256::new();
+    io::copy(&mut reader, &mut hash)?;
+    Ok(hex::encode(hash.finalize()))
 }
 
 #[cfg(test)]

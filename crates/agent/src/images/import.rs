@@ -12,16 +12,16 @@ use tar::{Builder, EntryType, Header};
 use temps_core::model::{Artifact, ArtifactKind};
 
 use super::archive::{self, BlobImage};
-use super::{ImageManager, classify_error, is_unavailable, long_timeout_client, stream, with_watchdog};
+use super::{ImageManager, classify_error, is_unavailable, long_timeout_client, with_watchdog};
 use crate::runtime::StartError;
 use crate::runtime::docker::EngineError;
 use crate::store::{ChunkPin, DamagedChunk, Entry, EntryKind, Manifest, blob_name};
+use crate::stream;
 
 /// Maximum number of import attempts. Another client of the engine may prune an imported image before it is
 /// tagged, or the layers that the first attempt leaves out.
 const MAX_ATTEMPTS: u32 = 2;
 const BLOCK_BYTES: u64 = 512;
-const BUFFER_BYTES: usize = 256 << 10;
 
 /// A stored image whose chunks are pinned.
 struct PinnedImage {
@@ -175,7 +175,7 @@ impl ImageManager {
         let (tag, uses_containerd) = (self.tag_for(digest), self.uses_containerd().await);
         let (writer, body) = stream::pipe();
         let write_task = tokio::task::spawn_blocking(move || {
-            let mut out = BufWriter::with_capacity(BUFFER_BYTES, writer.clone());
+            let mut out = BufWriter::with_capacity(stream::PART_BYTES, writer.clone());
             image.write_archive(&tag, &skipped, uses_containerd, &mut out).inspect_err(|_| writer.abort())
         });
         let options = ImportImageOptions { quiet: true, ..ImportImageOptions::default() };

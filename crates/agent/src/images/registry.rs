@@ -25,8 +25,8 @@ use tokio::sync::mpsc;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::blobs::Blobs;
-use super::stream;
 use crate::mutex::lock;
+use crate::stream;
 
 const MAX_MANIFEST_BYTES: usize = 4 << 20;
 const MAX_READ_BUFFER_BYTES: usize = 128 << 10;

@@ -7,9 +7,10 @@ use std::sync::Arc;
 use tar::Archive;
 
 use super::blobs::Blobs;
-use super::{ImageManager, archive, classify_error, long_timeout_client, stream, with_watchdog};
+use super::{ImageManager, archive, classify_error, long_timeout_client, with_watchdog};
 use crate::runtime::docker::EngineError;
 use crate::store::blob_digest;
+use crate::stream;
 
 impl ImageManager {
     /// Adds the missing blobs of the image to `blobs`. Returns the digest of its configuration.

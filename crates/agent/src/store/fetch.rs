@@ -1,23 +1,25 @@
 //! Resumable download of artifacts from other nodes.
 
 use std::collections::BTreeSet;
-use std::io;
-use std::path::Path;
+use std::convert::Infallible;
+use std::fs::{File, OpenOptions};
+use std::io::{self, BufRead, Seek, Write};
+use std::path::{Path, PathBuf};
 use std::sync::Mutex;
 use std::time::Duration;
 
 use async_trait::async_trait;
 use futures_util::{StreamExt, TryStreamExt};
 use temps_core::model::{Artifact, ArtifactKind, NodeId};
-use tokio::fs::{self, OpenOptions};
-use tokio::io::AsyncWriteExt;
+use tokio::fs;
 
 use super::manifest::MAX_MANIFEST_BYTES;
 use super::{
     ByteStream, CHUNKS_DIR, IMAGES_DIR, Manifest, PARTIAL_CHUNKS_DIR, PARTIAL_DIR, Store, StoreError,
-    check_digest, hash_file, sync_dir,
+    check_digest, hash_reader, sync_dir,
 };
 use crate::mutex::lock;
+use crate::stream;
 
 /// If a node sends no data for this long, the download moves on to the next node.
 const IDLE_TIMEOUT: Duration = if cfg!(test) { Duration::from_secs(3) } else { Duration::from_secs(20) };
@@ -84,8 +86,8 @@ impl Store {
             )));
         }
         downloader.download(path, &artifact.digest, artifact.bytes).await?;
-        let bytes = fs::read(path).await?;
-        let parse_result = Manifest::parse(&bytes).and_then(|m| m.check_against(artifact).map(|()| m));
+        let parse_result =
+            Manifest::parse(&fs::read(path).await?).and_then(|m| m.check_against(artifact).map(|()| m));
         let manifest = match parse_result {
             Ok(manifest) => manifest,
             Err(reason) => {
@@ -160,15 +162,12 @@ impl<'a> Downloader<'a> {
 
     /// Resumes downloading the file at `path`, then verifies the file and syncs it to disk.
     async fn download(&self, path: &Path, digest: &str, expected_bytes: u64) -> Result<(), StoreError> {
-        let mut file = OpenOptions::new().append(true).create(true).open(path).await?;
-        if file.metadata().await?.len() == expected_bytes && sync_and_verify(&mut file, path, digest).await? {
-            return Ok(());
-        }
-        let mut result = Err(io::Error::new(io::ErrorKind::NotFound, "no node has the artifact").into());
+        let mut result = Ok(());
         let mut nodes = lock(&self.source_nodes).clone();
-        for _ in 0..nodes.len() {
+        // Even without a node, an earlier download may turn out to be complete.
+        for _ in 0..nodes.len().max(1) {
             result = self.try_download(&nodes, path, digest, expected_bytes).await;
-            if result.is_ok() {
+            if result.is_ok() || nodes.is_empty() {
                 break;
             }
             nodes.rotate_left(1);
@@ -184,39 +183,83 @@ impl<'a> Downloader<'a> {
         digest: &str,
         expected_bytes: u64,
     ) -> Result<(), StoreError> {
-        let mut file = OpenOptions::new().append(true).create(true).open(path).await?;
-        let mut received_bytes = file.metadata().await?.len();
-        if received_bytes >= expected_bytes {
-            // The file is complete but failed verification, so start over.
-            file.set_len(0).await?;
-            received_bytes = 0;
+        let partial = PartialFile { path: path.to_owned(), digest: digest.to_owned(), expected_bytes };
+        let task = tokio::task::spawn_blocking(move || partial.open().map(|opened| (partial, opened)));
+        let (partial, Some((file, offset))) = task.await.map_err(io::Error::other)?? else { return Ok(()) };
+        if nodes.is_empty() {
+            return Err(io::Error::new(io::ErrorKind::NotFound, "no node has the artifact").into());
         }
-        let mut content = with_idle_timeout(self.fetch.fetch(nodes, digest, received_bytes)).await?;
+        let content = with_idle_timeout(self.fetch.fetch(nodes, digest, offset)).await?;
+        // A failure only ends the stream, so that all received data is written before the next attempt.
+        let mut failure = None;
+        let state = (content, &mut failure, offset);
+        let parts = futures_util::stream::unfold(state, |(mut content, failure, bytes)| async move {
+            if bytes > expected_bytes {
+                return None;
+            }
+            let result = with_idle_timeout(content.try_next()).await;
+            let part = result.map_err(|error| *failure = Some(error)).ok()??;
+            let bytes = bytes + part.len() as u64;
+            Some((Ok::<_, Infallible>(part), (content, failure, bytes)))
+        });
+        let Ok(result) =
+            stream::consume(parts.boxed(), move |parts| Ok(partial.complete(file, offset, parts))).await;
+        result?.map_err(|error| failure.map_or(error, StoreError::Io))
+    }
+}
+
+/// The destination of a download. Its methods do blocking I/O.
+struct PartialFile {
+    path: PathBuf,
+    digest: String,
+    expected_bytes: u64,
+}
+
+impl PartialFile {
+    /// Returns the file and the offset at which to resume, or `None` if it is complete, verified and synced.
+    fn open(&self) -> io::Result<Option<(File, u64)>> {
+        // Not in append mode: a late write of a cancelled download then only repeats the same bytes.
+        let mut file =
+            OpenOptions::new().read(true).write(true).create(true).truncate(false).open(&self.path)?;
+        let length = file.seek(io::SeekFrom::End(0))?;
+        if length < self.expected_bytes {
+            return Ok(Some((file, length)));
+        }
+        if length == self.expected_bytes && self.sync_and_verify(&mut file)? {
+            return Ok(None);
+        }
+        file.set_len(0)?;
+        file.rewind()?;
+        Ok(Some((file, 0)))
+    }
+
+    /// Appends `parts` to the `received` bytes of the file, then syncs and verifies it.
+    fn complete(&self, mut file: File, mut received: u64, mut parts: impl BufRead) -> Result<(), StoreError> {
         loop {
-            let chunk = match with_idle_timeout(content.try_next()).await {
-                Ok(Some(chunk)) => chunk,
-                Ok(None) => break,
-                Err(error) => {
-                    file.flush().await?;
-                    return Err(error.into());
-                }
-            };
-            received_bytes += chunk.len() as u64;
-            if received_bytes > expected_bytes {
+            let part = parts.fill_buf()?;
+            let length = part.len();
+            received += length as u64;
+            if length == 0 || received > self.expected_bytes {
                 break;
             }
-            file.write_all(&chunk).await?;
+            file.write_all(part)?;
+            parts.consume(length);
         }
-        file.flush().await?;
-        if received_bytes < expected_bytes {
-            return Err(StoreError::SizeMismatch { expected: expected_bytes, received: received_bytes });
+        if received < self.expected_bytes {
+            return Err(StoreError::SizeMismatch { expected: self.expected_bytes, received });
         }
-        if received_bytes > expected_bytes || !sync_and_verify(&mut file, path, digest).await? {
+        if received > self.expected_bytes || !self.sync_and_verify(&mut file)? {
             // There is no way to tell which part is corrupt.
-            fs::remove_file(path).await?;
-            return Err(StoreError::DigestMismatch(digest.to_owned()));
+            std::fs::remove_file(&self.path)?;
+            return Err(StoreError::DigestMismatch(self.digest.clone()));
         }
         Ok(())
+    }
+
+    fn sync_and_verify(&self, file: &mut File) -> io::Result<bool> {
+        file.sync_all()?;
+        file.rewind()?;
+        Ok(hash_reader(file)? == self.digest)
     }
 }
 
@@ -226,10 +269,4 @@ pub(super) async fn with_idle_timeout<T>(response: impl Future<Output = io::Resu
         Err(io::Error::new(io::ErrorKind::TimedOut, "timed out waiting for the node that has the artifact"))
     };
     tokio::time::timeout(IDLE_TIMEOUT, response).await.unwrap_or_else(timeout_error)
-}
-
-/// Syncs a complete file to disk and returns whether it matches `digest`.
-async fn sync_and_verify(file: &mut fs::File, path: &Path, digest: &str) -> io::Result<bool> {
-    file.sync_all().await?;
-    Ok(hash_file(path.to_owned()).await? == digest)
 }

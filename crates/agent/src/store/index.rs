@@ -8,6 +8,7 @@ use std::fs;
 use std::io;
 use std::path::Path;
 
+use super::chunk_id::ChunkId;
 use super::manifest::ImageParts;
 use super::{CHUNKS_DIR, IMAGES_DIR, PARTIAL_CHUNKS_DIR, PARTIAL_DIR};
 
@@ -48,9 +49,9 @@ pub(super) struct Index {
     /// Images whose manifest is downloaded but whose chunks are not all present.
     pending_images: BTreeMap<String, ImageParts>,
     /// Chunks on disk, with their sizes.
-    chunks: BTreeMap<String, u64>,
+    chunks: BTreeMap<ChunkId, u64>,
     /// Reference count per chunk, including chunks that are not on disk yet.
-    ref_counts: BTreeMap<String, usize>,
+    ref_counts: BTreeMap<ChunkId, usize>,
 }
 
 impl Index {
@@ -85,7 +86,11 @@ impl Index {
     }
 
     pub(super) fn chunk_size(&self, digest: &str) -> Option<u64> {
-        self.chunks.get(digest).copied()
+        self.chunks.get(&ChunkId::parse(digest)?).copied()
+    }
+
+    pub(super) fn has_chunk(&self, chunk: &ChunkId) -> bool {
+        self.chunks.contains_key(chunk)
     }
 
     pub(super) fn mark_unavailable(&mut self, digest: &str) {
@@ -154,11 +159,12 @@ impl Index {
         if self.artifacts.contains_key(digest) {
             return self.remove(dir, digest);
         }
-        if self.chunks.remove(digest).is_none() {
+        let Some(chunk) = ChunkId::parse(digest) else { return Ok(()) };
+        if self.chunks.remove(&chunk).is_none() {
             return Ok(());
         }
         let digest_if_affected = |(image, artifact): (&String, &StoredArtifact)| match artifact {
-            StoredArtifact::Image { parts, .. } if parts.chunks.contains(digest) => Some(image.clone()),
+            StoredArtifact::Image { parts, .. } if parts.chunks.contains(&chunk) => Some(image.clone()),
             StoredArtifact::Image { .. } | StoredArtifact::File { .. } => None,
         };
         let affected_images: Vec<_> = self.artifacts.iter().filter_map(digest_if_affected).collect();
@@ -174,14 +180,14 @@ impl Index {
     }
 
     /// Increments the reference count of each chunk, which protects the chunks from deletion.
-    pub(super) fn add_refs<'a>(&mut self, chunks: impl Iterator<Item = &'a String>) {
+    pub(super) fn add_refs<'a>(&mut self, chunks: impl Iterator<Item = &'a ChunkId>) {
         for chunk in chunks {
-            *self.ref_counts.entry(chunk.clone()).or_default() += 1;
+            *self.ref_counts.entry(*chunk).or_default() += 1;
         }
     }
 
     /// Decrements the reference count of each chunk, and deletes the chunks whose count reaches zero.
-    pub(super) fn release_refs<'a>(&mut self, dir: &Path, chunks: impl Iterator<Item = &'a String>) {
+    pub(super) fn release_refs<'a>(&mut self, dir: &Path, chunks: impl Iterator<Item = &'a ChunkId>) {
         for chunk in chunks {
             let Some(count) = self.ref_counts.get_mut(chunk) else { continue };
             *count -= 1;
@@ -194,8 +200,8 @@ impl Index {
                 subdirs.push(CHUNKS_DIR);
             }
             for subdir in subdirs {
-                if let Err(error) = remove_file(&dir.join(subdir).join(chunk)) {
-                    tracing::warn!(chunk, %error, "failed to remove unreferenced chunk");
+                if let Err(error) = remove_file(&dir.join(subdir).join(chunk.to_string())) {
+                    tracing::warn!(%chunk, %error, "failed to remove unreferenced chunk");
                 }
             }
         }
@@ -209,32 +215,32 @@ impl Index {
         digest: &str,
         bytes: u64,
     ) -> io::Result<bool> {
-        if !self.ref_counts.contains_key(digest) {
+        if !self.is_referenced(digest) {
             return Ok(false);
         }
         fs::rename(file, dir.join(CHUNKS_DIR).join(digest))?;
-        self.chunks.insert(digest.to_owned(), bytes);
+        self.record_chunk(digest, bytes);
         Ok(true)
     }
 
-    /// Records a chunk that was found on disk at startup.
+    /// Records a chunk that is on disk.
     pub(super) fn record_chunk(&mut self, digest: &str, bytes: u64) {
-        self.chunks.insert(digest.to_owned(), bytes);
+        self.chunks.extend(ChunkId::parse(digest).map(|chunk| (chunk, bytes)));
     }
 
     pub(super) fn remove_unreferenced_chunks(&mut self, dir: &Path) -> io::Result<()> {
         let (ref_counts, chunks) = (&self.ref_counts, &mut self.chunks);
         let unreferenced_chunks: Vec<_> =
-            chunks.keys().filter(|chunk| !ref_counts.contains_key(*chunk)).cloned().collect();
+            chunks.keys().filter(|chunk| !ref_counts.contains_key(*chunk)).copied().collect();
         for chunk in unreferenced_chunks {
             chunks.remove(&chunk);
-            remove_file(&dir.join(CHUNKS_DIR).join(&chunk))?;
+            remove_file(&dir.join(CHUNKS_DIR).join(chunk.to_string()))?;
         }
         Ok(())
     }
 
     pub(super) fn is_referenced(&self, digest: &str) -> bool {
-        self.ref_counts.contains_key(digest)
+        ChunkId::parse(digest).is_some_and(|chunk| self.ref_counts.contains_key(&chunk))
     }
 }
 

@@ -10,6 +10,7 @@ use std::path::{Component, Path};
 use serde::{Deserialize, Serialize};
 use temps_core::model::{Artifact, ArtifactKind};
 
+use super::chunk_id::ChunkId;
 use super::is_digest;
 
 /// Maximum uncompressed size of a chunk.
@@ -61,7 +62,7 @@ pub(crate) struct Entry {
 /// What the store's index knows about an image.
 #[derive(Clone, Debug, Default)]
 pub(super) struct ImageParts {
-    pub(super) chunks: BTreeSet<String>,
+    pub(super) chunks: BTreeSet<ChunkId>,
     /// The digests of its layers and its configuration.
     pub(super) blobs: BTreeSet<String>,
 }
@@ -110,7 +111,7 @@ impl Manifest {
         let files = self.entries.iter().filter(|entry| entry.kind == EntryKind::File);
         let blobs = files.filter_map(|entry| blob_digest(&entry.name));
         ImageParts {
-            chunks: self.chunk_refs().map(|chunk| chunk.digest.clone()).collect(),
+            chunks: self.chunk_refs().filter_map(|chunk| ChunkId::parse(&chunk.digest)).collect(),
             blobs: blobs.map(str::to_owned).collect(),
         }
     }
@@ -159,7 +160,7 @@ impl Manifest {
         self.chunks().values().fold(0, |sum, bytes| sum.saturating_add(*bytes))
     }
 
-    fn validate(&self) -> Result<(), String> {
+    pub(super) fn validate(&self) -> Result<(), String> {
         if !(FIRST_VERSION..=HEADERS_VERSION).contains(&self.version) {
             return Err(format!("unsupported version {}, expected at most {HEADERS_VERSION}", self.version));
         }

@@ -9,9 +9,10 @@ use std::sync::{Arc, Mutex, PoisonError};
 use sha2::{Digest, Sha256};
 use temps_core::model::{Artifact, ArtifactKind};
 
+use super::chunk_id::ChunkId;
 use super::index::StoredArtifact;
 use super::manifest::MAX_MANIFEST_BYTES;
-use super::{CHUNKS_DIR, ChunkRef, Entry, IMAGES_DIR, INCOMING_DIR, Manifest, Store, progress};
+use super::{CHUNKS_DIR, ChunkRef, Entry, IMAGES_DIR, INCOMING_DIR, Manifest, Store, hash_reader, progress};
 use crate::files;
 
 /// Guard that keeps chunks in the store. Dropping it deletes the chunks that nothing else references.
@@ -20,7 +21,7 @@ use crate::files;
 #[derive(Debug)]
 pub(crate) struct ChunkPin {
     store: Arc<Store>,
-    chunks: Mutex<BTreeSet<String>>,
+    chunks: Mutex<BTreeSet<ChunkId>>,
     /// The [list](super::progress) that tells other nodes about the chunks, if they are for a new image.
     progress_list: Option<String>,
     /// The total size of the chunks that [`Self::put`] added to the store.
@@ -64,8 +65,10 @@ impl ChunkPin {
 
     /// Pins a chunk, which need not be stored yet.
     pub(super) fn hold(&self, digest: &str) {
-        if self.chunks.lock().unwrap_or_else(PoisonError::into_inner).insert(digest.to_owned()) {
-            self.store.index().add_refs([&digest.to_owned()].into_iter());
+        if let Some(chunk) = ChunkId::parse(digest)
+            && self.chunks.lock().unwrap_or_else(PoisonError::into_inner).insert(chunk)
+        {
+            self.store.index().add_refs([&chunk].into_iter());
         }
     }
 
@@ -83,7 +86,7 @@ impl ChunkPin {
         self.hold(&digest);
         let stored_size = self.store.index().chunk_size(&digest);
         if stored_size != Some(bytes)
-            || !fs::read(self.store.chunk_path(&digest)).is_ok_and(|content| content == chunk)
+            || !fs::File::open(self.store.chunk_path(&digest)).is_ok_and(|file| has_content(file, chunk))
         {
             self.store.check_space(bytes).map_err(io::Error::other)?;
             let file = self.write_temp(chunk)?;
@@ -129,18 +132,24 @@ impl ChunkPin {
     /// Stores the manifest of an image whose chunks are all pinned.
     pub(crate) fn publish(&self, manifest: &Manifest) -> io::Result<Artifact> {
         let invalid_data_error = |reason: String| io::Error::new(io::ErrorKind::InvalidData, reason);
-        let bytes = serde_json::to_vec(manifest)?;
         // Other nodes would reject an invalid manifest when fetching it.
-        Manifest::parse(&bytes).map_err(invalid_data_error)?;
-        let digest = hex::encode(Sha256::digest(&bytes));
-        let size = bytes.len() as u64;
-        debug_assert!(size <= MAX_MANIFEST_BYTES);
-        let file = self.write_temp(&bytes)?;
+        manifest.validate().map_err(invalid_data_error)?;
+        let file = tempfile::NamedTempFile::new_in(self.store.dir.join(INCOMING_DIR))?;
+        let mut writer = io::BufWriter::new(file.reopen()?);
+        serde_json::to_writer(&mut writer, manifest)?;
+        writer.into_inner()?.sync_all()?;
+        let size = file.as_file().metadata()?.len();
+        if size > MAX_MANIFEST_BYTES {
+            return Err(invalid_data_error(format!(
+                "the manifest is larger than {MAX_MANIFEST_BYTES} bytes"
+            )));
+        }
+        let digest = hash_reader(file.as_file())?;
         files::sync_dir(&self.store.dir.join(CHUNKS_DIR))?;
         let parts = manifest.parts();
         {
             let mut index = self.store.index();
-            if let Some(missing_chunk) = parts.chunks.iter().find(|chunk| index.chunk_size(chunk).is_none()) {
+            if let Some(missing_chunk) = parts.chunks.iter().find(|chunk| !index.has_chunk(chunk)) {
                 return Err(invalid_data_error(format!("chunk {missing_chunk} is no longer in the store")));
             }
             fs::rename(file.path(), self.store.dir.join(IMAGES_DIR).join(&digest))?;
@@ -174,4 +183,14 @@ impl Drop for ChunkPin {
         let chunks = self.chunks.get_mut().unwrap_or_else(PoisonError::into_inner);
         self.store.index().release_refs(&self.store.dir, chunks.iter());
     }
+}
+
+/// Compares piece by piece, to avoid a buffer of each chunk's size.
+fn has_content(mut file: fs::File, content: &[u8]) -> bool {
+    let mut buffer = [0; 16 << 10];
+    file.metadata().is_ok_and(|metadata| metadata.len() == content.len() as u64)
+        && content.chunks(buffer.len()).all(|piece| {
+            let buffer = &mut buffer[..piece.len()];
+            file.read_exact(buffer).is_ok() && buffer == piece
+        })
 }
