@@ -20,7 +20,7 @@ const BYTES_AS_TEXT_ATTRS: &str =
 const BINARY_MESSAGES: [&str; 4] = ["BackupChunk", "BundleChunk", "CommandInput", "DeployRequest"];
 
 /// Messages that carry secrets, directly or in encoded payloads. `src/proto.rs` implements `Debug` for them.
-const SECRET_MESSAGES: [&str; 30] = [
+const SECRET_MESSAGES: [&str; 31] = [
     ".temps.v1.AcmeDns",
     ".temps.v1.AddAddressRequest",
     ".temps.v1.AddBackupPlaceRequest",
@@ -33,6 +33,7 @@ const SECRET_MESSAGES: [&str; 30] = [
     ".temps.v1.ConnectRepositoryResponse",
     ".temps.v1.CreateJoinTokenResponse",
     ".temps.v1.CreateTokenResponse",
+    ".temps.v1.DatabaseUrl",
     ".temps.v1.DeployRequest",
     ".temps.v1.EmailReceiver",
     ".temps.v1.JoinRequest",

@@ -1,6 +1,7 @@
 //! Benchmarks. See `scripts/bench`.
 
 mod analysis;
+mod databases;
 mod edge;
 mod instance;
 mod live;
@@ -20,7 +21,7 @@ use temps_tests::cluster::backend::Backend;
 use temps_tests::console;
 use temps_tests::error::{Result, TestError};
 
-const USAGE: &str = "usage: scripts/bench judge [--deployments N] [--json], back [--deployments N] [--json], \
+const USAGE: &str = "usage: scripts/bench judge [--deployments N] [--json], back [--deployments N] [--json], databases [--json], \
      edge [--rounds N] [--seconds S] [--workload small|large|close|tls|http2] [--headers all] [--count] [--json], \
      live [--app next|django|go] [--dockerfile generated|hand-written] [--only time|memory] [--rounds N] [--logs DIR] [--json], \
      nodes NODES [ENVIRONMENTS] [--json], raft [--rounds N] [--kills N] [--seconds S] [--json], rollout [--docker] [--rounds N] [--json], scale [--json], or volumes [MEGABYTES] [--json]";
@@ -33,6 +34,7 @@ fn main() -> ExitCode {
         match args.as_slice() {
             ["judge"] => analysis::run(console, 10_000),
             ["judge", "--deployments", number] => analysis::run(console, parse_number(number)?),
+            ["databases"] => databases::run(console),
             ["back"] => rollback::run(console, 100),
             ["back", "--deployments", number] => rollback::run(console, parse_number(number)?),
             ["nodes", nodes] => nodes::run(console, parse_number(nodes)?, 0),

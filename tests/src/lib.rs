@@ -9,6 +9,7 @@ pub mod app;
 pub mod clients;
 pub mod cluster;
 pub mod console;
+pub mod databases;
 pub mod error;
 pub mod faults;
 pub mod load;

@@ -84,6 +84,8 @@ pub struct ApiContext {
     pub build_logs: Arc<dyn BuildLogs>,
     pub images: Arc<dyn Images>,
     pub volumes: Arc<dyn Volumes>,
+    /// Returns the build context of the image of managed databases.
+    pub database_image: fn() -> Vec<u8>,
     /// Records who uploaded each bundle.
     pub uploads: Arc<UploadRecords>,
     /// Metrics history recorded by this node's edge.

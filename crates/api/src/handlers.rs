@@ -10,6 +10,7 @@ pub(crate) mod build_log;
 pub(crate) mod bundles;
 pub(crate) mod cluster;
 pub(crate) mod commands;
+pub(crate) mod databases;
 pub(crate) mod deployments;
 pub(crate) mod doctor;
 pub(crate) mod domains;

@@ -13,7 +13,7 @@ use crate::auth::scope::Scope;
 use crate::auth::scope::Scope::{Anywhere, Cluster, Deployment, Domain, Instance, Listing, Project};
 use crate::context::{ApiContext, with_stale_header};
 use crate::handlers::{
-    addresses, assets, audit, backup_destinations, backups, build_log, bundles, cluster, commands,
+    addresses, assets, audit, backup_destinations, backups, build_log, bundles, cluster, commands, databases,
     deployments, doctor, domains, environments, explain, history, images, jobs, lifecycle, logs, metrics,
     nodes, notifications, previews, pushes, repositories, secrets, settings, traffic, usage, users, volumes,
     watch,
@@ -213,6 +213,17 @@ operations! {
     cancel_volume_task: VolumesRequest => VolumesChanged, Admin, |r| Project(&r.project), "cancelling the work on volumes", volumes::cancel;
     remove_volume: RemoveVolumeRequest => VolumesChanged, Admin, |r| Project(&r.project), "removing a volume", volumes::remove;
     show_volume_key: ShowVolumeKeyRequest => VolumeKey, Admin, |_| Cluster, "showing the key of the volumes' backups", volumes::show_key;
+    list_databases: ListDatabasesRequest => ListDatabasesResponse, Viewer, |_| Listing, "reading", databases::list;
+    get_database: DatabaseName => Database, Viewer, |r| Project(&r.database), "reading", databases::get;
+    create_database: CreateDatabaseRequest => DatabaseChanged, Deployer, |r| Project(&r.database), "creating a database", databases::create;
+    update_database: UpdateDatabaseRequest => DatabaseChanged, Deployer, |r| Project(&r.database), "updating a database", databases::update;
+    link_database: LinkDatabaseRequest => DatabaseChanged, Deployer, |r| Project(&r.database), "linking a database", databases::link;
+    unlink_database: UnlinkDatabaseRequest => DatabaseChanged, Deployer, |r| Project(&r.database), "unlinking a database", databases::unlink;
+    switch_database: DatabaseCopyRequest => DatabaseChanged, Deployer, |r| Project(&r.database), "switching a database over", databases::switch;
+    promote_database: DatabaseCopyRequest => DatabaseChanged, Admin, |r| Project(&r.database), "promoting a copy", databases::promote;
+    back_up_database: DatabaseName => DatabaseChanged, Deployer, |r| Project(&r.database), "backing up a database", databases::back_up;
+    show_database_url: DatabaseName => DatabaseUrl, Deployer, |r| Project(&r.database), "connecting to a database", databases::show_url;
+    remove_database: DatabaseName => DatabaseChanged, Admin, |r| Project(&r.database), "removing a database", databases::remove;
     list_domains: ListDomainsRequest => ListDomainsResponse, Viewer, |_| Listing, "reading", domains::list;
     add_domain: AddDomainRequest => DomainChanged, Deployer, |r| Project(&r.project), "adding a domain", domains::add;
     remove_domain: RemoveDomainRequest => DomainChanged, Deployer, |r| Domain(&r.name), "removing a domain", domains::remove;

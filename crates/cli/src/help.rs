@@ -12,7 +12,7 @@ pub const COMMAND_GROUPS: [(&str, &[&str]); 8] = [
     ("Configure applications", &["env", "secrets", "domains", "registries", "assets"]),
     (
         "Operate applications",
-        &["scale", "restart", "stop", "start", "maintenance", "run", "exec", "jobs", "volumes"],
+        &["scale", "restart", "stop", "start", "maintenance", "run", "exec", "jobs", "volumes", "databases"],
     ),
     ("Monitor", &["status", "logs", "metrics", "doctor", "notifications"]),
     ("Run a cluster", &["server", "nodes", "cluster", "backups", "address-helper"]),

@@ -61,6 +61,7 @@ fn next_task(
     let mut due_request = |set: &VolumeSet| {
         let node = state.nodes.get(&volumes::node_of(state, set)?)?;
         if set.task.is_some()
+            || temps_core::databases::is_copy(state, set.id)
             || node.status != NodeStatus::Up
             || node.rebooting.is_some()
             || busy_nodes.contains(&node.id)

@@ -4,7 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use crate::model::{
-    ClusterState, Deployment, Environment, EnvironmentId, Instance, Project, Records, Release, VolumeSet,
+    ClusterState, Database, Deployment, Environment, EnvironmentId, Instance, Project, Records, Release,
+    VolumeSet,
 };
 
 /// Keeps the previous cluster state for comparison with the next one.
@@ -23,11 +24,12 @@ struct Snapshot {
     deployments: Records<Deployment>,
     instances: Records<Instance>,
     volumes: Records<VolumeSet>,
+    databases: Records<Database>,
 }
 
 impl ChangeTracker {
     /// Returns the environments that changed since the last call. A change to an environment's project,
-    /// releases, deployments, instances or volumes also counts. Returns `None` if a full scan is needed: on the first
+    /// releases, deployments, instances, volumes or databases also counts. Returns `None` if a full scan is needed: on the first
     /// call, or after a domain change.
     pub(crate) fn changed_environments(&mut self, state: &ClusterState) -> Option<BTreeSet<EnvironmentId>> {
         let previous = self.previous.replace(Snapshot {
@@ -37,6 +39,7 @@ impl ChangeTracker {
             deployments: state.deployments.clone(),
             instances: state.instances.clone(),
             volumes: state.volumes.clone(),
+            databases: state.databases.clone(),
         });
         if self.domain != state.domain || self.domains != state.domains {
             self.domain.clone_from(&state.domain);
@@ -51,6 +54,15 @@ impl ChangeTracker {
         let changed_ids =
             changed_ids.chain(previous.deployments.diff(&state.deployments).map(|d| d.environment));
         let changed_ids = changed_ids.chain(previous.volumes.diff(&state.volumes).map(|set| set.id));
+        let changed_ids = changed_ids.chain(previous.databases.diff(&state.databases).flat_map(|database| {
+            let links = database
+                .links
+                .keys()
+                .filter_map(|id| state.environments.get(id).or(previous.environments.get(id)));
+            // Previews use the link of another environment of their project.
+            let projects = links.map(|e| e.project).chain([database.id]);
+            projects.flat_map(|project| state.environments_of(project)).map(|e| e.id)
+        }));
         Some(changed_ids.chain(previous.instances.diff(&state.instances).map(|i| i.environment)).collect())
     }
 }

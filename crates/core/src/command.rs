@@ -6,6 +6,7 @@ mod addresses;
 mod authority;
 mod backups;
 mod certificates;
+mod databases;
 mod jobs;
 mod join;
 mod lifecycle;
@@ -24,7 +25,8 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use crate::model::{
-    Acme, Certificate, CertificateId, DeploymentId, Maintenance, Millis, NodeId, Source, Spec, Variables,
+    Acme, Certificate, CertificateId, DeploymentId, InstanceId, Maintenance, Millis, NodeId, Source, Spec,
+    Variables,
 };
 
 pub use access::{Access, NewCode, NewToken};
@@ -33,6 +35,7 @@ pub use addresses::AddressCommand;
 pub use authority::CaRotation;
 pub use backups::BackupCommand;
 pub use certificates::AcmeUpdate;
+pub use databases::{DatabaseChanges, DatabaseRequest, DatabaseStep, NewDatabase, NewLink, StoreWrite};
 pub use jobs::{JobCommand, JobOperation};
 pub use join::NewNode;
 pub use lifecycle::Lifecycle;
@@ -48,7 +51,7 @@ pub use volumes::{TaskRequest, VolumeCommand};
 
 /// The newest log format that this binary supports. A node refuses any [`Entry`] in a newer format. See
 /// [`crate::version`].
-pub const LOG_FORMAT: u16 = 19;
+pub const LOG_FORMAT: u16 = 20;
 
 /// An entry in the replicated log.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -179,6 +182,15 @@ pub enum Command {
     Lifecycle(Lifecycle),
     Jobs(JobCommand),
     Volumes(VolumeCommand),
+    Database {
+        name: String,
+        request: DatabaseRequest,
+    },
+    /// A write of the container of `instance`, which is a part of a database.
+    DatabaseStore {
+        instance: InstanceId,
+        write: StoreWrite,
+    },
     /// Sets or removes variables for the next release.
     SetVariables {
         project: String,
@@ -287,10 +299,13 @@ pub enum Command {
 
 impl Command {
     /// Returns whether the command is safe to repeat, in which case its result is not cached. Reports are
-    /// deduplicated by sequence number, and plans by state revision.
+    /// deduplicated by sequence number, and plans by state revision. Patroni repeats its writes by itself.
     #[must_use]
     pub fn is_idempotent(&self) -> bool {
-        matches!(self, Self::Plan { .. } | Self::Report { .. } | Self::Liveness { .. })
+        matches!(
+            self,
+            Self::Plan { .. } | Self::Report { .. } | Self::Liveness { .. } | Self::DatabaseStore { .. }
+        )
     }
 
     /// Whether the command depends on which nodes the leader can reach. Such a command must be written in the

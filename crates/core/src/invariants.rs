@@ -3,7 +3,8 @@
 //! Tests and the simulation check them after each log entry.
 
 use crate::model::{
-    ClusterState, DesiredState, Environment, Instance, ObservedState, Phase, RELEASE_PROCESS, TaskStage,
+    ClusterState, Database, DesiredState, Environment, Instance, ObservedState, Phase, RELEASE_PROCESS,
+    TaskStage,
 };
 use crate::routing::acknowledged::{is_served_by_all_edges, withdrawn_everywhere};
 
@@ -53,7 +54,21 @@ pub fn check(state: &ClusterState) -> Result<(), String> {
         }
     }
     state.environments.values().try_for_each(check_jobs)?;
+    state.databases.values().try_for_each(|database| check_database(state, database))?;
     check_audit(state)
+}
+
+fn check_database(state: &ClusterState, database: &Database) -> Result<(), String> {
+    let name = &database.name;
+    let store = state.database_stores.get(&database.id).ok_or_else(|| format!("{name} has no store"))?;
+    let holder_session = database.lock_holder.map(|id| Some(database.copies.get(&id)?.session?.id));
+    if holder_session != store.keys.get(crate::databases::patroni::LEADER).map(|key| key.session) {
+        return Err(format!("the lock of {name} does not belong to the session of its holder"));
+    }
+    if database.lock_holder.is_some_and(|id| !database.promotable.contains(&id)) {
+        return Err(format!("the lock of {name} is held by a copy that may lack confirmed writes"));
+    }
+    Ok(())
 }
 
 fn check_jobs(environment: &Environment) -> Result<(), String> {

@@ -11,6 +11,7 @@ pub mod audit;
 mod changes;
 pub mod command;
 pub mod containers;
+pub mod databases;
 pub mod history;
 pub mod invariants;
 pub mod model;

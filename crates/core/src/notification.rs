@@ -10,7 +10,7 @@ mod legacy;
 use std::collections::BTreeMap;
 
 use crate::model::{
-    Cause, CertificateId, CertificateOrigin, ClusterState, DAY, Deployment, DeploymentKind,
+    Cause, CertificateId, CertificateOrigin, ClusterState, DAY, DatabaseEvent, Deployment, DeploymentKind,
     DeploymentSnapshot, Event, EventGroup, EventKind, InstanceId, JobProblem, MachineEvent, Millis, NodeId,
     Notification, Phase, Topic,
 };
@@ -62,6 +62,12 @@ pub fn topic(event: &Event) -> Option<Topic> {
         },
         EventKind::VolumeTaskFailed { .. } | EventKind::VolumeMissing { .. } => Some(Topic::VolumeFailed),
         EventKind::VolumesReplaced { .. } => None,
+        EventKind::Database { change } => match change {
+            DatabaseEvent::FailedOver { .. } => Some(Topic::DatabaseFailover),
+            DatabaseEvent::Degraded(_) | DatabaseEvent::BackupsLost => Some(Topic::DatabaseDegraded),
+            DatabaseEvent::Recovered => Some(Topic::DatabaseRecovered),
+            DatabaseEvent::SwitchedOver { .. } => None,
+        },
         EventKind::Machine { change } => match change {
             MachineEvent::NodeDegraded { .. } => if_cluster_wide(Topic::NodeDegraded),
             MachineEvent::NodeRecovered { .. } => if_cluster_wide(Topic::NodeRecovered),
@@ -122,7 +128,15 @@ fn describe_application(state: &ClusterState, event: &Event, notification: &mut 
     let Some(environment) = event.environment.and_then(|id| state.environments.get(&id)) else { return };
     let subject = format!("{} ({})", notification.project, notification.environment);
     let target = format!("-p {} -e {}", notification.project, notification.environment);
-    if let EventKind::AppDown { process } = &event.kind {
+    if let Some(name) = state.databases.get(&environment.project).map(|database| &database.name) {
+        notification.title = match &event.kind {
+            EventKind::Database { change } => {
+                format!("The database {name} {}.", change.describe(&|node| state.node_name(node)))
+            }
+            _ => format!("{subject}: {}", notification.title),
+        };
+        notification.details.push(format!("Next: temps databases show {name}"));
+    } else if let EventKind::AppDown { process } = &event.kind {
         notification.title = format!("{subject} is down: no instance of {process} is serving.");
         notification.details.push(format!("Why: {}", outage::cause(state, environment, process)));
         notification.details.push(format!("Next: temps status {target}, temps logs {target}"));
@@ -243,6 +257,9 @@ fn advice(topic: Topic) -> Option<&'static str> {
         | Topic::JobFailed
         | Topic::JobMissed
         | Topic::VolumeFailed
+        | Topic::DatabaseFailover
+        | Topic::DatabaseDegraded
+        | Topic::DatabaseRecovered
         | Topic::NodeRecovered
         | Topic::QuorumRestored
         | Topic::PreviewRemoved => None,
@@ -311,6 +328,9 @@ fn describe_deployment(
         | Topic::JobFailed
         | Topic::JobMissed
         | Topic::VolumeFailed
+        | Topic::DatabaseFailover
+        | Topic::DatabaseDegraded
+        | Topic::DatabaseRecovered
         | Topic::NodeDegraded
         | Topic::NodeRecovered
         | Topic::QuorumLost

@@ -56,9 +56,12 @@ pub const JOBS_FORMAT: u16 = 18;
 /// Volumes have records, backups, restores and moves.
 pub const VOLUMES_FORMAT: u16 = 19;
 
+/// Adds managed databases.
+pub const DATABASES_FORMAT: u16 = 20;
+
 /// The newest log format of each program version, keyed by (major, minor). A test checks that the current
 /// version has a row.
-const FORMATS_BY_VERSION: [((u32, u32), u16); 14] = [
+const FORMATS_BY_VERSION: [((u32, u32), u16); 15] = [
     ((0, 1), FIRST_FORMAT),
     ((0, 2), LIFECYCLE_FORMAT),
     ((0, 3), RECOVERY_FORMAT),
@@ -73,6 +76,7 @@ const FORMATS_BY_VERSION: [((u32, u32), u16); 14] = [
     ((0, 12), TIMINGS_FORMAT),
     ((0, 13), JOBS_FORMAT),
     ((0, 14), VOLUMES_FORMAT),
+    ((0, 15), DATABASES_FORMAT),
 ];
 
 /// Returns the newest log format that a program version supports. Unknown versions are assumed to support the

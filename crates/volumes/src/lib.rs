@@ -22,6 +22,7 @@ use temps_ledger::Ledger;
 use temps_wire::peers::Peers;
 
 pub use relay::peer_routes;
+pub use restic::root_certificates;
 pub use worker::run;
 
 /// What a node needs for its work on volumes.

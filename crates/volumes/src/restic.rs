@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 use std::fs::{self, DirBuilder};
 use std::io;
 use std::os::unix::fs::DirBuilderExt;
-use std::path::Path;
 use std::time::Duration;
 
 use base64::prelude::{BASE64_STANDARD, Engine};
@@ -96,7 +95,7 @@ impl Restic {
         let (relay, mut variables) = match location::locate(state, set, task, own).await? {
             Location::Bucket(mut variables) => {
                 let path = shared_dir.join(ROOTS_FILE);
-                let task = tokio::task::spawn_blocking(move || write_root_certificates(&path));
+                let task = tokio::task::spawn_blocking(move || fs::write(path, root_certificates()));
                 task.await.map_err(io::Error::other).flatten().map_err(dir_error)?;
                 // Go trusts them in addition to the image's directory of certificates.
                 variables.push(format!("SSL_CERT_FILE={SHARED_DIR}/{ROOTS_FILE}"));
@@ -225,15 +224,13 @@ impl Restic {
     }
 }
 
-/// Writes the certificates that this machine trusts, so that restic accepts every bucket that the server does.
-fn write_root_certificates(path: &Path) -> io::Result<()> {
+/// Returns the certificates that this machine trusts, in PEM, so that a container accepts every bucket that the server does.
+#[must_use]
+pub fn root_certificates() -> String {
     let to_pem = |der: &[u8]| {
         format!("-----BEGIN CERTIFICATE-----\n{}\n-----END CERTIFICATE-----\n", BASE64_STANDARD.encode(der))
     };
-    fs::write(
-        path,
-        rustls_native_certs::load_native_certs().certs.iter().map(|der| to_pem(der)).collect::<String>(),
-    )
+    rustls_native_certs::load_native_certs().certs.iter().map(|der| to_pem(der)).collect()
 }
 
 pub(crate) fn short_id(value: &Value) -> Option<String> {

@@ -64,6 +64,7 @@ redacted_debug! {
     CreateJoinTokenResponse {}
     CreateTokenResponse {}
     VolumeKey {}
+    DatabaseUrl {}
     DeployRequest { project, environment, supersede }
     EmailReceiver { host, port, security, user, from, to }
     JoinRequest { name, control, edge_peer, edge_http, version }

@@ -171,6 +171,7 @@ impl ScreenshotSession<'_> {
             ("node", "/nodes/1"),
             ("cluster", "/cluster"),
             ("previews", "/previews"),
+            ("databases", "/databases"),
             ("domains", "/domains"),
             ("notifications", "/notifications"),
             ("access", "/access"),

@@ -150,6 +150,8 @@ fn write_server_cert(dir: &Path) -> Result<String> {
 pub fn generate_certificate(names: &[&str]) -> Result<[String; 3]> {
     let mut params = CertificateParams::new(Vec::new())?;
     params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+    // OpenSSL takes a certificate with the name of its issuer for self-signed.
+    params.distinguished_name.push(rcgen::DnType::CommonName, "Test root");
     let key = KeyPair::generate()?;
     let root = params.self_signed(&key)?.pem();
     let issuer = Issuer::new(params, key);

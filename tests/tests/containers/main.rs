@@ -4,6 +4,8 @@
 //! Nothing runs if `TEMPS_GROUND=process`.
 
 mod addresses;
+mod database_backups;
+mod databases;
 mod detected;
 mod disk;
 mod images;
@@ -79,6 +81,23 @@ const CASES: &[(&str, TestFn)] = &[
     (
         "volumes_move_files_that_were_replaced_between_the_passes",
         volume_moves::copy_files_replaced_between_the_passes,
+    ),
+    ("postgres_loses_no_confirmed_row_with_its_machine", databases::survive_their_machine),
+    (
+        "postgres_fails_no_request_in_switchovers_updates_reboots_and_drains",
+        databases::fail_no_request_in_maintenance,
+    ),
+    (
+        "postgres_moves_grows_and_never_promotes_a_stale_copy_by_itself",
+        databases::move_grow_and_wait_for_a_promotion,
+    ),
+    (
+        "postgres_restores_a_dropped_table_after_the_loss_of_the_cluster",
+        database_backups::survive_the_cluster,
+    ),
+    (
+        "postgres_restores_imports_and_keeps_previews_and_strangers_out",
+        database_backups::restore_import_and_keep_others_out,
     ),
     ("application_reads_secret_from_file", secrets::mounted_as_file),
     (

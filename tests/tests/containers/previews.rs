@@ -15,7 +15,7 @@ use temps_tests::{check, check_eq, wait};
 
 const TIMEOUT: Duration = Duration::from_secs(120);
 
-fn git(directory: &Path, args: &[&str]) -> Result {
+pub(crate) fn git(directory: &Path, args: &[&str]) -> Result {
     let author = ["-c", "user.name=Ann", "-c", "user.email=ann@example.com"];
     let output =
         Command::new("git").args(author).args(args).current_dir(directory).output().context("git")?;

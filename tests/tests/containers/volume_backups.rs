@@ -18,7 +18,7 @@ use temps_tests::stateful::{self, Data, PROJECT, TIMEOUT, run_task, run_task_ok,
 use temps_tests::{check, check_eq, faults, wait};
 
 /// Creates the recovery key, and returns its path.
-fn create_recovery_key(cluster: &Cluster) -> Result<String> {
+pub(crate) fn create_recovery_key(cluster: &Cluster) -> Result<String> {
     let path = cluster.root().join("recovery.key").to_string_lossy().into_owned();
     cluster.cli().text(&["cluster", "recovery-key", "--file", &path])?;
     Ok(path)
@@ -29,7 +29,7 @@ fn add_bucket(cluster: &Cluster) -> Result<Garage> {
     add_destination(cluster, &garage.endpoint).map(|()| garage)
 }
 
-fn add_destination(cluster: &Cluster, endpoint: &str) -> Result {
+pub(crate) fn add_destination(cluster: &Cluster, endpoint: &str) -> Result {
     let secret_file = cluster.root().join("s3.key");
     fs::write(&secret_file, SECRET_KEY)?;
     let (to, secret_path) = (format!("s3://{BUCKET}/temps"), secret_file.to_string_lossy());

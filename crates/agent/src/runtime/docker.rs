@@ -123,6 +123,8 @@ pub struct DockerRuntime {
     images: Arc<dyn ImageSource>,
     capabilities: BTreeSet<String>,
     host_name_config: Option<HostNameConfig>,
+    /// Has the server's socket for the containers of managed databases.
+    database_socket_dir: PathBuf,
     watch: EventWatcher,
     liveness: LivenessTracker,
     /// Value of the change counter when [`Runtime::changed`] last returned.
@@ -188,6 +190,7 @@ impl DockerRuntime {
             images: options.images,
             capabilities: options.capabilities,
             host_name_config: options.host_name_config,
+            database_socket_dir: fs::canonicalize(&options.data_dir)?.join(temps_core::databases::SOCKET_DIR),
             last_change_count: AtomicU64::new(0),
             network_use_lock: tokio::sync::RwLock::default(),
             network_create_lock: tokio::sync::Mutex::default(),

@@ -49,8 +49,12 @@ impl LocalRoutingTables {
         let mut changed_environments = self.builder.rebuilt_environments().clone();
         if self.view != *view {
             let instances = changed_instances(view, &self.view).chain(changed_instances(&self.view, view));
-            changed_environments
-                .extend(instances.filter_map(|id| state.instances.get(id)).map(|i| i.environment));
+            // All services of a database are listed under one of its environments.
+            let listed_under =
+                |id| temps_core::databases::owner(state, id).map_or(id, |view| view.database.image);
+            changed_environments.extend(
+                instances.filter_map(|id| state.instances.get(id)).map(|i| listed_under(i.environment)),
+            );
             self.view.clone_from(view);
         }
         for id in changed_environments {

@@ -255,6 +255,7 @@ pub(super) async fn home_page(Query(query): Query<HomeQuery>, session: Session) 
     let mut empty_projects =
         Operations::list_projects(context, caller(), ListProjectsRequest {}).await?.names;
     empty_projects.retain(|name| status.environments.iter().all(|e| e.project != *name));
+    empty_projects.retain(|name| temps_core::databases::find(&context.ledger.state(), name).is_none());
 
     let traffic_by_env: BTreeMap<_, _> =
         traffic.environments.iter().map(|t| ((t.project.as_str(), t.environment.as_str()), t)).collect();

@@ -10,10 +10,11 @@ use crate::context::ApiContext;
 use crate::views;
 
 /// Main navigation: path, label, and the global role required to see the page, if any.
-const NAV_PAGES: [(&str, &str, Option<Role>); 6] = [
+const NAV_PAGES: [(&str, &str, Option<Role>); 7] = [
     ("/", "Projects", None),
     ("/deployments", "Deployments", None),
     ("/previews", "Previews", None),
+    ("/databases", "Databases", None),
     ("/domains", "Domains", None),
     ("/nodes", "Nodes", None),
     (ADMIN_PAGES[0].0, "Admin", ADMIN_PAGES[0].2),

@@ -11,6 +11,7 @@ mod canvas;
 mod cluster;
 mod command;
 mod confirm;
+mod databases;
 mod deployments;
 mod environment;
 mod error_page;
@@ -110,6 +111,9 @@ pub(crate) fn routes(context: &ApiContext) -> Router<ApiContext> {
         .route("/certificate-authority", post(cluster::rotate_ca))
         .route("/nodes/{node}", get(nodes::detail_page))
         .route("/nodes/{node}/{action}", post(nodes::handle_action))
+        .route("/databases", get(databases::list_page).post(databases::create))
+        .route("/databases/{database}", get(databases::database_page))
+        .route("/databases/{database}/{action}", post(databases::handle_action))
         .route("/domains", get(lists::domains_page))
         .route("/domains/{action}", post(lists::update_domains))
         .route("/previews", get(lists::previews_page))

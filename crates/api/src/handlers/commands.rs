@@ -76,6 +76,16 @@ pub(crate) async fn run(
     mut start: StartCommand,
     input: BoxStream<'static, CommandInput>,
 ) -> ApiResult<ApiStream<CommandOutput>> {
+    let is_database_operation = !start.database_operation.is_empty();
+    if is_database_operation {
+        context.authorize(
+            caller,
+            Role::Deployer,
+            Scope::Project(&start.project),
+            "connecting to a database",
+        )?;
+        start = super::databases::operation_command(&*context.read_fresh().await?, &start)?;
+    }
     let scope = match start.instance {
         Some(number) => Scope::Instance(number),
         None => Scope::Project(&start.project),
@@ -92,6 +102,20 @@ pub(crate) async fn run(
     }
     let state = context.read_fresh().await?;
     let node = select_node(context, &state, &mut start)?;
+    if !is_database_operation && temps_core::databases::find(&state, &start.project).is_some() {
+        // Such a container can read the key of a bucket that the whole cluster shares.
+        context.authorize(
+            caller,
+            Role::Admin,
+            Scope::Cluster,
+            "running commands in a database's container",
+        )?;
+        if start.instance.is_none() {
+            return Err(Status::failed_precondition(
+                "a database runs no standalone commands; use `temps exec`",
+            ));
+        }
+    }
     let command = Command::Lifecycle(Lifecycle::RunCommand {
         project: start.project.clone(),
         environment: start.environment.clone(),

@@ -119,6 +119,14 @@ fn check_applications(state: &ClusterState) -> Vec<Diagnosis> {
             check.add_warning(format!("{project} ({name}): {warning}"), "");
         }
     }
+    for view in temps_core::databases::all(state) {
+        for problem in super::databases::describe_problems(view, state.clock) {
+            check.add_problem(problem, "");
+        }
+        for risk in super::databases::describe_risks(view) {
+            check.add_warning(risk, "");
+        }
+    }
     check.findings_or_ok("no application is down")
 }
 

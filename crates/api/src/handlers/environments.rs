@@ -1,6 +1,10 @@
 //! Handlers for projects and environments: status, scaling, variables and maintenance mode.
 
+use std::collections::BTreeMap;
+
 use temps_core::command::Command;
+use temps_core::databases::DatabaseView;
+use temps_core::databases::routing::linked;
 use temps_core::model::{ClusterState, Environment, Maintenance, Redacted, Role};
 use temps_core::nodes::capacity;
 use temps_wire::proto::{
@@ -56,7 +60,16 @@ pub(crate) async fn status(
         }
         status
     };
-    let environments = selected_envs.into_iter().map(to_status).collect();
+    let used_databases =
+        selected_envs.iter().flat_map(|e| linked(&state, e).chain(state.databases.get(&e.project)));
+    let used_databases: BTreeMap<_, _> = used_databases
+        .filter(|d| caller.can_view(&d.name))
+        .map(|d| (d.id, DatabaseView::new(&state, d)))
+        .collect();
+    // The parts of a database are listed only when its project is asked for.
+    let is_listed =
+        |e: &&Environment| !request.project.is_empty() || !state.databases.contains_key(&e.project);
+    let environments = selected_envs.into_iter().filter(is_listed).map(to_status).collect();
     let mut status = StatusResponse { environments, ..StatusResponse::default() };
     if !is_fresh {
         status.problems.push(
@@ -67,6 +80,10 @@ pub(crate) async fn status(
         status.nodes = nodes::nodes_needing_attention(&state, context.ledger.leadership().borrow().leader);
         status.problems.extend(addresses::problems(&state));
         status.warnings = [addresses::warnings(&state), capacity::memory_warnings(&state)].concat();
+    }
+    for view in used_databases.into_values() {
+        status.problems.extend(super::databases::describe_problems(view, context.ledger.now()));
+        status.warnings.extend(super::databases::describe_risks(view));
     }
     Ok(status)
 }
@@ -174,6 +191,7 @@ pub(crate) fn find<'a>(
     state.environment(project, environment).ok_or_else(|| {
         Status::not_found(match state.project(project) {
             None => format!("there is no project {project:?}"),
+Some(found) if state.databases.contains_key(&found.id) => format!("the database {project} has no part {environment:?}; name one from `temps status -p {project}` with -e"),
             Some(_) => format!("there is no environment {environment:?} in project {project:?}"),
         })
     })

@@ -161,7 +161,11 @@ fn set_view(state: &ClusterState, set: &VolumeSet) -> EnvironmentVolumes {
         next_backup_ms: parsed_schedule.and_then(|schedule| schedule.times_after(set.handled_until).next()),
         backups: set.backups.iter().map(|backup| backup_view(state, backup)).collect(),
         tasks: running_task.chain(set.history.iter().map(|task| finished_task_view(state, task))).collect(),
-        move_pause: volumes::describe_move_pause(set),
+        move_pause: if temps_core::databases::is_copy(state, set.id) {
+            String::new()
+        } else {
+            volumes::describe_move_pause(set)
+        },
         warnings: environment.map(|environment| volumes::warnings(state, environment)).unwrap_or_default(),
     }
 }

@@ -103,6 +103,18 @@ table! {
     post "/projects/{project}/environments/{environment}/volumes/cancel" cancel_volume_task body VolumesRequest => VolumesChanged, "projects", "Cancel the running backup, restore or move";
     delete "/projects/{project}/volumes/{volume}" remove_volume query RemoveVolumeRequest => VolumesChanged, "projects", "Delete a volume that is not in use";
 
+    get "/databases" list_databases query ListDatabasesRequest => ListDatabasesResponse, "databases", "List the managed databases";
+    get "/databases/{database}" get_database query DatabaseName => Database, "databases", "Get a database's roles, lag, size and backups";
+    post "/databases" create_database body CreateDatabaseRequest => DatabaseChanged, "databases", "Create a database, empty or from the backups of another";
+    post "/databases/{database}/update" update_database body UpdateDatabaseRequest => DatabaseChanged, "databases", "Change a database's options, or install the newest minor version";
+    post "/databases/{database}/links" link_database body LinkDatabaseRequest => DatabaseChanged, "databases", "Let an application reach a database, and set its secret";
+    delete "/databases/{database}/links/{project}/{environment}" unlink_database query UnlinkDatabaseRequest => DatabaseChanged, "databases", "Remove an application's access and secret";
+    post "/databases/{database}/switch" switch_database body DatabaseCopyRequest => DatabaseChanged, "databases", "Begin a switchover to a standby";
+    post "/databases/{database}/promote" promote_database body DatabaseCopyRequest => DatabaseChanged, "databases", "Promote a copy that may lack confirmed writes";
+    post "/databases/{database}/backup" back_up_database body DatabaseName => DatabaseChanged, "databases", "Begin a backup and a restore test";
+    post "/databases/{database}/url" show_database_url body DatabaseName => DatabaseUrl, "databases", "Show a database's URL with its password";
+    delete "/databases/{database}" remove_database query DatabaseName => DatabaseChanged, "databases", "Remove a database that has no links";
+
     get "/repositories" list_repositories query ListRepositoriesRequest => ListRepositoriesResponse, "repositories", "List connected repositories and the deployment status of their commits";
     put "/projects/{project}/repository" connect_repository body ConnectRepositoryRequest => ConnectRepositoryResponse, "repositories", "Connect a project to a repository, so that branches and pull requests are deployed";
     post "/projects/{project}/repository/sync" sync_repository body SyncRepositoryRequest => RepositoryChanged, "repositories", "Poll a project's repository now";

@@ -102,6 +102,7 @@ async fn call_on_target(api: &mut Api, operation: &str, target: ProjectResources
     let deploy_request = DeployRequest { project: project.to_owned(), ..deploy_request("v2") };
     let mut fields = json!({
         "project": project,
+        "database": project,
         "environment": "production",
         "deployment": deployment,
         "number": deployment,
@@ -181,6 +182,7 @@ async fn authorizes_every_operation_for_every_grant() {
                         "list_domains",
                         "list_nodes",
                         "list_repositories",
+                        "list_databases",
                     ]
                     .contains(operation) =>
                 {

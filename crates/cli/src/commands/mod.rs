@@ -9,6 +9,7 @@ mod cluster;
 mod compat;
 mod config;
 mod context;
+mod databases;
 mod deploy;
 mod deployments;
 mod doctor;
@@ -119,6 +120,9 @@ pub enum Commands {
     /// List, back up, restore and move volumes
     #[command(subcommand, visible_alias = "volume")]
     Volumes(volumes::VolumesCommand),
+    /// Create, connect to and restore PostgreSQL databases
+    #[command(subcommand, visible_aliases = ["database", "db"])]
+    Databases(databases::DatabasesCommand),
     /// Set, list and remove environment variables
     #[command(subcommand)]
     Env(env::EnvCommand),
@@ -307,6 +311,7 @@ impl Console {
             Commands::Assets(args) => assets::run(self, args).await,
             Commands::Jobs(args) => jobs::run(self, args).await,
             Commands::Volumes(args) => volumes::run(self, args).await,
+            Commands::Databases(args) => databases::run(self, args).await,
             Commands::Domains(args) => domains::run(self, args).await,
             Commands::Notifications(args) => notifications::run(self, args).await,
             Commands::Nodes(args) => nodes::run(self, args).await,

@@ -163,7 +163,12 @@ pub(super) async fn run(console: &mut Console, command: VolumesCommand) -> Resul
 pub(super) async fn announce_moves(console: &mut Console, node: &str) {
     // An older cluster has no such operation, and refuses the drain.
     let Ok(client) = console.client() else { return };
-    for set in fetch(&client, "", "").await.unwrap_or_default().iter().filter(|set| set.node == node) {
+    for set in fetch(&client, "", "")
+        .await
+        .unwrap_or_default()
+        .iter()
+        .filter(|set| set.node == node && !set.move_pause.is_empty())
+    {
         let size =
             text::bytes(set.volumes.iter().filter(|v| v.state != "replaced").filter_map(|v| v.bytes).sum());
         console.screen.note(&format!(

@@ -117,6 +117,7 @@ fn describe_command(state: &ClusterState, command: &Command) -> Option<AuditActi
         | Command::Report { .. }
         | Command::Liveness { .. }
         | Command::RecordRefs(_)
+        | Command::DatabaseStore { .. }
         | Command::Jobs(JobCommand::Due { .. })
         | Command::Volumes(
             VolumeCommand::Due { .. }
@@ -226,6 +227,9 @@ fn describe_command(state: &ClusterState, command: &Command) -> Option<AuditActi
             project_action("volume remove", project, format!("{project}: {volume}"))
         }
         Command::Volumes(VolumeCommand::ShowKey) => cluster_action("volume key show", String::new()),
+        Command::Database { name, request } => {
+            project_action(request.audit_name(), name, format!("{name}{}", request.audit_details()))
+        }
         Command::SetVariables { project, environment, set, remove } => {
             let object =
                 format!("{}: {}", target_label(project, environment), describe_changes(set.keys(), remove));

@@ -180,6 +180,7 @@ impl ApplyContext<'_> {
             state.projects.remove(&project);
         }
         self.end_task(id, Some(TaskFailure::Cancelled));
+        self.forget_database_environment(project, id);
         self.prune_volume_set(id);
         self.prune_repositories();
         let state = &mut *self.state;

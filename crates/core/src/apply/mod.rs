@@ -13,6 +13,7 @@ mod backups;
 mod builds;
 mod cluster;
 mod control;
+mod databases;
 mod degraded;
 mod domains;
 mod instances;
@@ -111,6 +112,7 @@ pub fn apply(state: &mut ClusterState, index: Index, entry: &Entry) -> Receipt {
     receipt
 }
 
+/// A write to the store of a database raises the revision by itself, if it changes a role or a session.
 fn affects_planner(command: &Command) -> bool {
     use crate::command::{Observation, RepositoryCommand};
     match command {
@@ -133,6 +135,7 @@ fn affects_planner(command: &Command) -> bool {
         | Command::Addresses(_)
         | Command::SetRegistry(_)
         | Command::RecordRefs(_)
+        | Command::DatabaseStore { .. }
         | Command::Repositories(
             RepositoryCommand::Handled { .. }
             | RepositoryCommand::SetProblems { .. }
@@ -157,6 +160,7 @@ fn affects_planner(command: &Command) -> bool {
         | Command::Lifecycle(_)
         | Command::Jobs(_)
         | Command::Volumes(_)
+        | Command::Database { .. }
         | Command::SetVariables { .. }
         | Command::SetSecrets(_)
         | Command::AddDomain { .. }
@@ -187,6 +191,7 @@ struct ApplyContext<'a> {
 
 impl ApplyContext<'_> {
     fn run(&mut self, command: &Command) -> ApplyResult {
+        self.check_leaves_databases_alone(command)?;
         match command {
             Command::Init { domain, token_hash } => self.init_cluster(domain, token_hash),
             Command::AddNode(node) => self.add_node(node),
@@ -222,6 +227,8 @@ impl ApplyContext<'_> {
             Command::Lifecycle(request) => self.apply_lifecycle(request),
             Command::Jobs(request) => self.apply_jobs(request),
             Command::Volumes(request) => self.apply_volumes(request),
+            Command::Database { name, request } => self.apply_database_request(name, request),
+            Command::DatabaseStore { instance, write } => self.apply_store_write(*instance, write),
             Command::SetVariables { project, environment, set, remove } => {
                 self.set_variables(project, environment, set, remove)
             }

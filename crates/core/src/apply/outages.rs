@@ -20,12 +20,16 @@ const OOM_REPORT_INTERVAL: Millis = 10 * 60_000;
 
 impl ApplyContext<'_> {
     /// Reports an environment as down if a failure has left one of its processes without instances. Previews
-    /// are never reported.
+    /// are never reported, and databases have their own notifications.
     pub(super) fn check_outage(&mut self, id: EnvironmentId) {
         if self.version < MACHINES_FORMAT || self.state.notifications.outages.contains_key(&id) {
             return;
         }
-        let environment = self.state.environments.get(&id).filter(|e| e.preview.is_none());
+        let environment = self
+            .state
+            .environments
+            .get(&id)
+            .filter(|e| e.preview.is_none() && !self.state.databases.contains_key(&e.project));
         let Some(process) = environment.and_then(|e| outage::missing_process(self.state, e)) else { return };
         let event = EventKind::AppDown { process: process.to_owned() };
         self.state.notifications.outages.insert(id, Outage { since: self.state.clock, until: None });

@@ -39,6 +39,7 @@ impl ApplyContext<'_> {
             Action::StartJob { environment, job, release, node } => {
                 self.start_job(*environment, job, *release, *node)
             }
+            Action::Database { database, step } => self.apply_database_step(*database, step),
             Action::Proceed { deployment } => self.complete_phase(*deployment),
             Action::Admit { instance } => self.admit_instance(*instance),
             Action::Drain { instance, reason } => self.drain(*instance, reason),
@@ -411,6 +412,9 @@ impl ApplyContext<'_> {
         }
         self.reset_backoff(environment);
         self.retire_archives(environment);
+        if phase != Phase::Superseded {
+            self.drop_unbuilt_extensions(environment);
+        }
         self.emit(Some(id), Some(environment), EventKind::Ended { phase, errors });
     }
 }

@@ -79,6 +79,7 @@ pub fn recover(state: &mut ClusterState, recovery: &Recovery) {
     change.start_drain_timers();
     change.prune_repositories();
     change.restart_schedules();
+    change.distrust_databases();
     if let Some(hash) = &recovery.trial_token_hash {
         let (name, hash) = (format!("trial-{index}"), hash.clone());
         let result = change.create_token(&NewToken { name, hash, grant: Role::Admin.into(), ttl: None });

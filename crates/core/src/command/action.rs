@@ -2,7 +2,10 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::model::{Cause, DeploymentId, EnvironmentId, InstanceId, NodeId, Phase, Reason, ReleaseId};
+use super::DatabaseStep;
+use crate::model::{
+    Cause, DeploymentId, EnvironmentId, InstanceId, NodeId, Phase, ProjectId, Reason, ReleaseId,
+};
 
 /// One decision of the planner.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -16,6 +19,8 @@ pub enum Action {
     RunReleaseCommand { deployment: DeploymentId, node: NodeId },
     /// Starts a job's waiting run.
     StartJob { environment: EnvironmentId, job: String, release: ReleaseId, node: NodeId },
+    /// Changes a managed database.
+    Database { database: ProjectId, step: DatabaseStep },
     /// Moves a deployment to its next phase once the prerequisites are met.
     Proceed { deployment: DeploymentId },
     Start {

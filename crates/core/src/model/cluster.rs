@@ -11,6 +11,8 @@ use super::artifact::{Artifact, Source};
 use super::audit::AuditLog;
 use super::authority::Authorities;
 use super::backup::BackupDestination;
+use super::database::Database;
+use super::database_store::DatabaseStore;
 use super::deployment::Deployment;
 use super::event::Event;
 use super::id::{EnvironmentId, Index, Millis, NodeId, ProjectId, ReleaseId, TokenId};
@@ -233,6 +235,11 @@ pub struct ClusterState {
     pub instances: Records<Instance>,
     #[serde(default, skip_serializing_if = "Records::is_empty")]
     pub volumes: Records<VolumeSet>,
+    #[serde(default, skip_serializing_if = "Records::is_empty")]
+    pub databases: Records<Database>,
+    /// Has a record for each database.
+    #[serde(default, skip_serializing_if = "Records::is_empty")]
+    pub database_stores: Records<DatabaseStore>,
     /// Normalised domains added manually to environments. Does not include domains declared in `temps.toml`.
     #[serde(default)]
     pub domains: Arc<BTreeMap<String, EnvironmentId>>,
@@ -318,6 +325,8 @@ impl ClusterState {
         self.deployments.clear_changes();
         self.instances.clear_changes();
         self.volumes.clear_changes();
+        self.databases.clear_changes();
+        self.database_stores.clear_changes();
         self.events.clear_changes();
     }
 }

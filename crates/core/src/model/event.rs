@@ -1,10 +1,12 @@
 //! Events shown to users. Each event is one line of a timeline.
 
+mod database;
 mod describe;
 mod machine;
 
 use serde::{Deserialize, Serialize};
 
+pub use self::database::DatabaseEvent;
 pub use self::machine::MachineEvent;
 use super::deployment::{Cause, Phase};
 use super::finding::Finding;
@@ -276,6 +278,9 @@ pub enum EventKind {
     VolumeMissing {
         volume: String,
         node: NodeId,
+    },
+    Database {
+        change: DatabaseEvent,
     },
     /// The deployment finished.
     Ended {

@@ -45,6 +45,11 @@ id!(
     "v"
 );
 id!(
+    /// One copy of a database, shown as `copy-2`. Never reused within the database.
+    CopyId,
+    "copy-"
+);
+id!(
     /// A deployment, shown as `#42`. Unique across the cluster.
     DeploymentId,
     "#"

@@ -8,6 +8,8 @@ mod backup;
 mod cluster;
 mod commit;
 mod container;
+mod database;
+mod database_store;
 mod deployment;
 mod deployment_traffic;
 mod event;
@@ -51,14 +53,21 @@ pub use cluster::{
 };
 pub use commit::{Commit, short_hash};
 pub use container::{BuildOptions, ContainerOptions, DEFAULT_CAPABILITIES, InjectedFiles, SAFE_CAPABILITIES};
+pub use database::{
+    CopySession, CopyStatus, Database, DatabaseCopy, DatabaseLink, DatabaseOrigin, DatabasePart,
+    DatabaseProblem, DatabaseSettings, OpenProblem, SwitchStage, Switchover,
+};
+pub use database_store::{
+    DatabaseStore, DiskSpace, PartReport, RepositoryStatus, StoredKey, WalArchiveStatus,
+};
 pub use deployment::{Cause, Deployment, DeploymentGroup, DeploymentKind, Phase, Progress, Step};
 pub use deployment_traffic::DeploymentTraffic;
-pub use event::{Event, EventGroup, EventId, EventKind, MachineEvent};
+pub use event::{DatabaseEvent, Event, EventGroup, EventId, EventKind, MachineEvent};
 pub use evidence::{AllowedRates, Evidence, MILLION, Ratio, RatioPair, Score, TrafficSample};
 pub use finding::{Finding, Verdict, format_percent};
 pub use id::{
-    CertificateId, ChannelId, DAY, DeploymentId, EnvironmentId, Index, InstanceId, Millis, NodeId, ProjectId,
-    ReleaseId, SessionId, TokenId, UserId, VolumeId,
+    CertificateId, ChannelId, CopyId, DAY, DeploymentId, EnvironmentId, Index, InstanceId, Millis, NodeId,
+    ProjectId, ReleaseId, SessionId, TokenId, UserId, VolumeId,
 };
 pub use instance::{DesiredState, Endpoint, Exit, Instance, InstanceGroup, ObservedState};
 pub use job::{

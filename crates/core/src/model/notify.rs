@@ -103,6 +103,11 @@ pub enum Topic {
     JobMissed,
     /// A backup, restore or move of volumes failed, or a volume disappeared.
     VolumeFailed,
+    /// A standby of a database has replaced a primary that failed.
+    DatabaseFailover,
+    /// A database has a problem with a copy, its backups or its disk.
+    DatabaseDegraded,
+    DatabaseRecovered,
     /// A preview was removed. Only the project's forge is notified.
     PreviewRemoved,
     /// A user requested a test notification.
@@ -111,7 +116,7 @@ pub enum Topic {
 
 impl Topic {
     /// All topics that a channel can subscribe to.
-    pub const ALL: [Topic; 25] = [
+    pub const ALL: [Topic; 28] = [
         Topic::Started,
         Topic::Succeeded,
         Topic::RolledBack,
@@ -137,6 +142,9 @@ impl Topic {
         Topic::JobFailed,
         Topic::JobMissed,
         Topic::VolumeFailed,
+        Topic::DatabaseFailover,
+        Topic::DatabaseDegraded,
+        Topic::DatabaseRecovered,
     ];
 
     /// Returns the user-facing name.
@@ -168,6 +176,9 @@ impl Topic {
             Topic::JobFailed => "job_failed",
             Topic::JobMissed => "job_missed",
             Topic::VolumeFailed => "volume_failed",
+            Topic::DatabaseFailover => "database_failover",
+            Topic::DatabaseDegraded => "database_degraded",
+            Topic::DatabaseRecovered => "database_recovered",
             Topic::PreviewRemoved => "preview_removed",
             Topic::Test => "test",
         }

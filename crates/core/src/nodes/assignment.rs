@@ -16,7 +16,10 @@ use crate::model::{
 };
 use crate::routing::acknowledged::{awaited_index, withdrawn_everywhere};
 use crate::routing::links;
-use crate::{previews, version};
+use crate::{databases, previews, version};
+
+/// The ID in the task of `temps run`, which has no instance in the state.
+const STANDALONE_INSTANCE: InstanceId = InstanceId(0);
 
 /// The desired state of one node. The node removes any instance of this cluster that is not listed here.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -122,6 +125,8 @@ pub struct InstanceTask {
     pub extra_files: InjectedFiles,
     /// Host names through which the instance reaches other processes and linked projects.
     pub link_names: BTreeSet<String>,
+    /// Whether the instance is a part of a managed database, which reaches its node's server through a socket.
+    pub is_database: bool,
     /// Whether the instance belongs to a preview. A preview's resources, including volumes, are deleted with
     /// its environment.
     pub preview: bool,
@@ -295,7 +300,7 @@ pub fn standalone_task(
 ) -> Option<InstanceTask> {
     let release =
         state.environments.get(&environment).filter(|e| !crate::volumes::is_held(state, e.id))?.current?;
-    instance_task(state, &Instance::new(InstanceId(0), environment, release, process, node))
+    instance_task(state, &Instance::new(STANDALONE_INSTANCE, environment, release, process, node))
 }
 
 fn instance_task(state: &ClusterState, instance: &Instance) -> Option<InstanceTask> {
@@ -315,6 +320,12 @@ fn instance_task(state: &ClusterState, instance: &Instance) -> Option<InstanceTa
             hosts.find(|host| !host.starts_with("*."))?
         }
     };
+    let mut variables = release.variables.clone();
+    if instance.is_one_off() || instance.id == STANDALONE_INSTANCE {
+        databases::routing::bypass_pools(state, environment, &mut variables);
+    }
+    let database_names =
+        databases::routing::host_names(state, environment).into_iter().map(|entry| entry.name);
     Some(InstanceTask {
         instance: instance.clone(),
         artifact: instance_artifact(state, release, instance)?,
@@ -327,10 +338,11 @@ fn instance_task(state: &ClusterState, instance: &Instance) -> Option<InstanceTa
             .map(|volume| volume.name.clone())
             .collect(),
         removed_volumes: volume_set.iter().flat_map(|set| set.removed_names()).cloned().collect(),
-        variables: release.variables.clone(),
+        variables,
         files: release.files.clone(),
         extra_files: release.spec.files.clone(),
-        link_names: links::names(&release.spec),
+        link_names: database_names.chain(links::names(&release.spec)).collect(),
+        is_database: state.databases.contains_key(&project.id),
         preview: environment.preview.is_some(),
         project: project.name.clone(),
         environment: environment.name.clone(),

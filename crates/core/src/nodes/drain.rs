@@ -4,10 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::public_addresses;
 use crate::model::{
-    ClusterState, DeploymentId, DesiredState, Environment, EnvironmentId, Index, Instance, InstanceId, Node,
-    NodeId, NodeStatus, ObservedState, Phase, RELEASE_PROCESS, ReleaseId, RuntimeKind, TaskKind, VolumeSet,
+    ClusterState, DatabasePart, DeploymentId, DesiredState, Environment, EnvironmentId, Index, Instance,
+    InstanceId, Node, NodeId, NodeStatus, ObservedState, Phase, RELEASE_PROCESS, ReleaseId, RuntimeKind,
+    TaskKind, VolumeSet,
 };
-use crate::volumes;
+use crate::{databases, volumes};
 
 /// Why an environment's instances cannot move to another node.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -15,6 +16,8 @@ pub enum Obstacle {
     /// The environment's volumes are on the draining node.
     Volumes,
     NoOtherNode,
+    /// The environment is a copy of a database that cannot accept writes without it.
+    DatabaseCopy,
     /// No other node has the required runtime.
     Runtime(RuntimeKind),
     /// No other node has the required labels.
@@ -60,6 +63,10 @@ pub enum WaitReason {
     Stuck(Obstacle),
     /// The instance moves with its volumes.
     Volumes,
+    /// The instance is a copy of a database, which first hands over its role.
+    DatabaseCopy,
+    /// The instance is a pool or the repository of a database. It may go down with its machine.
+    DatabaseSupport,
     /// The instance is a release command, which is allowed to finish.
     ReleaseCommand,
     /// The instance is a run of a job, which is allowed to finish.
@@ -102,6 +109,11 @@ pub fn obstacle(
 ) -> Option<Obstacle> {
     let environment = state.environments.get(&environment)?;
     let release = state.releases.get(&release)?;
+    if let Some((view, part)) = databases::part_of(state, environment.id) {
+        let DatabasePart::Copy(copy) = part else { return None };
+        let can_leave = view.can_spare(copy) || departure == Departure::Drain && view.spare_node().is_some();
+        return (!can_leave).then_some(Obstacle::DatabaseCopy);
+    }
     let can_move = departure == Departure::Drain && state.volumes.contains_key(&environment.id);
     if !release.spec.volumes.is_empty() && environment.volume_node == Some(node) && !can_move {
         return Some(Obstacle::Volumes);
@@ -164,6 +176,7 @@ impl Obstacle {
     pub fn describe(&self, node: &str) -> String {
         match self {
             Obstacle::Volumes => format!("its volumes are on {node}"),
+            Obstacle::DatabaseCopy => "the database cannot accept writes without this copy".to_owned(),
             Obstacle::NoOtherNode => "there is no other node".to_owned(),
             Obstacle::Runtime(RuntimeKind::Docker) => "no other node runs containers".to_owned(),
             Obstacle::Runtime(RuntimeKind::Process) => "no other node runs local processes".to_owned(),
@@ -182,6 +195,7 @@ impl Obstacle {
             Obstacle::Volumes => {
                 "a drain moves them once all nodes run version 0.14 or later; a reboot does not"
             }
+            Obstacle::DatabaseCopy => "it needs three copies, with the other two on nodes in service",
             Obstacle::NoOtherNode => "add another node first: `temps cluster token`",
             Obstacle::Runtime(_) => "add a node with that runtime",
             Obstacle::Labels(_) => {
@@ -213,7 +227,11 @@ pub fn remaining_items(state: &ClusterState, node: NodeId) -> Vec<RemainingItem>
 #[must_use]
 pub fn may_power_off(state: &ClusterState, node: NodeId) -> bool {
     remaining_items(state, node).iter().all(|item| {
-        matches!(item, RemainingItem::Instance(_, WaitReason::Stuck(_)) | RemainingItem::OnlyCopy(_))
+        matches!(
+            item,
+            RemainingItem::Instance(_, WaitReason::Stuck(_) | WaitReason::DatabaseSupport)
+                | RemainingItem::OnlyCopy(_)
+        )
     })
 }
 
@@ -240,7 +258,11 @@ fn unmoved_volumes(state: &ClusterState, node: NodeId) -> impl Iterator<Item = E
         volumes::node_of(state, set) == Some(node)
             || is_arriving && set.volumes.iter().any(|volume| volume.node == node)
     };
-    state.volumes.values().filter(move |set| is_evacuated && is_unmoved(set)).map(|set| set.id)
+    state
+        .volumes
+        .values()
+        .filter(move |set| is_evacuated && is_unmoved(set) && !databases::is_copy(state, set.id))
+        .map(|set| set.id)
 }
 
 fn describe_move(state: &ClusterState, set: &VolumeSet) -> String {
@@ -284,6 +306,12 @@ fn wait_reason(state: &ClusterState, instance: &Instance) -> WaitReason {
     {
         return WaitReason::Stuck(obstacle);
     }
+    match databases::part_of(state, instance.environment) {
+        Some((_, DatabasePart::Copy(_))) => return WaitReason::DatabaseCopy,
+        Some((_, DatabasePart::Backups)) if is_evacuated => {}
+        Some(_) => return WaitReason::DatabaseSupport,
+        None => {}
+    }
     if volumes::has_mounts(state, instance) {
         return WaitReason::Volumes;
     }
@@ -324,6 +352,17 @@ impl RemainingItem {
             RemainingItem::Instance(id, reason) => match reason {
                 WaitReason::Stuck(obstacle) => format!("{} ({})", obstacle.describe(node), obstacle.remedy()),
                 WaitReason::Volumes => "it moves with its volumes".to_owned(),
+                WaitReason::DatabaseCopy => {
+                    let view = state.instances.get(id).and_then(|i| databases::owner(state, i.environment));
+                    match view.and_then(|view| view.database.failed_switch) {
+                        Some(switch) => format!(
+                            "the switchover failed and will be retried: {}",
+                            switch.describe_failure()
+                        ),
+                        None => "waiting for the other copies of the database to take over".to_owned(),
+                    }
+                }
+                WaitReason::DatabaseSupport => "it serves its database until the rest has left".to_owned(),
                 WaitReason::ReleaseCommand => "waiting for its release command to finish".to_owned(),
                 WaitReason::Job => {
                     "waiting for the job to finish; `temps jobs cancel` ends it now".to_owned()

@@ -8,7 +8,7 @@ use crate::model::{
 };
 use crate::plan::LOST_NODE_STOP_MARGIN;
 use crate::volumes;
-use crate::{text, version};
+use crate::{databases, text, version};
 
 /// Checks that a node can be removed now. `force` allows the removal even if data would be lost.
 ///
@@ -45,10 +45,18 @@ pub fn check(state: &ClusterState, id: NodeId, force: bool) -> Result<(), Reject
     if force {
         return Ok(());
     }
+    let mut databases_here =
+        databases::all(state).filter(|view| view.database.copies.values().any(|copy| copy.node == id));
+    if let Some(view) = databases_here.find(|view| !view.survives_without(id)) {
+        return conflict_error(format!(
+            "{name} may have writes of the database {} that no other copy has; bring the node back, or use --force",
+            view.database.name
+        ));
+    }
     let volume_envs: Vec<_> = state
         .environments
         .values()
-        .filter(|e| e.volume_node == Some(id))
+        .filter(|e| e.volume_node == Some(id) && !databases::is_copy(state, e.id))
         .map(|e| display_name(state, Some(e)))
         .collect();
     if !volume_envs.is_empty() {

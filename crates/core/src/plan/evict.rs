@@ -31,7 +31,10 @@ pub(super) fn reason(state: &ClusterState, instance: &Instance) -> Option<Reason
     } else {
         return None;
     };
-    let environment = state.environments.get(&instance.environment)?;
+    let environment = state
+        .environments
+        .get(&instance.environment)
+        .filter(|e| crate::databases::pool_node(state, e.id).is_none())?;
     // An instance with volumes leaves its node only with them.
     let release = state.releases.get(&instance.release).filter(|release| release.spec.volumes.is_empty())?;
     let mut candidates = placement::candidate_nodes(state, environment, release);

@@ -4,6 +4,7 @@
 pub(crate) mod active;
 mod alerts;
 mod converge;
+mod databases;
 mod early_start;
 mod evict;
 mod goal;
@@ -75,6 +76,7 @@ pub fn plan(state: &ClusterState, now: Millis) -> Plan {
             PlanScope::TimersOnly => plan_expiry(state, environment, now, &mut plan),
         }
     }
+    databases::plan_databases(state, now, &mut plan);
     alerts::plan_alerts(state, now, &mut plan);
     if cfg!(debug_assertions) {
         for environment in state.environments.values() {

@@ -97,8 +97,10 @@ pub(super) fn candidate_nodes<'a>(
     });
     // Until its volumes have left a cordoned node, an application can run nowhere else.
     let has_record = has_volumes && state.volumes.contains_key(&environment.id);
-    let is_exempt =
-        move |n: &Node| has_record && environment.volume_node == Some(n.id) && n.rebooting.is_none();
+    let pool_node = crate::databases::pool_node(state, environment.id);
+    let is_exempt = move |n: &Node| {
+        pool_node.is_some() || has_record && environment.volume_node == Some(n.id) && n.rebooting.is_none()
+    };
     let eligible_nodes = move || {
         state
             .up_nodes()
@@ -123,7 +125,7 @@ pub(super) fn candidate_nodes<'a>(
             .map(|n| n.id)
     };
     let volume_node = has_volumes.then(|| environment.volume_node.or_else(least_loaded_node)).flatten();
-    eligible_nodes().filter(move |n| volume_node.is_none_or(|volume_node| volume_node == n.id))
+    eligible_nodes().filter(move |n| volume_node.or(pool_node).is_none_or(|only_node| only_node == n.id))
 }
 
 fn instance_count(state: &ClusterState, node: NodeId) -> usize {

@@ -10,6 +10,7 @@ use crate::routing::table::Route;
 use crate::routing::table_builder::routes;
 
 mod addresses;
+mod databases;
 mod drains;
 mod early_start;
 mod jobs;
@@ -180,6 +181,7 @@ fn describe_action(action: &Action) -> Option<String> {
         | Action::Hold { .. }
         | Action::Watch { .. }
         | Action::ReportDegraded { .. }
+        | Action::Database { .. }
         | Action::ReportOverdue { .. }
         | Action::ReportRecovered { .. } => None,
     }

@@ -9,8 +9,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::routes::effective_release;
 use super::table::{InternalHostname, Service, Target};
+use crate::databases;
 use crate::model::{
-    ClusterState, DesiredState, Environment, EnvironmentId, Instance, NodeId, ObservedState,
+    ClusterState, Database, DesiredState, Environment, EnvironmentId, Instance, NodeId, ObservedState,
     PREVIEW_ENVIRONMENT, ProcessSpec, Release, RuntimeKind, Spec,
 };
 use crate::names::is_valid_name;
@@ -76,6 +77,13 @@ pub fn resolve<'a>(
             .ok_or_else(|| format!("there is no process \"{name}\""));
     };
     let source_project = state.project_of_environment(environment.id).unwrap_or_default();
+    if let Some(view) = databases::find(state, project) {
+        let is_linked =
+            databases::routing::linked(state, environment).any(|database| database.name == *project);
+        return database_target(state, view.database).filter(|_| is_linked).ok_or_else(|| {
+            format!("{project} is not linked to this environment; see `temps databases link --help`")
+        });
+    }
     // Anyone who can push a branch can choose a preview's name, so a link must never connect a preview and a
     // permanent environment.
     let is_preview = environment.preview.is_some();
@@ -104,6 +112,12 @@ pub fn resolve<'a>(
         .ok_or_else(|| format!("{project} has no process"))
 }
 
+fn database_target<'a>(state: &'a ClusterState, database: &Database) -> Option<LinkTarget<'a>> {
+    let (environment, ports) =
+        (state.environments.get(&database.image)?, [databases::routing::POSTGRES_PORT].into());
+    Some(LinkTarget { environment, process: "postgres", http: false, ports, extra_ports: BTreeSet::new() })
+}
+
 fn link_target<'a>(
     state: &ClusterState,
     environment: &'a Environment,
@@ -124,7 +138,8 @@ fn service_name(process: &str, extra_port: Option<u16>) -> String {
 
 /// Returns the host names that an environment's containers can currently resolve.
 pub(crate) fn active_names(state: &ClusterState, environment: &Environment) -> Vec<InternalHostname> {
-    let mut entries = BTreeMap::new();
+    let database_names = databases::routing::host_names(state, environment).into_iter();
+    let mut entries: BTreeMap<_, _> = database_names.map(|entry| (entry.name.clone(), entry)).collect();
     // Names from the newer release take precedence.
     let releases = [environment.current, state.active_deployment(environment.id).map(|d| d.to)];
     let runs = state.instances_in(environment.id).filter(|i| i.job().is_some());
@@ -133,6 +148,10 @@ pub(crate) fn active_names(state: &ClusterState, environment: &Environment) -> V
         for name in names(&release.spec) {
             let Ok(link) = resolve(state, environment, &release.spec, &name) else { continue };
             let LinkTarget { environment: target, process, http, ports, extra_ports } = link;
+            if let Some(database) = state.databases.get(&target.project) {
+                entries.insert(name.clone(), databases::routing::link_name(database, environment.id, &name));
+                continue;
+            }
             let entry = InternalHostname {
                 environment: environment.id,
                 name: name.clone(),
@@ -152,6 +171,9 @@ pub(crate) fn active_names(state: &ClusterState, environment: &Environment) -> V
 
 /// Returns an environment's reachable non-HTTP processes and extra ports, as seen from the edge of `node`.
 pub(crate) fn services(state: &ClusterState, node: NodeId, environment: EnvironmentId) -> Vec<Service> {
+    if let Some(services) = databases::routing::services(state, node, environment) {
+        return services;
+    }
     let mut services = BTreeMap::<(&str, Option<u16>), Service>::new();
     let is_running =
         |i: &&Instance| matches!(i.observed, ObservedState::Ready | ObservedState::Unready) && !i.lost;
@@ -201,7 +223,11 @@ pub fn resolve_all<'a>(
         let target = resolve(state, environment, &release.spec, &name);
         (name, target)
     };
-    names(&release.spec).into_iter().map(resolve_name).collect()
+    let linked = databases::routing::linked(state, environment)
+        .filter(|d| !release.spec.network.links.contains_key(&d.name));
+    let linked =
+        linked.filter_map(|database| Some((database.name.clone(), Ok(database_target(state, database)?))));
+    names(&release.spec).into_iter().map(resolve_name).chain(linked).collect()
 }
 
 /// Validates the `extra_ports` of a process.

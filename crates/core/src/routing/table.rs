@@ -108,6 +108,12 @@ pub struct Service {
     pub local_targets: Vec<Target>,
     /// Other nodes that run instances of the process.
     pub nodes: BTreeSet<NodeId>,
+    /// Whether the service is a role that one instance has at a time. Connections end when their instance loses it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_singleton: bool,
+    /// Whether a connection is closed at once if no instance accepts it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub fails_fast: bool,
 }
 
 /// An ACME challenge and its response (RFC 8555 section 8.3, RFC 8737).

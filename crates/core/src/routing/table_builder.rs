@@ -83,6 +83,7 @@ impl TableBuilder {
             let old_project = self.projects.get(&id).map(|projects| projects.owner.as_str());
             for project in old_project.into_iter().chain(state.project_of_environment(id)) {
                 changed_ids.extend(environments_for(&self.project_links, project.to_owned()));
+                changed_ids.extend(crate::databases::find(state, project).map(|view| view.database.image));
             }
         }
         // Whether a draining instance is still a target depends on the routing tables that the other edges

@@ -110,6 +110,7 @@ fn describe_event(
         | EventKind::JobProblem { .. }
         | EventKind::VolumeTaskFailed { .. }
         | EventKind::VolumesReplaced { .. }
+        | EventKind::Database { .. }
         | EventKind::VolumeMissing { .. }
         | EventKind::Watching { .. }
         | EventKind::Reverting { .. }

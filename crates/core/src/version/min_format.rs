@@ -6,8 +6,9 @@
 #![deny(clippy::wildcard_enum_match_arm, clippy::match_wildcard_for_single_variants)]
 
 use super::{
-    ASSETS_FORMAT, FIRST_FORMAT, JOBS_FORMAT, LIFECYCLE_FORMAT, MACHINES_FORMAT, NETWORK_FORMAT,
-    PREVIEWS_FORMAT, RECOVERY_FORMAT, REFS_FORMAT, SECRETS_FORMAT, TIMINGS_FORMAT, VOLUMES_FORMAT,
+    ASSETS_FORMAT, DATABASES_FORMAT, FIRST_FORMAT, JOBS_FORMAT, LIFECYCLE_FORMAT, MACHINES_FORMAT,
+    NETWORK_FORMAT, PREVIEWS_FORMAT, RECOVERY_FORMAT, REFS_FORMAT, SECRETS_FORMAT, TIMINGS_FORMAT,
+    VOLUMES_FORMAT,
 };
 use crate::command::{
     Access, AcmeUpdate, Action, AddressCommand, BackupCommand, CaRotation, Command, LOG_FORMAT, Lifecycle,
@@ -21,6 +22,7 @@ pub(super) fn for_command(command: &Command) -> u16 {
         Command::RecordRefs(_) => REFS_FORMAT,
         Command::Jobs(_) => JOBS_FORMAT,
         Command::Volumes(_) => VOLUMES_FORMAT,
+        Command::Database { .. } | Command::DatabaseStore { .. } => DATABASES_FORMAT,
         Command::Deploy { spec, upload_time: Some(_), .. } => TIMINGS_FORMAT.max(for_spec(spec)),
         Command::Deploy { source, spec, .. } => for_source(source).max(for_spec(spec)),
         Command::Plan { actions, .. } => actions.iter().map(for_action).max().unwrap_or(FIRST_FORMAT),
@@ -215,6 +217,7 @@ fn for_action(action: &Action) -> u16 {
         } => JOBS_FORMAT,
         Action::Drain { reason: Some(Reason::VolumesReplaced), .. }
         | Action::Stop { reason: Some(Reason::VolumesReplaced), .. } => VOLUMES_FORMAT,
+        Action::Database { .. } => DATABASES_FORMAT,
         Action::Sleep { .. } | Action::Expire { .. } => PREVIEWS_FORMAT,
         Action::Rebalance { .. }
         | Action::ReportDegraded { .. }
@@ -290,6 +293,7 @@ fn for_topic(topic: Topic) -> u16 {
         | Topic::AddressFailed => MACHINES_FORMAT,
         Topic::JobFailed | Topic::JobMissed => JOBS_FORMAT,
         Topic::VolumeFailed => VOLUMES_FORMAT,
+        Topic::DatabaseFailover | Topic::DatabaseDegraded | Topic::DatabaseRecovered => DATABASES_FORMAT,
         Topic::PreviewRemoved => REFS_FORMAT,
         Topic::BackupFailed => SECRETS_FORMAT,
         Topic::Started

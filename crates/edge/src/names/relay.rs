@@ -15,7 +15,7 @@ use hyper::body::Incoming;
 use hyper::upgrade::OnUpgrade;
 use hyper_util::rt::TokioIo;
 use temps_core::model::{EnvironmentId, InstanceId};
-use temps_core::routing::table::internal_host;
+use temps_core::routing::table::{Service, internal_host};
 use tokio::io::{AsyncRead, AsyncWrite, copy_bidirectional};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::{JoinHandle, spawn_local};
@@ -26,6 +26,7 @@ use crate::client::connections::{self, ActiveRequest};
 use crate::client::headers::{ENVIRONMENT_HEADER, PROCESS_HEADER};
 use crate::client::local_reply::retry_elsewhere_response;
 use crate::names::InternalName;
+use crate::upstream::peer_client::PeerLink;
 use crate::worker::Worker;
 
 /// `Upgrade` protocol for relaying raw TCP between two edges.
@@ -37,6 +38,9 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 const RETRY_DELAY: Duration = Duration::from_millis(200);
 /// How long a connection may stay open after its instance is removed.
 const CLOSE_GRACE: Duration = Duration::from_secs(3);
+/// How a retired edge notices that a peer no longer has a singleton service.
+const PROBE_INTERVAL: Duration = Duration::from_secs(4);
+const MAX_FAILED_PROBES: u32 = 2;
 
 /// An environment and a [`temps_core::routing::table::Service::process`] in it.
 pub(crate) type ProcessKey = (EnvironmentId, String);
@@ -75,7 +79,17 @@ async fn serve(worker: Rc<Worker>, stream: TcpStream, peer: IpAddr, internal_nam
     let Ok(address) = stream.local_addr() else { return };
     match name.extra_ports.get(&address.port()).cloned().or(name.process) {
         None => connections::serve(worker, stream, peer, Some(internal_host(name.target))).await,
-        Some(process) => relay_tcp(worker, stream, (name.target, process)).await,
+        Some(process) => {
+            let target = (name.target, process);
+            let is_singleton = worker.service_matches(&target, |service| service.is_singleton);
+            // An application that is unlinked from its database loses its open connections, too.
+            let is_unlinked =
+                || worker.resolve_name(&internal_name).is_none_or(|current| current.target != name.target);
+            tokio::select! {
+                () = relay_tcp(&worker, stream, target) => {}
+                () = wait_for_table(&worker, is_unlinked), if is_singleton => {}
+            }
+        }
     }
 }
 
@@ -84,13 +98,23 @@ trait Upstream: AsyncRead + AsyncWrite + Unpin {}
 
 impl<T: AsyncRead + AsyncWrite + Unpin> Upstream for T {}
 
-async fn relay_tcp(worker: Rc<Worker>, mut client: TcpStream, target: ProcessKey) {
+/// Where a relayed connection leads.
+enum Destination {
+    Local(InstanceId),
+    Peer(Rc<PeerLink>),
+}
+
+async fn relay_tcp(worker: &Rc<Worker>, mut client: TcpStream, target: ProcessKey) {
     let _guard = worker.open_tunnel();
-    let connect_future = tokio::time::timeout(INSTANCE_WAIT_TIMEOUT, connect(&worker, &target));
-    let (mut upstream, instance) = match connect_future.await {
-        Ok(connection) => connection,
-        Err(_) => {
-            return debug!(environment = %target.0, process = target.1, "no instance accepted the connection");
+    let Ok(Some((mut upstream, destination))) =
+        tokio::time::timeout(INSTANCE_WAIT_TIMEOUT, connect(worker, &target)).await
+    else {
+        return debug!(environment = %target.0, process = target.1, "no instance accepted the connection");
+    };
+    let withdrawal = async {
+        match &destination {
+            Destination::Local(instance) => wait_for_instance_exit(worker, &target, *instance).await,
+            Destination::Peer(link) => wait_for_role_to_move(worker, &target, link).await,
         }
     };
     tokio::select! {
@@ -99,22 +123,29 @@ async fn relay_tcp(worker: Rc<Worker>, mut client: TcpStream, target: ProcessKey
                 debug!(%error, "relayed connection failed");
             }
         }
-        () = wait_for_instance_exit(&worker, &target, instance) => {}
+        () = withdrawal => {}
     }
 }
 
 /// Connects to the first instance that accepts, trying local instances before other nodes.
-async fn connect(worker: &Rc<Worker>, target: &ProcessKey) -> (Box<dyn Upstream>, Option<InstanceId>) {
+async fn connect(worker: &Rc<Worker>, target: &ProcessKey) -> Option<(Box<dyn Upstream>, Destination)> {
     loop {
         let table_change = worker.table_changed.notified();
         if let Some((stream, instance)) = connect_local(worker, target).await {
-            return (Box::new(stream), Some(instance));
+            return Some((Box::new(stream), Destination::Local(instance)));
         }
         for link in worker.peer_links(target) {
-            match link.relay(target).await {
-                Ok(tunnel) => return (Box::new(tunnel), None),
+            let result = tokio::select! {
+                result = link.relay(target) => result,
+                () = wait_for_role_to_move(worker, target, &link) => continue,
+            };
+            match result {
+                Ok(tunnel) => return Some((Box::new(tunnel), Destination::Peer(link))),
                 Err(error) => debug!(node = %link.peer.node, %error, "cannot relay connection through peer"),
             }
+        }
+        if worker.service_matches(target, |service| service.fails_fast) {
+            return None;
         }
         let _ = tokio::time::timeout(RETRY_DELAY, table_change).await;
     }
@@ -138,16 +169,46 @@ async fn connect_tcp(address: SocketAddr) -> io::Result<TcpStream> {
 
 /// Completes shortly after a local instance is removed. The relay needs this because the instance may never
 /// close its side of the connection.
-async fn wait_for_instance_exit(worker: &Worker, target: &ProcessKey, instance: Option<InstanceId>) {
-    let Some(instance) = instance else { return std::future::pending().await };
+async fn wait_for_instance_exit(worker: &Worker, target: &ProcessKey, instance: InstanceId) {
+    let has_instance =
+        |service: &Service| service.local_targets.iter().any(|target| target.instance == instance);
+    wait_for_table(worker, || !worker.service_matches(target, has_instance)).await;
+    if !worker.service_matches(target, |service| service.is_singleton) {
+        tokio::time::sleep(CLOSE_GRACE).await;
+    }
+}
+
+/// Completes when a singleton service has left a peer, which may be dead and unable to close the connection.
+async fn wait_for_role_to_move(worker: &Worker, target: &ProcessKey, link: &PeerLink) {
+    if !worker.service_matches(target, |service| service.is_singleton) {
+        return std::future::pending().await;
+    }
+    // An edge that has handed over to another gets no more tables, so it asks the peer.
+    let probe = async {
+        let mut failures = 0;
+        while failures < MAX_FAILED_PROBES {
+            tokio::time::sleep(PROBE_INTERVAL).await;
+            let is_retired = worker.stopped_accepting_at.get().is_some();
+            let has_failed = is_retired
+                && !matches!(tokio::time::timeout(PROBE_INTERVAL, link.relay(target)).await, Ok(Ok(_)));
+            failures = if has_failed { failures + 1 } else { 0 };
+        }
+    };
+    let has_moved = || !worker.service_matches(target, |service| service.nodes.contains(&link.peer.node));
+    tokio::select! {
+        () = wait_for_table(worker, has_moved) => {}
+        () = probe => {}
+    }
+}
+
+async fn wait_for_table(worker: &Worker, is_done: impl Fn() -> bool) {
     loop {
         let table_change = worker.table_changed.notified();
-        if !worker.has_instance(target, instance) {
-            break;
+        if is_done() {
+            return;
         }
         table_change.await;
     }
-    tokio::time::sleep(CLOSE_GRACE).await;
 }
 
 /// Returns the target process if a peer edge's request is for a TCP relay.
@@ -176,7 +237,7 @@ pub(crate) async fn serve_peer(
         let mut client = TokioIo::new(upgraded_stream);
         tokio::select! {
             _ = copy_bidirectional(&mut client, &mut upstream) => {}
-            () = wait_for_instance_exit(&worker, &target, Some(instance)) => {}
+            () = wait_for_instance_exit(&worker, &target, instance) => {}
         }
     });
     let mut response = Response::new(ResponseBody::text(Bytes::new(), Some(active_request)));

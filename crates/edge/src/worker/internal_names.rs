@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::rc::Rc;
 
 use temps_core::model::InstanceId;
-use temps_core::routing::table::InternalHostname;
+use temps_core::routing::table::{InternalHostname, Service};
 
 use super::Worker;
 use crate::names::InternalName;
@@ -37,11 +37,13 @@ impl Worker {
         instances
     }
 
-    /// Returns whether a local instance is still in the routing table.
-    pub(crate) fn has_instance(&self, process: &ProcessKey, instance: InstanceId) -> bool {
-        let table = self.table.borrow();
-        let service = table.as_ref().and_then(|table| table.service(process));
-        service.is_some_and(|service| service.local_targets.iter().any(|target| target.instance == instance))
+    /// Returns whether the routing table has the service, and `predicate` holds for it.
+    pub(crate) fn service_matches(
+        &self,
+        process: &ProcessKey,
+        predicate: impl FnOnce(&Service) -> bool,
+    ) -> bool {
+        self.table.borrow().as_ref().and_then(|table| table.service(process)).is_some_and(predicate)
     }
 
     /// Returns links to the other nodes whose instances accept connections.

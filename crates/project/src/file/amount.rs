@@ -11,7 +11,7 @@ const MILLICORES_RANGE: std::ops::RangeInclusive<u32> = 10..=1_000_000;
 ///
 /// # Errors
 /// A message that explains the expected format or range.
-pub(super) fn parse_memory(text: &str) -> Result<u64, String> {
+pub fn parse_memory(text: &str) -> Result<u64, String> {
     let bytes = parse_size(text)?;
     if bytes < MIN_MEMORY_BYTES {
         return Err(format!("\"{text}\" is too little memory; the minimum is 6M"));

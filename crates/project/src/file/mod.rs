@@ -37,6 +37,7 @@ use temps_core::model::Spec;
 use crate::invisible::{self, Invisible};
 use crate::{Directory, text_file};
 
+pub use amount::parse_memory;
 pub use build::{BuildRules, Builder, DOCKERFILE, Language};
 pub use build_steps::BuildSteps;
 pub use container::read_files;

@@ -2,6 +2,7 @@
 //! a separate project and keeps its host names.
 
 mod build;
+mod databases;
 mod exposure;
 mod health;
 mod images;
@@ -96,6 +97,7 @@ pub(super) fn parse(path: &Path, is_found: bool, options: &ImportOptions) -> Res
     }
     context.file_budget.borrow().check()?;
     network::add_links(&mut drafts, &groups, &links);
+    databases::offer_managed(&mut drafts[0], &groups, &links);
     add_common_notes(&mut drafts, &file, &groups);
 
     let needs = |a: usize, b: usize| {

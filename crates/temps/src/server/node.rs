@@ -12,6 +12,7 @@ use temps_control::{
 };
 use temps_core::model::{ClusterState, NodeId};
 use temps_core::routing::table::EdgeReport;
+use temps_databases::DatabaseServer;
 use temps_git::{GitCaches, GitFetcher};
 use temps_history::History;
 use temps_identity::resolver::SniCertificates;
@@ -132,6 +133,7 @@ impl Node {
             build_logs: components.build_logs,
             images: components.images,
             volumes: components.volumes,
+            database_image: temps_databases::build_context,
             uploads: Arc::default(),
             history: Arc::new(HistoryAdapter::new(Arc::clone(&history))),
             sign_in_limiter: Arc::default(),
@@ -199,6 +201,8 @@ impl Node {
         tasks.spawn(|shutdown| repositories.run(shutdown));
         if !recovery::is_trial(&self.config.data_dir) {
             tasks.spawn(|shutdown| temps_volumes::run(volume_node, shutdown));
+            let databases = DatabaseServer::new(ledger, temps_volumes::root_certificates);
+            tasks.spawn_endless(databases.run(self.config.data_dir.clone()));
             self.spawn_controllers(&mut tasks, seal, reports, fetcher)?;
         }
         Ok(tasks)

@@ -2,6 +2,7 @@
 
 pub mod address;
 pub mod commit;
+pub mod databases;
 pub mod failure;
 pub mod jobs;
 pub mod machine;

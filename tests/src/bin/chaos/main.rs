@@ -2,6 +2,7 @@
 //! engines are also killed and containers are tampered with. Other modes inject a fault at every timeline
 //! event or fail whole machines. See `scripts/chaos`.
 
+mod databases;
 mod every_event;
 mod fault;
 mod options;
@@ -43,6 +44,7 @@ fn main() -> ExitCode {
             Schedule::EveryEvent { modes, scenarios, event_stride } => {
                 every_event::run(console, &options, modes, scenarios, *event_stride)
             }
+            Schedule::Databases { rounds, faults } => databases::run(console, options.seed, *rounds, faults),
             Schedule::Machines(trials) => run_machine_faults(console, options.backend, trials),
         }
     })

@@ -3,6 +3,7 @@
 use std::slice::Iter;
 
 use temps_tests::cluster::backend::Backend;
+use temps_tests::databases::faults::Fault as DatabaseFault;
 use temps_tests::error::{Context, Result, TestError};
 use temps_tests::faults::outages::{Fault, OutageTrial};
 
@@ -10,7 +11,8 @@ use crate::every_event::{FaultMode, Scenario};
 
 const USAGE: &str = "usage: chaos [--docker] [--rounds N] [--seed S] [--json]\n       chaos [--docker] --at every-event \
     [--mode leader|agent|edge|link] [--of rollout|canary|rollback] [--every N] [--seed S] [--json]\n       \
-    chaos [--docker] --machines [--fault NAME] [--follower] [--json]";
+    chaos [--docker] --machines [--fault NAME] [--follower] [--json]\n       \
+                     chaos --databases [--rounds N] [--fault NAME] [--seed S] [--json]";
 
 pub(crate) struct Options {
     pub(crate) seed: u64,
@@ -26,10 +28,15 @@ pub(crate) enum Schedule {
     EveryEvent { modes: Vec<FaultMode>, scenarios: Vec<Scenario>, event_stride: usize },
     /// Whole-machine faults, each in a new cluster.
     Machines(Vec<OutageTrial>),
+    /// Faults of the copies of a managed database, all in one cluster.
+    Databases { rounds: usize, faults: Vec<DatabaseFault> },
 }
 
 impl Options {
     pub(crate) fn parse(arguments: &[String]) -> Result<Self> {
+        if arguments.iter().any(|argument| argument == "--databases") {
+            return Self::parse_for_databases(arguments);
+        }
         let (mut rounds, mut event_stride, mut modes, mut scenarios) = (None, None, None, None);
         let (mut every_event, mut seed, mut backend) = (false, None, Backend::Processes);
         let (mut machine_faults, mut fault, mut on_leader) = (false, None, true);
@@ -84,6 +91,24 @@ impl Options {
             Schedule::Random { rounds: rounds.unwrap_or(10) }
         };
         Ok(Self { seed: seed.unwrap_or_else(|| rand::random_range(0..1_000_000)), backend, schedule })
+    }
+
+    fn parse_for_databases(arguments: &[String]) -> Result<Self> {
+        let (mut rounds, mut seed, mut faults) =
+            (50, rand::random_range(0..1_000_000), DatabaseFault::ALL.map(|(_, fault)| fault).to_vec());
+        let parse_fault =
+            |value: &str| DatabaseFault::ALL.iter().find(|(name, _)| *name == value).map(|(_, fault)| *fault);
+        let mut remaining_args = arguments.iter();
+        while let Some(argument) = remaining_args.next() {
+            match argument.as_str() {
+                "--json" | "--docker" | "--databases" => {}
+                "--rounds" => rounds = usize::try_from(parse_number(argument, &mut remaining_args)?)?,
+                "--seed" => seed = parse_number(argument, &mut remaining_args)?,
+                "--fault" => faults = vec![parse_value(argument, &mut remaining_args, parse_fault)?],
+                _ => return Err(TestError::new(USAGE)),
+            }
+        }
+        Ok(Self { seed, backend: Backend::Docker, schedule: Schedule::Databases { rounds, faults } })
     }
 }
 

@@ -1,7 +1,8 @@
 //! Builds the creation request for an instance's container. Performs no I/O.
 //!
 //! A container gets all but three of Docker's default capabilities. It gets no host devices, namespaces or
-//! ports, and no host directory except the one with its own secrets. Any further privilege must be allowed by
+//! ports, and no host directory except the one with its own secrets and, for a managed database, the one
+//! with the socket of its store. Any further privilege must be allowed by
 //! the node's configuration. Values of environment variables are passed through verbatim.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};

@@ -1,8 +1,11 @@
 //! The labels and the host configuration that all of a node's Docker objects share.
 
 use std::collections::HashMap;
+use std::path::Path;
 
-use bollard::models::{HostConfig, HostConfigLogConfig, RestartPolicy, RestartPolicyNameEnum};
+use bollard::models::{
+    HostConfig, HostConfigLogConfig, Mount, MountType, RestartPolicy, RestartPolicyNameEnum,
+};
 
 use super::container::{CLUSTER_LABEL, PROJECT_LABEL, ResourceOwner};
 
@@ -39,3 +42,14 @@ pub(super) const MAX_PIDS: i64 = 4_096;
 
 /// Log rotation: maximum file size and number of files.
 pub(super) const LOG_OPTIONS: [(&str, &str); 2] = [("max-size", "10m"), ("max-file", "3")];
+
+/// Returns a mount of a file or directory of the node.
+pub(super) fn read_only_mount(source: &Path, target: &str) -> Mount {
+    Mount {
+        typ: Some(MountType::BIND),
+        source: Some(source.to_string_lossy().into_owned()),
+        target: Some(target.to_owned()),
+        read_only: Some(true),
+        ..Mount::default()
+    }
+}

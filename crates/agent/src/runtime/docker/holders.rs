@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use bollard::body_full;
 use bollard::models::{
-    ContainerCreateBody, EndpointSettings, HostConfig, Mount, MountType, NetworkingConfig, RestartPolicy,
+    ContainerCreateBody, EndpointSettings, HostConfig, Mount, NetworkingConfig, RestartPolicy,
     RestartPolicyNameEnum,
 };
 use bollard::query_parameters::{CreateContainerOptionsBuilder, ImportImageOptions};
@@ -26,7 +26,7 @@ use tokio::time::{Instant, sleep};
 
 use super::DockerRuntime;
 use super::container::{ENVIRONMENT_LABEL, HOST_NAME_LABEL, NODE_LABEL};
-use super::defaults::{base_host_config, project_labels};
+use super::defaults::{base_host_config, project_labels, read_only_mount};
 use super::engine::{Engine, EngineError, QUICK_TIMEOUT, SLOW_TIMEOUT};
 use crate::reconciler::condition::cpu_arch;
 
@@ -106,14 +106,7 @@ impl HostNameConfig {
             .map(|(n, path)| (path.as_path(), format!("{LIBRARY_DIR}/{n}")));
         let other_mounts = [(&self.program, PROGRAM_PATH), (&self.directory, SOCKET_DIR)];
         let other_mounts = other_mounts.map(|(source, target)| (source.as_path(), target.to_owned()));
-        let bind_mount = |(source, target): (&Path, String)| Mount {
-            typ: Some(MountType::BIND),
-            source: Some(source.to_string_lossy().into_owned()),
-            target: Some(target),
-            read_only: Some(true),
-            ..Mount::default()
-        };
-        libraries.chain(other_mounts).map(bind_mount).collect()
+        libraries.chain(other_mounts).map(|(source, target)| read_only_mount(source, &target)).collect()
     }
 }
 

@@ -6,11 +6,12 @@ use std::collections::HashMap;
 
 use bollard::models::{ContainerSummary, Ipam, IpamConfig, Mount, Network, NetworkCreateRequest};
 use bollard::query_parameters::{ListContainersOptionsBuilder, ListNetworksOptionsBuilder};
+use temps_core::databases::SOCKET_MOUNT;
 
 use super::container::{
     CLUSTER_LABEL, ENVIRONMENT_LABEL, HOST_NAME_LABEL, NODE_LABEL, PROJECT_LABEL, ResourceOwner,
 };
-use super::defaults::project_labels;
+use super::defaults::{project_labels, read_only_mount};
 use super::engine::{Engine, EngineError, QUICK_TIMEOUT, SLOW_TIMEOUT};
 use super::{DockerRuntime, holders, subnet};
 use crate::runtime::InstanceJob;
@@ -71,7 +72,9 @@ pub(super) async fn ensure_resources(
         holders::ensure_host_names(runtime, &network, task).await?;
         network
     };
-    Ok(SharedResources { network, volumes: runtime.volumes.mounts(job).await? })
+    let mut volumes = runtime.volumes.mounts(job).await?;
+    volumes.extend(task.is_database.then(|| read_only_mount(&runtime.database_socket_dir, SOCKET_MOUNT)));
+    Ok(SharedResources { network, volumes })
 }
 
 /// Creates the network with the given subnet, or with one that the engine chooses.

@@ -9,9 +9,10 @@ use std::io::{self, Write};
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
-use bollard::models::{Mount, MountType};
+use bollard::models::Mount;
 use temps_core::model::Variables;
 
+use super::defaults::read_only_mount;
 use crate::files;
 
 /// A memory-backed file system that exists on every Linux system.
@@ -56,13 +57,7 @@ impl SecretFiles {
             file.write_all(&value.file_content())?;
             file.set_permissions(fs::Permissions::from_mode(0o444))?;
         }
-        Ok(Some(Mount {
-            typ: Some(MountType::BIND),
-            source: Some(directory.to_string_lossy().into_owned()),
-            target: Some(MOUNT_POINT.to_owned()),
-            read_only: Some(true),
-            ..Mount::default()
-        }))
+        Ok(Some(read_only_mount(&directory, MOUNT_POINT)))
     }
 
     /// Removes a container's secret files. Succeeds if there are none.

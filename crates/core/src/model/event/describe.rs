@@ -117,6 +117,7 @@ impl EventKind {
             EventKind::VolumesReplaced { task, node } => {
                 format!("The {} of the volumes is complete: they are on {}", task.as_str(), node_name(*node))
             }
+            EventKind::Database { change } => format!("The database {}", change.describe(node_name)),
             EventKind::VolumeMissing { volume, node } => {
                 format!("The volume {volume} is missing on {}", node_name(*node))
             }

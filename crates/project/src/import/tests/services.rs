@@ -225,3 +225,15 @@ fn an_unknown_port_may_serve_http() {
     assert!(spec.processes["web"].http && spec.routes.options.allow.is_empty());
     assert_notes(&imported, &["the port depends on PORT", "shop publishes an unknown port"]);
 }
+
+#[test]
+fn offers_a_managed_database_under_the_name_that_the_link_has() {
+    let imported = import_services(
+        "web: { build: ., ports: ['80:80'], depends_on: [db] }\ndb: { image: 'pgvector/pgvector:pg17' }",
+    );
+    assert_notes(
+        &imported,
+        &["`temps databases create my-shop-db --for my-shop --replace --extension vector`"],
+    );
+    assert_eq!(parse_imported(&imported).spec.network.links["db"], "my-shop-db");
+}

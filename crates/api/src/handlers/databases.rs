@@ -1,0 +1,259 @@
+//! Handlers for managed databases.
+
+mod view;
+
+use bytes::Bytes;
+use futures_util::{StreamExt, stream};
+use sha2::{Digest, Sha256};
+use temps_core::command::{
+    Command, DatabaseChanges, DatabaseRequest, NewDatabase, NewLink, Outcome, Resource,
+};
+use temps_core::databases::routing::POSTGRES_PORT;
+use temps_core::databases::{self, DatabaseView, PROGRAM};
+use temps_core::model::{Artifact, ClusterState, CopyId, DatabaseLink, DatabasePart, Redacted, Role};
+use temps_wire::proto::{
+    self, CreateDatabaseRequest, DatabaseChanged, DatabaseCopyRequest, DatabaseName, DatabaseOptions,
+    DatabaseUrl, LinkDatabaseRequest, ListDatabasesRequest, ListDatabasesResponse, StartCommand,
+    UnlinkDatabaseRequest, UpdateDatabaseRequest,
+};
+use tonic::Status;
+
+use super::bundles;
+use crate::auth::caller::Caller;
+use crate::auth::scope::Scope;
+use crate::context::ApiContext;
+use crate::limits;
+use crate::result::ApiResult;
+use crate::transfer::IncomingArtifact;
+
+pub(crate) use view::{describe_problems, describe_risks};
+
+const MAX_EXTENSIONS: usize = 50;
+
+pub(crate) async fn list(
+    context: &ApiContext,
+    caller: Caller,
+    _: ListDatabasesRequest,
+) -> ApiResult<ListDatabasesResponse> {
+    let state = context.read_best_effort().await.state;
+    let visible = databases::all(&state).filter(|view| caller.can_view(&view.database.name));
+    let mut databases: Vec<_> =
+        visible.map(|view| view::to_proto(view, &caller, context.ledger.now())).collect();
+    databases.sort_by(|a, b| a.name.cmp(&b.name));
+    Ok(ListDatabasesResponse { databases })
+}
+
+pub(crate) async fn get(
+    context: &ApiContext,
+    caller: Caller,
+    request: DatabaseName,
+) -> ApiResult<proto::Database> {
+    let state = context.read_best_effort().await.state;
+    Ok(view::to_proto(find(&state, &request.database)?, &caller, context.ledger.now()))
+}
+
+pub(crate) async fn create(
+    context: &ApiContext,
+    caller: Caller,
+    request: CreateDatabaseRequest,
+) -> ApiResult<DatabaseChanged> {
+    let CreateDatabaseRequest { database, options, link, replace, restore_from, restore_to_ms } = request;
+    limits::check_text_length("the database to restore", &restore_from)?;
+    if !restore_from.is_empty() {
+        context.authorize(&caller, Role::Deployer, Scope::Project(&restore_from), "restoring a database")?;
+    } else if restore_to_ms.is_some() {
+        return Err(Status::invalid_argument("`restore_to_ms` needs `restore_from`"));
+    }
+    let new = NewDatabase {
+        changes: to_changes(options.unwrap_or_default())?,
+        link: link.map(|link| to_link(context, &caller, link, replace)).transpose()?,
+        origin: (!restore_from.is_empty()).then_some((restore_from, restore_to_ms)),
+        secret: Redacted(hex::encode(rand::random::<[u8; 32]>())),
+        context: store_build_context(context, &caller).await?,
+    };
+    propose(context, &caller, database, DatabaseRequest::Create(Box::new(new))).await
+}
+
+pub(crate) async fn update(
+    context: &ApiContext,
+    caller: Caller,
+    request: UpdateDatabaseRequest,
+) -> ApiResult<DatabaseChanged> {
+    let changes = to_changes(request.options.unwrap_or_default())?;
+    let state = context.read_fresh().await?;
+    let settings = &find(&state, &request.database)?.database.settings;
+    let gives_up_data = changes.keep_days.is_some_and(|days| days < settings.keep_days)
+        || changes.copies.is_some_and(|copies| copies < settings.copies)
+        || changes.destination.is_some();
+    if gives_up_data {
+        context.authorize(
+            &caller,
+            Role::Admin,
+            Scope::Project(&request.database),
+            "giving up backups or copies",
+        )?;
+    }
+    let rebuilds = request.rebuild || !changes.extensions.is_empty();
+    let build_context = if rebuilds { Some(store_build_context(context, &caller).await?) } else { None };
+    propose(context, &caller, request.database, DatabaseRequest::Update { changes, context: build_context })
+        .await
+}
+
+pub(crate) async fn link(
+    context: &ApiContext,
+    caller: Caller,
+    request: LinkDatabaseRequest,
+) -> ApiResult<DatabaseChanged> {
+    let link =
+        request.link.ok_or_else(|| Status::invalid_argument("`link` must name the application's project"))?;
+    let link = to_link(context, &caller, link, request.replace)?;
+    propose(context, &caller, request.database, DatabaseRequest::Link(link)).await
+}
+
+pub(crate) async fn unlink(
+    context: &ApiContext,
+    caller: Caller,
+    request: UnlinkDatabaseRequest,
+) -> ApiResult<DatabaseChanged> {
+    let UnlinkDatabaseRequest { database, project, environment } = request;
+    limits::check_environment(&project, &environment)?;
+    context.authorize(&caller, Role::Deployer, Scope::Project(&project), "unlinking a database")?;
+    propose(context, &caller, database, DatabaseRequest::Unlink { project, environment }).await
+}
+
+pub(crate) async fn switch(
+    context: &ApiContext,
+    caller: Caller,
+    request: DatabaseCopyRequest,
+) -> ApiResult<DatabaseChanged> {
+    let to = if request.copy.is_empty() { None } else { Some(find_copy(context, &request).await?) };
+    propose(context, &caller, request.database, DatabaseRequest::Switch { to }).await
+}
+
+pub(crate) async fn promote(
+    context: &ApiContext,
+    caller: Caller,
+    request: DatabaseCopyRequest,
+) -> ApiResult<DatabaseChanged> {
+    let copy = find_copy(context, &request).await?;
+    propose(context, &caller, request.database, DatabaseRequest::Promote { copy }).await
+}
+
+pub(crate) async fn back_up(
+    context: &ApiContext,
+    caller: Caller,
+    request: DatabaseName,
+) -> ApiResult<DatabaseChanged> {
+    propose(context, &caller, request.database, DatabaseRequest::Backup).await
+}
+
+pub(crate) async fn remove(
+    context: &ApiContext,
+    caller: Caller,
+    request: DatabaseName,
+) -> ApiResult<DatabaseChanged> {
+    propose(context, &caller, request.database, DatabaseRequest::Remove).await
+}
+
+pub(crate) async fn show_url(
+    context: &ApiContext,
+    caller: Caller,
+    request: DatabaseName,
+) -> ApiResult<DatabaseUrl> {
+    propose(context, &caller, request.database.clone(), DatabaseRequest::ShowUrl).await?;
+    let state = context.ledger.state();
+    let database = find(&state, &request.database)?.database;
+    Ok(DatabaseUrl { url: database.url(POSTGRES_PORT), password: database.app_password() })
+}
+
+/// Returns the command that carries out the `database_operation` of `start` beside the primary.
+pub(super) fn operation_command(state: &ClusterState, start: &StartCommand) -> ApiResult<StartCommand> {
+    let (name, operation) = (&start.project, start.database_operation.as_str());
+    if !["connect", "import", "export", "export-sql"].contains(&operation) {
+        return Err(Status::invalid_argument("the operation must be connect, import, export or export-sql"));
+    }
+    let view = find(state, name)?;
+    let primary = view.database.primary().and_then(|copy| view.instance(DatabasePart::Copy(copy)));
+    let primary = primary.ok_or_else(|| {
+        Status::failed_precondition(format!("{name} has no primary; see `temps databases show {name}`"))
+    })?;
+    let words = vec![PROGRAM.to_owned(), operation.to_owned()];
+    Ok(StartCommand { instance: Some(primary.id.0), words, ..StartCommand::default() })
+}
+
+fn find<'a>(state: &'a ClusterState, name: &str) -> ApiResult<DatabaseView<'a>> {
+    limits::check_text_length("the database's name", name)?;
+    databases::find(state, name).ok_or_else(|| Status::not_found(format!("there is no database {name:?}")))
+}
+
+async fn find_copy(
+    context: &ApiContext,
+    DatabaseCopyRequest { database, copy: name }: &DatabaseCopyRequest,
+) -> ApiResult<CopyId> {
+    limits::check_text_length("the copy's name", name)?;
+    let state = context.read_fresh().await?;
+    let mut copies = find(&state, database)?.database.copies.iter();
+    let found = copies.find(|(id, copy)| id.to_string() == *name || state.node_name(copy.node) == *name);
+    found.map(|(id, _)| *id).ok_or_else(|| {
+        Status::not_found(format!("{database} has no copy {name:?}; see `temps databases show {database}`"))
+    })
+}
+
+async fn propose(
+    context: &ApiContext,
+    caller: &Caller,
+    name: String,
+    request: DatabaseRequest,
+) -> ApiResult<DatabaseChanged> {
+    limits::check_text_length("the database's name", &name)?;
+    let outcome = context.propose(caller, Command::Database { name, request }).await?.outcome;
+    let deployment = if let Outcome::Done(Resource::Deployment(id)) = outcome { Some(id.0) } else { None };
+    Ok(DatabaseChanged { no_change: matches!(outcome, Outcome::NoChange(_)), deployment })
+}
+
+async fn store_build_context(context: &ApiContext, caller: &Caller) -> ApiResult<Artifact> {
+    let content = Bytes::from((context.database_image)());
+    let (digest, bytes) = (hex::encode(Sha256::digest(&content)), content.len() as u64);
+    let upload =
+        IncomingArtifact { digest: digest.clone(), bytes, content: stream::iter([Ok(content)]).boxed() };
+    bundles::store(context, caller, upload).await?;
+    Ok(Artifact::bundle(digest, bytes))
+}
+
+fn to_changes(options: DatabaseOptions) -> ApiResult<DatabaseChanges> {
+    let DatabaseOptions { copies, memory_bytes, extensions, backups_to, keep_days } = options;
+    if extensions.len() > MAX_EXTENSIONS {
+        return Err(Status::invalid_argument(format!(
+            "a request may name at most {MAX_EXTENSIONS} extensions"
+        )));
+    }
+    extensions.iter().try_for_each(|name| limits::check_text_length("an extension's name", name))?;
+    limits::check_text_length("the destination's name", &backups_to)?;
+    Ok(DatabaseChanges {
+        copies: copies.map(|count| count as usize),
+        memory: memory_bytes,
+        // The project pgvector calls its extension `vector`.
+        extensions: extensions
+            .into_iter()
+            .map(|name| if name == "pgvector" { "vector".to_owned() } else { name })
+            .collect(),
+        destination: Some(backups_to).filter(|name| !name.is_empty()),
+        keep_days,
+    })
+}
+
+/// A link sets a secret of the application, so it needs a role there too.
+fn to_link(
+    context: &ApiContext,
+    caller: &Caller,
+    link: proto::DatabaseLink,
+    replace: bool,
+) -> ApiResult<NewLink> {
+    let or = |text: String, default: &str| if text.is_empty() { default.to_owned() } else { text };
+    let (project, environment, variable) =
+        (link.project, or(link.environment, "production"), or(link.variable, "DATABASE_URL"));
+    limits::check_environment(&project, &environment)?;
+    limits::check_text_length("the variable's name", &variable)?;
+    context.authorize(caller, Role::Deployer, Scope::Project(&project), "linking a database")?;
+    Ok(NewLink { project, environment, link: DatabaseLink { variable, is_pooled: link.pool }, replace })
+}

@@ -1,0 +1,178 @@
+//! Converts a database to its message.
+
+use temps_core::databases::{DatabaseView, IN_CLUSTER, patroni};
+use temps_core::model::{CopyId, CopyStatus, DatabasePart, DatabaseProblem, Millis, Switchover};
+use temps_wire::proto::{Database, DatabaseBackups, DatabaseCopy, DatabaseLink, DatabaseOptions};
+
+use crate::auth::caller::Caller;
+
+pub(super) fn to_proto(view: DatabaseView<'_>, caller: &Caller, now: Millis) -> Database {
+    let (database, settings) = (view.database, &view.database.settings);
+    let (state, detail) = summarize(view, now);
+    let links = database.links.iter().filter_map(|(id, link)| {
+        let environment = view.state.environments.get(id)?;
+        let is_current =
+            environment.secrets.get(&link.variable).is_some_and(|secret| database.has_url(&secret.value));
+        Some(DatabaseLink {
+            project: view.state.project_of_environment(*id).filter(|name| caller.can_view(name))?.to_owned(),
+            environment: environment.name.clone(),
+            variable: if is_current { link.variable.clone() } else { String::new() },
+            pool: link.is_pooled,
+        })
+    });
+    let origin = database.origin.as_ref().filter(|origin| caller.can_view(&origin.name));
+    Database {
+        name: database.name.clone(),
+        state: state.to_owned(),
+        detail,
+        options: Some(DatabaseOptions {
+            copies: u32::try_from(settings.copies).ok(),
+            memory_bytes: Some(settings.memory),
+            extensions: settings.extensions.iter().cloned().collect(),
+            backups_to: settings.destination.clone().unwrap_or_else(|| IN_CLUSTER.to_owned()),
+            keep_days: Some(settings.keep_days),
+        }),
+        copies: database.copies.keys().map(|id| copy_view(view, *id)).collect(),
+        links: links.collect(),
+        bytes: database.last_primary.and_then(|id| view.report(DatabasePart::Copy(id))?.bytes),
+        backups: Some(backups_view(view)),
+        problems: describe_problems(view, now),
+        warnings: describe_risks(view),
+        switching: database.switch.is_some(),
+        switch_failure: database.failed_switch.map(Switchover::describe_failure).unwrap_or_default(),
+        restored_from: origin.map(|origin| origin.name.clone()).unwrap_or_default(),
+        restored_to_ms: origin.and_then(|origin| origin.target),
+    }
+}
+
+pub(crate) fn describe_problems(view: DatabaseView<'_>, now: Millis) -> Vec<String> {
+    let failure = view.creation_failure().map(|reason| format!("could not be created: {reason}"));
+    let problems = view
+        .problems(now)
+        .into_iter()
+        .filter(|p| view.database.switch.is_none() || *p != DatabaseProblem::NoPrimary);
+    problems.map(|problem| view.explain(problem)).chain(failure).map(|text| sentence(view, &text)).collect()
+}
+
+pub(crate) fn describe_risks(view: DatabaseView<'_>) -> Vec<String> {
+    view.risks().iter().map(|text| sentence(view, text)).collect()
+}
+
+fn sentence(view: DatabaseView<'_>, predicate: &str) -> String {
+    format!("the database {} {predicate}", view.database.name)
+}
+
+fn summarize(view: DatabaseView<'_>, now: Millis) -> (&'static str, String) {
+    let database = view.database;
+    if database.is_removed {
+        return ("removing", String::new());
+    }
+    if let Some(reason) = view.creation_failure() {
+        return ("failed", reason);
+    }
+    let activity = activity(view);
+    let state = match database.last_primary {
+        None if database.origin.is_some() => "restoring",
+        None => "creating",
+        Some(_) if database.switch.is_some() => "changing",
+        Some(_) if database.primary().is_none() => "down",
+        Some(_) if !view.problems(now).is_empty() => "degraded",
+        Some(_) if activity.is_some() => "changing",
+        Some(_) => "ready",
+    };
+    (state, activity.unwrap_or_default())
+}
+
+/// Says what remains to be done until the database matches its settings.
+fn activity(view: DatabaseView<'_>) -> Option<String> {
+    let database = view.database;
+    if view.state.open_deployments_of(database.image).next().is_some() {
+        return Some("building the image".to_owned());
+    }
+    if let Some(switch) = database.switch {
+        return Some(format!("switching over to {}", switch.to));
+    }
+    if database.primary().is_none() {
+        return Some(
+            if database.pending_origin().is_some() { "restoring the data" } else { "waiting for a primary" }
+                .to_owned(),
+        );
+    }
+    let mut running = database.copies.keys().copied().filter(|id| !is_stopped(view, *id));
+    if let Some(id) =
+        running.clone().find(|id| database.primary() != Some(*id) && !view.is_steady_standby(*id))
+    {
+        return Some(format!("waiting for {id} to stream from the primary"));
+    }
+    let is_outdated = |id: CopyId| {
+        let part = DatabasePart::Copy(id);
+        view.is_outdated(part)
+            || view.instance(part).map(|i| i.release) != view.environment(part).and_then(|e| e.current)
+    };
+    let text = if running.any(is_outdated) {
+        "restarting the copies one at a time"
+    } else if database.copies.len() != database.settings.copies {
+        "changing the number of copies"
+    } else if database.settings.copies > 1 && database.synchronous_standby().is_none() {
+        "waiting for a synchronous standby"
+    } else if view.store.restorable_span().is_none() {
+        "making the first backup"
+    } else {
+        return None;
+    };
+    Some(text.to_owned())
+}
+
+fn is_stopped(view: DatabaseView<'_>, id: CopyId) -> bool {
+    view.environment(DatabasePart::Copy(id)).is_none_or(|e| !e.status.is_active())
+}
+
+fn copy_view(view: DatabaseView<'_>, id: CopyId) -> DatabaseCopy {
+    let (database, report) = (view.database, view.report(DatabasePart::Copy(id)));
+    let role = match database.status_of(id) {
+        CopyStatus::Primary if database.primary() == Some(id) => "primary",
+        CopyStatus::Streaming if database.promotable.contains(&id) => "synchronous",
+        CopyStatus::Streaming => "standby",
+        CopyStatus::Disconnected | CopyStatus::Primary => "disconnected",
+        CopyStatus::Cloning => "cloning",
+        CopyStatus::Starting => "starting",
+        CopyStatus::Down if is_stopped(view, id) => "stopped",
+        CopyStatus::Down => "down",
+    };
+    let position = patroni::position(view.store, id)
+        .map(|(timeline, lsn)| format!("{timeline}:{:X}/{:X}", lsn >> 32, lsn & 0xffff_ffff));
+    DatabaseCopy {
+        name: id.to_string(),
+        node: view.state.node_name(database.copies[&id].node),
+        role: role.to_owned(),
+        lag_bytes: view.lag(id),
+        version: report.map(|report| report.version.clone()).unwrap_or_default(),
+        free_bytes: report.and_then(|report| report.disk).map(|disk| disk.free),
+        position: position.unwrap_or_default(),
+    }
+}
+
+fn backups_view(view: DatabaseView<'_>) -> DatabaseBackups {
+    let status = &view.store.backups;
+    let node = || {
+        Some(format!("node {}", view.state.node_name(view.environment(DatabasePart::Backups)?.volume_node?)))
+    };
+    let (restorable_from_ms, restorable_until_ms) = view.store.restorable_span().unzip();
+    DatabaseBackups {
+        place: view
+            .database
+            .settings
+            .destination
+            .clone()
+            .or_else(node)
+            .unwrap_or_else(|| IN_CLUSTER.to_owned()),
+        restorable_from_ms,
+        restorable_until_ms,
+        newest_ms: status.newest,
+        bytes: status.bytes,
+        failure: view.backup_failure().unwrap_or_default(),
+        tested_ms: status.tested_at,
+        test_failure: status.test_failure.clone().unwrap_or_default(),
+        requested: status.handled_request < view.database.backup_request,
+    }
+}

@@ -1,0 +1,265 @@
+//! `temps databases`: creates, links, changes and restores managed PostgreSQL databases.
+
+mod args;
+mod connect;
+mod dumps;
+mod view;
+mod wait;
+
+use serde_json::json;
+use temps_core::version::DATABASES_FORMAT;
+use temps_wire::client::{Api, Client};
+use temps_wire::proto::{
+    CreateDatabaseRequest, Database, DatabaseCopyRequest, DatabaseLink, DatabaseName, DatabaseOptions,
+    LinkDatabaseRequest, ListDatabasesRequest, ListProjectsRequest, UnlinkDatabaseRequest,
+    UpdateDatabaseRequest,
+};
+use temps_wire::wording::databases as wording;
+
+use self::args::{LinkArgs, WaitArgs, parse_time};
+use self::wait::{Goal, follow};
+use super::{Console, versions};
+use crate::exit::{Code, Failure};
+use crate::screen::escape;
+use crate::settings::ConfirmArgs;
+
+pub(super) use args::DatabasesCommand;
+
+pub(super) async fn run(console: &mut Console, command: DatabasesCommand) -> Result<Code, Failure> {
+    versions::require(console, DATABASES_FORMAT, "`temps databases`").await?;
+    let client = console.client()?;
+    match command {
+        DatabasesCommand::List => {
+            let databases = client.send(&ListDatabasesRequest {}, Api::list_databases).await?.databases;
+            let value = json!({ "databases": databases.iter().map(view::to_json).collect::<Vec<_>>() });
+            print(console, &value, &view::table(&databases))
+        }
+        DatabasesCommand::Show { database } => print_database(console, &fetch(&client, &database).await?),
+        DatabasesCommand::Create { database, link, options, wait } => {
+            let request = CreateDatabaseRequest {
+                database,
+                options: Some(options.into()),
+                ..CreateDatabaseRequest::default()
+            };
+            create(console, request, &link, wait).await
+        }
+        DatabasesCommand::Restore { database, to, new_name, link, options, wait } => {
+            let request = CreateDatabaseRequest {
+                database: new_name,
+                options: Some(options.into()),
+                restore_from: database,
+                restore_to_ms: to.map(|text| parse_time(&text, &console.screen.options.zone)).transpose()?,
+                ..CreateDatabaseRequest::default()
+            };
+            create(console, request, &link, wait).await
+        }
+        DatabasesCommand::Update { database, options, wait, consent } => {
+            update(console, database, options.into(), wait, consent).await
+        }
+        DatabasesCommand::Link { database, link: args } => {
+            let link = to_link(console, &args)
+                .ok_or_else(|| Failure::usage("name the application with --for PROJECT"))?;
+            if !client.send(&ListProjectsRequest {}, Api::list_projects).await?.names.contains(&link.project)
+            {
+                console
+                    .screen
+                    .warn(&escape(&format!("there is no project {} yet; the link creates it", link.project)));
+            }
+            let request = LinkDatabaseRequest { database, link: Some(link.clone()), replace: args.replace };
+            let no_change = client.send(&request, Api::link_database).await?.no_change;
+            print(
+                console,
+                &json!({ "database": request.database, "no_change": no_change }),
+                &describe_link(&link),
+            )
+        }
+        DatabasesCommand::Unlink { database, project, environment, consent } => {
+            let environment = console.settings.environment(environment.as_deref()).value;
+            confirm(
+                console,
+                &format!(
+                    "Close the connections of {project} ({environment}) to {database}, and refuse new ones?"
+                ),
+                consent,
+            )?;
+            let request = UnlinkDatabaseRequest { database, project, environment };
+            client.send(&request, Api::unlink_database).await?;
+            print(console, &json!({ "database": request.database, "no_change": false }), "Unlinked.")
+        }
+        DatabasesCommand::Url { database } => {
+            let url = client.send(&DatabaseName { database }, Api::show_database_url).await?.url;
+            print(console, &json!({ "url": url }), &escape(&url))
+        }
+        DatabasesCommand::Connect { database, port, psql_args } => {
+            connect::run(console, database, port, &psql_args).await
+        }
+        DatabasesCommand::Import { database, file } => dumps::import(console, &database, &file).await,
+        DatabasesCommand::Export { database, file, sql } => {
+            dumps::export(console, &database, &file, sql).await
+        }
+        DatabasesCommand::Backup { database, wait } => {
+            let changed =
+                client.send(&DatabaseName { database: database.clone() }, Api::back_up_database).await?;
+            follow(console, &database, changed, Goal::Tested, wait).await
+        }
+        DatabasesCommand::Switch { database, to, wait, consent } => {
+            confirm_if_unpooled(console, &fetch(&client, &database).await?, consent)?;
+            let request = DatabaseCopyRequest { database, copy: to.unwrap_or_default() };
+            let changed = client.send(&request, Api::switch_database).await?;
+            follow(console, &request.database, changed, Goal::Switched, wait).await
+        }
+        DatabasesCommand::Promote { database, copy, wait, consent } => {
+            let question =
+                escape(&format!("Promote {copy}? Confirmed writes that it lacks are lost for good."));
+            let mode = console.settings.confirm_mode(consent);
+            console.screen.confirm_by_name(&question, &database, mode)?;
+            let request = DatabaseCopyRequest { database, copy };
+            let changed = client.send(&request, Api::promote_database).await?;
+            follow(console, &request.database, changed, Goal::HasPrimary, wait).await
+        }
+        DatabasesCommand::Rm { database, consent } => {
+            let name = escape(&fetch(&client, &database).await?.name);
+            let mode = console.settings.confirm_mode(consent);
+            console.screen.confirm_by_name(
+                &format!("Remove {name}? Temps cannot restore it afterwards."),
+                &name,
+                mode,
+            )?;
+            client.send(&DatabaseName { database }, Api::remove_database).await?;
+            let text = format!(
+                "Removed {name}. Its volumes are kept until you delete them; see  temps volumes list -p {name}"
+            );
+            print(console, &json!({ "removed": name }), &text)
+        }
+    }
+}
+
+async fn create(
+    console: &mut Console,
+    request: CreateDatabaseRequest,
+    args: &LinkArgs,
+    wait: WaitArgs,
+) -> Result<Code, Failure> {
+    let (client, link) = (console.client()?, to_link(console, args));
+    // A URL that works is replaced only by another that does.
+    let links_later = args.replace && !wait.detach;
+    let request = CreateDatabaseRequest {
+        link: link.clone().filter(|_| !links_later),
+        replace: args.replace,
+        ..request
+    };
+    let changed = client.send(&request, Api::create_database).await?;
+    let outcome = wait::complete(console, &request.database, changed, Goal::Settled, wait).await;
+    outcome.map_err(
+        |failure| if links_later { failure.help("the application was not linked") } else { failure },
+    )?;
+    if links_later {
+        let request =
+            LinkDatabaseRequest { database: request.database.clone(), link: link.clone(), replace: true };
+        client.send(&request, Api::link_database).await?;
+    }
+    let code = print_database(console, &fetch(&client, &request.database).await?)?;
+    if let Some(link) = &link {
+        console.screen.note(&describe_link(link));
+    }
+    Ok(code)
+}
+
+async fn update(
+    console: &mut Console,
+    name: String,
+    options: DatabaseOptions,
+    wait: WaitArgs,
+    consent: ConfirmArgs,
+) -> Result<Code, Failure> {
+    let client = console.client()?;
+    let (database, rebuild) = (fetch(&client, &name).await?, options == DatabaseOptions::default());
+    let old = database.options.clone().unwrap_or_default();
+    if !options.backups_to.is_empty() && options.backups_to != old.backups_to {
+        confirm(
+            console,
+            &format!("The restorable span of {name} begins again in {}. Continue?", options.backups_to),
+            consent,
+        )?;
+    }
+    if options.copies.is_some_and(|copies| copies < old.copies())
+        || options.keep_days.is_some_and(|days| days < old.keep_days())
+    {
+        confirm(console, &format!("This deletes standbys or backups of {name}. Continue?"), consent)?;
+    }
+    if rebuild || options.memory_bytes.is_some() || !options.extensions.is_empty() {
+        if database.copies.len() == 1 {
+            confirm(
+                console,
+                &format!("{name} has a single copy, which is down while it restarts. Continue?"),
+                consent,
+            )?;
+        } else {
+            confirm_if_unpooled(console, &database, consent)?;
+        }
+    }
+    let request = UpdateDatabaseRequest { database: name, options: Some(options), rebuild };
+    let changed = client.send(&request, Api::update_database).await?;
+    follow(console, &request.database, changed, Goal::Settled, wait).await
+}
+
+fn confirm_if_unpooled(
+    console: &mut Console,
+    database: &Database,
+    consent: ConfirmArgs,
+) -> Result<(), Failure> {
+    let unpooled: Vec<_> =
+        database.links.iter().filter(|link| !link.pool).map(wording::application).collect();
+    if unpooled.is_empty() || database.copies.is_empty() {
+        return Ok(());
+    }
+    confirm(
+        console,
+        &format!(
+            "Without the pool, the switchover closes the connections of {}. Continue?",
+            unpooled.join(", ")
+        ),
+        consent,
+    )
+}
+
+fn confirm(console: &mut Console, question: &str, consent: ConfirmArgs) -> Result<(), Failure> {
+    let mode = console.settings.confirm_mode(consent);
+    console.screen.confirm(&escape(question), mode)
+}
+
+fn to_link(console: &Console, args: &LinkArgs) -> Option<DatabaseLink> {
+    let environment = console.settings.environment(args.environment.as_deref()).value;
+    Some(DatabaseLink {
+        project: args.project.clone()?,
+        environment,
+        variable: args.variable.clone(),
+        pool: args.pool,
+    })
+}
+
+fn describe_link(link: &DatabaseLink) -> String {
+    escape(&format!(
+        "{} gets the secret {} with its next deployment or `temps restart`.",
+        wording::application(link),
+        link.variable
+    ))
+}
+
+async fn fetch(client: &Client, name: &str) -> Result<Database, Failure> {
+    Ok(client.send(&DatabaseName { database: name.to_owned() }, Api::get_database).await?)
+}
+
+fn print_database(console: &mut Console, database: &Database) -> Result<Code, Failure> {
+    let text = view::describe(database, &console.screen.options.zone);
+    print(console, &view::to_json(database), &text)
+}
+
+fn print(console: &mut Console, value: &serde_json::Value, text: &str) -> Result<Code, Failure> {
+    if console.screen.is_json() {
+        console.screen.print_json(value)?;
+    } else {
+        console.screen.print(text)?;
+    }
+    Ok(Code::Success)
+}

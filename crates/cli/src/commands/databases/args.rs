@@ -1,0 +1,277 @@
+//! The command line of `temps databases`.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use jiff::Timestamp;
+use jiff::civil::DateTime;
+use jiff::tz::TimeZone;
+use temps_project::file::parse_memory;
+use temps_wire::proto::DatabaseOptions;
+
+use crate::commands::parse_duration;
+use crate::exit::Failure;
+use crate::settings::ConfirmArgs;
+use crate::timeline::now_ms;
+
+#[derive(Clone, Debug, clap::Subcommand)]
+pub enum DatabasesCommand {
+    /// Start PostgreSQL with failover and backups
+    #[command(after_help = "Example:\n  temps databases create shop-db --for shop --pool")]
+    Create {
+        /// The name, which is also the database's project and host name
+        database: String,
+        #[command(flatten)]
+        link: LinkArgs,
+        #[command(flatten)]
+        options: OptionArgs,
+        #[command(flatten)]
+        wait: WaitArgs,
+    },
+    /// List the databases
+    #[command(visible_alias = "ls")]
+    List,
+    /// Show a database's roles, lag, size, restorable span and last restore test
+    Show {
+        /// The database's name
+        database: String,
+    },
+    /// Let an application reach a database, and give it the URL as a secret
+    Link {
+        /// The database's name
+        database: String,
+        #[command(flatten)]
+        link: LinkArgs,
+    },
+    /// Close an application's connections to a database, and remove its secret
+    Unlink {
+        /// The database's name
+        database: String,
+        /// The application's project
+        #[arg(long = "from", alias = "for", value_name = "PROJECT")]
+        project: String,
+        /// The application's environment [default: production]
+        #[arg(short, long, value_name = "NAME")]
+        environment: Option<String>,
+        #[command(flatten)]
+        consent: ConfirmArgs,
+    },
+    /// Print the URL, with the password, that linked applications use
+    Url {
+        /// The database's name
+        database: String,
+    },
+    /// Run this machine's psql on a database, or open a local port for other tools
+    #[command(
+        after_help = "Examples:\n  temps databases connect shop-db -- -c 'select count(*) from orders'\n  temps databases connect shop-db --port 5433"
+    )]
+    Connect {
+        /// The database's name
+        database: String,
+        /// Listen on this port of 127.0.0.1 until Ctrl-C, and print the URL; 0 picks a free port
+        #[arg(long, conflicts_with = "psql_args")]
+        port: Option<u16>,
+        /// Arguments for psql
+        #[arg(last = true, value_name = "ARGUMENT")]
+        psql_args: Vec<String>,
+    },
+    /// Load a dump in one transaction
+    Import {
+        /// The database's name
+        database: String,
+        /// SQL, or pg_dump's custom or tar format, optionally gzipped; - for stdin
+        file: PathBuf,
+    },
+    /// Save a dump in pg_dump's custom format
+    Export {
+        /// The database's name
+        database: String,
+        /// A new file; - for stdout
+        file: PathBuf,
+        /// Write SQL instead; the default for a file named *.sql
+        #[arg(long)]
+        sql: bool,
+    },
+    /// Make a backup now, and test that it can be restored
+    Backup {
+        /// The database's name
+        database: String,
+        #[command(flatten)]
+        wait: WaitArgs,
+    },
+    /// Create a new database with the data that another one had at a given time
+    #[command(
+        after_help = "Examples:\n  temps databases restore shop-db --to '2026-12-17 14:05' --as shop-db-2\n  \
+        temps databases restore shop-db --as shop-db-preview --copies 1 --for shop -e preview"
+    )]
+    Restore {
+        /// The database whose backups are read; it is not changed
+        database: String,
+        /// A local time, a time with an offset, or a duration such as '10m ago' [default: the latest]
+        #[arg(long, value_name = "TIME")]
+        to: Option<String>,
+        /// The name of the new database
+        #[arg(long = "as", value_name = "NAME")]
+        new_name: String,
+        #[command(flatten)]
+        link: LinkArgs,
+        #[command(flatten)]
+        options: OptionArgs,
+        #[command(flatten)]
+        wait: WaitArgs,
+    },
+    /// Make a standby the primary, without losing a write
+    Switch {
+        /// The database's name
+        database: String,
+        /// A copy or its node [default: the synchronous standby]
+        #[arg(long, value_name = "COPY")]
+        to: Option<String>,
+        #[command(flatten)]
+        wait: WaitArgs,
+        #[command(flatten)]
+        consent: ConfirmArgs,
+    },
+    /// Change a database's options; without any, install the newest minor version
+    Update {
+        /// The database's name
+        database: String,
+        #[command(flatten)]
+        options: OptionArgs,
+        #[command(flatten)]
+        wait: WaitArgs,
+        #[command(flatten)]
+        consent: ConfirmArgs,
+    },
+    /// Give a database without a primary one that may lack confirmed writes
+    Promote {
+        /// The database's name
+        database: String,
+        /// A copy or its node
+        copy: String,
+        #[command(flatten)]
+        wait: WaitArgs,
+        #[command(flatten)]
+        consent: ConfirmArgs,
+    },
+    /// Remove a database that no application is linked to
+    #[command(visible_alias = "remove")]
+    Rm {
+        /// The database's name
+        database: String,
+        #[command(flatten)]
+        consent: ConfirmArgs,
+    },
+}
+
+#[derive(Clone, Debug, clap::Args)]
+pub struct LinkArgs {
+    /// The project of the application to link
+    #[arg(long = "for", value_name = "PROJECT")]
+    pub(super) project: Option<String>,
+    /// The application's environment; `preview` for all its previews [default: production]
+    #[arg(short, long, value_name = "NAME", requires = "project")]
+    pub(super) environment: Option<String>,
+    /// The secret that gets the URL
+    #[arg(long, value_name = "NAME", default_value = "DATABASE_URL", requires = "project")]
+    pub(super) variable: String,
+    /// Connect through PgBouncer in transaction mode, so that switchovers fail no request
+    #[arg(long, requires = "project")]
+    pub(super) pool: bool,
+    /// Replace the value that the variable has now
+    #[arg(long, requires = "project")]
+    pub(super) replace: bool,
+}
+
+#[derive(Clone, Debug, clap::Args)]
+pub struct OptionArgs {
+    /// 1 or 3; a new database gets 3 if there are three nodes
+    #[arg(long, value_name = "N")]
+    copies: Option<u32>,
+    /// The memory limit of each copy; a new database gets 1G
+    #[arg(long, value_name = "SIZE", value_parser = parse_memory)]
+    memory: Option<u64>,
+    /// Add an extension, such as vector or postgis; can be repeated
+    #[arg(long, value_name = "NAME", value_delimiter = ',')]
+    extension: Vec<String>,
+    /// A bucket of `temps backups`, or `cluster` for a volume, which a new database gets
+    #[arg(long, value_name = "NAME")]
+    backups_to: Option<String>,
+    /// How many days stay restorable; a new database gets 14
+    #[arg(long, value_name = "DAYS")]
+    keep_days: Option<u32>,
+}
+
+#[derive(Clone, Copy, Debug, clap::Args)]
+pub struct WaitArgs {
+    /// Return as soon as the work has begun
+    #[arg(long)]
+    pub(super) detach: bool,
+    /// How long to wait; the work continues after a timeout
+    #[arg(long, value_name = "DURATION", default_value = "1h", value_parser = parse_duration)]
+    pub(super) timeout: Duration,
+}
+
+impl From<OptionArgs> for DatabaseOptions {
+    fn from(OptionArgs { copies, memory, extension, backups_to, keep_days }: OptionArgs) -> Self {
+        Self {
+            copies,
+            memory_bytes: memory,
+            extensions: extension,
+            backups_to: backups_to.unwrap_or_default(),
+            keep_days,
+        }
+    }
+}
+
+/// Returns Unix milliseconds. A local time that occurs twice, or never, is refused.
+pub(super) fn parse_time(text: &str, zone: &TimeZone) -> Result<u64, Failure> {
+    let invalid = |reason: &str| {
+        Failure::usage(format!("{text:?} {reason}"))
+            .help("use a time such as '2026-12-17 14:05', '2026-12-17 14:05:30+01:00' or '10m ago'")
+    };
+    let text = text.trim().replace(" UTC", "Z").replace(" +", "+").replace(" -", "-");
+    if let Some(age) = text.strip_suffix(" ago").and_then(|age| parse_duration(age).ok()) {
+        return Ok(now_ms().saturating_sub(u64::try_from(age.as_millis()).unwrap_or(u64::MAX)));
+    }
+    let time = match (text.parse::<Timestamp>(), text.parse::<DateTime>()) {
+        (Ok(time), _) => time,
+        (_, Ok(local)) if text.contains(':') && !text.contains('[') => zone
+            .to_ambiguous_timestamp(local)
+            .unambiguous()
+            .map_err(|_| invalid("is in a change of daylight saving time, and needs an offset"))?,
+        _ => return Err(invalid("is not a date with a time")),
+    };
+    u64::try_from(time.as_millisecond()).map_err(|_| invalid("is too long ago"))
+}
+
+#[cfg(test)]
+mod tests {
+    use jiff::tz::TimeZone;
+
+    use super::parse_time;
+
+    #[test]
+    fn restore_time_is_read_in_the_local_zone_and_never_guessed() {
+        let berlin = TimeZone::posix("CET-1CEST,M3.5.0,M10.5.0/3").unwrap();
+        for text in [
+            "2026-12-17 14:05",
+            "2026-12-17T13:05:00Z",
+            "2026-12-17 13:05:00 UTC",
+            "2026-12-17 08:05:00.000-05",
+            "2026-12-17 14:05 +0100",
+        ] {
+            assert_eq!(parse_time(text, &berlin), Ok(1_797_512_700_000), "{text}");
+        }
+        for text in [
+            "2026-10-25 02:30",
+            "2026-03-29 02:30",
+            "2026-12-17",
+            "14:05",
+            "yesterday",
+            "2026-12-17 14:05[Asia/Tokyo]",
+        ] {
+            assert!(parse_time(text, &berlin).is_err(), "{text}");
+        }
+    }
+}

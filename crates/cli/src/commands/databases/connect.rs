@@ -1,0 +1,122 @@
+//! Relays local connections to a database's primary, through the API of any node.
+
+use std::io;
+use std::net::Ipv4Addr;
+
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
+use serde_json::json;
+use temps_core::databases::APP_ROLE;
+use temps_wire::client::{Api, Client, ClientError};
+use temps_wire::proto::{CommandInput, CommandOutput, DatabaseName, StartCommand};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::{TcpListener, TcpStream};
+use tokio::process::Command;
+use tokio::sync::mpsc;
+use tonic::Streaming;
+
+use super::{Console, print};
+use crate::commands::exec::open_stream;
+use crate::exit::{Code, Failure};
+use crate::screen::escape;
+use crate::watch::wait_for_interrupt;
+
+pub(super) async fn run(
+    console: &mut Console,
+    database: String,
+    port: Option<u16>,
+    psql_args: &[String],
+) -> Result<Code, Failure> {
+    let client = console.client()?;
+    let password =
+        client.send(&DatabaseName { database: database.clone() }, Api::show_database_url).await?.password;
+    let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, port.unwrap_or(0))).await;
+    let listener = listener.map_err(|error| {
+        Failure::other(format!("cannot listen on the local port: {error}")).help("--port 0 picks a free one")
+    })?;
+    let address = listener.local_addr()?;
+    if port.is_some() {
+        let url = format!("postgresql://{APP_ROLE}:{password}@{address}/{APP_ROLE}");
+        print(console, &json!({ "url": url }), &escape(&url))?;
+        console.screen.note("Press Ctrl-C to close the port.");
+    }
+    let session = async {
+        if port.is_none() {
+            return run_psql(address.port(), &password, psql_args).await;
+        }
+        wait_for_interrupt().await;
+        Ok(Code::Success)
+    };
+    tokio::pin!(session);
+    let mut connections = FuturesUnordered::new();
+    loop {
+        tokio::select! {
+            biased;
+            Some(result) = connections.next() => if let Err(Failure { message, .. }) = result {
+                console.screen.warn(&message);
+            },
+            result = &mut session => return result,
+            accepted = listener.accept() => connections.push(relay(&client, &database, accepted?.0)),
+        }
+    }
+}
+
+async fn run_psql(port: u16, password: &str, arguments: &[String]) -> Result<Code, Failure> {
+    let mut command = Command::new("psql");
+    command.args(arguments).env_remove("PGSERVICE").env_remove("PGHOSTADDR");
+    command.envs([("PGHOST", "127.0.0.1"), ("PGPORT", &port.to_string()), ("PGSSLMODE", "disable")]);
+    command.envs([("PGUSER", APP_ROLE), ("PGDATABASE", APP_ROLE), ("PGPASSWORD", password)]);
+    let mut psql = command.spawn().map_err(|error| match error.kind() {
+        io::ErrorKind::NotFound => Failure::other("psql is not installed on this machine")
+            .help("install PostgreSQL's client, or use --port with another tool"),
+        _ => Failure::other(format!("cannot start psql: {error}")),
+    })?;
+    loop {
+        tokio::select! {
+            status = psql.wait() => return Ok(Code::Command(status?.code().and_then(|code| u8::try_from(code).ok()).unwrap_or(1))),
+            // Ctrl-C is meant for psql, which cancels its query.
+            () = wait_for_interrupt() => {}
+        }
+    }
+}
+
+/// Starts one of the operations that run beside the primary.
+pub(super) async fn open(
+    client: &Client,
+    database: &str,
+    operation: &str,
+) -> Result<(Streaming<CommandOutput>, mpsc::Sender<CommandInput>), Failure> {
+    let start = StartCommand {
+        project: database.to_owned(),
+        database_operation: operation.to_owned(),
+        ..StartCommand::default()
+    };
+    open_stream(client, start, |mut api: Api, input| async move { api.run_command(input).await }).await
+}
+
+async fn relay(client: &Client, database: &str, stream: TcpStream) -> Result<(), Failure> {
+    let (mut output, input) = open(client, database, "connect").await?;
+    stream.set_nodelay(true)?;
+    let (mut reader, mut writer) = stream.into_split();
+    tokio::spawn(async move {
+        let mut buffer = vec![0; 64 << 10];
+        while let Ok(length @ 1..) = reader.read(&mut buffer).await {
+            if input
+                .send(CommandInput { typed: buffer[..length].to_vec().into(), ..CommandInput::default() })
+                .await
+                .is_err()
+            {
+                break;
+            }
+        }
+    });
+    while let Some(message) = output.message().await.map_err(ClientError::from)? {
+        if message.stream == "err" {
+            return Err(Failure::other(escape(String::from_utf8_lossy(&message.text).trim())));
+        }
+        if message.exit_code.is_some() || writer.write_all(&message.text).await.is_err() {
+            break;
+        }
+    }
+    Ok(())
+}

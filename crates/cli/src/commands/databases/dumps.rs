@@ -1,0 +1,121 @@
+//! Imports and exports dumps. PostgreSQL's programs run beside the primary, so their version always fits.
+
+use std::fs::File;
+use std::io::{self, BufRead, BufReader, Read, Write};
+use std::path::Path;
+
+use serde_json::json;
+use tempfile::NamedTempFile;
+use temps_core::databases::END_OF_DUMP;
+use temps_core::text;
+use temps_wire::client::ClientError;
+use temps_wire::proto::CommandOutput;
+use tonic::Streaming;
+
+use super::connect::open;
+use super::{Console, print};
+use crate::commands::exec::forward_input;
+use crate::exit::{Code, Failure};
+use crate::screen::{Screen, escape};
+use crate::watch::wait_for_interrupt;
+
+const STANDARD_STREAM: &str = "-";
+
+pub(super) async fn import(console: &mut Console, database: &str, path: &Path) -> Result<Code, Failure> {
+    let full_path = console.cwd.join(path);
+    let dump: Box<dyn BufRead + Send> = if path == Path::new(STANDARD_STREAM) {
+        console.screen.take_input()
+    } else if full_path.is_dir() {
+        return Err(file_error(path, "is a directory")
+            .help(format!("use  pg_restore -f - DIRECTORY | temps databases import {database} -")));
+    } else {
+        Box::new(BufReader::new(File::open(full_path).map_err(|error| file_error(path, error))?))
+    };
+    let (output, input) = open(&console.client()?, database, "import").await?;
+    forward_input(Box::new(dump.chain(END_OF_DUMP)), input);
+    receive(&mut console.screen, output, |_, _| Ok(())).await?;
+    print(
+        console,
+        &json!({ "database": database, "imported": true }),
+        &escape(&format!("Imported the dump into {database}.")),
+    )
+}
+
+/// The file appears only when it is complete.
+pub(super) async fn export(
+    console: &mut Console,
+    database: &str,
+    path: &Path,
+    is_sql: bool,
+) -> Result<Code, Failure> {
+    let (client, full_path) = (console.client()?, console.cwd.join(path));
+    let operation = if is_sql || path.extension().is_some_and(|extension| extension == "sql") {
+        "export-sql"
+    } else {
+        "export"
+    };
+    if path == Path::new(STANDARD_STREAM) {
+        if console.screen.options.is_tty.stdout && !is_sql {
+            return Err(Failure::usage("the custom format is binary")
+                .help("name a file, redirect the output, or use --sql"));
+        }
+        let (output, _input) = open(&client, database, operation).await?;
+        return receive(&mut console.screen, output, Screen::write_stdout).await.map(|()| Code::Success);
+    }
+    if path.extension().is_some_and(|extension| {
+        ["gz", "tgz", "bz2", "xz", "zst", "zip", "tar"].iter().any(|other| extension == *other)
+    }) {
+        return Err(file_error(path, "an export is not in that format")
+            .help("name it *.dump, which is compressed, or *.sql"));
+    }
+    if full_path.exists() {
+        return Err(file_error(path, "exists").help("choose another name, or remove the file"));
+    }
+    let mut file = NamedTempFile::new_in(full_path.parent().unwrap_or(&console.cwd))
+        .map_err(|error| file_error(path, error.kind()))?;
+    let (output, _input) = open(&client, database, operation).await?;
+    receive(&mut console.screen, output, |_, bytes| file.write_all(bytes)).await?;
+    file.as_file().sync_all()?;
+    let bytes =
+        file.persist_noclobber(&full_path).map_err(|error| file_error(path, error.error))?.metadata()?.len();
+    let name = path.display().to_string();
+    print(
+        console,
+        &json!({ "database": database, "file": name, "bytes": bytes }),
+        &escape(&format!("Saved {name} ({}).", text::bytes(bytes))),
+    )
+}
+
+/// Passes the operation's output to `write`. Its diagnostics are notes if it succeeds, and otherwise the error.
+async fn receive(
+    screen: &mut Screen,
+    mut output: Streaming<CommandOutput>,
+    mut write: impl FnMut(&mut Screen, &[u8]) -> io::Result<()>,
+) -> Result<(), Failure> {
+    let (mut diagnostics, mut interrupt) = (Vec::new(), std::pin::pin!(wait_for_interrupt()));
+    let code = loop {
+        let message = tokio::select! {
+            () = &mut interrupt => return Err(Failure::new(Code::Interrupted, "interrupted")),
+            message = output.message() => message.map_err(ClientError::from)?,
+        };
+        match message.ok_or_else(|| Failure::other("the connection was lost before the result was known"))? {
+            CommandOutput { exit_code: Some(code), .. } => break code,
+            CommandOutput { stream, text, .. } if stream == "err" => diagnostics.extend_from_slice(&text),
+            CommandOutput { text, .. } => write(screen, &text)?,
+        }
+    };
+    let diagnostics = String::from_utf8_lossy(&diagnostics);
+    let mut lines = diagnostics.lines().map(escape);
+    if code == 0 {
+        lines.for_each(|line| screen.note(&line));
+        return Ok(());
+    }
+    let failure = Failure::other(
+        lines.next().unwrap_or_else(|| format!("the operation was ended with exit code {code}")),
+    );
+    Err(lines.fold(failure, Failure::help))
+}
+
+fn file_error(path: &Path, error: impl std::fmt::Display) -> Failure {
+    Failure::usage(escape(&format!("{}: {error}", path.display())))
+}

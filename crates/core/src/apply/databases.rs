@@ -1,0 +1,168 @@
+//! Users' requests about managed databases.
+
+mod create;
+mod guard;
+mod links;
+mod steps;
+mod store;
+
+use super::{ApplyContext, ApplyResult, done, not_found, unchanged};
+use crate::command::{DatabaseRequest, Lifecycle, Rejection};
+use crate::databases::{self, DatabaseView, patroni};
+use crate::model::{CopyId, CopyStatus, Database, DatabaseEvent, DatabaseStore, EventKind, ProjectId};
+use crate::nodes::drain::display_name;
+
+fn conflict(reason: impl Into<String>) -> Rejection {
+    Rejection::Conflict { reason: reason.into() }
+}
+
+impl ApplyContext<'_> {
+    pub(super) fn apply_database_request(&mut self, name: &str, request: &DatabaseRequest) -> ApplyResult {
+        let id = self.require_database(name).map(|view| view.database.id);
+        match request {
+            DatabaseRequest::Create(new) => self.create_database(name, new),
+            DatabaseRequest::Update { changes, context } => {
+                self.update_database(id?, changes, context.as_ref())
+            }
+            DatabaseRequest::Link(link) => self.link_database(id?, link),
+            DatabaseRequest::Unlink { project, environment } => {
+                self.unlink_database(id?, project, environment)
+            }
+            DatabaseRequest::Switch { to } => self.request_switch(id?, *to),
+            DatabaseRequest::Promote { copy } => self.force_promotion(id?, *copy),
+            DatabaseRequest::Backup => {
+                let id = id?;
+                self.require_primary(id)?;
+                self.database_mut(id).backup_request = self.index;
+                done()
+            }
+            DatabaseRequest::ShowUrl => id.and_then(|_| done()),
+            DatabaseRequest::Remove => self.remove_database(id?),
+        }
+    }
+
+    fn require_database(&self, name: &str) -> Result<DatabaseView<'_>, Rejection> {
+        let view = databases::find(self.state, name).filter(|view| !view.database.is_removed);
+        view.ok_or_else(|| not_found(format!("database {name:?}")))
+    }
+
+    fn view(&self, id: ProjectId) -> DatabaseView<'_> {
+        DatabaseView::new(self.state, &self.state.databases[&id])
+    }
+
+    fn database_mut(&mut self, id: ProjectId) -> &mut Database {
+        self.state.databases.get_mut(&id).expect("the caller has found the database")
+    }
+
+    fn store_mut(&mut self, id: ProjectId) -> &mut DatabaseStore {
+        self.state.database_stores.get_mut(&id).expect("every database has a store")
+    }
+
+    fn emit_database_event(&mut self, id: ProjectId, change: DatabaseEvent) {
+        self.emit(None, Some(self.state.databases[&id].image), EventKind::Database { change });
+    }
+
+    fn require_primary(&self, id: ProjectId) -> Result<CopyId, Rejection> {
+        let database = &self.state.databases[&id];
+        let name = &database.name;
+        database
+            .primary()
+            .ok_or_else(|| conflict(format!("{name} has no primary; see `temps databases show {name}`")))
+    }
+
+    fn request_switch(&mut self, id: ProjectId, to: Option<CopyId>) -> ApplyResult {
+        let (view, primary) = (self.view(id), self.require_primary(id)?);
+        let name = &view.database.name;
+        if view.database.switch.is_some() {
+            return Err(conflict(format!("{name} is switching over already; try again in a moment")));
+        }
+        if to == Some(primary) {
+            return unchanged();
+        }
+        let Some(target) = view.candidates().into_iter().find(|copy| to.is_none_or(|to| to == *copy)) else {
+            let subject = to.map_or_else(|| format!("{name} has no"), |to| format!("{to} is not a"));
+            return Err(conflict(format!(
+                "{subject} standby that is up to date and on a node in service; see `temps databases show {name}`"
+            )));
+        };
+        self.begin_switch(id, target);
+        done()
+    }
+
+    fn force_promotion(&mut self, id: ProjectId, copy: CopyId) -> ApplyResult {
+        let database = &self.state.databases[&id];
+        let name = &database.name;
+        let is_running =
+            |id: &CopyId| matches!(database.status_of(*id), CopyStatus::Disconnected | CopyStatus::Streaming);
+        if let Some(holder) = database.lock_holder {
+            return Err(conflict(format!(
+                "{holder} is the primary of {name}; to move that role safely, use `temps databases switch {name}`"
+            )));
+        }
+        if let Some(other) = database.promotable.iter().find(|other| **other != copy && is_running(other)) {
+            return Err(conflict(format!(
+                "{other} is running and has every confirmed write; wait for it to take over, or promote it"
+            )));
+        }
+        if !is_running(&copy) {
+            return Err(conflict(format!(
+                "{copy} is not a running standby; see `temps databases show {name}`"
+            )));
+        }
+        let abandoned = (self.wall_time, self.view(id).store.archive.timeline);
+        let database = self.database_mut(id);
+        database.abandoned_timelines.push(abandoned);
+        (database.promotable, database.switch) = ([copy].into(), None);
+        self.store_mut(id).keys.remove(patroni::SYNC);
+        self.put_key(id, patroni::FAILOVER, patroni::failover_request(None, copy), None);
+        done()
+    }
+
+    fn remove_database(&mut self, id: ProjectId) -> ApplyResult {
+        let database = &self.state.databases[&id];
+        let name = database.name.clone();
+        let users: Vec<_> = database
+            .links
+            .keys()
+            .map(|id| display_name(self.state, self.state.environments.get(id)))
+            .collect();
+        if !users.is_empty() {
+            return Err(conflict(format!(
+                "{name} is linked to {}; use `temps databases unlink` first",
+                users.join(", ")
+            )));
+        }
+        self.check_no_restore_from(id)?;
+        self.apply_lifecycle(&Lifecycle::Remove { project: name, environment: None })?;
+        self.database_mut(id).is_removed = true;
+        done()
+    }
+
+    fn check_no_restore_from(&self, id: ProjectId) -> Result<(), Rejection> {
+        let restore = self
+            .state
+            .databases
+            .values()
+            .find(|other| other.pending_origin().is_some_and(|origin| origin.id == id));
+        restore.map_or(Ok(()), |Database { name, .. }| {
+            Err(conflict(format!(
+                "{name} is being restored from this database's backups; wait for it, or remove it"
+            )))
+        })
+    }
+
+    /// The recovered state may be older than the last failover, so it cannot tell which copies have every write.
+    pub(super) fn distrust_databases(&mut self) {
+        for id in self.state.databases.keys().copied().collect::<Vec<_>>() {
+            for copy in self.view(id).copy_ids().collect::<Vec<_>>() {
+                self.end_session(id, copy);
+            }
+            let database = self.database_mut(id);
+            database.switch = None;
+            if database.copies.len() > 1 {
+                database.promotable.clear();
+            }
+        }
+        self.state.databases.clear_changes();
+    }
+}

@@ -1,0 +1,256 @@
+//! Creates, restores and updates databases.
+
+use std::sync::Arc;
+
+use super::conflict;
+use crate::apply::{ApplyContext, ApplyResult, done, invalid, unchanged, validate};
+use crate::command::{DatabaseChanges, NewDatabase, Outcome, Rejection, Resource};
+use crate::databases::copies::available_nodes;
+use crate::databases::{DatabaseView, IMAGE_ENVIRONMENT, IN_CLUSTER, spec};
+use crate::model::{
+    Artifact, BackupTarget, CopyId, Database, DatabaseOrigin, DatabasePart, DatabaseSettings, DatabaseStore,
+    DeploymentKind, EnvironmentId, Millis, OverriddenValues, ProjectId, Release, ReleaseId, RepositoryStatus,
+    RuntimeKind, Source, Variables,
+};
+use crate::text;
+
+const DEFAULT_MEMORY: u64 = 1 << 30;
+/// Patroni, pgBackRest and their supervisor take about 100 MB of it.
+const MIN_MEMORY: u64 = 384 << 20;
+const DEFAULT_KEEP_DAYS: u32 = 14;
+const MAX_KEEP_DAYS: u32 = 3_650;
+
+impl ApplyContext<'_> {
+    pub(super) fn create_database(&mut self, name: &str, new: &NewDatabase) -> ApplyResult {
+        validate::name("database", name)?;
+        if name == "localhost" || !name.starts_with(|c: char| c.is_ascii_lowercase()) {
+            return Err(invalid(
+                "a database's name is its host name, so it must begin with a letter and must not be localhost",
+            ));
+        }
+        if self.state.project(name).is_some() || new.link.as_ref().is_some_and(|link| link.project == name) {
+            return Err(conflict(format!(
+                "{name} is already the name of a project or database; choose another name"
+            )));
+        }
+        let source = new.origin.as_ref().map(|(name, _)| self.require_database(name)).transpose()?;
+        let origin = source
+            .zip(new.origin.as_ref())
+            .map(|(view, (_, target))| self.resolve_origin(view, *target))
+            .transpose()?;
+        let defaults = self.default_settings(source);
+        let settings = self.changed_settings(&defaults, &new.changes)?;
+        self.check_nodes_for(&settings)?;
+        // A restore needs no package mirror while the origin's image exists.
+        let image = source
+            .and_then(DatabaseView::image)
+            .filter(|image| image.spec.variables.keys().eq(&settings.extensions));
+        let artifact = image.and_then(|release| release.artifact.clone());
+        let source = spec::image_source(&settings, &new.context, self.index);
+        self.check_nodes(None, &source, &spec::image_spec(&settings))?;
+        let mut database = Database {
+            name: name.to_owned(),
+            secret: new.secret.clone(),
+            is_strict: settings.copies > 1,
+            settings,
+            origin,
+            promotable: [CopyId::FIRST].into(),
+            ..Database::default()
+        };
+        if let Some(link) = &new.link {
+            self.add_link(&mut database, link)?;
+        }
+        database.image = self.ensure_environment(name, IMAGE_ENVIRONMENT);
+        let id = self.state.environments[&database.image].project;
+        self.state.databases.insert(id, Database { id, ..database });
+        self.state.database_stores.insert(id, DatabaseStore::default());
+        self.deploy_image(id, source, artifact)
+    }
+
+    pub(super) fn update_database(
+        &mut self,
+        id: ProjectId,
+        changes: &DatabaseChanges,
+        context: Option<&Artifact>,
+    ) -> ApplyResult {
+        let old = self.state.databases[&id].settings.clone();
+        let settings = self.changed_settings(&old, changes)?;
+        if settings.copies > old.copies || settings.memory > old.memory {
+            self.check_nodes_for(&settings)?;
+        }
+        let source = context.map(|context| spec::image_source(&settings, context, self.index));
+        match &source {
+            Some(source) => self.check_nodes(None, source, &spec::image_spec(&settings))?,
+            None if settings == old => return unchanged(),
+            None => {}
+        }
+        if settings.destination != old.destination {
+            // Only a primary can fill the new repository.
+            self.require_primary(id)?;
+            self.check_no_restore_from(id)?;
+            self.store_mut(id).backups = RepositoryStatus::default();
+        }
+        let database = self.database_mut(id);
+        database.is_strict = settings.copies > 1 && (database.is_strict || database.promotable.len() > 1);
+        database.settings = settings;
+        source.map_or_else(done, |source| self.deploy_image(id, source, None))
+    }
+
+    fn deploy_image(&mut self, id: ProjectId, source: Source, artifact: Option<Artifact>) -> ApplyResult {
+        let database = &self.state.databases[&id];
+        let (environment, spec) = (database.image, spec::image_spec(&database.settings));
+        if let Some(environment) = self.state.environments.get_mut(&environment) {
+            environment.scale = spec.processes.keys().map(|name| (name.clone(), 0)).collect();
+        }
+        let release = self.new_release(Release {
+            id: ReleaseId(0),
+            environment,
+            source,
+            artifact,
+            spec: Arc::new(spec),
+            overridden: OverriddenValues::default(),
+            variables: Variables::new(),
+            files: Variables::new(),
+            created_at: 0,
+        });
+        Ok(Outcome::Done(Resource::Deployment(self.queue_deployment(
+            environment,
+            release,
+            DeploymentKind::Deploy,
+            false,
+        ))))
+    }
+
+    /// Runs when a deployment of `environment` has ended. An extension that cannot be built would fail every later update.
+    pub(in crate::apply) fn drop_unbuilt_extensions(&mut self, environment: EnvironmentId) {
+        let is_building = self.state.open_deployments_of(environment).next().is_some();
+        let Some(view) = crate::databases::owner(self.state, environment).filter(|_| !is_building) else {
+            return;
+        };
+        if let Some(image) = view.image() {
+            let (id, built) = (view.database.id, image.spec.variables.keys().cloned().collect());
+            self.database_mut(id).settings.extensions = built;
+        }
+    }
+
+    fn default_settings(&self, origin: Option<DatabaseView<'_>>) -> DatabaseSettings {
+        // A node that is down counts, so that an outage does not silently yield a single copy.
+        let node_count = self.state.nodes.values().filter(|node| node.can_run(RuntimeKind::Docker)).count();
+        let copies = if node_count >= 3 { 3 } else { 1 };
+        if let Some(settings) = origin.map(|view| &view.database.settings) {
+            return DatabaseSettings { copies: copies.min(settings.copies), ..settings.clone() };
+        }
+        DatabaseSettings {
+            copies,
+            memory: DEFAULT_MEMORY,
+            keep_days: DEFAULT_KEEP_DAYS,
+            ..DatabaseSettings::default()
+        }
+    }
+
+    fn changed_settings(
+        &self,
+        old: &DatabaseSettings,
+        changes: &DatabaseChanges,
+    ) -> Result<DatabaseSettings, Rejection> {
+        let destination = match changes.destination.as_deref() {
+            None => old.destination.clone(),
+            Some(name) => match self.state.backup_destinations.get(name) {
+                Some(destination) => {
+                    check_bucket(name, &destination.target).map(|()| Some(name.to_owned()))?
+                }
+                None if name == IN_CLUSTER => None,
+                None => {
+                    return Err(invalid(format!(
+                        "there is no backup destination {name:?}; add it with `temps backups add`, or use `{IN_CLUSTER}`"
+                    )));
+                }
+            },
+        };
+        let settings = DatabaseSettings {
+            copies: changes.copies.unwrap_or(old.copies),
+            memory: changes.memory.unwrap_or(old.memory),
+            extensions: &old.extensions | &changes.extensions,
+            destination,
+            keep_days: changes.keep_days.unwrap_or(old.keep_days),
+        };
+        if ![1, 3].contains(&settings.copies) {
+            return Err(invalid(
+                "a database has 1 or 3 copies; with 2, the loss of either would stop all writes",
+            ));
+        }
+        if settings.memory < MIN_MEMORY {
+            return Err(invalid(format!("a database needs at least {}M of memory", MIN_MEMORY >> 20)));
+        }
+        if !(1..=MAX_KEEP_DAYS).contains(&settings.keep_days) {
+            return Err(invalid(format!("backups are kept for 1 to {MAX_KEEP_DAYS} days")));
+        }
+        let known = spec::EXTENSIONS.map(|(name, _)| name);
+        match settings.extensions.iter().find(|name| !known.contains(&name.as_str())) {
+            Some(name) => Err(invalid(format!(
+                "the extension {name:?} cannot be added; choose from {}. An application can create PostgreSQL's trusted extensions itself, such as pg_trgm, pgcrypto and citext",
+                known.join(", ")
+            ))),
+            None => Ok(settings),
+        }
+    }
+
+    fn check_nodes_for(&self, settings: &DatabaseSettings) -> Result<(), Rejection> {
+        if !self.state.nodes.values().any(|node| node.can_run(RuntimeKind::Docker)) {
+            return Err(invalid(
+                "databases run in containers, and no node of this cluster does; install Docker on the nodes and set `runtime = \"docker\"`",
+            ));
+        }
+        let count = available_nodes(self.state)
+            .filter(|n| n.facts.memory.is_none_or(|memory| memory.total >= settings.memory))
+            .count();
+        if count >= settings.copies {
+            return Ok(());
+        }
+        Err(conflict(format!(
+            "each copy needs its own node that is in service and has {} of memory, and there are {count} for {}; see `temps nodes list`, or lower --copies or --memory",
+            text::bytes(settings.memory),
+            settings.copies
+        )))
+    }
+
+    fn resolve_origin(
+        &self,
+        view: DatabaseView<'_>,
+        target: Option<Millis>,
+    ) -> Result<DatabaseOrigin, Rejection> {
+        let (database, store, name) = (view.database, view.store, &view.database.name);
+        let is_live = database.primary().is_some();
+        if database.settings.destination.is_none() && view.instance(DatabasePart::Backups).is_none() {
+            return Err(conflict(format!(
+                "the backups of {name} are in the cluster, and their repository is not running; see `temps databases show {name}`"
+            )));
+        }
+        // After a recovery, the repository has more than the state knows.
+        if is_live && store.backups.oldest.is_none() {
+            return Err(conflict(format!(
+                "the first backup of {name} is not finished; see `temps databases show {name}`"
+            )));
+        }
+        if target.is_some_and(|target| target > self.wall_time.saturating_add(5_000)) {
+            return Err(invalid("that time is in the future; check its time zone"));
+        }
+        if target.is_some() && target < store.backups.oldest {
+            return Err(invalid(format!(
+                "that time is before the oldest backup; `temps databases show {name}` has the restorable span"
+            )));
+        }
+        let now = (is_live && !store.archive.is_failing)
+            .then_some(self.wall_time.max(store.backups.oldest.unwrap_or_default()));
+        Ok(DatabaseOrigin { id: database.id, name: name.clone(), target: target.or(now) })
+    }
+}
+
+fn check_bucket(name: &str, target: &BackupTarget) -> Result<(), Rejection> {
+    if matches!(target, BackupTarget::Bucket { endpoint, .. } if endpoint.starts_with("https://")) {
+        return Ok(());
+    }
+    Err(invalid(format!(
+        "{name} cannot hold the backups of a database, which need a bucket with an https:// endpoint"
+    )))
+}

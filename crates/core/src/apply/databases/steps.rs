@@ -1,0 +1,150 @@
+//! Applies the planner's decisions about databases.
+
+use std::sync::Arc;
+
+use crate::apply::ApplyContext;
+use crate::command::DatabaseStep;
+use crate::databases::{patroni, spec};
+use crate::model::{
+    CopyId, DatabaseCopy, DatabaseEvent, DatabasePart, Deletion, EnvironmentId, EnvironmentStatus, NodeId,
+    OpenProblem, ProjectId, Redacted, Release, RepositoryStatus, SwitchStage, Switchover,
+};
+
+impl ApplyContext<'_> {
+    pub(in crate::apply) fn apply_database_step(&mut self, id: ProjectId, step: &DatabaseStep) {
+        if self.state.databases.get(&id).is_none_or(|database| database.is_removed) {
+            return;
+        }
+        match step {
+            DatabaseStep::EndSession(copy) => self.end_session(id, *copy),
+            DatabaseStep::AddCopy(node) => {
+                let (since, database) = (self.state.clock, self.database_mut(id));
+                database.last_copy.0 += 1;
+                let copy = database.last_copy;
+                database.copies.insert(copy, DatabaseCopy { node: *node, since, ..DatabaseCopy::default() });
+                self.run_part(id, DatabasePart::Copy(copy), Some(*node));
+            }
+            DatabaseStep::Run { part, node } => self.run_part(id, *part, *node),
+            DatabaseStep::Stop(copy) => {
+                self.set_part_status(id, DatabasePart::Copy(*copy), EnvironmentStatus::Stopped)
+            }
+            DatabaseStep::Remove(part) => self.remove_part(id, *part),
+            DatabaseStep::BeginSwitch(to) => self.begin_switch(id, *to),
+            DatabaseStep::AdvanceSwitch => self.advance_switch(id),
+            DatabaseStep::AbortSwitch => {
+                let (since, database) = (self.state.clock, self.database_mut(id));
+                database.failed_switch = database.switch.take().map(|switch| Switchover { since, ..switch });
+                self.store_mut(id).keys.remove(patroni::FAILOVER);
+            }
+            DatabaseStep::SetProblems(problems) => self.set_database_problems(id, problems),
+        }
+    }
+
+    /// A part has no deployments. The planner replaces its instance when its current release changes.
+    fn run_part(&mut self, id: ProjectId, part: DatabasePart, node: Option<NodeId>) {
+        let view = self.view(id);
+        let Some(image) = view.image() else { return };
+        let release = Release {
+            spec: Arc::new(spec::part_spec(&view.database.settings, part)),
+            files: [("token".to_owned(), Redacted(view.database.token(part)))].into(),
+            ..image.clone()
+        };
+        let current = view.environment(part).filter(|_| !view.is_outdated(part)).and_then(|e| e.current);
+        let name = view.database.name.clone();
+        let environment = self.ensure_environment(&name, &part.to_string());
+        let current = current.unwrap_or_else(|| self.new_release(Release { environment, ..release }));
+        self.reset_backoff(environment);
+        if let Some(environment) = self.state.environments.get_mut(&environment) {
+            (environment.current, environment.status) = (Some(current), EnvironmentStatus::Active);
+            environment.volume_node = environment.volume_node.or(node);
+        }
+    }
+
+    fn set_part_status(&mut self, id: ProjectId, part: DatabasePart, status: EnvironmentStatus) {
+        if let Some(environment) = self.view(id).environment(part).map(|e| e.id) {
+            self.set_status(environment, status);
+        }
+    }
+
+    fn remove_part(&mut self, id: ProjectId, part: DatabasePart) {
+        self.set_part_status(id, part, EnvironmentStatus::Removing { with_project: false });
+        self.store_mut(id).reports.remove(&part.to_string());
+        match part {
+            DatabasePart::Copy(copy) => {
+                self.end_session(id, copy);
+                let database = self.database_mut(id);
+                database.copies.remove(&copy);
+                database.promotable.remove(&copy);
+            }
+            DatabasePart::Backups if self.state.databases[&id].settings.destination.is_none() => {
+                self.store_mut(id).backups = RepositoryStatus::default();
+                self.emit_database_event(id, DatabaseEvent::BackupsLost);
+            }
+            DatabasePart::Backups | DatabasePart::Pool(_) => {}
+        }
+    }
+
+    /// Runs when an environment of `project` has been deleted. Only the volume of a copy that others have replaced is
+    /// deleted with it.
+    pub(in crate::apply) fn forget_database_environment(
+        &mut self,
+        project: ProjectId,
+        environment: EnvironmentId,
+    ) {
+        self.remove_links_of(environment);
+        let Some(database) = self.state.databases.get(&project) else { return };
+        if !self.state.projects.contains_key(&project) {
+            self.state.databases.remove(&project);
+            self.state.database_stores.remove(&project);
+        } else if !database.is_removed
+            && let Some(set) = self.state.volumes.get_mut(&environment)
+            && CopyId::parse(&set.environment).is_some()
+        {
+            let generation = set.generation;
+            for volume in set.volumes.extract_if(.., |volume| volume.generation == generation) {
+                set.deletions.insert((volume.node, Deletion::Volume { name: volume.name, generation }));
+            }
+        }
+    }
+
+    pub(super) fn begin_switch(&mut self, id: ProjectId, to: CopyId) {
+        let (index, since, database) = (self.index, self.state.clock, self.database_mut(id));
+        database.switch = database.primary().map(|from| Switchover {
+            id: index,
+            from,
+            to,
+            stage: SwitchStage::Preparing,
+            since,
+        });
+        database.failed_switch = None;
+    }
+
+    fn advance_switch(&mut self, id: ProjectId) {
+        let Some(switch) = self.state.databases[&id].switch else { return };
+        let stage = if switch.stage == SwitchStage::Preparing {
+            SwitchStage::Pausing
+        } else {
+            SwitchStage::Switching
+        };
+        self.database_mut(id).switch = Some(Switchover { stage, since: self.state.clock, ..switch });
+        if stage == SwitchStage::Switching {
+            self.put_key(
+                id,
+                patroni::FAILOVER,
+                patroni::failover_request(Some(switch.from), switch.to),
+                None,
+            );
+        }
+    }
+
+    fn set_database_problems(&mut self, id: ProjectId, problems: &[OpenProblem]) {
+        let old = std::mem::replace(&mut self.database_mut(id).problems, problems.to_vec());
+        for open in problems.iter().filter(|open| open.is_reported && !old.contains(open)) {
+            self.database_mut(id).is_degraded = true;
+            self.emit_database_event(id, DatabaseEvent::Degraded(open.problem));
+        }
+        if problems.is_empty() && std::mem::take(&mut self.database_mut(id).is_degraded) {
+            self.emit_database_event(id, DatabaseEvent::Recovered);
+        }
+    }
+}

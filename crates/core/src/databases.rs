@@ -1,0 +1,148 @@
+//! What follows from the records of managed databases. See docs/design/databases.md.
+
+pub mod copies;
+pub mod health;
+pub mod patroni;
+pub mod routing;
+pub mod spec;
+
+use sha2::{Digest, Sha256};
+
+use crate::model::{
+    ClusterState, Database, DatabasePart, DatabaseStore, Environment, EnvironmentId, EnvironmentStatus,
+    Instance, NodeId, ObservedState, PartReport, Redacted,
+};
+
+/// The directory with the socket of the node's server, in the data directory and in a database's containers.
+pub const SOCKET_DIR: &str = "databases";
+pub const SOCKET_MOUNT: &str = "/run/temps";
+
+/// The program in the image that runs each part.
+pub const PROGRAM: &str = "temps-database";
+
+/// The name of the application's role, and of its database in PostgreSQL.
+pub const APP_ROLE: &str = "app";
+
+/// What users write in place of a backup destination for a volume in the cluster.
+pub const IN_CLUSTER: &str = "cluster";
+
+/// The name of [`Database::image`].
+pub const IMAGE_ENVIRONMENT: &str = "image";
+
+/// Follows a dump that is imported, to tell its end from a broken connection.
+pub const END_OF_DUMP: &[u8] = b"\0end of the dump\0";
+
+impl Database {
+    /// Derives 64 hexadecimal digits for one purpose. The result must never change.
+    #[must_use]
+    pub fn derive(&self, purpose: &str) -> String {
+        hex::encode(Sha256::digest(Sha256::digest(format!("{}:{purpose}", self.secret.0))))
+    }
+
+    /// Returns the token with which a part's container calls its node.
+    #[must_use]
+    pub fn token(&self, part: DatabasePart) -> String {
+        self.derive(&format!("token of {part}"))
+    }
+
+    #[must_use]
+    pub fn app_password(&self) -> String {
+        self.derive(APP_ROLE)[..32].to_owned()
+    }
+
+    /// Whether `value` is the direct URL or that of the pool.
+    #[must_use]
+    pub fn has_url(&self, value: &Redacted) -> bool {
+        [routing::POSTGRES_PORT, routing::POOL_PORT].into_iter().any(|port| value.0 == self.url(port))
+    }
+
+    #[must_use]
+    pub fn url(&self, port: u16) -> String {
+        format!("postgresql://{APP_ROLE}:{}@{}:{port}/{APP_ROLE}", self.app_password(), self.name)
+    }
+}
+
+/// A database, with the state that it is in.
+#[derive(Clone, Copy, Debug)]
+pub struct DatabaseView<'a> {
+    pub state: &'a ClusterState,
+    pub database: &'a Database,
+    pub store: &'a DatabaseStore,
+}
+
+#[must_use]
+pub fn find<'a>(state: &'a ClusterState, name: &str) -> Option<DatabaseView<'a>> {
+    Some(DatabaseView::new(state, state.databases.get(&state.project(name)?.id)?))
+}
+
+pub fn all(state: &ClusterState) -> impl Iterator<Item = DatabaseView<'_>> {
+    state.databases.values().map(|database| DatabaseView::new(state, database))
+}
+
+/// Returns the database that an environment belongs to.
+#[must_use]
+pub fn owner(state: &ClusterState, environment: EnvironmentId) -> Option<DatabaseView<'_>> {
+    Some(DatabaseView::new(state, state.databases.get(&state.environments.get(&environment)?.project)?))
+}
+
+#[must_use]
+pub fn part_of(state: &ClusterState, environment: EnvironmentId) -> Option<(DatabaseView<'_>, DatabasePart)> {
+    Some((owner(state, environment)?, DatabasePart::parse(&state.environments.get(&environment)?.name)?))
+}
+
+/// Whether an environment is a copy. Its volume never moves: another node clones the primary instead.
+#[must_use]
+pub fn is_copy(state: &ClusterState, environment: EnvironmentId) -> bool {
+    matches!(part_of(state, environment), Some((_, DatabasePart::Copy(_))))
+}
+
+/// Returns the node that an environment serves, if it is a pool.
+pub(crate) fn pool_node(state: &ClusterState, environment: EnvironmentId) -> Option<NodeId> {
+    let (_, DatabasePart::Pool(node)) = part_of(state, environment)? else { return None };
+    Some(node)
+}
+
+/// Whether an instance's container may be running, on a node that is not lost.
+#[must_use]
+pub fn is_alive(instance: &Instance) -> bool {
+    instance.occupies_node() && instance.observed < ObservedState::Exited
+}
+
+impl<'a> DatabaseView<'a> {
+    #[must_use]
+    pub fn new(state: &'a ClusterState, database: &'a Database) -> Self {
+        Self { state, database, store: &state.database_stores[&database.id] }
+    }
+
+    #[must_use]
+    pub fn environment(self, part: DatabasePart) -> Option<&'a Environment> {
+        self.state.environment(&self.database.name, &part.to_string())
+    }
+
+    /// Returns the parts that are not being removed.
+    pub fn parts(self) -> impl Iterator<Item = (DatabasePart, &'a Environment)> {
+        let environments = self.state.environments_of(self.database.id);
+        environments
+            .filter(|e| !matches!(e.status, EnvironmentStatus::Removing { .. }))
+            .filter_map(|e| Some((DatabasePart::parse(&e.name)?, e)))
+    }
+
+    /// Returns the part's running instance.
+    #[must_use]
+    pub fn instance(self, part: DatabasePart) -> Option<&'a Instance> {
+        self.state.instances_in(self.environment(part)?.id).rfind(|i| is_alive(i) && i.endpoint.is_some())
+    }
+
+    #[must_use]
+    pub fn report(self, part: DatabasePart) -> Option<&'a PartReport> {
+        self.store.report(part)
+    }
+
+    /// Whether the volume that a part needs has disappeared, or its node was removed.
+    pub(crate) fn has_lost_volume(self, part: DatabasePart) -> bool {
+        let Some(environment) = self.environment(part) else { return false };
+        let set = self.state.volumes.get(&environment.id);
+        environment.volumes_lost.is_some()
+            || set.is_some_and(|set| set.current().any(|volume| volume.is_missing))
+    }
+}

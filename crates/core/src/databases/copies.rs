@@ -1,0 +1,140 @@
+//! Which copies of a database may lead, stop or leave.
+
+use super::{DatabaseView, patroni};
+use crate::model::{
+    ClusterState, CopyId, CopyStatus, DatabasePart, InstanceGroup, Node, NodeId, RuntimeKind,
+};
+use crate::nodes::capacity;
+
+/// A standby that is further behind would hold up commits if it became the synchronous one.
+const MAX_CANDIDATE_LAG: u64 = 64 << 20;
+
+/// Returns the nodes that accept new containers.
+pub(crate) fn available_nodes(state: &ClusterState) -> impl Iterator<Item = &Node> {
+    state.up_nodes().filter(|n| {
+        n.can_run(RuntimeKind::Docker) && !n.cordoned && !n.unreachable && n.facts.problem.is_none()
+    })
+}
+
+impl<'a> DatabaseView<'a> {
+    #[must_use]
+    pub fn node(self, copy: CopyId) -> Option<&'a Node> {
+        self.state.nodes.get(&self.database.copies.get(&copy)?.node)
+    }
+
+    pub(crate) fn copy_ids(self) -> impl Iterator<Item = CopyId> + use<'a> {
+        self.database.copies.keys().copied()
+    }
+
+    /// Returns how many bytes of WAL a standby is behind the primary.
+    #[must_use]
+    pub fn lag(self, copy: CopyId) -> Option<u64> {
+        let (_, primary) = patroni::position(self.store, self.database.primary().filter(|id| *id != copy)?)?;
+        Some(primary.saturating_sub(patroni::position(self.store, copy)?.1))
+    }
+
+    /// Returns the best of the nodes that can run the image and that `is_excluded` leaves.
+    pub(crate) fn pick_node(self, is_excluded: impl Fn(NodeId) -> bool) -> Option<NodeId> {
+        let (state, artifact) = (self.state, self.image()?.artifact.as_ref()?);
+        let rank = |n: &&Node| {
+            let fits = capacity::has_free_memory(
+                n,
+                capacity::reserved_memory(state, n.id),
+                self.database.settings.memory,
+            );
+            let zone = n.facts.labels.get("zone");
+            let in_zone = self
+                .copy_ids()
+                .filter_map(|id| self.node(id))
+                .filter(|other| other.facts.labels.get("zone") == zone);
+            (!fits, in_zone.count(), state.instances.count(InstanceGroup::ByNode(n.id)), n.id)
+        };
+        available_nodes(state)
+            .filter(|n| n.matches_arch(artifact) && !is_excluded(n.id))
+            .min_by_key(rank)
+            .map(|n| n.id)
+    }
+
+    /// Returns the node for a further copy.
+    pub(crate) fn spare_node(self) -> Option<NodeId> {
+        self.pick_node(|node| self.database.copies.values().any(|copy| copy.node == node))
+    }
+
+    /// Whether a copy must not have the lock, because most edges cannot reach it and another copy could lead.
+    pub(crate) fn is_cut_off(self, copy: CopyId) -> bool {
+        let is_reachable = |id: CopyId| self.node(id).is_some_and(|node| !node.unreachable);
+        let can_lead = |id: &CopyId| is_reachable(*id) && self.database.status_of(*id) != CopyStatus::Down;
+        !is_reachable(copy) && self.database.promotable.iter().any(can_lead)
+    }
+
+    pub(crate) fn is_disk_full(self, copy: CopyId) -> bool {
+        self.report(DatabasePart::Copy(copy))
+            .and_then(|report| report.disk)
+            .is_some_and(|disk| disk.is_full())
+    }
+
+    /// Whether a copy should hand its role to another.
+    pub(crate) fn is_leaving(self, copy: CopyId) -> bool {
+        self.node(copy).is_none_or(|node| node.draining) || self.is_disk_full(copy)
+    }
+
+    /// Whether a copy streams from the primary, and no restart of it is under way.
+    #[must_use]
+    pub fn is_steady_standby(self, copy: CopyId) -> bool {
+        let part = DatabasePart::Copy(copy);
+        let current = self.environment(part).filter(|e| e.status.is_active()).and_then(|e| e.current);
+        self.database.status_of(copy) == CopyStatus::Streaming
+            && self.instance(part).is_some_and(|i| i.is_active() && Some(i.release) == current)
+    }
+
+    /// Returns the standbys that could take over a role, the synchronous one first.
+    #[must_use]
+    pub fn candidates(self) -> Vec<CopyId> {
+        let is_candidate = |id: &CopyId| {
+            self.is_steady_standby(*id)
+                && !self.is_leaving(*id)
+                && !self.is_cut_off(*id)
+                && self.lag(*id).is_some_and(|lag| lag <= MAX_CANDIDATE_LAG)
+        };
+        let mut candidates: Vec<_> = self.copy_ids().filter(is_candidate).collect();
+        candidates.sort_by_key(|id| !self.database.promotable.contains(id));
+        candidates
+    }
+
+    /// Whether Patroni should make another standby the synchronous one, so that this one can stop or the other lead.
+    #[must_use]
+    pub fn avoids_synchronous_role(self, copy: CopyId) -> bool {
+        let is_outdated = |id| self.is_outdated(DatabasePart::Copy(id));
+        let is_preferred = |other: CopyId| match self.database.switch {
+            Some(switch) => other == switch.to && copy != switch.from,
+            None => self.is_leaving(copy) || is_outdated(copy) && !is_outdated(other),
+        };
+        // A single copy gives up its standbys itself, which shows that it is alive before they are deleted.
+        let is_surplus = self.database.settings.copies == 1
+            && self.database.switch.is_none()
+            && self.database.primary().is_some_and(|primary| !self.is_leaving(primary));
+        self.database.lock_holder != Some(copy)
+            && (is_surplus || self.candidates().into_iter().any(|other| other != copy && is_preferred(other)))
+    }
+
+    /// Whether a copy can stop without holding up a commit.
+    pub(crate) fn is_dispensable(self, copy: CopyId) -> bool {
+        let database = self.database;
+        let has_other_standby =
+            || database.synchronous_standby().is_some_and(|id| self.is_steady_standby(id));
+        database.primary().is_some_and(|primary| primary != copy)
+            && !database.promotable.contains(&copy)
+            && (!database.is_strict || has_other_standby())
+    }
+
+    /// Whether the copies on other nodes suffice for a primary and its synchronous standby.
+    pub(crate) fn can_spare(self, copy: CopyId) -> bool {
+        let others = self.copy_ids().filter(|id| *id != copy).filter_map(|id| self.node(id));
+        others.filter(|node| node.is_up_and_not_draining()).count() >= self.database.settings.copies.min(2)
+    }
+
+    /// Whether a copy on another node is known to have every confirmed write.
+    pub(crate) fn survives_without(self, node: NodeId) -> bool {
+        self.database.primary().and_then(|id| self.node(id)).is_some_and(|other| other.id != node)
+    }
+}

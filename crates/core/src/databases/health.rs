@@ -1,0 +1,157 @@
+//! What is wrong with a database, and what users can do about it.
+
+use super::DatabaseView;
+use super::copies::available_nodes;
+use crate::model::{
+    CopyId, CopyStatus, DatabasePart, DatabaseProblem, Millis, Phase, SwitchStage, Switchover,
+};
+use crate::text;
+
+/// How long a new copy may take to get the image and begin cloning.
+const FIRST_START_TIMEOUT: Millis = 15 * 60_000;
+
+impl DatabaseView<'_> {
+    /// Returns the current problems, however briefly they have lasted.
+    #[must_use]
+    pub fn problems(self, now: Millis) -> Vec<DatabaseProblem> {
+        let (database, store) = (self.database, self.store);
+        if database.last_primary.is_none() || database.is_removed {
+            return Vec::new();
+        }
+        let is_lost = |id: &CopyId| {
+            let copy = &database.copies[id];
+            let is_starting =
+                copy.status == CopyStatus::Cloning || now < copy.since.saturating_add(FIRST_START_TIMEOUT);
+            let should_run = self.environment(DatabasePart::Copy(*id)).is_some_and(|e| e.status.is_active());
+            !database.is_healthy(*id) && should_run && (copy.was_healthy || !is_starting)
+        };
+        let has_primary = database.primary().is_some();
+        let conditions = [
+            (DatabaseProblem::NoPrimary, !has_primary),
+            (DatabaseProblem::MissingCopies, has_primary && database.copies.len() < database.settings.copies),
+            (
+                DatabaseProblem::RepositoryDown,
+                has_primary
+                    && store.backups.oldest.is_some()
+                    && self.instance(DatabasePart::Backups).is_none(),
+            ),
+            (DatabaseProblem::ArchiveFailing, store.archive.is_failing),
+            (DatabaseProblem::BackupFailed, self.backup_failure().is_some()),
+            (DatabaseProblem::TestFailed, store.backups.test_failure.is_some()),
+        ];
+        let is_filling = |part: &DatabasePart| {
+            self.report(*part).and_then(|r| r.disk).is_some_and(|disk| disk.is_filling())
+        };
+        (conditions.into_iter().filter_map(|(problem, holds)| holds.then_some(problem)))
+            .chain(self.copy_ids().filter(|id| has_primary && is_lost(id)).map(DatabaseProblem::StandbyLost))
+            .chain(self.parts().map(|(part, _)| part).filter(is_filling).map(DatabaseProblem::DiskFilling))
+            .collect()
+    }
+
+    #[must_use]
+    pub fn backup_failure(self) -> Option<String> {
+        self.report(DatabasePart::Backups)?.failure.clone()
+    }
+
+    /// Describes a problem with its details and its remedy, as the predicate of a sentence about the database.
+    #[must_use]
+    pub fn explain(self, problem: DatabaseProblem) -> String {
+        let (database, name) = (self.database, &self.database.name);
+        let details = match problem {
+            DatabaseProblem::NoPrimary => self.explain_missing_primary(),
+            DatabaseProblem::StandbyLost(copy) => {
+                let is_blocked = database.is_strict
+                    && self.copy_ids().all(|id| database.status_of(id) != CopyStatus::Streaming);
+                let effect = if is_blocked { "commits wait until a standby is back; " } else { "" };
+                format!("{effect}see `temps logs -p {name} -e {copy}`")
+            }
+            DatabaseProblem::MissingCopies => {
+                format!("each needs its own node; add one, or use `temps databases update {name} --copies 1`")
+            }
+            DatabaseProblem::RepositoryDown => {
+                format!("see `temps status -p {name} -e backups`")
+            }
+            DatabaseProblem::ArchiveFailing => {
+                format!("see `temps logs -p {name} -e {}`", database.last_primary.unwrap_or_default())
+            }
+            DatabaseProblem::BackupFailed => self.backup_failure().unwrap_or_default(),
+            DatabaseProblem::TestFailed => self.store.backups.test_failure.clone().unwrap_or_default(),
+            DatabaseProblem::DiskFilling(part) => {
+                format!(
+                    "{} are free",
+                    text::bytes(self.report(part).and_then(|r| r.disk).map_or(0, |disk| disk.free))
+                )
+            }
+        };
+        format!("{}: {details}", problem.describe())
+    }
+
+    fn explain_missing_primary(self) -> String {
+        let name = &self.database.name;
+        let restore = format!("`temps databases restore {name} --as NAME`");
+        let promotable: Vec<_> = self.database.promotable.iter().map(ToString::to_string).collect();
+        if self.database.copies.is_empty() {
+            format!("all its copies are lost; use {restore}")
+        } else if promotable.is_empty() {
+            format!(
+                "no copy is known to have every confirmed write; choose one with `temps databases promote {name} COPY`"
+            )
+        } else {
+            format!(
+                "it waits for {}, as no other copy is known to have every confirmed write. If that data is gone for good, use `temps databases promote` or {restore}",
+                promotable.join(" or ")
+            )
+        }
+    }
+
+    /// Returns why a database could not be created.
+    #[must_use]
+    pub fn creation_failure(self) -> Option<String> {
+        if self.database.last_primary.is_some() {
+            return None;
+        }
+        let build = self.state.deployments_of(self.database.image).next();
+        if let Some(build) = build.filter(|d| d.phase.is_terminal() && d.phase != Phase::Succeeded) {
+            let name = &self.database.name;
+            return Some(format!(
+                "its image was not built; see `temps deployments show {}`, and retry with `temps databases update {name}`",
+                build.id.0
+            ));
+        }
+        if self.database.promotable.is_empty() {
+            return Some("the node of its first copy was removed".to_owned());
+        }
+        self.report(DatabasePart::Copy(CopyId::FIRST))?.failure.clone()
+    }
+
+    /// Returns what could endanger the data, as predicates of sentences about the database.
+    #[must_use]
+    pub fn risks(self) -> Vec<String> {
+        let (settings, name) = (&self.database.settings, &self.database.name);
+        let mut risks = Vec::new();
+        if self.database.serves_previews == Some(true) {
+            return risks;
+        }
+        if settings.destination.is_none() {
+            risks.push(format!(
+                "has its backups on one machine of the cluster only. Add a bucket with `temps backups add`, then run `temps databases update {name} --backups-to NAME`"
+            ));
+        }
+        if settings.copies == 1 && available_nodes(self.state).count() >= 3 {
+            risks.push(format!("has a single copy, and is down if its machine fails. Use `temps databases update {name} --copies 3`"));
+        }
+        risks
+    }
+}
+
+impl Switchover {
+    /// Says why a switchover failed that timed out in its stage.
+    #[must_use]
+    pub fn describe_failure(self) -> String {
+        match self.stage {
+            SwitchStage::Preparing => format!("{} did not become the synchronous standby", self.to),
+            SwitchStage::Pausing => "a transaction through the pool stayed open for more than 5s".to_owned(),
+            SwitchStage::Switching => format!("Patroni did not promote {}", self.to),
+        }
+    }
+}

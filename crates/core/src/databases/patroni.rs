@@ -1,0 +1,53 @@
+//! The keys that Patroni keeps in the store, and what the cluster reads from their values.
+
+use serde_json::{Value, json};
+
+use crate::model::{CopyId, CopyStatus, DatabaseStore};
+
+/// The leader lock.
+pub const LEADER: &str = "leader";
+/// Names the primary and its synchronous standby.
+pub const SYNC: &str = "sync";
+/// Asks for a switchover or a promotion.
+pub const FAILOVER: &str = "failover";
+/// The keys that any copy may write.
+pub(crate) const SHARED_KEYS: [&str; 6] =
+    [FAILOVER, "initialize", "history", "status", "failsafe", "optime/leader"];
+
+pub const MAX_VALUE_BYTES: usize = 16 << 10;
+
+#[must_use]
+pub fn member_key(copy: CopyId) -> String {
+    format!("members/{copy}")
+}
+
+fn parse(value: &str) -> Value {
+    serde_json::from_str(value).unwrap_or_default()
+}
+
+pub(crate) fn member_status(value: &str) -> CopyStatus {
+    let member = parse(value);
+    match member["state"].as_str() {
+        Some("running") if member["role"] == "primary" => CopyStatus::Primary,
+        Some("running") if member["replication_state"] == "streaming" => CopyStatus::Streaming,
+        Some("running") => CopyStatus::Disconnected,
+        Some("creating replica") => CopyStatus::Cloning,
+        _ => CopyStatus::Starting,
+    }
+}
+
+pub(crate) fn synchronous_standbys(value: &str) -> Vec<CopyId> {
+    parse(value)["sync_standby"].as_str().unwrap_or_default().split(',').filter_map(CopyId::parse).collect()
+}
+
+/// Without a primary to switch `from`, Patroni promotes the copy even if another one is ahead.
+pub(crate) fn failover_request(from: Option<CopyId>, to: CopyId) -> String {
+    json!({ "leader": from.map(|id| id.to_string()), "member": to.to_string() }).to_string()
+}
+
+/// Returns a copy's timeline and its position in the WAL.
+#[must_use]
+pub fn position(store: &DatabaseStore, copy: CopyId) -> Option<(u64, u64)> {
+    let member = parse(&store.keys.get(&member_key(copy))?.value);
+    Some((member["timeline"].as_u64().unwrap_or_default(), member["xlog_location"].as_u64()?))
+}

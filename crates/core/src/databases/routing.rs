@@ -1,0 +1,166 @@
+//! How applications reach a database, and its parts each other.
+
+use std::collections::BTreeMap;
+
+use super::{DatabaseView, owner, part_of};
+use crate::model::{
+    ClusterState, CopyId, Database, DatabasePart, Environment, EnvironmentId, NodeId, PREVIEW_ENVIRONMENT,
+    Variables,
+};
+use crate::routing::table::{InternalHostname, Service, Target};
+
+pub const POSTGRES_PORT: u16 = 5432;
+pub const POOL_PORT: u16 = 6432;
+pub(super) const BACKUP_PORT: u16 = 8432;
+const PATRONI_PORT: u16 = 8008;
+
+/// The host name by which the parts reach each other. Its ports lead to the primary, except for those of each copy and
+/// [`REPOSITORY_PORT`]. A container cannot get further names while it runs, but a name can get further ports.
+const PARTS_HOST: &str = "database";
+/// The host name of the repository that a database is restored from.
+const ORIGIN_HOST: &str = "origin";
+const REPOSITORY_PORT: u16 = 8433;
+
+const PRIMARY: &str = "primary";
+const POOL: &str = "pool";
+const REPOSITORY: &str = "backups";
+
+/// Returns the ports of a copy's PostgreSQL and Patroni at [`PARTS_HOST`].
+#[must_use]
+pub fn copy_ports(copy: CopyId) -> [u16; 2] {
+    let first = 10_000 + 2 * u16::try_from(copy.0 % 10_000).unwrap_or_default();
+    [first, first + 1]
+}
+
+fn service_name(name: impl std::fmt::Display, port: u16) -> String {
+    format!("{name}:{port}")
+}
+
+/// Returns the databases that an environment is linked to. A preview has the links of the environment `preview`.
+pub fn linked<'a>(
+    state: &'a ClusterState,
+    environment: &Environment,
+) -> impl Iterator<Item = &'a Database> + use<'a> {
+    let parent =
+        || Some(state.environment(state.project_of_environment(environment.id)?, PREVIEW_ENVIRONMENT)?.id);
+    let id = if environment.preview.is_some() { parent() } else { Some(environment.id) };
+    state.databases.values().filter(move |database| id.is_some_and(|id| database.links.contains_key(&id)))
+}
+
+/// Returns the environments that use the link of the environment `id`.
+pub(crate) fn users_of_link(state: &ClusterState, id: EnvironmentId) -> impl Iterator<Item = EnvironmentId> {
+    let parent = state.environments.get(&id).filter(|e| e.name == PREVIEW_ENVIRONMENT);
+    let siblings = parent.into_iter().flat_map(|parent| state.environments_of(parent.project));
+    siblings.filter(|e| e.preview.is_some()).map(|e| e.id).chain([id])
+}
+
+/// Replaces the URLs of pools with direct ones. Migrations take session locks, which a pool does not keep.
+pub(crate) fn bypass_pools(state: &ClusterState, environment: &Environment, variables: &mut Variables) {
+    for database in linked(state, environment) {
+        let pool_url = database.url(POOL_PORT);
+        for value in variables.values_mut().filter(|value| value.0 == pool_url) {
+            value.0 = database.url(POSTGRES_PORT);
+        }
+    }
+}
+
+/// Returns the host name `name` of an application's environment, leading to a database.
+pub(crate) fn link_name(database: &Database, environment: EnvironmentId, name: &str) -> InternalHostname {
+    InternalHostname {
+        extra_ports: [(POOL_PORT, service_name(POOL, POOL_PORT))].into(),
+        ..host_name(environment, name, database, (POSTGRES_PORT, service_name(PRIMARY, POSTGRES_PORT)))
+    }
+}
+
+fn host_name(
+    environment: EnvironmentId,
+    name: &str,
+    target: &Database,
+    (port, service): (u16, String),
+) -> InternalHostname {
+    InternalHostname {
+        environment,
+        name: name.to_owned(),
+        ports: [port].into(),
+        target: target.image,
+        process: Some(service),
+        extra_ports: BTreeMap::new(),
+    }
+}
+
+/// Returns the host names that an environment has because it is linked to a database, or is a part of one.
+pub(crate) fn host_names(state: &ClusterState, environment: &Environment) -> Vec<InternalHostname> {
+    let Some((DatabaseView { database, .. }, part)) = part_of(state, environment.id) else {
+        return linked(state, environment)
+            .map(|database| link_name(database, environment.id, &database.name))
+            .collect();
+    };
+    let mut name = host_name(
+        environment.id,
+        PARTS_HOST,
+        database,
+        (POSTGRES_PORT, service_name(PRIMARY, POSTGRES_PORT)),
+    );
+    let repository = || (REPOSITORY_PORT, service_name(REPOSITORY, BACKUP_PORT));
+    let copy_services = |id: &CopyId| {
+        copy_ports(*id).into_iter().zip([POSTGRES_PORT, PATRONI_PORT].map(|port| service_name(id, port)))
+    };
+    match part {
+        DatabasePart::Copy(_) => {
+            name.extra_ports.extend(database.copies.keys().flat_map(copy_services).chain([repository()]))
+        }
+        DatabasePart::Backups => name.extra_ports.extend([(BACKUP_PORT, service_name(PRIMARY, BACKUP_PORT))]),
+        DatabasePart::Pool(_) => {}
+    }
+    let origin = database.pending_origin().filter(|_| part == DatabasePart::Copy(CopyId::FIRST));
+    let origin = origin.and_then(|origin| state.databases.get(&origin.id));
+    origin
+        .map(|origin| host_name(environment.id, ORIGIN_HOST, origin, repository()))
+        .into_iter()
+        .chain([name])
+        .collect()
+}
+
+/// Returns the services of an environment as seen from the edge of `node`, or `None` if it belongs to no database.
+pub(crate) fn services(
+    state: &ClusterState,
+    node: NodeId,
+    environment: EnvironmentId,
+) -> Option<Vec<Service>> {
+    let view = owner(state, environment)?;
+    if view.database.image != environment {
+        return Some(Vec::new());
+    }
+    let service = |name: &str, port: u16, part: Option<DatabasePart>| {
+        let instance = part.and_then(|part| view.instance(part));
+        let local_target = instance.filter(|i| i.node == node).map(|i| Target {
+            instance: i.id,
+            release: i.release,
+            endpoint: i.endpoint.clone().unwrap_or_default(),
+            ..Target::default()
+        });
+        Service {
+            environment,
+            process: service_name(name, port),
+            port: Some(port),
+            local_targets: local_target.into_iter().collect(),
+            nodes: instance.map(|i| i.node).into_iter().filter(|id| *id != node).collect(),
+            is_singleton: true,
+            // Patroni and pgBackRest retry by themselves, and a failover waits for their attempts.
+            fails_fast: name != PRIMARY && name != POOL,
+        }
+    };
+    let primary = view.database.primary().map(DatabasePart::Copy);
+    let mut services = vec![
+        service(PRIMARY, POSTGRES_PORT, primary),
+        service(PRIMARY, BACKUP_PORT, primary),
+        service(POOL, POOL_PORT, Some(DatabasePart::Pool(node))),
+        service(REPOSITORY, BACKUP_PORT, Some(DatabasePart::Backups)),
+    ];
+    for (id, copy) in &view.database.copies {
+        // A copy without a session may be a deposed primary, which no standby should follow.
+        let part = copy.session.map(|_| DatabasePart::Copy(*id));
+        services.extend([POSTGRES_PORT, PATRONI_PORT].map(|port| service(&id.to_string(), port, part)));
+    }
+    Some(services)
+}

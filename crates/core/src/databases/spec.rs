@@ -1,0 +1,93 @@
+//! The image of a database, and the releases of its parts.
+
+use super::routing::{BACKUP_PORT, POOL_PORT, POSTGRES_PORT};
+use super::{DatabaseView, PROGRAM};
+use crate::model::{
+    Artifact, BackupRules, BuildOptions, DatabasePart, DatabaseSettings, Index, Order, ProcessSpec, Redacted,
+    Release, Source, Spec,
+};
+
+/// The extensions that only a superuser can create, each with its Debian package unless it comes with PostgreSQL. None
+/// of them gives access to the container's files or network.
+pub const EXTENSIONS: [(&str, Option<&str>); 8] = [
+    ("bloom", None),
+    ("earthdistance", None),
+    ("hll", Some("postgresql-17-hll")),
+    ("hypopg", Some("postgresql-17-hypopg")),
+    ("pg_stat_statements", None),
+    ("postgis", Some("postgresql-17-postgis-3")),
+    ("rum", Some("postgresql-17-rum")),
+    ("vector", Some("postgresql-17-pgvector")),
+];
+
+/// `index` keeps the engine from reusing the packages of an earlier build.
+pub(crate) fn image_source(settings: &DatabaseSettings, context: &Artifact, index: Index) -> Source {
+    let extensions = EXTENSIONS.iter().filter(|(name, _)| settings.extensions.contains(*name));
+    let packages: Vec<_> = extensions.filter_map(|(_, package)| *package).collect();
+    let args = [("PACKAGES".to_owned(), packages.join(" ")), ("BUILD".to_owned(), index.to_string())].into();
+    Source::Build {
+        context: context.clone(),
+        dockerfile: "Dockerfile".to_owned(),
+        timeout: 30 * 60_000,
+        options: BuildOptions { args, ..BuildOptions::default() },
+    }
+}
+
+/// The environment of the image scales this to zero. The names of its variables record the extensions of the build.
+pub(crate) fn image_spec(settings: &DatabaseSettings) -> Spec {
+    let process = ProcessSpec { instances: 1, ..ProcessSpec::default() };
+    let mut spec = Spec { processes: [("postgres".to_owned(), process)].into(), ..Spec::default() };
+    (spec.rollback.watch, spec.rollback.keep) = (0, 1);
+    spec.variables = settings.extensions.iter().map(|name| (name.clone(), Redacted::default())).collect();
+    spec
+}
+
+pub(crate) fn part_spec(settings: &DatabaseSettings, part: DatabasePart) -> Spec {
+    let (name, port, volume) = match part {
+        DatabasePart::Copy(_) => ("postgres", POSTGRES_PORT, Some("data")),
+        DatabasePart::Pool(_) => ("pool", POOL_PORT, None),
+        DatabasePart::Backups => {
+            ("backups", BACKUP_PORT, settings.destination.is_none().then_some("backups"))
+        }
+    };
+    let is_copy = matches!(part, DatabasePart::Copy(_));
+    let process = ProcessSpec {
+        command: format!("{PROGRAM} {name}"),
+        instances: 1,
+        port: Some(port),
+        memory: is_copy.then_some(settings.memory),
+        drain_timeout: Some(0),
+        order: Order::StopFirst,
+        exclusive: !matches!(part, DatabasePart::Pool(_)),
+        ..ProcessSpec::default()
+    };
+    let mut spec = Spec {
+        processes: [(name.to_owned(), process)].into(),
+        volumes: volume.map(|name| (name.to_owned(), "/data".to_owned())).into_iter().collect(),
+        backup: volume.map(|_| BackupRules { enabled: false, ..BackupRules::default() }),
+        ..Spec::default()
+    };
+    // A container exits when its programs fail, so it is ready while it runs.
+    (spec.health.interval, spec.health.healthy_threshold) = (500, 1);
+    if is_copy {
+        spec.deploy.stop_grace = 30_000;
+    }
+    spec
+}
+
+impl<'a> DatabaseView<'a> {
+    /// Returns the release with the last image that was built, if a node still has that image.
+    pub(crate) fn image(self) -> Option<&'a Release> {
+        let current = self.state.environments.get(&self.database.image)?.current;
+        self.state.release(current.filter(|id| self.state.can_start(*id)))
+    }
+
+    /// Whether a part must be restarted to get the current image and settings.
+    #[must_use]
+    pub fn is_outdated(self, part: DatabasePart) -> bool {
+        let release = self.environment(part).and_then(|e| self.state.release(e.current));
+        release.zip(self.image()).is_some_and(|(release, image)| {
+            release.artifact != image.artifact || *release.spec != part_spec(&self.database.settings, part)
+        })
+    }
+}

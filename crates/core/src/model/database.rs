@@ -1,0 +1,234 @@
+//! Managed PostgreSQL databases. Each is a project whose environments the cluster creates.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+
+use super::id::{CopyId, EnvironmentId, Index, InstanceId, Millis, NodeId, ProjectId};
+use super::records::{MAX_GROUPS, Record};
+use super::redacted::Redacted;
+
+/// What planning and routing depend on. What changes every second is in the [`super::DatabaseStore`].
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Database {
+    pub id: ProjectId,
+    pub name: String,
+    /// All passwords, keys and tokens of the database are derived from this.
+    pub secret: Redacted,
+    pub settings: DatabaseSettings,
+    /// The environment that builds the image. It runs nothing, and routing tables list all services under it.
+    pub image: EnvironmentId,
+    pub copies: BTreeMap<CopyId, DatabaseCopy>,
+    pub last_copy: CopyId,
+    /// The copy that holds Patroni's leader lock.
+    pub lock_holder: Option<CopyId>,
+    /// The copies that have every confirmed write. Only they get the lock.
+    pub promotable: BTreeSet<CopyId>,
+    /// `None` until the database has run for the first time.
+    pub last_primary: Option<CopyId>,
+    /// Whether commits wait even while there is no standby.
+    pub is_strict: bool,
+    /// The wall-clock times of forced promotions, each with the timeline that it abandoned, oldest first. An earlier
+    /// moment is restored from that timeline.
+    pub abandoned_timelines: Vec<(Millis, u32)>,
+    pub switch: Option<Switchover>,
+    /// The last switchover, if it timed out. Its `since` is the time of the failure.
+    pub failed_switch: Option<Switchover>,
+    pub links: BTreeMap<EnvironmentId, DatabaseLink>,
+    /// Set by the first link. A database never serves both previews and permanent environments.
+    pub serves_previews: Option<bool>,
+    pub origin: Option<DatabaseOrigin>,
+    /// The log index of the last request for a backup and a restore test.
+    pub backup_request: Index,
+    pub problems: Vec<OpenProblem>,
+    /// Whether a problem has been reported since the database was last free of problems.
+    pub is_degraded: bool,
+    pub is_removed: bool,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DatabaseSettings {
+    /// 1 or 3.
+    pub copies: usize,
+    /// The memory limit of each copy, in bytes.
+    pub memory: u64,
+    pub extensions: BTreeSet<String>,
+    /// The name of a backup destination that is a bucket. `None` for a volume in the cluster.
+    pub destination: Option<String>,
+    pub keep_days: u32,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DatabaseCopy {
+    pub node: NodeId,
+    pub session: Option<CopySession>,
+    pub status: CopyStatus,
+    /// When the status last changed, on the cluster clock.
+    pub since: Millis,
+    /// Whether the copy has ever been the primary or streamed from it.
+    pub was_healthy: bool,
+}
+
+/// The keys that a session has acquired are deleted with it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CopySession {
+    /// The index of the log entry that created it.
+    pub id: Index,
+    pub instance: InstanceId,
+}
+
+/// What a copy's Patroni last wrote about it.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum CopyStatus {
+    #[default]
+    Down,
+    Starting,
+    Cloning,
+    /// A running standby that receives nothing.
+    Disconnected,
+    Streaming,
+    Primary,
+}
+
+/// An environment of a database that runs one container.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum DatabasePart {
+    Copy(CopyId),
+    /// PgBouncer, for the applications on one node.
+    Pool(NodeId),
+    /// The pgBackRest repository.
+    Backups,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Switchover {
+    /// The index of the log entry that began it.
+    pub id: Index,
+    pub from: CopyId,
+    pub to: CopyId,
+    pub stage: SwitchStage,
+    /// When the stage began, on the cluster clock.
+    pub since: Millis,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum SwitchStage {
+    /// The target becomes the synchronous standby, and the primary makes a checkpoint.
+    Preparing,
+    /// The pools let open transactions finish, and hold new ones.
+    Pausing,
+    /// Patroni exchanges the roles.
+    Switching,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DatabaseLink {
+    /// The secret that has the URL.
+    pub variable: String,
+    pub is_pooled: bool,
+}
+
+/// The database from whose backups another one is restored.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DatabaseOrigin {
+    pub id: ProjectId,
+    pub name: String,
+    /// Wall-clock time. `None` for the last moment in the repository, until the restore has found it.
+    pub target: Option<Millis>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum DatabaseProblem {
+    NoPrimary,
+    StandbyLost(CopyId),
+    MissingCopies,
+    RepositoryDown,
+    ArchiveFailing,
+    BackupFailed,
+    TestFailed,
+    DiskFilling(DatabasePart),
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct OpenProblem {
+    pub problem: DatabaseProblem,
+    /// On the cluster clock.
+    pub since: Millis,
+    pub is_reported: bool,
+}
+
+impl Database {
+    /// Returns the copy that accepts writes.
+    #[must_use]
+    pub fn primary(&self) -> Option<CopyId> {
+        self.lock_holder.filter(|id| self.status_of(*id) == CopyStatus::Primary)
+    }
+
+    #[must_use]
+    pub fn status_of(&self, copy: CopyId) -> CopyStatus {
+        self.copies.get(&copy).map_or(CopyStatus::Down, |copy| copy.status)
+    }
+
+    /// Whether a copy is the primary or streams from it.
+    #[must_use]
+    pub fn is_healthy(&self, copy: CopyId) -> bool {
+        self.primary() == Some(copy) || self.status_of(copy) == CopyStatus::Streaming
+    }
+
+    /// Returns the standby that confirms each commit.
+    #[must_use]
+    pub fn synchronous_standby(&self) -> Option<CopyId> {
+        self.promotable.iter().copied().find(|id| self.status_of(*id) == CopyStatus::Streaming)
+    }
+
+    /// Returns the origin while the restore is unfinished.
+    #[must_use]
+    pub fn pending_origin(&self) -> Option<&DatabaseOrigin> {
+        self.origin.as_ref().filter(|_| self.last_primary.is_none() && !self.is_removed)
+    }
+}
+
+impl Record for Database {
+    type Id = ProjectId;
+    type Group = ();
+
+    fn groups(&self) -> [Option<()>; MAX_GROUPS] {
+        [None; MAX_GROUPS]
+    }
+}
+
+impl CopyId {
+    /// The copy that creates or restores the data. The others clone it.
+    pub const FIRST: Self = Self(1);
+
+    /// Parses a name such as `copy-2`.
+    #[must_use]
+    pub fn parse(name: &str) -> Option<Self> {
+        name.strip_prefix("copy-")?.parse().ok().map(Self)
+    }
+}
+
+impl DatabasePart {
+    /// Parses the name of the part's environment.
+    #[must_use]
+    pub fn parse(name: &str) -> Option<Self> {
+        let pool = || Some(Self::Pool(NodeId(name.strip_prefix("pool-")?.parse().ok()?)));
+        CopyId::parse(name).map(Self::Copy).or_else(pool).or((name == "backups").then_some(Self::Backups))
+    }
+}
+
+/// Writes the name of the part's environment.
+impl fmt::Display for DatabasePart {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Copy(id) => id.fmt(f),
+            Self::Pool(node) => write!(f, "pool-{}", node.0),
+            Self::Backups => f.write_str("backups"),
+        }
+    }
+}

@@ -1,0 +1,117 @@
+//! What the containers of a database write: Patroni's keys, and reports. Times are Unix milliseconds.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+use super::database::DatabasePart;
+use super::id::{Index, Millis, ProjectId};
+use super::records::{MAX_GROUPS, Record};
+
+/// A change to this record makes no plan stale, and rebuilds no routing table.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DatabaseStore {
+    pub keys: BTreeMap<String, StoredKey>,
+    /// By the name of the part.
+    pub reports: BTreeMap<String, PartReport>,
+    pub archive: WalArchiveStatus,
+    pub backups: RepositoryStatus,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StoredKey {
+    pub value: String,
+    pub modified: Index,
+    pub session: Option<Index>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct PartReport {
+    /// The switchover for which a copy has made its checkpoint, or a pool has paused.
+    pub switch: Index,
+    /// Of PostgreSQL.
+    pub version: String,
+    /// The size of the data.
+    pub bytes: Option<u64>,
+    pub disk: Option<DiskSpace>,
+    /// Why the first copy could not create the data, or why the last backup failed.
+    pub failure: Option<String>,
+    /// The moment that the first copy has restored.
+    pub restored_to: Option<Millis>,
+}
+
+/// In bytes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DiskSpace {
+    pub free: u64,
+    pub total: u64,
+}
+
+/// Reported by the primary.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct WalArchiveStatus {
+    /// The last time after which a commit is archived. PostgreSQL can stop a recovery only at such a time.
+    pub marker: Millis,
+    /// Nothing was committed between `marker` and this time.
+    pub until: Millis,
+    /// The name of the segment with the marker's commit.
+    pub segment: String,
+    pub timeline: u32,
+    pub is_failing: bool,
+    /// When a segment was last dropped to protect the disk, or 0.
+    pub dropped_at: Millis,
+}
+
+/// Reported by the part `backups`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct RepositoryStatus {
+    /// When the oldest backup ended.
+    pub oldest: Option<Millis>,
+    /// When the newest backup ended.
+    pub newest: Option<Millis>,
+    pub bytes: u64,
+    /// The last [`super::Database::backup_request`] that was carried out, successfully or not.
+    pub handled_request: Index,
+    pub tested_at: Option<Millis>,
+    pub test_failure: Option<String>,
+}
+
+impl DatabaseStore {
+    #[must_use]
+    pub fn report(&self, part: DatabasePart) -> Option<&PartReport> {
+        self.reports.get(&part.to_string())
+    }
+
+    /// Returns the first and the last moment that can be restored.
+    #[must_use]
+    pub fn restorable_span(&self) -> Option<(Millis, Millis)> {
+        let oldest = self.backups.oldest.filter(|oldest| *oldest <= self.archive.marker)?;
+        Some((oldest, self.archive.until))
+    }
+}
+
+impl DiskSpace {
+    /// Whether less than a tenth, and less than 20 GiB, is free.
+    #[must_use]
+    pub fn is_filling(self) -> bool {
+        self.free < (self.total / 10).min(20 << 30)
+    }
+
+    /// Whether only a few WAL segments still fit.
+    #[must_use]
+    pub fn is_full(self) -> bool {
+        self.free < 64 << 20
+    }
+}
+
+impl Record for DatabaseStore {
+    type Id = ProjectId;
+    type Group = ();
+
+    fn groups(&self) -> [Option<()>; MAX_GROUPS] {
+        [None; MAX_GROUPS]
+    }
+}

@@ -1,0 +1,211 @@
+//! Plans the parts of managed databases, one step at a time. Patroni decides failovers.
+
+mod switchover;
+
+use std::collections::BTreeSet;
+
+use super::Plan;
+use crate::command::{Action, DatabaseStep};
+use crate::databases::routing::{POOL_PORT, users_of_link};
+use crate::databases::{self, DatabaseView, is_alive};
+use crate::model::{
+    ClusterState, CopyId, CopyStatus, DatabasePart, DatabaseProblem, EnvironmentStatus, Instance, Millis,
+    NodeId, NodeStatus, OpenProblem,
+};
+use crate::volumes::is_evacuated;
+
+/// After this time on a lost node, a copy is replaced if there is a spare node.
+const LOST_TIMEOUT: Millis = 10 * 60_000;
+/// A standby that stays disconnected from a working primary needs WAL that is gone, and is cloned again.
+const DISCONNECTED_TIMEOUT: Millis = 5 * 60_000;
+/// A standby that does not start has damaged files. The time allows for a long crash recovery.
+const START_TIMEOUT: Millis = 60 * 60_000;
+/// A missing volume may be on a disk that is not mounted yet. After this time, a new repository begins.
+const MISSING_BACKUPS_TIMEOUT: Millis = 60 * 60_000;
+/// A restart or a failover takes less than this, and causes no notification of a problem.
+const REPORT_DELAY: Millis = 30_000;
+
+pub(super) fn plan_databases(state: &ClusterState, now: Millis, plan: &mut Plan) {
+    for view in databases::all(state).filter(|view| !view.database.is_removed) {
+        let step = end_session(view)
+            .or_else(|| plan_pools(view))
+            .or_else(|| match view.database.switch {
+                Some(switch) => switchover::advance(view, switch, now),
+                None => plan_copies(view, now).or_else(|| switchover::begin(view, now)),
+            })
+            .or_else(|| plan_backups(view, now))
+            .or_else(|| update_problems(view, now));
+        plan.actions.extend(step.map(|step| Action::Database { database: view.database.id, step }));
+        // Reports and timeouts change no revision.
+        plan.schedule_wakeup(now.saturating_add(1_000));
+    }
+}
+
+fn run(part: DatabasePart) -> DatabaseStep {
+    DatabaseStep::Run { part, node: None }
+}
+
+fn end_session(view: DatabaseView<'_>) -> Option<DatabaseStep> {
+    view.database.copies.iter().find_map(|(id, copy)| {
+        let is_dead = !view.state.instances.get(&copy.session?.instance).is_some_and(is_alive);
+        (is_dead || view.database.lock_holder == Some(*id) && view.is_cut_off(*id))
+            .then_some(DatabaseStep::EndSession(*id))
+    })
+}
+
+fn plan_copies(view: DatabaseView<'_>, now: Millis) -> Option<DatabaseStep> {
+    let (database, desired) = (view.database, view.database.settings.copies);
+    let kept: Vec<_> = view.copy_ids().filter(|id| !needs_replacement(view, *id, now)).collect();
+    let is_surplus = |id: CopyId| {
+        kept.iter()
+            .filter(|other| **other != id && database.is_healthy(**other) && !view.is_leaving(**other))
+            .count()
+            >= desired
+            && view.is_dispensable(id)
+    };
+    if let Some(id) =
+        view.copy_ids().find(|id| view.node(*id).is_none() || is_unusable(view, *id, now) || is_surplus(*id))
+    {
+        return Some(DatabaseStep::Remove(DatabasePart::Copy(id)));
+    }
+    let has_source =
+        database.primary().is_some() || database.last_primary.is_none() && database.copies.len() < desired;
+    if kept.len() < desired
+        && has_source
+        && let Some(node) = view.spare_node()
+    {
+        return Some(DatabaseStep::AddCopy(node));
+    }
+    view.image()?;
+    view.copy_ids().find_map(|id| plan_copy(view, id))
+}
+
+/// Whether a copy should be replaced by one on another node.
+fn needs_replacement(view: DatabaseView<'_>, id: CopyId, now: Millis) -> bool {
+    let is_overdue = now >= view.database.copies[&id].since.saturating_add(LOST_TIMEOUT);
+    view.node(id).is_none_or(|node| is_evacuated(node) || node.status == NodeStatus::Lost && is_overdue)
+}
+
+/// Whether a standby can never catch up. Its files are given up only while the primary works.
+fn is_unusable(view: DatabaseView<'_>, id: CopyId, now: Millis) -> bool {
+    let database = view.database;
+    let Some(primary) = database.primary().filter(|primary| *primary != id) else { return false };
+    let copy = &database.copies[&id];
+    let stable_at =
+        [id, primary].into_iter().filter_map(|id| view.node(id)).map(|node| node.stability.stable_at);
+    let elapsed =
+        now.saturating_sub(stable_at.fold(copy.since.max(database.copies[&primary].since), Millis::max));
+    let is_stuck = match copy.status {
+        CopyStatus::Disconnected => elapsed >= DISCONNECTED_TIMEOUT,
+        CopyStatus::Starting => elapsed >= START_TIMEOUT,
+        CopyStatus::Down | CopyStatus::Cloning | CopyStatus::Streaming | CopyStatus::Primary => false,
+    };
+    let has_other_cause = || {
+        view.is_disk_full(id)
+            || view.node(id).is_some_and(|node| node.degraded.is_some() || node.cordoned)
+            || view.node(primary).is_some_and(|node| node.degraded.is_some())
+    };
+    // If no standby streams, commits wait for this clone. One stale copy is kept meanwhile.
+    let is_only_clone = database.copies.len() >= database.settings.copies
+        && database.copies.iter().all(|(other, copy)| *other == id || copy.was_healthy);
+    let is_expendable = view.is_dispensable(id) || is_only_clone && !database.promotable.contains(&id);
+    view.has_lost_volume(DatabasePart::Copy(id)) || is_stuck && !has_other_cause() && is_expendable
+}
+
+/// Stops, starts or updates one copy.
+fn plan_copy(view: DatabaseView<'_>, id: CopyId) -> Option<DatabaseStep> {
+    let (database, part, node) = (view.database, DatabasePart::Copy(id), view.node(id)?);
+    if !view.environment(part)?.status.is_active() {
+        // Commits need two copies, even if one of them is on a drained node.
+        let is_needed = node.rebooting.is_none()
+            && view.copy_ids().filter(|id| database.status_of(*id) != CopyStatus::Down).count() < 2;
+        return (!node.draining || is_needed && database.is_strict).then(|| run(part));
+    }
+    if node.draining && database.lock_holder != Some(id) {
+        let awaits_replacement = is_evacuated(node) && database.copies.len() > database.settings.copies;
+        return (view.is_dispensable(id) && !awaits_replacement).then_some(DatabaseStep::Stop(id));
+    }
+    let is_idle = database.lock_holder != Some(id)
+        && matches!(database.status_of(id), CopyStatus::Down | CopyStatus::Starting);
+    let may_restart = database.copies.len() == 1 && database.settings.copies == 1
+        || view.is_dispensable(id)
+        || is_idle && database.last_primary.is_some();
+    (may_restart && view.is_outdated(part)).then(|| run(part))
+}
+
+/// Runs a pool on each node with clients. A pool is never restarted under its clients.
+fn plan_pools(view: DatabaseView<'_>) -> Option<DatabaseStep> {
+    let client_nodes = pool_client_nodes(view);
+    let is_wanted = view.database.links.values().any(|link| link.is_pooled);
+    let is_unused = |part: &DatabasePart| {
+        let DatabasePart::Pool(id) = *part else { return false };
+        let Some(node) = view.state.nodes.get(&id) else { return true };
+        node.status == NodeStatus::Up
+            && !client_nodes.contains(&id)
+            && (node.draining || !is_wanted || view.is_outdated(*part))
+    };
+    let unused = view.parts().map(|(part, _)| part).find(is_unused).map(DatabaseStep::Remove);
+    let mut missing = client_nodes
+        .iter()
+        .map(|id| DatabasePart::Pool(*id))
+        .filter(|part| view.environment(*part).is_none());
+    unused.or_else(|| missing.next().filter(|_| view.image().is_some()).map(run))
+}
+
+fn pool_client_nodes(view: DatabaseView<'_>) -> BTreeSet<NodeId> {
+    let (state, url, mut nodes) = (view.state, view.database.url(POOL_PORT), BTreeSet::new());
+    // Running instances and rollbacks keep the URL of an earlier link.
+    let has_url = |i: &Instance| {
+        state.releases.get(&i.release).is_some_and(|r| r.variables.values().any(|value| value.0 == url))
+    };
+    for (id, link) in &view.database.links {
+        let instances = users_of_link(state, *id).flat_map(|id| state.instances_in(id));
+        nodes.extend(instances.filter(|i| is_alive(i) && (link.is_pooled || has_url(i))).map(|i| i.node));
+    }
+    nodes
+}
+
+fn plan_backups(view: DatabaseView<'_>, now: Millis) -> Option<DatabaseStep> {
+    let (database, part) = (view.database, DatabasePart::Backups);
+    let has_volume = database.settings.destination.is_none();
+    let Some(environment) = view.environment(part) else {
+        let primary_node = view.node(database.last_primary.unwrap_or(CopyId::FIRST))?.id;
+        let node = view.pick_node(|node| node == primary_node).or_else(|| view.pick_node(|_| false))?;
+        return Some(DatabaseStep::Run { part, node: has_volume.then_some(node) });
+    };
+    if matches!(environment.status, EnvironmentStatus::Removing { .. }) {
+        return None;
+    }
+    // Without copies, nothing writes to the bucket, and a restore reads it directly.
+    let is_useless = if has_volume {
+        let outage = database.problems.iter().find(|open| open.problem == DatabaseProblem::RepositoryDown);
+        let is_overdue = outage.is_some_and(|open| now >= open.since.saturating_add(MISSING_BACKUPS_TIMEOUT));
+        environment.volumes_lost.is_some() || is_overdue && view.has_lost_volume(part)
+    } else {
+        database.copies.is_empty() && environment.volume_node.is_none()
+    };
+    if is_useless {
+        return Some(DatabaseStep::Remove(part));
+    }
+    view.is_outdated(part).then(|| run(part))
+}
+
+fn update_problems(view: DatabaseView<'_>, now: Millis) -> Option<DatabaseStep> {
+    let open = &view.database.problems;
+    let track = |problem: DatabaseProblem| {
+        let since = open.iter().find(|known| known.problem == problem).map_or(now, |known| known.since);
+        let delay = match problem {
+            DatabaseProblem::TestFailed
+            | DatabaseProblem::DiskFilling(_)
+            | DatabaseProblem::ArchiveFailing => 0,
+            DatabaseProblem::NoPrimary | DatabaseProblem::StandbyLost(_) | DatabaseProblem::MissingCopies => {
+                REPORT_DELAY
+            }
+            // A switchover interrupts a backup, which is then repeated, and a drain moves the repository.
+            DatabaseProblem::BackupFailed | DatabaseProblem::RepositoryDown => 4 * REPORT_DELAY,
+        };
+        OpenProblem { problem, since, is_reported: now >= since.saturating_add(delay) }
+    };
+    let problems: Vec<_> = view.problems(now).into_iter().map(track).collect();
+    (problems != *open).then_some(DatabaseStep::SetProblems(problems))
+}

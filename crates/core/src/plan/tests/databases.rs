@@ -1,0 +1,293 @@
+//! Managed databases, with the writes that Patroni would make.
+
+use rand::rngs::StdRng;
+use rand::{Rng, SeedableRng};
+
+use super::{Cluster, web_spec};
+use crate::apply::{Recovery, recover};
+use crate::command::{
+    Command, DatabaseChanges, DatabaseRequest, NewDatabase, NewLink, Reboot, StoreWrite, VolumeCommand,
+};
+use crate::databases::{self, DatabaseView};
+use crate::invariants;
+use crate::model::{
+    Artifact, CopyId, DatabaseLink, DatabasePart, DatabaseProblem, DiskSpace, Exit, Instance, NodeId,
+    PartReport, Redacted, RepositoryStatus, SwitchStage,
+};
+use crate::nodes::drain::may_power_off;
+use crate::routing::table_builder::{TableBuilder, routes};
+
+const PRIMARY: &str = r#"{"state":"running","role":"primary","xlog_location":100}"#;
+const STREAMING: &str =
+    r#"{"state":"running","role":"replica","replication_state":"streaming","xlog_location":100}"#;
+
+fn request(request: DatabaseRequest) -> Command {
+    Command::Database { name: "db".to_owned(), request }
+}
+
+fn copy(number: u64) -> DatabasePart {
+    DatabasePart::Copy(CopyId(number))
+}
+
+impl Cluster {
+    /// Copy 1 on n1 is the primary, and copy 2 its synchronous standby. The application uses the pool.
+    fn with_database() -> Self {
+        let mut cluster = Self::with_containers();
+        let link = DatabaseLink { variable: "DATABASE_URL".to_owned(), is_pooled: true };
+        cluster.write(request(DatabaseRequest::Create(Box::new(NewDatabase {
+            secret: Redacted("secret".to_owned()),
+            context: Artifact::bundle("c".repeat(64), 1),
+            link: Some(NewLink {
+                project: "shop".to_owned(),
+                environment: "production".to_owned(),
+                link,
+                replace: false,
+            }),
+            ..NewDatabase::default()
+        }))));
+        cluster.build_everywhere('d');
+        cluster.advance(1_000);
+        cluster.lead(1, 2);
+        cluster.deploy_runnable('a', web_spec(3));
+        cluster.advance(121_000);
+        cluster
+    }
+
+    fn database(&self) -> DatabaseView<'_> {
+        databases::find(&self.state, "db").unwrap()
+    }
+
+    fn store(&mut self, part: DatabasePart, write: StoreWrite) -> bool {
+        let Some(instance) = self.database().instance(part).map(|i| i.id) else { return false };
+        self.try_write(Command::DatabaseStore { instance, write }).is_ok()
+    }
+
+    fn put(&mut self, number: u64, key: &str, value: &str) -> bool {
+        self.store(copy(number), StoreWrite::CreateSession);
+        let session = self.database().database.copies[&CopyId(number)].session.map(|session| session.id);
+        let acquire = session.filter(|_| key == "leader" || key.starts_with("members/"));
+        self.store(
+            copy(number),
+            StoreWrite::Put { key: key.to_owned(), value: value.to_owned(), cas: None, acquire },
+        )
+    }
+
+    fn name_standby(&mut self, primary: u64, standby: u64) -> bool {
+        self.put(
+            primary,
+            "sync",
+            &format!(r#"{{"leader":"copy-{primary}","sync_standby":"copy-{standby}"}}"#),
+        )
+    }
+
+    fn lead(&mut self, primary: u64, standby: u64) {
+        assert!(self.put(primary, "leader", "") && self.name_standby(primary, standby));
+        for number in 1..=3 {
+            self.put(
+                number,
+                &format!("members/copy-{number}"),
+                if number == primary { PRIMARY } else { STREAMING },
+            );
+        }
+    }
+
+    fn acknowledge_switch(&mut self, part: DatabasePart) -> Option<SwitchStage> {
+        let switch = self.database().database.switch.unwrap().id;
+        self.store(part, StoreWrite::Report(Box::new(PartReport { switch, ..PartReport::default() })));
+        self.advance(0);
+        self.database().database.switch.map(|switch| switch.stage)
+    }
+
+    /// Returns where the edge of n3 sends connections to the database's host name.
+    fn primary_route(&self) -> Vec<NodeId> {
+        let table = routes(&self.state, NodeId(3));
+        let service = table.services.iter().find(|service| service.process == "primary:5432").unwrap();
+        service.nodes.iter().copied().chain(service.local_targets.iter().map(|_| NodeId(3))).collect()
+    }
+}
+
+#[test]
+fn routine_writes_cause_no_planning_table_or_audit_entry() {
+    let (mut cluster, mut builder) = (Cluster::with_database(), TableBuilder::new(NodeId(1)));
+    let (table, before) = (builder.build(&cluster.state), cluster.state.clone());
+    assert!(
+        cluster.put(1, "status", "{}") && cluster.put(1, "members/copy-1", &PRIMARY.replace("100", "200"))
+    );
+    assert!(cluster.store(copy(2), StoreWrite::Report(Box::default())));
+    assert!(builder.build(&cluster.state).is_equivalent(&table) && builder.rebuilt_environments().is_empty());
+    assert_eq!((cluster.state.revision, &cluster.state.audit), (before.revision, &before.audit));
+}
+
+#[test]
+fn only_the_synchronous_standby_replaces_a_lost_primary() {
+    let mut cluster = Cluster::with_database();
+    assert_eq!(cluster.primary_route(), [NodeId(1)]);
+    assert!(!cluster.put(2, "leader", "") && !cluster.name_standby(3, 3));
+    cluster.mark_node_lost(1);
+    cluster.advance(0);
+    assert_eq!(cluster.primary_route(), []);
+    cluster.write(Command::Liveness { lost: vec![], returned: vec![NodeId(1)] });
+    assert!(!cluster.name_standby(1, 3) && !cluster.put(3, "leader", ""));
+    cluster.lead(2, 3);
+    assert_eq!(cluster.primary_route(), [NodeId(2)]);
+}
+
+/// The model confirms a write whenever the lock's holder and the standby that it has named both get it.
+#[test]
+fn no_order_of_writes_and_faults_gives_the_lock_to_a_copy_without_a_confirmed_write() {
+    let initial = Cluster::with_database();
+    for seed in 0..20 {
+        let mut cluster = Cluster { state: initial.state.clone(), ..initial };
+        let (mut rng, mut builder, mut up_to_date) =
+            (StdRng::seed_from_u64(seed), TableBuilder::new(NodeId(3)), [1, 2]);
+        for _ in 0..200 {
+            let (number, other) = (rng.random_range(1..=3), rng.random_range(1..=3));
+            match rng.random_range(0..8) {
+                0 | 1 => {
+                    assert!(!cluster.put(number, "leader", "") || up_to_date.contains(&number), "seed {seed}")
+                }
+                2 if cluster.name_standby(number, other) => {
+                    assert!(up_to_date.contains(&number), "seed {seed}");
+                    up_to_date = [number, other];
+                }
+                3 => _ = cluster.put(number, &format!("members/copy-{other}"), PRIMARY),
+                4 => {
+                    _ = cluster
+                        .store(copy(number), StoreWrite::Delete { key: "leader".to_owned(), cas: None })
+                }
+                5 => cluster.mark_node_lost(number),
+                6 => cluster.boot_node(number),
+                _ => cluster.advance(1_000),
+            }
+            invariants::check(&cluster.state).unwrap();
+            assert!(
+                builder.build(&cluster.state).is_equivalent(&routes(&cluster.state, NodeId(3))),
+                "seed {seed}"
+            );
+        }
+    }
+}
+
+#[test]
+fn reboot_waits_for_the_pools_and_the_switchover() {
+    let mut cluster = Cluster::with_database();
+    cluster.write(Command::Reboot(Reboot::Begin { node: NodeId(1), force: false }));
+    cluster.advance(1_000);
+    assert_eq!(cluster.acknowledge_switch(copy(1)), Some(SwitchStage::Pausing));
+    cluster.advance(6_000);
+    assert!(cluster.database().database.switch.is_none() && !may_power_off(&cluster.state, NodeId(1)));
+    cluster.advance(20_000);
+    cluster.acknowledge_switch(copy(1));
+    assert_eq!(cluster.acknowledge_switch(DatabasePart::Pool(NodeId(2))), Some(SwitchStage::Pausing));
+    assert_eq!(cluster.acknowledge_switch(DatabasePart::Pool(NodeId(3))), Some(SwitchStage::Switching));
+    cluster.store(copy(1), StoreWrite::Delete { key: "leader".to_owned(), cas: None });
+    cluster.lead(2, 1);
+    cluster.advance(1_000);
+    assert!(
+        cluster.database().avoids_synchronous_role(CopyId(1)) && !may_power_off(&cluster.state, NodeId(1))
+    );
+    cluster.name_standby(2, 3);
+    cluster.advance(1_000);
+    assert!(may_power_off(&cluster.state, NodeId(1)));
+}
+
+#[test]
+fn filling_disk_is_reported_and_a_full_one_moves_the_primary() {
+    let mut cluster = Cluster::with_database();
+    for (free, is_switching) in [(5 << 30, false), (0, true)] {
+        let report = PartReport { disk: Some(DiskSpace { free, total: 100 << 30 }), ..PartReport::default() };
+        cluster.store(copy(1), StoreWrite::Report(Box::new(report)));
+        cluster.advance(0);
+        let database = cluster.database().database;
+        assert_eq!(
+            (database.problems[0].problem, database.switch.is_some()),
+            (DatabaseProblem::DiskFilling(copy(1)), is_switching)
+        );
+    }
+    let topics = cluster.state.events.values().filter_map(crate::notification::topic);
+    assert_eq!(topics.filter(|topic| topic.as_str() == "database_degraded").count(), 1);
+}
+
+#[test]
+fn recovered_cluster_needs_a_promotion() {
+    let mut cluster = Cluster::with_database();
+    recover(
+        &mut cluster.state,
+        &Recovery { abandoned_nodes: vec![NodeId(1), NodeId(3)], ..Recovery::default() },
+    );
+    cluster.advance(1_000);
+    assert!(cluster.put(2, "members/copy-2", r#"{"state":"running"}"#) && !cluster.put(2, "leader", ""));
+    cluster.write(request(DatabaseRequest::Promote { copy: CopyId(2) }));
+    assert!(cluster.put(2, "leader", ""));
+}
+
+#[test]
+fn stuck_standbys_are_cloned_again_one_at_a_time() {
+    let mut cluster = Cluster::with_database();
+    cluster.put(1, "sync", "{}");
+    for number in [2, 3] {
+        cluster.put(number, &format!("members/copy-{number}"), r#"{"state":"running"}"#);
+    }
+    (2..=3).for_each(|node| cluster.update_facts(node, |facts| facts.unreachable_peers = [NodeId(1)].into()));
+    cluster.advance(6 * 60_000);
+    assert_eq!(cluster.database().database.last_copy, CopyId(3), "no clone could reach the primary");
+    (2..=3).for_each(|node| cluster.update_facts(node, |facts| facts.unreachable_peers.clear()));
+    cluster.advance(10_000);
+    assert_eq!(cluster.database().database.last_copy, CopyId(3), "the standbys get time to reconnect");
+    cluster.advance(12 * 60_000);
+    assert_eq!(cluster.database().copy_ids().collect::<Vec<_>>(), [1, 3, 4].map(CopyId));
+}
+
+#[test]
+fn synchronous_standby_is_deleted_only_after_its_primary_has_released_it() {
+    let mut cluster = Cluster::with_database();
+    let changes = DatabaseChanges { copies: Some(1), ..DatabaseChanges::default() };
+    cluster.write(request(DatabaseRequest::Update { changes, context: None }));
+    cluster.advance(10_000);
+    assert!(
+        cluster.database().instance(copy(2)).is_some()
+            && cluster.database().avoids_synchronous_role(CopyId(2))
+    );
+    cluster.put(1, "sync", "{}");
+    cluster.advance(0);
+    assert_eq!(cluster.database().copy_ids().collect::<Vec<_>>(), [CopyId(1)]);
+}
+
+#[test]
+fn missing_backups_are_awaited_and_never_deleted() {
+    let mut cluster = Cluster::with_database();
+    cluster.store(
+        DatabasePart::Backups,
+        StoreWrite::Backups(RepositoryStatus { oldest: Some(1), ..RepositoryStatus::default() }),
+    );
+    let Instance { id, environment, node, .. } = *cluster.database().instance(DatabasePart::Backups).unwrap();
+    for volumes in [[("backups".to_owned(), None)].into(), [].into()] {
+        cluster.write(Command::Volumes(VolumeCommand::Found { environment, node, generation: 0, volumes }));
+    }
+    cluster.report_exit(id.0, Exit::default());
+    for (minutes, is_kept) in [(0, true), (59, true), (2, false)] {
+        cluster.now += minutes * 60_000;
+        cluster.plan();
+        assert_eq!(cluster.database().store.backups.oldest.is_some(), is_kept);
+    }
+    cluster.advance(1_000);
+    assert_ne!(cluster.database().instance(DatabasePart::Backups).unwrap().environment, environment);
+    assert!(cluster.state.volumes[&environment].deletions.is_empty());
+}
+
+#[test]
+fn extension_is_dropped_with_its_build() {
+    let mut cluster = Cluster::with_database();
+    let update = |name: &str| {
+        let changes = DatabaseChanges { extensions: [name.to_owned()].into(), ..DatabaseChanges::default() };
+        request(DatabaseRequest::Update { changes, context: Some(Artifact::bundle("c".repeat(64), 1)) })
+    };
+    cluster.write(update("postgis"));
+    cluster.plan();
+    cluster.write(Command::Cancel { deployment: cluster.state.deployments.last().unwrap().id });
+    cluster.advance(0);
+    cluster.write(update("vector"));
+    cluster.build_everywhere('e');
+    cluster.advance(0);
+    assert_eq!(cluster.database().database.settings.extensions, ["vector".to_owned()].into());
+}

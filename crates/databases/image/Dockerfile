@@ -1,0 +1,19 @@
+FROM debian:13-slim
+# The packages of extensions.
+ARG PACKAGES
+# Differs in each build, so that an update gets the newest packages.
+ARG BUILD
+RUN export DEBIAN_FRONTEND=noninteractive \
+    && apt-get update -q \
+    && apt-get upgrade -q -y \
+    && apt-get install -q -y --no-install-recommends \
+        postgresql-17 patroni python3-consul python3-psycopg2 pgbackrest pgbouncer openssl $PACKAGES \
+    && rm -rf /var/lib/apt/lists/* /var/lib/postgresql/17 /etc/pgbackrest.conf
+# Volumes outlive the image, so the user's number must not depend on the order in which packages were installed.
+RUN useradd --uid 5432 --user-group --home-dir /run/database database \
+    && install -d -o database -g database -m 700 /data /run/database /etc/pgbackrest
+COPY bin /usr/local/bin
+COPY temps_database /usr/lib/python3/dist-packages/temps_database
+ENV PATH=/usr/lib/postgresql/17/bin:/usr/local/bin:/usr/sbin:/usr/bin LANG=C.UTF-8 PGHOST=/run/database PGUSER=postgres
+USER database
+WORKDIR /run/database

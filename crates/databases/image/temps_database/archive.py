@@ -1,0 +1,102 @@
+"""Tracks, on the primary, up to which moment the database can be restored.
+
+A recovery stops only at a commit after its target. So the primary commits a marker each minute in which anything else
+was committed, and ends the WAL segment. An idle database writes nothing.
+"""
+
+import time
+from dataclasses import dataclass
+from pathlib import Path
+
+from psycopg2.extensions import cursor
+
+from .node import Json, Node
+from .postgres import DATA, query_row, superuser
+from .processes import VOLUME, now_ms
+
+INTERVAL_MS = 60_000
+# Archiving counts as failing when one file has waited for this long.
+PATIENCE_SECONDS = 90
+STATUS_DIR = DATA / "pg_wal/archive_status"
+# Touched by bin/pgbackrest-archive.
+DROPPED_FILE = VOLUME / "dropped-wal"
+
+
+@dataclass(frozen=True)
+class Marker:
+    time: int
+    segment: str
+    # What pg_current_snapshot() returns until another transaction ends. None if others were running.
+    idle_snapshot: str | None
+
+
+def commit_marker(session: cursor) -> Marker:
+    oldest, own, moment = query_row(
+        session,
+        "select pg_snapshot_xmin(pg_current_snapshot())::text::bigint, pg_current_xact_id()::text::bigint,"
+        " ceil(extract(epoch from clock_timestamp()) * 1000)::bigint, pg_sleep(0.002)",
+    )[:3]
+    (segment,) = query_row(session, "select pg_walfile_name(pg_switch_wal() - 1)")
+    return Marker(moment, segment, f"{own + 1}:{own + 1}:" if oldest == own else None)
+
+
+def requeue_inherited_wal(status_dir: Path, last_archived: str) -> None:
+    """A standby marks the WAL that it receives as archived, but its primary may have died before archiving it."""
+    segments = sorted(path.name for path in status_dir.parent.glob("?" * 24))
+    # The segment in which a timeline ends is incomplete, and the next timeline has its content.
+    complete = {name[8:]: name for name in segments}.values()
+    for path in status_dir.glob("*.done"):
+        if path.stem.endswith(".history") or path.stem > last_archived and path.stem in complete:
+            path.rename(path.with_suffix(".ready"))
+
+
+class ArchiveTracker:
+    def __init__(self, node: Node) -> None:
+        self._node = node
+        self._status: Json = {}
+        self._marker: Marker | None = None
+        # The oldest file that waits to be archived, and since when it is the oldest.
+        self._waiting = ("", 0.0)
+
+    def step(self, instructions: Json) -> None:
+        if instructions["primary"] != instructions["name"]:
+            self._status = {}
+            return
+        with superuser() as session:
+            now = now_ms()
+            segment, snapshot = query_row(session, "select pg_walfile_name(pg_current_wal_lsn()), pg_current_snapshot()::text")
+            self._follow_timeline(session, instructions["archive"], int(segment[:8], 16))
+            oldest_waiting = min((path.stem for path in STATUS_DIR.glob("*.ready")), default="")
+            has_gap = self._check_health(oldest_waiting, instructions["newest_backup"] or 0)
+            marker, status = self._marker, self._status
+            if marker is None:
+                self._marker = commit_marker(session)
+            elif not has_gap and (not oldest_waiting or oldest_waiting > marker.segment):
+                if status["marker"] != marker.time:
+                    status.update(marker=marker.time, until=marker.time, segment=marker.segment)
+                is_due = abs(now - status["until"]) >= INTERVAL_MS
+                if marker.time < instructions["marker_after"] <= now or is_due and snapshot != marker.idle_snapshot:
+                    self._marker = commit_marker(session)
+                elif is_due:
+                    status["until"] = now
+        self._node.report("archive", status)
+
+    def _follow_timeline(self, session: cursor, reported: Json, timeline: int) -> None:
+        if self._status.get("timeline") == timeline:
+            return
+        if reported["timeline"] not in (0, timeline):
+            requeue_inherited_wal(STATUS_DIR, reported["segment"])
+        # The report of a new timeline starts a backup, which fails before the first checkpoint on that timeline.
+        session.execute("checkpoint")
+        self._status, self._marker, self._waiting = reported | {"timeline": timeline}, None, ("", 0.0)
+
+    def _check_health(self, oldest_waiting: str, newest_backup: int) -> bool:
+        """Returns whether WAL was dropped since the last backup."""
+        status = self._status
+        if oldest_waiting != self._waiting[0]:
+            self._waiting = (oldest_waiting, time.monotonic())
+        if DROPPED_FILE.exists():
+            status["dropped_at"] = max(status["dropped_at"], DROPPED_FILE.stat().st_mtime_ns // 1_000_000)
+        has_gap = bool(status["dropped_at"] > newest_backup)
+        status["is_failing"] = has_gap or bool(oldest_waiting) and time.monotonic() - self._waiting[1] > PATIENCE_SECONDS
+        return has_gap

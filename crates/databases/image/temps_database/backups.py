@@ -1,0 +1,117 @@
+"""Serves a database's repository, and runs its backups and restore tests when they are due."""
+
+import shutil
+import time
+from pathlib import Path
+
+from . import pgbackrest
+from .node import Json, Node, disk_space
+from .pgbackrest import Backup
+from .processes import EXPECTED_ERRORS, Failure, background, log, now_ms, one_line, run, supervise
+from .restore import MARKER_SECONDS, restored_server
+
+DAY = 24 * 60 * 60 * 1000
+WEEK = 7 * DAY
+MIN_RETRY_SECONDS, MAX_RETRY_SECONDS = 5, 300
+TEST_DIR = Path("/var/tmp/restore-test")
+
+
+def main() -> None:
+    node = Node()
+    node.follow()
+    location = node.instructions["repository"]
+    pgbackrest.configure_repository(location)
+    server, repository = pgbackrest.start_server(), Repository(node)
+
+    def restart_when_moved() -> None:
+        node.wait_until(lambda instructions: instructions["repository"] != location)
+        log("the repository's location or key has changed; restarting")
+        server.terminate()
+
+    background(restart_when_moved)
+    node.repeat("cannot report the backups", repository.step, 5)
+    node.repeat("cannot save the last restorable moment", repository.save_marker, 30)
+    supervise(server)
+
+
+def due_backup(backups: list[Backup], archive: Json, status: Json, now: int) -> str | None:
+    """Returns the kind of backup to make now, if any."""
+    last_full = max((backup.ended for backup in backups if backup.is_full), default=0)
+    if now - last_full >= WEEK or status["test_failure"] and last_full < status["tested_at"]:
+        return "full"
+    # The archive may have a gap where the primary changed, or where WAL was dropped.
+    newest = backups[-1]
+    may_have_gap = newest.timeline < archive["timeline"] or newest.ended < archive["dropped_at"]
+    return "diff" if may_have_gap or now - newest.ended >= DAY else None
+
+
+def is_test_due(status: Json, now: int) -> bool:
+    return bool(now - (status["tested_at"] or 0) >= (DAY if status["test_failure"] else WEEK))
+
+
+class Repository:
+    def __init__(self, node: Node) -> None:
+        self._node = node
+        self._status: Json = dict(node.instructions["status"])
+        self._backups: list[Backup] = []
+        self._failure: str | None = None
+        self._retry_at, self._retry_seconds = 0.0, MIN_RETRY_SECONDS
+        self._saved_marker: Json = {}
+
+    def step(self, instructions: Json) -> None:
+        is_requested = instructions["request"] > self._status["handled_request"]
+        is_ready = instructions["has_primary"] and instructions["archive"]["timeline"]
+        if is_ready and (is_requested or time.monotonic() >= self._retry_at):
+            self._back_up_if_due(instructions, "diff" if is_requested else None)
+            if not self._failure and (is_requested or is_test_due(self._status, now_ms())):
+                self._report()
+                self._test()
+            self._status["handled_request"] = instructions["request"]
+        self._report()
+
+    def _report(self) -> None:
+        disk = None if self._node.instructions["repository"]["bucket"] else disk_space()
+        self._node.report("part", {"failure": self._failure, "disk": disk})
+        self._node.report("backups", self._status)
+
+    def _back_up_if_due(self, instructions: Json, requested_kind: str | None) -> None:
+        try:
+            self._backups = self._backups or pgbackrest.list_backups()
+            kind = due_backup(self._backups, instructions["archive"], self._status, now_ms()) or requested_kind
+            if not self._backups or self._failure:
+                pgbackrest.create_stanza()
+            if kind or self._failure:
+                pgbackrest.back_up(kind or "diff", instructions["keep_days"])
+                self._backups = pgbackrest.list_backups()
+                log(f"saved backup {self._backups[-1].label}")
+        except EXPECTED_ERRORS as error:
+            log(f"the backup failed: {error}")
+            self._failure, self._retry_at = one_line(error), time.monotonic() + self._retry_seconds
+            self._retry_seconds = min(2 * self._retry_seconds, MAX_RETRY_SECONDS)
+            return
+        self._failure, self._retry_seconds = None, MIN_RETRY_SECONDS
+        stored_bytes = sum(backup.stored_bytes for backup in self._backups)
+        self._status.update(oldest=self._backups[0].ended, newest=self._backups[-1].ended, bytes=stored_bytes)
+
+    def _test(self) -> None:
+        """Restores the last restorable moment as a user's restore would, and checks every table and B-tree index."""
+        node, failure = self._node, None
+        try:
+            if not node.wait_until(lambda current: current["archive"]["marker"] >= self._status["newest"], MARKER_SECONDS):
+                raise Failure("the primary has archived no WAL since the last backup")
+            with restored_server(TEST_DIR, node.instructions["archive"]["marker"]):
+                # The application can set the defaults of its databases.
+                options = "PGOPTIONS=-c role=none -c default_transaction_read_only=off -c statement_timeout=0"
+                run("env", options, "pg_amcheck", "--all", "--install-missing")
+            log("the restore test passed")
+        except EXPECTED_ERRORS as error:
+            log(f"the restore test failed: {error}")
+            failure = one_line(error)
+        shutil.rmtree(TEST_DIR, ignore_errors=True)
+        self._status.update(tested_at=now_ms(), test_failure=failure)
+
+    def save_marker(self, instructions: Json) -> None:
+        marker = {key: instructions["archive"][key] for key in ("marker", "until")} | {"abandoned": instructions["abandoned"]}
+        if instructions["has_primary"] and self._backups and marker != self._saved_marker:
+            pgbackrest.write_marker(marker)
+            self._saved_marker = marker

@@ -1,0 +1,207 @@
+"""One copy of a database: prepares its data, runs Patroni, and reports to the node."""
+
+import contextlib
+import json
+import os
+import shutil
+import signal
+import subprocess
+import sys
+import time
+from http.client import HTTPConnection
+from typing import IO, cast
+
+from . import pgbackrest, relay
+from .archive import ArchiveTracker
+from .node import Json, Node, call, disk_space, token
+from .postgres import APP, DATA, create_extensions, private_server, query_row, restore_password, superuser
+from .processes import EXPECTED_ERRORS, RUN_DIR, VOLUME, background, log, one_line, repeat, run, supervise
+from .restore import find_target, restored_server
+
+PATRONI_CONFIG = RUN_DIR / "patroni.yml"
+PATRONI_PORT = 8008
+# A Patroni that hangs for this long has lost its session, and cannot stop its PostgreSQL.
+HANG_SECONDS = 30
+SIZE_SECONDS = 30
+# Patroni logs these every second.
+ROUTINE_LINES = (b"INFO: no action.", b"INFO: Lock owner:")
+
+
+def main() -> None:
+    node = Node()
+    node.follow()
+    member = Member(node)
+    member.prepare_data()
+    pgbackrest.configure_copy(node.instructions["tls_seed"])
+    repeat("pgBackRest", lambda: log(f"pgBackRest exited with {pgbackrest.start_server().wait()}"), lambda: time.sleep(1))
+    relay.serve_store()
+    write_patroni_config(node.instructions)
+    patroni = subprocess.Popen(["patroni", PATRONI_CONFIG], stderr=subprocess.PIPE)
+    background(lambda: filter_log(cast(IO[bytes], patroni.stderr)))
+    background(exit_when_patroni_hangs)
+
+    def reconfigure(instructions: Json) -> None:
+        # Until Patroni responds, it has no handler for the signal.
+        if patroni_config(instructions) != PATRONI_CONFIG.read_text() and is_patroni_alive():
+            write_patroni_config(instructions)
+            patroni.send_signal(signal.SIGHUP)
+
+    node.repeat("cannot reconfigure Patroni", reconfigure, 2)
+    node.repeat("cannot report the copy's state", member.step, 2)
+    node.repeat("cannot report the promotion", member.report_promotion, 30)
+    node.repeat("cannot create the extensions", member.add_extensions, 30)
+    node.repeat("cannot track the archive", ArchiveTracker(node).step, 2)
+    supervise(patroni)
+
+
+class Member:
+    def __init__(self, node: Node) -> None:
+        self._node = node
+        self._report: Json = {"version": run("postgres", "--version").split()[2], "switch": 0}
+        self._next_measurement = 0.0
+        self._extensions: list[str] = []
+
+    def prepare_data(self) -> None:
+        node = self._node
+        if node.instructions["creates_data"] and not DATA.exists():
+            self._create_data_with_retries()
+        elif not (DATA / "global/pg_control").exists() or (DATA / "backup_label").exists():
+            # A clone or a rewind was interrupted, or there was none yet. Its files are kept until a primary can replace them.
+            log("waiting for a primary to clone")
+            node.wait_until(lambda instructions: instructions["primary"] not in (None, instructions["name"]))
+            shutil.rmtree(DATA, ignore_errors=True)
+        # Process IDs repeat from one container to the next.
+        (DATA / "postmaster.pid").unlink(missing_ok=True)
+
+    def _create_data_with_retries(self) -> None:
+        delay = 60
+        while True:
+            try:
+                return self._create_data(self._node.instructions)
+            except EXPECTED_ERRORS as error:
+                log(f"{error}\ntrying again in {delay} s")
+                self._node.report("part", self._report | {"failure": one_line(error)})
+            time.sleep(delay)
+            delay *= 4
+
+    def _create_data(self, instructions: Json) -> None:
+        """The data gets its final name only when it is complete, so an interrupted attempt begins again."""
+        directory = VOLUME / "incomplete"
+        if instructions["origin"]:
+            self._report["restored_to"], stop_time, timeline = find_target(self._node)
+            server = restored_server(directory, stop_time, timeline)
+        else:
+            shutil.rmtree(directory, ignore_errors=True)
+            locale = ("--encoding=UTF8", "--locale-provider=icu", "--icu-locale=en-US")
+            run("initdb", "--username=postgres", "--data-checksums", "--no-sync", *locale, directory)
+            server = private_server(directory)
+        with server, superuser() as session:
+            if not instructions["origin"]:
+                session.execute(f"create role {APP} login createdb; create role replicator login replication")
+                session.execute(f"create database {APP} owner {APP}")
+            for role, password in instructions["passwords"].items():
+                session.execute(f"alter role {role} password %s", [password])
+            create_extensions(instructions["extensions"])
+        pgbackrest.RESTORE_CONFIG.unlink(missing_ok=True)
+        run("initdb", "--sync-only", directory)
+        directory.rename(DATA)
+        run("sync", VOLUME)
+
+    def step(self, instructions: Json) -> None:
+        report, switch = self._report, instructions["checkpoint"]
+        report["disk"] = disk_space()
+        try:
+            if switch and switch != report["switch"]:
+                # The checkpoint only shortens the pause, so the switchover goes on if it fails.
+                report["switch"] = switch
+                with superuser() as session:
+                    session.execute("checkpoint")
+            elif instructions["primary"] == instructions["name"] and time.monotonic() >= self._next_measurement:
+                with superuser() as session:
+                    statement = "select sum(pg_database_size(oid))::bigint from pg_database where datdba <> 10"
+                    (report["bytes"],) = query_row(session, statement)
+                self._next_measurement = time.monotonic() + SIZE_SECONDS
+                restore_password(instructions["passwords"][APP])
+        finally:
+            self._node.report("part", report)
+
+    def report_promotion(self, _: Json) -> None:
+        """Patroni reports its new role only after it has chosen a synchronous standby, which takes it about 4 s."""
+        while not self._node.wait_until(lambda current: current["primary"] or not current["has_lock"], 0.1):
+            with superuser() as session:
+                if query_row(session, "select not pg_is_in_recovery()")[0]:
+                    call("PUT", "/reports/promoted")
+                    return
+
+    def add_extensions(self, instructions: Json) -> None:
+        if instructions["primary"] == instructions["name"] and instructions["extensions"] != self._extensions:
+            create_extensions(instructions["extensions"])
+            self._extensions = instructions["extensions"]
+
+
+def patroni_config(instructions: Json) -> str:
+    """Has no section `bootstrap`, so Patroni never creates an empty database."""
+    (postgres_port, patroni_port), passwords = instructions["ports"], instructions["passwords"]
+    logins = {role: {"username": role, "password": password} for role, password in passwords.items()}
+    config = {
+        "scope": "temps",
+        "name": instructions["name"],
+        "log": {"format": "%(levelname)s: %(message)s", "traceback_level": "DEBUG"},
+        "consul": {"host": f"127.0.0.1:{relay.STORE_PORT}", "token": token(), "checks": []},
+        "restapi": {
+            "listen": f"0.0.0.0:{PATRONI_PORT}",
+            "connect_address": f"database:{patroni_port}",
+            "authentication": logins["postgres"],
+        },
+        "postgresql": {
+            "listen": "0.0.0.0:5432",
+            "connect_address": f"database:{postgres_port}",
+            "data_dir": str(DATA),
+            "pgpass": str(RUN_DIR / "pgpass"),
+            "use_unix_socket": True,
+            "authentication": {"superuser": logins["postgres"], "replication": logins["replicator"]},
+            "basebackup": {"checkpoint": "fast"},
+            "parameters": instructions["parameters"] | {"unix_socket_directories": str(RUN_DIR)},
+            "pg_hba": [
+                "local all postgres trust",
+                "host all all all scram-sha-256",
+                "host replication replicator all scram-sha-256",
+            ],
+        },
+        "watchdog": {"mode": "off"},
+        "tags": {"nosync": instructions["nosync"]},
+    }
+    return json.dumps(config)
+
+
+def write_patroni_config(instructions: Json) -> None:
+    draft = PATRONI_CONFIG.with_suffix(".new")
+    draft.write_text(patroni_config(instructions))
+    draft.replace(PATRONI_CONFIG)
+
+
+def filter_log(lines: IO[bytes]) -> None:
+    while line := lines.readline(1 << 16):
+        if not line.startswith(ROUTINE_LINES):
+            sys.stderr.buffer.write(line)
+            sys.stderr.buffer.flush()
+
+
+def is_patroni_alive() -> bool:
+    try:
+        with contextlib.closing(HTTPConnection("127.0.0.1", PATRONI_PORT, timeout=3)) as connection:
+            connection.request("GET", "/liveness")
+            return connection.getresponse().status == 200
+    except EXPECTED_ERRORS:
+        return False
+
+
+def exit_when_patroni_hangs() -> None:
+    # Patroni begins to respond only when it has reached the store.
+    deadline = time.monotonic() + 4 * HANG_SECONDS
+    while time.monotonic() < deadline:
+        time.sleep(3)
+        if is_patroni_alive():
+            deadline = time.monotonic() + HANG_SECONDS
+    log("Patroni does not respond; exiting")
+    os._exit(1)

@@ -1,0 +1,87 @@
+"""The client of the node's server, which gives instructions and takes reports."""
+
+import hashlib
+import json
+import os
+import shutil
+import socket
+import threading
+import time
+from collections.abc import Callable
+from http.client import HTTPConnection
+from pathlib import Path
+from typing import Any
+
+from .processes import VOLUME, Failure, repeat
+
+SOCKET = "/run/temps/socket"
+Json = dict[str, Any]
+
+
+def token() -> str:
+    return f"{os.environ['TEMPS_INSTANCE'].removeprefix('i')}.{Path('/run/secrets/token').read_text()}"
+
+
+def call(method: str, path: str, body: str | None = None) -> bytes:
+    with socket.socket(socket.AF_UNIX) as stream:
+        stream.settimeout(30)
+        stream.connect(SOCKET)
+        connection = HTTPConnection("node")
+        connection.sock = stream
+        connection.request(method, path, body, {"X-Consul-Token": token()})
+        response = connection.getresponse()
+        content = response.read()
+    if response.status != 200:
+        raise Failure(content.decode())
+    return content
+
+
+def fetch_instructions() -> Json:
+    return dict(json.loads(call("GET", "/instructions/none")))
+
+
+def disk_space() -> Json:
+    """Keeps seven significant bits, so that small changes cause no report."""
+    usage = shutil.disk_usage(VOLUME)
+    shift = max(usage.free.bit_length() - 7, 0)
+    return {"free": usage.free >> shift << shift, "total": usage.total}
+
+
+class Node:
+    def __init__(self) -> None:
+        self.instructions: Json = {}
+        self._digest = "none"
+        self._changed = threading.Condition()
+        self._reported: dict[str, str] = {}
+
+    def follow(self) -> None:
+        """Keeps `instructions` up to date, and returns once the first have arrived."""
+        repeat("cannot get instructions from the node", self._poll, lambda: time.sleep(0.1))
+        self.wait_until(bool)
+
+    def _poll(self) -> None:
+        content = call("GET", f"/instructions/{self._digest}")
+        with self._changed:
+            self.instructions, self._digest = json.loads(content), hashlib.sha256(content).hexdigest()
+            self._changed.notify_all()
+
+    def wait_until(self, condition: Callable[[Json], object], seconds: float | None = None) -> bool:
+        with self._changed:
+            return bool(self._changed.wait_for(lambda: condition(self.instructions), seconds))
+
+    def repeat(self, name: str, step: Callable[[Json], None], seconds: float) -> None:
+        """Calls `step` in a thread when the instructions change, and after `seconds` at the latest."""
+        seen: Json = {}
+
+        def run_step() -> None:
+            nonlocal seen
+            seen = self.instructions
+            step(seen)
+
+        repeat(name, run_step, lambda: self.wait_until(lambda current: current != seen, seconds))
+
+    def report(self, kind: str, content: Json) -> None:
+        """Each report is a log entry, so an unchanged one is not sent again."""
+        body = json.dumps(content)
+        if self._reported.get(kind) != body and call("PUT", f"/reports/{kind}", body) == b"true":
+            self._reported[kind] = body

@@ -1,0 +1,162 @@
+"""The configuration and the commands of pgBackRest. Only bin/pgbackrest-archive also calls it."""
+
+import json
+import shutil
+import subprocess
+from dataclasses import dataclass
+from datetime import UTC, datetime, timedelta
+from pathlib import Path
+
+from .node import Json, call
+from .postgres import DATA
+from .processes import RUN_DIR, VOLUME, Failure, run
+
+# The TLS server, and what it runs for its clients, read this file.
+CONFIG = Path("/etc/pgbackrest/pgbackrest.conf")
+RESTORE_CONFIG = RUN_DIR / "restore.conf"
+SERVER_PORT = 8432
+REPOSITORY_PORT = 8433
+# Has the last restorable moment, for a restore after the loss of the cluster's state.
+MARKER_FILE = "restorable.json"
+# What precedes the 32 bytes of an Ed25519 key in PKCS #8.
+KEY_PREFIX = "302e020100300506032b657004220420"
+
+
+@dataclass(frozen=True)
+class Backup:
+    label: str
+    is_full: bool
+    # Rounded up, in Unix milliseconds.
+    ended: int
+    timeline: int
+    data_bytes: int
+    stored_bytes: int
+
+
+def _tls(prefix: str, seed: str, name: str) -> Json:
+    """Ed25519 is deterministic, so all containers of a database make the same certificate, and trust only that one."""
+    der, key, certificate = (RUN_DIR / f"{name}.{suffix}" for suffix in ("der", "key", "crt"))
+    if not certificate.exists():
+        der.write_bytes(bytes.fromhex(KEY_PREFIX + seed))
+        run("openssl", "pkey", "-inform", "DER", "-in", der, "-out", key)
+        (RUN_DIR / "openssl.cnf").write_text("")
+        run(
+            *("openssl", "req", "-x509", "-config", RUN_DIR / "openssl.cnf", "-key", key, "-out", certificate),
+            *("-subj", "/CN=temps", "-set_serial", "1", "-addext", "subjectAltName=DNS:database,DNS:origin"),
+            *("-not_before", "20200101000000Z", "-not_after", "99991231235959Z"),
+        )
+    return {f"{prefix}-key-file": key, f"{prefix}-cert-file": certificate, f"{prefix}-ca-file": certificate}
+
+
+def _remote(prefix: str, host: str, port: int, seed: str) -> Json:
+    return {prefix: host, f"{prefix}-type": "tls", f"{prefix}-port": port, **_tls(prefix, seed, host)}
+
+
+def _server(seed: str) -> Json:
+    address = {"tls-server-address": "0.0.0.0", "tls-server-port": SERVER_PORT, "tls-server-auth": "temps=*"}
+    return address | _tls("tls-server", seed, "database")
+
+
+def _storage(repository: Json) -> Json:
+    options = {"repo1-cipher-type": "aes-256-cbc", "repo1-cipher-pass": repository["password"]}
+    if not (bucket := repository["bucket"]):
+        return options | {"repo1-path": VOLUME / "repository"}
+    roots = RUN_DIR / "roots.pem"
+    roots.write_bytes(call("GET", "/root-certificates"))
+    return options | {
+        "repo1-type": "s3",
+        "repo1-path": bucket["path"],
+        "repo1-s3-endpoint": bucket["endpoint"].rstrip("/"),
+        "repo1-s3-uri-style": "path",
+        "repo1-s3-bucket": bucket["name"],
+        "repo1-s3-region": bucket["region"],
+        "repo1-s3-key": bucket["access_key"],
+        "repo1-s3-key-secret": bucket["secret_key"],
+        "repo1-storage-ca-file": roots,
+    }
+
+
+def _write(path: Path, options: Json, host: Json | None = None) -> None:
+    common = {"lock-path": RUN_DIR / "locks", "spool-path": RUN_DIR / "spool", "compress-type": "zst"}
+    logging = {"log-level-file": "off", "log-level-console": "off", "log-level-stderr": "warn", "log-timestamp": "n"}
+    stanza = {"pg1-path": DATA, "pg1-socket-path": RUN_DIR, "pg1-user": "postgres", **(host or {})}
+    lines = []
+    for name, section in (("global", common | logging | options), ("main", stanza)):
+        lines += [f"[{name}]\n", *(f"{key}={value}\n" for key, value in section.items())]
+    path.write_text("".join(lines))
+
+
+def configure_copy(seed: str) -> None:
+    queue = {"archive-push-queue-max": min(shutil.disk_usage(VOLUME).total // 5, 32 << 30)}
+    _write(CONFIG, _server(seed) | _remote("repo1-host", "database", REPOSITORY_PORT, seed) | queue)
+
+
+def configure_repository(repository: Json) -> None:
+    seed, storage = repository["tls_seed"], _storage(repository)
+    _write(CONFIG, _server(seed) | storage, _remote("pg1-host", "database", SERVER_PORT, seed))
+    _write(RESTORE_CONFIG, storage)
+
+
+def configure_origin(repository: Json) -> None:
+    """A bucket is read directly, because nothing else of the origin may be left."""
+    if repository["bucket"]:
+        _write(RESTORE_CONFIG, _storage(repository))
+    else:
+        _write(RESTORE_CONFIG, _remote("repo1-host", "origin", REPOSITORY_PORT, repository["tls_seed"]))
+
+
+def start_server() -> subprocess.Popen[bytes]:
+    return subprocess.Popen(["pgbackrest", "server"])
+
+
+def _run(config: Path, *arguments: str, stdin: str = "") -> str:
+    return run("pgbackrest", f"--config={config}", "--stanza=main", *arguments, stdin=stdin)
+
+
+def list_backups() -> list[Backup]:
+    """Returns the oldest first."""
+    (stanza,) = json.loads(_run(RESTORE_CONFIG, "info", "--output=json"))
+    for repository in stanza.get("repo", []):
+        # Lower codes describe a repository that is readable, but empty.
+        if repository["status"]["code"] == 99:
+            raise Failure(f"cannot read the repository: {repository['status']['message']}")
+    return [
+        Backup(
+            label=backup["label"],
+            is_full=backup["type"] == "full",
+            ended=(backup["timestamp"]["stop"] + 1) * 1000,
+            timeline=int(backup["archive"]["start"][:8], 16),
+            data_bytes=backup["info"]["size"],
+            stored_bytes=backup["info"]["repository"]["delta"],
+        )
+        for backup in stanza["backup"]
+    ]
+
+
+def create_stanza() -> None:
+    """Idempotent, but archiving fails while it runs."""
+    _run(CONFIG, "stanza-create")
+
+
+def back_up(kind: str, keep_days: int) -> None:
+    retention = ("--repo1-retention-full-type=time", f"--repo1-retention-full={keep_days}")
+    _run(CONFIG, "backup", f"--type={kind}", "--start-fast", "--repo1-bundle", "--process-max=2", *retention)
+
+
+def restore(directory: Path, backup: Backup, target: int, timeline: int | None) -> None:
+    """Without a target, PostgreSQL would take a gap in the archive for its end, and report success."""
+    moment = datetime.fromtimestamp(0, UTC) + timedelta(milliseconds=target)
+    recovery = ["--type=time", f"--target={moment:%Y-%m-%d %H:%M:%S.%f}+00", "--target-action=promote"]
+    if timeline is not None:
+        recovery.append(f"--target-timeline={timeline if timeline > backup.timeline else 'current'}")
+    _run(RESTORE_CONFIG, "restore", f"--pg1-path={directory}", f"--set={backup.label}", "--process-max=2", *recovery)
+
+
+def write_marker(marker: Json) -> None:
+    _run(RESTORE_CONFIG, "repo-put", "--raw", MARKER_FILE, stdin=json.dumps(marker))
+
+
+def read_marker() -> Json | None:
+    if MARKER_FILE not in _run(RESTORE_CONFIG, "repo-ls").split():
+        return None
+    return dict(json.loads(_run(RESTORE_CONFIG, "repo-get", "--raw", MARKER_FILE)))

@@ -1,0 +1,90 @@
+"""Connections to the local PostgreSQL, and servers that run without Patroni."""
+
+import contextlib
+import signal
+import subprocess
+import time
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+
+import psycopg2
+from psycopg2 import sql
+from psycopg2.extensions import cursor
+
+from .processes import RUN_DIR, VOLUME, Failure, log
+
+DATA = VOLUME / "postgres"
+APP = "app"
+
+
+@contextlib.contextmanager
+def superuser(database: str = "postgres") -> Iterator[cursor]:
+    """Its commits wait for no standby, and its names never resolve to objects of the application."""
+    options = "-c search_path=pg_catalog,pg_temp -c synchronous_commit=local -c lock_timeout=5s"
+    with contextlib.closing(psycopg2.connect(dbname=database, options=options, connect_timeout=5)) as connection:
+        connection.autocommit = True
+        yield connection.cursor()
+
+
+def query_row(session: cursor, statement: str) -> tuple[Any, ...]:
+    session.execute(statement)
+    return session.fetchall()[0]
+
+
+def restore_password(password: str) -> None:
+    """A role can change its own password, with which one application would lock out the others."""
+    try:
+        psycopg2.connect(host="127.0.0.1", dbname="postgres", user=APP, password=password, connect_timeout=5).close()
+    except psycopg2.OperationalError as error:
+        if "password authentication failed" in str(error):
+            log(f"the password of {APP} was changed; restoring it")
+            with superuser() as session:
+                session.execute(f"alter role {APP} password %s", [password])
+
+
+def create_extensions(names: list[str]) -> None:
+    """Skips an extension that only the next image has. New databases inherit the extensions from template1."""
+    for database in ("template1", APP) if names else ():
+        with superuser(database) as session:
+            session.execute(
+                "select name from pg_available_extensions where name = any(%s) and installed_version is null", [names]
+            )
+            for (name,) in session.fetchall():
+                session.execute(sql.SQL("create extension {} schema public cascade").format(sql.Identifier(name)))
+                # Dumps have the rows of an extension's configuration tables.
+                session.execute("select unnest(extconfig)::regclass::text from pg_extension where extname = %s", [name])
+                for (table,) in session.fetchall():
+                    session.execute(f"grant select, insert, update, delete on {table} to {APP}")
+
+
+@contextlib.contextmanager
+def private_server(directory: Path) -> Iterator[None]:
+    """Runs PostgreSQL without a port and without archiving, from the end of any recovery."""
+    (directory / "pg_hba.conf").write_text("local all postgres trust\n")
+    settings = ["listen_addresses=", f"unix_socket_directories={RUN_DIR}", "hot_standby=off", "log_line_prefix="]
+    log_path = RUN_DIR / "private-server.log"
+    with log_path.open("w") as output:
+        server = subprocess.Popen(["postgres", f"-D{directory}", *(f"--{setting}" for setting in settings)], stderr=output)
+    try:
+        while not _is_ready(directory):
+            if server.poll() is not None:
+                raise Failure(_explain_exit(log_path.read_text(errors="replace").splitlines()))
+            time.sleep(0.1)
+        yield
+    finally:
+        server.send_signal(signal.SIGINT)
+        server.wait()
+
+
+def _is_ready(directory: Path) -> bool:
+    try:
+        return (directory / "postmaster.pid").read_text().split()[-1:] == ["ready"]
+    except FileNotFoundError:
+        return False
+
+
+def _explain_exit(lines: list[str]) -> str:
+    log("\n".join(lines[-30:]))
+    reasons = [line for line in lines if line.startswith(("FATAL", "PANIC")) or "last completed transaction" in line]
+    return "PostgreSQL stopped: " + "; ".join(line.partition(":")[2].strip() for line in reversed(reasons or lines[-1:]))

@@ -1,0 +1,85 @@
+"""Child processes and background loops."""
+
+import os
+import signal
+import subprocess
+import sys
+import threading
+import time
+import traceback
+from collections.abc import Callable
+from http.client import HTTPException
+from pathlib import Path
+from typing import NoReturn
+
+import psycopg2
+
+RUN_DIR = Path("/run/database")
+VOLUME = Path("/data")
+MAX_MESSAGE_CHARS = 600
+
+
+class Failure(Exception):
+    """An error whose text is meant for users."""
+
+
+EXPECTED_ERRORS = (Failure, OSError, HTTPException, psycopg2.Error)
+
+
+def log(message: str) -> None:
+    print(message, file=sys.stderr, flush=True)
+
+
+def now_ms() -> int:
+    return time.time_ns() // 1_000_000
+
+
+def one_line(error: Exception) -> str:
+    return " ".join(str(error).split())[:MAX_MESSAGE_CHARS]
+
+
+def run(*command: str | Path, stdin: str = "") -> str:
+    """Returns the output of a command that must succeed."""
+    result = subprocess.run(command, input=stdin, capture_output=True, text=True, errors="replace", check=False)
+    if result.returncode != 0:
+        output = result.stderr + result.stdout
+        raise Failure(f"{command[0]}: {output[max(output.find('ERROR'), 0) :].strip()}")
+    return result.stdout
+
+
+def background(work: Callable[[], object]) -> None:
+    """Runs `work` in a thread. If it raises an exception, the container exits and is replaced."""
+
+    def guarded() -> None:
+        try:
+            work()
+        except Exception:
+            traceback.print_exc()
+            os._exit(1)
+
+    threading.Thread(target=guarded, daemon=True).start()
+
+
+def repeat(name: str, step: Callable[[], None], pause: Callable[[], object]) -> None:
+    """Repeats `step` in a thread. An error is logged once, until the step succeeds or fails differently."""
+
+    def loop() -> None:
+        last_error = ""
+        while True:
+            try:
+                step()
+                last_error = ""
+            except EXPECTED_ERRORS as error:
+                if one_line(error) != last_error:
+                    last_error = one_line(error)
+                    log(f"{name}: {last_error}")
+            pause()
+
+    background(loop)
+
+
+def supervise(child: subprocess.Popen[bytes], stop_signal: signal.Signals = signal.SIGTERM) -> NoReturn:
+    """Passes the stop signal to the container's main program, and exits with it."""
+    signal.signal(signal.SIGTERM, lambda *_: child.send_signal(stop_signal))
+    code = child.wait()
+    os._exit(code if code >= 0 else 128 - code)

@@ -1,0 +1,52 @@
+"""Byte streams between sockets."""
+
+import contextlib
+import os
+import socket
+import sys
+from functools import partial
+
+from .node import SOCKET
+from .processes import background
+
+STORE_PORT = 8500
+BUFFER_BYTES = 1 << 16
+
+
+def _pump(source: int, target: socket.socket) -> None:
+    with contextlib.suppress(OSError):
+        while chunk := os.read(source, BUFFER_BYTES):
+            target.sendall(chunk)
+    with contextlib.suppress(OSError):
+        target.shutdown(socket.SHUT_WR)
+
+
+def serve_store() -> None:
+    """Patroni reaches Consul only over TCP, so this leads a local port to the node's socket."""
+    listener = socket.create_server(("127.0.0.1", STORE_PORT))
+
+    def forward(client: socket.socket) -> None:
+        # Each socket is closed when neither direction refers to it any more.
+        with contextlib.suppress(OSError):
+            client.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+            server = socket.socket(socket.AF_UNIX)
+            server.connect(SOCKET)
+            background(lambda: _pump(client.fileno(), server))
+            _pump(server.fileno(), client)
+
+    def accept() -> None:
+        while True:
+            background(partial(forward, listener.accept()[0]))
+
+    background(accept)
+
+
+def connect_standard_streams() -> None:
+    """Uses TCP, where PostgreSQL asks for a password. On its Unix socket, this user is the superuser."""
+    server = socket.create_connection(("127.0.0.1", 5432))
+    server.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+    background(lambda: _pump(sys.stdin.fileno(), server))
+    with contextlib.suppress(ConnectionResetError), open(sys.stdout.fileno(), "wb") as output:
+        while chunk := server.recv(BUFFER_BYTES):
+            output.write(chunk)
+            output.flush()

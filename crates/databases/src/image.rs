@@ -1,0 +1,38 @@
+//! The build context of a database's image.
+
+macro_rules! files {
+    ($($path:literal),* $(,)?) => {
+        [$(($path, include_str!(concat!("../image/", $path)))),*]
+    };
+}
+
+/// Returns a tar archive. One program always returns the same bytes.
+#[must_use]
+pub fn build_context() -> Vec<u8> {
+    let files = files![
+        "Dockerfile",
+        "bin/pgbackrest-archive",
+        "bin/temps-database",
+        "temps_database/__init__.py",
+        "temps_database/archive.py",
+        "temps_database/backups.py",
+        "temps_database/dumps.py",
+        "temps_database/member.py",
+        "temps_database/node.py",
+        "temps_database/pgbackrest.py",
+        "temps_database/pool.py",
+        "temps_database/postgres.py",
+        "temps_database/processes.py",
+        "temps_database/relay.py",
+        "temps_database/restore.py",
+        "temps_database/sql_script.py",
+    ];
+    let mut archive = tar::Builder::new(Vec::new());
+    for (path, content) in files {
+        let mut header = tar::Header::new_gnu();
+        header.set_size(content.len() as u64);
+        header.set_mode(if path.starts_with("bin/") { 0o755 } else { 0o644 });
+        archive.append_data(&mut header, path, content.as_bytes()).expect("writing to memory cannot fail");
+    }
+    archive.into_inner().expect("writing to memory cannot fail")
+}

@@ -1,0 +1,147 @@
+//! What the program in a database's image is told to do, and what it reports.
+//!
+//! A database keeps its image when the nodes are upgraded, so fields may be added here but never renamed or removed.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::Router;
+use axum::extract::Path;
+use axum::routing::{get, put};
+use http::StatusCode;
+use serde_json::{Value, json};
+use sha2::{Digest, Sha256};
+use temps_core::command::StoreWrite;
+use temps_core::databases::DatabaseView;
+use temps_core::databases::routing::copy_ports;
+use temps_core::model::{BackupTarget, CopyId, Database, DatabasePart, InstanceId, Millis, SwitchStage};
+
+use crate::server::{Container, DatabaseServer, HttpResult, unavailable};
+use crate::settings;
+
+const MAX_WAIT: Duration = Duration::from_secs(10);
+
+pub(crate) fn routes() -> Router<Arc<DatabaseServer>> {
+    Router::new()
+        .route("/instructions/{known}", get(await_instructions))
+        .route("/reports/{kind}", put(record_report))
+        .route("/root-certificates", get(root_certificates))
+}
+
+/// Responds when the SHA-256 of the instructions differs from `known`, or after a while.
+async fn await_instructions(container: Container, Path(known): Path<String>) -> HttpResult<String> {
+    container.barrier().await?;
+    let render = |view: DatabaseView<'_>, part| {
+        match part {
+            DatabasePart::Copy(copy) => for_copy(view, copy, container.instance),
+            DatabasePart::Pool(_) => for_pool(view.database),
+            DatabasePart::Backups => for_backups(view),
+        }
+        .to_string()
+    };
+    container.wait(MAX_WAIT, |view, part| hex::encode(Sha256::digest(render(view, part))) != known).await;
+    container.read(render)
+}
+
+async fn record_report(container: Container, Path(kind): Path<String>, body: String) -> HttpResult<String> {
+    let write = match kind.as_str() {
+        "part" => serde_json::from_str(&body).map(StoreWrite::Report),
+        "promoted" => Ok(StoreWrite::Promoted),
+        "archive" => serde_json::from_str(&body).map(StoreWrite::Archive),
+        "backups" => serde_json::from_str(&body).map(StoreWrite::Backups),
+        _ => return Err((StatusCode::NOT_FOUND, "there is no such report".to_owned())),
+    };
+    container.write(write.map_err(|error| (StatusCode::BAD_REQUEST, error.to_string()))?).await
+}
+
+async fn root_certificates(container: Container) -> HttpResult<String> {
+    tokio::task::spawn_blocking(container.server.root_certificates).await.map_err(unavailable)
+}
+
+fn for_copy(view: DatabaseView<'_>, copy: CopyId, instance: InstanceId) -> Value {
+    let (state, database) = (view.state, view.database);
+    // The database's own setting may be newer than the limit of this container.
+    let release = state.release(state.instances.get(&instance).map(|i| i.release));
+    let memory =
+        release.and_then(|r| r.spec.processes.values().next()?.memory).unwrap_or(database.settings.memory);
+    let creates_data = copy == CopyId::FIRST && database.last_primary.is_none();
+    let origin = database.pending_origin().filter(|_| creates_data).map(|origin| {
+        let source = state.databases.get(&origin.id).map(|source| DatabaseView::new(state, source));
+        json!({
+            "target": origin.target,
+            "repository": source.map(repository),
+            "abandoned": source.map(|source| &source.database.abandoned_timelines),
+            "archive": source.map(|source| &source.store.archive),
+            "is_archiving": source.is_some_and(|source| source.database.primary().is_some() && !source.store.archive.is_failing),
+        })
+    });
+    json!({
+        "name": copy.to_string(),
+        "ports": copy_ports(copy),
+        "passwords": {
+            "app": database.app_password(),
+            "postgres": database.derive("superuser"),
+            "replicator": database.derive("replication"),
+        },
+        "tls_seed": database.derive("TLS"),
+        "parameters": settings::postgres_parameters(memory),
+        "extensions": database.settings.extensions,
+        "creates_data": creates_data,
+        "origin": origin,
+        "primary": database.primary().map(|id| id.to_string()),
+        "has_lock": database.lock_holder == Some(copy),
+        "nosync": view.avoids_synchronous_role(copy),
+        "checkpoint": database.switch.filter(|switch| switch.from == copy).map_or(0, |switch| switch.id),
+        "archive": view.store.archive,
+        "marker_after": marker_after(view),
+        "newest_backup": view.store.backups.newest,
+    })
+}
+
+/// Returns the latest time that a restore or a restore test is waiting to find in the archive.
+fn marker_after(view: DatabaseView<'_>) -> Millis {
+    let origins = view.state.databases.values().filter_map(Database::pending_origin);
+    let targets = origins.filter(|origin| origin.id == view.database.id).filter_map(|origin| origin.target);
+    targets.chain(view.store.backups.newest).max().unwrap_or_default()
+}
+
+fn for_pool(database: &Database) -> Value {
+    let pause = database.switch.filter(|switch| switch.stage != SwitchStage::Preparing);
+    json!({ "password": database.app_password(), "pause": pause.map_or(0, |switch| switch.id) })
+}
+
+fn for_backups(view: DatabaseView<'_>) -> Value {
+    json!({
+        "repository": repository(view),
+        "keep_days": view.database.settings.keep_days,
+        "has_primary": view.database.primary().is_some(),
+        "request": view.database.backup_request,
+        "archive": view.store.archive,
+        "abandoned": view.database.abandoned_timelines,
+        "status": view.store.backups,
+    })
+}
+
+fn repository(view: DatabaseView<'_>) -> Value {
+    let database = view.database;
+    let destination =
+        database.settings.destination.as_ref().and_then(|name| view.state.backup_destinations.get(name));
+    let bucket = destination.and_then(|destination| {
+        let BackupTarget::Bucket { endpoint, bucket, prefix, region, access_key, secret_key } =
+            &destination.target
+        else {
+            return None;
+        };
+        // The suffix keeps a later database, or one of another cluster, with the same name apart.
+        let path = format!("{prefix}/databases/{}.{}", database.name, &database.derive("repository")[..12]);
+        Some(json!({
+            "endpoint": endpoint,
+            "name": bucket,
+            "path": format!("/{}", path.trim_start_matches('/')),
+            "region": region,
+            "access_key": access_key,
+            "secret_key": secret_key,
+        }))
+    });
+    json!({ "bucket": bucket, "password": database.derive("backups"), "tls_seed": database.derive("TLS") })
+}

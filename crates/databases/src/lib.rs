@@ -1,0 +1,13 @@
+//! The image of managed databases, and what a node serves to its containers: Patroni's store, and their instructions.
+//!
+//! This crate decides nothing. See docs/design/databases.md.
+
+mod consul;
+mod image;
+mod instructions;
+mod server;
+mod sessions;
+mod settings;
+
+pub use image::build_context;
+pub use server::DatabaseServer;

@@ -1,0 +1,53 @@
+//! Ends the sessions that Patroni no longer renews. Renewals are not logged: each node times its own copies, and the
+//! leader ends the sessions of a lost node.
+
+use std::collections::BTreeMap;
+use std::sync::{Mutex, PoisonError};
+use std::time::{Duration, Instant};
+
+use temps_core::command::StoreWrite;
+use temps_core::model::{CopySession, Index};
+use tracing::warn;
+
+use crate::server::DatabaseServer;
+
+pub(crate) const SESSION_TTL: Duration = Duration::from_secs(20);
+const CHECK_INTERVAL: Duration = Duration::from_millis(500);
+
+/// When each session of this node was last renewed, or first seen by this process.
+#[derive(Default)]
+pub(crate) struct Renewals(Mutex<BTreeMap<Index, Instant>>);
+
+impl Renewals {
+    pub(crate) fn record(&self, session: Index) {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).insert(session, Instant::now());
+    }
+
+    /// Returns the expired ones of `sessions`, and forgets all others than `sessions`.
+    fn expired(&self, mut sessions: Vec<CopySession>) -> Vec<CopySession> {
+        let mut times = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        times.retain(|id, _| sessions.iter().any(|session| session.id == *id));
+        sessions
+            .retain(|session| times.entry(session.id).or_insert_with(Instant::now).elapsed() >= SESSION_TTL);
+        sessions
+    }
+}
+
+impl DatabaseServer {
+    pub(crate) async fn expire_sessions(&self) {
+        loop {
+            tokio::time::sleep(CHECK_INTERVAL).await;
+            for CopySession { id, instance } in self.renewals.expired(self.local_sessions()) {
+                if self.write(instance, StoreWrite::EndSession(id)).await.is_ok() {
+                    warn!(%instance, "ended the session of a database's copy, because Patroni did not renew it");
+                }
+            }
+        }
+    }
+
+    fn local_sessions(&self) -> Vec<CopySession> {
+        let state = self.ledger.state();
+        let copies = state.databases.values().flat_map(|database| database.copies.values());
+        copies.filter(|copy| copy.node == self.ledger.node()).filter_map(|copy| copy.session).collect()
+    }
+}

@@ -1,0 +1,163 @@
+//! Failovers and switchovers of managed databases, with real PostgreSQL, Patroni, PgBouncer and Django.
+
+use std::io::Write;
+use std::time::{Duration, Instant};
+
+use temps_tests::clients::dashboard::{sign_in, url_at};
+use temps_tests::cluster::Cluster;
+use temps_tests::cluster::deployment::json_list;
+use temps_tests::databases::{
+    self, DATABASE, Member, TIMEOUT, Writer, await_database, await_ready, holder_of, query, run,
+};
+use temps_tests::error::{Result, TestError};
+use temps_tests::services::webhook::WebhookReceiver;
+use temps_tests::{check, check_eq, faults, parallel, stateful, wait};
+
+pub(crate) fn await_notification(receiver: &WebhookReceiver, topic: &str, text: &str) -> Result {
+    wait::until(&format!("a notification {topic} with {text:?}"), TIMEOUT, || {
+        receiver
+            .received_webhooks()
+            .iter()
+            .any(|webhook| webhook.body["topic"] == topic && webhook.body.to_string().contains(text))
+    })
+}
+
+pub(crate) fn survive_their_machine(_: &mut Cluster) -> Result {
+    let mut cluster = databases::start_cluster(3)?;
+    let receiver = WebhookReceiver::subscribe(&cluster)?;
+    databases::create_with_shop(&cluster, "")?;
+    let (writer, primary) = (Writer::start(&cluster), Member::with_role(&cluster, "primary")?);
+    writer.await_progress()?;
+    writer.exclude(&[primary.node]);
+    cluster.nodes[primary.node].power_off()?;
+    writer.await_progress()?;
+    writer.check_nothing_is_lost(&cluster)?;
+    await_notification(&receiver, "database_failover", &format!("from {}", primary.name))?;
+    drop(writer);
+    cluster.close()
+}
+
+pub(crate) fn fail_no_request_in_maintenance(_: &mut Cluster) -> Result {
+    let mut cluster = databases::start_cluster(3)?;
+    parallel::all(3, |node| stateful::install_restic(&cluster, node))?;
+    databases::create_with_shop(&cluster, "--pool")?;
+    let (mut writer, began) = (Writer::start(&cluster), Instant::now());
+    let check_requests = |writer: &Writer, step: &str| -> Result {
+        writer.await_progress()?;
+        check_eq!(writer.since(began).failures, [""; 0], "failed requests after {step}");
+        Ok(())
+    };
+
+    let standby = Member::with_role(&cluster, "standby")?;
+    run(&cluster, &format!("switch {DATABASE} --to {}", standby.name))?;
+    check_eq!(Member::with_role(&cluster, "primary")?.name, standby.name, "the primary");
+    check_requests(&writer, "a switchover")?;
+
+    run(&cluster, &format!("update {DATABASE} --memory 512M --extension pgvector"))?;
+    check_eq!(query(&cluster, DATABASE, "show shared_buffers")?, "128MB", "the buffers");
+    check_eq!(query(&cluster, DATABASE, "select '[0,3]'::vector <-> '[4,0]'")?, "5", "a distance");
+    check_requests(&writer, "an update")?;
+
+    reboot_all(&mut cluster, &writer)?;
+    check_requests(&writer, "a rolling reboot")?;
+
+    let primary = Member::with_role(&cluster, "primary")?;
+    let [name, other] = [0, 1].map(|offset| cluster.nodes[(primary.node + offset) % 3].name.clone());
+    databases::cli(&cluster).text(&["nodes", "drain", &name])?;
+    let refusal = databases::cli(&cluster).run(&["nodes", "drain", &other])?;
+    check!(refusal.stderr.contains("cannot accept writes without this copy"), "{refusal:?}");
+    cluster.cli().text(&["nodes", "uncordon", &name])?;
+    await_ready(&cluster)?;
+    writer.stop();
+    let writes = writer.since(began);
+    check_eq!(writes.failures, [""; 0], "failed requests after a drain");
+    writer.check_nothing_is_lost(&cluster)?;
+    writeln!(std::io::stderr(), "{writes:?}")?;
+    cluster.close()
+}
+
+fn reboot_all(cluster: &mut Cluster, writer: &Writer) -> Result {
+    let (cli, mut count) = (databases::cli(cluster), 0);
+    let command = std::thread::spawn(move || cli.text(&["nodes", "reboot", "--all"]));
+    while !command.is_finished() {
+        if let Some(node) = cluster.nodes.iter().position(|node| node.take_reboot_request()) {
+            writer.exclude(&[node]);
+            writer.await_progress()?;
+            cluster.nodes[node].shut_down()?;
+            writer.await_progress()?;
+            cluster.nodes[node].power_on()?;
+            let edge = cluster.nodes[node].config.edge_addr;
+            wait::until("the edge to be in service", TIMEOUT, || {
+                temps_tests::clients::http_client::get(edge, "balancer.invalid", "/.well-known/temps/health")
+                    .is_ok_and(|page| page.status == 200)
+            })?;
+            writer.exclude(&[]);
+            count += 1;
+        }
+        wait::sleep(Duration::from_millis(100))?;
+    }
+    command.join().map_err(|_| TestError::new("a thread panicked"))??;
+    check_eq!(count, 3, "reboots");
+    Ok(())
+}
+
+/// A single copy moves, grows to three, and loses the two that have every write.
+pub(crate) fn move_grow_and_wait_for_a_promotion(_: &mut Cluster) -> Result {
+    let mut cluster = databases::start_cluster(3)?;
+    let receiver = WebhookReceiver::subscribe(&cluster)?;
+    run(&cluster, &format!("create {DATABASE} --copies 1"))?;
+    query(&cluster, DATABASE, "create table kept as select 7 as n")?;
+    let old_node = cluster.nodes[Member::with_role(&cluster, "primary")?.node].name.clone();
+    databases::cli(&cluster).text(&["nodes", "drain", &old_node])?;
+    let database = await_ready(&cluster)?;
+    check!(json_list(&database, "copies").iter().all(|copy| copy["node"] != *old_node), "{database}");
+    cluster.cli().text(&["nodes", "uncordon", &old_node])?;
+    run(&cluster, &format!("update {DATABASE} --copies 3"))?;
+
+    let [primary, synchronous, standby] =
+        databases::faults::ROLES.map(|role| Member::with_role(&cluster, role));
+    let (victims, standby) = ([primary?, synchronous?], standby?);
+    // The primary drops a silent standby, which then misses a write that is archived.
+    let receivers = standby.pids(&cluster, "postgres: temps: walreceiver")?;
+    receivers.iter().copied().try_for_each(faults::freeze)?;
+    wait::until("the standby to be dropped", TIMEOUT, || {
+        query(&cluster, DATABASE, "select count(*) from pg_stat_replication").is_ok_and(|count| count == "1")
+    })?;
+    query(&cluster, DATABASE, "update kept set n = 100")?;
+    let before_loss = jiff::Timestamp::now();
+    run(&cluster, &format!("backup {DATABASE}"))?;
+    for victim in &victims {
+        cluster.engine(victim.node)?.pause_container(&victim.container.id)?;
+    }
+    receivers.into_iter().try_for_each(faults::thaw)?;
+    await_notification(&receiver, "database_degraded", "has no primary")?;
+    let status = cluster.cli().run(&["status", "--check"])?;
+    check!(status.code == 9 && status.stdout.contains("temps databases promote"), "{status:?}");
+
+    let chrome = sign_in(&cluster, "dora", 0)?;
+    chrome.open(&url_at(&cluster, 0, "/databases"))?;
+    chrome.click(&format!("a[href='/databases/{DATABASE}']"))?;
+    chrome.await_text("main", "passed")?;
+    chrome.check_tables_fit()?;
+    chrome.click_and_confirm("form[action$='/promote'] button")?;
+    await_database(&cluster.cli(), "the promotion", |database| {
+        holder_of(database, "primary").is_some_and(|copy| copy["name"] == *standby.name)
+    })?;
+    for victim in &victims {
+        cluster.engine(victim.node)?.remove(&victim.container.id)?;
+    }
+    chrome.await_text("main", "synchronous")?;
+    check_eq!(query(&cluster, DATABASE, "update kept set n = n + 1 returning n")?, "8", "the row");
+    await_notification(&receiver, "database_recovered", DATABASE)?;
+    chrome.click(&format!("a[href$='/{}/logs']", standby.name))?;
+    chrome.await_text("main", "LOG:")?;
+    drop(chrome);
+    run(&cluster, &format!("backup {DATABASE}"))?;
+    run(&cluster, &format!("restore {DATABASE} --to {before_loss} --as lost --copies 1"))?;
+    check_eq!(query(&cluster, "lost", "table kept")?, "100", "the write that the promotion lost");
+
+    let standby = Member::with_role(&cluster, "standby")?;
+    cluster.nodes[standby.node].power_off()?;
+    await_notification(&receiver, "database_degraded", &format!("lost its standby {}", standby.name))?;
+    cluster.close()
+}
