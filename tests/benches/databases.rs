@@ -1,14 +1,13 @@
 //! Runs pgbench through the links of a managed database, beside a direct connection to its primary.
 
-use std::path::PathBuf;
-
 use serde::Serialize;
 use temps_tests::cluster::Cluster;
 use temps_tests::cluster::deployment::json_str;
 use temps_tests::console::{Console, Verdict};
 use temps_tests::databases::{self, DATABASE, Member, docker};
 use temps_tests::error::{Result, TestError};
-use temps_tests::faults::read_stat;
+
+use crate::usage;
 
 const PGBENCH: &str = "/usr/lib/postgresql/17/bin/pgbench";
 const ROUNDS: u32 = 3;
@@ -114,19 +113,13 @@ fn measure(cluster: &Cluster, route: &Route, workload: &str, totals: &mut Totals
 
 /// Returns the microseconds of CPU time of all edges, and of the machine.
 fn cpu_times(cluster: &Cluster) -> Result<[f64; 2]> {
-    let stats = cluster
-        .nodes
-        .iter()
-        .filter_map(|node| read_stat(&PathBuf::from(format!("/proc/{}", node.edge_pid()?))));
-    let edges: f64 = stats
-        .flat_map(|fields| fields.into_iter().skip(11).take(2))
-        .filter_map(|ticks| ticks.parse::<f64>().ok())
-        .sum();
+    let edge_pids: Vec<_> = cluster.nodes.iter().filter_map(|node| node.edge_pid()).collect();
+    let edges = usage::cpu_time(&edge_pids)?;
     let machine = std::fs::read_to_string("/proc/stat")?;
     // User, nice, system, and both kinds of interrupts.
     let busy: f64 = [1, 2, 3, 6, 7]
         .into_iter()
         .filter_map(|field| machine.split_whitespace().nth(field)?.parse::<f64>().ok())
         .sum();
-    Ok([edges, busy].map(|ticks| ticks * MICROSECONDS_PER_TICK))
+    Ok([edges.as_secs_f64() * 1e6, busy * MICROSECONDS_PER_TICK])
 }

@@ -120,11 +120,11 @@ impl<'a> DatabaseView<'a> {
     }
 
     /// Returns the parts that are not being removed.
-    pub fn parts(self) -> impl Iterator<Item = (DatabasePart, &'a Environment)> {
+    pub fn parts(self) -> impl Iterator<Item = DatabasePart> + use<'a> {
         let environments = self.state.environments_of(self.database.id);
         environments
             .filter(|e| !matches!(e.status, EnvironmentStatus::Removing { .. }))
-            .filter_map(|e| Some((DatabasePart::parse(&e.name)?, e)))
+            .filter_map(|e| DatabasePart::parse(&e.name))
     }
 
     /// Returns the part's running instance.
@@ -135,7 +135,13 @@ impl<'a> DatabaseView<'a> {
 
     #[must_use]
     pub fn report(self, part: DatabasePart) -> Option<&'a PartReport> {
-        self.store.report(part)
+        self.store.reports.get(&part.to_string())
+    }
+
+    /// Whether a primary is extending the restorable span.
+    #[must_use]
+    pub fn is_archiving(self) -> bool {
+        self.database.primary().is_some() && !self.store.archive.is_failing
     }
 
     /// Whether the volume that a part needs has disappeared, or its node was removed.

@@ -72,7 +72,7 @@ fn for_copy(view: DatabaseView<'_>, copy: CopyId, instance: InstanceId) -> Value
             "repository": source.map(repository),
             "abandoned": source.map(|source| &source.database.abandoned_timelines),
             "archive": source.map(|source| &source.store.archive),
-            "is_archiving": source.is_some_and(|source| source.database.primary().is_some() && !source.store.archive.is_failing),
+            "is_archiving": source.is_some_and(DatabaseView::is_archiving),
         })
     });
     json!({

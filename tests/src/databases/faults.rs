@@ -3,7 +3,6 @@
 use std::fs::{self, File};
 use std::io;
 use std::path::PathBuf;
-use std::process::Command;
 use std::time::{Duration, Instant};
 
 use serde_json::Value;
@@ -11,8 +10,7 @@ use serde_json::Value;
 use super::{Member, TIMEOUT, Writer, Writes, await_database, await_ready, holder_of};
 use crate::cluster::Cluster;
 use crate::error::Result;
-use crate::machine::capture_stdout;
-use crate::{faults, wait};
+use crate::{faults, machine, wait};
 
 pub const ROLES: [&str; 3] = ["primary", "synchronous", "standby"];
 
@@ -61,12 +59,10 @@ pub fn limit_volume_disks(cluster: &mut Cluster) -> Result {
     for node in 0..cluster.nodes.len() {
         cluster.nodes[node].machine_mut()?.engine.stop()?;
         // Otherwise the engine makes this mount itself, which would hide the next.
-        let (mut bind, data_dir) = (Command::new("mount"), cluster.engine(node)?.data_dir());
-        bind.args(["--bind", "--make-shared"]).args([&data_dir, &data_dir]);
-        capture_stdout(bind, "mount")?;
-        let mut mount = Command::new("mount");
-        mount.args(["-t", "tmpfs", "-o", "size=2g", "tmpfs"]).arg(volumes_dir(cluster, node)?);
-        capture_stdout(mount, "mount")?;
+        let data_dir = cluster.engine(node)?.data_dir().display().to_string();
+        machine::run("mount", &["--bind", "--make-shared", &data_dir, &data_dir])?;
+        let volumes = volumes_dir(cluster, node)?;
+        machine::run("mount", &["-t", "tmpfs", "-o", "size=2g", "tmpfs", &volumes.to_string_lossy()])?;
         cluster.nodes[node].heal_machine()?;
     }
     wait::until("the engines to be back", TIMEOUT, || cluster.cli().text(&["status", "--check"]).is_ok())

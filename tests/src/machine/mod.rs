@@ -144,7 +144,7 @@ pub(crate) fn find_program(program: &str) -> Option<PathBuf> {
 }
 
 /// Runs a program and returns its stdout. Fails if it exits with an error.
-fn run(program: &str, arguments: &[&str]) -> Result<String> {
+pub(crate) fn run(program: &str, arguments: &[&str]) -> Result<String> {
     let path = find_program(program).ok_or_else(|| TestError::new(format!("{program} is not installed")))?;
     let mut command = Command::new(path);
     command.args(arguments);

@@ -2,6 +2,7 @@
 
 use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
 
 use http_body_util::Full;
 use hyper::Response;
@@ -11,6 +12,7 @@ use tokio_util::sync::DropGuard;
 use super::server::serve;
 use crate::cluster::Cluster;
 use crate::error::Result;
+use crate::wait;
 
 /// A received webhook request.
 #[derive(Clone, Debug)]
@@ -65,6 +67,18 @@ impl WebhookReceiver {
         let add_args = ["notifications", "add", "--type", "webhook", "--name", "hook", "--url", &url];
         cluster.cli().text(&[&add_args[..], &["--allow-private", "-y"]].concat())?;
         Ok(receiver)
+    }
+
+    /// Waits for a notification of `topic` whose body contains `text`.
+    ///
+    /// # Errors
+    /// Fails if none arrives in time.
+    pub fn await_notification(&self, topic: &str, text: &str, timeout: Duration) -> Result {
+        let is_match =
+            |webhook: &Webhook| webhook.body["topic"] == topic && webhook.body.to_string().contains(text);
+        wait::until(&format!("a notification {topic} with {text:?}"), timeout, || {
+            self.received_webhooks().iter().any(is_match)
+        })
     }
 
     /// Returns the webhooks received so far, in order.

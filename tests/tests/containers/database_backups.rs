@@ -8,14 +8,11 @@ use temps_tests::databases::{
     self, DATABASE, Member, TIMEOUT, await_database, fixture, holder_of, query, run,
 };
 use temps_tests::error::Result;
-use temps_tests::services::garage::Garage;
-use temps_tests::services::tls_proxy::TlsProxy;
 use temps_tests::services::webhook::WebhookReceiver;
 use temps_tests::{check, check_eq, faults, wait};
 
-use crate::databases::await_notification;
 use crate::previews::git;
-use crate::volume_backups::{add_destination, create_recovery_key};
+use crate::volume_backups::{add_tls_bucket, create_recovery_key};
 
 fn now() -> String {
     jiff::Timestamp::now().to_string()
@@ -32,15 +29,8 @@ fn check_refusal<T: std::fmt::Debug>(result: Result<T>, text: &str) -> Result {
 /// The cluster's backup is older than the table. The table's WAL is not archived when its primary dies.
 pub(crate) fn survive_the_cluster(_: &mut Cluster) -> Result {
     let mut cluster = databases::start_cluster(3)?;
-    let (key, garage) = (create_recovery_key(&cluster)?, Garage::start(cluster.root(), cluster.host_ip())?);
-    let (proxy, roots) = (TlsProxy::start(garage.address)?, cluster.root().join("roots.pem"));
-    fs::write(&roots, &proxy.root_certificate)?;
-    for node in &mut cluster.nodes {
-        node.root_certificates = Some(roots.clone());
-        node.kill()?;
-    }
-    cluster.heal()?;
-    add_destination(&cluster, &format!("https://{}", proxy.address))?;
+    let key = create_recovery_key(&cluster)?;
+    let (garage, proxy) = add_tls_bucket(&mut cluster)?;
     let receiver = WebhookReceiver::subscribe(&cluster)?;
     run(&cluster, &format!("create {DATABASE} --backups-to offsite"))?;
     await_database(&cluster.cli(), "the first restore test", |database| {
@@ -58,7 +48,7 @@ pub(crate) fn survive_the_cluster(_: &mut Cluster) -> Result {
     )?;
     let before_drop = now();
     query(&cluster, DATABASE, "drop table orders; create table later as select 1")?;
-    await_notification(&receiver, "database_degraded", "cannot archive")?;
+    receiver.await_notification("database_degraded", "cannot archive", TIMEOUT)?;
     cluster.nodes[primary.node].power_off()?;
     faults::thaw(garage.pid())?;
     let (survivors, after_drop) = (cluster.cli_at(&[(primary.node + 1) % 3, (primary.node + 2) % 3]), now());
@@ -72,7 +62,7 @@ pub(crate) fn survive_the_cluster(_: &mut Cluster) -> Result {
     cluster.nodes.iter_mut().try_for_each(|node| node.destroy())?;
 
     let mut node = cluster.new_node("n4", "15s")?;
-    node.root_certificates = Some(roots);
+    node.root_certificates.clone_from(&cluster.nodes[0].root_certificates);
     node.launch(&["--restore", &cluster_backup, "--key-file", &key])?;
     cluster.nodes = vec![node];
     databases::load_base_image(&cluster, 0, &databases::base_image_archive()?)?;

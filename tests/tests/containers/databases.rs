@@ -13,15 +13,6 @@ use temps_tests::error::{Result, TestError};
 use temps_tests::services::webhook::WebhookReceiver;
 use temps_tests::{check, check_eq, faults, parallel, stateful, wait};
 
-pub(crate) fn await_notification(receiver: &WebhookReceiver, topic: &str, text: &str) -> Result {
-    wait::until(&format!("a notification {topic} with {text:?}"), TIMEOUT, || {
-        receiver
-            .received_webhooks()
-            .iter()
-            .any(|webhook| webhook.body["topic"] == topic && webhook.body.to_string().contains(text))
-    })
-}
-
 pub(crate) fn survive_their_machine(_: &mut Cluster) -> Result {
     let mut cluster = databases::start_cluster(3)?;
     let receiver = WebhookReceiver::subscribe(&cluster)?;
@@ -32,7 +23,7 @@ pub(crate) fn survive_their_machine(_: &mut Cluster) -> Result {
     cluster.nodes[primary.node].power_off()?;
     writer.await_progress()?;
     writer.check_nothing_is_lost(&cluster)?;
-    await_notification(&receiver, "database_failover", &format!("from {}", primary.name))?;
+    receiver.await_notification("database_failover", &format!("from {}", primary.name), TIMEOUT)?;
     drop(writer);
     cluster.close()
 }
@@ -130,7 +121,7 @@ pub(crate) fn move_grow_and_wait_for_a_promotion(_: &mut Cluster) -> Result {
         cluster.engine(victim.node)?.pause_container(&victim.container.id)?;
     }
     receivers.into_iter().try_for_each(faults::thaw)?;
-    await_notification(&receiver, "database_degraded", "has no primary")?;
+    receiver.await_notification("database_degraded", "has no primary", TIMEOUT)?;
     let status = cluster.cli().run(&["status", "--check"])?;
     check!(status.code == 9 && status.stdout.contains("temps databases promote"), "{status:?}");
 
@@ -148,7 +139,7 @@ pub(crate) fn move_grow_and_wait_for_a_promotion(_: &mut Cluster) -> Result {
     }
     chrome.await_text("main", "synchronous")?;
     check_eq!(query(&cluster, DATABASE, "update kept set n = n + 1 returning n")?, "8", "the row");
-    await_notification(&receiver, "database_recovered", DATABASE)?;
+    receiver.await_notification("database_recovered", DATABASE, TIMEOUT)?;
     chrome.click(&format!("a[href$='/{}/logs']", standby.name))?;
     chrome.await_text("main", "LOG:")?;
     drop(chrome);
@@ -158,6 +149,10 @@ pub(crate) fn move_grow_and_wait_for_a_promotion(_: &mut Cluster) -> Result {
 
     let standby = Member::with_role(&cluster, "standby")?;
     cluster.nodes[standby.node].power_off()?;
-    await_notification(&receiver, "database_degraded", &format!("lost its standby {}", standby.name))?;
+    receiver.await_notification(
+        "database_degraded",
+        &format!("lost its standby {}", standby.name),
+        TIMEOUT,
+    )?;
     cluster.close()
 }

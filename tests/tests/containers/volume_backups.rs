@@ -29,7 +29,21 @@ fn add_bucket(cluster: &Cluster) -> Result<Garage> {
     add_destination(cluster, &garage.endpoint).map(|()| garage)
 }
 
-pub(crate) fn add_destination(cluster: &Cluster, endpoint: &str) -> Result {
+/// Adds a bucket with a private CA, and restarts the servers so that they trust it.
+pub(crate) fn add_tls_bucket(cluster: &mut Cluster) -> Result<(Garage, TlsProxy)> {
+    let garage = Garage::start(cluster.root(), cluster.host_ip())?;
+    let (proxy, roots) = (TlsProxy::start(garage.address)?, cluster.root().join("roots.pem"));
+    fs::write(&roots, &proxy.root_certificate)?;
+    for node in &mut cluster.nodes {
+        node.root_certificates = Some(roots.clone());
+        node.kill()?;
+    }
+    cluster.heal()?;
+    add_destination(cluster, &format!("https://{}", proxy.address))?;
+    Ok((garage, proxy))
+}
+
+fn add_destination(cluster: &Cluster, endpoint: &str) -> Result {
     let secret_file = cluster.root().join("s3.key");
     fs::write(&secret_file, SECRET_KEY)?;
     let (to, secret_path) = (format!("s3://{BUCKET}/temps"), secret_file.to_string_lossy());
@@ -121,14 +135,7 @@ fn flip_bit_in_largest_file(dir: &Path) -> Result {
 pub(crate) fn report_faults_and_lose_nothing(_: &mut Cluster) -> Result {
     let cluster = stateful::start_cluster("15s")?;
     let (receiver, disk) = (WebhookReceiver::subscribe(&cluster)?, SmallDisk(cluster.root().join("nas")));
-    let await_notification = |text: &str| {
-        wait::until(&format!("a notification with {text:?}"), TIMEOUT, || {
-            let webhooks = receiver.received_webhooks();
-            webhooks.iter().any(|webhook| {
-                webhook.body["topic"] == "volume_failed" && webhook.body.to_string().contains(text)
-            })
-        })
-    };
+    let await_notification = |text: &str| receiver.await_notification("volume_failed", text, TIMEOUT);
     let expect_failure = |text: &str| {
         let task = run_task(&cluster, &["backup"])?;
         check!(json_str(&task, "detail").contains(text), "{task}");
@@ -235,15 +242,7 @@ pub(crate) fn follow_retention_and_destinations(_: &mut Cluster) -> Result {
     let task = run_task(&cluster, &["backup"])?;
     check!(json_str(&task, "detail").contains("Mount it") && !share.join("volumes").exists(), "{task}");
 
-    let garage = Garage::start(cluster.root(), cluster.host_ip())?;
-    let (proxy, roots) = (TlsProxy::start(garage.address)?, cluster.root().join("roots.pem"));
-    fs::write(&roots, &proxy.root_certificate)?;
-    for node in &mut cluster.nodes {
-        node.root_certificates = Some(roots.clone());
-        node.kill()?;
-    }
-    cluster.heal()?;
-    add_destination(&cluster, &format!("https://{}", proxy.address))?;
+    let (garage, proxy) = add_tls_bucket(&mut cluster)?;
     stateful::deploy(&cluster, &[("to", "offsite")])?;
     let rows = data.row_count()?;
     run_task_ok(&cluster, &["backup"])?;

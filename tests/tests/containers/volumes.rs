@@ -75,11 +75,7 @@ pub(crate) fn survives_quorum_loss(shared_cluster: &mut Cluster) -> Result {
     const TIMEOUT: Duration = Duration::from_secs(90);
     let mut cluster = Cluster::start_with(shared_cluster.backend(), 3, "3s")?;
     let webhook = WebhookReceiver::subscribe(&cluster)?;
-    let await_notification = |topic: &str| {
-        wait::until(topic, TIMEOUT, || {
-            webhook.received_webhooks().iter().any(|delivery| delivery.body["topic"] == topic)
-        })
-    };
+    let await_notification = |topic: &str| webhook.await_notification(topic, "", TIMEOUT);
     let app =
         App::named("db", "v1")?.set("processes.web.instances", 1)?.set("processes.web.exclusive", true)?;
     cluster.deploy_ok(&app.set("volumes.data", "/data")?.env("FILE", "/data/rows")?)?;

@@ -191,7 +191,9 @@ pub(crate) fn find<'a>(
     state.environment(project, environment).ok_or_else(|| {
         Status::not_found(match state.project(project) {
             None => format!("there is no project {project:?}"),
-Some(found) if state.databases.contains_key(&found.id) => format!("the database {project} has no part {environment:?}; name one from `temps status -p {project}` with -e"),
+            Some(found) if state.databases.contains_key(&found.id) => format!(
+                "the database {project} has no part {environment:?}; name one from `temps status -p {project}` with -e"
+            ),
             Some(_) => format!("there is no environment {environment:?} in project {project:?}"),
         })
     })

@@ -32,7 +32,7 @@ pub(super) async fn run(console: &mut Console, command: DatabasesCommand) -> Res
         DatabasesCommand::List => {
             let databases = client.send(&ListDatabasesRequest {}, Api::list_databases).await?.databases;
             let value = json!({ "databases": databases.iter().map(view::to_json).collect::<Vec<_>>() });
-            print(console, &value, &view::table(&databases))
+            console.print_result(&value, &view::table(&databases))
         }
         DatabasesCommand::Show { database } => print_database(console, &fetch(&client, &database).await?),
         DatabasesCommand::Create { database, link, options, wait } => {
@@ -67,8 +67,7 @@ pub(super) async fn run(console: &mut Console, command: DatabasesCommand) -> Res
             }
             let request = LinkDatabaseRequest { database, link: Some(link.clone()), replace: args.replace };
             let no_change = client.send(&request, Api::link_database).await?.no_change;
-            print(
-                console,
+            console.print_result(
                 &json!({ "database": request.database, "no_change": no_change }),
                 &describe_link(&link),
             )
@@ -84,11 +83,11 @@ pub(super) async fn run(console: &mut Console, command: DatabasesCommand) -> Res
             )?;
             let request = UnlinkDatabaseRequest { database, project, environment };
             client.send(&request, Api::unlink_database).await?;
-            print(console, &json!({ "database": request.database, "no_change": false }), "Unlinked.")
+            console.print_result(&json!({ "database": request.database, "no_change": false }), "Unlinked.")
         }
         DatabasesCommand::Url { database } => {
             let url = client.send(&DatabaseName { database }, Api::show_database_url).await?.url;
-            print(console, &json!({ "url": url }), &escape(&url))
+            console.print_result(&json!({ "url": url }), &escape(&url))
         }
         DatabasesCommand::Connect { database, port, psql_args } => {
             connect::run(console, database, port, &psql_args).await
@@ -129,7 +128,7 @@ pub(super) async fn run(console: &mut Console, command: DatabasesCommand) -> Res
             let text = format!(
                 "Removed {name}. Its volumes are kept until you delete them; see  temps volumes list -p {name}"
             );
-            print(console, &json!({ "removed": name }), &text)
+            console.print_result(&json!({ "removed": name }), &text)
         }
     }
 }
@@ -252,14 +251,5 @@ async fn fetch(client: &Client, name: &str) -> Result<Database, Failure> {
 
 fn print_database(console: &mut Console, database: &Database) -> Result<Code, Failure> {
     let text = view::describe(database, &console.screen.options.zone);
-    print(console, &view::to_json(database), &text)
-}
-
-fn print(console: &mut Console, value: &serde_json::Value, text: &str) -> Result<Code, Failure> {
-    if console.screen.is_json() {
-        console.screen.print_json(value)?;
-    } else {
-        console.screen.print(text)?;
-    }
-    Ok(Code::Success)
+    console.print_result(&view::to_json(database), &text)
 }

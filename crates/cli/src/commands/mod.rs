@@ -242,6 +242,16 @@ impl Console {
         Self { settings, screen, cwd, client: OnceCell::new() }
     }
 
+    /// Ends a successful command: prints `value` with `--json`, and otherwise `text`, which the caller has escaped.
+    fn print_result(&mut self, value: &serde_json::Value, text: &str) -> Result<Code, Failure> {
+        if self.screen.is_json() {
+            self.screen.print_json(value)?;
+        } else {
+            self.screen.print(text)?;
+        }
+        Ok(Code::Success)
+    }
+
     pub(crate) async fn execute(&mut self, command: Commands, root: clap::Command) -> Result<Code, Failure> {
         let is_local_command = matches!(
             command,

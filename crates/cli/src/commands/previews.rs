@@ -109,12 +109,7 @@ pub(super) async fn run(console: &mut Console, command: PreviewsCommand) -> Resu
 }
 
 fn print_result(console: &mut Console, key: &str, value: &str, text: &str) -> Result<Code, Failure> {
-    if console.screen.is_json() {
-        console.screen.print_json(&json!({ key: value }))?;
-    } else {
-        console.screen.print(&escape(text))?;
-    }
-    Ok(Code::Success)
+    console.print_result(&json!({ key: value }), &escape(text))
 }
 
 async fn fetch_previews(console: &Console, project: &str) -> Result<ListPreviewsResponse, Failure> {

@@ -115,12 +115,7 @@ pub(super) async fn run(console: &mut Console, subcommand: RepositoriesCommand) 
 }
 
 fn print_result(console: &mut Console, project: &str, text: &str) -> Result<Code, Failure> {
-    if console.screen.is_json() {
-        console.screen.print_json(&json!({ "project": project }))?;
-    } else {
-        console.screen.print(text)?;
-    }
-    Ok(Code::Success)
+    console.print_result(&json!({ "project": project }), text)
 }
 
 async fn fetch_repositories(console: &Console) -> Result<Vec<Repository>, Failure> {

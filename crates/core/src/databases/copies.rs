@@ -78,6 +78,12 @@ impl<'a> DatabaseView<'a> {
         self.node(copy).is_none_or(|node| node.draining) || self.is_disk_full(copy)
     }
 
+    /// Whether a copy is not meant to run.
+    #[must_use]
+    pub fn is_stopped(self, copy: CopyId) -> bool {
+        self.environment(DatabasePart::Copy(copy)).is_none_or(|e| !e.status.is_active())
+    }
+
     /// Whether a copy streams from the primary, and no restart of it is under way.
     #[must_use]
     pub fn is_steady_standby(self, copy: CopyId) -> bool {

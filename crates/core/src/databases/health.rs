@@ -22,8 +22,7 @@ impl DatabaseView<'_> {
             let copy = &database.copies[id];
             let is_starting =
                 copy.status == CopyStatus::Cloning || now < copy.since.saturating_add(FIRST_START_TIMEOUT);
-            let should_run = self.environment(DatabasePart::Copy(*id)).is_some_and(|e| e.status.is_active());
-            !database.is_healthy(*id) && should_run && (copy.was_healthy || !is_starting)
+            !database.is_healthy(*id) && !self.is_stopped(*id) && (copy.was_healthy || !is_starting)
         };
         let has_primary = database.primary().is_some();
         let conditions = [
@@ -44,7 +43,7 @@ impl DatabaseView<'_> {
         };
         (conditions.into_iter().filter_map(|(problem, holds)| holds.then_some(problem)))
             .chain(self.copy_ids().filter(|id| has_primary && is_lost(id)).map(DatabaseProblem::StandbyLost))
-            .chain(self.parts().map(|(part, _)| part).filter(is_filling).map(DatabaseProblem::DiskFilling))
+            .chain(self.parts().filter(is_filling).map(DatabaseProblem::DiskFilling))
             .collect()
     }
 

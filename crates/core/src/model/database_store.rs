@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use super::database::DatabasePart;
 use super::id::{Index, Millis, ProjectId};
 use super::records::{MAX_GROUPS, Record};
 
@@ -80,11 +79,6 @@ pub struct RepositoryStatus {
 }
 
 impl DatabaseStore {
-    #[must_use]
-    pub fn report(&self, part: DatabasePart) -> Option<&PartReport> {
-        self.reports.get(&part.to_string())
-    }
-
     /// Returns the first and the last moment that can be restored.
     #[must_use]
     pub fn restorable_span(&self) -> Option<(Millis, Millis)> {

@@ -144,7 +144,7 @@ fn plan_pools(view: DatabaseView<'_>) -> Option<DatabaseStep> {
             && !client_nodes.contains(&id)
             && (node.draining || !is_wanted || view.is_outdated(*part))
     };
-    let unused = view.parts().map(|(part, _)| part).find(is_unused).map(DatabaseStep::Remove);
+    let unused = view.parts().find(is_unused).map(DatabaseStep::Remove);
     let mut missing = client_nodes
         .iter()
         .map(|id| DatabasePart::Pool(*id))

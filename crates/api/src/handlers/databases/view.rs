@@ -98,7 +98,7 @@ fn activity(view: DatabaseView<'_>) -> Option<String> {
                 .to_owned(),
         );
     }
-    let mut running = database.copies.keys().copied().filter(|id| !is_stopped(view, *id));
+    let mut running = database.copies.keys().copied().filter(|id| !view.is_stopped(*id));
     if let Some(id) =
         running.clone().find(|id| database.primary() != Some(*id) && !view.is_steady_standby(*id))
     {
@@ -123,10 +123,6 @@ fn activity(view: DatabaseView<'_>) -> Option<String> {
     Some(text.to_owned())
 }
 
-fn is_stopped(view: DatabaseView<'_>, id: CopyId) -> bool {
-    view.environment(DatabasePart::Copy(id)).is_none_or(|e| !e.status.is_active())
-}
-
 fn copy_view(view: DatabaseView<'_>, id: CopyId) -> DatabaseCopy {
     let (database, report) = (view.database, view.report(DatabasePart::Copy(id)));
     let role = match database.status_of(id) {
@@ -136,7 +132,7 @@ fn copy_view(view: DatabaseView<'_>, id: CopyId) -> DatabaseCopy {
         CopyStatus::Disconnected | CopyStatus::Primary => "disconnected",
         CopyStatus::Cloning => "cloning",
         CopyStatus::Starting => "starting",
-        CopyStatus::Down if is_stopped(view, id) => "stopped",
+        CopyStatus::Down if view.is_stopped(id) => "stopped",
         CopyStatus::Down => "down",
     };
     let position = patroni::position(view.store, id)

@@ -154,10 +154,5 @@ pub(super) async fn remove(console: &mut Console, name: String) -> Result<Code, 
 }
 
 fn print_result(console: &mut Console, name: &str, key: &str, message: &str) -> Result<Code, Failure> {
-    if console.screen.is_json() {
-        console.screen.print_json(&json!({ "name": name, key: true }))?;
-    } else {
-        console.screen.print(&format!("{message} {}.", escape(name)))?;
-    }
-    Ok(Code::Success)
+    console.print_result(&json!({ "name": name, key: true }), &format!("{message} {}.", escape(name)))
 }

@@ -15,7 +15,7 @@ use tokio::process::Command;
 use tokio::sync::mpsc;
 use tonic::Streaming;
 
-use super::{Console, print};
+use super::Console;
 use crate::commands::exec::open_stream;
 use crate::exit::{Code, Failure};
 use crate::screen::escape;
@@ -37,7 +37,7 @@ pub(super) async fn run(
     let address = listener.local_addr()?;
     if port.is_some() {
         let url = format!("postgresql://{APP_ROLE}:{password}@{address}/{APP_ROLE}");
-        print(console, &json!({ "url": url }), &escape(&url))?;
+        console.print_result(&json!({ "url": url }), &escape(&url))?;
         console.screen.note("Press Ctrl-C to close the port.");
     }
     let session = async {

@@ -12,8 +12,8 @@ use temps_wire::client::ClientError;
 use temps_wire::proto::CommandOutput;
 use tonic::Streaming;
 
+use super::Console;
 use super::connect::open;
-use super::{Console, print};
 use crate::commands::exec::forward_input;
 use crate::exit::{Code, Failure};
 use crate::screen::{Screen, escape};
@@ -34,8 +34,7 @@ pub(super) async fn import(console: &mut Console, database: &str, path: &Path) -
     let (output, input) = open(&console.client()?, database, "import").await?;
     forward_input(Box::new(dump.chain(END_OF_DUMP)), input);
     receive(&mut console.screen, output, |_, _| Ok(())).await?;
-    print(
-        console,
+    console.print_result(
         &json!({ "database": database, "imported": true }),
         &escape(&format!("Imported the dump into {database}.")),
     )
@@ -79,8 +78,7 @@ pub(super) async fn export(
     let bytes =
         file.persist_noclobber(&full_path).map_err(|error| file_error(path, error.error))?.metadata()?.len();
     let name = path.display().to_string();
-    print(
-        console,
+    console.print_result(
         &json!({ "database": database, "file": name, "bytes": bytes }),
         &escape(&format!("Saved {name} ({}).", text::bytes(bytes))),
     )

@@ -60,11 +60,10 @@ pub(super) async fn complete(
         Failure::new(code, reason)
             .help(format!("the work continues; follow it with  temps databases show {name}"))
     };
-    let database = tokio::select! {
-        () = wait_for_interrupt() => return Err(stopped(Code::Interrupted, "interrupted")),
-        result = tokio::time::timeout(args.timeout, waiting) => result.map_err(|_| stopped(Code::TimedOut, "timed out"))??,
-    };
-    Ok(database)
+    tokio::select! {
+        () = wait_for_interrupt() => Err(stopped(Code::Interrupted, "interrupted")),
+        result = tokio::time::timeout(args.timeout, waiting) => result.map_err(|_| stopped(Code::TimedOut, "timed out"))?,
+    }
 }
 
 async fn await_build(client: &Client, name: &str, number: u64) -> Result<(), Failure> {

@@ -240,8 +240,7 @@ impl ApplyContext<'_> {
                 "that time is before the oldest backup; `temps databases show {name}` has the restorable span"
             )));
         }
-        let now = (is_live && !store.archive.is_failing)
-            .then_some(self.wall_time.max(store.backups.oldest.unwrap_or_default()));
+        let now = view.is_archiving().then_some(self.wall_time.max(store.backups.oldest.unwrap_or_default()));
         Ok(DatabaseOrigin { id: database.id, name: name.clone(), target: target.or(now) })
     }
 }

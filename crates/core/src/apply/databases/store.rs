@@ -21,7 +21,7 @@ impl ApplyContext<'_> {
         let writer = self.state.instances.get(&instance).filter(|i| is_alive(i));
         let (view, part) = writer
             .and_then(|i| databases::part_of(self.state, i.environment))
-            .filter(|(view, part)| view.parts().any(|(known, _)| known == *part))
+            .filter(|(view, part)| view.parts().any(|known| known == *part))
             .ok_or_else(|| not_found(format!("running instance {instance} of a database")))?;
         let (id, is_primary) =
             (view.database.id, view.database.primary().map(DatabasePart::Copy) == Some(part));

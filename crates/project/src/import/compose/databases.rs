@@ -30,8 +30,8 @@ pub(super) fn offer_managed(
             groups.iter().zip(links).find(|(_, links)| links.values().any(|target| target.project == *name));
         let project = &client.map_or(&groups[0], |(client, _)| client).project;
         application.add_note(format!(
-"{} runs as one container without failover. As an alternative to deploying {name}, get managed PostgreSQL 17 with `temps databases create {name} --for {project} --replace{option}`. That sets DATABASE_URL, with another user and password; `temps databases import` loads dumps and SQL scripts.",
-service.name
-));
+            "{} runs as one container without failover. As an alternative to deploying {name}, get managed PostgreSQL 17 with `temps databases create {name} --for {project} --replace{option}`. That sets DATABASE_URL, with another user and password; `temps databases import` loads dumps and SQL scripts.",
+            service.name
+        ));
     }
 }
