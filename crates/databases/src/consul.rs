@@ -12,7 +12,8 @@ use http::StatusCode;
 use serde::Deserialize;
 use serde_json::{Value, json};
 use temps_core::command::StoreWrite;
-use temps_core::model::{Index, StoredKey};
+use temps_core::databases::patroni;
+use temps_core::model::{DatabasePart, Index, StoredKey};
 
 use crate::server::{Container, DatabaseServer, HttpResult, unavailable};
 use crate::settings;
@@ -85,6 +86,10 @@ async fn put_key(
     Query(query): Query<Parameters>,
     value: String,
 ) -> HttpResult<String> {
+    let value = container.read(|view, part| match part {
+        DatabasePart::Copy(copy) if key == patroni::member_key(copy) => view.verify_member(copy, value),
+        _ => value,
+    })?;
     container.write(StoreWrite::Put { key, value, cas: query.cas, acquire: query.acquire }).await
 }
 

@@ -25,6 +25,7 @@ pub fn build_context() -> Vec<u8> {
         "temps_database/processes.py",
         "temps_database/relay.py",
         "temps_database/restore.py",
+        "temps_database/rewind.py",
         "temps_database/sql_script.py",
     ];
     let mut archive = tar::Builder::new(Vec::new());

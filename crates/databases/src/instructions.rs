@@ -90,6 +90,7 @@ fn for_copy(view: DatabaseView<'_>, copy: CopyId, instance: InstanceId) -> Value
         "origin": origin,
         "primary": database.primary().map(|id| id.to_string()),
         "has_lock": database.lock_holder == Some(copy),
+        "awaited_timeline": view.awaited_timeline(copy),
         "nosync": view.avoids_synchronous_role(copy),
         "checkpoint": database.switch.filter(|switch| switch.from == copy).map_or(0, |switch| switch.id),
         "archive": view.store.archive,

@@ -139,6 +139,15 @@ pub(crate) fn move_grow_and_wait_for_a_promotion(_: &mut Cluster) -> Result {
     }
     chrome.await_text("main", "synchronous")?;
     check_eq!(query(&cluster, DATABASE, "update kept set n = n + 1 returning n")?, "8", "the row");
+    wait::until("both copies of the abandoned timeline to be rewound", TIMEOUT, || {
+        victims.iter().all(|victim| {
+            let psql = ["psql", "-XAt", "-d", "app", "-c", "table kept"];
+            let row = cluster
+                .cli()
+                .text(&[&["exec", "-p", DATABASE, "-e", &victim.name, "--"][..], &psql].concat());
+            row.is_ok_and(|row| row.trim() == "8")
+        })
+    })?;
     receiver.await_notification("database_recovered", DATABASE, TIMEOUT)?;
     chrome.click(&format!("a[href$='/{}/logs']", standby.name))?;
     chrome.await_text("main", "LOG:")?;

@@ -36,6 +36,15 @@ pub(crate) fn member_status(value: &str) -> CopyStatus {
     }
 }
 
+/// Returns a member's value as Patroni writes it for a standby that does not stream.
+pub(crate) fn as_disconnected(value: &str) -> String {
+    let mut member = parse(value);
+    if let Some(fields) = member.as_object_mut() {
+        fields.remove("replication_state");
+    }
+    member.to_string()
+}
+
 pub(crate) fn synchronous_standbys(value: &str) -> Vec<CopyId> {
     parse(value)["sync_standby"].as_str().unwrap_or_default().split(',').filter_map(CopyId::parse).collect()
 }
@@ -48,6 +57,10 @@ pub(crate) fn failover_request(from: Option<CopyId>, to: CopyId) -> String {
 /// Returns a copy's timeline and its position in the WAL.
 #[must_use]
 pub fn position(store: &DatabaseStore, copy: CopyId) -> Option<(u64, u64)> {
-    let member = parse(&store.keys.get(&member_key(copy))?.value);
+    parse_position(&store.keys.get(&member_key(copy))?.value)
+}
+
+pub(crate) fn parse_position(value: &str) -> Option<(u64, u64)> {
+    let member = parse(value);
     Some((member["timeline"].as_u64().unwrap_or_default(), member["xlog_location"].as_u64()?))
 }

@@ -17,6 +17,7 @@ from .node import Json, Node, call, disk_space, token
 from .postgres import APP, DATA, create_extensions, private_server, query_row, restore_password, superuser
 from .processes import EXPECTED_ERRORS, RUN_DIR, VOLUME, background, log, one_line, repeat, run, supervise
 from .restore import find_target, restored_server
+from .rewind import RewindTrigger
 
 PATRONI_CONFIG = RUN_DIR / "patroni.yml"
 PATRONI_PORT = 8008
@@ -51,6 +52,7 @@ def main() -> None:
     node.repeat("cannot report the promotion", member.report_promotion, 30)
     node.repeat("cannot create the extensions", member.add_extensions, 30)
     node.repeat("cannot track the archive", ArchiveTracker(node).step, 2)
+    node.repeat("cannot check for a diverged timeline", RewindTrigger().step, 2)
     supervise(patroni)
 
 

@@ -239,6 +239,36 @@ fn stuck_standbys_are_cloned_again_one_at_a_time() {
 }
 
 #[test]
+fn failing_attempts_to_stream_do_not_hide_a_stuck_standby() {
+    let member = |role: &str, replication: &str, timeline: u64, offset: u64| {
+        format!(
+            r#"{{"state":"running","role":"{role}","replication_state":"{replication}","timeline":{timeline},"xlog_location":{offset}}}"#
+        )
+    };
+    for (case, timeline, mut offset, step, is_stuck) in [
+        ("its WAL is gone", 2, 100, 0, true),
+        ("it has diverged", 1, 900, 0, true),
+        ("it is catching up", 1, 100, 1, false),
+        ("it has caught up", 2, 500, 0, false),
+    ] {
+        let mut cluster = Cluster::with_database();
+        cluster.put(1, "members/copy-1", &member("primary", "", 2, 500));
+        for replication in ["", "streaming"].repeat(14) {
+            offset += step;
+            let value =
+                cluster.database().verify_member(CopyId(3), member("replica", replication, timeline, offset));
+            assert!(cluster.put(3, "members/copy-3", &value), "{case}");
+            cluster.advance(10_000);
+        }
+        let view = cluster.database();
+        assert_eq!(view.database.is_degraded, is_stuck, "{case}");
+        assert_eq!(view.awaited_timeline(CopyId(3)), (is_stuck && timeline == 1).then_some(2), "{case}");
+        cluster.advance(30_000);
+        assert_eq!(cluster.database().database.last_copy, CopyId(3 + u64::from(is_stuck)), "{case}");
+    }
+}
+
+#[test]
 fn synchronous_standby_is_deleted_only_after_its_primary_has_released_it() {
     let mut cluster = Cluster::with_database();
     let changes = DatabaseChanges { copies: Some(1), ..DatabaseChanges::default() };
