@@ -86,10 +86,12 @@ impl Engine {
         fs::create_dir_all(&self.dir)?;
         let pid_file = self.dir.join("pid");
         for file in [&pid_file, &self.dir.join("exec/containerd/containerd.pid")] {
-            let pid = fs::read_to_string(file).ok().and_then(|text| text.trim().parse().ok());
+            let Ok(pid) = fs::read_to_string(file) else { continue };
             // A killed engine leaves its PID files behind. The next engine would treat a zombie, or an
             // unrelated process with the same PID, as a running engine.
-            if pid.is_some_and(|pid| !faults::is_running(pid)) {
+            let command_line =
+                fs::read_to_string(format!("/proc/{}/cmdline", pid.trim())).unwrap_or_default();
+            if !command_line.contains(&*self.dir.to_string_lossy()) {
                 fs::remove_file(file)?;
             }
         }
