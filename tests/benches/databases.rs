@@ -26,8 +26,9 @@ struct Route {
 #[derive(Clone, Copy, Default, Serialize)]
 struct Totals {
     transactions: f64,
-    /// The CPU time of the edges, and of the whole machine.
+    /// The CPU time of the edges, their part of it outside the kernel, and that of the whole machine.
     edge_us: f64,
+    edge_user_us: f64,
     machine_us: f64,
 }
 
@@ -38,7 +39,7 @@ pub(crate) fn run(console: Console) -> Result<Verdict> {
     pgbench(&cluster, &routes[0], &["--initialize", "--scale=8", "--quiet"])?;
     databases::run(&cluster, &format!("backup {DATABASE}"))?;
     let mut rows = Vec::new();
-    console.print("workload     route                     tps  ratio  CPU per transaction, of which edges");
+    console.print("workload     route                     tps  ratio  CPU per tx    in edges   user mode");
     for workload in ["tpcb-like", "select-only"] {
         let mut totals = vec![Totals::default(); routes.len()];
         for _ in 0..ROUNDS {
@@ -52,9 +53,10 @@ pub(crate) fn run(console: Console) -> Result<Verdict> {
                 total.transactions / f64::from(ROUNDS * SECONDS),
                 total.transactions / totals[0].transactions,
             );
-            let [machine, edges] = [total.machine_us, total.edge_us].map(|time| time / total.transactions);
+            let [machine, edges, user] =
+                [total.machine_us, total.edge_us, total.edge_user_us].map(|time| time / total.transactions);
             console.print(&format!(
-                "{workload:<13}{name:<22}{tps:>7.0}{ratio:>7.2}{machine:>9.0} µs{edges:>9.0} µs"
+                "{workload:<13}{name:<22}{tps:>7.0}{ratio:>7.2}{machine:>9.0} µs{edges:>9.0} µs{user:>9.0} µs"
             ));
             rows.push(serde_json::json!({ "workload": workload, "route": name, "tps": tps, "ratio": ratio, "totals": total }));
         }
@@ -107,19 +109,20 @@ fn measure(cluster: &Cluster, route: &Route, workload: &str, totals: &mut Totals
     });
     totals.transactions += count.ok_or_else(|| TestError::new(format!("pgbench printed {output}")))?;
     totals.edge_us += after[0] - before[0];
-    totals.machine_us += after[1] - before[1];
+    totals.edge_user_us += after[1] - before[1];
+    totals.machine_us += after[2] - before[2];
     Ok(())
 }
 
-/// Returns the microseconds of CPU time of all edges, and of the machine.
-fn cpu_times(cluster: &Cluster) -> Result<[f64; 2]> {
+/// Returns the CPU times so far, in the order of [`Totals`].
+fn cpu_times(cluster: &Cluster) -> Result<[f64; 3]> {
     let edge_pids: Vec<_> = cluster.nodes.iter().filter_map(|node| node.edge_pid()).collect();
-    let edges = usage::cpu_time(&edge_pids)?;
+    let (edges, user) = (usage::cpu_time(&edge_pids)?, usage::user_time(&edge_pids)?);
     let machine = std::fs::read_to_string("/proc/stat")?;
     // User, nice, system, and both kinds of interrupts.
     let busy: f64 = [1, 2, 3, 6, 7]
         .into_iter()
         .filter_map(|field| machine.split_whitespace().nth(field)?.parse::<f64>().ok())
         .sum();
-    Ok([edges.as_secs_f64() * 1e6, busy * MICROSECONDS_PER_TICK])
+    Ok([edges.as_secs_f64() * 1e6, user.as_secs_f64() * 1e6, busy * MICROSECONDS_PER_TICK])
 }

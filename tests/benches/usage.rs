@@ -16,15 +16,27 @@ use temps_tests::{faults, wait};
 const IDLE_CONNECTION_COUNT: u64 = 800;
 /// How long the CPU use of an idle cluster is measured.
 const IDLE_WINDOW: Duration = Duration::from_secs(30);
+/// Positions in the result of [`faults::read_stat`].
+const USER_TIME_FIELD: usize = 11;
+const KERNEL_TIME_FIELD: usize = 12;
 
 /// Returns the total CPU time that the processes have used so far.
 pub(super) fn cpu_time(pids: &[u32]) -> Result<Duration> {
+    sum_ticks(pids, &[USER_TIME_FIELD, KERNEL_TIME_FIELD])
+}
+
+/// Returns the part of [`cpu_time`] that was spent outside the kernel.
+pub(super) fn user_time(pids: &[u32]) -> Result<Duration> {
+    sum_ticks(pids, &[USER_TIME_FIELD])
+}
+
+fn sum_ticks(pids: &[u32], positions: &[usize]) -> Result<Duration> {
     let ticks_per_second = sysconf(SysconfVar::CLK_TCK)?.unwrap_or(100);
     let mut ticks = 0.0;
     for pid in pids {
         let fields = faults::read_stat(Path::new(&format!("/proc/{pid}")));
         let fields = fields.ok_or_else(|| TestError::new(format!("process {pid} has exited")))?;
-        for field in [11, 12] {
+        for &field in positions {
             ticks += fields.get(field).and_then(|n| n.parse::<f64>().ok()).unwrap_or_default();
         }
     }
