@@ -9,7 +9,7 @@ use temps_tests::databases::{
 };
 use temps_tests::error::Result;
 use temps_tests::services::webhook::WebhookReceiver;
-use temps_tests::{check, check_eq, faults, wait};
+use temps_tests::{check, check_eq, faults, parallel, wait};
 
 use crate::previews::git;
 use crate::volume_backups::{add_tls_bucket, create_recovery_key};
@@ -36,6 +36,10 @@ pub(crate) fn survive_the_cluster(_: &mut Cluster) -> Result {
     await_database(&cluster.cli(), "the first restore test", |database| {
         !database["backups"]["tested_at"].is_null()
     })?;
+    check_refusal(
+        databases::cli(&cluster).text(&["backups", "rm", "offsite"]),
+        "keeps its backups in offsite",
+    )?;
     let cluster_backup = cluster.root().join("cluster.age").to_string_lossy().into_owned();
     cluster.cli().text(&["backups", "save", &cluster_backup])?;
 
@@ -89,6 +93,9 @@ pub(crate) fn restore_import_and_keep_others_out(_: &mut Cluster) -> Result {
     let cluster = databases::start_cluster(1)?;
     databases::create_with_shop(&cluster, "--extension vector")?;
     import_and_export(&cluster)?;
+    check_backup_schedule(&cluster)?;
+    let volumes = cluster.cli().text(&["volumes", "list", "-p", DATABASE])?;
+    check!(volumes.contains("temps databases") && !volumes.contains("never"), "{volumes}");
 
     query(&cluster, DATABASE, "insert into shop_row select generate_series(1, 236)")?;
     let before_drop = now();
@@ -145,12 +152,41 @@ pub(crate) fn restore_import_and_keep_others_out(_: &mut Cluster) -> Result {
 
     check_refusal(run(&cluster, &format!("rm {DATABASE}")), "unlink")?;
     check_refusal(psql("production", &url), "does not exist")?;
-    run(&cluster, &format!("unlink {DATABASE} --from shop"))?;
+    let typo = cluster.cli().text(&["databases", "unlink", DATABASE, "--from", "shoop"]);
+    check_refusal(typo, "link from shoop")?;
+    let sleeper = || cli.text(&["exec", "-p", "shop", "--", "psql", &url, "-c", "select pg_sleep(120)"]);
+    parallel::both(
+        || check_refusal(sleeper(), "server closed the connection"),
+        || {
+            wait::until("the open connection", TIMEOUT, || {
+                query(
+                    &cluster,
+                    DATABASE,
+                    "select count(*) from pg_stat_activity where wait_event = 'PgSleep'",
+                )
+                .is_ok_and(|count| count == "1")
+            })?;
+            run(&cluster, &format!("unlink {DATABASE} --from shop"))
+        },
+    )?;
     check_refusal(psql("production", &url), "connection to server")?;
     run(&cluster, &format!("rm {DATABASE}"))?;
     cluster.await_no_stray_containers(DATABASE, 0, TIMEOUT)?;
     run(&cluster, "backup copy")?;
     cluster.close()
+}
+
+fn check_backup_schedule(cluster: &Cluster) -> Result {
+    let script = fs::read_to_string(fixture("backup_schedule.py"))?;
+    let due =
+        cluster.cli().text(&["exec", "-p", DATABASE, "-e", "backups", "--", "python3", "-c", &script])?;
+    let days = |kind| due.lines().filter_map(|line| line.strip_prefix(kind)).collect::<String>();
+    check_eq!(
+        ["full", "test", "diff"].map(days),
+        [" 0 7 14", " 0 7 14", " 1 2 3 4 5 6 8 9 10 11 12 13"],
+        "the days of full backups, restore tests and differential backups"
+    );
+    Ok(())
 }
 
 fn import_and_export(cluster: &Cluster) -> Result {

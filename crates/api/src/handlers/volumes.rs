@@ -154,6 +154,7 @@ fn set_view(state: &ClusterState, set: &VolumeSet) -> EnvironmentVolumes {
         project: set.project.clone(),
         environment: set.environment.clone(),
         removed: environment.is_none(),
+        database: temps_core::databases::part_of(state, set.id).is_some(),
         node: volumes::node_of(state, set).map(|node| state.node_name(node)).unwrap_or_default(),
         volumes: set.volumes.iter().map(|volume| volume_view(state, set, volume)).collect(),
         schedule,

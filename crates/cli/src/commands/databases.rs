@@ -74,6 +74,11 @@ pub(super) async fn run(console: &mut Console, command: DatabasesCommand) -> Res
         }
         DatabasesCommand::Unlink { database, project, environment, consent } => {
             let environment = console.settings.environment(environment.as_deref()).value;
+            let links = fetch(&client, &database).await?.links;
+            if !links.iter().any(|link| link.project == project && link.environment == environment) {
+                let reason = format!("there is no link from {project} ({environment}) to {database}");
+                return Err(Failure::other(escape(&reason)).help("`temps databases show` lists the links"));
+            }
             confirm(
                 console,
                 &format!(

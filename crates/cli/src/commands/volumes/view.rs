@@ -34,6 +34,7 @@ pub(super) fn volumes_table(sets: &[EnvironmentVolumes]) -> String {
     for (set, volume) in sets.iter().flat_map(|set| set.volumes.iter().map(move |volume| (set, volume))) {
         let last_backup = match set.backups.first() {
             _ if volume.state == "replaced" => "-".to_owned(),
+            _ if set.database => "see `temps databases`".to_owned(),
             Some(backup) => format!("{} ago", age(backup.taken_ms)),
             None => "never".to_owned(),
         };
@@ -61,6 +62,9 @@ pub(super) fn describe_set(set: &EnvironmentVolumes, zone: &TimeZone) -> String 
             set.schedule,
             set.timezone
         )),
+        None if set.database => {
+            escape(&format!("For the backups, see `temps databases show {}`.", set.project))
+        }
         None => "No backups are scheduled.".to_owned(),
     });
     if !set.backups.is_empty() {
@@ -99,6 +103,7 @@ pub(super) fn set_json(set: &EnvironmentVolumes) -> Value {
         "project": set.project,
         "environment": set.environment,
         "removed": set.removed,
+        "database": set.database,
         "node": json::text_or_null(&set.node),
         "volumes": set.volumes.iter().map(volume_json).collect::<Vec<_>>(),
         "schedule": json::text_or_null(&set.schedule),
