@@ -11,6 +11,7 @@ macro_rules! files {
 pub fn build_context() -> Vec<u8> {
     let files = files![
         "Dockerfile",
+        "bin/guarded-pg-rewind",
         "bin/pgbackrest-archive",
         "bin/temps-database",
         "temps_database/__init__.py",
@@ -23,6 +24,7 @@ pub fn build_context() -> Vec<u8> {
         "temps_database/pool.py",
         "temps_database/postgres.py",
         "temps_database/processes.py",
+        "temps_database/progress.py",
         "temps_database/relay.py",
         "temps_database/restore.py",
         "temps_database/rewind.py",

@@ -64,6 +64,8 @@ fn for_copy(view: DatabaseView<'_>, copy: CopyId, instance: InstanceId) -> Value
     let release = state.release(state.instances.get(&instance).map(|i| i.release));
     let memory =
         release.and_then(|r| r.spec.processes.values().next()?.memory).unwrap_or(database.settings.memory);
+    let disk =
+        view.report(DatabasePart::Copy(copy)).and_then(|report| report.disk).map_or(0, |disk| disk.total);
     let creates_data = copy == CopyId::FIRST && database.last_primary.is_none();
     let origin = database.pending_origin().filter(|_| creates_data).map(|origin| {
         let source = state.databases.get(&origin.id).map(|source| DatabaseView::new(state, source));
@@ -84,12 +86,13 @@ fn for_copy(view: DatabaseView<'_>, copy: CopyId, instance: InstanceId) -> Value
             "replicator": database.derive("replication"),
         },
         "tls_seed": database.derive("TLS"),
-        "parameters": settings::postgres_parameters(memory),
+        "parameters": settings::postgres_parameters(memory, disk),
         "extensions": database.settings.extensions,
         "creates_data": creates_data,
         "origin": origin,
         "primary": database.primary().map(|id| id.to_string()),
         "has_lock": database.lock_holder == Some(copy),
+        "is_healthy": database.is_healthy(copy),
         "awaited_timeline": view.awaited_timeline(copy),
         "nosync": view.avoids_synchronous_role(copy),
         "checkpoint": database.switch.filter(|switch| switch.from == copy).map_or(0, |switch| switch.id),

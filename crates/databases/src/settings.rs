@@ -37,8 +37,8 @@ pub(crate) fn patroni_config(database: &Database) -> StoredKey {
     StoredKey { value: config.to_string(), modified: 1 + u64::from(database.is_strict), session: None }
 }
 
-/// Returns the parameters of a copy whose container may use `memory` bytes.
-pub(crate) fn postgres_parameters(memory: u64) -> Value {
+/// Returns the parameters of a copy whose container may use `memory` bytes, on a disk of `disk` bytes.
+pub(crate) fn postgres_parameters(memory: u64, disk: u64) -> Value {
     let megabytes = |share: u64, max: u64| format!("{}MB", ((memory >> 20) / share).clamp(2, max));
     json!({
         "shared_buffers": megabytes(4, 1 << 20),
@@ -52,8 +52,8 @@ pub(crate) fn postgres_parameters(memory: u64) -> Value {
         "wal_sender_timeout": "5s",
         "wal_receiver_timeout": "5s",
         "wal_retrieve_retry_interval": "200ms",
-        // A standby that is away cannot fill the primary's disk.
-        "max_slot_wal_keep_size": "4GB",
+        // A standby that is away cannot fill the primary's disk. The WAL of a long clone must fit, though.
+        "max_slot_wal_keep_size": format!("{}GB", ((disk >> 30) / 10).clamp(4, 1_024)),
         // Patroni fails over instead.
         "restart_after_crash": "off",
         "log_checkpoints": "off",

@@ -137,9 +137,10 @@ pub(crate) fn move_grow_and_wait_for_a_promotion(_: &mut Cluster) -> Result {
     for victim in &victims {
         cluster.engine(victim.node)?.remove(&victim.container.id)?;
     }
+    interrupt_rewind(&cluster, &victims[0])?;
     chrome.await_text("main", "synchronous")?;
     check_eq!(query(&cluster, DATABASE, "update kept set n = n + 1 returning n")?, "8", "the row");
-    wait::until("both copies of the abandoned timeline to be rewound", TIMEOUT, || {
+    wait::until("both copies of the abandoned timeline to follow the new one", TIMEOUT, || {
         victims.iter().all(|victim| {
             let psql = ["psql", "-XAt", "-d", "app", "-c", "table kept"];
             let row = cluster
@@ -164,4 +165,19 @@ pub(crate) fn move_grow_and_wait_for_a_promotion(_: &mut Cluster) -> Result {
         TIMEOUT,
     )?;
     cluster.close()
+}
+
+/// Kills pg_rewind once it has overwritten files. The copy must not start on them.
+fn interrupt_rewind(cluster: &Cluster, copy: &Member) -> Result {
+    let read = |pid: &u32, file| std::fs::read_to_string(format!("/proc/{pid}/{file}")).unwrap_or_default();
+    let written_bytes = |pid: &u32| {
+        read(pid, "io").lines().find_map(|line| line.strip_prefix("wchar: ")?.parse::<u64>().ok())
+    };
+    let is_writing = |pid: &u32| read(pid, "comm") == "pg_rewind\n" && written_bytes(pid) > Some(1 << 20);
+    let engine = cluster.engine(copy.node)?;
+    faults::sigkill(wait::find("a rewind", TIMEOUT, || engine.pids().into_iter().find(is_writing))?)?;
+    wait::until("the copy to discard its files", TIMEOUT, || {
+        let log = cluster.cli().text(&["logs", "-p", DATABASE, "-e", &copy.name]);
+        log.is_ok_and(|log| log.contains("the last rewind did not finish"))
+    })
 }

@@ -1,7 +1,7 @@
 //! What is wrong with a database, and what users can do about it.
 
-use super::DatabaseView;
 use super::copies::available_nodes;
+use super::{DatabaseView, patroni};
 use crate::model::{
     CopyId, CopyStatus, DatabasePart, DatabaseProblem, Millis, Phase, SwitchStage, Switchover,
 };
@@ -9,6 +9,8 @@ use crate::text;
 
 /// How long a new copy may take to get the image and begin cloning.
 const FIRST_START_TIMEOUT: Millis = 15 * 60_000;
+/// How long a finished clone may take to begin streaming.
+const FIRST_CONNECT_TIMEOUT: Millis = 60_000;
 
 impl DatabaseView<'_> {
     /// Returns the current problems, however briefly they have lasted.
@@ -20,9 +22,17 @@ impl DatabaseView<'_> {
         }
         let is_lost = |id: &CopyId| {
             let copy = &database.copies[id];
-            let is_starting =
-                copy.status == CopyStatus::Cloning || now < copy.since.saturating_add(FIRST_START_TIMEOUT);
-            !database.is_healthy(*id) && !self.is_stopped(*id) && (copy.was_healthy || !is_starting)
+            let timeout = if copy.status == CopyStatus::Disconnected {
+                FIRST_CONNECT_TIMEOUT
+            } else {
+                FIRST_START_TIMEOUT
+            };
+            let is_starting = || {
+                copy.status == CopyStatus::Cloning
+                    || now < copy.since.saturating_add(timeout)
+                    || patroni::is_recovering(store, *id)
+            };
+            !database.is_healthy(*id) && !self.is_stopped(*id) && (copy.was_healthy || !is_starting())
         };
         let has_primary = database.primary().is_some();
         let conditions = [
@@ -43,8 +53,19 @@ impl DatabaseView<'_> {
         };
         (conditions.into_iter().filter_map(|(problem, holds)| holds.then_some(problem)))
             .chain(self.copy_ids().filter(|id| has_primary && is_lost(id)).map(DatabaseProblem::StandbyLost))
+            .chain(self.unreplaced_standby())
             .chain(self.parts().filter(is_filling).map(DatabaseProblem::DiskFilling))
             .collect()
+    }
+
+    /// The reported loss of a standby lasts beyond its removal, until its replacement streams.
+    fn unreplaced_standby(self) -> Option<DatabaseProblem> {
+        let copies = &self.database.copies;
+        let mut reported =
+            self.database.problems.iter().filter(|open| open.is_reported).map(|open| open.problem);
+        reported
+            .find(|problem| matches!(problem, DatabaseProblem::StandbyLost(id) if !copies.contains_key(id)))
+            .filter(|_| copies.values().any(|copy| !copy.was_healthy))
     }
 
     #[must_use]
@@ -62,7 +83,11 @@ impl DatabaseView<'_> {
                 let is_blocked = database.is_strict
                     && self.copy_ids().all(|id| database.status_of(id) != CopyStatus::Streaming);
                 let effect = if is_blocked { "commits wait until a standby is back; " } else { "" };
-                format!("{effect}see `temps logs -p {name} -e {copy}`")
+                if database.copies.contains_key(&copy) {
+                    format!("{effect}see `temps logs -p {name} -e {copy}`")
+                } else {
+                    format!("{effect}its replacement, {}, is not ready yet", database.last_copy)
+                }
             }
             DatabaseProblem::MissingCopies => {
                 format!("each needs its own node; add one, or use `temps databases update {name} --copies 1`")

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use super::Plan;
 use crate::command::{Action, DatabaseStep};
 use crate::databases::routing::{POOL_PORT, users_of_link};
-use crate::databases::{self, DatabaseView, is_alive};
+use crate::databases::{self, DatabaseView, is_alive, patroni};
 use crate::model::{
     ClusterState, CopyId, CopyStatus, DatabasePart, DatabaseProblem, EnvironmentStatus, Instance, Millis,
     NodeId, NodeStatus, OpenProblem,
@@ -18,8 +18,8 @@ use crate::volumes::is_evacuated;
 const LOST_TIMEOUT: Millis = 10 * 60_000;
 /// A standby that stays disconnected from a working primary needs WAL that is gone, and is cloned again.
 const DISCONNECTED_TIMEOUT: Millis = 5 * 60_000;
-/// A standby that does not start has damaged files. The time allows for a long crash recovery.
-const START_TIMEOUT: Millis = 60 * 60_000;
+/// A standby that does not start has damaged files. The time allows for the steps that report no progress.
+const START_TIMEOUT: Millis = 15 * 60_000;
 /// A missing volume may be on a disk that is not mounted yet. After this time, a new repository begins.
 const MISSING_BACKUPS_TIMEOUT: Millis = 60 * 60_000;
 /// A restart or a failover takes less than this, and causes no notification of a problem.
@@ -101,15 +101,18 @@ fn is_unusable(view: DatabaseView<'_>, id: CopyId, now: Millis) -> bool {
         CopyStatus::Down | CopyStatus::Cloning | CopyStatus::Streaming | CopyStatus::Primary => false,
     };
     let has_other_cause = || {
-        view.is_disk_full(id)
+        patroni::is_recovering(view.store, id)
+            || view.is_disk_full(id)
             || view.node(id).is_some_and(|node| node.degraded.is_some() || node.cordoned)
             || view.node(primary).is_some_and(|node| node.degraded.is_some())
     };
     // If no standby streams, commits wait for this clone. One stale copy is kept meanwhile.
     let is_only_clone = database.copies.len() >= database.settings.copies
         && database.copies.iter().all(|(other, copy)| *other == id || copy.was_healthy);
-    let is_expendable = view.is_dispensable(id) || is_only_clone && !database.promotable.contains(&id);
-    view.has_lost_volume(DatabasePart::Copy(id)) || is_stuck && !has_other_cause() && is_expendable
+    let is_expendable = view.is_dispensable(id) || is_only_clone || !copy.was_healthy;
+    // The primary shows that it is alive by releasing its synchronous standby.
+    !database.promotable.contains(&id)
+        && (view.has_lost_volume(DatabasePart::Copy(id)) || is_stuck && !has_other_cause() && is_expendable)
 }
 
 /// Stops, starts or updates one copy.

@@ -8,12 +8,13 @@ from . import pgbackrest
 from .node import Json, Node, disk_space
 from .pgbackrest import Backup
 from .processes import EXPECTED_ERRORS, Failure, background, log, now_ms, one_line, run, supervise
-from .restore import MARKER_SECONDS, restored_server
+from .restore import MARKER_SECONDS, NO_SPACE, restored_server
 
 DAY = 24 * 60 * 60 * 1000
 WEEK = 7 * DAY
 MIN_RETRY_SECONDS, MAX_RETRY_SECONDS = 5, 300
 TEST_DIR = Path("/var/tmp/restore-test")
+NO_MARKER = "the primary has archived no WAL since the last backup"
 
 
 def main() -> None:
@@ -37,7 +38,9 @@ def main() -> None:
 def due_backup(backups: list[Backup], archive: Json, status: Json, now: int) -> str | None:
     """Returns the kind of backup to make now, if any."""
     last_full = max((backup.ended for backup in backups if backup.is_full), default=0)
-    if now - last_full >= WEEK or status["test_failure"] and last_full < status["tested_at"]:
+    # A test that could not begin says nothing about the backup.
+    is_suspect = status["test_failure"] and not status["test_failure"].startswith((NO_SPACE, NO_MARKER))
+    if now - last_full >= WEEK or is_suspect and last_full < status["tested_at"]:
         return "full"
     # The archive may have a gap where the primary changed, or where WAL was dropped.
     newest = backups[-1]
@@ -98,7 +101,7 @@ class Repository:
         node, failure = self._node, None
         try:
             if not node.wait_until(lambda current: current["archive"]["marker"] >= self._status["newest"], MARKER_SECONDS):
-                raise Failure("the primary has archived no WAL since the last backup")
+                raise Failure(NO_MARKER)
             with restored_server(TEST_DIR, node.instructions["archive"]["marker"]):
                 # The application can set the defaults of its databases.
                 options = "PGOPTIONS=-c role=none -c default_transaction_read_only=off -c statement_timeout=0"

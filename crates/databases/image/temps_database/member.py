@@ -16,11 +16,14 @@ from .archive import ArchiveTracker
 from .node import Json, Node, call, disk_space, token
 from .postgres import APP, DATA, create_extensions, private_server, query_row, restore_password, superuser
 from .processes import EXPECTED_ERRORS, RUN_DIR, VOLUME, background, log, one_line, repeat, run, supervise
+from .progress import RecoveryProgress
 from .restore import find_target, restored_server
 from .rewind import RewindTrigger
 
 PATRONI_CONFIG = RUN_DIR / "patroni.yml"
 PATRONI_PORT = 8008
+# Written by bin/guarded-pg-rewind, with the output of a failed rewind.
+REWIND_MARKER = VOLUME / "rewinding"
 # A Patroni that hangs for this long has lost its session, and cannot stop its PostgreSQL.
 HANG_SECONDS = 30
 SIZE_SECONDS = 30
@@ -36,15 +39,17 @@ def main() -> None:
     pgbackrest.configure_copy(node.instructions["tls_seed"])
     repeat("pgBackRest", lambda: log(f"pgBackRest exited with {pgbackrest.start_server().wait()}"), lambda: time.sleep(1))
     relay.serve_store()
-    write_patroni_config(node.instructions)
+    progress = RecoveryProgress()
+    write_patroni_config(patroni_config(node.instructions, is_recovering=False))
     patroni = subprocess.Popen(["patroni", PATRONI_CONFIG], stderr=subprocess.PIPE)
     background(lambda: filter_log(cast(IO[bytes], patroni.stderr)))
     background(exit_when_patroni_hangs)
 
     def reconfigure(instructions: Json) -> None:
+        config = patroni_config(instructions, is_recovering=progress.is_advancing(instructions.get("is_healthy", True)))
         # Until Patroni responds, it has no handler for the signal.
-        if patroni_config(instructions) != PATRONI_CONFIG.read_text() and is_patroni_alive():
-            write_patroni_config(instructions)
+        if config != PATRONI_CONFIG.read_text() and is_patroni_alive():
+            write_patroni_config(config)
             patroni.send_signal(signal.SIGHUP)
 
     node.repeat("cannot reconfigure Patroni", reconfigure, 2)
@@ -67,11 +72,15 @@ class Member:
         node = self._node
         if node.instructions["creates_data"] and not DATA.exists():
             self._create_data_with_retries()
-        elif not (DATA / "global/pg_control").exists() or (DATA / "backup_label").exists():
+        elif not (DATA / "global/pg_control").exists() or (DATA / "backup_label").exists() or REWIND_MARKER.exists():
             # A clone or a rewind was interrupted, or there was none yet. Its files are kept until a primary can replace them.
+            if REWIND_MARKER.exists():
+                log(f"{REWIND_MARKER.read_text(errors='replace')}the last rewind did not finish")
             log("waiting for a primary to clone")
             node.wait_until(lambda instructions: instructions["primary"] not in (None, instructions["name"]))
+            (DATA / "global/pg_control").unlink(missing_ok=True)
             shutil.rmtree(DATA, ignore_errors=True)
+            REWIND_MARKER.unlink(missing_ok=True)
         # Process IDs repeat from one container to the next.
         (DATA / "postmaster.pid").unlink(missing_ok=True)
 
@@ -141,7 +150,7 @@ class Member:
             self._extensions = instructions["extensions"]
 
 
-def patroni_config(instructions: Json) -> str:
+def patroni_config(instructions: Json, *, is_recovering: bool) -> str:
     """Has no section `bootstrap`, so Patroni never creates an empty database."""
     (postgres_port, patroni_port), passwords = instructions["ports"], instructions["passwords"]
     logins = {role: {"username": role, "password": password} for role, password in passwords.items()}
@@ -161,6 +170,7 @@ def patroni_config(instructions: Json) -> str:
             "data_dir": str(DATA),
             "pgpass": str(RUN_DIR / "pgpass"),
             "use_unix_socket": True,
+            "bin_name": {"pg_rewind": "guarded-pg-rewind"},
             "authentication": {"superuser": logins["postgres"], "replication": logins["replicator"]},
             "basebackup": {"checkpoint": "fast"},
             "parameters": instructions["parameters"] | {"unix_socket_directories": str(RUN_DIR)},
@@ -171,14 +181,14 @@ def patroni_config(instructions: Json) -> str:
             ],
         },
         "watchdog": {"mode": "off"},
-        "tags": {"nosync": instructions["nosync"]},
+        "tags": {"nosync": instructions["nosync"], "recovering": is_recovering},
     }
     return json.dumps(config)
 
 
-def write_patroni_config(instructions: Json) -> None:
+def write_patroni_config(config: str) -> None:
     draft = PATRONI_CONFIG.with_suffix(".new")
-    draft.write_text(patroni_config(instructions))
+    draft.write_text(config)
     draft.replace(PATRONI_CONFIG)
 
 

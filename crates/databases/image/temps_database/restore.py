@@ -14,6 +14,7 @@ from .processes import Failure
 MARKER_SECONDS = 180
 # Replayed WAL stays on the disk until a checkpoint.
 SPARE_BYTES = 256 << 20
+NO_SPACE = "not enough space"
 
 
 def find_target(node: Node) -> tuple[int, int, int | None]:
@@ -43,7 +44,7 @@ def restored_server(directory: Path, target: int, timeline: int | None = None) -
     shutil.rmtree(directory, ignore_errors=True)
     needed, free = backups[-1].data_bytes * 6 // 5 + SPARE_BYTES, shutil.disk_usage(directory.parent).free
     if free < needed:
-        raise Failure(f"the restore needs {needed // 10**6} MB, and its node has {free // 10**6} MB free")
+        raise Failure(f"{NO_SPACE}: the restore needs {needed // 10**6} MB, and its node has {free // 10**6} MB free")
     pgbackrest.restore(directory, backups[-1], target, timeline)
     (directory / "postgresql.base.conf").replace(directory / "postgresql.conf")
     for path in [*directory.glob("*.conf.backup"), directory / "patroni.dynamic.json"]:

@@ -12,6 +12,8 @@ from .postgres import DATA, query_row, superuser
 from .processes import log, run
 
 STALL_SECONDS = 10
+# Null on a primary.
+POSITION_QUERY = "select case when pg_is_in_recovery() then pg_last_wal_replay_lsn()::text end"
 
 
 class RewindTrigger:
@@ -27,13 +29,15 @@ class RewindTrigger:
             self._stall = None
             return
         with superuser() as session:
-            position, is_standby = query_row(session, "select pg_last_wal_replay_lsn()::text, pg_is_in_recovery()")
+            (position,) = query_row(session, POSITION_QUERY)
             if (timeline, position) != self._stall:
                 self._stall, self._stalled_at = (timeline, position), time.monotonic()
-            if not is_standby or self._stall == self._handled_stall or time.monotonic() - self._stalled_at < STALL_SECONDS:
+            if not position or self._stall == self._handled_stall or time.monotonic() - self._stalled_at < STALL_SECONDS:
                 return
             # A shutdown records the replayed position only if it has no restartpoint left to make.
             session.execute("checkpoint")
+            if query_row(session, POSITION_QUERY) != (position,):
+                return
         self._handled_stall = self._stall
         log(f"cannot follow timeline {timeline} from {position}; stopping PostgreSQL so that Patroni checks for a rewind")
         run("pg_ctl", "stop", "--mode=fast", "--no-wait", f"--pgdata={DATA}")

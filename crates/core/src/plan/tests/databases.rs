@@ -11,8 +11,8 @@ use crate::command::{
 use crate::databases::{self, DatabaseView};
 use crate::invariants;
 use crate::model::{
-    Artifact, CopyId, DatabaseLink, DatabasePart, DatabaseProblem, DiskSpace, Exit, Instance, NodeId,
-    PartReport, Redacted, RepositoryStatus, SwitchStage,
+    Artifact, CopyId, DatabaseLink, DatabasePart, DatabaseProblem, DiskSpace, EnvironmentId, Exit, Instance,
+    NodeId, PartReport, Redacted, RepositoryStatus, SwitchStage,
 };
 use crate::nodes::drain::may_power_off;
 use crate::routing::table_builder::{TableBuilder, routes};
@@ -89,6 +89,16 @@ impl Cluster {
                 if number == primary { PRIMARY } else { STREAMING },
             );
         }
+    }
+
+    fn lose_volume(&mut self, part: DatabasePart) -> EnvironmentId {
+        let Instance { id, environment, node, release, .. } = *self.database().instance(part).unwrap();
+        let names = self.state.releases[&release].spec.volumes.keys();
+        for volumes in [names.map(|name| (name.clone(), None)).collect(), [].into()] {
+            self.write(Command::Volumes(VolumeCommand::Found { environment, node, generation: 0, volumes }));
+        }
+        self.report_exit(id.0, Exit::default());
+        environment
     }
 
     fn acknowledge_switch(&mut self, part: DatabasePart) -> Option<SwitchStage> {
@@ -269,6 +279,33 @@ fn failing_attempts_to_stream_do_not_hide_a_stuck_standby() {
 }
 
 #[test]
+fn standby_is_kept_while_it_recovers_and_its_loss_lasts_until_a_replacement_streams() {
+    let mut cluster = Cluster::with_database();
+    for (number, value, minutes, last_copy, is_degraded) in [
+        (3, r#"{"state":"starting","tags":{"recovering":true}}"#, 20, 3, true),
+        (3, r#"{"state":"starting"}"#, 1, 4, true),
+        (4, r#"{"state":"running"}"#, 6, 5, true),
+        (5, STREAMING, 1, 5, false),
+    ] {
+        assert!(cluster.put(number, &format!("members/copy-{number}"), value));
+        cluster.advance(minutes * 60_000);
+        let database = cluster.database().database;
+        assert_eq!((database.last_copy, database.is_degraded), (CopyId(last_copy), is_degraded), "{value}");
+    }
+}
+
+#[test]
+fn synchronous_standby_without_its_volume_is_kept_until_the_primary_releases_it() {
+    let mut cluster = Cluster::with_database();
+    cluster.lose_volume(copy(2));
+    cluster.plan();
+    assert!(cluster.database().node(CopyId(2)).is_some());
+    cluster.name_standby(1, 3);
+    cluster.plan();
+    assert!(cluster.database().node(CopyId(2)).is_none());
+}
+
+#[test]
 fn synchronous_standby_is_deleted_only_after_its_primary_has_released_it() {
     let mut cluster = Cluster::with_database();
     let changes = DatabaseChanges { copies: Some(1), ..DatabaseChanges::default() };
@@ -290,11 +327,7 @@ fn missing_backups_are_awaited_and_never_deleted() {
         DatabasePart::Backups,
         StoreWrite::Backups(RepositoryStatus { oldest: Some(1), ..RepositoryStatus::default() }),
     );
-    let Instance { id, environment, node, .. } = *cluster.database().instance(DatabasePart::Backups).unwrap();
-    for volumes in [[("backups".to_owned(), None)].into(), [].into()] {
-        cluster.write(Command::Volumes(VolumeCommand::Found { environment, node, generation: 0, volumes }));
-    }
-    cluster.report_exit(id.0, Exit::default());
+    let environment = cluster.lose_volume(DatabasePart::Backups);
     for (minutes, is_kept) in [(0, true), (59, true), (2, false)] {
         cluster.now += minutes * 60_000;
         cluster.plan();
