@@ -108,12 +108,8 @@ pub(crate) fn move_grow_and_wait_for_a_promotion(_: &mut Cluster) -> Result {
     let [primary, synchronous, standby] =
         databases::faults::ROLES.map(|role| Member::with_role(&cluster, role));
     let (victims, standby) = ([primary?, synchronous?], standby?);
-    // The primary drops a silent standby, which then misses a write that is archived.
-    let receivers = standby.pids(&cluster, "postgres: temps: walreceiver")?;
-    receivers.iter().copied().try_for_each(faults::freeze)?;
-    wait::until("the standby to be dropped", TIMEOUT, || {
-        query(&cluster, DATABASE, "select count(*) from pg_stat_replication").is_ok_and(|count| count == "1")
-    })?;
+    // The standby misses a write that is archived.
+    let receivers = freeze_replication(&cluster, &standby)?;
     query(&cluster, DATABASE, "update kept set n = 100")?;
     let before_loss = jiff::Timestamp::now();
     run(&cluster, &format!("backup {DATABASE}"))?;
@@ -141,13 +137,9 @@ pub(crate) fn move_grow_and_wait_for_a_promotion(_: &mut Cluster) -> Result {
     chrome.await_text("main", "synchronous")?;
     check_eq!(query(&cluster, DATABASE, "update kept set n = n + 1 returning n")?, "8", "the row");
     wait::until("both copies of the abandoned timeline to follow the new one", TIMEOUT, || {
-        victims.iter().all(|victim| {
-            let psql = ["psql", "-XAt", "-d", "app", "-c", "table kept"];
-            let row = cluster
-                .cli()
-                .text(&[&["exec", "-p", DATABASE, "-e", &victim.name, "--"][..], &psql].concat());
-            row.is_ok_and(|row| row.trim() == "8")
-        })
+        victims
+            .iter()
+            .all(|victim| query_copy(&cluster, victim, &["table kept"]).is_ok_and(|row| row.trim() == "8"))
     })?;
     receiver.await_notification("database_recovered", DATABASE, TIMEOUT)?;
     chrome.click(&format!("a[href$='/{}/logs']", standby.name))?;
@@ -165,6 +157,59 @@ pub(crate) fn move_grow_and_wait_for_a_promotion(_: &mut Cluster) -> Result {
         TIMEOUT,
     )?;
     cluster.close()
+}
+
+pub(crate) fn replace_a_standby_whose_wal_is_gone(_: &mut Cluster) -> Result {
+    let cluster = databases::start_cluster(3)?;
+    let receiver = WebhookReceiver::subscribe(&cluster)?;
+    run(&cluster, &format!("create {DATABASE}"))?;
+    let (primary, standby) =
+        (Member::with_role(&cluster, "primary")?, Member::with_role(&cluster, "standby")?);
+    let receivers = freeze_replication(&cluster, &standby)?;
+    query(&cluster, DATABASE, "create table kept as select 7 as n")?;
+    let limits = [
+        "alter system set max_slot_wal_keep_size = 64",
+        "alter system set wal_keep_size = 0",
+        "select pg_reload_conf()",
+    ];
+    query_copy(&cluster, &primary, &limits)?;
+    let needed = query_copy(&cluster, &primary, &["select pg_walfile_name(pg_current_wal_lsn())"])?;
+    let is_gone =
+        format!("select min(name) > '{}' from pg_ls_waldir() where length(name) = 24", needed.trim());
+    wait::until("the primary to delete the WAL", TIMEOUT, || {
+        query_copy(&cluster, &primary, &["select pg_switch_wal()", "checkpoint", &is_gone])
+            .is_ok_and(|rows| rows.ends_with("t\n"))
+    })?;
+    query_copy(&cluster, &primary, &["alter system reset all", "select pg_reload_conf()"])?;
+    receivers.into_iter().try_for_each(faults::thaw)?;
+
+    receiver.await_notification(
+        "database_degraded",
+        &format!("lost its standby {}", standby.name),
+        TIMEOUT,
+    )?;
+    receiver.await_notification("database_recovered", DATABASE, 3 * TIMEOUT)?;
+    let replacement = Member::with_role(&cluster, "standby")?;
+    check_eq!(replacement.name, "copy-4", "the standby");
+    check_eq!(query_copy(&cluster, &replacement, &["table kept"])?, "7\n", "its row");
+    cluster.close()
+}
+
+/// Runs statements on one copy, as the superuser.
+fn query_copy(cluster: &Cluster, copy: &Member, statements: &[&str]) -> Result<String> {
+    let mut arguments = vec!["exec", "-p", DATABASE, "-e", &copy.name, "--", "psql", "-XAt", "-d", "app"];
+    arguments.extend(statements.iter().flat_map(|statement| ["-c", statement]));
+    cluster.cli().text(&arguments)
+}
+
+/// Waits until the primary has dropped the silent standby, and returns the processes to thaw.
+fn freeze_replication(cluster: &Cluster, standby: &Member) -> Result<Vec<u32>> {
+    let receivers = standby.pids(cluster, "postgres: temps: walreceiver")?;
+    receivers.iter().copied().try_for_each(faults::freeze)?;
+    wait::until("the standby to be dropped", TIMEOUT, || {
+        query(cluster, DATABASE, "select count(*) from pg_stat_replication").is_ok_and(|count| count == "1")
+    })?;
+    Ok(receivers)
 }
 
 /// Kills pg_rewind once it has overwritten files. The copy must not start on them.

@@ -83,6 +83,7 @@ const CASES: &[(&str, TestFn)] = &[
         volume_moves::copy_files_replaced_between_the_passes,
     ),
     ("postgres_loses_no_confirmed_row_with_its_machine", databases::survive_their_machine),
+    ("postgres_replaces_a_standby_whose_wal_is_gone", databases::replace_a_standby_whose_wal_is_gone),
     (
         "postgres_fails_no_request_in_switchovers_updates_reboots_and_drains",
         databases::fail_no_request_in_maintenance,
