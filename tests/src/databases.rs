@@ -14,6 +14,7 @@ use crate::cluster::Cluster;
 use crate::cluster::backend::Backend;
 use crate::cluster::deployment::{json_list, json_str};
 use crate::error::{Context, Result, TestError};
+use crate::faults::read_proc_file;
 use crate::machine::{Container, capture_stdout};
 use crate::{parallel, wait};
 
@@ -125,10 +126,9 @@ impl Member {
 
     /// Returns the processes of the copy's container whose command line begins with `prefix`.
     pub fn pids(&self, cluster: &Cluster, prefix: &str) -> Result<Vec<u32>> {
-        let read =
-            |pid: &u32, file| std::fs::read_to_string(format!("/proc/{pid}/{file}")).unwrap_or_default();
         let is_match = |pid: &u32| {
-            read(pid, "cgroup").contains(&self.container.id) && read(pid, "cmdline").starts_with(prefix)
+            read_proc_file(*pid, "cgroup").contains(&self.container.id)
+                && read_proc_file(*pid, "cmdline").starts_with(prefix)
         };
         let pids: Vec<_> = cluster.engine(self.node)?.pids().into_iter().filter(is_match).collect();
         crate::check!(!pids.is_empty(), "{} runs no {prefix:?}", self.name);

@@ -118,6 +118,12 @@ pub fn processes_using(dir: &Path) -> Vec<(u32, String)> {
         .collect()
 }
 
+/// Returns a process's file in `/proc`, or an empty string if it cannot be read, as after the process's exit.
+#[must_use]
+pub fn read_proc_file(pid: u32, name: &str) -> String {
+    std::fs::read_to_string(format!("/proc/{pid}/{name}")).unwrap_or_default()
+}
+
 fn match_process(pid: u32, dir: &Path) -> Option<(u32, String)> {
     let cmdline = std::fs::read(format!("/proc/{pid}/cmdline")).ok()?;
     let cmdline = String::from_utf8_lossy(&cmdline).replace('\0', " ");

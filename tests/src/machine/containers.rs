@@ -10,6 +10,7 @@ use serde_json::Value;
 use super::Engine;
 use crate::cluster::deployment::json_str;
 use crate::error::{Result, TestError};
+use crate::faults;
 
 /// A container as the engine lists it.
 #[derive(Clone, Debug, Default)]
@@ -90,7 +91,7 @@ impl Engine {
     /// Returns the PID of the container's process whose executable is called `name`.
     pub fn find_process(&self, container: &str, name: &str) -> Result<u32> {
         let is_match = |pid: &u32| {
-            let cgroups = fs::read_to_string(format!("/proc/{pid}/cgroup")).unwrap_or_default();
+            let cgroups = faults::read_proc_file(*pid, "cgroup");
             let exe = fs::read_link(format!("/proc/{pid}/exe"));
             cgroups.contains(container) && exe.is_ok_and(|exe| exe.ends_with(name))
         };

@@ -89,9 +89,7 @@ impl Engine {
             let Ok(pid) = fs::read_to_string(file) else { continue };
             // A killed engine leaves its PID files behind. The next engine would treat a zombie, or an
             // unrelated process with the same PID, as a running engine.
-            let command_line =
-                fs::read_to_string(format!("/proc/{}/cmdline", pid.trim())).unwrap_or_default();
-            if !command_line.contains(&*self.dir.to_string_lossy()) {
+            if !faults::processes_using(&self.dir).iter().any(|(own, _)| pid.trim().parse() == Ok(*own)) {
                 fs::remove_file(file)?;
             }
         }
@@ -225,7 +223,7 @@ fn container_pids(data_dir: &Path) -> BTreeSet<u32> {
     };
     let pids = entries.filter_map(|entry| entry.ok()?.file_name().to_str()?.parse::<u32>().ok());
     let in_container = |pid: &u32| {
-        let cgroups = fs::read_to_string(format!("/proc/{pid}/cgroup")).unwrap_or_default();
+        let cgroups = faults::read_proc_file(*pid, "cgroup");
         ids.iter().any(|id| cgroups.contains(id.as_str())) && faults::is_running(*pid)
     };
     pids.filter(in_container).collect()

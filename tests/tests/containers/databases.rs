@@ -214,11 +214,14 @@ fn freeze_replication(cluster: &Cluster, standby: &Member) -> Result<Vec<u32>> {
 
 /// Kills pg_rewind once it has overwritten files. The copy must not start on them.
 fn interrupt_rewind(cluster: &Cluster, copy: &Member) -> Result {
-    let read = |pid: &u32, file| std::fs::read_to_string(format!("/proc/{pid}/{file}")).unwrap_or_default();
     let written_bytes = |pid: &u32| {
-        read(pid, "io").lines().find_map(|line| line.strip_prefix("wchar: ")?.parse::<u64>().ok())
+        faults::read_proc_file(*pid, "io")
+            .lines()
+            .find_map(|line| line.strip_prefix("wchar: ")?.parse::<u64>().ok())
     };
-    let is_writing = |pid: &u32| read(pid, "comm") == "pg_rewind\n" && written_bytes(pid) > Some(1 << 20);
+    let is_writing = |pid: &u32| {
+        faults::read_proc_file(*pid, "comm") == "pg_rewind\n" && written_bytes(pid) > Some(1 << 20)
+    };
     let engine = cluster.engine(copy.node)?;
     faults::sigkill(wait::find("a rewind", TIMEOUT, || engine.pids().into_iter().find(is_writing))?)?;
     wait::until("the copy to discard its files", TIMEOUT, || {

@@ -39,22 +39,28 @@ impl<'a> DatabaseView<'a> {
     /// hide a stuck standby, so the report counts only once the standby has advanced or caught up. Patroni repeats it.
     #[must_use]
     pub fn verify_member(self, copy: CopyId, value: String) -> String {
-        let begins_to_stream = patroni::member_status(&value) == CopyStatus::Streaming
-            && self.database.status_of(copy) != CopyStatus::Streaming;
+        if self.database.status_of(copy) == CopyStatus::Streaming
+            || patroni::member_status(&value) != CopyStatus::Streaming
+        {
+            return value;
+        }
         let is_proven = patroni::parse_position(&value).is_some_and(|(timeline, offset)| {
             let primary = self.database.primary().and_then(|id| patroni::position(self.store, id));
             primary.is_some_and(|(newest, end)| timeline == newest && offset >= end)
                 || patroni::position(self.store, copy).is_some_and(|(_, before)| offset > before)
         });
-        if begins_to_stream && !is_proven { patroni::as_disconnected(&value) } else { value }
+        if is_proven { value } else { patroni::as_disconnected(&value) }
     }
 
     /// Returns the primary's timeline if a disconnected standby is on another, and so may need a rewind.
     #[must_use]
     pub fn awaited_timeline(self, copy: CopyId) -> Option<u64> {
+        if self.database.status_of(copy) != CopyStatus::Disconnected {
+            return None;
+        }
         let (timeline, _) = patroni::position(self.store, self.database.primary()?)?;
         let (own, _) = patroni::position(self.store, copy)?;
-        (self.database.status_of(copy) == CopyStatus::Disconnected && own != timeline).then_some(timeline)
+        (own != timeline).then_some(timeline)
     }
 
     /// Returns the best of the nodes that can run the image and that `is_excluded` leaves.
