@@ -12,6 +12,7 @@ use temps_tests::cluster::Cluster;
 use temps_tests::cluster::node::Node;
 use temps_tests::error::Result;
 use temps_tests::faults::outages::{Fault, OutageTrial};
+use temps_tests::machine::capture_stdout;
 use temps_tests::services::name_server::{NameServer, TSIG_SECRET};
 use temps_tests::{check, check_eq, wait};
 
@@ -106,13 +107,25 @@ pub(crate) fn addresses_follow_serving_nodes(shared_cluster: &mut Cluster) -> Re
     cluster.nodes[lost_node].power_off()?;
     wait::until("the virtual IP to serve again", TIMEOUT, is_serving)?;
     await_records(&[(lost_node + 1) % 3, (lost_node + 2) % 3])?;
-    let (next_node, last_node) = ((lost_node + 1) % 3, (lost_node + 2) % 3);
+    let last_node = find_virtual_ip_node(&cluster)?;
+    let next_node = 3 - lost_node - last_node;
     cluster.nodes[next_node].power_off()?;
     let doctor_output = cluster.cli_at(&[last_node]).run(&["doctor"])?;
     check!(
         doctor_output.code == 9 && doctor_output.stdout.contains("majority"),
         "`temps doctor` without a quorum: {doctor_output:#?}"
     );
+    let holder = cluster.nodes[last_node].netns()?;
+    holder.set_link_down()?;
+    wait::until("an unplugged machine to give up the virtual IP", TIMEOUT, || {
+        let mut command = holder.command("ip");
+        command.args(["address", "show", "to", &ip.to_string()]);
+        capture_stdout(command, "ip").is_ok_and(|list| list.is_empty())
+    })?;
+    holder.set_link_up()?;
+    wait::until("the unclaimed virtual IP to return without a quorum", TIMEOUT, || {
+        http_client::get(virtual_ip, "lb.invalid", "/.well-known/temps/health").is_ok()
+    })?;
     for node in &cluster.nodes {
         check!(!fs::read_to_string(node.log_path())?.contains(TSIG_SECRET), "{} logged the key", node.name);
     }

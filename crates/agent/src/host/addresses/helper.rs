@@ -2,7 +2,7 @@
 //!
 //! If the helper loses contact with its server or the quorum, it keeps its addresses, because a duplicate
 //! address is better than an unreachable one. Until contact is restored, it releases an address only if
-//! another machine claims that address.
+//! another machine claims that address, and suspends it while its link is down.
 
 use std::collections::BTreeMap;
 use std::io::{self, BufRead, BufReader, Write};
@@ -28,6 +28,8 @@ const CONFIRMATION_TTL: Duration = Duration::from_millis(1_500);
 /// How long an address stays configured on this machine after it is reassigned. This gives the new owner time
 /// to announce the address, and lets in-flight responses finish.
 const HANDOVER_GRACE: Duration = Duration::from_secs(5);
+/// How long a machine whose link has returned listens for the announcements of a new owner.
+const LISTEN_TIME: Duration = RENEW_INTERVAL.saturating_mul(2);
 /// After this machine fails to configure an address, it reports itself as ineligible for that address for
 /// this long.
 const FAILURE_BACKOFF: Duration = Duration::from_secs(10);
@@ -118,6 +120,8 @@ struct HeldAddress {
     renewed_at: Option<Instant>,
     /// When the handover to another machine began.
     released_at: Option<Instant>,
+    /// Set while the address is off the interface, because the link was down.
+    suspended_until: Option<Instant>,
 }
 
 impl AddressHelper {
@@ -197,6 +201,7 @@ impl HeldAddress {
             acquired_at: now,
             renewed_at: None,
             released_at: None,
+            suspended_until: None,
         })
     }
 
@@ -220,7 +225,25 @@ impl HeldAddress {
         }
     }
 
+    /// When its link returns, the kernel retransmits on old connections, and its ARP requests for them would draw the
+    /// neighbors away from a new owner. So the address stays off the interface until it is known to have no other.
+    fn update_suspension(&mut self, ip: IpAddr, is_confirmed: bool, now: Instant) {
+        if !is_confirmed && interface::is_link_down(&self.interface) {
+            if self.suspended_until.replace(now + LISTEN_TIME).is_none() {
+                info!(%ip, interface = self.interface, "suspending address, because the link is down");
+                let _ = interface::remove(ip, &self.interface);
+                self.renewed_at = None;
+            }
+        } else if self.released_at.is_none() {
+            self.suspended_until.take_if(|until| is_confirmed || now >= *until);
+        }
+    }
+
     fn renew_and_announce(&mut self, ip: IpAddr, is_confirmed: bool, now: Instant) -> Result<(), String> {
+        self.update_suspension(ip, is_confirmed, now);
+        if self.suspended_until.is_some() {
+            return Ok(());
+        }
         let is_renewal_due = self.renewed_at.is_none_or(|at| now >= at + RENEW_INTERVAL);
         if is_renewal_due {
             interface::renew_address(ip, &self.interface)?;

@@ -4,6 +4,7 @@ use std::net::IpAddr;
 use std::process::{Command, Stdio};
 
 use nix::ifaddrs::{InterfaceAddress, getifaddrs};
+use nix::net::if_::InterfaceFlags;
 use nix::sys::socket::{LinkAddr, SockaddrStorage};
 
 /// Address lifetime in seconds. The kernel removes an address that is not renewed, so addresses do not
@@ -57,6 +58,12 @@ pub(super) fn find_interface(ip: IpAddr, name: Option<&str>) -> Result<Interface
 pub(super) fn is_configured(ip: IpAddr) -> bool {
     let mut entries = getifaddrs().into_iter().flatten();
     entries.any(|entry| entry.interface_name != "lo" && entry.address.as_ref().and_then(to_ip) == Some(ip))
+}
+
+/// Whether an interface is down or has no carrier.
+pub(super) fn is_link_down(name: &str) -> bool {
+    let mut entries = getifaddrs().into_iter().flatten();
+    entries.any(|entry| entry.interface_name == name && !entry.flags.contains(InterfaceFlags::IFF_RUNNING))
 }
 
 /// Returns the address and netmask of an interface entry. Returns `None` for a /32 or /128, because the
