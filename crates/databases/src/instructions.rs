@@ -14,7 +14,9 @@ use sha2::{Digest, Sha256};
 use temps_core::command::StoreWrite;
 use temps_core::databases::DatabaseView;
 use temps_core::databases::routing::copy_ports;
-use temps_core::model::{BackupTarget, CopyId, Database, DatabasePart, InstanceId, Millis, SwitchStage};
+use temps_core::model::{
+    BackupTarget, CopyId, CopyStatus, Database, DatabasePart, InstanceId, Millis, SwitchStage,
+};
 
 use crate::server::{Container, DatabaseServer, HttpResult, unavailable};
 use crate::settings;
@@ -93,6 +95,8 @@ fn for_copy(view: DatabaseView<'_>, copy: CopyId, instance: InstanceId) -> Value
         "primary": database.primary().map(|id| id.to_string()),
         "has_lock": database.lock_holder == Some(copy),
         "is_healthy": database.is_healthy(copy),
+        "is_disconnected": database.status_of(copy) == CopyStatus::Disconnected,
+        "should_stream": view.should_stream(copy),
         "awaited_timeline": view.awaited_timeline(copy),
         "nosync": view.avoids_synchronous_role(copy),
         "checkpoint": database.switch.filter(|switch| switch.from == copy).map_or(0, |switch| switch.id),

@@ -94,6 +94,7 @@ pub(crate) fn restore_import_and_keep_others_out(_: &mut Cluster) -> Result {
     databases::create_with_shop(&cluster, "--extension vector")?;
     import_and_export(&cluster)?;
     check_backup_schedule(&cluster)?;
+    run_script(&cluster, "copy-1", "stalls.py")?;
     let volumes = cluster.cli().text(&["volumes", "list", "-p", DATABASE])?;
     check!(volumes.contains("temps databases") && !volumes.contains("never"), "{volumes}");
 
@@ -176,10 +177,14 @@ pub(crate) fn restore_import_and_keep_others_out(_: &mut Cluster) -> Result {
     cluster.close()
 }
 
+/// Runs a Python script in the container of a part, and returns its output.
+fn run_script(cluster: &Cluster, part: &str, name: &str) -> Result<String> {
+    let script = fs::read_to_string(fixture(name))?;
+    cluster.cli().text(&["exec", "-p", DATABASE, "-e", part, "--", "python3", "-c", &script])
+}
+
 fn check_backup_schedule(cluster: &Cluster) -> Result {
-    let script = fs::read_to_string(fixture("backup_schedule.py"))?;
-    let due =
-        cluster.cli().text(&["exec", "-p", DATABASE, "-e", "backups", "--", "python3", "-c", &script])?;
+    let due = run_script(cluster, "backups", "backup_schedule.py")?;
     let days = |kind| due.lines().filter_map(|line| line.strip_prefix(kind)).collect::<String>();
     check_eq!(
         ["full", "test", "diff"].map(days),

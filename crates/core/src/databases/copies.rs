@@ -52,6 +52,22 @@ impl<'a> DatabaseView<'a> {
         if is_proven { value } else { patroni::as_disconnected(&value) }
     }
 
+    /// Whether a copy is a standby that nothing outside its container keeps from streaming.
+    #[must_use]
+    pub fn should_stream(self, copy: CopyId) -> bool {
+        let primary_node = self.database.primary().filter(|id| *id != copy).and_then(|id| self.node(id));
+        primary_node.is_some_and(|node| node.degraded.is_none())
+            && self.node(copy).is_some_and(|node| node.degraded.is_none() && !node.cordoned)
+            && self.database.status_of(copy) != CopyStatus::Down
+            && !self.is_disk_full(copy)
+    }
+
+    /// Returns why a standby is stuck, as its own container has reported.
+    pub(crate) fn stall(self, copy: CopyId) -> Option<&'a str> {
+        let reason = self.report(DatabasePart::Copy(copy))?.failure.as_deref();
+        reason.filter(|_| self.should_stream(copy) && !self.database.is_healthy(copy))
+    }
+
     /// Returns the primary's timeline if a disconnected standby is on another, and so may need a rewind.
     #[must_use]
     pub fn awaited_timeline(self, copy: CopyId) -> Option<u64> {

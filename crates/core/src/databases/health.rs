@@ -1,7 +1,7 @@
 //! What is wrong with a database, and what users can do about it.
 
+use super::DatabaseView;
 use super::copies::available_nodes;
-use super::{DatabaseView, patroni};
 use crate::model::{
     CopyId, CopyStatus, DatabasePart, DatabaseProblem, Millis, Phase, SwitchStage, Switchover,
 };
@@ -22,17 +22,17 @@ impl DatabaseView<'_> {
         }
         let is_lost = |id: &CopyId| {
             let copy = &database.copies[id];
-            let timeout = if copy.status == CopyStatus::Disconnected {
-                FIRST_CONNECT_TIMEOUT
-            } else {
-                FIRST_START_TIMEOUT
+            let is_late = match copy.status {
+                CopyStatus::Disconnected => now >= copy.since.saturating_add(FIRST_CONNECT_TIMEOUT),
+                // Otherwise its container says when it is stuck.
+                CopyStatus::Down | CopyStatus::Starting | CopyStatus::Cloning => {
+                    !self.should_stream(*id) && now >= copy.since.saturating_add(FIRST_START_TIMEOUT)
+                }
+                CopyStatus::Streaming | CopyStatus::Primary => false,
             };
-            let is_starting = || {
-                copy.status == CopyStatus::Cloning
-                    || now < copy.since.saturating_add(timeout)
-                    || patroni::is_recovering(store, *id)
-            };
-            !database.is_healthy(*id) && !self.is_stopped(*id) && (copy.was_healthy || !is_starting())
+            !database.is_healthy(*id)
+                && !self.is_stopped(*id)
+                && (copy.was_healthy || is_late || self.stall(*id).is_some())
         };
         let has_primary = database.primary().is_some();
         let conditions = [
@@ -58,6 +58,13 @@ impl DatabaseView<'_> {
             .collect()
     }
 
+    pub(crate) fn is_reported_lost(self, standby: CopyId) -> bool {
+        self.database
+            .problems
+            .iter()
+            .any(|open| open.is_reported && open.problem == DatabaseProblem::StandbyLost(standby))
+    }
+
     /// The reported loss of a standby lasts beyond its removal, until its replacement streams.
     fn unreplaced_standby(self) -> Option<DatabaseProblem> {
         let copies = &self.database.copies;
@@ -65,7 +72,9 @@ impl DatabaseView<'_> {
             self.database.problems.iter().filter(|open| open.is_reported).map(|open| open.problem);
         reported
             .find(|problem| matches!(problem, DatabaseProblem::StandbyLost(id) if !copies.contains_key(id)))
-            .filter(|_| copies.values().any(|copy| !copy.was_healthy))
+            .filter(|_| {
+                copies.len() < self.database.settings.copies || copies.values().any(|copy| !copy.was_healthy)
+            })
     }
 
     #[must_use]
@@ -84,7 +93,10 @@ impl DatabaseView<'_> {
                     && self.copy_ids().all(|id| database.status_of(id) != CopyStatus::Streaming);
                 let effect = if is_blocked { "commits wait until a standby is back; " } else { "" };
                 if database.copies.contains_key(&copy) {
-                    format!("{effect}see `temps logs -p {name} -e {copy}`")
+                    let stall = self.stall(copy).map(|reason| format!("{reason}; ")).unwrap_or_default();
+                    format!("{stall}{effect}see `temps logs -p {name} -e {copy}`")
+                } else if database.copies.len() < database.settings.copies {
+                    format!("{effect}it has no replacement yet")
                 } else {
                     format!("{effect}its replacement, {}, is not ready yet", database.last_copy)
                 }

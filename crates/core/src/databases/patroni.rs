@@ -54,11 +54,6 @@ pub(crate) fn failover_request(from: Option<CopyId>, to: CopyId) -> String {
     json!({ "leader": from.map(|id| id.to_string()), "member": to.to_string() }).to_string()
 }
 
-/// Whether a standby that does not stream is making progress with a rewind or with its own WAL. The image sets the tag.
-pub(crate) fn is_recovering(store: &DatabaseStore, copy: CopyId) -> bool {
-    store.keys.get(&member_key(copy)).is_some_and(|key| parse(&key.value)["tags"]["recovering"] == true)
-}
-
 /// Returns a copy's timeline and its position in the WAL.
 #[must_use]
 pub fn position(store: &DatabaseStore, copy: CopyId) -> Option<(u64, u64)> {

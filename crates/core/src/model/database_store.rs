@@ -34,7 +34,7 @@ pub struct PartReport {
     /// The size of the data.
     pub bytes: Option<u64>,
     pub disk: Option<DiskSpace>,
-    /// Why the first copy could not create the data, or why the last backup failed.
+    /// Why the first copy could not create the data, why a standby is stuck, or why the last backup failed.
     pub failure: Option<String>,
     /// The moment that the first copy has restored.
     pub restored_to: Option<Millis>,

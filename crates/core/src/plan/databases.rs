@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use super::Plan;
 use crate::command::{Action, DatabaseStep};
 use crate::databases::routing::{POOL_PORT, users_of_link};
-use crate::databases::{self, DatabaseView, is_alive, patroni};
+use crate::databases::{self, DatabaseView, is_alive};
 use crate::model::{
     ClusterState, CopyId, CopyStatus, DatabasePart, DatabaseProblem, EnvironmentStatus, Instance, Millis,
     NodeId, NodeStatus, OpenProblem,
@@ -16,10 +16,8 @@ use crate::volumes::is_evacuated;
 
 /// After this time on a lost node, a copy is replaced if there is a spare node.
 const LOST_TIMEOUT: Millis = 10 * 60_000;
-/// A standby that stays disconnected from a working primary needs WAL that is gone, and is cloned again.
-const DISCONNECTED_TIMEOUT: Millis = 5 * 60_000;
-/// A standby that does not start has damaged files. The time allows for the steps that report no progress.
-const START_TIMEOUT: Millis = 15 * 60_000;
+/// A standby's report that it is stuck counts once both nodes and the primary have been stable for this long.
+const STABLE_TIME: Millis = 5 * 60_000;
 /// A missing volume may be on a disk that is not mounted yet. After this time, a new repository begins.
 const MISSING_BACKUPS_TIMEOUT: Millis = 60 * 60_000;
 /// A restart or a failover takes less than this, and causes no notification of a problem.
@@ -93,26 +91,17 @@ fn is_unusable(view: DatabaseView<'_>, id: CopyId, now: Millis) -> bool {
     let copy = &database.copies[&id];
     let stable_at =
         [id, primary].into_iter().filter_map(|id| view.node(id)).map(|node| node.stability.stable_at);
-    let elapsed =
-        now.saturating_sub(stable_at.fold(copy.since.max(database.copies[&primary].since), Millis::max));
-    let is_stuck = match copy.status {
-        CopyStatus::Disconnected => elapsed >= DISCONNECTED_TIMEOUT,
-        CopyStatus::Starting => elapsed >= START_TIMEOUT,
-        CopyStatus::Down | CopyStatus::Cloning | CopyStatus::Streaming | CopyStatus::Primary => false,
-    };
-    let has_other_cause = || {
-        patroni::is_recovering(view.store, id)
-            || view.is_disk_full(id)
-            || view.node(id).is_some_and(|node| node.degraded.is_some() || node.cordoned)
-            || view.node(primary).is_some_and(|node| node.degraded.is_some())
-    };
+    let stable_at = stable_at.fold(database.copies[&primary].since, Millis::max);
+    // Users are told first, or else clones that keep failing would go unnoticed.
+    let is_stuck =
+        view.stall(id).is_some() && view.is_reported_lost(id) && now >= stable_at.saturating_add(STABLE_TIME);
     // If no standby streams, commits wait for this clone. One stale copy is kept meanwhile.
     let is_only_clone = database.copies.len() >= database.settings.copies
         && database.copies.iter().all(|(other, copy)| *other == id || copy.was_healthy);
     let is_expendable = view.is_dispensable(id) || is_only_clone || !copy.was_healthy;
     // The primary shows that it is alive by releasing its synchronous standby.
     !database.promotable.contains(&id)
-        && (view.has_lost_volume(DatabasePart::Copy(id)) || is_stuck && !has_other_cause() && is_expendable)
+        && (view.has_lost_volume(DatabasePart::Copy(id)) || is_stuck && is_expendable)
 }
 
 /// Stops, starts or updates one copy.
@@ -132,7 +121,8 @@ fn plan_copy(view: DatabaseView<'_>, id: CopyId) -> Option<DatabaseStep> {
         && matches!(database.status_of(id), CopyStatus::Down | CopyStatus::Starting);
     let may_restart = database.copies.len() == 1 && database.settings.copies == 1
         || view.is_dispensable(id)
-        || is_idle && database.last_primary.is_some();
+        || is_idle && database.last_primary.is_some()
+        || database.status_of(id) == CopyStatus::Disconnected && view.is_reported_lost(id);
     (may_restart && view.is_outdated(part)).then(|| run(part))
 }
 

@@ -16,12 +16,13 @@ from .archive import ArchiveTracker
 from .node import Json, Node, call, disk_space, token
 from .postgres import APP, DATA, create_extensions, private_server, query_row, restore_password, superuser
 from .processes import EXPECTED_ERRORS, RUN_DIR, VOLUME, background, log, one_line, repeat, run, supervise
-from .progress import RecoveryProgress
+from .progress import StallDetector, read_positions
 from .restore import find_target, restored_server
 from .rewind import RewindTrigger
 
 PATRONI_CONFIG = RUN_DIR / "patroni.yml"
 PATRONI_PORT = 8008
+PID_FILE = DATA / "postmaster.pid"
 # Written by bin/guarded-pg-rewind, with the output of a failed rewind.
 REWIND_MARKER = VOLUME / "rewinding"
 # A Patroni that hangs for this long has lost its session, and cannot stop its PostgreSQL.
@@ -39,16 +40,17 @@ def main() -> None:
     pgbackrest.configure_copy(node.instructions["tls_seed"])
     repeat("pgBackRest", lambda: log(f"pgBackRest exited with {pgbackrest.start_server().wait()}"), lambda: time.sleep(1))
     relay.serve_store()
-    progress = RecoveryProgress()
-    write_patroni_config(patroni_config(node.instructions, is_recovering=False))
+    write_patroni_config(patroni_config(node.instructions))
     patroni = subprocess.Popen(["patroni", PATRONI_CONFIG], stderr=subprocess.PIPE)
     background(lambda: filter_log(cast(IO[bytes], patroni.stderr)))
     background(exit_when_patroni_hangs)
 
     def reconfigure(instructions: Json) -> None:
-        config = patroni_config(instructions, is_recovering=progress.is_advancing(instructions.get("is_healthy", True)))
+        config = patroni_config(instructions)
+        # A reload writes into the data directory, which would break a clone or a rewind.
+        is_running = PID_FILE.exists() and not REWIND_MARKER.exists()
         # Until Patroni responds, it has no handler for the signal.
-        if config != PATRONI_CONFIG.read_text() and is_patroni_alive():
+        if config != PATRONI_CONFIG.read_text() and is_running and is_patroni_alive():
             write_patroni_config(config)
             patroni.send_signal(signal.SIGHUP)
 
@@ -67,6 +69,7 @@ class Member:
         self._report: Json = {"version": run("postgres", "--version").split()[2], "switch": 0}
         self._next_measurement = 0.0
         self._extensions: list[str] = []
+        self._stall_detector = StallDetector()
 
     def prepare_data(self) -> None:
         node = self._node
@@ -82,7 +85,7 @@ class Member:
             shutil.rmtree(DATA, ignore_errors=True)
             REWIND_MARKER.unlink(missing_ok=True)
         # Process IDs repeat from one container to the next.
-        (DATA / "postmaster.pid").unlink(missing_ok=True)
+        PID_FILE.unlink(missing_ok=True)
 
     def _create_data_with_retries(self) -> None:
         delay = 60
@@ -121,6 +124,8 @@ class Member:
     def step(self, instructions: Json) -> None:
         report, switch = self._report, instructions["checkpoint"]
         report["disk"] = disk_space()
+        positions = {} if instructions.get("is_healthy") else read_positions()
+        report["failure"] = self._stall_detector.check(instructions, positions, time.monotonic())
         try:
             if switch and switch != report["switch"]:
                 # The checkpoint only shortens the pause, so the switchover goes on if it fails.
@@ -150,7 +155,7 @@ class Member:
             self._extensions = instructions["extensions"]
 
 
-def patroni_config(instructions: Json, *, is_recovering: bool) -> str:
+def patroni_config(instructions: Json) -> str:
     """Has no section `bootstrap`, so Patroni never creates an empty database."""
     (postgres_port, patroni_port), passwords = instructions["ports"], instructions["passwords"]
     logins = {role: {"username": role, "password": password} for role, password in passwords.items()}
@@ -181,7 +186,7 @@ def patroni_config(instructions: Json, *, is_recovering: bool) -> str:
             ],
         },
         "watchdog": {"mode": "off"},
-        "tags": {"nosync": instructions["nosync"], "recovering": is_recovering},
+        "tags": {"nosync": instructions["nosync"]},
     }
     return json.dumps(config)
 

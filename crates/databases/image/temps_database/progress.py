@@ -1,45 +1,75 @@
-"""Detects whether a standby that does not stream is on its way, so that the cluster does not replace it.
+"""Detects a standby that neither streams nor gets closer to it, so that the cluster can replace it.
 
-A starting PostgreSQL accepts no query, so this reads the titles of its processes.
+A starting PostgreSQL accepts no query, so this reads the titles and the counters of its processes.
 """
 
 import contextlib
 import re
-import time
 from pathlib import Path
 
-# For how long a step of progress counts, and how long a standby may take before it needs to show any.
-PATIENCE_SECONDS = 120
-GRACE_SECONDS = 20
+from .node import Json
+
+# A running standby that receives nothing needs WAL that is gone.
+DISCONNECTED_SECONDS = 5 * 60
+# Allows for the steps that show no progress, such as syncing a large clone.
+STALL_SECONDS = 15 * 60
+# A longer time between two checks means that the container was paused.
+MAX_STEP_SECONDS = 10
+# How often work may begin again and still count as progress. A rewind makes the replay begin again too.
+MAX_RESTARTS = 3
 REPLAY_TITLE = re.compile(r"postgres: temps: startup recovering [0-9A-F]{8}([0-9A-F]{16})")
-# The second is the crash recovery that precedes a rewind.
-TOOL_TITLE = re.compile(r"pg_rewind\0|postgres\0--single")
+# The last is the crash recovery that precedes a rewind.
+TOOL_TITLE = re.compile(r"(?:[^\0]*/)?(pg_basebackup\0|pg_rewind\0|postgres\0--single)")
 
 
-class RecoveryProgress:
+def read_positions() -> dict[str, int]:
+    """Returns how far each running activity has come: the replay in segments, and each tool in MiB read and written."""
+    positions: dict[str, int] = {}
+    for process in Path("/proc").glob("[0-9]*"):
+        with contextlib.suppress(OSError):
+            title = (process / "cmdline").read_text(errors="replace")
+            if replay := REPLAY_TITLE.match(title):
+                positions["replay"] = int(replay[1], 16)
+            elif tool := TOOL_TITLE.match(title):
+                counters = re.findall(r"[rw]char: (\d+)", (process / "io").read_text())
+                positions[tool[1]] = max(positions.get(tool[1], 0), sum(map(int, counters)) >> 20)
+    return positions
+
+
+class StallDetector:
     def __init__(self) -> None:
-        self._healthy_at = time.monotonic()
-        self._deadline = 0.0
-        # The highest, because a server that keeps crashing replays the same segments again.
-        self._segment = ""
-        self._tool_counters: dict[Path, str] = {}
+        # The highest, because an attempt that keeps failing does the same work again.
+        self._positions: dict[str, int] = {}
+        self._restarts = 0
+        self._primary: str | None = None
+        self._checked_at = self._stalled_seconds = self._disconnected_seconds = 0.0
 
-    def is_advancing(self, is_healthy: bool) -> bool:
-        now = time.monotonic()
-        if is_healthy:
-            self._healthy_at, self._segment = now, ""
-        elif self._has_advanced():
-            self._deadline = now + PATIENCE_SECONDS
-        return self._healthy_at + GRACE_SECONDS < now < self._deadline
+    def check(self, instructions: Json, positions: dict[str, int], now: float) -> str | None:
+        """Returns why the standby is stuck, if it is."""
+        step, self._checked_at = min(now - self._checked_at, MAX_STEP_SECONDS), now
+        is_awaited = instructions.get("should_stream") and not instructions["is_healthy"]
+        if not is_awaited or instructions["primary"] != self._primary:
+            self._positions, self._restarts, self._primary = {}, 0, instructions["primary"]
+        elif not self._advance(positions):
+            self._stalled_seconds += step
+            self._disconnected_seconds += step if instructions["is_disconnected"] else 0
+            return self._describe_stall()
+        self._stalled_seconds = self._disconnected_seconds = 0.0
+        return None
 
-    def _has_advanced(self) -> bool:
-        old_segment, old_counters, self._tool_counters = self._segment, self._tool_counters, {}
-        for process in Path("/proc").glob("[0-9]*"):
-            with contextlib.suppress(OSError):
-                title = (process / "cmdline").read_text(errors="replace")
-                if replay := REPLAY_TITLE.match(title):
-                    self._segment = max(self._segment, replay[1])
-                elif TOOL_TITLE.match(title):
-                    self._tool_counters[process], self._segment = (process / "io").read_text(), ""
-        has_worked = any(old_counters.get(process, counters) != counters for process, counters in self._tool_counters.items())
-        return has_worked or self._segment > old_segment
+    def _advance(self, positions: dict[str, int]) -> bool:
+        has_advanced = False
+        for name, position in positions.items():
+            highest = self._positions.get(name, 0)
+            if position > highest:
+                self._positions[name], has_advanced = position, True
+            elif position < highest and self._restarts < MAX_RESTARTS:
+                self._positions[name], self._restarts = position, self._restarts + 1
+        return has_advanced
+
+    def _describe_stall(self) -> str | None:
+        if self._disconnected_seconds >= DISCONNECTED_SECONDS:
+            return f"it has received no WAL for {DISCONNECTED_SECONDS // 60} minutes"
+        if self._stalled_seconds >= STALL_SECONDS:
+            return f"its clone or recovery has made no progress for {STALL_SECONDS // 60} minutes"
+        return None

@@ -91,6 +91,11 @@ impl Cluster {
         }
     }
 
+    fn report_stall(&mut self, number: u64) {
+        let report = PartReport { failure: Some("no progress".to_owned()), ..PartReport::default() };
+        assert!(self.store(copy(number), StoreWrite::Report(Box::new(report))));
+    }
+
     fn lose_volume(&mut self, part: DatabasePart) -> EnvironmentId {
         let Instance { id, environment, node, release, .. } = *self.database().instance(part).unwrap();
         let names = self.state.releases[&release].spec.volumes.keys();
@@ -237,6 +242,7 @@ fn stuck_standbys_are_cloned_again_one_at_a_time() {
     cluster.put(1, "sync", "{}");
     for number in [2, 3] {
         cluster.put(number, &format!("members/copy-{number}"), r#"{"state":"running"}"#);
+        cluster.report_stall(number);
     }
     (2..=3).for_each(|node| cluster.update_facts(node, |facts| facts.unreachable_peers = [NodeId(1)].into()));
     cluster.advance(6 * 60_000);
@@ -273,6 +279,7 @@ fn failing_attempts_to_stream_do_not_hide_a_stuck_standby() {
         let view = cluster.database();
         assert_eq!(view.database.is_degraded, is_stuck, "{case}");
         assert_eq!(view.awaited_timeline(CopyId(3)), (is_stuck && timeline == 1).then_some(2), "{case}");
+        cluster.report_stall(3);
         cluster.advance(30_000);
         assert_eq!(cluster.database().database.last_copy, CopyId(3 + u64::from(is_stuck)), "{case}");
     }
@@ -281,17 +288,50 @@ fn failing_attempts_to_stream_do_not_hide_a_stuck_standby() {
 #[test]
 fn standby_is_kept_while_it_recovers_and_its_loss_lasts_until_a_replacement_streams() {
     let mut cluster = Cluster::with_database();
-    for (number, value, minutes, last_copy, is_degraded) in [
-        (3, r#"{"state":"starting","tags":{"recovering":true}}"#, 20, 3, true),
-        (3, r#"{"state":"starting"}"#, 1, 4, true),
-        (4, r#"{"state":"running"}"#, 6, 5, true),
-        (5, STREAMING, 1, 5, false),
+    for (number, value, is_stalled, last_copy, is_degraded) in [
+        (3, r#"{"state":"starting"}"#, false, 3, true),
+        (3, r#"{"state":"running"}"#, false, 3, true),
+        (3, r#"{"state":"starting"}"#, true, 4, true),
+        (4, r#"{"state":"creating replica"}"#, true, 5, true),
+        (5, STREAMING, true, 5, false),
     ] {
         assert!(cluster.put(number, &format!("members/copy-{number}"), value));
-        cluster.advance(minutes * 60_000);
+        if is_stalled {
+            cluster.report_stall(number);
+        }
+        cluster.advance(20 * 60_000);
         let database = cluster.database().database;
         assert_eq!((database.last_copy, database.is_degraded), (CopyId(last_copy), is_degraded), "{value}");
     }
+}
+
+#[test]
+fn loss_of_a_standby_lasts_through_the_wait_for_a_spare_node() {
+    let mut cluster = Cluster::with_database();
+    cluster.put(3, "members/copy-3", r#"{"state":"starting"}"#);
+    cluster.advance(60_000);
+    cluster.write(Command::CordonNode { node: NodeId(3) });
+    cluster.lose_volume(copy(3));
+    cluster.advance(60_000);
+    assert_eq!(cluster.database().copy_ids().count(), 2);
+    cluster.write(Command::UncordonNode { node: NodeId(3) });
+    cluster.advance(60_000);
+    assert!(cluster.database().database.is_degraded, "the clone does not stream yet");
+    assert!(cluster.put(4, "members/copy-4", STREAMING));
+    cluster.advance(60_000);
+    assert!(!cluster.database().database.is_degraded);
+}
+
+#[test]
+fn new_standby_that_does_not_start_on_a_cordoned_node_is_reported_and_kept() {
+    let mut cluster = Cluster::with_database();
+    cluster.lose_volume(copy(3));
+    cluster.advance(10_000);
+    assert!(cluster.put(4, "members/copy-4", r#"{"state":"starting"}"#));
+    cluster.write(Command::CordonNode { node: NodeId(3) });
+    cluster.report_stall(4);
+    cluster.advance(20 * 60_000);
+    assert!(cluster.database().is_reported_lost(CopyId(4)) && cluster.database().node(CopyId(4)).is_some());
 }
 
 #[test]

@@ -1,0 +1,45 @@
+"""Checks after how many minutes each kind of standby counts as stuck, and that real work counts. Runs on a primary."""
+
+import json
+import subprocess
+import tempfile
+import time
+
+from temps_database.member import PATRONI_CONFIG
+from temps_database.progress import StallDetector, read_positions
+
+AWAITED = {"primary": "copy-1", "should_stream": True, "is_healthy": False, "is_disconnected": False}
+
+
+def stuck_after(instructions=lambda _: {}, positions=lambda _: {}, seconds=range(0, 3 * 3600, 2)):
+    detector = StallDetector()
+    for now in seconds:
+        if detector.check(AWAITED | instructions(now // 60), positions(now // 60), now):
+            return round(now / 60)
+    return None
+
+
+assert stuck_after(lambda _: {"is_healthy": True}) is None, "streams"
+assert stuck_after() == 15, "never starts"
+assert stuck_after(lambda _: {"is_disconnected": True}) == 5, "its WAL is gone"
+assert stuck_after(lambda minute: {"is_disconnected": minute % 2}) == 10, "keeps crashing"
+assert stuck_after(lambda minute: {"should_stream": minute >= 60}) == 75, "its disk was full"
+assert stuck_after(lambda minute: {"primary": "copy-1" if minute < 10 else "copy-2"}) == 25, "failover"
+assert stuck_after(seconds=[0, 2, 7200, 7202]) is None, "was paused"
+assert stuck_after(positions=lambda minute: {"replay": minute // 10}) is None, "replays slowly"
+assert stuck_after(positions=lambda minute: {"rewind": min(minute, 60)}) == 75, "hangs after a long rewind"
+assert stuck_after(positions=lambda minute: {"clone": minute % 4}) == 30, "its clones keep failing"
+assert stuck_after(positions=lambda minute: {"clone": minute % 100}) is None, "a long clone is interrupted once"
+STAGES = [{"replay": 1000}, {"rewind": 1}, *({"replay": segment} for segment in range(180))]
+assert stuck_after(positions=lambda minute: STAGES[minute]) is None, "replays earlier WAL after a rewind"
+
+with tempfile.TemporaryDirectory() as directory:
+    login = json.loads(PATRONI_CONFIG.read_text())["postgresql"]["authentication"]["replication"]
+    source = f"host=127.0.0.1 user={login['username']} password={login['password']}"
+    options = ["--checkpoint=fast", "--max-rate=8M", "--no-sync", f"--pgdata={directory}", f"--dbname={source}"]
+    with subprocess.Popen(["pg_basebackup", *options]) as clone:
+        seen = set()
+        while clone.poll() is None:
+            seen.update(read_positions().values())
+            time.sleep(0.1)
+assert clone.returncode == 0 and len(seen) > 2, f"positions of a real clone: {seen}"
