@@ -10,6 +10,7 @@ mod agent;
 mod assets;
 pub mod build;
 pub mod builder;
+mod compression;
 mod files;
 mod health;
 pub mod host;

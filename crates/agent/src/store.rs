@@ -27,7 +27,7 @@ use sha2::{Digest, Sha256};
 use temps_core::model::{Artifact, ArtifactKind};
 use tokio::fs::{self, File};
 use tokio::io::AsyncWriteExt;
-use tokio::sync::watch;
+use tokio::sync::{Semaphore, watch};
 
 pub(crate) use chunking::DamagedChunk;
 pub use fetch::Fetch;
@@ -77,6 +77,7 @@ pub struct Store {
     /// Per-digest locks, so that concurrent fetches do not write the same file.
     locks: KeyedLock,
     progress_lists: ProgressLists,
+    open_permits: Semaphore,
     changed: watch::Sender<()>,
 }
 
@@ -93,6 +94,7 @@ impl Store {
             index,
             locks: KeyedLock::default(),
             progress_lists: ProgressLists::default(),
+            open_permits: Semaphore::new(MAX_CONCURRENT_OPENS),
             changed: watch::Sender::new(()),
         })
     }
@@ -200,6 +202,7 @@ impl Store {
             file.seek(SeekFrom::Start(offset))?;
             Ok(Some(file))
         };
+        let _permit = self.open_permits.acquire().await;
         let Some(file) = tokio::task::spawn_blocking(open).await?? else {
             // The requester will fall back to another node, and this node will fetch the chunk again.
             tracing::warn!(digest, "stored chunk is corrupt");
@@ -302,6 +305,9 @@ impl Store {
         self.dir.join(CHUNKS_DIR).join(digest)
     }
 }
+
+/// Opening a chunk takes a thread that hashes it, and each node asks for several at once.
+const MAX_CONCURRENT_OPENS: usize = 2;
 
 /// Subdirectories of the store. Bundles are stored at the top level.
 const INCOMING_DIR: &str = "incoming";

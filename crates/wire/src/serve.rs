@@ -266,6 +266,8 @@ async fn serve_connection(
         .keep_alive_interval(KEEP_ALIVE_INTERVAL)
         .keep_alive_timeout(KEEP_ALIVE_INTERVAL)
         .max_concurrent_streams(MAX_STREAMS)
+        // The socket has its own buffer.
+        .max_send_buf_size(64 * 1024)
         .max_header_list_size(32 * 1024)
         .initial_stream_window_size(4 * 1024 * 1024)
         .initial_connection_window_size(16 * 1024 * 1024);

@@ -25,10 +25,11 @@ pub(super) struct MemoryUse {
     pub(super) peak_bytes: Vec<u64>,
 }
 
-/// Builds an image of the given size on the cluster, and starts it on every node.
-pub(super) fn measure(cluster: &Cluster, image_megabytes: u32) -> Result<MemoryUse> {
+/// Builds an image of the given size on the cluster, and starts it on every node. No two rounds share any content.
+pub(super) fn measure(cluster: &Cluster, round: usize, image_megabytes: u32) -> Result<MemoryUse> {
     let dir = cluster.root().join("source");
-    fs::create_dir(&dir)?;
+    fs::create_dir_all(&dir)?;
+    fs::write(dir.join("round"), round.to_string())?;
     fs::copy(format!("{BENCH_DIR}/apps/payload/Dockerfile"), dir.join("Dockerfile"))?;
     fs::copy("/bin/busybox", dir.join("busybox")).context("/bin/busybox")?;
     fs::write(dir.join("megabytes"), image_megabytes.to_string())?;

@@ -24,6 +24,8 @@ use source::{APPS, App, Dockerfile};
 const PROJECT: &str = "shop";
 /// The number of nodes, and of instances.
 const NODE_COUNT: usize = 3;
+/// Several, to tell what grows with an image from what grows with each deployment.
+const SMALL_IMAGE_COUNT: usize = 5;
 /// How many failed requests of one case are printed.
 const MAX_PRINTED_FAILURES: usize = 10;
 
@@ -76,12 +78,15 @@ pub(super) fn run(console: Console, options: &Options) -> Result<Verdict> {
     }
     let mut json = json!({ "changes": rows });
     if options.measures_memory {
-        let measure = |megabytes| {
-            let name = format!("memory-{megabytes}MB");
-            with_cluster(console, options, &name, |cluster| memory::measure(cluster, megabytes))
-                .inspect(|memory| console.print(&format!("  {}", report::describe_memory(memory))))
-        };
-        json["memory"] = report::summarize_memory(console, &measure(300)?, &measure(3_000)?);
+        json["memory"] = with_cluster(console, options, "memory", |cluster| {
+            let measure = |round, megabytes| {
+                memory::measure(cluster, round, megabytes)
+                    .inspect(|memory| console.print(&format!("  {}", report::describe_memory(memory))))
+            };
+            let small: Vec<_> =
+                (0..SMALL_IMAGE_COUNT).map(|round| measure(round, 300)).collect::<Result<_>>()?;
+            Ok(report::summarize_memory(console, &small, &measure(SMALL_IMAGE_COUNT, 3_000)?))
+        })?;
     }
     Ok(Verdict { json, failures })
 }

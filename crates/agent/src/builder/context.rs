@@ -3,7 +3,7 @@
 mod rewrite;
 
 use std::fs::File;
-use std::io::{self, BufReader, Read};
+use std::io::{self, Read};
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -13,11 +13,10 @@ use futures_util::stream::BoxStream;
 use temps_ledger::wall_clock;
 use tokio::sync::mpsc;
 
+use crate::compression::read_decompressed;
 use crate::store::hash_file;
 use rewrite::TarRewriter;
 
-/// Magic number of a zstd frame. Any other file is treated as an uncompressed tar archive.
-const ZSTD_MAGIC: [u8; 4] = [0x28, 0xb5, 0x2f, 0xfd];
 /// Maximum uncompressed size of a build context.
 const MAX_CONTEXT_BYTES: u64 = 16 * 1024 * 1024 * 1024;
 const CHUNK_BYTES: usize = 256 * 1024;
@@ -61,7 +60,8 @@ pub(super) async fn open(
     let archive_error = ErrorSlot::default();
     let (error_slot, dockerfile) = (archive_error.clone(), strip_syntax_from.map(str::to_owned));
     tokio::task::spawn_blocking(move || {
-        if let Err(error) = unpack(path, dockerfile, &tx) {
+        let send = |file| read_decompressed(file, |archive| send_archive(archive, dockerfile, &tx));
+        if let Err(error) = File::open(path).and_then(send) {
             *error_slot.0.lock().unwrap_or_else(PoisonError::into_inner) =
                 Some(format!("the source is not a valid build archive: {error}"));
             // Fail the stream so that the engine does not treat a truncated archive as complete.
@@ -80,11 +80,11 @@ impl ErrorSlot {
     }
 }
 
-fn unpack(path: PathBuf, dockerfile: Option<String>, tx: &mpsc::Sender<io::Result<Bytes>>) -> io::Result<()> {
-    let mut magic = [0; 4];
-    let is_zstd = File::open(&path)?.read_exact(&mut magic).is_ok() && magic == ZSTD_MAGIC;
-    let file = BufReader::new(File::open(path)?);
-    let reader: Box<dyn Read> = if is_zstd { Box::new(zstd::Decoder::new(file)?) } else { Box::new(file) };
+fn send_archive(
+    reader: impl Read,
+    dockerfile: Option<String>,
+    tx: &mpsc::Sender<io::Result<Bytes>>,
+) -> io::Result<()> {
     let mut reader = TarRewriter::new(reader, wall_clock() / 1000, dockerfile);
     let mut bytes_sent: u64 = 0;
     loop {

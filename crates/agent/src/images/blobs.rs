@@ -11,11 +11,11 @@ use sha2::{Digest, Sha256};
 use temps_core::model::Artifact;
 
 use super::archive;
+use crate::compression::ZSTD_MAGIC;
 use crate::store::{ChunkPin, Entry, Manifest, Store, blob_name};
+use crate::stream::PART_BYTES;
 
 const GZIP_MAGIC: [u8; 2] = [0x1f, 0x8b];
-const ZSTD_MAGIC: [u8; 4] = [0x28, 0xb5, 0x2f, 0xfd];
-const BUFFER_BYTES: usize = 128 << 10;
 
 /// The blobs of an image that is being exported. Its methods do blocking I/O.
 pub(super) struct Blobs {
@@ -78,7 +78,7 @@ impl Blobs {
         } else {
             Box::new(blob)
         };
-        let mut reader = BufReader::with_capacity(BUFFER_BYTES, HashingReader(content, Sha256::new()));
+        let mut reader = BufReader::with_capacity(PART_BYTES, HashingReader(content, Sha256::new()));
         let entry = self.pin.write_file(&mut reader, self.split_headers)?;
         let digest = hex::encode(reader.into_inner().1.finalize());
         self.entries().insert(digest.clone(), Entry { name: blob_name(&digest), ..entry });

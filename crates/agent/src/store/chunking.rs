@@ -11,6 +11,7 @@ use zstd::zstd_safe::compress_bound;
 
 use super::manifest::MAX_CHUNK_BYTES;
 use super::{ChunkPin, ChunkRef, Entry};
+use crate::compression::compress;
 
 /// Other sizes or another level would give other chunks, so the next version of each layer would be stored in full.
 const MIN_CUT_BYTES: usize = 128 << 10;
@@ -27,7 +28,7 @@ pub(crate) struct DamagedChunk(pub(crate) String);
 impl ChunkPin {
     /// Stores and pins a file. With `split_headers`, a tar archive is split into two streams. The entry has no name yet.
     pub(crate) fn write_file(&self, file: &mut impl BufRead, split_headers: bool) -> io::Result<Entry> {
-        let (mut contents, mut headers) = (ChunkWriter::new(self)?, ChunkWriter::new(self)?);
+        let (mut contents, mut headers) = (ChunkWriter::new(self), ChunkWriter::new(self));
         let mut block = Vec::with_capacity(BLOCK_BYTES);
         read_block(file, &mut block)?;
         if split_headers && is_tar_header(&block) {
@@ -97,7 +98,6 @@ fn content_bytes(block: &[u8]) -> u64 {
 
 struct ChunkWriter<'a> {
     pin: &'a ChunkPin,
-    compressor: zstd::bulk::Compressor<'static>,
     /// Bytes that are not in a chunk yet. A cut needs [`MAX_CUT_BYTES`] of them, except at the end of the file.
     pending: Vec<u8>,
     /// Reused, because the allocator keeps freed blocks of many sizes for a while.
@@ -106,16 +106,15 @@ struct ChunkWriter<'a> {
 }
 
 impl<'a> ChunkWriter<'a> {
-    fn new(pin: &'a ChunkPin) -> io::Result<Self> {
-        let compressor = zstd::bulk::Compressor::new(COMPRESSION_LEVEL)?;
+    fn new(pin: &'a ChunkPin) -> Self {
         let [pending, compressed] = [MAX_CUT_BYTES, compress_bound(MAX_CUT_BYTES)].map(Vec::with_capacity);
-        Ok(Self { pin, compressor, pending, compressed, chunks: Vec::new() })
+        Self { pin, pending, compressed, chunks: Vec::new() }
     }
 
     fn cut(&mut self) -> io::Result<()> {
         let cutter = FastCDC::new(&self.pending, MIN_CUT_BYTES, AVERAGE_CUT_BYTES, MAX_CUT_BYTES);
         let (_, size) = cutter.cut(0, self.pending.len());
-        let bytes = self.compressor.compress_to_buffer(&self.pending[..size], &mut self.compressed)?;
+        let bytes = compress(&self.pending[..size], COMPRESSION_LEVEL, &mut self.compressed)?;
         let digest = self.pin.put(&self.compressed)?;
         self.chunks.push(ChunkRef { digest, bytes: bytes as u64, size: size as u64 });
         self.pending.copy_within(size.., 0);

@@ -36,6 +36,9 @@ pub(crate) use runtime::clean_up;
 const NEWER_DATA_EXIT_CODE: u8 = 10;
 /// How long the node's tasks may take to stop.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
+/// The allocator keeps megabytes for each thread until it exits. Idle threads take turns at periodic tasks, so with a
+/// longer time those of a burst would never exit.
+const THREAD_KEEP_ALIVE: Duration = Duration::from_millis(100);
 
 /// Run a cluster node.
 #[derive(Debug, Args)]
@@ -121,7 +124,10 @@ pub(crate) fn main(mut arguments: ServerArguments) -> Result<()> {
     let start_mode = membership::enrollment::resolve_start_mode(&arguments, &raw_config)?;
     let config = config::resolve(raw_config)?;
     let lost_nodes = std::mem::take(&mut arguments.without);
-    let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
+    let runtime = tokio::runtime::Builder::new_multi_thread()
+        .thread_keep_alive(THREAD_KEEP_ALIVE)
+        .enable_all()
+        .build()?;
     let result = runtime.block_on(run(config, start_mode, &lost_nodes, Arc::new(sockets)));
     runtime.shutdown_timeout(SHUTDOWN_TIMEOUT);
     result

@@ -5,7 +5,7 @@
 
 use std::cell::Cell;
 use std::fs::{self, File, OpenOptions, Permissions};
-use std::io::{self, BufReader, Read};
+use std::io::{self, Read};
 use std::os::unix::fs::{OpenOptionsExt, PermissionsExt};
 use std::path::{Component, Path, PathBuf};
 use std::time::SystemTime;
@@ -13,12 +13,11 @@ use std::time::SystemTime;
 use sha2::{Digest, Sha256};
 use tar::{Archive, Entry, EntryType};
 
+use crate::compression::read_decompressed;
 use crate::files;
 use crate::keyed_lock::KeyedLock;
 use crate::runtime::StartError;
 
-/// Magic bytes of a zstd frame. Anything else is treated as an uncompressed tar archive.
-const ZSTD_MAGIC: [u8; 4] = [0x28, 0xb5, 0x2f, 0xfd];
 const MAX_ENTRIES: u64 = 1_000_000;
 /// Maximum total size of the unpacked content.
 const MAX_UNPACKED_BYTES: u64 = 16 * 1024 * 1024 * 1024;
@@ -165,18 +164,8 @@ impl<R: Read> Read for LimitedReader<'_, R> {
 }
 
 fn unpack(artifact: &Path, digest: &str, destination: &Path) -> Result<(), StartError> {
-    let mut file = File::open(artifact)?;
-    let mut magic = [0; 4];
-    let is_zstd = file.read_exact(&mut magic).is_ok() && magic == ZSTD_MAGIC;
-    let file = File::open(artifact)?;
-    let mut reader = HashingReader { inner: BufReader::new(file), hasher: Sha256::new() };
-    let result = if is_zstd {
-        zstd::Decoder::new(&mut reader)
-            .map_err(StartError::from)
-            .and_then(|tar_stream| extract(tar_stream, destination))
-    } else {
-        extract(&mut reader, destination)
-    };
+    let mut reader = HashingReader { inner: File::open(artifact)?, hasher: Sha256::new() };
+    let result = read_decompressed(&mut reader, |tar_stream| extract(tar_stream, destination));
     // Check the digest before reporting any other error, because file corruption could be the real cause.
     io::copy(&mut reader, &mut io::sink())?;
     if hex::encode(reader.hasher.finalize()) != digest {
