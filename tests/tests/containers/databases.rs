@@ -144,7 +144,7 @@ pub(crate) fn move_grow_and_wait_for_a_promotion(_: &mut Cluster) -> Result {
     receiver.await_notification("database_recovered", DATABASE, TIMEOUT)?;
     chrome.click(&format!("a[href$='/{}/logs']", standby.name))?;
     chrome.await_text("main", "All levels")?;
-    chrome.open(&format!("{}?q=timeline", chrome.url()?))?;
+    chrome.open(&format!("{}?q=selected", chrome.url()?))?;
     chrome.await_text("main", "selected new timeline ID")?;
     drop(chrome);
     run(&cluster, &format!("backup {DATABASE}"))?;
