@@ -192,6 +192,7 @@ impl Store {
             || io::Error::new(io::ErrorKind::NotFound, format!("{digest} is not stored on this node"));
         let path = self.find(digest).ok_or_else(not_found_error)?;
         let expected_digest = (offset == 0 && !self.has(digest)).then(|| digest.to_owned());
+        let _permit = if expected_digest.is_some() { self.open_permits.acquire().await.ok() } else { None };
         let open = move || -> io::Result<_> {
             let mut file = std::fs::File::open(path)?;
             if let Some(digest) = expected_digest
@@ -202,7 +203,6 @@ impl Store {
             file.seek(SeekFrom::Start(offset))?;
             Ok(Some(file))
         };
-        let _permit = self.open_permits.acquire().await;
         let Some(file) = tokio::task::spawn_blocking(open).await?? else {
             // The requester will fall back to another node, and this node will fetch the chunk again.
             tracing::warn!(digest, "stored chunk is corrupt");

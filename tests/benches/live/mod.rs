@@ -78,15 +78,17 @@ pub(super) fn run(console: Console, options: &Options) -> Result<Verdict> {
     }
     let mut json = json!({ "changes": rows });
     if options.measures_memory {
-        json["memory"] = with_cluster(console, options, "memory", |cluster| {
-            let measure = |round, megabytes| {
-                memory::measure(cluster, round, megabytes)
-                    .inspect(|memory| console.print(&format!("  {}", report::describe_memory(memory))))
-            };
-            let small: Vec<_> =
-                (0..SMALL_IMAGE_COUNT).map(|round| measure(round, 300)).collect::<Result<_>>()?;
-            Ok(report::summarize_memory(console, &small, &measure(SMALL_IMAGE_COUNT, 3_000)?))
-        })?;
+        let measure = |megabytes, count| {
+            with_cluster(console, options, &format!("memory-{megabytes}MB"), |cluster| {
+                let print = |memory: &_| console.print(&format!("  {}", report::describe_memory(memory)));
+                (0..count)
+                    .map(|round| memory::measure(cluster, round, megabytes).inspect(print))
+                    .collect::<Result<Vec<_>>>()
+            })
+        };
+        let (small, large) = (measure(300, SMALL_IMAGE_COUNT)?, measure(3_000, 1)?);
+        json["memory"] = report::summarize_memory(console, &small[0], &large[0]);
+        json["memory"]["later_deployments"] = json!(small[1..]);
     }
     Ok(Verdict { json, failures })
 }

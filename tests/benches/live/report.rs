@@ -78,20 +78,16 @@ pub(super) fn summarize_rounds(console: Console, rounds: &[Round]) -> Value {
     json
 }
 
-pub(super) fn describe_memory(memory: &MemoryUse) -> String {
-    let MemoryUse { image_megabytes, build_node, idle_bytes, peak_bytes } = memory;
+pub(super) fn describe_memory(MemoryUse { build_node, idle_bytes, peak_bytes, .. }: &MemoryUse) -> String {
     let [idle, peak] = [idle_bytes, peak_bytes].map(|bytes| list_megabytes(bytes.iter().copied()));
-    format!("{image_megabytes} MB, built on {build_node}; before {idle}, peak {peak}")
+    format!("built on {build_node}; idle {idle}, peak {peak}")
 }
 
-pub(super) fn summarize_memory(console: Console, small: &[MemoryUse], large: &MemoryUse) -> Value {
+pub(super) fn summarize_memory(console: Console, small: &MemoryUse, large: &MemoryUse) -> Value {
     let highest_peak = |memory: &MemoryUse| largest(memory.peak_bytes.iter().copied());
-    let ratio = highest_peak(large) / small.iter().map(highest_peak).fold(0.0, f64::max);
-    let ratio_to_first = highest_peak(large) / highest_peak(&small[0]);
+    let ratio = highest_peak(large) / highest_peak(small);
     console.print(&format!("  ratio of the highest peaks: {ratio:.2}  {}", Target::AtMost(1.0).judge(ratio)));
-    console.print(&format!("  ratio to the servers' first deployment: {ratio_to_first:.2}"));
-    let images: Vec<_> = small.iter().chain([large]).collect();
-    json!({ "images": images, "peak_ratio": ratio, "ratio_to_first": ratio_to_first })
+    json!({ "images": [small, large], "peak_ratio": ratio })
 }
 
 impl Target {

@@ -38,7 +38,7 @@ const NEWER_DATA_EXIT_CODE: u8 = 10;
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
 /// The allocator keeps megabytes for each thread until it exits. Idle threads take turns at periodic tasks, so with a
 /// longer time those of a burst would never exit.
-const THREAD_KEEP_ALIVE: Duration = Duration::from_millis(100);
+const THREAD_KEEP_ALIVE: Duration = Duration::from_millis(200);
 
 /// Run a cluster node.
 #[derive(Debug, Args)]
@@ -128,9 +128,17 @@ pub(crate) fn main(mut arguments: ServerArguments) -> Result<()> {
         .thread_keep_alive(THREAD_KEEP_ALIVE)
         .enable_all()
         .build()?;
+    runtime.spawn(keep_blocking_thread());
     let result = runtime.block_on(run(config, start_mode, &lost_nodes, Arc::new(sockets)));
     runtime.shutdown_timeout(SHUTDOWN_TIMEOUT);
     result
+}
+
+/// At the machine's limit of threads, tokio queues a blocking task if its pool has a thread, and panics otherwise.
+async fn keep_blocking_thread() {
+    while tokio::task::spawn_blocking(|| {}).await.is_ok() {
+        tokio::time::sleep(THREAD_KEEP_ALIVE * 2 / 3).await;
+    }
 }
 
 async fn run(
