@@ -2,9 +2,18 @@
 //! impossible or slower.
 
 use std::io::{self, Read};
+use std::path::PathBuf;
 use std::sync::Arc;
 
+use bollard::errors::Error;
+use bollard::{BollardRequest, Docker};
+use hyper::body::Incoming;
+use hyper::client::conn::http1;
+use hyper::header::{HOST, HeaderValue};
+use hyper::{Response, Uri};
+use hyper_util::rt::TokioIo;
 use tar::Archive;
+use tokio::net::UnixStream;
 
 use super::blobs::Blobs;
 use super::{ImageManager, archive, classify_error, long_timeout_client, with_watchdog};
@@ -15,11 +24,31 @@ use crate::stream;
 impl ImageManager {
     /// Adds the missing blobs of the image to `blobs`. Returns the digest of its configuration.
     pub(super) async fn save(&self, id: &str, blobs: Arc<Blobs>) -> Result<io::Result<String>, EngineError> {
-        let archive = long_timeout_client(&self.engine).await?.export_image(id);
+        let (default, socket) = (long_timeout_client(&self.engine).await?, self.engine.socket().to_owned());
+        let client = Docker::connect_with_custom_transport(
+            move |request| send(socket.clone(), request),
+            Some("http://docker"),
+            default.timeout().as_secs(),
+            &default.client_version(),
+        );
+        let archive = client.map_err(|error| classify_error(&self.engine, error))?.export_image(id);
         let result =
             with_watchdog(&self.engine, stream::consume(archive, move |reader| read_archive(reader, &blobs)));
         result.await?.map_err(|error| classify_error(&self.engine, error))
     }
+}
+
+/// Reads the response in parts of one size. Bollard's own transport keeps changing the size of its buffers, and the
+/// allocator keeps megabytes for each.
+async fn send(socket: PathBuf, mut request: BollardRequest) -> Result<Response<Incoming>, Error> {
+    let stream = TokioIo::new(UnixStream::connect(socket).await?);
+    let (mut sender, connection) =
+        http1::Builder::new().read_buf_exact_size(Some(stream::PART_BYTES)).handshake(stream).await?;
+    // The connection ends when the response is dropped.
+    tokio::spawn(connection);
+    *request.uri_mut() = request.uri().path_and_query().cloned().map(Uri::from).unwrap_or_default();
+    request.headers_mut().insert(HOST, HeaderValue::from_static("docker"));
+    Ok(sender.send_request(request).await?)
 }
 
 /// Adds every file of the archive that is not named after a known layer, because only the last ones tell which are layers.
