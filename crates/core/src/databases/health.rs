@@ -94,7 +94,12 @@ impl DatabaseView<'_> {
                 let effect = if is_blocked { "commits wait until a standby is back; " } else { "" };
                 if database.copies.contains_key(&copy) {
                     let stall = self.stall(copy).map(|reason| format!("{reason}; ")).unwrap_or_default();
-                    format!("{stall}{effect}see `temps logs -p {name} -e {copy}`")
+                    let repair = if self.should_stream(copy) && stall.is_empty() {
+                        "it is cloned again if it makes no progress for 15 minutes; "
+                    } else {
+                        ""
+                    };
+                    format!("{stall}{effect}{repair}see `temps logs -p {name} -e {copy}`")
                 } else if database.copies.len() < database.settings.copies {
                     format!("{effect}it has no replacement yet")
                 } else {
