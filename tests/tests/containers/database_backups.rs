@@ -171,6 +171,10 @@ pub(crate) fn restore_import_and_keep_others_out(_: &mut Cluster) -> Result {
         },
     )?;
     check_refusal(psql("production", &url), "connection to server")?;
+    check_refusal(
+        cli.text(&["deployments", "rollback", "-p", "shop", "-y"]),
+        "shop-db, which is no longer linked",
+    )?;
     run(&cluster, &format!("rm {DATABASE}"))?;
     cluster.await_no_stray_containers(DATABASE, 0, TIMEOUT)?;
     run(&cluster, "backup copy")?;

@@ -3,6 +3,7 @@
 use std::cmp::Reverse;
 
 use temps_core::command::{Command, Outcome};
+use temps_core::databases::routing::find_unlinked;
 use temps_core::model::{ClusterState, Deployment, DeploymentId, EventGroup};
 use temps_core::rollout::rollback_target;
 use temps_core::version;
@@ -118,9 +119,29 @@ pub(crate) async fn rollback(
             default_rollback_target(&*context.read_fresh().await?, &request.project, &request.environment)?
         }
     };
+    check_database_links(&context.ledger.state(), &request, target)?;
     let command =
         Command::Rollback { project: request.project, environment: request.environment, to: target };
     accepted_response(&context.propose(&caller, command).await?)
+}
+
+/// Refuses a rollback to a release that can no longer reach its database, which its health check may not notice.
+fn check_database_links(
+    state: &ClusterState,
+    request: &RollbackRequest,
+    target: Option<DeploymentId>,
+) -> ApiResult<()> {
+    let Some(env) = state.environment(&request.project, &request.environment) else { return Ok(()) };
+    let release =
+        target.map_or(env.current, |id| state.deployments_of(env.id).find(|d| d.id == id).map(|d| d.to));
+    match state.release(release).and_then(|release| find_unlinked(state, env, &release.variables)) {
+        Some(database) => Err(Status::invalid_argument(format!(
+            "the release to roll back to has the URL of the database {0}, which is no longer linked. Deploy its source again, \
+             or first use `temps databases link {0}`",
+            database.name
+        ))),
+        None => Ok(()),
+    }
 }
 
 /// Returns the default rollback target: the deployment before the current one. `None` leaves the decision to

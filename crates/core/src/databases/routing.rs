@@ -47,6 +47,20 @@ pub fn linked<'a>(
     state.databases.values().filter(move |database| id.is_some_and(|id| database.links.contains_key(&id)))
 }
 
+/// Returns a database whose URL is among `variables`, although the environment is not linked to it.
+#[must_use]
+pub fn find_unlinked<'a>(
+    state: &'a ClusterState,
+    environment: &Environment,
+    variables: &Variables,
+) -> Option<&'a Database> {
+    state.databases.values().find(|database| {
+        let urls = [POSTGRES_PORT, POOL_PORT].map(|port| database.url(port));
+        variables.values().any(|value| urls.contains(&value.0))
+            && linked(state, environment).all(|other| other.id != database.id)
+    })
+}
+
 /// Returns the environments that use the link of the environment `id`.
 pub(crate) fn users_of_link(state: &ClusterState, id: EnvironmentId) -> impl Iterator<Item = EnvironmentId> {
     let parent = state.environments.get(&id).filter(|e| e.name == PREVIEW_ENVIRONMENT);
