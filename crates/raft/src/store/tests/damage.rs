@@ -79,16 +79,22 @@ fn is_log(file: &Path) -> bool {
 }
 
 /// Reads all files of a store, except those that recovery does not use: the lock file, and RocksDB's info log
-/// and options.
+/// and options. RocksDB compacts and deletes files in the background, so this repeats until two copies agree.
 fn read_files(path: &Path) -> Files {
-    let files = std::fs::read_dir(path).unwrap().map(|entry| entry.unwrap().path());
-    let named_files =
-        files.map(|file| (PathBuf::from(file.file_name().unwrap()), std::fs::read(&file).unwrap()));
+    let stable_copy = |_| try_read_files(path).filter(|files| Some(files) == try_read_files(path).as_ref());
+    (0..1_000).find_map(stable_copy).expect("the store's files stop changing")
+}
+
+fn try_read_files(path: &Path) -> Option<Files> {
+    let names = std::fs::read_dir(path).unwrap().map(|entry| PathBuf::from(entry.unwrap().file_name()));
     let is_relevant = |name: &Path| {
         let name = name.to_string_lossy();
         !["LOG", "OPTIONS", "held"].iter().any(|prefix| name.starts_with(prefix))
     };
-    named_files.filter(|(name, _)| is_relevant(name)).collect()
+    names
+        .filter(|name| is_relevant(name))
+        .map(|name| std::fs::read(path.join(&name)).ok().map(|bytes| (name, bytes)))
+        .collect()
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
