@@ -189,7 +189,14 @@ async fn try_order<F: Future<Output = Result<(), String>>>(
         };
         let token = challenge.token.clone();
         publish(token, response).await?;
-        with_timeout(challenge.set_ready()).await?;
+        match with_timeout(challenge.set_ready()).await {
+            // A server may finish the validation before it responds.
+            Err(error) if error.retry_after.is_none() => {
+                let failure = timeout(REQUEST_TIMEOUT, validation_error(&mut order, &kind)).await;
+                return Err(failure.ok().flatten().unwrap_or(error));
+            }
+            result => result?,
+        }
     }
     timeout(COMPLETION_TIMEOUT, complete_order(order, kind)).await?
 }

@@ -24,6 +24,8 @@ use crate::testing::{seal, write};
 
 const DAY: Millis = 24 * 60 * 60 * 1_000;
 const RATE_LIMITED_NAME: &str = "limited.example.com";
+/// The server accepts orders for this name, and fails their challenges before it responds.
+const UNREACHABLE_NAME: &str = "unreachable.example.com";
 
 /// A mock ACME server that creates accounts and suggests renewal windows. It records each order and then
 /// rejects it. Debian's Pebble has neither renewal windows nor rate limits.
@@ -122,7 +124,19 @@ fn respond(
         let time = jiff::Timestamp::now() + jiff::SignedDuration::from_hours(24 * days);
         time.strftime("%Y-%m-%dT%H:%M:%SZ").to_string()
     };
+    let challenge = |kind: &str| {
+        let error = json!({ "detail": "connection refused" });
+        json!({ "type": kind, "url": url("challenge"), "token": "dG9rZW4", "status": "invalid", "error": error })
+    };
     let (status, body) = match path {
+        "/authorization" => (
+            "200 OK",
+            json!({
+                "identifier": { "type": "dns", "value": UNREACHABLE_NAME }, "status": "pending",
+                "challenges": [challenge("http-01"), challenge("tls-alpn-01")],
+            }),
+        ),
+        "/challenge" => ("200 OK", challenge("http-01")),
         "/directory" => (
             "200 OK",
             json!({
@@ -135,12 +149,17 @@ fn respond(
         "/order" => {
             let jws: Value = serde_json::from_str(body).unwrap();
             let order = decode_payload(jws["payload"].as_str().unwrap());
-            let (status, kind) = match order["identifiers"][0]["value"].as_str() {
-                Some(RATE_LIMITED_NAME) => ("429 Too Many Requests", "rateLimited"),
-                _ => ("403 Forbidden", "unauthorized"),
-            };
-            let _ = order_tx.send(order);
-            (status, json!({ "type": format!("urn:ietf:params:acme:error:{kind}"), "detail": "not today" }))
+            let problem =
+                |kind| json!({ "type": format!("urn:ietf:params:acme:error:{kind}"), "detail": "not today" });
+            let _ = order_tx.send(order.clone());
+            match order["identifiers"][0]["value"].as_str() {
+                Some(UNREACHABLE_NAME) => (
+                    "201 Created",
+                    json!({ "status": "pending", "authorizations": [url("authorization")], "finalize": url("finalize") }),
+                ),
+                Some(RATE_LIMITED_NAME) => ("429 Too Many Requests", problem("rateLimited")),
+                _ => ("403 Forbidden", problem("unauthorized")),
+            }
         }
         path => {
             let _ = query_tx.send(path.to_owned());
@@ -247,6 +266,20 @@ async fn renews_immediately_when_window_has_passed() {
     let state = ledger.state();
     assert_eq!(state.tls.orders["shop.example.com"].failure.as_deref(), Some("not today"));
     assert_eq!(state.tls.certificates.len(), 1, "the old certificate stays in use");
+    shutdown.cancel();
+}
+
+#[tokio::test]
+async fn tries_tls_challenge_when_http_challenge_fails_at_once() {
+    let server = MockAcmeServer::start((-2, -1)).await;
+    let (ledger, _) = cluster_with_certificate(&server, UNREACHABLE_NAME).await;
+    let (shutdown, mut changes) = (start_manager(&ledger), ledger.changes());
+    let failure = || ledger.state().tls.orders.get(UNREACHABLE_NAME)?.failure.clone();
+    tokio::time::timeout(Duration::from_secs(20), changes.wait_for(|_| failure().is_some()))
+        .await
+        .unwrap()
+        .unwrap();
+    assert!(failure().unwrap().contains("TLS challenge failed: connection refused"), "{:?}", failure());
     shutdown.cancel();
 }
 
