@@ -23,17 +23,14 @@ pub(crate) fn compress(bytes: &[u8], level: i32, out: &mut Vec<u8>) -> io::Resul
     result.map_err(|code| io::Error::other(zstd_safe::get_error_name(code)))
 }
 
-/// Calls `read` with the content of a file, which is decompressed if it is in zstd's format.
-pub(crate) fn read_decompressed<T, E: From<io::Error>>(
-    file: impl Read,
-    read: impl FnOnce(&mut dyn Read) -> Result<T, E>,
-) -> Result<T, E> {
+/// Returns the content of a file, which is decompressed if it is in zstd's format.
+pub(crate) fn decompress<'a>(file: impl Read + 'a) -> io::Result<Box<dyn Read + 'a>> {
     let mut file = BufReader::new(file);
     if !file.fill_buf()?.starts_with(&ZSTD_MAGIC) {
-        return read(&mut file);
+        return Ok(Box::new(file));
     }
     // Never reused: its buffers would still hold parts of another project's bundle.
-    read(&mut zstd::Decoder::with_buffer(file)?)
+    Ok(Box::new(zstd::Decoder::with_buffer(file)?))
 }
 
 #[cfg(test)]

@@ -13,7 +13,7 @@ use futures_util::stream::BoxStream;
 use temps_ledger::wall_clock;
 use tokio::sync::mpsc;
 
-use crate::compression::read_decompressed;
+use crate::compression::decompress;
 use crate::store::hash_file;
 use rewrite::TarRewriter;
 
@@ -60,8 +60,7 @@ pub(super) async fn open(
     let archive_error = ErrorSlot::default();
     let (error_slot, dockerfile) = (archive_error.clone(), strip_syntax_from.map(str::to_owned));
     tokio::task::spawn_blocking(move || {
-        let send = |file| read_decompressed(file, |archive| send_archive(archive, dockerfile, &tx));
-        if let Err(error) = File::open(path).and_then(send) {
+        if let Err(error) = unpack(path, dockerfile, &tx) {
             *error_slot.0.lock().unwrap_or_else(PoisonError::into_inner) =
                 Some(format!("the source is not a valid build archive: {error}"));
             // Fail the stream so that the engine does not treat a truncated archive as complete.
@@ -80,11 +79,8 @@ impl ErrorSlot {
     }
 }
 
-fn send_archive(
-    reader: impl Read,
-    dockerfile: Option<String>,
-    tx: &mpsc::Sender<io::Result<Bytes>>,
-) -> io::Result<()> {
+fn unpack(path: PathBuf, dockerfile: Option<String>, tx: &mpsc::Sender<io::Result<Bytes>>) -> io::Result<()> {
+    let reader = decompress(File::open(path)?)?;
     let mut reader = TarRewriter::new(reader, wall_clock() / 1000, dockerfile);
     let mut bytes_sent: u64 = 0;
     loop {

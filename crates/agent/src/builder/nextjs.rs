@@ -4,7 +4,6 @@
 use std::fmt;
 use std::fs::File;
 use std::io::{self, Read};
-use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};
 
 use base64::Engine;
@@ -12,7 +11,7 @@ use base64::engine::general_purpose::STANDARD;
 use temps_core::model::{BuildOptions, Redacted, Variables};
 use temps_core::nodes::assignment::BuildTask;
 
-use crate::compression::read_decompressed;
+use crate::compression::decompress;
 
 /// Build secret: a base64-encoded AES key, which also salts the IDs of Server Actions.
 const ACTION_KEY_SECRET: &str = "NEXT_SERVER_ACTIONS_ENCRYPTION_KEY";
@@ -100,38 +99,31 @@ pub(super) async fn read_dockerfile(context: &Path, name: &str) -> String {
 
 fn read_from_archive(context: &Path, mut name: PathBuf) -> io::Result<String> {
     // Each iteration follows one symbolic link.
-    for _ in 0..4 {
-        let target = match read_decompressed(File::open(context)?, |archive| find_file(archive, &name))? {
-            ControlFlow::Break(text) => return Ok(text),
-            ControlFlow::Continue(target) => target,
-        };
-        name.pop();
-        for component in target.iter().filter(|component| *component != ".") {
-            if component == ".." {
-                name.pop();
-            } else {
-                name.push(component);
+    'links: for _ in 0..4 {
+        let mut archive = tar::Archive::new(decompress(File::open(context)?)?);
+        for entry in archive.entries()? {
+            let entry = entry?;
+            if entry.path()? != name {
+                continue;
             }
+            let Some(target) = entry.link_name()?.map(|target| target.into_owned()) else {
+                let mut bytes = Vec::new();
+                entry.take(MAX_DOCKERFILE_BYTES).read_to_end(&mut bytes)?;
+                return Ok(String::from_utf8_lossy(&bytes).into_owned());
+            };
+            name.pop();
+            for component in target.iter().filter(|component| *component != ".") {
+                if component == ".." {
+                    name.pop();
+                } else {
+                    name.push(component);
+                }
+            }
+            continue 'links;
         }
+        break;
     }
     Ok(String::new())
-}
-
-/// Breaks with the text of a file, or continues with its target if it is a link.
-fn find_file(archive: impl Read, name: &Path) -> io::Result<ControlFlow<String, PathBuf>> {
-    for entry in tar::Archive::new(archive).entries()? {
-        let entry = entry?;
-        if entry.path()? != name {
-            continue;
-        }
-        if let Some(target) = entry.link_name()? {
-            return Ok(ControlFlow::Continue(target.into_owned()));
-        }
-        let mut bytes = Vec::new();
-        entry.take(MAX_DOCKERFILE_BYTES).read_to_end(&mut bytes)?;
-        return Ok(ControlFlow::Break(String::from_utf8_lossy(&bytes).into_owned()));
-    }
-    Err(io::ErrorKind::NotFound.into())
 }
 
 #[cfg(test)]

@@ -13,7 +13,7 @@ use std::time::SystemTime;
 use sha2::{Digest, Sha256};
 use tar::{Archive, Entry, EntryType};
 
-use crate::compression::read_decompressed;
+use crate::compression::decompress;
 use crate::files;
 use crate::keyed_lock::KeyedLock;
 use crate::runtime::StartError;
@@ -165,7 +165,9 @@ impl<R: Read> Read for LimitedReader<'_, R> {
 
 fn unpack(artifact: &Path, digest: &str, destination: &Path) -> Result<(), StartError> {
     let mut reader = HashingReader { inner: File::open(artifact)?, hasher: Sha256::new() };
-    let result = read_decompressed(&mut reader, |tar_stream| extract(tar_stream, destination));
+    let result = decompress(&mut reader)
+        .map_err(StartError::from)
+        .and_then(|tar_stream| extract(tar_stream, destination));
     // Check the digest before reporting any other error, because file corruption could be the real cause.
     io::copy(&mut reader, &mut io::sink())?;
     if hex::encode(reader.hasher.finalize()) != digest {
