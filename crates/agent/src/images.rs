@@ -12,12 +12,16 @@ mod export;
 mod find;
 mod import;
 mod key;
+mod layer;
 mod login_check;
 mod logins;
 mod method;
+mod patch;
+mod pinned;
 mod pulled;
 mod push;
 mod registry;
+mod reuse;
 mod save;
 mod tags;
 mod watchdog;
@@ -58,8 +62,8 @@ pub struct ImageManager {
     cluster: String,
     node: NodeId,
     key: NodeKey,
-    /// Provides the registry credentials. If `None`, there are no credentials, and pulled images are never
-    /// removed.
+    /// Provides the registry credentials. If `None`, there are no credentials, pulled images are never
+    /// removed, and no layer is patched.
     ledger: Option<Arc<dyn Ledger>>,
     pulled_images: PulledImages,
     large_changes: LargeChanges,
@@ -168,7 +172,13 @@ impl ImageSource for ImageManager {
     /// Concurrent calls import an image only once. [`StartError::Damaged`] means that a corrupt chunk was
     /// removed. Fetching the artifact again downloads only that chunk.
     async fn ensure(&self, artifact: &Artifact) -> Result<String, StartError> {
-        self.import(artifact).await
+        let patch_bases = || {
+            self.ledger
+                .iter()
+                .flat_map(|ledger| reuse::patch_bases(&ledger.state(), &artifact.digest))
+                .collect()
+        };
+        self.import(artifact, patch_bases).await
     }
 
     /// Images that are in use are kept.

@@ -6,6 +6,7 @@
 //! interpret artifacts or track which ones are in use.
 
 mod chunk_id;
+mod chunk_reader;
 mod chunking;
 mod fetch;
 mod index;
@@ -29,7 +30,8 @@ use tokio::fs::{self, File};
 use tokio::io::AsyncWriteExt;
 use tokio::sync::{Semaphore, watch};
 
-pub(crate) use chunking::DamagedChunk;
+pub(crate) use chunk_reader::{ChunkReader, DamagedChunk};
+pub(crate) use chunking::{BLOCK_BYTES, content_bytes};
 pub use fetch::Fetch;
 pub(crate) use manifest::{ChunkRef, Entry, EntryKind, Manifest, blob_digest, blob_name, is_image_id};
 pub(crate) use pin::ChunkPin;
@@ -333,7 +335,7 @@ pub(crate) async fn hash_file(path: PathBuf) -> io::Result<String> {
     tokio::task::spawn_blocking(move || hash_reader(std::fs::File::open(path)?)).await?
 }
 
-fn hash_reader(mut reader: impl io::Read) -> io::Result<String> {
+pub(crate) fn hash_reader(mut reader: impl io::Read) -> io::Result<String> {
     let mut hash = Sha256::new();
     io::copy(&mut reader, &mut hash)?;
     Ok(hex::encode(hash.finalize()))

@@ -1,6 +1,7 @@
 //! Tests image builds, retention and cleanup.
 
 use std::collections::BTreeSet;
+use std::fs;
 use std::time::{Duration, Instant};
 
 use temps_tests::app::App;
@@ -94,4 +95,45 @@ pub(crate) fn retains_rollback_images(cluster: &mut Cluster) -> Result {
     check_eq!(http_client::get(edge, "kept.localhost", "/")?.version(), "v4", "after the rollback");
     check_eq!(running_image(cluster, "kept")?, images[3], "the image after the rollback");
     Ok(())
+}
+
+/// The nodes that did not build an image get a small change to a large layer as a patch, but never on top of another
+/// project's image.
+pub(crate) fn patches_large_layers(cluster: &mut Cluster) -> Result {
+    let dockerfile = r#"FROM scratch AS build
+COPY busybox hello /app/
+RUN ["/app/busybox", "sh", "-c", "cd /app; ./busybox truncate -s 51000000 large; ./busybox touch -d @1000 *"]
+COPY build /app/word
+FROM scratch
+COPY --from=build /app /
+CMD ["/hello"]
+"#;
+    let deploy = |project: &str, version: &str| -> Result {
+        let directory = cluster.write_app(&App::named(project, version)?.env("FILE", "/word")?)?;
+        fs::copy("/bin/busybox", format!("{directory}/busybox"))?;
+        fs::write(format!("{directory}/Dockerfile"), dockerfile)?;
+        let output = cluster.cli().run(&["deploy", &directory, "-y"])?;
+        check_eq!(output.code, 0, "{output:#?}");
+        Ok(())
+    };
+    let check_state = |project: &str, version: &str, patched_count: usize| -> Result {
+        for edge in cluster.nodes.iter().flat_map(|node| [node.config.edge_addr; 6]) {
+            let word = http_client::get(edge, &format!("{project}.localhost"), "/file")?.text();
+            check_eq!(word.trim(), version, "the file of {project}");
+        }
+        let containers = cluster.containers_of(project)?.into_iter().map(|entry| entry.container);
+        let patched = containers
+            .filter(|container| container.is_running() && !container.label("original-image").is_empty());
+        check_eq!(patched.count(), patched_count, "patched instances of {project} {version}");
+        Ok(())
+    };
+    for (project, version, patched_count) in
+        [("large", "v1", 0), ("large", "v2", 2), ("large", "v3", 2), ("similar", "v4", 0)]
+    {
+        deploy(project, version)?;
+        check_state(project, version, patched_count)?;
+    }
+    let output = cluster.cli().run(&["rollback", "-p", "large", "-y"])?;
+    check_eq!(output.code, 0, "{output:#?}");
+    check_state("large", "v2", 2)
 }

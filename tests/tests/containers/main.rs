@@ -41,6 +41,7 @@ const CASES: &[(&str, TestFn)] = &[
     ("builds_directory_without_dockerfile", detected::builds_without_dockerfile),
     ("imported_site_keeps_its_entrypoint_and_password", import::keeps_entrypoint_and_password),
     ("retains_images_for_rollbacks", images::retains_rollback_images),
+    ("patches_large_layers_within_an_environment", images::patches_large_layers),
     ("resolves_image_tag_once", tags::resolves_tag_once),
     ("release_command_runs_once", release::runs_once),
     ("failed_release_command_changes_nothing", release::failure_changes_nothing),

@@ -8,13 +8,17 @@ use bollard::models::ImageInspect;
 use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
 
-use crate::store::{ChunkPin, Entry, Manifest, blob_digest, blob_name, is_digest};
+use crate::store::{ChunkPin, Entry, Manifest, blob_name, is_digest};
 
 /// File that lists the archive's images in the legacy Docker format.
 pub(super) const MANIFEST_FILE: &str = "manifest.json";
 /// Maximum size of a JSON file that describes an image.
 pub(super) const MAX_METADATA_BYTES: u64 = 16 << 20;
 const OCI_MANIFEST_TYPE: &str = "application/vnd.oci.image.manifest.v1+json";
+/// Label of a patched image: the ID of the image that it stands for.
+const ORIGINAL_LABEL: &str = "dev.temps.original-image";
+/// Label of a patched image: the sizes of its layers, which engines do not report.
+const LAYER_SIZES_LABEL: &str = "dev.temps.layer-sizes";
 /// The OCI metadata files, and the file that lists the image's original tags.
 const OMITTED_FILES: [&str; 3] = ["index.json", "oci-layout", "repositories"];
 
@@ -69,55 +73,90 @@ pub(super) fn docker_manifest(config: &str, layers: &[String]) -> Vec<u8> {
     json!([{ "Config": blob_name(config), "RepoTags": null, "Layers": layers }]).to_string().into_bytes()
 }
 
-/// A stored image whose entries are named after their content. Images stored before version 0.12 may not be.
+/// A layer or a configuration, uncompressed.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Blob {
+    pub(super) digest: String,
+    pub(super) size: u64,
+}
+
+/// Returns the layers of an engine's image that has a [`patched_config`].
+pub(super) fn patched_layers(image: &ImageInspect) -> Option<Vec<Blob>> {
+    let sizes = image.config.as_ref()?.labels.as_ref()?.get(LAYER_SIZES_LABEL)?;
+    let mut sizes = sizes.split(',');
+    let with_size = |digest| Some(Blob { digest, size: sizes.next()?.parse().ok()? });
+    inspected_layers(image).into_iter().map(with_size).collect()
+}
+
+/// Returns the configuration with `layers`, which include patches, instead of its own.
+pub(super) fn patched_config(original: &[u8], layers: &[Blob]) -> Option<Vec<u8>> {
+    let mut config: Value = serde_json::from_slice(original).ok()?;
+    let digests = config.pointer_mut("/rootfs/diff_ids")?.as_array_mut()?;
+    let patch_count = layers.len().checked_sub(digests.len())?;
+    *digests = layers.iter().map(|layer| format!("sha256:{}", layer.digest).into()).collect();
+    // Engines expect a step for each layer.
+    if let Some(Value::Array(history)) = config.get_mut("history") {
+        let created = history.last().and_then(|step| step.get("created"));
+        let step = json!({ "created": created, "created_by": "temps: patch" });
+        history.extend(std::iter::repeat_n(step, patch_count));
+    }
+    let sizes: Vec<_> = layers.iter().map(|layer| layer.size.to_string()).collect();
+    let labels = config.pointer_mut("/config/Labels")?.as_object_mut()?;
+    labels.insert(ORIGINAL_LABEL.to_owned(), format!("sha256:{:x}", Sha256::digest(original)).into());
+    labels.insert(LAYER_SIZES_LABEL.to_owned(), sizes.join(",").into());
+    serde_json::to_vec(&config).ok()
+}
+
+/// An image whose entries are named after their content. Images stored before version 0.12 may not be.
+#[derive(Clone)]
 pub(super) struct BlobImage {
-    /// The digests of the layers, from the bottom up.
-    pub(super) layers: Vec<String>,
-    oci_manifest: Vec<u8>,
+    pub(super) config: Blob,
+    /// From the bottom up.
+    pub(super) layers: Vec<Blob>,
 }
 
 impl BlobImage {
     pub(super) fn read(pin: &ChunkPin, manifest: &Manifest) -> io::Result<Option<Self>> {
-        let blob = |digest: &str| manifest.file(&blob_name(digest));
-        let Some(config) = hex_digest(&manifest.image).and_then(blob) else { return Ok(None) };
-        let layers = layer_digests(&read_metadata(pin, config)?)?;
-        let describe = |media_type: &str, entry: &Entry| {
-            let digest = format!("sha256:{}", blob_digest(&entry.name)?);
-            Some(json!({ "mediaType": media_type, "digest": digest, "size": entry.size }))
-        };
-        let describe_layer =
-            |layer: &String| describe("application/vnd.oci.image.layer.v1.tar", blob(layer)?);
-        let Some(descriptors) = layers.iter().map(describe_layer).collect::<Option<Vec<_>>>() else {
-            return Ok(None);
-        };
-        let oci_manifest = json!({
+        let digest = hex_digest(&manifest.image).unwrap_or_default().to_owned();
+        let Some(config) = manifest.file(&blob_name(&digest)) else { return Ok(None) };
+        let with_size =
+            |digest: String| Some(Blob { size: manifest.file(&blob_name(&digest))?.size, digest });
+        let layers: Option<_> =
+            layer_digests(&read_metadata(pin, config)?)?.into_iter().map(with_size).collect();
+        Ok(layers.map(|layers| Self { config: Blob { digest, size: config.size }, layers }))
+    }
+
+    fn oci_manifest(&self) -> Vec<u8> {
+        let describe = |media_type: &str, blob: &Blob| json!({ "mediaType": media_type, "digest": format!("sha256:{}", blob.digest), "size": blob.size });
+        let describe_layer = |layer| describe("application/vnd.oci.image.layer.v1.tar", layer);
+        let manifest = json!({
             "schemaVersion": 2,
             "mediaType": OCI_MANIFEST_TYPE,
-            "config": describe("application/vnd.oci.image.config.v1+json", config),
-            "layers": descriptors,
+            "config": describe("application/vnd.oci.image.config.v1+json", &self.config),
+            "layers": self.layers.iter().map(describe_layer).collect::<Vec<_>>(),
         });
-        Ok(Some(Self { layers, oci_manifest: oci_manifest.to_string().into_bytes() }))
+        manifest.to_string().into_bytes()
     }
 
     /// Returns the ID that containerd gives the image when it loads [`Self::oci_files`].
     pub(super) fn containerd_id(&self) -> String {
-        format!("sha256:{:x}", Sha256::digest(&self.oci_manifest))
+        format!("sha256:{:x}", Sha256::digest(self.oci_manifest()))
     }
 
     /// Returns the names and contents of the files that describe the image in the OCI format.
     pub(super) fn oci_files(&self, tag: &str) -> Vec<(String, Vec<u8>)> {
-        let id = self.containerd_id();
+        let (id, manifest) = (self.containerd_id(), self.oci_manifest());
         let index = json!({
             "schemaVersion": 2,
             "manifests": [{
                 "mediaType": OCI_MANIFEST_TYPE,
                 "digest": id,
-                "size": self.oci_manifest.len(),
+                "size": manifest.len(),
                 "annotations": { "io.containerd.image.name": format!("docker.io/library/{tag}") },
             }],
         });
         vec![
-            (blob_name(hex_digest(&id).unwrap_or_default()), self.oci_manifest.clone()),
+            (blob_name(hex_digest(&id).unwrap_or_default()), manifest),
             ("index.json".to_owned(), index.to_string().into_bytes()),
             ("oci-layout".to_owned(), br#"{"imageLayoutVersion":"1.0.0"}"#.to_vec()),
         ]

@@ -22,6 +22,7 @@ pub(super) struct Blobs {
     pin: ChunkPin,
     /// Whether every node can read layers whose headers are stored separately.
     split_headers: bool,
+    layers: Vec<String>,
     entries: Mutex<BTreeMap<String, Entry>>,
 }
 
@@ -48,7 +49,7 @@ impl Blobs {
                 false
             });
         }
-        Ok(Self { pin, split_headers, entries: Mutex::new(entries) })
+        Ok(Self { pin, split_headers, layers: layers.to_vec(), entries: Mutex::new(entries) })
     }
 
     /// Returns the uncompressed size of a blob, if it is present.
@@ -59,6 +60,18 @@ impl Blobs {
     /// Whether a blob is present, and none of its chunks has been found to be corrupt since.
     pub(super) fn is_intact(&self, digest: &str) -> bool {
         self.entries().get(digest).is_some_and(|entry| self.pin.has_chunks_of(entry))
+    }
+
+    pub(super) fn intact_sizes(&self) -> Vec<u64> {
+        self.layers
+            .iter()
+            .filter(|layer| self.is_intact(layer))
+            .filter_map(|layer| self.size_of(layer))
+            .collect()
+    }
+
+    pub(super) fn has_all_layers(&self) -> bool {
+        self.layers.iter().all(|layer| self.is_intact(layer))
     }
 
     /// Returns how much the store has grown.

@@ -148,8 +148,7 @@ impl ImageManager {
     async fn export_by_save(&self, id: &str, size: u64, blobs: &Arc<Blobs>) -> Result<Artifact, ExportError> {
         // The engine stages the archive on its own disk.
         self.check_engine_space(size).await?;
-        let config =
-            self.save(id, Arc::clone(blobs)).await.map_err(|error| ExportError::from_engine(id, error))??;
+        let config = self.save(id, blobs).await.map_err(|error| ExportError::from_engine(id, error))??;
         Ok(self.publish(id, config, blobs).await?)
     }
 

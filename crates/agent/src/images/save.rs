@@ -21,9 +21,28 @@ use crate::runtime::docker::EngineError;
 use crate::store::blob_digest;
 use crate::stream;
 
+/// Smaller layers often have equal sizes.
+const MIN_SKIPPED_BYTES: u64 = 1 << 20;
+
 impl ImageManager {
     /// Adds the missing blobs of the image to `blobs`. Returns the digest of its configuration.
-    pub(super) async fn save(&self, id: &str, blobs: Arc<Blobs>) -> Result<io::Result<String>, EngineError> {
+    pub(super) async fn save(&self, id: &str, blobs: &Arc<Blobs>) -> Result<io::Result<String>, EngineError> {
+        // Docker 24 and older do not name layers after their content. One that has the size of a known layer is almost
+        // always that layer; if not, the image is incomplete, and the archive is read again.
+        let mut known_sizes = blobs.intact_sizes();
+        known_sizes.retain(|size| *size >= MIN_SKIPPED_BYTES);
+        match self.save_except(id, Arc::clone(blobs), known_sizes).await? {
+            Ok(_) if !blobs.has_all_layers() => self.save_except(id, Arc::clone(blobs), Vec::new()).await,
+            result => Ok(result),
+        }
+    }
+
+    async fn save_except(
+        &self,
+        id: &str,
+        blobs: Arc<Blobs>,
+        skipped_sizes: Vec<u64>,
+    ) -> Result<io::Result<String>, EngineError> {
         let (default, socket) = (long_timeout_client(&self.engine).await?, self.engine.socket().to_owned());
         let client = Docker::connect_with_custom_transport(
             move |request| send(socket.clone(), request),
@@ -32,8 +51,8 @@ impl ImageManager {
             &default.client_version(),
         );
         let archive = client.map_err(|error| classify_error(&self.engine, error))?.export_image(id);
-        let result =
-            with_watchdog(&self.engine, stream::consume(archive, move |reader| read_archive(reader, &blobs)));
+        let read = move |reader| read_archive(reader, &blobs, &skipped_sizes);
+        let result = with_watchdog(&self.engine, stream::consume(archive, read));
         result.await?.map_err(|error| classify_error(&self.engine, error))
     }
 }
@@ -51,17 +70,19 @@ async fn send(socket: PathBuf, mut request: BollardRequest) -> Result<Response<I
     Ok(sender.send_request(request).await?)
 }
 
-/// Adds every file of the archive that is not named after a known layer, because only the last ones tell which are layers.
-fn read_archive(reader: impl Read, blobs: &Blobs) -> io::Result<String> {
+/// Adds every file of the archive that is not a known layer, because only the last ones tell which are layers.
+fn read_archive(reader: impl Read, blobs: &Blobs, skipped_sizes: &[u64]) -> io::Result<String> {
     let mut docker_manifest = Vec::new();
     for entry in Archive::new(reader).entries()? {
         let entry = entry?;
         let name = String::from_utf8_lossy(&entry.path_bytes()).into_owned();
+        let is_known = match blob_digest(&name) {
+            Some(digest) => blobs.is_intact(digest),
+            None => name.ends_with("/layer.tar") && skipped_sizes.contains(&entry.size()),
+        };
         if name == archive::MANIFEST_FILE {
             entry.take(archive::MAX_METADATA_BYTES).read_to_end(&mut docker_manifest)?;
-        } else if entry.header().entry_type().is_file()
-            && blob_digest(&name).is_none_or(|digest| !blobs.is_intact(digest))
-        {
+        } else if entry.header().entry_type().is_file() && !is_known {
             blobs.add(entry)?;
         }
     }

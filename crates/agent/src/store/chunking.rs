@@ -9,8 +9,7 @@ use std::io::{self, BufRead, Read, Write};
 use fastcdc::v2020::FastCDC;
 use zstd::zstd_safe::compress_bound;
 
-use super::manifest::MAX_CHUNK_BYTES;
-use super::{ChunkPin, ChunkRef, Entry};
+use super::{ChunkPin, ChunkReader, ChunkRef, Entry};
 use crate::compression::compress;
 
 /// Other sizes or another level would give other chunks, so the next version of each layer would be stored in full.
@@ -18,12 +17,7 @@ const MIN_CUT_BYTES: usize = 128 << 10;
 const AVERAGE_CUT_BYTES: usize = 512 << 10;
 const MAX_CUT_BYTES: usize = 2 << 20;
 const COMPRESSION_LEVEL: i32 = 3;
-const BLOCK_BYTES: usize = 512;
-
-/// The chunk with this digest is corrupt or missing.
-#[derive(Debug, thiserror::Error)]
-#[error("the stored chunk {0} is damaged")]
-pub(crate) struct DamagedChunk(pub(crate) String);
+pub(crate) const BLOCK_BYTES: usize = 512;
 
 impl ChunkPin {
     /// Stores and pins a file. With `split_headers`, a tar archive is split into two streams. The entry has no name yet.
@@ -47,7 +41,7 @@ impl ChunkPin {
     /// Writes the content of a stored file to `out`.
     ///
     /// # Errors
-    /// The error wraps a [`DamagedChunk`] if a chunk is corrupt or missing.
+    /// The error wraps a [`DamagedChunk`](super::DamagedChunk) if a chunk is corrupt or missing.
     pub(crate) fn read_file(&self, entry: &Entry, out: &mut impl Write) -> io::Result<()> {
         let mut contents = ChunkReader::new(self, &entry.chunks)?;
         let mut headers = ChunkReader::new(self, &entry.headers)?;
@@ -88,7 +82,7 @@ fn is_tar_header(block: &[u8]) -> bool {
 ///
 /// This is part of the stored format and must never change. Any input survives the round trip, because both directions
 /// ask this function about the same blocks.
-fn content_bytes(block: &[u8]) -> u64 {
+pub(crate) fn content_bytes(block: &[u8]) -> u64 {
     if !is_tar_header(block) || block[156] != b'0' {
         return 0;
     }
@@ -142,62 +136,6 @@ impl Write for ChunkWriter<'_> {
 
     fn flush(&mut self) -> io::Result<()> {
         Ok(())
-    }
-}
-
-struct ChunkReader<'a> {
-    pin: &'a ChunkPin,
-    decompressor: zstd::bulk::Decompressor<'static>,
-    remaining_chunks: std::slice::Iter<'a, ChunkRef>,
-    compressed: Vec<u8>,
-    current: io::Cursor<Vec<u8>>,
-}
-
-impl<'a> ChunkReader<'a> {
-    fn new(pin: &'a ChunkPin, chunks: &'a [ChunkRef]) -> io::Result<Self> {
-        let buffer = |size_of: fn(&ChunkRef) -> u64| {
-            let largest = chunks.iter().map(size_of).max().unwrap_or_default();
-            Vec::with_capacity(usize::try_from(largest).unwrap_or(usize::MAX).min(MAX_CHUNK_BYTES))
-        };
-        Ok(Self {
-            pin,
-            decompressor: zstd::bulk::Decompressor::new()?,
-            remaining_chunks: chunks.iter(),
-            compressed: buffer(|chunk| chunk.bytes),
-            current: io::Cursor::new(buffer(|chunk| chunk.size)),
-        })
-    }
-}
-
-impl BufRead for ChunkReader<'_> {
-    fn fill_buf(&mut self) -> io::Result<&[u8]> {
-        if self.current.fill_buf()?.is_empty()
-            && let Some(chunk) = self.remaining_chunks.next()
-        {
-            self.current.set_position(0);
-            let content = self.current.get_mut();
-            content.clear();
-            let is_intact = self.pin.read_chunk(chunk, &mut self.compressed)?
-                && self.decompressor.decompress_to_buffer(&self.compressed, content).is_ok()
-                && content.len() as u64 == chunk.size;
-            if !is_intact {
-                content.clear();
-                return Err(io::Error::other(DamagedChunk(chunk.digest.clone())));
-            }
-        }
-        self.current.fill_buf()
-    }
-
-    fn consume(&mut self, length: usize) {
-        self.current.consume(length);
-    }
-}
-
-impl Read for ChunkReader<'_> {
-    fn read(&mut self, buf: &mut [u8]) -> io::Result<usize> {
-        let length = self.fill_buf()?.read(buf)?;
-        self.consume(length);
-        Ok(length)
     }
 }
 

@@ -5,5 +5,6 @@ mod build;
 mod context;
 mod find;
 mod nextjs;
+mod patch;
 mod support;
 mod transfer;

@@ -75,10 +75,20 @@ async fn shared_layers_are_stored_once_and_survive_deletion() {
 }
 
 /// Two peers that serve the same store. Node 2 fails after a limited number of bytes, and node 3 never fails.
-struct FakePeers {
+pub(crate) struct FakePeers {
     store: Arc<Store>,
     remaining_bytes: Mutex<usize>,
     requests: Mutex<Vec<(u64, String)>>,
+}
+
+impl FakePeers {
+    pub(crate) fn new(node: &Fixture, bytes_until_failure: usize) -> Self {
+        Self {
+            store: node.store.clone(),
+            remaining_bytes: Mutex::new(bytes_until_failure),
+            requests: Mutex::default(),
+        }
+    }
 }
 
 #[async_trait]
@@ -116,11 +126,7 @@ async fn fetches_only_missing_chunks_from_two_nodes() {
     for image in [&image1, &image2] {
         remote_node.remove_image(image_id(image)).await;
     }
-    let peers = FakePeers {
-        store: remote_node.store.clone(),
-        remaining_bytes: Mutex::new(6 * MIB),
-        requests: Mutex::default(),
-    };
+    let peers = FakePeers::new(&remote_node, 6 * MIB);
     let source_nodes = [NodeId(2), NodeId(3)];
     local_node.store.fetch(&image1, &source_nodes, &peers).await.expect("fetched");
     let requests = std::mem::take(&mut *peers.requests.lock().expect("not poisoned"));
@@ -141,11 +147,7 @@ async fn fetches_only_missing_chunks_from_two_nodes() {
 /// Builds two images on `builder` and runs both on `runner`. The chunks of their shared layer are unreadable on both
 /// nodes while the second image is exported and imported, so that neither may touch them.
 async fn check_shared_layer_is_not_moved_again(builder: &Fixture, runner: &Fixture, base_layer: &[u8]) {
-    let peers = FakePeers {
-        store: builder.store.clone(),
-        remaining_bytes: Mutex::new(0),
-        requests: Mutex::default(),
-    };
+    let peers = FakePeers::new(builder, 0);
     let mut damaged_paths = Vec::new();
     for (deployment, word, expected_log) in
         [(1, "one", "new layers: 2 of 2"), (2, "two", "new layers: 1 of 2")]
@@ -207,6 +209,23 @@ async fn large_shared_layer_is_not_exported_again() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn new_layer_with_the_size_of_a_known_layer_is_exported() {
+    let Some(fixture) = Fixture::new("new_layer_with_the_size_of_a_known_layer_is_exported").await else {
+        return;
+    };
+    let (a, b) = (vec![1; 50 * MIB], vec![2; 50 * MIB]);
+    for (deployment, steps) in [(1, "COPY a /"), (2, "COPY a /\nCOPY b /")] {
+        let dockerfile = format!("FROM scratch\n{steps}\n");
+        let files = [("Dockerfile", dockerfile.as_bytes()), ("a", &a), ("b", &b)];
+        let image = fixture.build(deployment, &files).await.expect("built");
+        let log = fixture.build_log(deployment).await.join("\n");
+        assert!(log.contains(&format!("new layers: 1 of {deployment}")), "{log}");
+        fixture.remove_image(image_id(&image)).await;
+        assert_eq!(fixture.images.ensure(&image).await.expect("loaded"), image_id(&image));
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn unnamed_image_of_an_operator_is_exported_whole_and_kept() {
     let test_name = "unnamed_image_of_an_operator_is_exported_whole_and_kept";
     let (Some(operator), Some(node)) = (Fixture::new(test_name).await, Fixture::new(test_name).await) else {
@@ -235,11 +254,7 @@ async fn corrupt_chunk_never_reaches_engine() {
         return;
     };
     let [image, _] = build_two_images(&remote_node, 4).await;
-    let peers = FakePeers {
-        store: remote_node.store.clone(),
-        remaining_bytes: Mutex::new(0),
-        requests: Mutex::default(),
-    };
+    let peers = FakePeers::new(&remote_node, 0);
     let source_nodes = [NodeId(3)];
     local_node.store.fetch(&image, &source_nodes, &peers).await.expect("fetched");
     remote_node.remove_image(image_id(&image)).await;
@@ -306,11 +321,7 @@ async fn an_image_travels_between_engines_of_two_kinds() {
         (8, Fixture::connect(socket).await, Fixture::new(test_name).await.expect("an engine")),
     ] {
         let [image, _] = build_two_images(&remote_node, seed).await;
-        let peers = FakePeers {
-            store: remote_node.store.clone(),
-            remaining_bytes: Mutex::new(0),
-            requests: Mutex::default(),
-        };
+        let peers = FakePeers::new(&remote_node, 0);
         local_node.store.fetch(&image, &[NodeId(3)], &peers).await.expect("fetched");
         let name = local_node.images.ensure(&image).await.expect("loaded");
         assert_eq!(local_node.images.ensure(&image).await.expect("already loaded"), name);
@@ -334,6 +345,9 @@ async fn an_image_travels_between_engines_of_two_kinds() {
         check_shared_layer_is_not_moved_again(&remote_node, &local_node, &random_bytes(seed + 10, 3 * MIB))
             .await;
     }
+    let builder = Fixture::new(test_name).await.expect("an engine");
+    crate::patch::check_patches(&builder, &Fixture::connect(socket).await).await;
+    crate::patch::check_patches(&Fixture::connect(socket).await, &builder).await;
 }
 
 /// Returns the total size in bytes of the files in a directory tree.
