@@ -12,6 +12,7 @@ use async_trait::async_trait;
 use futures_util::{StreamExt, TryStreamExt};
 use temps_core::model::{Artifact, ArtifactKind, NodeId};
 use tokio::fs;
+use tokio::sync::Semaphore;
 
 use super::manifest::MAX_MANIFEST_BYTES;
 use super::{
@@ -25,6 +26,8 @@ use crate::stream;
 const IDLE_TIMEOUT: Duration = if cfg!(test) { Duration::from_secs(3) } else { Duration::from_secs(20) };
 /// Chunks are small, so one at a time would mostly wait for the network and the disk.
 const MAX_CONCURRENT_CHUNKS: usize = 8;
+/// What is requested may all arrive before the disk takes it, and then waits in memory.
+const MAX_REQUESTED_BYTES: u32 = 2 << 20;
 
 /// Reads artifacts from other nodes.
 #[async_trait]
@@ -41,6 +44,8 @@ pub(super) struct Downloader<'a> {
     /// The nodes to try, in order.
     source_nodes: Mutex<Vec<NodeId>>,
     fetch: &'a dyn Fetch,
+    /// A permit for each byte of chunks that may be requested.
+    byte_permits: Semaphore,
 }
 
 impl Store {
@@ -127,6 +132,8 @@ impl Store {
             .for_each_concurrent(MAX_CONCURRENT_CHUNKS, |index| {
                 let ((digest, bytes), first_error) = (chunks[index], &first_error);
                 async move {
+                    let permit_count = u32::try_from(bytes).unwrap_or(u32::MAX).min(MAX_REQUESTED_BYTES);
+                    let _permits = downloader.byte_permits.acquire_many(permit_count).await;
                     if lock(first_error).is_none()
                         && let Err(error) = self.fetch_chunk(digest, bytes, downloader).await
                     {
@@ -157,7 +164,11 @@ impl Store {
 
 impl<'a> Downloader<'a> {
     pub(super) fn new(source_nodes: &[NodeId], fetch: &'a dyn Fetch) -> Self {
-        Self { source_nodes: Mutex::new(source_nodes.to_vec()), fetch }
+        Self {
+            source_nodes: Mutex::new(source_nodes.to_vec()),
+            fetch,
+            byte_permits: Semaphore::new(MAX_REQUESTED_BYTES as usize),
+        }
     }
 
     /// Resumes downloading the file at `path`, then verifies the file and syncs it to disk.
