@@ -135,5 +135,22 @@ CMD ["/hello"]
     }
     let output = cluster.cli().run(&["rollback", "-p", "large", "-y"])?;
     check_eq!(output.code, 0, "{output:#?}");
-    check_state("large", "v2", 2)
+    check_state("large", "v2", 2)?;
+
+    // A node with a patched copy finds the image by the ID that it was built with.
+    let containers = cluster.containers_of("large")?;
+    let built = containers
+        .iter()
+        .find(|entry| entry.container.is_running() && entry.container.label("original-image").is_empty());
+    let built = built.ok_or_else(|| TestError::new("the builder runs no instance"))?;
+    let directory = cluster.write_app(&App::named("copy", "v2")?.env("FILE", "/word")?)?;
+    let output = cluster.cli_at(&[(built.node + 1) % 3]).run(&[
+        "deploy",
+        &directory,
+        "--image",
+        &built.container.image,
+        "-y",
+    ])?;
+    check_eq!(output.code, 0, "{output:#?}");
+    check_state("copy", "v2", 2)
 }

@@ -80,6 +80,11 @@ pub(super) struct Blob {
     pub(super) size: u64,
 }
 
+/// Returns the ID of the image that a patched image stands for.
+pub(super) fn original_id(image: &ImageInspect) -> Option<&String> {
+    image.config.as_ref()?.labels.as_ref()?.get(ORIGINAL_LABEL)
+}
+
 /// Returns the layers of an engine's image that has a [`patched_config`].
 pub(super) fn patched_layers(image: &ImageInspect) -> Option<Vec<Blob>> {
     let sizes = image.config.as_ref()?.labels.as_ref()?.get(LAYER_SIZES_LABEL)?;

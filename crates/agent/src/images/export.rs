@@ -66,7 +66,14 @@ impl ImageManager {
     ) -> Result<Artifact, ExportError> {
         let _untagged_guard = self.protect_untagged_images().await;
         let details = self.inspect(id).await.map_err(|error| ExportError::from_engine(id, error))?;
-        let details = details.ok_or_else(|| ExportError::NotFound(id.to_owned()))?;
+        let Some(details) = details else {
+            return self.stored_release_image(id).ok_or_else(|| ExportError::NotFound(id.to_owned()));
+        };
+        if let Some(original) = archive::original_id(&details) {
+            return Err(ExportError::Failed(format!(
+                "it is a patched copy that contains files of earlier releases; use the original image {original}"
+            )));
+        }
         let layers = archive::inspected_layers(&details);
         let blobs = self.open_blobs(id, &layers).await?;
         let known_sizes: Vec<_> = layers.iter().filter_map(|layer| blobs.size_of(layer)).collect();
@@ -99,6 +106,16 @@ impl ImageManager {
             text::bytes(blobs.new_bytes() + artifact.bytes),
         ));
         Ok(artifact)
+    }
+
+    /// Returns a release's image if it is in the store. The engine may lack it, or know it by another ID.
+    pub(super) fn stored_release_image(&self, image_id: &str) -> Option<Artifact> {
+        let state = self.ledger.as_ref()?.state();
+        let is_stored_image = |artifact: &&Artifact| {
+            matches!(&artifact.kind, ArtifactKind::Image { id, .. } if id == image_id)
+                && self.store.has(&artifact.digest)
+        };
+        state.releases.values().filter_map(|release| release.artifact.as_ref()).find(is_stored_image).cloned()
     }
 
     async fn open_blobs(&self, id: &str, layers: &[String]) -> io::Result<Arc<Blobs>> {

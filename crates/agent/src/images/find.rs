@@ -82,7 +82,12 @@ impl ImageManager {
             parse_reference(reference).ok_or_else(|| FindError::InvalidReference(reference.to_owned()))?;
         let not_found_error = || not_found(reference, "this node does not have it");
         let (repository, tag, full_name, is_pinned) = match parsed_reference {
-            ImageReference::Id(id) => return self.find_local(&id).await?.ok_or_else(not_found_error),
+            ImageReference::Id(id) => {
+                let image = self.find_local(&id).await?;
+                let stored_image =
+                    || self.stored_release_image(&id).map(|_| FoundImage { id, named: false, warning: None });
+                return image.or_else(stored_image).ok_or_else(not_found_error);
+            }
             ImageReference::Digest { repository, digest } => (repository, digest, reference.to_owned(), true),
             // Always add the tag; otherwise the engine would treat a name such as `6e2` as an ID prefix.
             ImageReference::Tag { repository, tag } => {

@@ -1,6 +1,6 @@
 //! Lists the files of a stored layer from its stream of headers, without reading their contents.
 //!
-//! Only what engines write when they build is accepted, so that no engine can read a header differently.
+//! A base image can bring any layer, so headers that an engine might read differently are refused.
 
 use std::ffi::OsStr;
 use std::io::{self, Read, Write};
@@ -96,6 +96,9 @@ impl<'a> LayerReader<'a> {
             if *header.as_bytes() == [0; BLOCK_BYTES] {
                 return Ok(None);
             }
+            if !has_unambiguous_name(&header) {
+                return Err(unusual_header());
+            }
             headers.extend_from_slice(header.as_bytes());
             match header.as_old().linkflag {
                 [entry_type @ (b'x' | b'L' | b'K')] => {
@@ -190,10 +193,21 @@ impl LongNames {
         let is_usual = match key {
             b"path" => !value.is_empty() && self.path.replace(normalize(value)?).is_none(),
             b"linkpath" => !value.is_empty() && self.link.replace(value.to_vec()).is_none(),
-            _ => key != b"size" && !key.starts_with(b"GNU.sparse"),
+            // Attributes of overlayfs would mean something else in another layer.
+            _ => {
+                key != b"size"
+                    && !key.starts_with(b"GNU.sparse")
+                    && !String::from_utf8_lossy(key).contains(".overlay.")
+            }
         };
         if is_usual { Ok(()) } else { Err(unusual_header()) }
     }
+}
+
+/// Readers disagree on whether the name has a prefix in other formats, and in GNU headers with access times.
+fn has_unambiguous_name(header: &Header) -> bool {
+    header.as_ustar().is_some_and(|header| header.pad == [0; 12])
+        || header.as_gnu().is_some_and(|header| [header.atime, header.ctime] == [[0; 12]; 2])
 }
 
 fn normalize(name: &[u8]) -> io::Result<PathBuf> {

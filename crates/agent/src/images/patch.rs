@@ -2,9 +2,11 @@
 //!
 //! Both versions list their files in the same order, so one pass compares them, and only the changed paths stay in memory.
 
-use std::collections::HashSet;
+use std::collections::{BTreeSet, HashSet};
 use std::ffi::OsString;
+use std::hash::{BuildHasher, RandomState};
 use std::io::{self, Write};
+use std::ops::Bound;
 use std::path::{Path, PathBuf};
 
 use super::layer::{FileKind, LayerFile, LayerReader, WHITEOUT_PREFIX, unsupported};
@@ -30,31 +32,42 @@ pub(super) fn write(
         remaining_bytes: max_bytes,
         unwritten_directories: Vec::new(),
         written: HashSet::new(),
+        superseded: HashSet::new(),
         removed: Removed::default(),
     };
     let removed = differ.run()?;
     if removed.0.is_empty() {
         return Ok(());
     }
-    // A whiteout hides a path in all lower layers, whereas the new version would let it show through.
-    for layer in lower {
-        let mut files = LayerReader::new(pin, layer)?;
-        while let Some(file) = files.next_file()? {
-            if removed.contains(&file.path) {
-                return Err(unsupported("a removed file also exists in a lower layer"));
-            }
-        }
-    }
-    Ok(())
+    lower.iter().try_for_each(|layer| removed.check_absent_from(LayerReader::new(pin, layer)?))
 }
 
-/// The paths of the old version that are gone, with everything in them.
+/// The paths of the old version that are gone, with everything in them. None is inside another.
 #[derive(Default)]
-struct Removed(HashSet<PathBuf>);
+struct Removed(BTreeSet<PathBuf>);
 
 impl Removed {
     fn contains(&self, path: &Path) -> bool {
-        path.ancestors().any(|path| self.0.contains(path))
+        let preceding = self.0.range::<Path, _>((Bound::Unbounded, Bound::Included(path))).next_back();
+        preceding.is_some_and(|removed| path.starts_with(removed))
+    }
+
+    /// A whiteout hides a path in all lower layers, whereas the new version would let it show through.
+    fn check_absent_from(&self, mut lower: LayerReader<'_>) -> io::Result<()> {
+        let hasher = RandomState::new();
+        let mut directories = HashSet::from([hasher.hash_one(Path::new(""))]);
+        while let Some(file) = lower.next_file()? {
+            // Such a path may lead through a symbolic link.
+            let lacks_directory =
+                file.path.parent().is_some_and(|parent| !directories.contains(&hasher.hash_one(parent)));
+            if lacks_directory || self.contains(&file.path) {
+                return Err(unsupported("a removed file may also exist in a lower layer"));
+            }
+            if file.kind == FileKind::Directory {
+                directories.insert(hasher.hash_one(&file.path));
+            }
+        }
+        Ok(())
     }
 }
 
@@ -67,6 +80,8 @@ struct Differ<'a, W> {
     /// would create them with another owner, mode and time.
     unwritten_directories: Vec<LayerFile>,
     written: HashSet<PathBuf>,
+    /// The files of the old version that the patch replaces or whites out by name.
+    superseded: HashSet<PathBuf>,
     removed: Removed,
 }
 
@@ -110,8 +125,9 @@ impl<W: Write> Differ<'_, W> {
             _ => self.check_replaceable(&old)?,
         }
         if (old.kind == FileKind::Directory) != (new.kind == FileKind::Directory) {
-            self.removed.0.insert(old.path);
+            self.removed.0.insert(old.path.clone());
         }
+        self.superseded.insert(old.path);
         self.add(new)
     }
 
@@ -138,6 +154,7 @@ impl<W: Write> Differ<'_, W> {
         header.set_size(0);
         whiteout.append_data(&mut header, file.path.with_file_name(name), io::empty())?;
         self.write_headers(&file.path, whiteout.get_ref(), 0)?;
+        self.superseded.insert(file.path.clone());
         self.removed.0.insert(file.path);
         Ok(())
     }
@@ -146,11 +163,7 @@ impl<W: Write> Differ<'_, W> {
     fn check_replaceable(&self, file: &LayerFile) -> io::Result<()> {
         match &file.kind {
             FileKind::Whiteout if !self.removed.contains(&file.path) => Err(changed_whiteouts()),
-            FileKind::HardLink(target)
-                if !self.written.contains(target) && !self.removed.contains(target) =>
-            {
-                Err(changed_links())
-            }
+            FileKind::HardLink(target) if !self.superseded.contains(target) => Err(changed_links()),
             FileKind::Whiteout | FileKind::HardLink(_) | FileKind::Directory | FileKind::Other => Ok(()),
         }
     }
@@ -180,3 +193,6 @@ fn changed_whiteouts() -> io::Error {
 fn changed_links() -> io::Error {
     unsupported("the hard links to an unchanged file have changed")
 }
+
+#[cfg(test)]
+mod tests;

@@ -129,9 +129,11 @@ impl LoadedImage {
         let count = index + 1;
         let layers = self.equivalent_layers(count).ok_or_else(|| unsupported("it has no earlier version"))?;
         let (old, new) = (self.stored.layer_entries()[index], image.layer_entries());
-        let total_size = |layers: &[Blob]| layers.iter().map(|layer| layer.size).sum::<u64>();
-        let hidden_bytes = total_size(layers).saturating_sub(total_size(&image.layers()[..count]));
-        if layers.len() >= count + MAX_PATCHES || hidden_bytes > new[index].size / 2 {
+        // The patches of lower layers count too.
+        let stack = &layers[index..];
+        if stack.len() > MAX_PATCHES
+            || stack.iter().map(|layer| layer.size).sum::<u64>() > new[index].size / 2 * 3
+        {
             return Err(unsupported("the engine would keep too many replaced files"));
         }
         let max_bytes = new[index].size / 4;

@@ -91,7 +91,9 @@ async fn list_files(node: &Fixture, image: &str) -> BTreeMap<String, String> {
         let (mut entry, mut content) = (entry.expect("an entry"), Vec::new());
         entry.read_to_end(&mut content).expect("read");
         let header = entry.header();
-        let metadata = (header.entry_type(), header.mode(), header.uid(), header.gid(), header.mtime());
+        // Older engines add the bits of the type.
+        let mode = header.mode().expect("a mode") & 0o7777;
+        let metadata = (header.entry_type(), mode, header.uid(), header.gid(), header.mtime());
         let description = format!("{metadata:?} {:?} {:x}", entry.link_name(), Sha256::digest(content));
         files.insert(String::from_utf8_lossy(&entry.path_bytes()).into_owned(), description);
     }
