@@ -40,6 +40,7 @@ pub use space::{FREE_SPACE_MARGIN, InsufficientSpace, free_space};
 
 use crate::keyed_lock::KeyedLock;
 use crate::{files, stream};
+use chunk_id::ChunkId;
 use index::{Index, StoredArtifact};
 use progress::ProgressLists;
 
@@ -220,7 +221,9 @@ impl Store {
         let index = self.index();
         match index.get(digest) {
             Some(artifact) => Some(self.dir.join(artifact.dir()).join(digest)),
-            None => index.chunk_size(digest).map(|_| self.chunk_path(digest)),
+            None => ChunkId::parse(digest)
+                .filter(|chunk| index.has_chunk(chunk))
+                .map(|chunk| self.chunk_path(&chunk)),
         }
     }
 
@@ -228,7 +231,10 @@ impl Store {
     #[must_use]
     pub fn size_of(&self, digest: &str) -> Option<u64> {
         let index = self.index();
-        let size = index.get(digest).map(StoredArtifact::bytes).or_else(|| index.chunk_size(digest));
+        let size = index
+            .get(digest)
+            .map(StoredArtifact::bytes)
+            .or_else(|| index.chunk_size(&ChunkId::parse(digest)?));
         size.or_else(|| self.progress_lists.size_of(digest))
     }
 
@@ -303,8 +309,8 @@ impl Store {
         self.index.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn chunk_path(&self, digest: &str) -> PathBuf {
-        self.dir.join(CHUNKS_DIR).join(digest)
+    fn chunk_path(&self, chunk: &ChunkId) -> PathBuf {
+        self.dir.join(CHUNKS_DIR).join(chunk.to_string())
     }
 }
 

@@ -93,7 +93,7 @@ impl BufRead for ChunkReader<'_> {
                 && self.decompressor.decompress_to_buffer(&self.compressed, &mut self.content).is_ok()
                 && self.content.len() as u64 == chunk.size;
             if !is_intact {
-                return Err(io::Error::other(DamagedChunk(chunk.digest.clone())));
+                return Err(io::Error::other(DamagedChunk(chunk.digest.to_string())));
             }
             self.loaded_index = Some(self.index);
         }

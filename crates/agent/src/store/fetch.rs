@@ -1,6 +1,5 @@
 //! Resumable download of artifacts from other nodes.
 
-use std::collections::BTreeSet;
 use std::convert::Infallible;
 use std::fs::{File, OpenOptions};
 use std::io::{self, BufRead, Seek, Write};
@@ -11,13 +10,12 @@ use std::time::Duration;
 use async_trait::async_trait;
 use futures_util::{StreamExt, TryStreamExt};
 use temps_core::model::{Artifact, ArtifactKind, NodeId};
-use tokio::fs;
 use tokio::sync::Semaphore;
 
 use super::manifest::MAX_MANIFEST_BYTES;
 use super::{
-    ByteStream, CHUNKS_DIR, IMAGES_DIR, Manifest, PARTIAL_CHUNKS_DIR, PARTIAL_DIR, Store, StoreError,
-    check_digest, hash_reader, sync_dir,
+    ByteStream, CHUNKS_DIR, ChunkId, IMAGES_DIR, Manifest, PARTIAL_CHUNKS_DIR, PARTIAL_DIR, Store,
+    StoreError, check_digest, hash_reader, sync_dir,
 };
 use crate::mutex::lock;
 use crate::stream;
@@ -91,8 +89,10 @@ impl Store {
             )));
         }
         downloader.download(path, &artifact.digest, artifact.bytes).await?;
+        let (path, digest) = (path.to_owned(), artifact.digest.clone());
+        let task = tokio::task::spawn_blocking(move || Manifest::read(&path, &digest));
         let parse_result =
-            Manifest::parse(&fs::read(path).await?).and_then(|m| m.check_against(artifact).map(|()| m));
+            task.await.map_err(io::Error::other)??.and_then(|m| m.check_against(artifact).map(|()| m));
         let manifest = match parse_result {
             Ok(manifest) => manifest,
             Err(reason) => {
@@ -101,7 +101,7 @@ impl Store {
             }
         };
         self.index().begin_image(&artifact.digest, manifest.parts());
-        let chunks = manifest.chunk_refs().map(|chunk| (chunk.digest.as_str(), chunk.bytes)).collect();
+        let chunks = manifest.chunks().into_iter().map(|chunk| (&chunk.digest, chunk.bytes)).collect();
         self.fetch_chunks(chunks, downloader).await?;
         sync_dir(self.dir.join(CHUNKS_DIR)).await?;
         if !self.index().finish_image(&self.dir, &artifact.digest, artifact.bytes)? {
@@ -115,16 +115,14 @@ impl Store {
         Ok(())
     }
 
-    /// Fetches those of `chunks`, given by digest and size, that are missing. The caller must keep them referenced.
+    /// Fetches those of the distinct `chunks`, given by digest and size, that are missing.
+    /// The caller must keep them referenced.
     pub(super) async fn fetch_chunks(
         &self,
-        mut chunks: Vec<(&str, u64)>,
+        mut chunks: Vec<(&ChunkId, u64)>,
         downloader: &Downloader<'_>,
     ) -> Result<(), StoreError> {
-        let mut seen_digests = BTreeSet::new();
-        chunks.retain(|(digest, bytes)| {
-            self.index().chunk_size(digest) != Some(*bytes) && seen_digests.insert(*digest)
-        });
+        chunks.retain(|(digest, bytes)| self.index().chunk_size(digest) != Some(*bytes));
         self.check_space(chunks.iter().fold(0, |sum, (_, bytes)| bytes.saturating_add(sum)))?;
         // After a failure, let the running downloads finish: dropping them would not stop their writes.
         let first_error = Mutex::new(None);
@@ -147,17 +145,18 @@ impl Store {
 
     async fn fetch_chunk(
         &self,
-        digest: &str,
+        chunk: &ChunkId,
         bytes: u64,
         downloader: &Downloader<'_>,
     ) -> Result<(), StoreError> {
+        let digest = &chunk.to_string();
         let _guard = self.locks.lock(digest).await;
-        if self.index().chunk_size(digest) == Some(bytes) {
+        if self.index().chunk_size(chunk) == Some(bytes) {
             return Ok(());
         }
         let path = self.dir.join(PARTIAL_CHUNKS_DIR).join(digest);
         downloader.download(&path, digest, bytes).await?;
-        self.index().commit_chunk(&self.dir, &path, digest, bytes)?;
+        self.index().commit_chunk(&self.dir, &path, chunk, bytes)?;
         Ok(())
     }
 }

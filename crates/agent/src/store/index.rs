@@ -48,10 +48,22 @@ pub(super) struct Index {
     unavailable_digests: BTreeSet<String>,
     /// Images whose manifest is downloaded but whose chunks are not all present.
     pending_images: BTreeMap<String, ImageParts>,
-    /// Chunks on disk, with their sizes.
-    chunks: BTreeMap<ChunkId, u64>,
-    /// Reference count per chunk, including chunks that are not on disk yet.
-    ref_counts: BTreeMap<ChunkId, usize>,
+    /// The chunks that are on disk or referenced.
+    chunks: BTreeMap<ChunkId, ChunkState>,
+}
+
+#[derive(Debug, Default)]
+struct ChunkState {
+    /// The size of the file, if it is on disk.
+    bytes: Option<u32>,
+    ref_count: u32,
+}
+
+impl ChunkState {
+    fn set_size(&mut self, bytes: u64) {
+        // Only a corrupt chunk is larger.
+        self.bytes = Some(u32::try_from(bytes).unwrap_or(u32::MAX));
+    }
 }
 
 impl Index {
@@ -68,7 +80,8 @@ impl Index {
     }
 
     pub(super) fn used_bytes(&self) -> u64 {
-        self.artifacts.values().map(StoredArtifact::bytes).chain(self.chunks.values().copied()).sum()
+        let chunk_sizes = self.chunks.values().filter_map(|chunk| chunk.bytes).map(u64::from);
+        self.artifacts.values().map(StoredArtifact::bytes).chain(chunk_sizes).sum()
     }
 
     pub(super) fn get(&self, digest: &str) -> Option<&StoredArtifact> {
@@ -85,12 +98,12 @@ impl Index {
         images.into_iter().map(|(_, digest)| digest).collect()
     }
 
-    pub(super) fn chunk_size(&self, digest: &str) -> Option<u64> {
-        self.chunks.get(&ChunkId::parse(digest)?).copied()
+    pub(super) fn chunk_size(&self, chunk: &ChunkId) -> Option<u64> {
+        self.chunks.get(chunk)?.bytes.map(u64::from)
     }
 
     pub(super) fn has_chunk(&self, chunk: &ChunkId) -> bool {
-        self.chunks.contains_key(chunk)
+        self.chunk_size(chunk).is_some()
     }
 
     pub(super) fn mark_unavailable(&mut self, digest: &str) {
@@ -125,8 +138,7 @@ impl Index {
 
     /// Marks a pending image as stored. Returns `false` if any of its chunks is missing.
     pub(super) fn finish_image(&mut self, dir: &Path, digest: &str, bytes: u64) -> io::Result<bool> {
-        let is_complete =
-            |parts: &&ImageParts| parts.chunks.iter().all(|chunk| self.chunks.contains_key(chunk));
+        let is_complete = |parts: &&ImageParts| parts.chunks.iter().all(|chunk| self.has_chunk(chunk));
         let Some(parts) = self.pending_images.get(digest).filter(is_complete).cloned() else {
             return Ok(false);
         };
@@ -160,11 +172,13 @@ impl Index {
             return self.remove(dir, digest);
         }
         let Some(chunk) = ChunkId::parse(digest) else { return Ok(()) };
-        if self.chunks.remove(&chunk).is_none() {
+        if self.chunks.get_mut(&chunk).and_then(|state| state.bytes.take()).is_none() {
             return Ok(());
         }
         let digest_if_affected = |(image, artifact): (&String, &StoredArtifact)| match artifact {
-            StoredArtifact::Image { parts, .. } if parts.chunks.contains(&chunk) => Some(image.clone()),
+            StoredArtifact::Image { parts, .. } if parts.chunks.binary_search(&chunk).is_ok() => {
+                Some(image.clone())
+            }
             StoredArtifact::Image { .. } | StoredArtifact::File { .. } => None,
         };
         let affected_images: Vec<_> = self.artifacts.iter().filter_map(digest_if_affected).collect();
@@ -182,21 +196,20 @@ impl Index {
     /// Increments the reference count of each chunk, which protects the chunks from deletion.
     pub(super) fn add_refs<'a>(&mut self, chunks: impl Iterator<Item = &'a ChunkId>) {
         for chunk in chunks {
-            *self.ref_counts.entry(*chunk).or_default() += 1;
+            self.chunks.entry(*chunk).or_default().ref_count += 1;
         }
     }
 
     /// Decrements the reference count of each chunk, and deletes the chunks whose count reaches zero.
     pub(super) fn release_refs<'a>(&mut self, dir: &Path, chunks: impl Iterator<Item = &'a ChunkId>) {
         for chunk in chunks {
-            let Some(count) = self.ref_counts.get_mut(chunk) else { continue };
-            *count -= 1;
-            if *count > 0 {
+            let Some(state) = self.chunks.get_mut(chunk) else { continue };
+            state.ref_count -= 1;
+            if state.ref_count > 0 {
                 continue;
             }
-            self.ref_counts.remove(chunk);
             let mut subdirs = vec![PARTIAL_CHUNKS_DIR];
-            if self.chunks.remove(chunk).is_some() {
+            if self.chunks.remove(chunk).is_some_and(|state| state.bytes.is_some()) {
                 subdirs.push(CHUNKS_DIR);
             }
             for subdir in subdirs {
@@ -207,40 +220,38 @@ impl Index {
         }
     }
 
-    /// Moves a verified chunk into place. Returns `false` if the chunk is no longer referenced.
+    /// Moves a verified chunk into place. Does nothing if the chunk is no longer referenced.
     pub(super) fn commit_chunk(
         &mut self,
         dir: &Path,
         file: &Path,
-        digest: &str,
+        chunk: &ChunkId,
         bytes: u64,
-    ) -> io::Result<bool> {
-        if !self.is_referenced(digest) {
-            return Ok(false);
-        }
-        fs::rename(file, dir.join(CHUNKS_DIR).join(digest))?;
-        self.record_chunk(digest, bytes);
-        Ok(true)
-    }
-
-    /// Records a chunk that is on disk.
-    pub(super) fn record_chunk(&mut self, digest: &str, bytes: u64) {
-        self.chunks.extend(ChunkId::parse(digest).map(|chunk| (chunk, bytes)));
-    }
-
-    pub(super) fn remove_unreferenced_chunks(&mut self, dir: &Path) -> io::Result<()> {
-        let (ref_counts, chunks) = (&self.ref_counts, &mut self.chunks);
-        let unreferenced_chunks: Vec<_> =
-            chunks.keys().filter(|chunk| !ref_counts.contains_key(*chunk)).copied().collect();
-        for chunk in unreferenced_chunks {
-            chunks.remove(&chunk);
-            remove_file(&dir.join(CHUNKS_DIR).join(chunk.to_string()))?;
+    ) -> io::Result<()> {
+        if let Some(state) = self.chunks.get_mut(chunk) {
+            fs::rename(file, dir.join(CHUNKS_DIR).join(chunk.to_string()))?;
+            state.set_size(bytes);
         }
         Ok(())
     }
 
+    /// Records a chunk that was found on disk. [`Self::remove_unreferenced_chunks`] must follow.
+    pub(super) fn record_chunk(&mut self, digest: &str, bytes: u64) {
+        if let Some(chunk) = ChunkId::parse(digest) {
+            self.chunks.entry(chunk).or_default().set_size(bytes);
+        }
+    }
+
+    pub(super) fn remove_unreferenced_chunks(&mut self, dir: &Path) -> io::Result<()> {
+        let mut unreferenced_chunks = self.chunks.extract_if(.., |_, state| state.ref_count == 0);
+        unreferenced_chunks
+            .try_for_each(|(chunk, _)| remove_file(&dir.join(CHUNKS_DIR).join(chunk.to_string())))
+    }
+
     pub(super) fn is_referenced(&self, digest: &str) -> bool {
-        ChunkId::parse(digest).is_some_and(|chunk| self.ref_counts.contains_key(&chunk))
+        ChunkId::parse(digest)
+            .and_then(|chunk| self.chunks.get(&chunk))
+            .is_some_and(|state| state.ref_count > 0)
     }
 }
 

@@ -4,14 +4,17 @@
 //! entry, so identical layers in different images yield identical chunks. Manifests may come from other nodes
 //! and are untrusted: validation enforces size limits and rejects paths and links that escape the archive.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
+use std::fs::File;
+use std::io::{self, BufReader, Read, Seek};
 use std::path::{Component, Path};
+use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 use temps_core::model::{Artifact, ArtifactKind};
 
 use super::chunk_id::ChunkId;
-use super::is_digest;
+use super::{hash_reader, is_digest};
 
 /// Maximum uncompressed size of a chunk.
 pub(super) const MAX_CHUNK_BYTES: usize = 4 * 1024 * 1024;
@@ -62,7 +65,8 @@ pub(crate) struct Entry {
 /// What the store's index knows about an image.
 #[derive(Clone, Debug, Default)]
 pub(super) struct ImageParts {
-    pub(super) chunks: BTreeSet<ChunkId>,
+    /// Sorted and distinct.
+    pub(super) chunks: Arc<[ChunkId]>,
     /// The digests of its layers and its configuration.
     pub(super) blobs: BTreeSet<String>,
 }
@@ -87,10 +91,10 @@ pub(crate) enum EntryKind {
 }
 
 /// A reference to one chunk of a file.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) struct ChunkRef {
-    /// SHA-256 of the stored, compressed bytes, in hex.
-    pub(crate) digest: String,
+    /// SHA-256 of the stored, compressed bytes.
+    pub(crate) digest: ChunkId,
     /// Compressed size in bytes.
     pub(crate) bytes: u64,
     /// Uncompressed size in bytes.
@@ -111,23 +115,31 @@ impl Manifest {
         let files = self.entries.iter().filter(|entry| entry.kind == EntryKind::File);
         let blobs = files.filter_map(|entry| blob_digest(&entry.name));
         ImageParts {
-            chunks: self.chunk_refs().filter_map(|chunk| ChunkId::parse(&chunk.digest)).collect(),
+            chunks: self.chunks().iter().map(|chunk| chunk.digest).collect(),
             blobs: blobs.map(str::to_owned).collect(),
         }
     }
 
-    /// Parses and validates a manifest. The caller must have verified its digest.
-    ///
-    /// # Errors
-    /// Returns the reason if the manifest is invalid.
-    pub(crate) fn parse(bytes: &[u8]) -> Result<Self, String> {
-        if bytes.len() as u64 > MAX_MANIFEST_BYTES {
-            return Err(format!("the manifest is larger than {MAX_MANIFEST_BYTES} bytes"));
+    /// Reads the manifest with this digest. The inner error is the reason why the file is not that, or is invalid.
+    pub(super) fn read(path: &Path, digest: &str) -> io::Result<Result<Self, String>> {
+        let mut file = File::open(path)?;
+        if file.metadata()?.len() > MAX_MANIFEST_BYTES {
+            return Ok(Err(format!("the manifest is larger than {MAX_MANIFEST_BYTES} bytes")));
         }
-        let manifest: Self =
-            serde_json::from_slice(bytes).map_err(|error| format!("the JSON cannot be parsed ({error})"))?;
-        manifest.validate()?;
+        let manifest = Self::parse(BufReader::new(&file))?;
+        file.rewind()?;
+        if manifest.is_ok() && hash_reader(&file)? != digest {
+            return Ok(Err("the manifest does not match its digest".to_owned()));
+        }
         Ok(manifest)
+    }
+
+    fn parse(json: impl Read) -> io::Result<Result<Self, String>> {
+        match serde_json::from_reader::<_, Self>(json) {
+            Ok(manifest) => Ok(manifest.validate().map(|()| manifest)),
+            Err(error) if error.is_io() => Err(error.into()),
+            Err(error) => Ok(Err(format!("the JSON cannot be parsed ({error})"))),
+        }
     }
 
     /// Checks that the manifest matches the image ID and total size that `artifact` declares.
@@ -145,19 +157,17 @@ impl Manifest {
         Ok(())
     }
 
-    /// Returns the distinct chunks with their compressed sizes.
-    pub(crate) fn chunks(&self) -> BTreeMap<&str, u64> {
-        self.chunk_refs().map(|chunk| (chunk.digest.as_str(), chunk.bytes)).collect()
-    }
-
-    /// Returns all chunk references in archive order.
-    pub(crate) fn chunk_refs(&self) -> impl Iterator<Item = &ChunkRef> {
-        self.entries.iter().flat_map(Entry::chunk_refs)
+    /// Returns the distinct chunks, sorted by digest.
+    pub(crate) fn chunks(&self) -> Vec<&ChunkRef> {
+        let mut chunks: Vec<_> = self.entries.iter().flat_map(Entry::chunk_refs).collect();
+        chunks.sort_unstable();
+        chunks.dedup();
+        chunks
     }
 
     /// Returns the total compressed size of the distinct chunks.
     pub(crate) fn stored_bytes(&self) -> u64 {
-        self.chunks().values().fold(0, |sum, bytes| sum.saturating_add(*bytes))
+        self.chunks().iter().fold(0, |sum, chunk| sum.saturating_add(chunk.bytes))
     }
 
     pub(super) fn validate(&self) -> Result<(), String> {
@@ -170,15 +180,12 @@ impl Manifest {
         if self.entries.len() > MAX_ENTRIES {
             return Err(format!("the archive has more than {MAX_ENTRIES} entries"));
         }
-        let mut chunk_sizes: BTreeMap<&str, (u64, u64)> = BTreeMap::new();
+
         for entry in &self.entries {
             entry.validate().map_err(|reason| format!("entry {:?}: {reason}", truncate_name(&entry.name)))?;
-            for chunk in entry.chunk_refs() {
-                let sizes = (chunk.bytes, chunk.size);
-                if *chunk_sizes.entry(&chunk.digest).or_insert(sizes) != sizes {
-                    return Err(format!("chunk {} has conflicting sizes", chunk.digest));
-                }
-            }
+        }
+        if let Some(pair) = self.chunks().windows(2).find(|pair| pair[0].digest == pair[1].digest) {
+            return Err(format!("chunk {} has conflicting sizes", pair[0].digest));
         }
         Ok(())
     }
@@ -235,9 +242,6 @@ impl Entry {
         }
         let mut size: u64 = 0;
         for chunk in self.chunk_refs() {
-            if !is_digest(&chunk.digest) {
-                return Err("a chunk has an invalid digest".to_owned());
-            }
             let size_is_valid = (1..=MAX_CHUNK_BYTES as u64).contains(&chunk.size)
                 && (1..=MAX_STORED_CHUNK_BYTES).contains(&chunk.bytes);
             if !size_is_valid {

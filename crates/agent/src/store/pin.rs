@@ -6,7 +6,6 @@ use std::io::{self, Read, Write};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
-use sha2::{Digest, Sha256};
 use temps_core::model::{Artifact, ArtifactKind};
 
 use super::chunk_id::ChunkId;
@@ -22,6 +21,8 @@ use crate::files;
 pub(crate) struct ChunkPin {
     store: Arc<Store>,
     chunks: Mutex<BTreeSet<ChunkId>>,
+    /// The chunks of a whole image, shared with the index.
+    image_chunks: Arc<[ChunkId]>,
     /// The [list](super::progress) that tells other nodes about the chunks, if they are for a new image.
     progress_list: Option<String>,
     /// The total size of the chunks that [`Self::put`] added to the store.
@@ -30,7 +31,13 @@ pub(crate) struct ChunkPin {
 
 impl ChunkPin {
     pub(crate) fn new(store: Arc<Store>) -> Self {
-        Self { store, chunks: Mutex::default(), progress_list: None, new_bytes: AtomicU64::new(0) }
+        Self {
+            store,
+            chunks: Mutex::default(),
+            image_chunks: Arc::default(),
+            progress_list: None,
+            new_bytes: AtomicU64::new(0),
+        }
     }
 
     /// Creates a pin for storing the engine's image `image_id`. Other nodes can [follow](Store::follow_export).
@@ -47,16 +54,13 @@ impl ChunkPin {
         {
             let mut index = pin.store.index();
             let Some(StoredArtifact::Image { parts, .. }) = index.get(digest) else { return Ok(None) };
-            let chunks = parts.chunks.clone();
-            index.add_refs(chunks.iter());
-            pin.chunks = Mutex::new(chunks);
+            pin.image_chunks = Arc::clone(&parts.chunks);
+            index.add_refs(pin.image_chunks.iter());
         }
-        let bytes = match fs::read(pin.store.dir.join(IMAGES_DIR).join(digest)) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
-            result => result?,
+        let manifest = match Manifest::read(&pin.store.dir.join(IMAGES_DIR).join(digest), digest) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => None,
+            result => result?.ok(),
         };
-        let manifest = Manifest::parse(&bytes).ok();
-        let manifest = manifest.filter(|_| hex::encode(Sha256::digest(&bytes)) == digest);
         if manifest.is_none() {
             pin.store.evict_corrupt(digest);
         }
@@ -64,10 +68,8 @@ impl ChunkPin {
     }
 
     /// Pins a chunk, which need not be stored yet.
-    pub(super) fn hold(&self, digest: &str) {
-        if let Some(chunk) = ChunkId::parse(digest)
-            && self.chunks.lock().unwrap_or_else(PoisonError::into_inner).insert(chunk)
-        {
+    pub(super) fn hold(&self, chunk: ChunkId) {
+        if self.chunks.lock().unwrap_or_else(PoisonError::into_inner).insert(chunk) {
             self.store.index().add_refs([&chunk].into_iter());
         }
     }
@@ -75,15 +77,15 @@ impl ChunkPin {
     /// Pins a file of a stored image for use in another image. That image must be pinned during the call.
     pub(crate) fn reuse(&self, entry: &Entry) {
         for chunk in entry.chunk_refs() {
-            self.hold(&chunk.digest);
+            self.hold(chunk.digest);
             self.announce(&chunk.digest, chunk.bytes);
         }
     }
 
     /// Stores and pins a chunk, and returns its digest.
-    pub(super) fn put(&self, chunk: &[u8]) -> io::Result<String> {
-        let (digest, bytes) = (hex::encode(Sha256::digest(chunk)), chunk.len() as u64);
-        self.hold(&digest);
+    pub(super) fn put(&self, chunk: &[u8]) -> io::Result<ChunkId> {
+        let (digest, bytes) = (ChunkId::of(chunk), chunk.len() as u64);
+        self.hold(digest);
         let stored_size = self.store.index().chunk_size(&digest);
         if stored_size != Some(bytes)
             || !fs::File::open(self.store.chunk_path(&digest)).is_ok_and(|file| has_content(file, chunk))
@@ -101,14 +103,14 @@ impl ChunkPin {
 
     pub(crate) fn has_chunks_of(&self, entry: &Entry) -> bool {
         let index = self.store.index();
-        entry.chunk_refs().all(|chunk| index.chunk_size(&chunk.digest).is_some())
+        entry.chunk_refs().all(|chunk| index.has_chunk(&chunk.digest))
     }
 
     pub(crate) fn new_bytes(&self) -> u64 {
         self.new_bytes.load(Ordering::Relaxed)
     }
 
-    fn announce(&self, digest: &str, bytes: u64) {
+    fn announce(&self, digest: &ChunkId, bytes: u64) {
         if let Some(list) = &self.progress_list {
             self.store.progress_lists.append(list, digest, bytes);
         }
@@ -126,7 +128,7 @@ impl ChunkPin {
         }
         buffer.clear();
         file.read_to_end(buffer)?;
-        Ok(hex::encode(Sha256::digest(buffer)) == chunk.digest)
+        Ok(ChunkId::of(buffer) == chunk.digest)
     }
 
     /// Stores the manifest of an image whose chunks are all pinned.
@@ -181,7 +183,7 @@ impl Drop for ChunkPin {
             self.store.progress_lists.close(list);
         }
         let chunks = self.chunks.get_mut().unwrap_or_else(PoisonError::into_inner);
-        self.store.index().release_refs(&self.store.dir, chunks.iter());
+        self.store.index().release_refs(&self.store.dir, chunks.iter().chain(&*self.image_chunks));
     }
 }
 

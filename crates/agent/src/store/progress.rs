@@ -3,7 +3,7 @@
 //! The storing node keeps a list of the chunks so far, one line each, which other nodes read like an artifact. This
 //! only saves time: they fetch the finished image as usual, and find most of its chunks present.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::io::{self, Write};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -15,13 +15,15 @@ use temps_core::model::NodeId;
 
 use super::fetch::{Downloader, with_idle_timeout};
 use super::manifest::MAX_MANIFEST_BYTES;
-use super::{ChunkPin, Fetch, Store, StoreError, is_digest};
+use super::{ChunkId, ChunkPin, Fetch, Store, StoreError};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// A digest, a space, a size of ten digits and a line feed.
+const LINE_BYTES: usize = 76;
 
 /// The lists of the images that this node is storing, by [`list_digest`].
 #[derive(Debug, Default)]
-pub(super) struct ProgressLists(Mutex<HashMap<String, Vec<u8>>>);
+pub(super) struct ProgressLists(Mutex<HashMap<String, Vec<(ChunkId, u32)>>>);
 
 /// Returns the name under which other nodes read the list of an image.
 pub(super) fn list_digest(image_id: &str) -> String {
@@ -37,21 +39,25 @@ impl ProgressLists {
         self.lock().remove(list);
     }
 
-    pub(super) fn append(&self, list: &str, digest: &str, bytes: u64) {
-        if let Some(lines) = self.lock().get_mut(list) {
-            let _ = writeln!(lines, "{digest} {bytes}");
+    pub(super) fn append(&self, list: &str, chunk: &ChunkId, bytes: u64) {
+        if let Some(chunks) = self.lock().get_mut(list) {
+            chunks.extend(u32::try_from(bytes).map(|bytes| (*chunk, bytes)));
         }
     }
 
     pub(super) fn size_of(&self, list: &str) -> Option<u64> {
-        self.lock().get(list).map(|lines| lines.len() as u64)
+        self.lock().get(list).map(|chunks| (chunks.len() * LINE_BYTES) as u64)
     }
 
     pub(super) fn read(&self, list: &str, offset: u64) -> Option<Bytes> {
-        Some(Bytes::copy_from_slice(self.lock().get(list)?.get(usize::try_from(offset).ok()?..)?))
+        let (offset, mut lines) = (usize::try_from(offset).ok()?, Vec::new());
+        for (chunk, bytes) in self.lock().get(list)?.get(offset / LINE_BYTES..)? {
+            let _ = writeln!(lines, "{chunk} {bytes:010}");
+        }
+        lines.get(offset % LINE_BYTES..).map(Bytes::copy_from_slice)
     }
 
-    fn lock(&self) -> MutexGuard<'_, HashMap<String, Vec<u8>>> {
+    fn lock(&self) -> MutexGuard<'_, HashMap<String, Vec<(ChunkId, u32)>>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -74,10 +80,9 @@ impl Store {
                 Err(error) => break error.into(),
             };
             offset += lines.len() as u64;
-            let chunks: Vec<_> = lines.lines().filter_map(parse_line).collect();
-            for (digest, _) in &chunks {
-                pin.hold(digest);
-            }
+            let chunks: BTreeMap<_, _> = lines.lines().filter_map(parse_line).collect();
+            chunks.keys().for_each(|chunk| pin.hold(*chunk));
+            let chunks = chunks.iter().map(|(chunk, bytes)| (chunk, *bytes)).collect();
             if let Err(error) = self.fetch_chunks(chunks, &downloader).await {
                 break error;
             }
@@ -100,7 +105,7 @@ async fn read_lines(fetch: &dyn Fetch, node: NodeId, list: &str, offset: u64) ->
     String::from_utf8(lines).map_err(io::Error::other)
 }
 
-fn parse_line(line: &str) -> Option<(&str, u64)> {
-    let (digest, bytes) = line.split_once(' ').filter(|(digest, _)| is_digest(digest))?;
-    Some((digest, bytes.parse().ok()?))
+fn parse_line(line: &str) -> Option<(ChunkId, u64)> {
+    let (digest, bytes) = line.split_once(' ')?;
+    Some((ChunkId::parse(digest)?, bytes.parse().ok()?))
 }

@@ -1,13 +1,11 @@
 //! Rebuilds the store's index from disk at startup.
 
-use std::fs::{self, File};
-use std::io::{self, Read};
+use std::fs;
+use std::io;
 use std::path::Path;
 
-use sha2::{Digest, Sha256};
-
 use super::index::{Index, StoredArtifact};
-use super::manifest::{MAX_MANIFEST_BYTES, Manifest};
+use super::manifest::{ChunkRef, Manifest};
 use super::{CHUNKS_DIR, IMAGES_DIR, INCOMING_DIR, PARTIAL_CHUNKS_DIR, PARTIAL_DIR, is_digest};
 use crate::files;
 
@@ -27,19 +25,19 @@ pub(super) fn load_index(dir: &Path) -> io::Result<Index> {
     }
     for (name, bytes) in list_digest_files(&dir.join(IMAGES_DIR))? {
         let path = dir.join(IMAGES_DIR).join(&name);
-        let Some(manifest) = read_manifest(&path, &name)? else {
+        let Ok(manifest) = Manifest::read(&path, &name)? else {
             tracing::warn!(digest = name, "stored image manifest is corrupt");
             fs::remove_file(path)?;
             continue;
         };
-        let chunk_sizes = manifest.chunks();
-        for (chunk, size) in &chunk_sizes {
-            if index.chunk_size(chunk).is_some_and(|actual| actual != *size) {
-                tracing::warn!(digest = chunk, "stored chunk is corrupt");
-                index.evict_corrupt(dir, chunk)?;
+        let chunks = manifest.chunks();
+        for ChunkRef { digest, bytes, .. } in &chunks {
+            if index.chunk_size(digest).is_some_and(|actual| actual != *bytes) {
+                tracing::warn!(%digest, "stored chunk is corrupt");
+                index.evict_corrupt(dir, &digest.to_string())?;
             }
         }
-        let is_complete = chunk_sizes.keys().all(|chunk| index.chunk_size(chunk).is_some());
+        let is_complete = chunks.iter().all(|chunk| index.has_chunk(&chunk.digest));
         if is_complete {
             index.add(dir, &name, StoredArtifact::Image { bytes, parts: manifest.parts() });
         } else {
@@ -48,7 +46,7 @@ pub(super) fn load_index(dir: &Path) -> io::Result<Index> {
         }
     }
     for (name, _) in list_digest_files(&dir.join(PARTIAL_DIR))? {
-        if let Some(manifest) = read_manifest(&dir.join(PARTIAL_DIR).join(&name), &name)? {
+        if let Ok(manifest) = Manifest::read(&dir.join(PARTIAL_DIR).join(&name), &name)? {
             index.begin_image(&name, manifest.parts());
         }
     }
@@ -60,22 +58,6 @@ pub(super) fn load_index(dir: &Path) -> io::Result<Index> {
         }
     }
     Ok(index)
-}
-
-/// Reads the manifest at `path`. Returns `None` if the file is incomplete or not a manifest.
-fn read_manifest(path: &Path, digest: &str) -> io::Result<Option<Manifest>> {
-    let mut bytes = Vec::new();
-    let mut file = File::open(path)?;
-    // Only manifests start with `{`, so other files can be rejected after one byte.
-    (&mut file).take(1).read_to_end(&mut bytes)?;
-    if bytes != b"{" || file.metadata()?.len() > MAX_MANIFEST_BYTES {
-        return Ok(None);
-    }
-    file.take(MAX_MANIFEST_BYTES).read_to_end(&mut bytes)?;
-    if hex::encode(Sha256::digest(&bytes)) != digest {
-        return Ok(None);
-    }
-    Ok(Manifest::parse(&bytes).ok())
 }
 
 /// Lists the files in `dir` whose name is a digest, with their sizes.

@@ -28,8 +28,12 @@ fn valid_manifest() -> Value {
     })
 }
 
+fn parse_bytes(json: &[u8]) -> Result<Manifest, String> {
+    Manifest::parse(json).expect("read")
+}
+
 fn parse(value: &Value) -> Result<Manifest, String> {
-    Manifest::parse(&serde_json::to_vec(value).expect("JSON"))
+    parse_bytes(&serde_json::to_vec(value).expect("JSON"))
 }
 
 #[test]
@@ -37,7 +41,7 @@ fn accepts_exported_manifest() {
     let manifest = parse(&valid_manifest()).expect("accepted");
     assert_eq!(manifest.chunks().len(), 2);
     assert_eq!(manifest.stored_bytes(), 18);
-    let reparsed_manifest = Manifest::parse(&serde_json::to_vec(&manifest).expect("JSON")).expect("accepted");
+    let reparsed_manifest = parse_bytes(&serde_json::to_vec(&manifest).expect("JSON")).expect("accepted");
     assert_eq!(reparsed_manifest, manifest);
     let image_kind = |id: &str, total_bytes| ArtifactKind::Image {
         id: format!("sha256:{}", digest(id)),
@@ -109,8 +113,10 @@ fn rejects_unsafe_manifests() {
     let mut manifest = valid_manifest();
     manifest["entries"] = Value::Array(vec![entry; 100_001]);
     assert!(parse(&manifest).expect_err("refused").contains("entries"));
-    assert!(Manifest::parse(&vec![b' '; 81 << 20]).expect_err("refused").contains("bytes"));
-    assert!(Manifest::parse("[".repeat(1 << 20).as_bytes()).is_err());
+    let file = tempfile::NamedTempFile::new().expect("a file");
+    file.as_file().set_len(81 << 20).expect("extended");
+    assert!(Manifest::read(file.path(), "").expect("read").expect_err("refused").contains("bytes"));
+    assert!(parse_bytes("[".repeat(1 << 20).as_bytes()).is_err());
 }
 
 #[test]
@@ -142,10 +148,10 @@ fn parse_never_panics_on_mutated_input() {
                 }
             }
         }
-        if let Ok(manifest) = Manifest::parse(&bytes) {
+        if let Ok(manifest) = parse_bytes(&bytes) {
             // Every accepted manifest must be safe.
             assert!(manifest.entries.iter().all(|e| !e.name.starts_with('/') && !e.name.contains("..")));
-            assert!(manifest.chunk_refs().all(|p| p.size <= MAX_CHUNK_BYTES as u64));
+            assert!(manifest.chunks().iter().all(|p| p.size <= MAX_CHUNK_BYTES as u64));
         }
     }
 }

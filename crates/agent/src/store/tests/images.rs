@@ -31,7 +31,11 @@ fn manifest(chunks: &[&[u8]]) -> Manifest {
         size: 3,
         link: None,
         headers: Vec::new(),
-        chunks: vec![ChunkRef { digest: digest(chunk), bytes: chunk.len() as u64, size: 3 }],
+        chunks: vec![ChunkRef {
+            digest: crate::store::ChunkId::of(chunk),
+            bytes: chunk.len() as u64,
+            size: 3,
+        }],
     };
     let image = format!("sha256:{}", digest(&chunks.concat()));
     Manifest::new(image, chunks.iter().enumerate().map(entry).collect())
