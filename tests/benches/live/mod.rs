@@ -86,9 +86,15 @@ pub(super) fn run(console: Console, options: &Options) -> Result<Verdict> {
                     .collect::<Result<Vec<_>>>()
             })
         };
-        let (small, large) = (measure(300, SMALL_IMAGE_COUNT)?, measure(3_000, 1)?);
-        json["memory"] = report::summarize_memory(console, &small[0], &large[0]);
-        json["memory"]["later_deployments"] = json!(small[1..]);
+        let (mut small, mut large, mut later) = (Vec::new(), Vec::new(), Vec::new());
+        for round in 0..options.rounds {
+            let mut deployments = measure(300, if round == 0 { SMALL_IMAGE_COUNT } else { 1 })?;
+            later.extend(deployments.drain(1..));
+            small.extend(deployments);
+            large.extend(measure(3_000, 1)?);
+        }
+        json["memory"] = report::summarize_memory(console, &small, &large);
+        json["memory"]["later_deployments"] = json!(later);
     }
     Ok(Verdict { json, failures })
 }

@@ -83,11 +83,16 @@ pub(super) fn describe_memory(MemoryUse { build_node, idle_bytes, peak_bytes, ..
     format!("built on {build_node}; idle {idle}, peak {peak}")
 }
 
-pub(super) fn summarize_memory(console: Console, small: &MemoryUse, large: &MemoryUse) -> Value {
+pub(super) fn summarize_memory(console: Console, small: &[MemoryUse], large: &[MemoryUse]) -> Value {
     let highest_peak = |memory: &MemoryUse| largest(memory.peak_bytes.iter().copied());
-    let ratio = highest_peak(large) / highest_peak(small);
-    console.print(&format!("  ratio of the highest peaks: {ratio:.2}  {}", Target::AtMost(1.0).judge(ratio)));
-    json!({ "images": [small, large], "peak_ratio": ratio })
+    let [small_peak, large_peak] =
+        [small, large].map(|rounds| median(rounds.iter().map(highest_peak).collect()));
+    let ratio = large_peak / small_peak;
+    console.print(&format!(
+        "\nmedians of the highest peaks: {small_peak:.1} and {large_peak:.1} MB, ratio {ratio:.3}  {}",
+        Target::AtMost(1.0).judge(ratio)
+    ));
+    json!({ "images": small.iter().chain(large).collect::<Vec<_>>(), "peak_ratio": ratio })
 }
 
 impl Target {
