@@ -116,12 +116,7 @@ impl DockerBuilder {
             }
             Source::Image { reference, id, .. } => {
                 log.write_status(&format!("storing {reference} ({id})"));
-                self.export_image(id, task, on_built, log).await.map_err(|error| match error {
-                    BuildFailure::Failed(reason) => BuildFailure::Failed(format!(
-                        "{reason}; deploy `{reference}` again to look up its current image"
-                    )),
-                    BuildFailure::Transient(reason) => BuildFailure::Transient(reason),
-                })
+                self.export_image(id, task, on_built, log).await
             }
             Source::Build { context, dockerfile, timeout, options } => {
                 // Free up space by removing unused images first.
@@ -148,11 +143,15 @@ impl DockerBuilder {
             .images
             .export_with_report(id, &task.cache_scope, on_built, |message| log.write_status(message))
             .await;
-        result.map_err(|error| match error {
-            ExportError::Transient(reason) => BuildFailure::Transient(reason),
-            ExportError::NotFound(_) | ExportError::NoRoom(_) | ExportError::Failed(_) => {
-                BuildFailure::Failed(error.to_string())
-            }
+        result.map_err(|error| match (error, &task.source) {
+            (ExportError::Transient(reason), _) => BuildFailure::Transient(reason),
+            (
+                error @ (ExportError::NotFound(_) | ExportError::Failed(_)),
+                Source::Image { reference, .. },
+            ) => BuildFailure::Failed(format!(
+                "{error}; deploy `{reference}` again to look up its current image"
+            )),
+            (error, _) => BuildFailure::Failed(error.to_string()),
         })
     }
 

@@ -82,7 +82,7 @@ pub(super) struct Blob {
 
 /// Returns the ID of the image that a patched image stands for.
 pub(super) fn original_id(image: &ImageInspect) -> Option<&String> {
-    image.config.as_ref()?.labels.as_ref()?.get(ORIGINAL_LABEL)
+    image.config.as_ref()?.labels.as_ref()?.get(ORIGINAL_LABEL).filter(|id| hex_digest(id).is_some())
 }
 
 /// Returns the layers of an engine's image that has a [`patched_config`].

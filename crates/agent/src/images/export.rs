@@ -24,6 +24,10 @@ pub enum ExportError {
     /// The engine is unavailable; the export should be retried.
     #[error("{0}")]
     Transient(String),
+    #[error(
+        "the image is, or is built on, a patched copy that contains files of earlier releases; use the original, {0}"
+    )]
+    Patched(String),
     #[error(transparent)]
     NoRoom(#[from] InsufficientSpace),
     #[error("the image cannot be exported: {0}")]
@@ -70,9 +74,7 @@ impl ImageManager {
             return self.stored_release_image(id).ok_or_else(|| ExportError::NotFound(id.to_owned()));
         };
         if let Some(original) = archive::original_id(&details) {
-            return Err(ExportError::Failed(format!(
-                "it is a patched copy that contains files of earlier releases; use the original image {original}"
-            )));
+            return Err(ExportError::Patched(original.clone()));
         }
         let layers = archive::inspected_layers(&details);
         let blobs = self.open_blobs(id, &layers).await?;

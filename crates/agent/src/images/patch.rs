@@ -57,10 +57,11 @@ impl Removed {
         let hasher = RandomState::new();
         let mut directories = HashSet::from([hasher.hash_one(Path::new(""))]);
         while let Some(file) = lower.next_file()? {
-            // Such a path may lead through a symbolic link.
-            let lacks_directory =
-                file.path.parent().is_some_and(|parent| !directories.contains(&hasher.hash_one(parent)));
-            if lacks_directory || self.contains(&file.path) {
+            let is_listed = |directory: &Path| directories.contains(&hasher.hash_one(directory));
+            // Otherwise, a path may lead through a symbolic link.
+            let is_plain = file.path.parent().is_none_or(is_listed)
+                && (file.kind == FileKind::Directory || !is_listed(&file.path));
+            if !is_plain || self.contains(&file.path) {
                 return Err(unsupported("a removed file may also exist in a lower layer"));
             }
             if file.kind == FileKind::Directory {
@@ -191,7 +192,7 @@ fn changed_whiteouts() -> io::Error {
 }
 
 fn changed_links() -> io::Error {
-    unsupported("the hard links to an unchanged file have changed")
+    unsupported("a hard link was added or removed")
 }
 
 #[cfg(test)]

@@ -130,7 +130,7 @@ impl LoadedImage {
         let layers = self.equivalent_layers(count).ok_or_else(|| unsupported("it has no earlier version"))?;
         let (old, new) = (self.stored.layer_entries()[index], image.layer_entries());
         // The patches of lower layers count too.
-        let stack = &layers[index..];
+        let stack = layers.get(index..).unwrap_or_default();
         if stack.len() > MAX_PATCHES
             || stack.iter().map(|layer| layer.size).sum::<u64>() > new[index].size / 2 * 3
         {

@@ -8,7 +8,7 @@ use futures_util::TryStreamExt;
 use sha2::{Digest, Sha256};
 use temps_core::model::{Artifact, NodeId};
 
-use crate::support::Fixture;
+use crate::support::{Fixture, image_id};
 use crate::transfer::FakePeers;
 
 /// The third of its four layers is large. Its files all have the same time, so only `CHANGE` makes versions differ.
@@ -72,11 +72,16 @@ impl Versions<'_> {
             self.runner.images.prune_images(&self.runner.store.list()).await.expect("pruned");
         }
         assert_eq!(list_files(self.runner, &name).await, expected, "after `{change}`");
-        self.images.push(image);
         self.runner.docker.image_history(&name).await.expect("the history fits the layers");
         let details = self.runner.docker.inspect_image(&name).await.expect("the image exists");
         assert_eq!(details.config.and_then(|config| config.cmd), Some(vec!["/tool".to_owned()]));
-        details.root_fs.and_then(|root| root.layers).expect("layers").len() - 4
+        let patch_count = details.root_fs.and_then(|root| root.layers).expect("layers").len() - 4;
+        if patch_count > 0 {
+            let error = self.runner.images.export(&name).await.expect_err("it has files of earlier versions");
+            assert!(error.to_string().contains(image_id(&image)), "{error}");
+        }
+        self.images.push(image);
+        patch_count
     }
 }
 

@@ -69,8 +69,9 @@ fn refuses_an_old_layer_that_could_leave_something_behind() {
 
 #[test]
 fn refuses_to_hide_what_a_lower_layer_may_have() {
-    for lower in [vec![file("./z")], vec![entry(Symlink, "a", "."), file("a/z")]] {
-        assert_eq!(patch([&lower, &[file("z")], &[]]).unwrap_err().kind(), io::ErrorKind::Unsupported);
+    let behind_link = [entry(Directory, "a", ""), entry(Symlink, "a", "."), file("a/z")];
+    for lower in [&[file("./z")], &behind_link[1..], &behind_link] {
+        assert_eq!(patch([lower, &[file("z")], &[]]).unwrap_err().kind(), io::ErrorKind::Unsupported);
     }
     assert_eq!(patch([&[entry(Directory, "./", ""), file("z-2")], &[file("z")], &[]]).unwrap(), [".wh.z"]);
 }
