@@ -131,9 +131,10 @@ impl LoadedImage {
         let (old, new) = (self.stored.layer_entries()[index], image.layer_entries());
         // The patches of lower layers count too.
         let stack = layers.get(index..).unwrap_or_default();
-        if stack.len() > MAX_PATCHES
-            || stack.iter().map(|layer| layer.size).sum::<u64>() > new[index].size / 2 * 3
-        {
+        if stack.len() > MAX_PATCHES {
+            return Err(unsupported(format!("the image has {MAX_PATCHES} patches already")));
+        }
+        if stack.iter().map(|layer| layer.size).sum::<u64>() > new[index].size / 2 * 3 {
             return Err(unsupported("the engine would keep too many replaced files"));
         }
         let max_bytes = new[index].size / 4;

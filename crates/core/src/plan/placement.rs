@@ -7,7 +7,7 @@ use super::evict::should_evict;
 use super::goal::{Goal, occupies_slot};
 use crate::command::Action;
 use crate::model::{
-    ArtifactKind, ClusterState, Environment, InstanceGroup, Node, NodeId, Release, ReleaseId,
+    ArtifactKind, ClusterState, Environment, InstanceGroup, Node, NodeId, Release, ReleaseId, Source,
 };
 use crate::nodes::capacity;
 
@@ -251,9 +251,10 @@ pub(super) fn pick_builder(
     environment: &Environment,
     release: &Release,
 ) -> Option<NodeId> {
+    let is_built = |id| state.releases.get(id).is_some_and(|r| matches!(r.source, Source::Build { .. }));
     let last_builder = state
         .deployments_of(environment.id)
-        .filter(|d| d.builder.is_some())
+        .filter(|d| d.builder.is_some() && is_built(&d.to))
         .max_by_key(|d| d.id)
         .and_then(|d| d.builder);
     let is_last_builder = |node: &&Node| Some(node.id) == last_builder && !node.unreachable;

@@ -293,6 +293,25 @@ fn release_with_volumes_starts_all_instances_on_one_node() {
 }
 
 #[test]
+fn exporting_an_image_elsewhere_does_not_move_builds_from_their_cache() {
+    let mut cluster = Cluster::with_containers();
+    let pulled = Source::Image { reference: "app".to_owned(), id: "id".to_owned(), node: NodeId(3) };
+    let builders = [build_source('a'), pulled, build_source('b')].map(|source| {
+        cluster.deploy_with(source, web_spec(1));
+        cluster.plan();
+        let deployment = *cluster.state.deployments.keys().next_back().unwrap();
+        let node = cluster.state.deployments[&deployment].builder.unwrap();
+        cluster.observe(
+            node,
+            Observation::BuildFailed { deployment, reason: "failed".to_owned(), log_tail: Vec::new() },
+        );
+        cluster.plan();
+        node
+    });
+    assert_eq!(builders, [N1, NodeId(3), N1]);
+}
+
+#[test]
 fn image_runs_only_on_matching_architecture() {
     let arm64 = || Some("arm64".to_owned());
     let mut cluster = Cluster::with_containers();
