@@ -295,7 +295,11 @@ fn release_with_volumes_starts_all_instances_on_one_node() {
 #[test]
 fn exporting_an_image_elsewhere_does_not_move_builds_from_their_cache() {
     let mut cluster = Cluster::with_containers();
-    let pulled = Source::Image { reference: "app".to_owned(), id: "id".to_owned(), node: NodeId(3) };
+    let pulled = Source::Image {
+        reference: "app".to_owned(),
+        id: format!("sha256:{}", "c".repeat(64)),
+        node: NodeId(3),
+    };
     let builders = [build_source('a'), pulled, build_source('b')].map(|source| {
         cluster.deploy_with(source, web_spec(1));
         cluster.plan();
