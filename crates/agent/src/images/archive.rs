@@ -8,7 +8,7 @@ use bollard::models::ImageInspect;
 use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
 
-use crate::store::{ChunkPin, Entry, Manifest, blob_name, is_digest};
+use crate::store::{ChunkPin, Entry, Manifest, blob_name, is_digest, is_image_id};
 
 /// File that lists the archive's images in the legacy Docker format.
 pub(super) const MANIFEST_FILE: &str = "manifest.json";
@@ -80,15 +80,18 @@ pub(super) struct Blob {
     pub(super) size: u64,
 }
 
+pub(super) fn label<'a>(image: &'a ImageInspect, name: &str) -> Option<&'a String> {
+    image.config.as_ref()?.labels.as_ref()?.get(name)
+}
+
 /// Returns the ID of the image that a patched image stands for.
 pub(super) fn original_id(image: &ImageInspect) -> Option<&String> {
-    image.config.as_ref()?.labels.as_ref()?.get(ORIGINAL_LABEL).filter(|id| hex_digest(id).is_some())
+    label(image, ORIGINAL_LABEL).filter(|id| is_image_id(id))
 }
 
 /// Returns the layers of an engine's image that has a [`patched_config`].
 pub(super) fn patched_layers(image: &ImageInspect) -> Option<Vec<Blob>> {
-    let sizes = image.config.as_ref()?.labels.as_ref()?.get(LAYER_SIZES_LABEL)?;
-    let mut sizes = sizes.split(',');
+    let mut sizes = label(image, LAYER_SIZES_LABEL)?.split(',');
     let with_size = |digest| Some(Blob { digest, size: sizes.next()?.parse().ok()? });
     inspected_layers(image).into_iter().map(with_size).collect()
 }

@@ -22,7 +22,8 @@ pub(super) struct Blobs {
     pin: ChunkPin,
     /// Whether every node can read layers whose headers are stored separately.
     split_headers: bool,
-    layers: Vec<String>,
+    /// The digests of all the image's layers, from the bottom up.
+    pub(super) layers: Vec<String>,
     entries: Mutex<BTreeMap<String, Entry>>,
 }
 

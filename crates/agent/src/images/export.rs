@@ -91,7 +91,7 @@ impl ImageManager {
             false => Method::Save,
         };
         let mut artifact = match method {
-            Method::Push => self.export_by_push((id, &layers), size, &blobs, &mut report).await?,
+            Method::Push => self.export_by_push(id, size, &blobs, &mut report).await?,
             Method::Save | Method::SaveAndWarmUp => self.export_by_save(id, size, &blobs).await?,
         };
         if method == Method::SaveAndWarmUp {
@@ -131,8 +131,7 @@ impl ImageManager {
     /// Whether the engine can reach this process, and the image may get a temporary name. Removing an image's only name
     /// deletes the image, which must not happen to an operator's.
     async fn can_push(&self, image: &ImageInspect) -> bool {
-        let labels = image.config.as_ref().and_then(|config| config.labels.as_ref());
-        let is_ours = labels.and_then(|labels| labels.get(CLUSTER_LABEL)) == Some(&self.cluster);
+        let is_ours = archive::label(image, CLUSTER_LABEL) == Some(&self.cluster);
         let has_name =
             image.repo_tags.iter().chain(&image.repo_digests).flatten().any(|name| is_real_name(name));
         (is_ours || has_name) && matches!(Limitation::detect(&self.engine).await, Ok(None))
@@ -141,7 +140,7 @@ impl ImageManager {
     /// Reads the whole archive instead if the push fails.
     async fn export_by_push(
         &self,
-        (id, layers): (&str, &[String]),
+        id: &str,
         size: u64,
         blobs: &Arc<Blobs>,
         mut report: impl FnMut(&str) + Send,
@@ -155,7 +154,7 @@ impl ImageManager {
             Ok(registry) => registry,
             Err(error) => return fall_back(error).await,
         };
-        let push = self.push_missing_blobs(&mut registry, (id, layers), blobs);
+        let push = self.push_missing_blobs(&mut registry, id, blobs);
         let result = match push.and_then(|config| self.publish(id, config, blobs)).await {
             Ok(artifact) => Ok(artifact),
             Err(error) => fall_back(error).await,

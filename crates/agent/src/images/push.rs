@@ -57,16 +57,17 @@ impl ImageManager {
         format!("{}/{}-", self.repository, self.node)
     }
 
-    /// Adds the image's configuration and its missing `layers` to `blobs`. Returns the digest of the configuration.
+    /// Adds the image's configuration and its missing layers to `blobs`. Returns the digest of the configuration.
     pub(super) async fn push_missing_blobs(
         &self,
         registry: &mut Registry,
-        (id, layers): (&str, &[String]),
+        id: &str,
         blobs: &Blobs,
     ) -> io::Result<String> {
         // Except with containerd, the ID is the digest of the configuration.
         registry.want([id.to_owned()]);
         self.push(registry).await?;
+        let layers = &blobs.layers;
         let is_image = |manifest: &PushedManifest| {
             manifest.layers.len() == layers.len()
                 && manifest.layers.iter().all(|layer| layer.media_type.contains(".tar"))
