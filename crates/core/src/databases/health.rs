@@ -48,8 +48,10 @@ impl DatabaseView<'_> {
             (DatabaseProblem::BackupFailed, self.backup_failure().is_some()),
             (DatabaseProblem::TestFailed, store.backups.test_failure.is_some()),
         ];
+        // Only a primary measures the data, so after a failover the size is in the report of the previous one.
+        let data_bytes = self.parts().filter_map(|part| self.report(part)?.bytes).max().unwrap_or_default();
         let is_filling = |part: &DatabasePart| {
-            self.report(*part).and_then(|r| r.disk).is_some_and(|disk| disk.is_filling())
+            self.report(*part).and_then(|r| r.disk).is_some_and(|disk| disk.is_filling(data_bytes))
         };
         (conditions.into_iter().filter_map(|(problem, holds)| holds.then_some(problem)))
             .chain(self.copy_ids().filter(|id| has_primary && is_lost(id)).map(DatabaseProblem::StandbyLost))

@@ -88,10 +88,10 @@ impl DatabaseStore {
 }
 
 impl DiskSpace {
-    /// Whether less than a tenth, and less than 20 GiB, is free.
+    /// Whether less than a tenth is free, and too little for a database of this size to rewrite its tables and keep the WAL.
     #[must_use]
-    pub fn is_filling(self) -> bool {
-        self.free < (self.total / 10).min(20 << 30)
+    pub fn is_filling(self, data_bytes: u64) -> bool {
+        self.free < (self.total / 10).min(data_bytes.saturating_mul(2).clamp(4 << 30, 20 << 30))
     }
 
     /// Whether only a few WAL segments still fit.

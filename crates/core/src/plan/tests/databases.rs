@@ -207,9 +207,31 @@ fn reboot_waits_for_the_pools_and_the_switchover() {
 }
 
 #[test]
+fn free_space_is_judged_against_the_size_of_the_database() {
+    const GIB: u64 = 1 << 30;
+    for (data_bytes, free, total, is_filling) in [
+        (8 << 20, 16, 250, false),
+        (8 << 20, 3, 250, true),
+        (8 << 20, 3, 20, false),
+        (9 * GIB, 16, 250, true),
+        (200 * GIB, 21, 250, false),
+    ] {
+        let mut cluster = Cluster::with_database();
+        let primary = PartReport { bytes: Some(data_bytes), ..PartReport::default() };
+        let disk = Some(DiskSpace { free: free * GIB, total: total * GIB });
+        cluster.store(copy(1), StoreWrite::Report(Box::new(primary)));
+        cluster.store(copy(2), StoreWrite::Report(Box::new(PartReport { disk, ..PartReport::default() })));
+        cluster.advance(0);
+        let problem = cluster.database().database.problems.first().map(|open| open.problem);
+        let expected = is_filling.then_some(DatabaseProblem::DiskFilling(copy(2)));
+        assert_eq!(problem, expected, "{data_bytes} bytes, {free} of {total} GiB free");
+    }
+}
+
+#[test]
 fn filling_disk_is_reported_and_a_full_one_moves_the_primary() {
     let mut cluster = Cluster::with_database();
-    for (free, is_switching) in [(5 << 30, false), (0, true)] {
+    for (free, is_switching) in [(3 << 30, false), (0, true)] {
         let report = PartReport { disk: Some(DiskSpace { free, total: 100 << 30 }), ..PartReport::default() };
         cluster.store(copy(1), StoreWrite::Report(Box::new(report)));
         cluster.advance(0);
