@@ -1,9 +1,9 @@
-//! Compresses chunks and decompresses bundles, with zstd.
+//! Compresses chunks, and decompresses chunks and bundles, with zstd.
 
 use std::io::{self, BufRead, BufReader, Read};
 use std::sync::Mutex;
 
-use zstd::zstd_safe::{self, CCtx};
+use zstd::zstd_safe::{self, CCtx, DCtx, DParameter, InBuffer, OutBuffer, ResetDirective};
 
 use crate::mutex::lock;
 
@@ -20,7 +20,39 @@ pub(crate) fn compress(bytes: &[u8], level: i32, out: &mut Vec<u8>) -> io::Resul
     let mut idle_encoders = lock(&IDLE_ENCODERS);
     idle_encoders.push(context);
     idle_encoders.truncate(MAX_IDLE_ENCODERS);
-    result.map_err(|code| io::Error::other(zstd_safe::get_error_name(code)))
+    result.map_err(zstd_error)
+}
+
+/// Decodes straight into the caller's buffer, so it holds neither the whole input nor a window of its own.
+pub(crate) struct ChunkDecoder(DCtx<'static>);
+
+impl ChunkDecoder {
+    pub(crate) fn new() -> io::Result<Self> {
+        let mut context = DCtx::create();
+        context.set_parameter(DParameter::StableOutBuffer(true)).map_err(zstd_error)?;
+        Ok(Self(context))
+    }
+
+    /// Replaces the content of `out`. Returns `false` if the input is invalid, truncated, or exceeds the capacity of `out`.
+    pub(crate) fn decode(&mut self, mut input: impl BufRead, out: &mut Vec<u8>) -> io::Result<bool> {
+        self.0.reset(ResetDirective::SessionOnly).map_err(zstd_error)?;
+        out.clear();
+        let (mut out, mut is_complete) = (OutBuffer::around(out), false);
+        loop {
+            let mut part = InBuffer::around(input.fill_buf()?);
+            if part.src.is_empty() {
+                return Ok(is_complete);
+            }
+            let Ok(missing_bytes) = self.0.decompress_stream(&mut out, &mut part) else { return Ok(false) };
+            is_complete = missing_bytes == 0;
+            let length = part.pos();
+            input.consume(length);
+        }
+    }
+}
+
+fn zstd_error(code: usize) -> io::Error {
+    io::Error::other(zstd_safe::get_error_name(code))
 }
 
 /// Returns the content of a file, which is decompressed if it is in zstd's format.
@@ -35,10 +67,32 @@ pub(crate) fn decompress<'a>(file: impl Read + 'a) -> io::Result<Box<dyn Read + 
 
 #[cfg(test)]
 mod tests {
-    use super::compress;
+    use std::io::BufReader;
+
+    use super::{ChunkDecoder, compress};
 
     fn numbers(count: u64) -> String {
         (0..count).map(|number| (number * number).to_string()).collect()
+    }
+
+    #[test]
+    fn decoder_rejects_bad_input_and_stays_usable() {
+        let text = numbers(100_000).into_bytes();
+        let frame = zstd::bulk::compress(&text, 3).unwrap();
+        let frame_without_size = zstd::encode_all(text.as_slice(), 3).unwrap();
+        let mut decoder = ChunkDecoder::new().unwrap();
+        let mut decode = |input: &[u8], capacity| {
+            let mut out = Vec::with_capacity(capacity);
+            decoder.decode(BufReader::with_capacity(1000, input), &mut out).unwrap().then_some(out)
+        };
+        for frame in [frame, frame_without_size] {
+            let with_suffix = [&frame, &b"x"[..]].concat();
+            for input in [&frame[..frame.len() - 1], &frame[1..], &with_suffix, &frame.repeat(2), &[]] {
+                assert!(decode(input, text.len()).is_none(), "{} bytes", input.len());
+            }
+            assert!(decode(&frame, text.len() - 1).is_none());
+            assert!(decode(&frame, text.len()).unwrap() == text);
+        }
     }
 
     #[test]

@@ -9,6 +9,7 @@ mod chunk_id;
 mod chunk_reader;
 mod chunking;
 mod fetch;
+mod hash;
 mod index;
 mod manifest;
 mod pin;
@@ -17,7 +18,7 @@ mod scan;
 mod space;
 
 use std::collections::BTreeSet;
-use std::io::{self, Seek, SeekFrom};
+use std::io;
 use std::path::{Path, PathBuf};
 use std::pin::Pin;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -33,6 +34,7 @@ use tokio::sync::{Semaphore, watch};
 pub(crate) use chunk_reader::{ChunkReader, DamagedChunk};
 pub(crate) use chunking::{BLOCK_BYTES, content_bytes};
 pub use fetch::Fetch;
+pub(crate) use hash::{HashingReader, hash_file, hash_reader};
 pub(crate) use manifest::{ChunkRef, Entry, EntryKind, Manifest, blob_digest, blob_name, is_image_id};
 pub(crate) use pin::ChunkPin;
 pub(crate) use space::check as check_space;
@@ -203,16 +205,15 @@ impl Store {
             {
                 return Ok(None);
             }
-            file.seek(SeekFrom::Start(offset))?;
-            Ok(Some(file))
+            Ok(Some((file.metadata()?.len(), file)))
         };
-        let Some(file) = tokio::task::spawn_blocking(open).await?? else {
+        let Some((length, file)) = tokio::task::spawn_blocking(open).await?? else {
             // The requester will fall back to another node, and this node will fetch the chunk again.
             tracing::warn!(digest, "stored chunk is corrupt");
             self.evict_corrupt(digest);
             return Err(not_found_error());
         };
-        Ok(Box::pin(stream::read(file)))
+        Ok(Box::pin(stream::read_file(file, offset..length)))
     }
 
     /// Returns the path of an artifact or chunk, if it is stored.
@@ -334,17 +335,6 @@ fn check_digest(digest: &str) -> Result<(), StoreError> {
 
 async fn sync_dir(dir: PathBuf) -> io::Result<()> {
     tokio::task::spawn_blocking(move || files::sync_dir(&dir)).await.map_err(io::Error::other)?
-}
-
-/// Returns the SHA-256 digest of a file.
-pub(crate) async fn hash_file(path: PathBuf) -> io::Result<String> {
-    tokio::task::spawn_blocking(move || hash_reader(std::fs::File::open(path)?)).await?
-}
-
-pub(crate) fn hash_reader(mut reader: impl io::Read) -> io::Result<String> {
-    let mut hash = Sha256::new();
-    io::copy(&mut reader, &mut hash)?;
-    Ok(hex::encode(hash.finalize()))
 }
 
 #[cfg(test)]

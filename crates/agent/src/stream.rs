@@ -1,12 +1,15 @@
 //! Connects asynchronous streams to blocking code.
 //!
-//! Each stream takes one blocking task. With a task for each read or write, as in `tokio::fs`, the thread pool of a busy
+//! Each stream takes at most one blocking task. With a task for each read or write, as in `tokio::fs`, the thread pool of a busy
 //! machine grows for as long as a transfer lasts, and the allocator keeps memory for every thread.
 
-use std::io::{self, BufRead, Read, Write};
+use std::fs::File;
+use std::io::{self, BufRead, IoSliceMut, Read, Seek, SeekFrom, Write};
+use std::ops::Range;
 
 use bytes::{Buf, Bytes};
 use futures_util::{Stream, StreamExt};
+use rustix::io::{ReadWriteFlags, preadv2};
 use tokio::sync::mpsc;
 
 /// Maximum size of a part that is written. For larger buffers, the allocator keeps megabytes per thread and size.
@@ -66,8 +69,37 @@ impl Read for PartReader {
     }
 }
 
+/// Streams a range of a file. It takes no thread for as long as the data is in the page cache.
+pub(crate) fn read_file(file: File, range: Range<u64>) -> impl Stream<Item = io::Result<Bytes>> + Send {
+    let (mut file, mut offset) = (Some(file), range.start);
+    let next_parts = move || {
+        let remaining_bytes = range.end.checked_sub(offset).filter(|bytes| *bytes > 0)?;
+        let part = if let Some(part) = read_cached(file.as_ref()?, offset, remaining_bytes) {
+            offset += part.len() as u64;
+            Ok(part)
+        } else {
+            let mut file = file.take()?;
+            match file.seek(SeekFrom::Start(offset)) {
+                Ok(_) => return Some(read(file.take(remaining_bytes)).left_stream()),
+                Err(error) => Err(error),
+            }
+        };
+        Some(futures_util::stream::iter([part]).right_stream())
+    };
+    futures_util::stream::iter(std::iter::from_fn(next_parts)).flatten()
+}
+
+/// Returns `None` if the read would block or has failed, or if the file system does not support this.
+fn read_cached(file: &File, offset: u64, max_bytes: u64) -> Option<Bytes> {
+    let mut part = vec![0; PART_BYTES];
+    part.truncate(usize::try_from(max_bytes).unwrap_or(usize::MAX));
+    let length = preadv2(file, &mut [IoSliceMut::new(&mut part)], offset, ReadWriteFlags::NOWAIT).ok()?;
+    part.truncate(length);
+    (length > 0).then(|| part.into())
+}
+
 /// Streams a blocking reader. It takes no thread until the stream is polled.
-pub(crate) fn read(mut reader: impl Read + Send + 'static) -> impl Stream<Item = io::Result<Bytes>> + Send {
+fn read(mut reader: impl Read + Send + 'static) -> impl Stream<Item = io::Result<Bytes>> + Send {
     let start = async move {
         // The stream allocates the buffers, or else every thread of the pool would come to keep some.
         let (buffer_tx, mut buffer_rx) = mpsc::channel(MAX_QUEUED_PARTS);
@@ -125,8 +157,28 @@ mod tests {
     use std::io::{Cursor, Read, Write};
 
     use futures_util::{StreamExt, TryStreamExt};
+    use nix::fcntl::{PosixFadviseAdvice, posix_fadvise};
 
-    use super::{PART_BYTES, pipe, read};
+    use super::{PART_BYTES, pipe, read, read_file};
+
+    #[tokio::test]
+    async fn file_arrives_whole_if_it_leaves_the_cache_midway() {
+        let content: Vec<u8> = (0..=250).cycle().take(100 * PART_BYTES).collect();
+        let mut file = tempfile::tempfile().unwrap();
+        file.write_all(&content).and_then(|()| file.sync_all()).unwrap();
+        for end in [content.len() - 3, content.len() + 3] {
+            for cached_count in [200, 2, 0] {
+                let mut stream = std::pin::pin!(read_file(file.try_clone().unwrap(), 7..end as u64).fuse());
+                let mut parts: Vec<_> = stream.by_ref().take(cached_count).try_collect().await.unwrap();
+                posix_fadvise(&file, 0, 0, PosixFadviseAdvice::POSIX_FADV_DONTNEED).unwrap();
+                parts.extend(stream.try_collect::<Vec<_>>().await.unwrap());
+                assert!(
+                    parts.concat() == content[7..end.min(content.len())],
+                    "{cached_count} parts, to {end}"
+                );
+            }
+        }
+    }
 
     #[tokio::test]
     async fn read_error_follows_the_data_and_ends_the_stream() {

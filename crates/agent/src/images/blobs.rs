@@ -7,12 +7,11 @@ use std::io::{self, BufReader, Read};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use flate2::read::MultiGzDecoder;
-use sha2::{Digest, Sha256};
 use temps_core::model::Artifact;
 
 use super::archive;
 use crate::compression::ZSTD_MAGIC;
-use crate::store::{ChunkPin, Entry, Manifest, Store, blob_name};
+use crate::store::{ChunkPin, Entry, HashingReader, Manifest, Store, blob_name};
 use crate::stream::PART_BYTES;
 
 const GZIP_MAGIC: [u8; 2] = [0x1f, 0x8b];
@@ -92,9 +91,9 @@ impl Blobs {
         } else {
             Box::new(blob)
         };
-        let mut reader = BufReader::with_capacity(PART_BYTES, HashingReader(content, Sha256::new()));
+        let mut reader = BufReader::with_capacity(PART_BYTES, HashingReader::new(content));
         let entry = self.pin.write_file(&mut reader, self.split_headers)?;
-        let digest = hex::encode(reader.into_inner().1.finalize());
+        let digest = reader.into_inner().into_digest();
         self.entries().insert(digest.clone(), Entry { name: blob_name(&digest), ..entry });
         Ok(digest)
     }
@@ -121,15 +120,5 @@ impl Blobs {
 
     fn entries(&self) -> MutexGuard<'_, BTreeMap<String, Entry>> {
         self.entries.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
-
-struct HashingReader<R>(R, Sha256);
-
-impl<R: Read> Read for HashingReader<R> {
-    fn read(&mut self, buf: &mut [u8]) -> io::Result<usize> {
-        let length = self.0.read(buf)?;
-        self.1.update(&buf[..length]);
-        Ok(length)
     }
 }

@@ -1,9 +1,11 @@
 //! Reads a stream of chunks. Only the chunks that are read from are decompressed.
 
-use std::io::{self, BufRead, Read};
+use std::io::{self, BufRead, BufReader, Read};
 
 use super::manifest::MAX_CHUNK_BYTES;
-use super::{ChunkPin, ChunkRef};
+use super::{ChunkPin, ChunkRef, HashingReader};
+use crate::compression::ChunkDecoder;
+use crate::stream::PART_BYTES;
 
 /// The chunk with this digest is corrupt or missing.
 #[derive(Debug, thiserror::Error)]
@@ -18,8 +20,7 @@ pub(crate) struct ChunkReader<'a> {
     index: usize,
     chunk_start: u64,
     position: u64,
-    decompressor: zstd::bulk::Decompressor<'static>,
-    compressed: Vec<u8>,
+    decoder: ChunkDecoder,
     content: Vec<u8>,
     /// The chunk that is in `content`.
     loaded_index: Option<usize>,
@@ -27,19 +28,15 @@ pub(crate) struct ChunkReader<'a> {
 
 impl<'a> ChunkReader<'a> {
     pub(crate) fn new(pin: &'a ChunkPin, chunks: &'a [ChunkRef]) -> io::Result<Self> {
-        let buffer = |size_of: fn(&ChunkRef) -> u64| {
-            let largest = chunks.iter().map(size_of).max().unwrap_or_default();
-            Vec::with_capacity(usize::try_from(largest).unwrap_or(usize::MAX).min(MAX_CHUNK_BYTES))
-        };
+        let largest = chunks.iter().map(|chunk| chunk.size).max().unwrap_or_default();
         Ok(Self {
             pin,
             chunks,
             index: 0,
             chunk_start: 0,
             position: 0,
-            decompressor: zstd::bulk::Decompressor::new()?,
-            compressed: buffer(|chunk| chunk.bytes),
-            content: buffer(|chunk| chunk.size),
+            decoder: ChunkDecoder::new()?,
+            content: Vec::with_capacity(usize::try_from(largest).unwrap_or(usize::MAX).min(MAX_CHUNK_BYTES)),
             loaded_index: None,
         })
     }
@@ -77,6 +74,15 @@ impl<'a> ChunkReader<'a> {
         Ok(true)
     }
 
+    /// Fills `content`. Returns `false` if the chunk is corrupt or missing.
+    fn load(&mut self, chunk: &ChunkRef) -> io::Result<bool> {
+        let Some(file) = self.pin.open_chunk(chunk)? else { return Ok(false) };
+        let mut file = HashingReader::new(file);
+        Ok(self.decoder.decode(BufReader::with_capacity(PART_BYTES, &mut file), &mut self.content)?
+            && file.into_digest() == chunk.digest.to_string()
+            && self.content.len() as u64 == chunk.size)
+    }
+
     /// Returns the current chunk and the position in it, or `None` at the end.
     fn current_chunk(&self) -> Option<(&'a ChunkRef, u64)> {
         Some((self.chunks.get(self.index)?, self.position - self.chunk_start))
@@ -88,11 +94,7 @@ impl BufRead for ChunkReader<'_> {
         let Some((chunk, offset)) = self.current_chunk() else { return Ok(&[]) };
         if self.loaded_index != Some(self.index) {
             self.loaded_index = None;
-            self.content.clear();
-            let is_intact = self.pin.read_chunk(chunk, &mut self.compressed)?
-                && self.decompressor.decompress_to_buffer(&self.compressed, &mut self.content).is_ok()
-                && self.content.len() as u64 == chunk.size;
-            if !is_intact {
+            if !self.load(chunk)? {
                 return Err(io::Error::other(DamagedChunk(chunk.digest.to_string())));
             }
             self.loaded_index = Some(self.index);

@@ -116,19 +116,13 @@ impl ChunkPin {
         }
     }
 
-    /// Reads a chunk into `buffer` without decompressing it. Returns `false` if it is corrupt or missing.
-    pub(super) fn read_chunk(&self, chunk: &ChunkRef, buffer: &mut Vec<u8>) -> io::Result<bool> {
-        let mut file = match fs::File::open(self.store.chunk_path(&chunk.digest)) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(false),
+    /// Returns `None` if the chunk is missing or has the wrong size.
+    pub(super) fn open_chunk(&self, chunk: &ChunkRef) -> io::Result<Option<fs::File>> {
+        let file = match fs::File::open(self.store.chunk_path(&chunk.digest)) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
             result => result?,
         };
-        // Check the size first, to avoid reading an oversized file.
-        if file.metadata()?.len() != chunk.bytes {
-            return Ok(false);
-        }
-        buffer.clear();
-        file.read_to_end(buffer)?;
-        Ok(ChunkId::of(buffer) == chunk.digest)
+        Ok((file.metadata()?.len() == chunk.bytes).then_some(file))
     }
 
     /// Stores the manifest of an image whose chunks are all pinned.
