@@ -15,8 +15,8 @@ use crate::backends::StoredArtifact;
 use crate::limits;
 use crate::result::{ApiResult, ApiStream};
 
-/// Size of each message. For larger buffers, the allocator keeps megabytes per thread and size.
-const CHUNK_BYTES: usize = 32 * 1024;
+/// Size of each message. Less than an HTTP/2 frame, so that the decoder's buffer stays small.
+const CHUNK_BYTES: usize = 8 * 1024;
 
 /// A bundle chunk or an artifact chunk.
 pub(crate) trait Chunk: Send + 'static {

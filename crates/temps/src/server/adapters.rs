@@ -222,6 +222,8 @@ impl PeerFetcher {
         let request = FetchArtifactRequest { digest: digest.to_owned(), offset, ..Default::default() };
         let mut client = self.peers.bulk_client(node, &address);
         let chunks = client.fetch_artifact(request).await.map_err(io::Error::other)?.into_inner();
-        Ok(Box::pin(chunks.map_ok(|chunk| chunk.data).map_err(io::Error::other)))
+        // The copy lets the decoder reuse its buffer. Otherwise it allocates one for each message, in many sizes, and the
+        // allocator keeps megabytes for each size.
+        Ok(Box::pin(chunks.map_ok(|chunk| chunk.data.to_vec().into()).map_err(io::Error::other)))
     }
 }
