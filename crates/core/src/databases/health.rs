@@ -48,9 +48,12 @@ impl DatabaseView<'_> {
             (DatabaseProblem::BackupFailed, self.backup_failure().is_some()),
             (DatabaseProblem::TestFailed, store.backups.test_failure.is_some()),
         ];
-        // Only a primary measures the data, so after a failover the size is in the report of the previous one.
-        let data_bytes = self.parts().filter_map(|part| self.report(part)?.bytes).max().unwrap_or_default();
+        let data_bytes = database.last_primary.and_then(|id| self.report(DatabasePart::Copy(id))?.bytes);
         let is_filling = |part: &DatabasePart| {
+            // A new or restarted primary has not measured the data yet, which must neither open nor close the problem.
+            let is_open =
+                database.problems.iter().any(|open| open.problem == DatabaseProblem::DiskFilling(*part));
+            let data_bytes = data_bytes.unwrap_or(if is_open { u64::MAX } else { 0 });
             self.report(*part).and_then(|r| r.disk).is_some_and(|disk| disk.is_filling(data_bytes))
         };
         (conditions.into_iter().filter_map(|(problem, holds)| holds.then_some(problem)))

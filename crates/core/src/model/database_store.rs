@@ -88,7 +88,7 @@ impl DatabaseStore {
 }
 
 impl DiskSpace {
-    /// Whether less than a tenth is free, and too little for a database of this size to rewrite its tables and keep the WAL.
+    /// Whether less than a tenth is free, and too little for a database of this size to rewrite its tables.
     #[must_use]
     pub fn is_filling(self, data_bytes: u64) -> bool {
         self.free < (self.total / 10).min(data_bytes.saturating_mul(2).clamp(4 << 30, 20 << 30))

@@ -217,14 +217,17 @@ fn free_space_is_judged_against_the_size_of_the_database() {
         (200 * GIB, 21, 250, false),
     ] {
         let mut cluster = Cluster::with_database();
-        let primary = PartReport { bytes: Some(data_bytes), ..PartReport::default() };
         let disk = Some(DiskSpace { free: free * GIB, total: total * GIB });
-        cluster.store(copy(1), StoreWrite::Report(Box::new(primary)));
         cluster.store(copy(2), StoreWrite::Report(Box::new(PartReport { disk, ..PartReport::default() })));
-        cluster.advance(0);
-        let problem = cluster.database().database.problems.first().map(|open| open.problem);
-        let expected = is_filling.then_some(DatabaseProblem::DiskFilling(copy(2)));
-        assert_eq!(problem, expected, "{data_bytes} bytes, {free} of {total} GiB free");
+        // The primary reports no size after a restart.
+        for bytes in [Some(data_bytes), None] {
+            cluster
+                .store(copy(1), StoreWrite::Report(Box::new(PartReport { bytes, ..PartReport::default() })));
+            cluster.advance(0);
+            let problem = cluster.database().database.problems.first().map(|open| open.problem);
+            let expected = is_filling.then_some(DatabaseProblem::DiskFilling(copy(2)));
+            assert_eq!(problem, expected, "{bytes:?} bytes, {free} of {total} GiB free");
+        }
     }
 }
 
