@@ -46,6 +46,10 @@ impl ChunkDecoder {
             let Ok(missing_bytes) = self.0.decompress_stream(&mut out, &mut part) else { return Ok(false) };
             is_complete = missing_bytes == 0;
             let length = part.pos();
+            // The decoders for zstd's legacy formats stall on a full buffer instead of failing.
+            if length == 0 {
+                return Ok(false);
+            }
             input.consume(length);
         }
     }
@@ -90,6 +94,8 @@ mod tests {
             for input in [&frame[..frame.len() - 1], &frame[1..], &with_suffix, &frame.repeat(2), &[]] {
                 assert!(decode(input, text.len()).is_none(), "{} bytes", input.len());
             }
+            let legacy_frame = b"\x27\xb5\x2f\xfd\x00\x00\x40\x00\x03abc\xc0\x00\x00";
+            assert!(decode(&[&frame, &legacy_frame[..]].concat(), text.len()).is_none());
             assert!(decode(&frame, text.len() - 1).is_none());
             assert!(decode(&frame, text.len()).unwrap() == text);
         }

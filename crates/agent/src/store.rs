@@ -28,7 +28,7 @@ use futures_util::{Stream, StreamExt};
 use sha2::{Digest, Sha256};
 use temps_core::model::{Artifact, ArtifactKind};
 use tokio::fs::{self, File};
-use tokio::io::AsyncWriteExt;
+use tokio::io::{AsyncWriteExt, BufWriter};
 use tokio::sync::{Semaphore, watch};
 
 pub(crate) use chunk_reader::{ChunkReader, DamagedChunk};
@@ -159,7 +159,7 @@ impl Store {
             return Err(StoreError::InvalidManifest("an image must be fetched chunk by chunk".to_owned()));
         }
         let temp_file = tempfile::NamedTempFile::new_in(self.dir.join(INCOMING_DIR))?;
-        let mut file = File::from_std(temp_file.reopen()?);
+        let mut file = BufWriter::with_capacity(stream::PART_BYTES, File::from_std(temp_file.reopen()?));
         let mut hash = Sha256::new();
         let mut received_bytes = 0;
         let mut content = std::pin::pin!(content);
@@ -178,7 +178,8 @@ impl Store {
         if hex::encode(hash.finalize()) != artifact.digest {
             return Err(StoreError::DigestMismatch(artifact.digest.clone()));
         }
-        file.sync_all().await?;
+        file.flush().await?;
+        file.get_ref().sync_all().await?;
         self.commit(temp_file.path(), artifact).await?;
         // The file was renamed, so there is nothing to delete at the temporary path.
         let _ = temp_file.into_temp_path().keep();
