@@ -10,13 +10,13 @@ use std::os::unix::fs::{OpenOptionsExt, PermissionsExt};
 use std::path::{Component, Path, PathBuf};
 use std::time::SystemTime;
 
-use sha2::{Digest, Sha256};
 use tar::{Archive, Entry, EntryType};
 
 use crate::compression::decompress;
 use crate::files;
 use crate::keyed_lock::KeyedLock;
 use crate::runtime::StartError;
+use crate::store::HashingReader;
 
 const MAX_ENTRIES: u64 = 1_000_000;
 /// Maximum total size of the unpacked content.
@@ -132,20 +132,6 @@ fn set_mtimes(path: &Path, mtime: SystemTime) -> io::Result<()> {
     Ok(())
 }
 
-/// A reader that hashes the bytes that pass through it.
-struct HashingReader<R> {
-    inner: R,
-    hasher: Sha256,
-}
-
-impl<R: Read> Read for HashingReader<R> {
-    fn read(&mut self, buf: &mut [u8]) -> io::Result<usize> {
-        let n = self.inner.read(buf)?;
-        self.hasher.update(&buf[..n]);
-        Ok(n)
-    }
-}
-
 /// A reader that fails once its byte budget is used up.
 struct LimitedReader<'a, R> {
     inner: R,
@@ -164,13 +150,13 @@ impl<R: Read> Read for LimitedReader<'_, R> {
 }
 
 fn unpack(artifact: &Path, digest: &str, destination: &Path) -> Result<(), StartError> {
-    let mut reader = HashingReader { inner: File::open(artifact)?, hasher: Sha256::new() };
+    let mut reader = HashingReader::new(File::open(artifact)?);
     let result = decompress(&mut reader)
         .map_err(StartError::from)
         .and_then(|tar_stream| extract(tar_stream, destination));
     // Check the digest before reporting any other error, because file corruption could be the real cause.
     io::copy(&mut reader, &mut io::sink())?;
-    if hex::encode(reader.hasher.finalize()) != digest {
+    if reader.into_digest() != digest {
         return Err(StartError::Damaged);
     }
     result
