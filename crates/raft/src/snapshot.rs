@@ -47,17 +47,17 @@ const ZSTD_LEVEL: i32 = 1;
 ///
 /// The encoding consists mostly of field names, so it is compressed once all nodes support compression.
 pub(crate) fn encode_state(state: &ClusterState) -> Vec<u8> {
-    if state.version == 0 {
-        return codec::encode(state);
+    let mut buf = Vec::new();
+    if state.version != 0 {
+        buf.push(VERSION_MARKER);
+        buf.extend_from_slice(&state.version.to_be_bytes());
     }
-    let mut buf = vec![VERSION_MARKER];
-    buf.extend_from_slice(&state.version.to_be_bytes());
     if state.version < version::COMPACT_FORMAT {
-        buf.extend_from_slice(&codec::encode(state));
+        codec::encode_state(state, &mut buf);
         return buf;
     }
     let mut encoder = zstd::Encoder::new(buf, ZSTD_LEVEL).expect("the compression level is valid");
-    codec::encode_into(state, &mut encoder);
+    codec::encode_state(state, &mut encoder);
     encoder.finish().expect("writing to a Vec cannot fail")
 }
 
@@ -75,12 +75,12 @@ pub(crate) fn decode_state(meta: &SnapshotMeta, data: &[u8]) -> io::Result<Clust
     };
     // Decompress as a stream, because a buffer for the uncompressed bytes would nearly double the memory
     // usage.
-    let reader: Box<dyn Read> = if data.starts_with(&ZSTD_MAGIC) {
+    let mut reader: Box<dyn Read> = if data.starts_with(&ZSTD_MAGIC) {
         Box::new(zstd::Decoder::with_buffer(data)?)
     } else {
         Box::new(data)
     };
-    let mut state: ClusterState = codec::decode_from(reader)
+    let mut state = codec::decode_state(&mut reader)
         .map_err(|error| invalid_data_error(format!("the snapshot cannot be decoded: {error}")))?;
     let index = meta.last_log_id.map_or(0, |id| id.index);
     if state.index != index {

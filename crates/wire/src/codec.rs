@@ -1,16 +1,20 @@
 //! Encodes the payloads that protobuf messages carry as opaque bytes. The encoding is MessagePack with field
 //! names, so that other Temps versions can decode them.
+//!
+//! Serde compiles a type's codec again for each type of reader or writer, and that of the cluster state is a large
+//! part of the program. Every function here therefore uses the same reader type and the same writer type.
 
 use std::io::{self, BufReader, BufWriter, Read, Write};
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use temps_core::model::ClusterState;
 
 /// Maximum nesting depth; our own types stay far below it.
 const MAX_DEPTH: usize = 64;
 
-/// Initial buffer size in bytes, large enough that most values need no reallocation.
-const INITIAL_CAPACITY: usize = 768;
+/// Buffer size in bytes for values in memory. Most log entries fit.
+const VALUE_BUFFER_BYTES: usize = 768;
 
 #[derive(Debug, thiserror::Error)]
 pub enum DecodeError {
@@ -23,59 +27,59 @@ pub enum DecodeError {
 
 #[must_use]
 pub fn encode<T: Serialize + ?Sized>(value: &T) -> Vec<u8> {
-    let mut bytes = Vec::with_capacity(INITIAL_CAPACITY);
-    rmp_serde::encode::write_named(&mut bytes, value)
-        .expect("encoding a type that derives Serialize cannot fail");
+    let mut bytes = Vec::new();
+    write(value, BufWriter::with_capacity(VALUE_BUFFER_BYTES, &mut bytes));
     bytes
 }
 
-/// Encodes a value into a writer that cannot fail, such as an in-memory buffer.
+/// Encodes the cluster state into a writer that cannot fail, such as an in-memory buffer.
 ///
 /// # Panics
 /// If the writer returns an error.
-pub fn encode_into<T: Serialize + ?Sized>(value: &T, writer: impl Write) {
-    let mut writer = BufWriter::new(writer);
-    rmp_serde::encode::write_named(&mut writer, value)
-        .expect("encoding a type that derives Serialize cannot fail");
-    writer.flush().expect("the writer cannot fail");
+pub fn encode_state(state: &ClusterState, writer: &mut dyn Write) {
+    write(state, BufWriter::new(writer));
 }
 
 /// Decodes a value.
 ///
 /// # Errors
 /// [`DecodeError`] if the input is not exactly one value of type `T`.
-pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, DecodeError> {
-    match decode_first_value(bytes)? {
-        (value, []) => Ok(value),
-        (_, rest) => Err(DecodeError::Trailing(rest.len() as u64)),
-    }
+pub fn decode<T: DeserializeOwned>(mut bytes: &[u8]) -> Result<T, DecodeError> {
+    read(BufReader::with_capacity(VALUE_BUFFER_BYTES, &mut bytes))
 }
 
-/// Decodes a value from a reader, without holding all of the input in memory.
+/// Decodes the cluster state from a reader, without holding all of the input in memory.
 ///
 /// # Errors
-/// [`DecodeError`] if reading fails, or the input is not exactly one value of type `T`.
-pub fn decode_from<T: DeserializeOwned>(reader: impl Read) -> Result<T, DecodeError> {
-    let (value, mut rest) = decode_first_value(BufReader::new(reader))?;
-    match io::copy(&mut rest, &mut io::sink()).map_err(rmp_serde::decode::Error::InvalidDataRead)? {
+/// [`DecodeError`] if reading fails, or the input is not exactly one state.
+pub fn decode_state(reader: &mut dyn Read) -> Result<ClusterState, DecodeError> {
+    read(BufReader::new(reader))
+}
+
+fn write<T: Serialize + ?Sized>(value: &T, mut writer: BufWriter<&mut dyn Write>) {
+    rmp_serde::encode::write_named(&mut writer, value)
+        .expect("encoding a type that derives Serialize cannot fail");
+    writer.flush().expect("the writer cannot fail");
+}
+
+fn read<T: DeserializeOwned>(reader: BufReader<&mut dyn Read>) -> Result<T, DecodeError> {
+    let mut deserializer = rmp_serde::Deserializer::new(reader);
+    deserializer.set_max_depth(MAX_DEPTH);
+    let value = T::deserialize(&mut deserializer)?;
+    match io::copy(deserializer.get_mut(), &mut io::sink())
+        .map_err(rmp_serde::decode::Error::InvalidDataRead)?
+    {
         0 => Ok(value),
         trailing_len => Err(DecodeError::Trailing(trailing_len)),
     }
 }
 
-/// Decodes the first value and returns it with the remaining input.
-fn decode_first_value<T: DeserializeOwned, R: Read>(reader: R) -> Result<(T, R), DecodeError> {
-    let mut deserializer = rmp_serde::Deserializer::new(reader);
-    deserializer.set_max_depth(MAX_DEPTH);
-    Ok((T::deserialize(&mut deserializer)?, deserializer.into_inner()))
-}
-
 #[cfg(test)]
 mod tests {
     use temps_core::command::{Command, Outcome, Receipt, Resource};
-    use temps_core::model::{DeploymentId, Spec};
+    use temps_core::model::{ClusterState, DeploymentId, Spec};
 
-    use super::{DecodeError, decode, decode_from, encode};
+    use super::{DecodeError, decode, decode_state, encode};
 
     #[test]
     fn values_round_trip() {
@@ -112,6 +116,7 @@ mod tests {
         let mut padded_bytes = valid_bytes;
         padded_bytes.push(0xc0);
         assert!(matches!(decode::<Command>(&padded_bytes), Err(DecodeError::Trailing(1))));
-        assert!(matches!(decode_from::<Command>(&*padded_bytes), Err(DecodeError::Trailing(1))));
+        let padded_state = [encode(&ClusterState::default()), vec![0xc0]].concat();
+        assert!(matches!(decode_state(&mut &*padded_state), Err(DecodeError::Trailing(1))));
     }
 }

@@ -42,7 +42,7 @@ pub(crate) async fn run(directory: &Path, number: u64, client_address: &str, pee
     let (data_dir, key) = (directory.join(format!("n{number}")), StoreKey::derive(&identity.key_pem));
     let state_file = std::env::var_os("TEMPS_BENCH_STATE").filter(|_| is_founder);
     if let Some(file) = &state_file {
-        let mut state: ClusterState = codec::decode(&fs::read(file)?)?;
+        let mut state: ClusterState = codec::decode_state(&mut fs::File::open(file)?)?;
         // Nodes authenticate each other by key fingerprint.
         for identity in &identities {
             state.nodes.get_mut(&identity.node).ok_or("the state has too few nodes")?.fingerprint =
