@@ -12,6 +12,7 @@ mod join;
 mod lifecycle;
 mod notify;
 mod observation;
+mod properties;
 mod pushed_refs;
 mod reboot;
 mod receipt;
@@ -41,6 +42,7 @@ pub use join::NewNode;
 pub use lifecycle::Lifecycle;
 pub use notify::{DeliveryAttempt, DeliveryFailure, NewChannel, NotifyCommand};
 pub use observation::{ArchiveResult, Observation};
+pub(crate) use properties::{Guard, PendingPlan};
 pub use pushed_refs::{RefChanges, RefTarget};
 pub use reboot::Reboot;
 pub use receipt::{Outcome, Receipt, Rejection, Resource};
@@ -51,12 +53,12 @@ pub use volumes::{TaskRequest, VolumeCommand};
 
 /// The newest log format that this binary supports. A node refuses any [`Entry`] in a newer format. See
 /// [`crate::version`].
-pub const LOG_FORMAT: u16 = 20;
+pub const LOG_FORMAT: u16 = crate::version::FORMAT_0_16;
 
 /// An entry in the replicated log.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Entry {
-    /// The oldest log format that can represent this entry, at most [`LOG_FORMAT`].
+    /// The log format whose rules apply to this entry, at most [`LOG_FORMAT`].
     pub version: u16,
     /// The leader's cluster clock at the time of the proposal.
     pub clock: Millis,
@@ -108,7 +110,7 @@ pub enum Command {
         verifier: String,
     },
     RotateCa(CaRotation),
-    /// Switches to the newest log format that all nodes support. Older binaries can no longer read the log.
+    /// Switches to [`LOG_FORMAT`], which all nodes must support. Older binaries can no longer read the log.
     Upgrade,
     Backups(BackupCommand),
     /// Sets or removes the credentials for an image registry.
@@ -295,23 +297,4 @@ pub enum Command {
     },
     /// Records the leader's progress on notifications.
     Notify(NotifyCommand),
-}
-
-impl Command {
-    /// Returns whether the command is safe to repeat, in which case its result is not cached. Reports are
-    /// deduplicated by sequence number, and plans by state revision. Patroni repeats its writes by itself.
-    #[must_use]
-    pub fn is_idempotent(&self) -> bool {
-        matches!(
-            self,
-            Self::Plan { .. } | Self::Report { .. } | Self::Liveness { .. } | Self::DatabaseStore { .. }
-        )
-    }
-
-    /// Whether the command depends on which nodes the leader can reach. Such a command must be written in the
-    /// Raft term in which it was proposed, because a deposed leader's view is unreliable.
-    #[must_use]
-    pub fn is_bound_to_term(&self) -> bool {
-        matches!(self, Self::Liveness { .. } | Self::Addresses(AddressCommand::Assign { .. }))
-    }
 }

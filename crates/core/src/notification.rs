@@ -10,8 +10,8 @@ mod legacy;
 use std::collections::BTreeMap;
 
 use crate::model::{
-    Cause, CertificateId, CertificateOrigin, ClusterState, DAY, DatabaseEvent, Deployment, DeploymentKind,
-    DeploymentSnapshot, Event, EventGroup, EventKind, InstanceId, JobProblem, MachineEvent, Millis, NodeId,
+    Cause, CertificateId, CertificateOrigin, ClusterState, DAY, Deployment, DeploymentKind,
+    DeploymentSnapshot, Event, EventGroup, EventKind, EventSubject, InstanceId, JobProblem, Millis, NodeId,
     Notification, Phase, Topic,
 };
 use crate::nodes::outage;
@@ -29,56 +29,9 @@ const EXPIRY_WARNING_DAYS: [u32; 2] = [3, 14];
 /// event triggers only one notification, even though it is copied into deployment timelines.
 #[must_use]
 pub fn topic(event: &Event) -> Option<Topic> {
-    let if_cluster_wide = |topic| event.deployment.is_none().then_some(topic);
-    match &event.kind {
-        EventKind::Accepted { .. } => Some(Topic::Started),
-        EventKind::Ended { phase, .. } => match phase {
-            Phase::Succeeded => Some(Topic::Succeeded),
-            Phase::RolledBack => Some(Topic::RolledBack),
-            Phase::Failed => Some(Topic::Failed),
-            Phase::Cancelled | Phase::Superseded => Some(Topic::Cancelled),
-            Phase::Queued
-            | Phase::Building
-            | Phase::Releasing
-            | Phase::Stepping
-            | Phase::Watching
-            | Phase::Reverting => None,
-        },
-        EventKind::NodeLost { .. } => if_cluster_wide(Topic::NodeLost),
-        EventKind::NodeReturned { .. } => if_cluster_wide(Topic::NodeReturned),
-        EventKind::NodeDrained { .. } => if_cluster_wide(Topic::NodeDrained),
-        EventKind::NodeRemoved { .. } => if_cluster_wide(Topic::NodeRemoved),
-        EventKind::QuorumAtRisk { .. } => if_cluster_wide(Topic::QuorumAtRisk),
-        EventKind::DiskLow { .. } => if_cluster_wide(Topic::DiskLow),
-        EventKind::CertificateFailed { .. } => Some(Topic::CertificateFailed),
-        EventKind::CertificateExpiring { .. } => Some(Topic::CertificateExpiring),
-        EventKind::BackupFailed { .. } => Some(Topic::BackupFailed),
-        EventKind::AppDown { .. } => Some(Topic::AppDown),
-        EventKind::AppRecovered { .. } => Some(Topic::AppRecovered),
-        EventKind::OutOfMemory { .. } => Some(Topic::OutOfMemory),
-        EventKind::JobProblem { problem, .. } => match **problem {
-            JobProblem::Failed { .. } => Some(Topic::JobFailed),
-            JobProblem::Late { .. } | JobProblem::Skipped { .. } => Some(Topic::JobMissed),
-        },
-        EventKind::VolumeTaskFailed { .. } | EventKind::VolumeMissing { .. } => Some(Topic::VolumeFailed),
-        EventKind::VolumesReplaced { .. } => None,
-        EventKind::Database { change } => match change {
-            DatabaseEvent::FailedOver { .. } => Some(Topic::DatabaseFailover),
-            DatabaseEvent::Degraded(_) | DatabaseEvent::BackupsLost => Some(Topic::DatabaseDegraded),
-            DatabaseEvent::Recovered => Some(Topic::DatabaseRecovered),
-            DatabaseEvent::SwitchedOver { .. } => None,
-        },
-        EventKind::Machine { change } => match change {
-            MachineEvent::NodeDegraded { .. } => if_cluster_wide(Topic::NodeDegraded),
-            MachineEvent::NodeRecovered { .. } => if_cluster_wide(Topic::NodeRecovered),
-            MachineEvent::NodeOverdue { .. } => if_cluster_wide(Topic::NodeLost),
-            MachineEvent::AddressFailed { .. } => if_cluster_wide(Topic::AddressFailed),
-            MachineEvent::NodeRebooting { .. }
-            | MachineEvent::NodeRebooted { .. }
-            | MachineEvent::AddressMoved { .. } => None,
-        },
-        _ => None,
-    }
+    let properties = event.kind.properties();
+    let is_copy = matches!(properties.subject, EventSubject::Nodes(_)) && event.deployment.is_some();
+    properties.topic.filter(|_| !is_copy)
 }
 
 /// Builds the notification for `event`, or returns `None` if the event triggers no notification.

@@ -33,7 +33,7 @@ impl ClusterState {
 
     /// Encodes the cluster state without the human-readable messages that `apply` generates. Long lists are
     /// copied one record at a time.
-    pub fn write_without_messages(&self, out: &mut impl Write) {
+    pub fn write_without_messages(&self, out: &mut BufWriter<&mut dyn Write>) {
         let mut state = self.clone();
         for event in std::mem::take(&mut state.events).values() {
             encode(out, &strip_event_text(event.clone()));
@@ -73,25 +73,91 @@ impl ClusterState {
     }
 }
 
-fn digest(write_content: impl FnOnce(&mut BufWriter<Sha256>)) -> String {
-    let mut out = BufWriter::new(Sha256::new());
-    write_content(&mut out);
-    hex::encode(out.into_inner().expect("writing to a digest cannot fail").finalize())
+fn digest(write_content: impl FnOnce(&mut BufWriter<&mut dyn Write>)) -> String {
+    let mut hasher = Sha256::new();
+    // The writer flushes when it is dropped, and writing to a digest cannot fail.
+    write_content(&mut BufWriter::new(&mut hasher));
+    hex::encode(hasher.finalize())
 }
 
-fn encode(out: &mut impl Write, value: &impl Serialize) {
+/// Takes the same type of writer as the codec of snapshots, so that the state's encoder is compiled once.
+fn encode(out: &mut BufWriter<&mut dyn Write>, value: &impl Serialize) {
     rmp_serde::encode::write_named(out, value).expect("the state has only encodable types");
 }
 
+/// Clears the text that `apply` generates. Text that it copies from a log entry is the same on all nodes.
 fn strip_event_text(mut event: Event) -> Event {
-    if let EventKind::Accepted { source, .. } = &mut event.kind {
-        *source = Box::default();
-    } else if let EventKind::Crashed { exit_reason, .. } = &mut event.kind {
-        exit_reason.clear();
-    } else if let EventKind::Machine { change: MachineEvent::NodeDegraded { reason, .. } } = &mut event.kind {
-        reason.clear();
-    } else if let EventKind::Reverting { cause, .. } | EventKind::Failed { cause, .. } = &mut event.kind {
-        strip_cause_text(cause);
+    match &mut event.kind {
+        EventKind::Accepted { source, .. } => *source = Box::default(),
+        EventKind::Crashed { exit_reason: text, .. }
+        | EventKind::Machine { change: MachineEvent::NodeDegraded { reason: text, .. } } => text.clear(),
+        EventKind::Reverting { cause, .. } | EventKind::Failed { cause, .. } => strip_cause_text(cause),
+        EventKind::Machine {
+            change:
+                MachineEvent::NodeRecovered { .. }
+                | MachineEvent::NodeRebooting { .. }
+                | MachineEvent::NodeRebooted { .. }
+                | MachineEvent::NodeOverdue { .. }
+                | MachineEvent::AddressMoved { .. }
+                | MachineEvent::AddressFailed { .. },
+        }
+        | EventKind::Building { .. }
+        | EventKind::Storing { .. }
+        | EventKind::Built { .. }
+        | EventKind::AssetsArchived { .. }
+        | EventKind::AssetsPurged { .. }
+        | EventKind::ReleaseCommandStarted { .. }
+        | EventKind::ReleaseCommandDone { .. }
+        | EventKind::Starting { .. }
+        | EventKind::Healthy { .. }
+        | EventKind::Admitted { .. }
+        | EventKind::Unhealthy { .. }
+        | EventKind::Draining { .. }
+        | EventKind::Drained { .. }
+        | EventKind::DrainTimedOut { .. }
+        | EventKind::Removed { .. }
+        | EventKind::TrafficShifted { .. }
+        | EventKind::Paused { .. }
+        | EventKind::Resumed { .. }
+        | EventKind::Promoted { .. }
+        | EventKind::Analyzed { .. }
+        | EventKind::Watching { .. }
+        | EventKind::Unserved { .. }
+        | EventKind::AppDown { .. }
+        | EventKind::AppRecovered { .. }
+        | EventKind::OutOfMemory { .. }
+        | EventKind::JobProblem { .. }
+        | EventKind::VolumeTaskFailed { .. }
+        | EventKind::VolumesReplaced { .. }
+        | EventKind::VolumeMissing { .. }
+        | EventKind::Database { .. }
+        | EventKind::Ended { .. }
+        | EventKind::Scaled { .. }
+        | EventKind::Stopped { .. }
+        | EventKind::Asleep
+        | EventKind::Awake
+        | EventKind::Started { .. }
+        | EventKind::DomainsSkipped { .. }
+        | EventKind::SettingsChanged(_)
+        | EventKind::DomainAdded { .. }
+        | EventKind::DomainRemoved { .. }
+        | EventKind::CertificateIssued { .. }
+        | EventKind::CertificateRemoved { .. }
+        | EventKind::CertificateFailed { .. }
+        | EventKind::CertificateExpiring { .. }
+        | EventKind::BackupFailed { .. }
+        | EventKind::MaintenanceStarted { .. }
+        | EventKind::MaintenanceEnded { .. }
+        | EventKind::NodeLost { .. }
+        | EventKind::QuorumAtRisk { .. }
+        | EventKind::DiskLow { .. }
+        | EventKind::NodeReturned { .. }
+        | EventKind::NodeJoined { .. }
+        | EventKind::NodeCordoned { .. }
+        | EventKind::NodeUncordoned { .. }
+        | EventKind::NodeDraining { .. }
+        | EventKind::NodeDrained { .. }
+        | EventKind::NodeRemoved { .. } => {}
     }
     event
 }

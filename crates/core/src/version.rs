@@ -3,13 +3,19 @@
 //! A new cluster uses the newest format. A cluster created by an older version keeps that version's format,
 //! and can be downgraded, until all nodes are upgraded and someone uses a feature that the older version
 //! lacks.
+//!
+//! Each release has one format, and a cluster only ever moves to the format of a release. The formats between
+//! them come from development versions. Their entries still replay, so their constants remain.
 
 mod min_format;
+mod release;
 
 use crate::apply::{has_stale_build_secrets, retires_inherited_secret};
 use crate::command::{Command, LOG_FORMAT, Lifecycle, Rejection};
-use crate::model::{ClusterState, NodeStatus, Source, Spec};
+use crate::model::{ClusterState, NodeId, NodeStatus};
 use crate::routing::{address, moved_domains, shared_hosts};
+
+pub use release::{Feature, newest_feature};
 
 /// Log format of the first released version.
 pub const FIRST_FORMAT: u16 = 6;
@@ -59,9 +65,15 @@ pub const VOLUMES_FORMAT: u16 = 19;
 /// Adds managed databases.
 pub const DATABASES_FORMAT: u16 = 20;
 
+/// Everything that version 0.16 adds. It may change until it is listed in [`RELEASED_FORMATS`].
+pub const FORMAT_0_16: u16 = 21;
+
+/// The log formats of released versions. Neither their encoding nor the effect of their entries may change.
+pub const RELEASED_FORMATS: &[u16] = &[FIRST_FORMAT, COMPACT_FORMAT, DATABASES_FORMAT];
+
 /// The newest log format of each program version, keyed by (major, minor). A test checks that the current
 /// version has a row.
-const FORMATS_BY_VERSION: [((u32, u32), u16); 15] = [
+const FORMATS_BY_VERSION: [((u32, u32), u16); 16] = [
     ((0, 1), FIRST_FORMAT),
     ((0, 2), LIFECYCLE_FORMAT),
     ((0, 3), RECOVERY_FORMAT),
@@ -77,6 +89,7 @@ const FORMATS_BY_VERSION: [((u32, u32), u16); 15] = [
     ((0, 13), JOBS_FORMAT),
     ((0, 14), VOLUMES_FORMAT),
     ((0, 15), DATABASES_FORMAT),
+    ((0, 16), FORMAT_0_16),
 ];
 
 /// Returns the newest log format that a program version supports. Unknown versions are assumed to support the
@@ -92,12 +105,6 @@ pub fn supported_by(program_version: &str) -> u16 {
 #[must_use]
 pub fn first_supporting(format: u16) -> Option<(u32, u32)> {
     FORMATS_BY_VERSION.iter().find(|(_, newest_format)| *newest_format >= format).map(|(version, _)| *version)
-}
-
-/// Returns the oldest log format that can represent a release.
-#[must_use]
-pub fn for_release(source: &Source, spec: &Spec) -> u16 {
-    min_format::for_source(source).max(min_format::for_spec(spec))
 }
 
 #[must_use]
@@ -117,7 +124,8 @@ pub fn supported_by_all(state: &ClusterState) -> u16 {
     state.nodes.values().map(|node| supported_by(&node.version)).min().unwrap_or(LOG_FORMAT)
 }
 
-/// Returns the log format in which to write a command.
+/// Returns the log format in which to write a command. That is the cluster's format if it suffices, and otherwise
+/// the format of the newest release that all nodes support.
 ///
 /// # Errors
 /// Fails if a node runs a version that does not support the command.
@@ -129,7 +137,7 @@ pub fn for_command(state: &ClusterState, command: &Command) -> Result<u16, Rejec
     let mut removed_node = None;
     // With an older log format, the removed node's applications would restart elsewhere on empty volumes.
     if let Command::RemoveNode { node, force: true } = command
-        && state.environments.values().any(|environment| environment.volume_node == Some(*node))
+        && has_volumes(state, *node)
     {
         required_format = MACHINES_FORMAT;
         // A lost node cannot be upgraded, but it will never read another log entry, so its version is
@@ -137,42 +145,61 @@ pub fn for_command(state: &ClusterState, command: &Command) -> Result<u16, Rejec
         removed_node =
             state.nodes.get(node).filter(|node| node.status == NodeStatus::Lost).map(|node| node.id);
     }
-    let nodes_older_than = |format| {
-        state.nodes.values().filter(move |n| supported_by(&n.version) < format && Some(n.id) != removed_node)
-    };
-    if active_format < ISOLATION_FORMAT {
-        // With an older log format, the command would report success but leave the secret in the previews.
-        if matches!(command, Command::SetSecrets(change) if retires_inherited_secret(state, change)) {
-            required_format = ISOLATION_FORMAT;
-        }
-        if nodes_older_than(ISOLATION_FORMAT).next().is_none() && needs_isolation_format(state, command) {
-            return Ok(ISOLATION_FORMAT);
-        }
-    }
-    // With an older log format, the drain would be refused.
-    if let Command::DrainNode { node } = command
-        && state.environments.values().any(|environment| environment.volume_node == Some(*node))
-        && nodes_older_than(VOLUMES_FORMAT).next().is_none()
+    // With an older log format, the command would report success but leave the secret in the previews.
+    if active_format < ISOLATION_FORMAT
+        && matches!(command, Command::SetSecrets(change) if retires_inherited_secret(state, change))
     {
-        required_format = VOLUMES_FORMAT;
+        required_format = required_format.max(ISOLATION_FORMAT);
     }
+    let desired_format = required_format.max(preferred_format(state, command));
+    if desired_format <= active_format {
+        return Ok(active_format);
+    }
+    let nodes = || state.nodes.values().filter(|node| Some(node.id) != removed_node);
+    let available_format = nodes().map(|node| release_format(&node.version)).min().unwrap_or(LOG_FORMAT);
     if required_format <= active_format {
-        let should_upgrade = active_format < LIFECYCLE_FORMAT
-            && nodes_older_than(LIFECYCLE_FORMAT).next().is_none()
-            && prefers_lifecycle_format(state, command);
-        return Ok(if should_upgrade { LIFECYCLE_FORMAT } else { active_format });
+        return Ok(if desired_format <= available_format { available_format } else { active_format });
     }
-    let names: Vec<_> =
-        nodes_older_than(required_format).map(|n| format!("{} ({})", n.name, n.version)).collect();
-    if names.is_empty() {
-        return Ok(required_format);
+    if required_format <= available_format {
+        return Ok(available_format);
     }
+    let old_nodes = nodes().filter(|node| release_format(&node.version) < required_format);
+    let names: Vec<_> = old_nodes.map(|node| format!("{} ({})", node.name, node.version)).collect();
     Err(Rejection::Conflict {
         reason: format!(
             "these nodes run an older version of temps that does not support this operation: {}; upgrade them first",
             names.join(", ")
         ),
     })
+}
+
+/// Returns the newest format of a release, counting this version as one, that a program version supports.
+fn release_format(program_version: &str) -> u16 {
+    let supported = supported_by(program_version);
+    let mut formats = RELEASED_FORMATS.iter().copied().chain([LOG_FORMAT]);
+    formats.rfind(|format| *format <= supported).unwrap_or(FIRST_FORMAT)
+}
+
+/// Returns the log format in which a command has a better effect than in the cluster's, or else the cluster's.
+/// Unlike a required format, it is used only if all nodes support it.
+fn preferred_format(state: &ClusterState, command: &Command) -> u16 {
+    let active_format = current(state);
+    // With an older log format, the drain would be refused.
+    if active_format < VOLUMES_FORMAT
+        && matches!(command, Command::DrainNode { node } if has_volumes(state, *node))
+    {
+        VOLUMES_FORMAT
+    } else if active_format < ISOLATION_FORMAT && needs_isolation_format(state, command) {
+        ISOLATION_FORMAT
+    } else if active_format < LIFECYCLE_FORMAT && prefers_lifecycle_format(state, command) {
+        LIFECYCLE_FORMAT
+    } else {
+        active_format
+    }
+}
+
+fn has_volumes(state: &ClusterState, node: NodeId) -> bool {
+    state.environments.values().any(|environment| environment.volume_node == Some(node))
 }
 
 /// Whether a command behaves differently in log format [`ISOLATION_FORMAT`] and later. If so, the cluster upgrades
@@ -223,7 +250,7 @@ fn prefers_lifecycle_format(state: &ClusterState, command: &Command) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use super::{FORMATS_BY_VERSION, major_minor, supported_by};
+    use super::{FORMATS_BY_VERSION, RELEASED_FORMATS, major_minor, supported_by};
     use crate::command::LOG_FORMAT;
 
     #[test]
@@ -237,7 +264,13 @@ mod tests {
         assert_eq!(supported_by("0.5.0"), 10);
         assert_eq!(supported_by("0.6.0"), 11);
         assert_eq!(supported_by("0.7.0"), 12);
+        assert_eq!(supported_by("0.15.0"), 20);
         assert_eq!(supported_by("1.4.0"), LOG_FORMAT);
+    }
+
+    #[test]
+    fn only_one_log_format_is_unreleased() {
+        assert!(LOG_FORMAT <= RELEASED_FORMATS.last().unwrap() + 1);
     }
 
     #[test]

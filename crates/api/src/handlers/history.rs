@@ -11,8 +11,8 @@ use temps_core::history::{
     Columns, InFlight, MergedPoint, NodeSeries, Point, Resolution, Span, counts_by_node, merge_series,
 };
 use temps_core::model::{
-    ClusterState, EnvironmentId, Event, EventGroup, EventKind, Node, NodeId, NodeStatus, ReleaseCounts,
-    ReleaseId, Traffic,
+    ClusterState, EnvironmentId, Event, EventGroup, EventKind, EventSubject, Node, NodeId, NodeStatus,
+    ReleaseCounts, ReleaseId, Traffic,
 };
 use temps_core::text;
 use temps_ledger::wall_clock;
@@ -323,7 +323,7 @@ fn markers(state: &ClusterState, environment: EnvironmentId, span: Span) -> Vec<
         EventKind::Admitted { .. } => {
             last_marked_deployment.replace(event.deployment) != Some(event.deployment)
         }
-        kind => affects_metrics(kind),
+        kind => kind.properties().subject == EventSubject::Rollout,
     };
     let is_in_span = |event: &&Event| (span.from..span.to).contains(&(event.wall_time / 1_000));
     let deployments: Vec<_> = state.deployments_of(environment).map(|d| d.id).collect();
@@ -343,22 +343,6 @@ fn markers(state: &ClusterState, environment: EnvironmentId, span: Span) -> Vec<
     // Sort by time, because events may come from different leaders whose clocks differ.
     markers.sort_by_key(|marker| marker.at_ms);
     markers
-}
-
-fn affects_metrics(kind: &EventKind) -> bool {
-    matches!(
-        kind,
-        EventKind::Accepted { .. }
-            | EventKind::TrafficShifted { .. }
-            | EventKind::Paused { .. }
-            | EventKind::Resumed { .. }
-            | EventKind::Promoted { .. }
-            | EventKind::Analyzed { .. }
-            | EventKind::Watching { .. }
-            | EventKind::Reverting { .. }
-            | EventKind::Failed { .. }
-            | EventKind::Ended { .. }
-    )
 }
 
 #[cfg(test)]

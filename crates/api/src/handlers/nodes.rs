@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use temps_core::command::{Command, Reboot};
-use temps_core::model::{ClusterState, Event, EventGroup, EventKind, Node, NodeId, NodeStatus};
+use temps_core::model::{ClusterState, EventGroup, Node, NodeId, NodeStatus};
 use temps_core::nodes::drain::{self, RemainingItem, WaitReason};
 use temps_core::nodes::{reach, removal};
 use temps_wire::proto::{
@@ -33,7 +33,9 @@ pub(crate) async fn get_node(
     let state = context.read_best_effort().await.state;
     let node = find(&state, NodeId(request.node))?;
     let leader = context.ledger.leadership().borrow().leader;
-    let events = state.events.in_group(EventGroup::Standalone).rev().filter(|e| concerns_node(e, node.id));
+    // The other groups are deployment timelines, which have copies of these events.
+    let events =
+        state.events.in_group(EventGroup::Standalone).rev().filter(|e| e.kind.involves_node(node.id));
     let newest_events: Vec<_> = events.take(MAX_EVENTS).collect();
     let remaining_work = if node.draining { drain::remaining_items(&state, node.id) } else { Vec::new() };
     Ok(NodeDetail {
@@ -134,24 +136,6 @@ fn find(state: &ClusterState, id: NodeId) -> ApiResult<&Node> {
         Some(name) => Status::not_found(format!("node {name} was removed from the cluster")),
         None => Status::not_found(format!("there is no node {id}")),
     })
-}
-
-/// Returns whether an event concerns the node itself. Node events are also copied into deployment timelines.
-/// To avoid duplicates, callers should read only the standalone event group.
-fn concerns_node(event: &Event, id: NodeId) -> bool {
-    matches!(
-        &event.kind,
-        EventKind::NodeJoined { node }
-            | EventKind::NodeLost { node }
-            | EventKind::QuorumAtRisk { node, .. }
-            | EventKind::DiskLow { node, .. }
-            | EventKind::NodeReturned { node }
-            | EventKind::NodeCordoned { node, .. }
-            | EventKind::NodeUncordoned { node, .. }
-            | EventKind::NodeDraining { node, .. }
-            | EventKind::NodeDrained { node }
-            | EventKind::NodeRemoved { node, .. } if *node == id
-    ) || matches!(&event.kind, EventKind::Machine { change } if change.involves_node(id))
 }
 
 fn remaining_item_view(state: &ClusterState, node: &Node, item: &RemainingItem) -> LeftOnNode {

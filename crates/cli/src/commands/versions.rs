@@ -41,18 +41,8 @@ pub(super) async fn require_for_release(
     spec: &Spec,
 ) -> Result<(), Failure> {
     // The commit is only shown to people, so a cluster that ignores it still deploys the same release.
-    let format = version::for_release(source, &Spec { commit: None, ..spec.clone() });
-    let feature = match format {
-        version::LIFECYCLE_FORMAT => "a wildcard domain or an option in [routes]",
-        version::SECRETS_FORMAT => "[secrets]",
-        version::PREVIEWS_FORMAT => "a preview, [files], a build option or a container option",
-        version::NETWORK_FORMAT => "[network] or a port without HTTP",
-        version::ASSETS_FORMAT => "[assets] or `not_found_limit`",
-        version::JOBS_FORMAT => "[jobs]",
-        version::VOLUMES_FORMAT => "[backup]",
-        _ => "a setting in temps.toml",
-    };
-    require(console, format, feature).await
+    let feature = version::newest_feature(source, &Spec { commit: None, ..spec.clone() });
+    require(console, feature.format, feature.name).await
 }
 
 /// Names the nodes that do not support the log format that came with `feature`, if there are any.

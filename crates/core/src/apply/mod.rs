@@ -37,7 +37,7 @@ mod validate;
 mod volumes;
 
 use crate::audit::parse_actor;
-use crate::command::{Command, Entry, LOG_FORMAT, Outcome, Receipt, Rejection, Resource};
+use crate::command::{Command, Entry, LOG_FORMAT, Outcome, PendingPlan, Receipt, Rejection, Resource};
 use crate::model::{ClusterState, DeploymentId, EnvironmentId, Event, EventId, EventKind, Index, Millis};
 use crate::version;
 
@@ -97,7 +97,7 @@ pub fn apply(state: &mut ClusterState, index: Index, entry: &Entry) -> Receipt {
         change.update_drained_flags();
         change.track_outages();
     }
-    if matches!(outcome, Outcome::Done(_)) && affects_planner(&entry.command) {
+    if matches!(outcome, Outcome::Done(_)) && entry.command.properties().pending_plan == PendingPlan::Stale {
         state.revision += 1;
     }
     if let Some(draft) = draft {
@@ -110,71 +110,6 @@ pub fn apply(state: &mut ClusterState, index: Index, entry: &Entry) -> Receipt {
     }
     prune::prune(state);
     receipt
-}
-
-/// A write to the store of a database raises the revision by itself, if it changes a role or a session.
-fn affects_planner(command: &Command) -> bool {
-    use crate::command::{Observation, RepositoryCommand};
-    match command {
-        Command::AddChannel(_)
-        | Command::RemoveChannel { .. }
-        | Command::TestChannel { .. }
-        | Command::Notify(_)
-        | Command::CreateToken(_)
-        | Command::Access(_)
-        | Command::CreateJoinToken { .. }
-        | Command::PutCertificate(_)
-        | Command::RemoveCertificate { .. }
-        | Command::SetAcme { .. }
-        | Command::RetryCertificate { .. }
-        | Command::SetSettings(_)
-        | Command::SetRecoveryKey { .. }
-        | Command::Upgrade
-        | Command::RotateCa(_)
-        | Command::Backups(_)
-        | Command::Addresses(_)
-        | Command::SetRegistry(_)
-        | Command::RecordRefs(_)
-        | Command::DatabaseStore { .. }
-        | Command::Repositories(
-            RepositoryCommand::Handled { .. }
-            | RepositoryCommand::SetProblems { .. }
-            | RepositoryCommand::RenewPreviewPassword { .. },
-        )
-        | Command::Certify(_) => false,
-        Command::Report { observations, .. } => observations
-            .iter()
-            .any(|o| !matches!(o, Observation::Traffic { .. } | Observation::Baseline { .. })),
-        Command::Init { .. }
-        | Command::AddNode(_)
-        | Command::UpdateNode { .. }
-        | Command::CreateProject { .. }
-        | Command::Deploy { .. }
-        | Command::Rollback { .. }
-        | Command::Redeploy { .. }
-        | Command::Cancel { .. }
-        | Command::Pause { .. }
-        | Command::Resume { .. }
-        | Command::Promote { .. }
-        | Command::Scale { .. }
-        | Command::Lifecycle(_)
-        | Command::Jobs(_)
-        | Command::Volumes(_)
-        | Command::Database { .. }
-        | Command::SetVariables { .. }
-        | Command::SetSecrets(_)
-        | Command::AddDomain { .. }
-        | Command::RemoveDomain { .. }
-        | Command::SetMaintenance { .. }
-        | Command::Repositories(_)
-        | Command::CordonNode { .. }
-        | Command::UncordonNode { .. }
-        | Command::DrainNode { .. }
-        | Command::RemoveNode { .. }
-        | Command::Reboot(_)
-        | Command::Plan { .. }
-        | Command::Liveness { .. } => true,
-    }
 }
 
 /// Context for applying one log entry.
@@ -268,6 +203,10 @@ impl ApplyContext<'_> {
         environment: Option<EnvironmentId>,
         kind: EventKind,
     ) {
+        // Nodes of older versions neither record the event nor can decode it in a snapshot.
+        if kind.properties().format > version::current(self.state) {
+            return;
+        }
         let id = EventId { index: self.index, position: self.event_seq };
         self.event_seq += 1;
         let event = Event { id, wall_time: self.wall_time, deployment, environment, kind };

@@ -3,11 +3,13 @@
 mod database;
 mod describe;
 mod machine;
+mod properties;
 
 use serde::{Deserialize, Serialize};
 
 pub use self::database::DatabaseEvent;
 pub use self::machine::MachineEvent;
+pub use self::properties::{EventProperties, EventSubject};
 use super::deployment::{Cause, Phase};
 use super::finding::Finding;
 use super::id::{DeploymentId, EnvironmentId, Index, InstanceId, Millis, NodeId, ReleaseId};
@@ -424,25 +426,4 @@ pub enum EventKind {
         #[serde(rename = "by")]
         actor: String,
     },
-}
-
-impl EventKind {
-    /// Returns the instance that the event refers to, and its node.
-    #[must_use]
-    pub fn instance(&self) -> Option<(InstanceId, NodeId)> {
-        match self {
-            EventKind::Starting { instance, node }
-            | EventKind::Healthy { instance, node, .. }
-            | EventKind::Admitted { instance, node }
-            | EventKind::Unhealthy { instance, node, .. }
-            | EventKind::Draining { instance, node, .. }
-            | EventKind::Drained { instance, node }
-            | EventKind::DrainTimedOut { instance, node, .. }
-            | EventKind::Removed { instance, node, .. }
-            | EventKind::ReleaseCommandStarted { instance, node }
-            | EventKind::ReleaseCommandDone { instance, node }
-            | EventKind::Crashed { instance, node, .. } => Some((*instance, *node)),
-            _ => None,
-        }
-    }
 }

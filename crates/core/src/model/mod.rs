@@ -62,7 +62,9 @@ pub use database_store::{
 };
 pub use deployment::{Cause, Deployment, DeploymentGroup, DeploymentKind, Phase, Progress, Step};
 pub use deployment_traffic::DeploymentTraffic;
-pub use event::{DatabaseEvent, Event, EventGroup, EventId, EventKind, MachineEvent};
+pub use event::{
+    DatabaseEvent, Event, EventGroup, EventId, EventKind, EventProperties, EventSubject, MachineEvent,
+};
 pub use evidence::{AllowedRates, Evidence, MILLION, Ratio, RatioPair, Score, TrafficSample};
 pub use finding::{Finding, Verdict, format_percent};
 pub use id::{

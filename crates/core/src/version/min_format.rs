@@ -1,223 +1,81 @@
 //! Computes the oldest log format that can represent a command and everything it contains.
 //!
-//! Every variant and every field of [`Spec`] is listed here, so adding one fails to compile until it is
-//! assigned a log format.
+//! The format of the command itself is in its [properties](Command::properties). Every action, reason, cause,
+//! observation and topic is listed here, so adding one fails to compile until it is assigned a log format.
 
 #![deny(clippy::wildcard_enum_match_arm, clippy::match_wildcard_for_single_variants)]
 
 use super::{
     ASSETS_FORMAT, DATABASES_FORMAT, FIRST_FORMAT, JOBS_FORMAT, LIFECYCLE_FORMAT, MACHINES_FORMAT,
-    NETWORK_FORMAT, PREVIEWS_FORMAT, RECOVERY_FORMAT, REFS_FORMAT, SECRETS_FORMAT, TIMINGS_FORMAT,
-    VOLUMES_FORMAT,
+    NETWORK_FORMAT, PREVIEWS_FORMAT, REFS_FORMAT, SECRETS_FORMAT, TIMINGS_FORMAT, VOLUMES_FORMAT,
+    newest_feature,
 };
-use crate::command::{
-    Access, AcmeUpdate, Action, AddressCommand, BackupCommand, CaRotation, Command, LOG_FORMAT, Lifecycle,
-    NotifyCommand, Observation, Reboot, RepositoryCommand,
-};
-use crate::model::{Health, NodeFacts, Reason, RollbackRules, Setting, Source, Spec, Topic, TrafficStats};
+use crate::command::{Action, Command, DatabaseStep, Observation, RepositoryCommand};
+use crate::model::{Cause, NodeFacts, Reason, Topic, TrafficStats};
 
 pub(super) fn for_command(command: &Command) -> u16 {
+    command.properties().format.max(for_contents(command))
+}
+
+/// Covers what was added to a command after the command itself. The schema test reports each such addition.
+#[expect(clippy::wildcard_enum_match_arm, reason = "the contents of a new command are as new as the command")]
+fn for_contents(command: &Command) -> u16 {
     match command {
-        Command::Upgrade => LOG_FORMAT,
-        Command::RecordRefs(_) => REFS_FORMAT,
-        Command::Jobs(_) => JOBS_FORMAT,
-        Command::Volumes(_) => VOLUMES_FORMAT,
-        Command::Database { .. } | Command::DatabaseStore { .. } => DATABASES_FORMAT,
-        Command::Deploy { spec, upload_time: Some(_), .. } => TIMINGS_FORMAT.max(for_spec(spec)),
-        Command::Deploy { source, spec, .. } => for_source(source).max(for_spec(spec)),
-        Command::Plan { actions, .. } => actions.iter().map(for_action).max().unwrap_or(FIRST_FORMAT),
-        Command::Report { observations, .. } => {
-            observations.iter().map(for_observation).max().unwrap_or(FIRST_FORMAT)
+        Command::Deploy { source, spec, upload_time, .. } => newest_feature(source, spec)
+            .format
+            .max(max_required_format([(upload_time.is_some(), TIMINGS_FORMAT)])),
+        Command::Plan { actions, .. } => newest(actions.iter().map(for_action)),
+        Command::Report { observations, .. } => newest(observations.iter().map(for_observation)),
+        Command::AddChannel(channel) => newest(channel.topics.iter().copied().map(for_topic)),
+        Command::SetSettings(change) => {
+            newest(change.set.0.keys().chain(&change.unset).map(|setting| setting.log_format()))
         }
         Command::SetAcme { acme: Some(acme) } => max_required_format([
             (acme.dns.is_some(), PREVIEWS_FORMAT),
             (acme.external_account.is_some() || acme.profile.is_some(), LIFECYCLE_FORMAT),
         ]),
-        Command::AddChannel(channel) => {
-            channel.topics.iter().copied().map(for_topic).max().unwrap_or(FIRST_FORMAT)
-        }
-        Command::Addresses(
-            AddressCommand::Add { .. }
-            | AddressCommand::Remove { .. }
-            | AddressCommand::Offer { .. }
-            | AddressCommand::Assign { .. }
-            | AddressCommand::Applied { .. },
-        )
-        | Command::Reboot(Reboot::Begin { .. } | Reboot::Shutdown { .. } | Reboot::End { .. })
-        | Command::Lifecycle(Lifecycle::StartEmpty { .. }) => MACHINES_FORMAT,
-        Command::Scale { instances, .. } => {
-            max_required_format([(instances.values().any(|n| *n == 0), LIFECYCLE_FORMAT)])
-        }
-        Command::AddDomain { name, .. } => max_required_format([(name.starts_with("*."), LIFECYCLE_FORMAT)]),
-        Command::PutCertificate(certificate) => {
-            max_required_format([(certificate.environment.is_some(), LIFECYCLE_FORMAT)])
-        }
+        Command::Scale { instances, .. } if instances.values().any(|n| *n == 0) => LIFECYCLE_FORMAT,
+        Command::AddDomain { name, .. } if name.starts_with("*.") => LIFECYCLE_FORMAT,
+        Command::PutCertificate(certificate) if certificate.environment.is_some() => LIFECYCLE_FORMAT,
         Command::Repositories(RepositoryCommand::Connect(new))
             if new.api_url.is_some() || new.app_id.is_some() =>
         {
             REFS_FORMAT
         }
-        Command::Repositories(RepositoryCommand::SetProblems { .. })
-        | Command::Notify(NotifyCommand::Refused { .. }) => REFS_FORMAT,
-        Command::Repositories(
-            RepositoryCommand::Connect(_)
-            | RepositoryCommand::Disconnect { .. }
-            | RepositoryCommand::Poll { .. }
-            | RepositoryCommand::Approve { .. }
-            | RepositoryCommand::Polled { .. }
-            | RepositoryCommand::Handled { .. }
-            | RepositoryCommand::RenewPreviewPassword { .. },
-        ) => PREVIEWS_FORMAT,
         Command::SetSecrets(change) if change.set.values().any(|secret| secret.value.is_binary()) => {
             REFS_FORMAT
         }
-        Command::SetSecrets(_)
-        | Command::SetRegistry(_)
-        | Command::RotateCa(CaRotation::Begin { .. } | CaRotation::Finish)
-        | Command::Backups(
-            BackupCommand::AddDestination { .. }
-            | BackupCommand::RemoveDestination { .. }
-            | BackupCommand::SaveNow { .. }
-            | BackupCommand::Attempted { .. },
-        ) => SECRETS_FORMAT,
-        Command::Lifecycle(Lifecycle::PurgeAssets { .. }) => ASSETS_FORMAT,
-        Command::SetSettings(change) => {
-            let changes = |setting| change.set.0.contains_key(&setting) || change.unset.contains(&setting);
-            let asset_settings = [Setting::NotFoundLimit, Setting::ArchiveAssets, Setting::KeepAssets];
-            max_required_format([
-                (changes(Setting::StartInterval), TIMINGS_FORMAT),
-                (asset_settings.into_iter().any(changes), ASSETS_FORMAT),
-            ])
-        }
-        Command::SetRecoveryKey { .. } => RECOVERY_FORMAT,
-        Command::RemoveCertificate { .. }
-        | Command::Lifecycle(
-            Lifecycle::Stop { .. }
-            | Lifecycle::Start { .. }
-            | Lifecycle::Remove { .. }
-            | Lifecycle::ResetScale { .. }
-            | Lifecycle::RunCommand { .. },
-        ) => LIFECYCLE_FORMAT,
-        Command::Access(
-            Access::RevokeToken { .. }
-            | Access::AddUser { .. }
-            | Access::UpdateUser { .. }
-            | Access::RemoveUser { .. }
-            | Access::SetupCode(_)
-            | Access::Redeem { .. }
-            | Access::SignIn { .. }
-            | Access::SignOut { .. }
-            | Access::RenewSession { .. },
-        )
-        | Command::Certify(
-            AcmeUpdate::Account { .. }
-            | AcmeUpdate::Challenge { .. }
-            | AcmeUpdate::Failed { .. }
-            | AcmeUpdate::Issued(_)
-            | AcmeUpdate::Renewal { .. },
-        )
-        | Command::Notify(NotifyCommand::Attempted(_) | NotifyCommand::Expiring)
-        | Command::Init { .. }
-        | Command::AddNode(_)
-        | Command::UpdateNode { .. }
-        | Command::CreateJoinToken { .. }
-        | Command::CreateToken(_)
-        | Command::CreateProject { .. }
-        | Command::Rollback { .. }
-        | Command::Redeploy { .. }
-        | Command::Cancel { .. }
-        | Command::Pause { .. }
-        | Command::Resume { .. }
-        | Command::Promote { .. }
-        | Command::SetVariables { .. }
-        | Command::SetMaintenance { .. }
-        | Command::RemoveDomain { .. }
-        | Command::SetAcme { acme: None }
-        | Command::RetryCertificate { .. }
-        | Command::RemoveChannel { .. }
-        | Command::TestChannel { .. }
-        | Command::CordonNode { .. }
-        | Command::UncordonNode { .. }
-        | Command::DrainNode { .. }
-        | Command::RemoveNode { .. }
-        | Command::Liveness { .. } => FIRST_FORMAT,
+        _ => FIRST_FORMAT,
     }
+}
+
+fn newest(formats: impl Iterator<Item = u16>) -> u16 {
+    formats.max().unwrap_or(FIRST_FORMAT)
 }
 
 /// Returns the newest log format that any of the used features requires.
 fn max_required_format<const N: usize>(features: [(bool, u16); N]) -> u16 {
-    features
-        .into_iter()
-        .filter(|(is_used, _)| *is_used)
-        .map(|(_, format)| format)
-        .max()
-        .unwrap_or(FIRST_FORMAT)
-}
-
-pub(super) fn for_source(source: &Source) -> u16 {
-    match source {
-        Source::Build { options, .. } => max_required_format([(!options.is_none(), PREVIEWS_FORMAT)]),
-        Source::Bundle { .. } | Source::Image { .. } => FIRST_FORMAT,
-    }
-}
-
-pub(super) fn for_spec(spec: &Spec) -> u16 {
-    let Spec {
-        processes,
-        routes,
-        commit,
-        preview,
-        secrets,
-        files,
-        network,
-        assets,
-        rollback,
-        release,
-        health,
-        jobs,
-        backup,
-        deploy: _,
-        variables: _,
-        schema: _,
-        volumes: _,
-        placement: _,
-    } = spec;
-    max_required_format([
-        (
-            !assets.is_default() || rollback.not_found_limit != RollbackRules::default().not_found_limit,
-            ASSETS_FORMAT,
-        ),
-        (!jobs.is_empty(), JOBS_FORMAT),
-        (backup.is_some(), VOLUMES_FORMAT),
-        (health.start_interval != Health::default().start_interval, TIMINGS_FORMAT),
-        (routes.options.pass_authorization.is_some() || routes.options.allow_preflight, REFS_FORMAT),
-        (routes.options.rewrite_redirects.is_some(), REFS_FORMAT),
-        (processes.values().any(|process| !process.extra_ports.is_empty()), REFS_FORMAT),
-        (processes.values().any(|process| process.container.keep_entrypoint), REFS_FORMAT),
-        (release.as_ref().is_some_and(|release| release.keep_entrypoint), REFS_FORMAT),
-        (!network.is_none(), NETWORK_FORMAT),
-        (processes.values().any(|process| !process.http && process.port.is_some()), NETWORK_FORMAT),
-        (preview.is_some() || !files.is_empty(), PREVIEWS_FORMAT),
-        (processes.values().any(|process| !process.container.is_default()), PREVIEWS_FORMAT),
-        (!secrets.is_empty() || commit.is_some(), SECRETS_FORMAT),
-        (
-            !routes.options.is_none() || routes.domains.iter().any(|name| name.starts_with("*.")),
-            LIFECYCLE_FORMAT,
-        ),
-    ])
+    newest(features.into_iter().filter(|(is_used, _)| *is_used).map(|(_, format)| format))
 }
 
 fn for_action(action: &Action) -> u16 {
     match action {
-        Action::Start { reason: Some(Reason::EarlyStart { .. }), .. } => TIMINGS_FORMAT,
-        Action::StartJob { .. }
-        | Action::Stop {
-            reason: Some(Reason::JobTimedOut | Reason::JobCancelled | Reason::JobAbandoned),
-            ..
-        } => JOBS_FORMAT,
-        Action::Drain { reason: Some(Reason::VolumesReplaced), .. }
-        | Action::Stop { reason: Some(Reason::VolumesReplaced), .. } => VOLUMES_FORMAT,
-        Action::Database { .. } => DATABASES_FORMAT,
+        Action::Start { reason, .. } | Action::Drain { reason, .. } | Action::Stop { reason, .. } => {
+            newest(reason.iter().map(for_reason))
+        }
+        Action::Revert { cause, .. } | Action::Fail { cause, .. } => for_cause(cause),
+        Action::StartJob { .. } => JOBS_FORMAT,
+        Action::Database { step, .. } => match step {
+            DatabaseStep::EndSession(_)
+            | DatabaseStep::AddCopy(_)
+            | DatabaseStep::Run { .. }
+            | DatabaseStep::Stop(_)
+            | DatabaseStep::Remove(_)
+            | DatabaseStep::BeginSwitch(_)
+            | DatabaseStep::AdvanceSwitch
+            | DatabaseStep::AbortSwitch
+            | DatabaseStep::SetProblems(_) => DATABASES_FORMAT,
+        },
         Action::Sleep { .. } | Action::Expire { .. } => PREVIEWS_FORMAT,
         Action::Rebalance { .. }
         | Action::ReportDegraded { .. }
@@ -229,16 +87,56 @@ fn for_action(action: &Action) -> u16 {
         | Action::Build { .. }
         | Action::RunReleaseCommand { .. }
         | Action::Proceed { .. }
-        | Action::Start { .. }
         | Action::Admit { .. }
-        | Action::Drain { .. }
-        | Action::Stop { .. }
         | Action::Advance { .. }
         | Action::Hold { .. }
         | Action::Watch { .. }
-        | Action::Revert { .. }
-        | Action::Fail { .. }
         | Action::End { .. } => FIRST_FORMAT,
+    }
+}
+
+fn for_reason(reason: &Reason) -> u16 {
+    match reason {
+        Reason::VolumesReplaced => VOLUMES_FORMAT,
+        Reason::JobRun { .. } | Reason::JobTimedOut | Reason::JobCancelled | Reason::JobAbandoned => {
+            JOBS_FORMAT
+        }
+        Reason::EarlyStart { .. } | Reason::ImageRebuilt { .. } => TIMINGS_FORMAT,
+        Reason::NodeDegraded { .. } | Reason::Rebalanced { .. } => MACHINES_FORMAT,
+        Reason::Step { .. }
+        | Reason::Deployment { .. }
+        | Reason::ReleaseCommand { .. }
+        | Reason::Refill { .. }
+        | Reason::RolledBack { .. }
+        | Reason::Crashed { .. }
+        | Reason::Terminated { .. }
+        | Reason::Unhealthy { .. }
+        | Reason::NodeLost { .. }
+        | Reason::NodeDrained { .. }
+        | Reason::NodeReturned { .. }
+        | Reason::Uncordoned { .. }
+        | Reason::ScaleUp
+        | Reason::ScaleDown
+        | Reason::ProcessRemoved
+        | Reason::OutdatedRelease
+        | Reason::Drained
+        | Reason::DrainTimedOut
+        | Reason::Exited => FIRST_FORMAT,
+    }
+}
+
+fn for_cause(cause: &Cause) -> u16 {
+    match cause {
+        Cause::Unserved { .. } => MACHINES_FORMAT,
+        Cause::Exited { .. }
+        | Cause::Unhealthy { .. }
+        | Cause::CrashLoop { .. }
+        | Cause::Traffic { .. }
+        | Cause::Deadline { .. }
+        | Cause::Build { .. }
+        | Cause::Schema { .. }
+        | Cause::ReleaseCommand { .. }
+        | Cause::Cancelled { .. } => FIRST_FORMAT,
     }
 }
 

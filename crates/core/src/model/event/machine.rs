@@ -50,20 +50,6 @@ pub enum MachineEvent {
 }
 
 impl MachineEvent {
-    /// Returns whether the event belongs in the given node's history.
-    #[must_use]
-    pub fn involves_node(&self, id: NodeId) -> bool {
-        match self {
-            Self::NodeDegraded { node, .. }
-            | Self::NodeRecovered { node }
-            | Self::NodeRebooting { node, .. }
-            | Self::NodeRebooted { node }
-            | Self::NodeOverdue { node } => *node == id,
-            Self::AddressMoved { nodes, .. } => nodes.contains(&id),
-            Self::AddressFailed { .. } => false,
-        }
-    }
-
     pub(super) fn describe(&self, node_name: &dyn Fn(NodeId) -> String) -> String {
         match self {
             Self::NodeDegraded { node, reason } => format!("Node {} is degraded: {reason}", node_name(*node)),

@@ -8,7 +8,7 @@ use crate::model::{
     DesiredState, NodeFacts, NodeId, NodeStatus, ObservedState, Order, Receiver, Redacted, RuntimeKind, Spec,
 };
 use crate::nodes::drain::may_power_off;
-use crate::version::{self, ASSETS_FORMAT, MACHINES_FORMAT};
+use crate::version::{self, ASSETS_FORMAT, DATABASES_FORMAT};
 
 impl Cluster {
     /// Returns a cluster with a notification channel and one successful deployment.
@@ -264,12 +264,12 @@ fn removing_node_with_volumes_requires_newer_log_format() {
         version::for_command(&cluster.state, &remove_node).map_err(|refusal| refusal.to_string())
     };
     assert_eq!(
-        log_format_for(["0.9.0", "0.10.0", "0.10.0"]),
-        Ok(MACHINES_FORMAT),
+        log_format_for(["0.9.0", "0.15.0", "0.15.0"]),
+        Ok(DATABASES_FORMAT),
         "the lost node cannot be upgraded"
     );
     assert!(
-        log_format_for(["0.9.0", "0.9.0", "0.10.0"]).unwrap_err().contains("n2 (0.9.0); upgrade them first")
+        log_format_for(["0.9.0", "0.9.0", "0.15.0"]).unwrap_err().contains("n2 (0.9.0); upgrade them first")
     );
 }
 

@@ -372,7 +372,7 @@ impl World {
             bytes.windows(5).filter(is_pair).map(|w| String::from_utf8_lossy(w).into_owned()).collect()
         };
         let mut hashed_bytes = Vec::new();
-        self.state.write_without_messages(&mut hashed_bytes);
+        self.state.write_without_messages(&mut std::io::BufWriter::new(&mut hashed_bytes));
         let mut unexpected_pairs = word_pairs(&hashed_bytes);
         for entry in &self.log {
             if unexpected_pairs.is_empty() {

@@ -97,7 +97,7 @@ fn keep_entrypoint_needs_a_new_log_format_and_round_trips() {
     for section in ["processes.web", "release"] {
         let file =
             parse_ok(&format!("[{section}]\ncommand = 'serve'\nkeep_entrypoint = true\n"), "production");
-        assert_eq!(version::for_release(&source, &file.spec), version::REFS_FORMAT, "{section}");
+        assert_eq!(version::newest_feature(&source, &file.spec).format, version::REFS_FORMAT, "{section}");
         assert_eq!(
             parse_ok(&toml::to_string(&FileView::new("my-app", &file)).unwrap(), "production").spec,
             file.spec
