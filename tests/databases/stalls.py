@@ -1,12 +1,6 @@
-"""Checks after how many minutes each kind of standby counts as stuck, and that real work counts. Runs on a primary."""
+"""Checks after how many minutes each kind of standby counts as stuck."""
 
-import json
-import subprocess
-import tempfile
-import time
-
-from temps_database.member import PATRONI_CONFIG
-from temps_database.progress import StallDetector, read_positions
+from temps_database.progress import StallDetector
 
 AWAITED = {"primary": "copy-1", "should_stream": True, "is_healthy": False, "is_disconnected": False}
 
@@ -32,14 +26,3 @@ assert stuck_after(positions=lambda minute: {"clone": minute % 4}) == 30, "its c
 assert stuck_after(positions=lambda minute: {"clone": minute % 100}) is None, "a long clone is interrupted once"
 STAGES = [{"replay": 1000}, {"rewind": 1}, *({"replay": segment} for segment in range(180))]
 assert stuck_after(positions=lambda minute: STAGES[minute]) is None, "replays earlier WAL after a rewind"
-
-with tempfile.TemporaryDirectory() as directory:
-    login = json.loads(PATRONI_CONFIG.read_text())["postgresql"]["authentication"]["replication"]
-    source = f"host=127.0.0.1 user={login['username']} password={login['password']}"
-    options = ["--checkpoint=fast", "--max-rate=8M", "--no-sync", f"--pgdata={directory}", f"--dbname={source}"]
-    with subprocess.Popen(["pg_basebackup", *options]) as clone:
-        seen = set()
-        while clone.poll() is None:
-            seen.update(read_positions().values())
-            time.sleep(0.1)
-assert clone.returncode == 0 and len(seen) > 2, f"positions of a real clone: {seen}"

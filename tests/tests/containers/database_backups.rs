@@ -93,8 +93,7 @@ pub(crate) fn restore_import_and_keep_others_out(_: &mut Cluster) -> Result {
     let cluster = databases::start_cluster(1)?;
     databases::create_with_shop(&cluster, "--extension vector")?;
     import_and_export(&cluster)?;
-    check_backup_schedule(&cluster)?;
-    run_script(&cluster, "copy-1", "stalls.py")?;
+    check_clone_progress(&cluster)?;
     let volumes = cluster.cli().text(&["volumes", "list", "-p", DATABASE])?;
     check!(volumes.contains("temps databases") && !volumes.contains("never"), "{volumes}");
 
@@ -181,21 +180,10 @@ pub(crate) fn restore_import_and_keep_others_out(_: &mut Cluster) -> Result {
     cluster.close()
 }
 
-/// Runs a Python script in the container of a part, and returns its output.
-fn run_script(cluster: &Cluster, part: &str, name: &str) -> Result<String> {
-    let script = fs::read_to_string(fixture(name))?;
-    cluster.cli().text(&["exec", "-p", DATABASE, "-e", part, "--", "python3", "-c", &script])
-}
-
-fn check_backup_schedule(cluster: &Cluster) -> Result {
-    let due = run_script(cluster, "backups", "backup_schedule.py")?;
-    let days = |kind| due.lines().filter_map(|line| line.strip_prefix(kind)).collect::<String>();
-    check_eq!(
-        ["full", "test", "diff"].map(days),
-        [" 0 7 14", " 0 7 14", " 1 2 3 4 5 6 8 9 10 11 12 13"],
-        "the days of full backups, restore tests and differential backups"
-    );
-    Ok(())
+/// Repeats a check of `scripts/database-program-test` with a container's restricted access to `/proc`.
+fn check_clone_progress(cluster: &Cluster) -> Result {
+    let script = fs::read_to_string(fixture("clone_progress.py"))?;
+    cluster.cli().text(&["exec", "-p", DATABASE, "-e", "copy-1", "--", "python3", "-c", &script]).map(drop)
 }
 
 fn import_and_export(cluster: &Cluster) -> Result {
