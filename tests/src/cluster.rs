@@ -8,6 +8,7 @@ pub mod node;
 mod repositories;
 pub mod settled;
 mod start;
+mod upgrade;
 
 use std::collections::BTreeSet;
 use std::io::Write;

@@ -1,8 +1,10 @@
 //! Locates the binaries that the tests run.
 
 use std::path::{Path, PathBuf};
+use std::process::Command;
 
 use crate::error::{Result, TestError};
+use crate::machine::capture_stdout;
 
 /// Returns the `temps` binary: `$TEMPS_BIN`, or the one built next to this executable.
 pub fn temps_binary() -> Result<PathBuf> {
@@ -43,4 +45,23 @@ pub fn released_binaries() -> Result<Vec<PathBuf>> {
     let list =
         list.ok_or_else(|| TestError::skip("TEMPS_RELEASED does not list any binary of an earlier release"))?;
     Ok(std::env::split_paths(&list).collect())
+}
+
+/// Returns the released binary with a major and minor version. Skips the test if there is none.
+pub fn released_binary((major, minor): (u32, u32)) -> Result<PathBuf> {
+    for binary in released_binaries()? {
+        if version_of(&binary)? == (major, minor) {
+            return Ok(binary);
+        }
+    }
+    Err(TestError::skip(format!("TEMPS_RELEASED does not list any binary of version {major}.{minor}")))
+}
+
+/// Returns the major and minor version of a `temps` binary.
+pub fn version_of(binary: &Path) -> Result<(u32, u32)> {
+    let mut command = Command::new(binary);
+    command.arg("--version");
+    let text = capture_stdout(command, "temps --version")?;
+    let mut numbers = text.split([' ', '.']).skip(1).map_while(|number| number.parse().ok());
+    numbers.next().zip(numbers.next()).ok_or_else(|| TestError::new(format!("no version in {text:?}")))
 }

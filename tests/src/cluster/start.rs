@@ -65,11 +65,8 @@ impl Cluster {
     /// Fails if the cluster does not form.
     pub fn start_n_with_binary(backend: Backend, n: usize, program: &Path) -> Result<Self> {
         let mut cluster = Self::empty(backend)?;
-        program.clone_into(&mut cluster.binary);
-        for i in 1..=n {
-            let node = cluster.new_node(&format!("n{i}"), DEFAULT_LEASE)?;
-            cluster.nodes.push(node);
-        }
+        cluster.use_binary(program);
+        cluster.nodes = in_parallel(1..=n, |i| cluster.new_node(&format!("n{i}"), DEFAULT_LEASE))?;
         cluster.bootstrap_and_join()?;
         Ok(cluster)
     }

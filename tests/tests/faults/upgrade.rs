@@ -1,16 +1,13 @@
 //! Rolling upgrades of the Temps binary.
 
 use std::path::Path;
-use std::time::Duration;
 
+use nix::sys::signal::Signal;
 use temps_tests::app::App;
 use temps_tests::cluster::{Cluster, DEPLOY_TIMEOUT, node};
 use temps_tests::error::{Result, TestError};
 use temps_tests::load::{Load, RequestMix};
-use temps_tests::{check, check_eq, paths, wait};
-
-/// How long a node may take to restart on a busy machine.
-const TIMEOUT: Duration = Duration::from_secs(60);
+use temps_tests::{check, check_eq, paths};
 
 /// Upgrades a cluster from each earlier release.
 pub(crate) fn upgrades_from_each_release(shared_cluster: &mut Cluster) -> Result {
@@ -22,7 +19,8 @@ pub(crate) fn upgrades_from_each_release(shared_cluster: &mut Cluster) -> Result
 
 /// Upgrades three nodes to the current binary during a deployment, in the order follower, leader, follower.
 /// No request fails, no server exits, and all nodes report the same state, even with mixed versions. A
-/// downgraded node also keeps working.
+/// downgraded node also keeps working. The cluster then switches to the new log format, deploys, and rolls back to
+/// a release from before the switch.
 fn upgrade_from(shared_cluster: &Cluster, old_binary: &Path) -> Result {
     let new_binary = paths::temps_binary()?;
     let mut cluster = Cluster::start_with_binary(shared_cluster.backend(), old_binary)?;
@@ -33,11 +31,11 @@ fn upgrade_from(shared_cluster: &Cluster, old_binary: &Path) -> Result {
 
     let leader = cluster.leader()?;
     for node in [(leader + 1) % 3, leader, (leader + 2) % 3] {
-        restart_with_binary(&mut cluster, node, &new_binary)?;
+        cluster.restart_with_binary(node, &new_binary, Signal::SIGKILL)?;
     }
     let deployment = cluster.await_finished(number, DEPLOY_TIMEOUT)?;
     check_eq!(deployment.phase, "succeeded", "{}", deployment.timeline());
-    restart_with_binary(&mut cluster, leader, old_binary)?;
+    cluster.restart_with_binary(leader, old_binary, Signal::SIGKILL)?;
     // Nothing listens on this port, so the notifications stay queued in the state.
     let [unused_address] = node::free_addresses()?;
     let url = format!("http://{unused_address}/");
@@ -56,39 +54,22 @@ fn upgrade_from(shared_cluster: &Cluster, old_binary: &Path) -> Result {
     cluster.deploy_ok(&App::quick("v3")?)?;
     let report = load.stop()?;
     check!(report.has_no_failures(), "{}", report.table());
-    await_equal_hashes(&cluster)?;
+    cluster.await_equal_hashes()?;
     let load = Load::start(cluster.edges(), RequestMix::all_kinds("hello.localhost"));
-    restart_with_binary(&mut cluster, leader, &new_binary)?;
+    cluster.restart_with_binary(leader, &new_binary, Signal::SIGKILL)?;
+    cluster.await_settled("hello", 3, "v3")?;
+
+    cluster.use_binary(&new_binary);
+    let old_format = cluster.log_format()?;
+    cluster.raise_log_format()?;
+    let is_newer = paths::version_of(&new_binary)? > paths::version_of(old_binary)?;
+    check_eq!(cluster.log_format()? > old_format, is_newer, "whether log format {old_format} was raised");
+    cluster.deploy_ok(&App::quick("v4")?)?;
+    cluster.cli().text(&["deployments", "rollback", "-p", "hello", "-y"])?;
     cluster.await_settled("hello", 3, "v3")?;
     let report = load.stop()?;
     check!(report.has_no_failures(), "{}", report.table());
 
-    await_equal_hashes(&cluster)?;
+    cluster.await_equal_hashes()?;
     cluster.close()
-}
-
-fn await_equal_hashes(cluster: &Cluster) -> Result {
-    let hashes_match = || {
-        let status_on = |node: usize| cluster.cli_at(&[node]).json(&["cluster", "status"]).ok();
-        let statuses: Option<Vec<_>> = (0..3).map(status_on).collect();
-        statuses.is_some_and(|statuses| {
-            statuses.iter().all(|status| status["state_hash"] == statuses[0]["state_hash"])
-        })
-    };
-    wait::until("all nodes to have the same state", TIMEOUT, hashes_match)
-}
-
-fn restart_with_binary(cluster: &mut Cluster, node: usize, binary: &Path) -> Result {
-    check!(
-        cluster.nodes[node].is_up(),
-        "the server exited unexpectedly: {}",
-        cluster.nodes[node].log_tail(20)
-    );
-    cluster.nodes[node].kill()?;
-    cluster.nodes[node].use_binary(binary);
-    cluster.nodes[node].restart()?;
-    let has_quorum =
-        || cluster.cli_at(&[node]).json(&["cluster", "status"]).is_ok_and(|s| s["quorum"] == true);
-    wait::until("the node to restart with the other binary", TIMEOUT, has_quorum)?;
-    wait::until("all nodes to be up", TIMEOUT, || cluster.up_node_count() == 3)
 }

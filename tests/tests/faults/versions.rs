@@ -1,9 +1,11 @@
 //! Clients and clusters of different versions.
 
+use std::path::Path;
+
 use temps_tests::app::App;
 use temps_tests::clients::cli::Cli;
 use temps_tests::cluster::Cluster;
-use temps_tests::error::Result;
+use temps_tests::error::{Context, Result};
 use temps_tests::{check, check_eq, paths};
 
 /// Each released client deploys to the current cluster.
@@ -16,29 +18,42 @@ pub(crate) fn old_clients_work(cluster: &mut Cluster) -> Result {
 
 /// The current client deploys to each released cluster. It refuses what the cluster would ignore.
 pub(crate) fn old_clusters_work(shared_cluster: &mut Cluster) -> Result {
-    for binary in paths::released_binaries()? {
-        let cluster = Cluster::start_with_binary(shared_cluster.backend(), &binary)?;
-        let cli = Cli { binary: paths::temps_binary()?, ..cluster.cli() };
-        deploys_and_reports(&cluster, &cli, "v1")?;
-        let app = cluster.write_app(&App::quick("v2")?.set("assets.keep", "30d")?)?;
-        for (args, code) in [
-            (&["whoami"][..], 0),
-            (&["doctor"], 1),
-            (&["deploy", &app, "-y"], 6),
-            (&["start", "-p", "hello", "--empty-volumes"], 6),
-        ] {
-            let output = cli.run(args)?;
-            let names_side =
-                ["upgrade the nodes", "upgrade them first"].iter().any(|text| output.stderr.contains(text));
-            check!(output.code == code && names_side, "{args:?}: {output:#?}");
+    paths::released_binaries()?
+        .iter()
+        .try_for_each(|binary| old_cluster_works(shared_cluster, binary).context(binary.display()))
+}
+
+fn old_cluster_works(shared_cluster: &Cluster, binary: &Path) -> Result {
+    let version = paths::version_of(binary)?;
+    let cluster = Cluster::start_with_binary(shared_cluster.backend(), binary)?;
+    let cli = Cli { binary: paths::temps_binary()?, ..cluster.cli() };
+    deploys_and_reports(&cluster, &cli, "v1")?;
+    let app = cluster.write_app(&App::quick("v2")?.set("assets.keep", "30d")?)?;
+    // Each command, the first version that needs no upgrade for it, and its exit codes before and from that
+    // version. `doctor` exits with 9 if it finds a problem on this machine.
+    for (args, since, old_code, new_codes) in [
+        (&["whoami"][..], paths::version_of(&cli.binary)?, 0, &[0][..]),
+        (&["doctor"], (0, 10), 1, &[0, 9]),
+        (&["deploy", &app, "-y"], (0, 9), 6, &[0]),
+        (&["start", "-p", "hello", "--empty-volumes"], (0, 10), 6, &[0]),
+        (&["volumes", "list"], (0, 14), 6, &[0]),
+        (&["databases", "list"], (0, 15), 6, &[0]),
+    ] {
+        let output = cli.run(args)?;
+        let asks_for_upgrade =
+            ["upgrade the nodes", "upgrade them first"].iter().any(|text| output.stderr.contains(text));
+        if version < since {
+            check!(output.code == old_code && asks_for_upgrade, "{args:?}: {output:#?}");
+        } else {
+            check!(new_codes.contains(&output.code) && !asks_for_upgrade, "{args:?}: {output:#?}");
         }
-        let token = cli.json(&["tokens", "create", "ci", "--role", "deployer", "--project", "hello"])?;
-        let limited_cli = Cli { token: token["token"].as_str().unwrap_or_default().to_owned(), ..cli };
-        let output = limited_cli.run(&["deploy", &app, "-y"])?;
-        check!(output.code == 0 && output.stderr.contains("is ignored by temps before 0.9"), "{output:#?}");
-        cluster.close()?;
     }
-    Ok(())
+    let token = cli.json(&["tokens", "create", "ci", "--role", "deployer", "--project", "hello"])?;
+    let limited_cli = Cli { token: token["token"].as_str().unwrap_or_default().to_owned(), ..cli };
+    let output = limited_cli.run(&["deploy", &app, "-y"])?;
+    let has_warning = output.stderr.contains("is ignored by temps before 0.9");
+    check_eq!((output.code, has_warning), (0, version < (0, 9)), "{output:#?}");
+    cluster.close()
 }
 
 fn deploys_and_reports(cluster: &Cluster, cli: &Cli, version: &str) -> Result {

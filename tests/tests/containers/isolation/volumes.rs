@@ -135,7 +135,11 @@ fn upgrade_from(old_binary: Option<PathBuf>) -> Result {
     })?;
 
     let output = cli.text(&["projects", "rm", "old-db", "-y"])?;
-    check!(output.contains("-old-db-production-data on n1"), "{output}");
+    let name_end = match &old_binary {
+        Some(binary) if paths::version_of(binary)? >= (0, 8) => ".e1",
+        _ => "-old-db-production-data",
+    };
+    check!(output.contains(&format!("{name_end} on n1")), "{output}");
     deploy(&cluster, &cli, app_with_volume("old-db", "v3")?, "production")?;
     check_eq!(read_file(&cluster, "old-db")?, "", "data of the recreated project");
     check!(has_volume(&cluster, &shared_volume)?, "another project's data was deleted with a preview");
@@ -154,17 +158,20 @@ fn adopt_from(old_binary: &Path) -> Result {
     };
     deploy(&cluster, &cluster.cli(), "v1")?;
     append_to_file(&cluster, "old-db", "orders")?;
-    let cli = Cli { binary: paths::temps_binary()?, ..cluster.cli() };
+    cluster.use_binary(&paths::temps_binary()?);
+    let cli = cluster.cli();
     cluster.nodes[0].kill()?;
     cluster.nodes[0].use_binary(&cli.binary);
     cluster.heal()?;
 
-    wait::until("the new log format", TIMEOUT, || cli.text(&["cluster", "upgrade", "-y"]).is_ok())?;
+    cluster.raise_log_format()?;
     wait::until("the volume to be adopted", TIMEOUT, || {
         cli.json(&["volumes", "show", "-p", "old-db"]).is_ok_and(|set| set["volumes"][0]["state"] == "in_use")
     })?;
     let status = cli.run(&["status", "-p", "old-db"])?;
-    check!(status.stdout.contains("Add the line `[backup]`"), "{status:#?}");
+    // From 0.14 on, new volumes are backed up by default.
+    let lacks_backups = paths::version_of(old_binary)? < (0, 14);
+    check_eq!(status.stdout.contains("Add the line `[backup]`"), lacks_backups, "{status:#?}");
     stateful::install_restic(&cluster, 0)?;
     cli.text(&["volumes", "backup", "-p", "old-db"])?;
 

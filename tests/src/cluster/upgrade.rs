@@ -1,0 +1,66 @@
+//! Changes the binary and the log format of a running cluster.
+
+use std::path::Path;
+
+use nix::sys::signal::Signal;
+
+use super::{Cluster, START_TIMEOUT};
+use crate::error::{Context, Result, TestError};
+use crate::{check, check_eq, faults, wait};
+
+impl Cluster {
+    /// Selects the binary of the CLI and of new nodes.
+    pub fn use_binary(&mut self, binary: &Path) {
+        binary.clone_into(&mut self.binary);
+    }
+
+    /// Stops a node's server with `signal` and starts another binary. Waits until that has replaced the edge
+    /// and all nodes are up.
+    pub fn restart_with_binary(&mut self, index: usize, binary: &Path, signal: Signal) -> Result {
+        let cli = self.cli_at(&[index]);
+        let node = &mut self.nodes[index];
+        check!(node.is_up(), "the server exited unexpectedly: {}", node.log_tail(20));
+        let old_edge = node.edge_pid();
+        faults::signal(node.server_pid().ok_or_else(|| TestError::new("the server has no PID"))?, signal)?;
+        wait::until("the server to exit", START_TIMEOUT, || !node.is_up())?;
+        node.use_binary(binary);
+        node.restart()?;
+        wait::until("the node to restart with the other binary", START_TIMEOUT, || {
+            cli.json(&["cluster", "status"]).is_ok_and(|status| status["quorum"] == true)
+        })
+        .context(node.log_tail(20))?;
+        wait::until("the edge to be replaced", START_TIMEOUT, || node.edge_pid() != old_edge)?;
+        wait::until("all nodes to be up", START_TIMEOUT, || self.up_node_count() == self.nodes.len())
+    }
+
+    /// Returns the log format that the cluster writes.
+    pub fn log_format(&self) -> Result<u64> {
+        let status = self.cli().json(&["cluster", "status"])?;
+        status["version"].as_u64().ok_or_else(|| TestError::new(format!("no log format in {status}")))
+    }
+
+    /// Switches to the newest log format.
+    pub fn raise_log_format(&self) -> Result {
+        let (cli, mut refusal) = (self.cli(), String::new());
+        // The command is refused until the last node has reported its new version.
+        wait::until("the new log format", START_TIMEOUT, || {
+            cli.text(&["cluster", "upgrade", "-y"]).map_err(|error| refusal = error.to_string()).is_ok()
+        })
+        .context(refusal)?;
+        let status = cli.json(&["cluster", "status"])?;
+        check_eq!(status["version"], status["known_version"], "the log format");
+        Ok(())
+    }
+
+    /// Waits until all nodes report the same state hash.
+    pub fn await_equal_hashes(&self) -> Result {
+        let hash_on = |node| {
+            let status = self.cli_at(&[node]).json(&["cluster", "status"]).ok()?;
+            status["state_hash"].as_str().map(str::to_owned)
+        };
+        wait::until("all nodes to have the same state", START_TIMEOUT, || {
+            let hashes: Option<Vec<_>> = (0..self.nodes.len()).map(hash_on).collect();
+            hashes.is_some_and(|hashes| hashes.iter().all(|hash| *hash == hashes[0]))
+        })
+    }
+}
