@@ -22,6 +22,7 @@ mod sandbox;
 mod secrets;
 mod stops;
 mod tags;
+mod upgrade;
 mod usage;
 mod volume_backups;
 mod volume_moves;
@@ -101,6 +102,7 @@ const CASES: &[(&str, TestFn)] = &[
         "postgres_restores_imports_and_keeps_previews_and_strangers_out",
         database_backups::restore_import_and_keep_others_out,
     ),
+    ("cluster_of_0_15_keeps_its_data_through_the_upgrade", upgrade::keeps_data_of_0_15),
     ("application_reads_secret_from_file", secrets::mounted_as_file),
     (
         "volumes_refuse_unsafe_tasks_and_keep_owners_and_holes",
