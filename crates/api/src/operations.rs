@@ -134,6 +134,7 @@ operations! {
     logs: LogsRequest => [LogLine], Viewer, |r| Project(&r.project), "reading logs", logs::logs;
     // Reading the values of environment variables requires the deployer role, which the handler checks.
     list_variables: ListVariablesRequest => ListVariablesResponse, Viewer, |r| Project(&r.project), "reading", environments::list_variables;
+    get_defaults: GetDefaultsRequest => GetDefaultsResponse, Viewer, |r| Project(&r.project), "reading", environments::get_defaults;
     // Secret values are never returned.
     list_secrets: ListSecretsRequest => ListSecretsResponse, Viewer, |r| Project(&r.project), "reading", secrets::list_secrets;
     list_projects: ListProjectsRequest => ListProjectsResponse, Viewer, |_| Listing, "reading", environments::list_projects;

@@ -11,6 +11,7 @@ mod listing;
 mod poller;
 mod record;
 mod statuses;
+mod warnings;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

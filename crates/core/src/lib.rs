@@ -14,6 +14,7 @@ pub mod containers;
 pub mod databases;
 pub mod history;
 pub mod invariants;
+pub mod legacy_defaults;
 pub mod model;
 pub mod names;
 pub mod nodes;

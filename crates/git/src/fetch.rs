@@ -176,8 +176,8 @@ impl GitClient for GitFetcher {
         let result = report.as_ref().map(outcome_of).map_err(String::clone);
         let outcome =
             lock(&self.backoff).record(&origin.project, pending, (started_at, Instant::now()), result)?;
-        let HookReport { environment, is_skipped, .. } = report.unwrap_or_default();
-        Ok(Verdict { outcome, environment, is_skipped })
+        let HookReport { environment, is_skipped, warnings, .. } = report.unwrap_or_default();
+        Ok(Verdict { outcome, environment, is_skipped, warnings })
     }
 }
 

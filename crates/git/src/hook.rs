@@ -24,7 +24,6 @@ use temps_project::file::{ProjectFile, PushRules};
 use temps_project::git;
 use temps_project::push::{DeployTarget, PreviewPolicy};
 
-use crate::fetch;
 use crate::limits::MAX_CPU_SECS;
 use crate::protocol::{HookReport, HookRequest, PushReport, REPORT_FILE, REQUEST_VAR, RefUpdate};
 use queue::QueueTicket;
@@ -63,6 +62,8 @@ struct Hook {
     environments: Vec<String>,
     /// The warnings about `temps.toml` so far, which the refs of a push would repeat.
     warnings: BTreeSet<String>,
+    /// Warnings about the defaults of version 0.7, for the report: nobody reads the output of a fetched commit.
+    legacy_warnings: Vec<String>,
 }
 
 /// Runs the hook, reading the request from an environment variable.
@@ -83,10 +84,12 @@ pub async fn run() -> ExitCode {
         wait_until: WaitUntil::Accepted,
         environments: Vec::new(),
         warnings: BTreeSet::new(),
+        legacy_warnings: Vec::new(),
     };
     let result = if hook.request.fetched_commit.is_some() {
         let mut report = HookReport::default();
         let result = hook.deploy_fetched_commit(&mut report).await;
+        report.warnings = std::mem::take(&mut hook.legacy_warnings);
         if let Err(failure) = &result {
             report.skip_reason = Some(failure.to_string());
             report.retryable = matches!(failure.code, Code::Unreachable | Code::Interrupted | Code::Other);
@@ -113,7 +116,7 @@ impl Hook {
     }
 
     async fn deploy(&mut self, planned: PlannedDeploy) -> Result<DeployOutcome, Failure> {
-        let PlannedDeploy { commit, mut tree, mut target, rules } = planned;
+        let PlannedDeploy { commit, tree, mut target, rules } = planned;
         let project = self.request.project.clone();
         if let Some(branch) = target.preview.as_ref().and_then(PreviewPolicy::branch) {
             target.environment = self.deployer.preview_name(&project, branch).await?;
@@ -126,11 +129,7 @@ impl Hook {
             ));
             return Ok(DeployOutcome::Skipped { reason });
         }
-        if let Some(fetched) = &self.request.fetched_commit {
-            // Leave the queue, so that pushes do not wait for the downloads.
-            self.ticket = None;
-            tree = Tree::measure(&fetch::complete(fetched).await?)?;
-        }
+        let tree = self.fetch_complete_tree(&target, &rules).await?.unwrap_or(tree);
         let ticket = self.ticket.take().map_or_else(|| queue::join(&self.request.queue_dir), Ok)?;
         ticket.wait()?;
         for warning in tree.missing_content_warnings().into_iter().filter(|_| tree.commit == commit.hash) {
@@ -147,6 +146,7 @@ impl Hook {
             _ => failure,
         })?;
         drop((ticket, export_dir));
+        self.legacy_warnings.extend(submission.legacy_warning().map(str::to_owned));
         let deployment = submission.deployment();
         let code = self.deployer.watch(submission, self.wait_until).await?;
         Ok(DeployOutcome::Submitted { deployment, code })

@@ -99,6 +99,9 @@ pub(crate) struct HookReport {
     pub(crate) retryable: bool,
     /// Whether a rule left the commit out, as opposed to an error.
     pub(crate) is_skipped: bool,
+    /// See [`temps_control::Verdict::warnings`].
+    #[serde(default)]
+    pub(crate) warnings: Vec<String>,
     pub(crate) environment: Option<String>,
     /// The tags that were not chosen, with the reasons.
     pub(crate) passed_over_tags: BTreeMap<String, String>,

@@ -9,6 +9,7 @@ mod diagnostics;
 mod drain;
 mod fidelity;
 mod health;
+mod legacy_defaults;
 mod live;
 mod order;
 mod passwords;
@@ -96,6 +97,16 @@ fn main() -> ExitCode {
         (Containers, "every_edge_overwrites_forwarding_headers", fidelity::overwrites_forwarding_headers),
         (Processes, "normalizes_host_names_before_matching", fidelity::normalizes_host_names),
         (Processes, "every_edge_passes_webhooks_to_its_server", fidelity::passes_webhooks_to_server),
+        (
+            Processes,
+            "legacy_defaults_keep_routes_and_empty_secrets",
+            legacy_defaults::keeps_routes_and_secrets,
+        ),
+        (
+            Processes,
+            "legacy_defaults_deploy_without_a_missing_submodule",
+            legacy_defaults::deploys_without_submodule,
+        ),
         // These cases leave many projects behind, so they run last to avoid slowing down the others.
         (
             Both,

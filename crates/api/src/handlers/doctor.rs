@@ -115,7 +115,8 @@ fn check_applications(state: &ClusterState) -> Vec<Diagnosis> {
                 check.add_warning(format!("{project}: {risk}"), "");
             }
         }
-        for warning in temps_core::volumes::warnings(state, environment) {
+        let old_defaults = temps_core::legacy_defaults::warnings(state, environment);
+        for warning in temps_core::volumes::warnings(state, environment).into_iter().chain(old_defaults) {
             check.add_warning(format!("{project} ({name}): {warning}"), "");
         }
     }

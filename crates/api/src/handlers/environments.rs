@@ -5,12 +5,14 @@ use std::collections::BTreeMap;
 use temps_core::command::Command;
 use temps_core::databases::DatabaseView;
 use temps_core::databases::routing::linked;
+use temps_core::legacy_defaults::{self, Target};
 use temps_core::model::{ClusterState, Environment, Maintenance, Redacted, Role};
 use temps_core::nodes::capacity;
 use temps_wire::proto::{
-    CreateProjectRequest, CreateProjectResponse, ListProjectsRequest, ListProjectsResponse,
-    ListVariablesRequest, ListVariablesResponse, ScaleRequest, ScaleResponse, SetMaintenanceRequest,
-    SetMaintenanceResponse, SetVariablesRequest, SetVariablesResponse, StatusRequest, StatusResponse,
+    CreateProjectRequest, CreateProjectResponse, GetDefaultsRequest, GetDefaultsResponse,
+    ListProjectsRequest, ListProjectsResponse, ListVariablesRequest, ListVariablesResponse, ScaleRequest,
+    ScaleResponse, SetMaintenanceRequest, SetMaintenanceResponse, SetVariablesRequest, SetVariablesResponse,
+    StatusRequest, StatusResponse,
 };
 use tonic::Status;
 
@@ -86,6 +88,18 @@ pub(crate) async fn status(
         status.warnings.extend(super::databases::describe_risks(view));
     }
     Ok(status)
+}
+
+pub(crate) async fn get_defaults(
+    context: &ApiContext,
+    _: Caller,
+    request: GetDefaultsRequest,
+) -> ApiResult<GetDefaultsResponse> {
+    let GetDefaultsRequest { project, environment, preview } = &request;
+    limits::check_environment(project, environment)?;
+    let state = context.read_best_effort().await.state;
+    let target = Target { project, environment, is_preview: *preview };
+    Ok(GetDefaultsResponse { legacy: legacy_defaults::apply_to(&state, target) })
 }
 
 pub(crate) async fn scale(

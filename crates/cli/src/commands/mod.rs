@@ -22,6 +22,7 @@ mod import;
 mod init;
 mod jobs;
 mod known_nodes;
+mod legacy_defaults;
 mod lifecycle;
 mod login;
 mod logs;

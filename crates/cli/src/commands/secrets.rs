@@ -10,7 +10,7 @@ use temps_project::{names, text_file};
 use temps_wire::client::Api;
 use temps_wire::proto::{ListSecretsRequest, NewSecret, SetSecretsRequest};
 
-use super::{Console, env, versions};
+use super::{Console, env, legacy_defaults, versions};
 use crate::exit::{Code, Failure};
 use crate::json::time;
 use crate::screen::{Table, escape};
@@ -79,11 +79,8 @@ pub(super) async fn run(console: &mut Console, subcommand: SecretsCommand) -> Re
                 true => read_file_secret(console, name, file.as_deref()).await?,
                 false => read_variable_secret(console, name, file.as_deref())?,
             };
-            // Usually the command before the pipe has failed, and the old value would be lost.
             if secret.value.is_empty() && !allow_empty {
-                return Err(Failure::usage("the value is empty, so the secret was not changed").help(
-                    "pass the value on stdin or with --file; if it should be empty, add --allow-empty",
-                ));
+                check_empty_value(console, &target).await?;
             }
             update(console, &target, SetSecretsRequest { set: vec![secret], ..Default::default() }, &summary)
                 .await
@@ -96,6 +93,21 @@ pub(super) async fn run(console: &mut Console, subcommand: SecretsCommand) -> Re
         }
         SecretsCommand::Retire { names, target } => retire_secrets(console, &target, names).await,
     }
+}
+
+/// Refuses an empty value: usually the command before the pipe has failed, and the old value would be lost.
+/// Environments with the defaults of version 0.7 only get a warning.
+async fn check_empty_value(console: &mut Console, target: &Target) -> Result<(), Failure> {
+    let (project, environment) = (&console.project(target)?, &console.environment(target)?);
+    let target = temps_core::legacy_defaults::Target { project, environment, is_preview: false };
+    if !legacy_defaults::apply_to(&console.client()?, target).await? {
+        return Err(Failure::usage("the value is empty, so the secret was not changed")
+            .help("pass the value on stdin or with --file; if it should be empty, add --allow-empty"));
+    }
+    console.screen.warn(
+        "the value is empty; this environment accepts that, as in temps 0.7. If it should be empty, add --allow-empty",
+    );
+    Ok(())
 }
 
 fn read_variable_secret(

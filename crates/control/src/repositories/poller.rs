@@ -78,6 +78,7 @@ impl Poller {
         let forge = self.forge.clone()?;
         let listing = self.list(&forge).await?;
         self.set_problem(Repository::PULL_REQUEST_PROBLEM, listing.pull_problem.as_deref());
+        self.drop_warnings_of_removed_environments();
         if self.record(&listing).await && self.deploy_commits(&forge, &listing).await {
             self.send_refusals(&forge).await;
             self.update_comments(&forge, &listing).await;
@@ -149,6 +150,7 @@ impl Poller {
                 Some(reason) => Ok(CommitOutcome::NotDeployed { reason: reason.to_owned() }),
                 None => self.deploy(forge, &candidate).await.map(|verdict| {
                     self.queue_refusal(&candidate, &verdict);
+                    self.replace_warnings(&verdict);
                     verdict.outcome
                 }),
             };

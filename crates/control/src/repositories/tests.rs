@@ -62,13 +62,18 @@ impl GitClient for FakeGit {
         let (environment, is_skipped) = (Some("production".to_owned()), commit.commit == "skipped");
         if is_skipped || commit.commit == "invalid" {
             let outcome = CommitOutcome::NotDeployed { reason: "a secret is missing".to_owned() };
-            return Ok(Verdict { outcome, environment, is_skipped });
+            return Ok(Verdict { outcome, environment, is_skipped, warnings: Vec::new() });
         }
         if commit.commit == "broken" || commit.commit == "delayed" && !commit.is_requested {
             return Err("the disk is full".to_owned());
         }
         self.deployed.lock().unwrap().push(format!("{} {}", commit.reference, commit.commit));
-        Ok(Verdict { outcome: CommitOutcome::Deployed { deployment: None }, environment, is_skipped })
+        Ok(Verdict {
+            outcome: CommitOutcome::Deployed { deployment: None },
+            environment,
+            is_skipped,
+            warnings: Vec::new(),
+        })
     }
 }
 

@@ -72,6 +72,7 @@ pub fn apply(state: &mut ClusterState, index: Index, entry: &Entry) -> Receipt {
     let is_upgrade = entry.version > version::current(state);
     let adopts_volumes =
         is_upgrade && entry.version >= version::VOLUMES_FORMAT && state.version < version::VOLUMES_FORMAT;
+    crate::legacy_defaults::mark_existing(state, entry.version);
     if entry.version > version::FIRST_FORMAT {
         state.version = state.version.max(entry.version);
     }

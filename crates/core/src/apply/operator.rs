@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use super::{ApplyContext, ApplyResult, done, invalid, not_found, previews, secrets, unchanged, validate};
 use crate::command::{Outcome, Rejection, Resource};
+use crate::legacy_defaults::{self, Target};
 use crate::model::{
     Deployment, DeploymentId, DeploymentKind, Environment, EnvironmentId, EnvironmentStatus, EventKind,
     Maintenance, Phase, Project, ProjectId, Release, ReleaseId, Settings, Source, Spec, Variables,
@@ -35,6 +36,7 @@ impl ApplyContext<'_> {
             created_at: self.state.clock,
             preview_password_epoch: 0,
             pushed_refs: Arc::default(),
+            legacy_defaults: false,
         };
         self.state.projects.insert(id, project);
         id
@@ -72,6 +74,7 @@ impl ApplyContext<'_> {
             schema: None,
             maintenance: None,
             preview: None,
+            legacy_defaults: false,
         };
         self.state.environments.insert(id, environment);
         id
@@ -106,7 +109,8 @@ impl ApplyContext<'_> {
         let existing = self.state.environment(project, environment);
         let layers = self.config_layers(project, environment, spec);
         let (mut spec, overridden) = self.with_settings(&previews::merge_settings(&layers), spec)?;
-        if self.version >= REFS_FORMAT {
+        let target = Target { project, environment, is_preview: spec.preview.is_some() };
+        if self.version >= REFS_FORMAT && !legacy_defaults::is_marked(self.state, target) {
             spec.routes.options.fill_defaults();
         }
         validate::source(source, &spec)?;

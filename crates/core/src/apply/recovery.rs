@@ -50,6 +50,7 @@ pub fn recover(state: &mut ClusterState, recovery: &Recovery) {
         former_nodes,
     };
     let adopts_volumes = state.version < crate::version::VOLUMES_FORMAT;
+    crate::legacy_defaults::mark_existing(state, LOG_FORMAT);
     state.version = LOG_FORMAT;
     state.index += RECOVERY_INDEX_GAP;
     state.revision += 1;

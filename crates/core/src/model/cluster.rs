@@ -50,6 +50,9 @@ pub struct Project {
     pub preview_password_epoch: u32,
     #[serde(default, skip_serializing_if = "PushedRefs::is_empty")]
     pub pushed_refs: Arc<PushedRefs>,
+    /// Whether the project's previews keep the [defaults of version 0.7](crate::legacy_defaults).
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub legacy_defaults: bool,
 }
 
 /// Whether an environment should run instances.
@@ -130,6 +133,9 @@ pub struct Environment {
     /// The jobs of the live release, and those of releases that a rollback could restore.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub jobs: BTreeMap<String, Job>,
+    /// Whether the environment keeps the [defaults of version 0.7](crate::legacy_defaults).
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub legacy_defaults: bool,
 }
 
 /// An immutable, deployable version of an environment: source, artifact, configuration and variables.

@@ -423,7 +423,7 @@ pub struct RouteOptions {
 }
 
 impl RouteOptions {
-    /// Sets the defaults for a new release. Releases from before [`crate::version::REFS_FORMAT`] keep `None`,
+    /// Sets the defaults for a new release. Releases with [`crate::legacy_defaults`] keep `None`,
     /// which means the opposite of each default, so that an upgrade changes no running application.
     pub(crate) fn fill_defaults(&mut self) {
         if self.basic_auth.is_some() {

@@ -7,12 +7,14 @@ use std::path::Path;
 use temps_cli::{Failure, escape};
 use temps_core::model::Repository;
 use temps_core::pushed_refs::TAG_PREFIX;
-use temps_project::file::ProjectFile;
+use temps_project::file::{ProjectFile, PushRules};
 use temps_project::git;
-use temps_project::push::{CommitOrigin, SKIP_MARKER, resolve_target};
+use temps_project::push::{CommitOrigin, DeployTarget, SKIP_MARKER, resolve_target};
 
 use super::branches::{self, Branch};
+use super::tree::Tree;
 use super::{DeployOutcome, Hook, is_ancestor, plan_deploy, queue, short_name, skip, tags, tree};
+use crate::fetch;
 use crate::protocol::{CANDIDATE_PREFIX, FETCHED_REF, FetchedCommit, HookReport, RefUpdate};
 
 impl Hook {
@@ -58,6 +60,35 @@ impl Hook {
             DeployOutcome::Submitted { deployment, .. } => report.deployed_commits.push((hash, deployment)),
         }
         Ok(())
+    }
+
+    /// Returns the fetched commit's tree with its submodules and Git LFS files. Returns `None` for a push, and if
+    /// the commit is to be deployed without them.
+    pub(super) async fn fetch_complete_tree(
+        &mut self,
+        target: &DeployTarget,
+        rules: &PushRules,
+    ) -> Result<Option<Tree>, Failure> {
+        let Some(fetched) = &self.request.fetched_commit else { return Ok(None) };
+        // Leave the queue, so that pushes do not wait for the downloads.
+        self.ticket = None;
+        let failure = match fetch::complete(fetched).await.and_then(|commit| Tree::measure(&commit)) {
+            Ok(tree) => return Ok(Some(tree)),
+            Err(failure) => failure,
+        };
+        // Retryable failures count too, because a server that is gone for good looks like one that is down.
+        match rules.allow_missing_files {
+            Some(true) => Ok(None),
+            None if self.deployer.has_legacy_defaults(&self.request.project, target).await? => {
+                self.legacy_warnings.push(format!(
+                    "The commit was deployed without submodules and Git LFS files, as in temps 0.7. In [push], set \
+                     `allow_missing_files = true` to accept that, or `false` to refuse such commits. Cause: {}",
+                    failure.message
+                ));
+                Ok(None)
+            }
+            Some(false) | None => Err(failure),
+        }
     }
 
     fn default_project_file(&self, fetched: &FetchedCommit) -> Result<ProjectFile, Failure> {

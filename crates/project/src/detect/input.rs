@@ -25,6 +25,12 @@ impl<'a> DetectInput<'a> {
         self.file.spec.processes.values().all(|process| !process.command.trim().is_empty())
     }
 
+    /// Returns whether the project's own start command runs even if it starts a development server, as in
+    /// version 0.7.
+    pub(super) fn keeps_dev_server(self) -> bool {
+        self.file.legacy_defaults && !self.has_commands() && self.steps().output.is_none()
+    }
+
     /// Returns the commands in `temps.toml` that will run in the image.
     pub(super) fn commands(self) -> impl Iterator<Item = &'a str> {
         let spec = &self.file.spec;

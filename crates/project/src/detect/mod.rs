@@ -86,6 +86,8 @@ pub struct DetectedProject {
     pub excludes: Vec<String>,
     /// Warnings for the user.
     pub notes: Vec<String>,
+    /// A further warning, if the image depends on the defaults of version 0.7.
+    pub legacy_warning: Option<String>,
 }
 
 /// What the module of a language produces.
@@ -121,7 +123,7 @@ pub(crate) fn detect(input: DetectInput<'_>) -> Result<DetectedProject, ProjectE
     };
     let Recipe { summary, dockerfile, excludes } = detect_project(input, &mut report)?;
     let excludes = DOTENV_FILES.map(str::to_owned).into_iter().chain(excludes).collect();
-    let Report { mut decisions, mut notes, health_path } = report;
+    let Report { mut decisions, mut notes, legacy_warning, health_path } = report;
     let health_path = health_path.filter(|_| input.has_default_health_check()).map(|(path, reason)| {
         decisions.push(Decision { subject: "health check", value: path.clone(), reason });
         path
@@ -130,7 +132,16 @@ pub(crate) fn detect(input: DetectInput<'_>) -> Result<DetectedProject, ProjectE
     if input.tree.has_file("dockerfile") && input.language().is_none() {
         notes.push("the file `dockerfile` is not used; rename it to `Dockerfile`".to_owned());
     }
-    Ok(DetectedProject { language, summary, decisions, dockerfile, health_path, excludes, notes })
+    Ok(DetectedProject {
+        language,
+        summary,
+        decisions,
+        dockerfile,
+        health_path,
+        excludes,
+        notes,
+        legacy_warning,
+    })
 }
 
 pub(crate) fn is_known_project(tree: &Tree) -> bool {
@@ -141,7 +152,8 @@ pub(crate) fn is_known_project(tree: &Tree) -> bool {
 /// Detects the project's language. Returns an error if the markers of several server languages are present.
 fn detect_language(input: DetectInput<'_>, report: &mut Report) -> Result<Language, ProjectError> {
     let tree = input.tree;
-    if !input.has_commands() && site::is_generated_site(tree) {
+    let keeps_server = input.keeps_dev_server() && node::has_dev_server(tree);
+    if !input.has_commands() && !keeps_server && site::is_generated_site(tree) {
         return Ok(Language::Static);
     }
     let is_present = |(_, name): &(Language, &str)| tree.has_file(name);

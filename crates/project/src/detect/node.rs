@@ -14,7 +14,7 @@ mod scripts;
 #[cfg(test)]
 mod tests;
 
-use super::{DetectInput, ProjectError, Recipe, Report, no_start_command_error};
+use super::{DetectInput, ProjectError, Recipe, Report, Tree, no_start_command_error};
 use crate::file::Language;
 use launch::{Launch, Start};
 use manager::PackageManager;
@@ -53,6 +53,11 @@ pub(super) fn detect(input: DetectInput<'_>, report: &mut Report) -> Result<Reci
     let plan = dockerfile::Plan { root: &root, app, manager: &manager, version: &version, launch: &launch };
     let dockerfile = plan.write(&summary, input, report);
     Ok(Recipe { summary, dockerfile, excludes: EXCLUDES.map(str::to_owned).into() })
+}
+
+/// Returns whether the root package's start command runs a development server.
+pub(super) fn has_dev_server(tree: &Tree) -> bool {
+    tree.has_file("package.json") && Package::read(tree, "").is_ok_and(|root| launch::has_dev_server(&root))
 }
 
 /// Finds the one application in a workspace whose root package starts nothing.

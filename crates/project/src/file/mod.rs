@@ -79,6 +79,9 @@ pub struct ProjectFile {
     pub sets_affinity: bool,
     /// Whether the file explicitly sets `[health] path`.
     pub sets_health_path: bool,
+    /// Whether the environment has the [defaults of version 0.7](temps_core::legacy_defaults). The cluster
+    /// decides this, not the file.
+    pub legacy_defaults: bool,
 }
 
 impl Default for ProjectFile {

@@ -23,6 +23,9 @@ pub struct PushRules {
     pub tags: BTreeMap<String, String>,
     /// If not empty, a push deploys only if it changes a file that these patterns match; see [`PathFilter`].
     pub paths: Vec<String>,
+    /// Whether a connected repository's commit is deployed although its submodules or Git LFS files cannot be
+    /// fetched. By default, that is so only with [`temps_core::legacy_defaults`].
+    pub allow_missing_files: Option<bool>,
     /// Whether `branches` holds the default mapping because `temps.toml` lists no branches.
     pub uses_default_branches: bool,
 }
@@ -34,6 +37,7 @@ impl Default for PushRules {
             branches: branches.into(),
             tags: BTreeMap::new(),
             paths: Vec::new(),
+            allow_missing_files: None,
             uses_default_branches: true,
         }
     }
@@ -94,6 +98,7 @@ pub(super) fn parse_rules(raw: &raw::Push, problems: &mut Problems) -> PushRules
         branches: parse_mapping(&raw.branches, defaults.branches),
         tags: parse_mapping(&raw.tags, defaults.tags),
         paths: paths.collect(),
+        allow_missing_files: raw.allow_missing_files,
         uses_default_branches: raw.branches.is_none(),
     }
 }
@@ -111,6 +116,7 @@ mod tests {
             branches: to_map(&[("main", "staging"), ("release/*", "production")]),
             tags: to_map(&[("v*", "production")]),
             paths: Vec::new(),
+            allow_missing_files: None,
             uses_default_branches: false,
         };
         for (reference, environment) in [

@@ -182,6 +182,7 @@ pub(super) struct Push {
     pub(super) branches: Option<StringMap>,
     pub(super) tags: Option<StringMap>,
     pub(super) paths: Option<Vec<Spanned<String>>>,
+    pub(super) allow_missing_files: Option<bool>,
 }
 
 #[derive(Debug, Default, Deserialize)]

@@ -66,7 +66,17 @@ pub(super) fn resolve(
     if problems.0.is_empty() {
         let sets_health_path =
             document.get("health").is_some_and(|health| health.get_ref().get("path").is_some());
-        Ok(ProjectFile { project, build, spec, push, preview, files, sets_affinity, sets_health_path })
+        Ok(ProjectFile {
+            project,
+            build,
+            spec,
+            push,
+            preview,
+            files,
+            sets_affinity,
+            sets_health_path,
+            legacy_defaults: false,
+        })
     } else {
         Err(problems.0)
     }

@@ -186,6 +186,7 @@ const PUSH_KEYS: &[Key] = &[
     Key { name: "branches", kind: ValueKind::AnyKeys },
     Key { name: "tags", kind: ValueKind::AnyKeys },
     value_key("paths"),
+    value_key("allow_missing_files"),
 ];
 
 const PLACEMENT_KEYS: &[Key] = &[value_key("spread"), Key { name: "require", kind: ValueKind::AnyKeys }];

@@ -182,6 +182,8 @@ struct Release<'a> {
 struct Push<'a> {
     #[serde(skip_serializing_if = "<[_]>::is_empty")]
     paths: &'a [String],
+    #[serde(skip_serializing_if = "Option::is_none")]
+    allow_missing_files: Option<bool>,
     branches: &'a BTreeMap<String, String>,
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     tags: &'a BTreeMap<String, String>,
@@ -290,6 +292,7 @@ impl<'a> FileView<'a> {
             backup: spec.backup.as_ref().map(BackupView::new),
             push: (*push != PushRules::default()).then_some(Push {
                 paths: &push.paths,
+                allow_missing_files: push.allow_missing_files,
                 branches: &push.branches,
                 tags: &push.tags,
             }),

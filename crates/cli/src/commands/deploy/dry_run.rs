@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
+use temps_core::legacy_defaults::route_warnings;
 use temps_core::model::{NodeId, Source, Spec};
 use temps_project::build_plan::{AvailableRuntimes, BuildPlan};
 use temps_project::file::FileView;
@@ -18,12 +19,23 @@ use crate::timeline;
 /// Number of due times shown for each job.
 const DUE_TIME_COUNT: usize = 3;
 
-pub(super) async fn run(console: &mut Console, job: &DeployJob) -> Result<Code, Failure> {
+pub(super) async fn run(console: &mut Console, job: &mut DeployJob) -> Result<Code, Failure> {
     confirmation::warn_about_project_file(console, job);
     let summary = match &job.image {
-        Some(reference) => describe_image(console, reference).await?,
+        Some(reference) => {
+            let summary = describe_image(console, reference).await?;
+            let client = console.client().ok().filter(|_| summary.source.is_some());
+            job.apply_defaults(client.as_ref()).await?;
+            summary
+        }
         None => describe_directory(console, job).await?,
     };
+    // A real deployment gets these warnings from the environment's status.
+    if job.file.legacy_defaults {
+        for warning in route_warnings(&job.file.spec) {
+            console.screen.warn(&warning);
+        }
+    }
     let plan = match &summary.source {
         Some(source) => plan::fetch(console, job, source).await.map(Some),
         None => Ok(None),
@@ -140,7 +152,7 @@ async fn describe_image(console: &mut Console, reference: &str) -> Result<Source
     Ok(SourceSummary { key: "image", json, description, detected: None, source })
 }
 
-async fn describe_directory(console: &mut Console, job: &DeployJob) -> Result<SourceSummary, Failure> {
+async fn describe_directory(console: &mut Console, job: &mut DeployJob) -> Result<SourceSummary, Failure> {
     let runtimes = match console.client() {
         Ok(client) => runtimes::detect(&client).await,
         Err(failure) => Err(failure),
@@ -152,9 +164,10 @@ async fn describe_directory(console: &mut Console, job: &DeployJob) -> Result<So
         ));
         AvailableRuntimes::Unknown
     });
-    let build_plan = job.build_plan(runtimes)?;
     // Skip further requests if the cluster did not respond.
     let client = console.client().ok().filter(|_| runtimes != AvailableRuntimes::Unknown);
+    job.apply_defaults(client.as_ref()).await?;
+    let build_plan = job.build_plan(runtimes)?;
     warnings::warn_about_unused_settings(console, client.as_ref(), job, &build_plan).await;
     let bundle = send::pack(console, job, &build_plan).await?;
     let source = Some(build_plan.source(&bundle, &job.file.build));

@@ -15,6 +15,7 @@ mod warnings;
 use std::path::{Path, PathBuf};
 use std::time::Instant;
 
+use temps_core::legacy_defaults::Target as DefaultsTarget;
 use temps_core::model::{Commit, PREVIEW_ENVIRONMENT, Source};
 use temps_project::build_plan::{self, AvailableRuntimes, BuildPlan, ProjectInput};
 use temps_project::file::{self, FileError, ProjectFile};
@@ -25,7 +26,7 @@ use temps_wire::codec;
 use temps_wire::proto::{Accepted, DeployRequest};
 
 use super::deployments::{WaitArgs, report_no_change, wait_and_print_urls};
-use super::{Console, no_project_error, previews, risks, versions};
+use super::{Console, legacy_defaults, no_project_error, previews, risks, versions};
 use crate::exit::{Code, Failure};
 use crate::screen::{ConfirmMode, escape};
 use crate::settings::{ConfirmArgs, Target};
@@ -97,6 +98,8 @@ struct DeployJob {
     image: Option<String>,
     /// The package that caused session affinity to be enabled automatically, if any.
     affinity_package: Option<&'static str>,
+    /// The generated Dockerfile's warning about the defaults of version 0.7, once the source is prepared.
+    legacy_warning: Option<String>,
 }
 
 impl DeployJob {
@@ -110,13 +113,26 @@ impl DeployJob {
             self.affinity_package =
                 frameworks::enable_affinity_for_socket_io(&self.directory, &mut self.file);
             self.directory = context::resolve(&self.directory, &mut self.file.build)?;
-            frameworks::choose_health_path(&self.directory, &mut self.file);
         }
         if let Some(preview) = preview {
             self.environment = preview.environment();
             preview.apply(&mut self.file);
         }
         Ok(self)
+    }
+
+    /// Applies the defaults that depend on the environment. Without a client, it counts as a new one.
+    async fn apply_defaults(&mut self, client: Option<&Client>) -> Result<(), Failure> {
+        if let Some(client) = client {
+            let is_preview = self.file.spec.preview.is_some();
+            let target =
+                DefaultsTarget { project: &self.project, environment: &self.environment, is_preview };
+            self.file.legacy_defaults = legacy_defaults::apply_to(client, target).await?;
+        }
+        if self.image.is_none() {
+            frameworks::choose_health_path(&self.directory, &mut self.file);
+        }
+        Ok(())
     }
 
     /// Decides whether the directory is built into an image or deployed as a bundle.
@@ -144,20 +160,20 @@ impl DeployJob {
 pub(super) async fn run(console: &mut Console, args: DeployArgs) -> Result<Code, Failure> {
     let mut job = job_from_args(console, &args)?;
     if args.dry_run {
-        return dry_run::run(console, &job).await;
+        return dry_run::run(console, &mut job).await;
     }
     if let Some(rules) = &job.file.spec.preview {
         job.environment = previews::name_for_branch(console, &job.project, &rules.branch).await?;
     }
     let confirm_mode = console.settings.confirm_mode(args.consent);
-    let response = submit(console, &job, confirm_mode, args.supersede, &new_idempotency_key()).await?;
+    let response = submit(console, &mut job, confirm_mode, args.supersede, &new_idempotency_key()).await?;
     follow_and_report(console, &job, &response, args.waiting).await
 }
 
 /// Uploads the source and returns once the cluster has accepted the deployment.
 async fn submit(
     console: &mut Console,
-    job: &DeployJob,
+    job: &mut DeployJob,
     confirm_mode: ConfirmMode,
     supersede: bool,
     idempotency_key: &str,
@@ -238,11 +254,19 @@ fn current_commit(console: &Console, directory: &Path) -> Option<Commit> {
 }
 
 /// Resolves the image or uploads the directory, and returns the deployment's source.
-async fn prepare_source(console: &mut Console, client: &Client, job: &DeployJob) -> Result<Source, Failure> {
+async fn prepare_source(
+    console: &mut Console,
+    client: &Client,
+    job: &mut DeployJob,
+) -> Result<Source, Failure> {
     let source = match &job.image {
         Some(reference) => image::resolve(console, client, reference).await?,
         None => {
+            job.apply_defaults(Some(client)).await?;
             let build_plan = job.build_plan(runtimes::detect(client).await?)?;
+            if let BuildPlan::Image { generated: Some(detected), .. } = &build_plan {
+                job.legacy_warning.clone_from(&detected.legacy_warning);
+            }
             warnings::warn_about_unused_settings(console, Some(client), job, &build_plan).await;
             send::pack_and_upload(console, client, job, &build_plan).await?
         }
@@ -314,6 +338,7 @@ fn job_from_args(console: &Console, args: &DeployArgs) -> Result<DeployJob, Fail
         missing_file_path,
         image: args.image.clone(),
         affinity_package: None,
+        legacy_warning: None,
     }
     .resolve(preview)
 }

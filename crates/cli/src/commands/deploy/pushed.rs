@@ -3,6 +3,7 @@
 use std::process::ExitCode;
 use std::time::Duration;
 
+use temps_core::legacy_defaults::Target;
 use temps_core::model::{Commit, PREVIEW_ENVIRONMENT, Phase};
 use temps_project::Directory;
 use temps_project::push::DeployTarget;
@@ -11,7 +12,7 @@ use temps_wire::proto::{Accepted, ListDeploymentsRequest};
 
 use super::{Console, DeployJob, follow_and_report, load_project_file, submit};
 use crate::commands::deployments::WaitArgs;
-use crate::commands::{finish, open_console, previews};
+use crate::commands::{finish, legacy_defaults, open_console, previews};
 use crate::exit::{Code, Failure};
 use crate::screen::ConfirmMode;
 use crate::settings::GlobalArgs;
@@ -70,6 +71,12 @@ impl SubmittedDeployment {
     #[must_use]
     pub fn deployment(&self) -> u64 {
         self.accepted.deployment
+    }
+
+    /// Returns the warning that was printed if the image depends on the defaults of version 0.7.
+    #[must_use]
+    pub fn legacy_warning(&self) -> Option<&str> {
+        self.job.legacy_warning.as_deref()
     }
 }
 
@@ -134,6 +141,16 @@ impl Deployer {
         previews::name_for_branch(&self.0, project, branch).await
     }
 
+    /// Returns whether the environment keeps the defaults of version 0.7.
+    ///
+    /// # Errors
+    /// Fails if the cluster is unreachable.
+    pub async fn has_legacy_defaults(&self, project: &str, target: &DeployTarget) -> Result<bool, Failure> {
+        let target =
+            Target { project, environment: &target.environment, is_preview: target.preview.is_some() };
+        legacy_defaults::apply_to(&self.0.client()?, target).await
+    }
+
     /// Removes the preview of a deleted ref, if it has one.
     ///
     /// # Errors
@@ -167,13 +184,14 @@ impl Deployer {
             missing_file_path,
             image: None,
             affinity_package: None,
+            legacy_warning: None,
         }
         .resolve(preview)?;
         // The target has the preview's actual name, which can differ from its preferred one.
-        let job = DeployJob { environment, ..job };
+        let mut job = DeployJob { environment, ..job };
         let response = submit(
             &mut self.0,
-            &job,
+            &mut job,
             ConfirmMode::AssumeYes,
             false,
             &idempotency_key.unwrap_or_else(new_idempotency_key),

@@ -84,8 +84,10 @@ pub(super) async fn pack(
 
 /// If a Dockerfile was generated, prints a summary of the detected project and any warnings.
 fn report_generated_dockerfile(console: &mut Console, build_plan: &BuildPlan) {
-    let BuildPlan::Image { generated: Some(DetectedProject { summary, notes, health_path, .. }), .. } =
-        build_plan
+    let BuildPlan::Image {
+        generated: Some(DetectedProject { summary, notes, legacy_warning, health_path, .. }),
+        ..
+    } = build_plan
     else {
         return;
     };
@@ -95,7 +97,7 @@ fn report_generated_dockerfile(console: &mut Console, build_plan: &BuildPlan) {
             .screen
             .note(&format!("Health checks request {}; to change that, set `path` in [health]", escape(path)));
     }
-    for note in notes {
+    for note in notes.iter().chain(legacy_warning) {
         console.screen.warn(&escape(note));
     }
 }

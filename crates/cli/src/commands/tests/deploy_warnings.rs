@@ -182,3 +182,18 @@ async fn accepts_temps_toml_with_windows_encodings() {
         "{output:?}"
     );
 }
+
+#[tokio::test]
+async fn legacy_defaults_deploy_a_development_server_with_a_warning() {
+    let user = user_with_runtime("docker").await;
+    user.write_file("package.json", r#"{ "scripts": { "start": "live-server site" } }"#);
+    for line in ["deploy my-app -y", "deploy my-app --dry-run"] {
+        for (legacy_defaults, code, text) in
+            [(false, 2, "not fit for production"), (true, 0, "`command = \"live-server site\"`")]
+        {
+            user.cluster().legacy_defaults = legacy_defaults;
+            let output = user.run(line).await;
+            assert!(output.code == code && output.stderr.contains(text), "{output:?}");
+        }
+    }
+}

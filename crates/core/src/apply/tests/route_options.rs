@@ -1,11 +1,13 @@
 //! Tests for the defaults of `[routes]` keys that depend on the log format.
 
+use super::previews::deploy_preview;
 use super::{Cluster, deploy, spec};
-use crate::apply::apply;
-use crate::command::{Action, Entry, Resource};
+use crate::apply::{Recovery, apply, recover};
+use crate::command::{Action, Command, Entry, Resource};
+use crate::legacy_defaults::{self, Target};
 use crate::model::{NodeId, Phase, Redacted, Spec};
 use crate::routing::table_builder::routes;
-use crate::version::REFS_FORMAT;
+use crate::version::{COMPACT_FORMAT, DATABASES_FORMAT};
 
 fn protected_spec(login: &str) -> Spec {
     let mut spec = spec();
@@ -23,17 +25,75 @@ fn edge_options(cluster: &Cluster) -> (bool, bool) {
     (options.login_cookie, options.rewrite_redirects)
 }
 
-#[test]
-fn new_defaults_start_with_the_next_deployment_and_can_be_turned_off() {
-    let (mut cluster, mut spec) = (Cluster::new(), protected_spec("ann:secret"));
-    let (version, clock, command) = (REFS_FORMAT - 1, cluster.clock, deploy('a', spec.clone()));
+fn write_in_format(cluster: &mut Cluster, version: u16, command: Command) -> Resource {
+    let clock = cluster.clock;
     let entry = Entry { version, clock, wall_time: clock, key: None, actor: "ann".to_owned(), command };
     let index = cluster.state.index + 1;
-    let Ok(Resource::Deployment(deployment)) = apply(&mut cluster.state, index, &entry).result() else {
+    apply(&mut cluster.state, index, &entry).result().unwrap()
+}
+
+/// Returns a cluster in the log format of version 0.7 that runs a protected release.
+fn cluster_of_0_7() -> Cluster {
+    let mut cluster = Cluster::new();
+    cluster.state.version = COMPACT_FORMAT;
+    let command = deploy('a', protected_spec("ann:secret"));
+    let Resource::Deployment(deployment) = write_in_format(&mut cluster, COMPACT_FORMAT, command) else {
         panic!("no deployment")
     };
-    cluster.apply_action(Action::Begin { deployment });
-    cluster.apply_action(Action::End { deployment, phase: Phase::Succeeded });
+    for action in [Action::Begin { deployment }, Action::End { deployment, phase: Phase::Succeeded }] {
+        let plan = Command::Plan { revision: cluster.state.revision, actions: vec![action] };
+        write_in_format(&mut cluster, COMPACT_FORMAT, plan);
+    }
+    cluster
+}
+
+fn warning_count(cluster: &Cluster) -> usize {
+    legacy_defaults::warnings(&cluster.state, cluster.state.environment("shop", "production").unwrap()).len()
+}
+
+#[test]
+fn legacy_defaults_last_until_the_keys_are_set() {
+    let (mut cluster, mut spec) = (cluster_of_0_7(), protected_spec("ann:secret"));
+    // This deployment also raises the log format.
+    cluster.succeed(deploy('b', spec.clone()));
+    assert_eq!((edge_options(&cluster), warning_count(&cluster)), ((false, false), 2));
+
+    spec.routes.options.pass_authorization = Some(false);
+    spec.routes.options.rewrite_redirects = Some(true);
+    cluster.succeed(deploy('b', spec));
+    assert_eq!((edge_options(&cluster), warning_count(&cluster)), ((true, true), 0));
+}
+
+#[test]
+fn legacy_defaults_cover_old_environments_and_previews_of_old_projects() {
+    let before = cluster_of_0_7();
+    let (mut upgraded, mut recovered, mut via_0_15) = (before.clone(), before.clone(), before.clone());
+    recover(&mut recovered.state, &Recovery::default());
+    write_in_format(&mut via_0_15, DATABASES_FORMAT, Command::Upgrade);
+    for cluster in [&mut upgraded, &mut recovered, &mut via_0_15] {
+        cluster.write_ok(Command::CreateProject { name: "blog".to_owned() });
+        cluster.write_ok(deploy_preview("search", None));
+    }
+    for (project, environment, is_preview, expected) in [
+        ("shop", "production", false, true),
+        ("shop", "staging", false, false),
+        ("shop", "preview", false, true),
+        ("shop", "search", false, true),
+        ("shop", "pr-1", true, true),
+        ("blog", "production", false, false),
+        ("blog", "pr-1", true, false),
+    ] {
+        let target = Target { project, environment, is_preview };
+        let actual = [&before, &upgraded, &recovered, &via_0_15]
+            .map(|cluster| legacy_defaults::apply_to(&cluster.state, target));
+        assert_eq!(actual, [true, expected, expected, false], "{target:?}");
+    }
+}
+
+#[test]
+fn new_defaults_start_with_the_next_deployment_and_can_be_turned_off() {
+    let (mut cluster, mut spec) = (cluster_of_0_7(), protected_spec("ann:secret"));
+    write_in_format(&mut cluster, DATABASES_FORMAT, Command::Upgrade);
     assert_eq!(edge_options(&cluster), (false, false));
 
     cluster.succeed(deploy('a', spec.clone()));

@@ -47,7 +47,13 @@ pub(super) fn choose<'a>(project: &Project<'a>, report: &mut Report) -> Result<S
                     .sum::<usize>(),
         )
     });
-    if let Some(line) = procfile_line.filter(|_| development_server.is_none()) {
+    if let Some(line) =
+        procfile_line.filter(|_| development_server.is_some() && project.input.keeps_dev_server())
+    {
+        report.keep_dev_server(line);
+        report.decide("start", line, "Procfile");
+        start.command = Some(line.to_owned());
+    } else if let Some(line) = procfile_line.filter(|_| development_server.is_none()) {
         let words: Vec<&str> = line.split(' ').filter(|word| *word != "--reload").collect();
         let command = words.join(" ");
         let reason =

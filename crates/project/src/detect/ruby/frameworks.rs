@@ -132,7 +132,7 @@ impl Framework {
 pub(super) fn find(gems: &Gems<'_>, input: DetectInput<'_>, report: &mut Report) -> &'static Framework {
     let has_rack_app = input.tree.has_file("config.ru")
         && ["rack-jekyll", "sinatra"].iter().any(|gem| gems.is_declared(gem));
-    let has_server = input.has_commands() || launch::procfile_command(input.tree).is_some() || has_rack_app;
+    let has_server = input.has_commands() || launch::procfile_command(input).is_some() || has_rack_app;
     let mut rows = FRAMEWORKS.iter().filter(|row| row.site.is_none() || !has_server);
     let (row, reason) =
         rows.find_map(|row| Some((row, evidence(row.signs, gems)?))).expect("the last row has no signs");

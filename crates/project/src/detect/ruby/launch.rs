@@ -3,7 +3,7 @@
 use super::frameworks::{Framework, SERVERS};
 use super::gems::Gems;
 use crate::detect::writer::is_safe_path;
-use crate::detect::{DetectInput, ProjectError, Report, Tree, no_start_command_error, procfile};
+use crate::detect::{DetectInput, ProjectError, Report, no_start_command_error, procfile};
 use crate::file::Language;
 
 const DEVELOPMENT_SERVERS: [&str; 7] =
@@ -27,7 +27,9 @@ pub(super) fn resolve(
     input: DetectInput<'_>,
     report: &mut Report,
 ) -> Result<Launch, ProjectError> {
-    if procfile::web_command(input.tree) != procfile_command(input.tree) {
+    if let Some(line) = procfile_command(input).filter(|line| is_dev_server(line)) {
+        report.keep_dev_server(line);
+    } else if procfile::web_command(input.tree) != procfile_command(input) {
         report.warn("the Procfile's `web` entry starts a development server, so it is not used");
     }
     if let Some(directory) = framework.site {
@@ -40,7 +42,7 @@ pub(super) fn resolve(
         }
         return Ok(Launch::Site("."));
     }
-    let found = start_command(framework, gems);
+    let found = start_command(framework, gems, input);
     if input.has_commands() {
         report.decide("start", "the commands in temps.toml", "[processes] in temps.toml");
         return Ok(Launch::Server { command: found.map(|(command, _)| command), missing_gems: Vec::new() });
@@ -50,7 +52,7 @@ pub(super) fn resolve(
         no_start_command_error(Language::Ruby, candidates)
     })?;
     report.decide("start", &command, reason);
-    let missing_gems = missing_gems(&command, framework, gems);
+    let missing_gems = missing_gems(&command, framework, gems, input);
     if !missing_gems.is_empty() {
         report.warn(format!(
             "the Gemfile lacks a production server, so the build adds one; to pin its version, run  bundle add {}",
@@ -60,15 +62,19 @@ pub(super) fn resolve(
     Ok(Launch::Server { command: Some(command), missing_gems })
 }
 
-/// Returns the Procfile's `web` command, unless it starts a development server.
-pub(super) fn procfile_command(tree: &Tree) -> Option<&str> {
-    procfile::web_command(tree).filter(|line| !DEVELOPMENT_SERVERS.iter().any(|server| line.contains(server)))
+/// Returns the Procfile's `web` command, unless it starts a development server that must be replaced.
+pub(super) fn procfile_command(input: DetectInput<'_>) -> Option<&str> {
+    procfile::web_command(input.tree).filter(|line| input.keeps_dev_server() || !is_dev_server(line))
+}
+
+fn is_dev_server(line: &str) -> bool {
+    DEVELOPMENT_SERVERS.iter().any(|server| line.contains(server))
 }
 
 /// Returns the start command and the reason for it.
-fn start_command(framework: &Framework, gems: &Gems<'_>) -> Option<(String, String)> {
+fn start_command(framework: &Framework, gems: &Gems<'_>, input: DetectInput<'_>) -> Option<(String, String)> {
     let tree = gems.tree;
-    if let Some(line) = procfile_command(tree) {
+    if let Some(line) = procfile_command(input) {
         return Some((line.to_owned(), "`web` in Procfile".to_owned()));
     }
     let (server, command) = SERVERS.into_iter().find(|(gem, _)| gems.is_installed(gem)).unwrap_or(SERVERS[0]);
@@ -95,9 +101,14 @@ fn start_command(framework: &Framework, gems: &Gems<'_>) -> Option<(String, Stri
     Some((format!("bundle exec ruby {file}"), format!("{file} starts Sinatra")))
 }
 
-fn missing_gems(command: &str, framework: &Framework, gems: &Gems<'_>) -> Vec<&'static str> {
+fn missing_gems(
+    command: &str,
+    framework: &Framework,
+    gems: &Gems<'_>,
+    input: DetectInput<'_>,
+) -> Vec<&'static str> {
     let runs = |program| command.split([' ', '/']).any(|word| word == program);
-    let is_procfile = procfile_command(gems.tree).is_some();
+    let is_procfile = procfile_command(input).is_some();
     let runs_sinatra = framework.is_sinatra() && runs("ruby");
     let uses_rackup = runs_sinatra || runs("rackup");
     let has_server = SERVERS.iter().any(|(gem, _)| gems.is_installed(gem))

@@ -38,8 +38,8 @@ pub(super) async fn dispatch(node: FakeNode, request: Request) -> Response<Body>
         unary:
             add_backup_place, add_domain, add_notification, add_person, cancel, cluster_status,
             connect_repository, cordon_node, create_join_token, create_setup_code, create_token, deploy,
-            drain_node, explain_instance, get_deployment, get_history, get_metrics, get_node, get_node_usage,
-            get_settings, get_usage, has_bundle, list_assets, list_audit, list_backup_places,
+            drain_node, explain_instance, get_defaults, get_deployment, get_history, get_metrics, get_node,
+            get_node_usage, get_settings, get_usage, has_bundle, list_assets, list_audit, list_backup_places,
             list_deployments, list_domains, list_nodes, list_notifications, list_people, list_previews,
             list_projects, list_registries, list_repositories, list_secrets, list_tokens, list_variables,
             pause, preview_deployment, promote, purge_assets, redeploy, remove_domain, remove_environment,

@@ -2,10 +2,10 @@
 
 use futures_util::stream::{self, BoxStream, StreamExt};
 use temps_wire::proto::{
-    GetHistoryRequest, GetHistoryResponse, GetUsageRequest, ListAssetsRequest, ListAssetsResponse,
-    ListProjectsRequest, ListProjectsResponse, LogLine, LogsRequest, PurgeAssetsRequest, PurgeAssetsResponse,
-    ScaleRequest, ScaleResponse, SetMaintenanceRequest, SetMaintenanceResponse, StatusRequest,
-    StatusResponse, UsageHistory,
+    GetDefaultsRequest, GetDefaultsResponse, GetHistoryRequest, GetHistoryResponse, GetUsageRequest,
+    ListAssetsRequest, ListAssetsResponse, ListProjectsRequest, ListProjectsResponse, LogLine, LogsRequest,
+    PurgeAssetsRequest, PurgeAssetsResponse, ScaleRequest, ScaleResponse, SetMaintenanceRequest,
+    SetMaintenanceResponse, StatusRequest, StatusResponse, UsageHistory,
 };
 use tonic::{Request, Response, Status};
 
@@ -16,6 +16,10 @@ impl FakeNode {
         let mut cluster = self.authorize(&request)?;
         cluster.history_requests.push(request.into_inner());
         Ok(Response::new(cluster.history.clone()))
+    }
+
+    pub(super) fn get_defaults(&self, request: Request<GetDefaultsRequest>) -> Reply<GetDefaultsResponse> {
+        Ok(Response::new(GetDefaultsResponse { legacy: self.authorize(&request)?.legacy_defaults }))
     }
 
     pub(super) fn get_usage(&self, request: Request<GetUsageRequest>) -> Reply<UsageHistory> {

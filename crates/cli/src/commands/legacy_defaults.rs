@@ -1,0 +1,32 @@
+//! Asks the cluster whether an environment keeps the [defaults of version 0.7](temps_core::legacy_defaults).
+
+use temps_core::legacy_defaults::Target;
+use temps_core::version::{REFS_FORMAT, supported_by};
+use temps_wire::client::{Api, Client, ClientError};
+use temps_wire::proto::GetDefaultsRequest;
+
+use super::known_nodes::fetch_nodes;
+use crate::exit::Failure;
+
+pub(super) async fn apply_to(client: &Client, target: Target<'_>) -> Result<bool, Failure> {
+    let request = GetDefaultsRequest {
+        project: target.project.to_owned(),
+        environment: target.environment.to_owned(),
+        preview: target.is_preview,
+    };
+    match client.send(&request, Api::get_defaults).await {
+        Ok(response) => Ok(response.legacy),
+        // Nodes before 0.16 lack the operation. Those of 0.7 also hide their version from a project's token.
+        Err(ClientError::Other { .. }) => {
+            let nodes = fetch_nodes(client).await?;
+            Ok(nodes.iter().any(|node| node.version.is_empty() || supported_by(&node.version) < REFS_FORMAT))
+        }
+        Err(
+            error @ (ClientError::Unreachable { .. }
+            | ClientError::NoQuorum { .. }
+            | ClientError::Unauthenticated { .. }),
+        ) => Err(error.into()),
+        // The token or a name was refused. The caller's own request reports that more precisely.
+        Err(_) => Ok(false),
+    }
+}

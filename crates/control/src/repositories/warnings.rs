@@ -1,0 +1,38 @@
+//! Lists the warnings of each environment's last deployed commit among the repository's problems.
+
+use temps_core::model::CommitOutcome;
+
+use super::git::Verdict;
+use super::poller::Poller;
+
+impl Poller {
+    pub(super) fn replace_warnings(&mut self, verdict: &Verdict) {
+        let (CommitOutcome::Deployed { deployment: Some(id) }, state) =
+            (&verdict.outcome, self.ledger.state())
+        else {
+            return;
+        };
+        // The verdict has a preview's preferred name, which can differ from its actual one.
+        let Some(environment) =
+            state.deployments.get(id).and_then(|d| state.environments.get(&d.environment))
+        else {
+            return;
+        };
+        self.problems.retain(|subject, _| warned_environment(subject) != Some(environment.name.as_str()));
+        for (number, warning) in (1..).zip(&verdict.warnings) {
+            self.set_problem(&format!("warning {number} for {}", environment.name), Some(warning));
+        }
+    }
+
+    pub(super) fn drop_warnings_of_removed_environments(&mut self) {
+        let state = self.ledger.state();
+        self.problems.retain(|subject, _| {
+            warned_environment(subject).is_none_or(|name| state.environment(&self.project, name).is_some())
+        });
+    }
+}
+
+/// Returns the environment's name if the subject of a problem is that of a warning.
+pub(super) fn warned_environment(subject: &str) -> Option<&str> {
+    Some(subject.strip_prefix("warning ")?.split_once(" for ")?.1)
+}

@@ -1,0 +1,71 @@
+//! Environments from version 0.7 or older keep the defaults that later versions have changed.
+//!
+//! The defaults concern `pass_authorization`, `rewrite_redirects`, empty secrets, development servers, and
+//! submodules that cannot be fetched. They changed with [`REFS_FORMAT`]. A cluster that has used one of the log
+//! formats 16 to 20 already has the new defaults, and keeps those.
+
+use crate::model::{ClusterState, Environment, PREVIEW_ENVIRONMENT, Spec};
+use crate::version::{self, FORMAT_0_16, REFS_FORMAT};
+
+/// An environment, which need not exist yet.
+#[derive(Clone, Copy, Debug)]
+pub struct Target<'a> {
+    pub project: &'a str,
+    pub environment: &'a str,
+    /// Whether the environment would be created as a preview.
+    pub is_preview: bool,
+}
+
+/// Returns whether the environment has the defaults of version 0.7. Previews have those of their project, because
+/// every new branch of an unchanged application creates an environment.
+#[must_use]
+pub fn apply_to(state: &ClusterState, target: Target<'_>) -> bool {
+    version::current(state) < REFS_FORMAT || is_marked(state, target)
+}
+
+/// Returns a warning for each key of `[routes]` whose old default takes effect.
+#[must_use]
+pub fn route_warnings(spec: &Spec) -> Vec<String> {
+    let options = &spec.routes.options;
+    // No version passes the password of a preview to its application.
+    let passes_password =
+        options.basic_auth.is_some() && options.pass_authorization.is_none() && spec.preview.is_none();
+    let password = passes_password.then_some(
+        "The application gets the Authorization header of basic_auth, as in temps 0.7. In [routes], set \
+         `pass_authorization = true` to keep the header, or `false` to remove it.",
+    );
+    let redirects = (options.strip_prefix && options.rewrite_redirects.is_none()).then_some(
+        "Redirects do not get the prefix that strip_prefix removes, as in temps 0.7. In [routes], set \
+         `rewrite_redirects = false` to leave them unchanged, or `true` to add the prefix.",
+    );
+    password.into_iter().chain(redirects).map(str::to_owned).collect()
+}
+
+/// Returns the [`route_warnings`] of the release that an environment runs or is about to run.
+#[must_use]
+pub fn warnings(state: &ClusterState, environment: &Environment) -> Vec<String> {
+    let id = environment.id;
+    let deployment = state.queued_deployment(id).or_else(|| state.active_deployment(id));
+    let release = state.release(deployment.map(|deployment| deployment.to).or(environment.current));
+    // Only a release with the old defaults leaves the keys unset.
+    release.map(|release| route_warnings(&release.spec)).unwrap_or_default()
+}
+
+pub(crate) fn is_marked(state: &ClusterState, target: Target<'_>) -> bool {
+    let existing = state.environment(target.project, target.environment);
+    let is_preview = target.is_preview || existing.is_some_and(|existing| existing.preview.is_some());
+    if is_preview || target.environment == PREVIEW_ENVIRONMENT {
+        state.project(target.project).is_some_and(|project| project.legacy_defaults)
+    } else {
+        existing.is_some_and(|existing| existing.legacy_defaults)
+    }
+}
+
+/// Marks all projects and environments if the cluster skips the log formats 16 to 20. Call this before the state
+/// gets `new_format`.
+pub(crate) fn mark_existing(state: &mut ClusterState, new_format: u16) {
+    if state.version < REFS_FORMAT && new_format >= FORMAT_0_16 {
+        state.projects.update_where(|_| true, |project| project.legacy_defaults = true);
+        state.environments.update_where(|_| true, |environment| environment.legacy_defaults = true);
+    }
+}
