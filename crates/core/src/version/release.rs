@@ -171,6 +171,9 @@ impl Feature {
             cap_drop: _,
             init: _,
             shm: _,
+            tmpfs: _,
+            ulimits: _,
+            extra_hosts: _,
         } = container;
         self.consider([
             (!container.is_default(), PREVIEWS_FORMAT, "a container option"),
