@@ -21,12 +21,12 @@ struct Site {
 }
 
 impl Site {
-    #[expect(clippy::print_stderr, reason = "reports a skipped test")]
     fn serve(source: Files<'_>, output_paths: &[&str]) -> Option<Self> {
         let Some(program) =
             ["nginx", "/usr/sbin/nginx"].into_iter().find(|p| Command::new(p).arg("-v").output().is_ok())
         else {
-            eprintln!("skipped: nginx is not installed");
+            // The test harness would capture `eprintln!`.
+            let _ = writeln!(std::io::stderr(), "skipped: static_sites: nginx is not installed");
             return None;
         };
         let paths: Vec<String> = output_paths.iter().map(|path| format!("dist{path}")).collect();
