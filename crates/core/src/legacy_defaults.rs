@@ -1,11 +1,11 @@
 //! Environments from version 0.7 or older keep the defaults that later versions have changed.
 //!
 //! The defaults concern `pass_authorization`, `rewrite_redirects`, empty secrets, development servers, and
-//! submodules that cannot be fetched. They changed with [`REFS_FORMAT`]. A cluster that has used one of the log
-//! formats 16 to 20 already has the new defaults, and keeps those.
+//! submodules that cannot be fetched. Version 0.15 changed the first two with [`REFS_FORMAT`], and the
+//! others in every log format. What it has changed stays changed.
 
-use crate::model::{ClusterState, Environment, PREVIEW_ENVIRONMENT, Spec};
-use crate::version::{self, FORMAT_0_16, REFS_FORMAT};
+use crate::model::{ClusterState, Environment, LegacyDefaults, PREVIEW_ENVIRONMENT, Spec};
+use crate::version::{COMPACT_FORMAT, FORMAT_0_16, REFS_FORMAT};
 
 /// An environment, which need not exist yet.
 #[derive(Clone, Copy, Debug)]
@@ -16,11 +16,11 @@ pub struct Target<'a> {
     pub is_preview: bool,
 }
 
-/// Returns whether the environment has the defaults of version 0.7. Previews have those of their project, because
+/// Returns whether the environment has all defaults of version 0.7. Previews have those of their project, because
 /// every new branch of an unchanged application creates an environment.
 #[must_use]
 pub fn apply_to(state: &ClusterState, target: Target<'_>) -> bool {
-    version::current(state) < REFS_FORMAT || is_marked(state, target)
+    state.version <= COMPACT_FORMAT || mark_of(state, target) == Some(LegacyDefaults::All)
 }
 
 /// Returns a warning for each key of `[routes]` whose old default takes effect.
@@ -51,13 +51,13 @@ pub fn warnings(state: &ClusterState, environment: &Environment) -> Vec<String> 
     release.map(|release| route_warnings(&release.spec)).unwrap_or_default()
 }
 
-pub(crate) fn is_marked(state: &ClusterState, target: Target<'_>) -> bool {
+pub(crate) fn mark_of(state: &ClusterState, target: Target<'_>) -> Option<LegacyDefaults> {
     let existing = state.environment(target.project, target.environment);
     let is_preview = target.is_preview || existing.is_some_and(|existing| existing.preview.is_some());
     if is_preview || target.environment == PREVIEW_ENVIRONMENT {
-        state.project(target.project).is_some_and(|project| project.legacy_defaults)
+        state.project(target.project).and_then(|project| project.legacy_defaults)
     } else {
-        existing.is_some_and(|existing| existing.legacy_defaults)
+        existing.and_then(|existing| existing.legacy_defaults)
     }
 }
 
@@ -65,7 +65,9 @@ pub(crate) fn is_marked(state: &ClusterState, target: Target<'_>) -> bool {
 /// gets `new_format`.
 pub(crate) fn mark_existing(state: &mut ClusterState, new_format: u16) {
     if state.version < REFS_FORMAT && new_format >= FORMAT_0_16 {
-        state.projects.update_where(|_| true, |project| project.legacy_defaults = true);
-        state.environments.update_where(|_| true, |environment| environment.legacy_defaults = true);
+        // A newer format than that of version 0.7 shows that 0.15 has run.
+        let mark = if state.version <= COMPACT_FORMAT { LegacyDefaults::All } else { LegacyDefaults::Routes };
+        state.projects.update_where(|_| true, |project| project.legacy_defaults = Some(mark));
+        state.environments.update_where(|_| true, |environment| environment.legacy_defaults = Some(mark));
     }
 }

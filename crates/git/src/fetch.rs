@@ -112,6 +112,8 @@ impl GitFetcher {
             }
             None => None,
         };
+        let keeps_failing =
+            lock(&self.backoff).keeps_failing(&origin.project, pending_commit, Instant::now());
         let fetched_commit = FetchedCommit {
             update: RefUpdate { reference: pending_commit.reference.clone(), commit },
             branch: pending_commit.branch.clone(),
@@ -120,6 +122,7 @@ impl GitFetcher {
             from_fork: pending_commit.from_fork,
             fork_url: pending_commit.fork_url.clone(),
             has_moved: pending_commit.has_moved,
+            keeps_failing,
             chooses_tags: !tags.is_empty(),
             access,
         };

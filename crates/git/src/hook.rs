@@ -92,7 +92,7 @@ pub async fn run() -> ExitCode {
         report.warnings = std::mem::take(&mut hook.legacy_warnings);
         if let Err(failure) = &result {
             report.skip_reason = Some(failure.to_string());
-            report.retryable = matches!(failure.code, Code::Unreachable | Code::Interrupted | Code::Other);
+            report.retryable = is_retryable(failure);
         }
         hook.write_report(&report).and(result)
     } else {
@@ -181,6 +181,10 @@ fn plan_deploy(
         target,
         rules: project_file.push,
     })
+}
+
+fn is_retryable(failure: &Failure) -> bool {
+    matches!(failure.code, Code::Unreachable | Code::Interrupted | Code::Other)
 }
 
 /// Returns a ref's short name, such as `main` for `refs/heads/main`.

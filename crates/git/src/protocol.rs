@@ -49,6 +49,9 @@ pub(crate) struct FetchedCommit {
     pub(crate) fork_url: Option<String>,
     /// Whether the ref was processed before, at another commit.
     pub(crate) has_moved: bool,
+    /// Whether attempts to deploy this commit have failed for longer than a brief outage.
+    #[serde(default)]
+    pub(crate) keeps_failing: bool,
     /// Whether the hook only chooses among the tags below [`CANDIDATE_PREFIX`], and deploys nothing.
     pub(crate) chooses_tags: bool,
     pub(crate) access: Access,

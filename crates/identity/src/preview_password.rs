@@ -40,7 +40,7 @@ mod tests {
             created_at: 0,
             preview_password_epoch: generation,
             pushed_refs: Default::default(),
-            legacy_defaults: false,
+            legacy_defaults: None,
         };
         let initial_password = password(&seal, &project(1, 0));
         assert_eq!((initial_password.len(), credentials_hash(&seal, &project(1, 0)).len()), (20, 64));

@@ -1,7 +1,7 @@
 //! Asks the cluster whether an environment keeps the [defaults of version 0.7](temps_core::legacy_defaults).
 
 use temps_core::legacy_defaults::Target;
-use temps_core::version::{REFS_FORMAT, supported_by};
+use temps_core::version::{COMPACT_FORMAT, supported_by};
 use temps_wire::client::{Api, Client, ClientError};
 use temps_wire::proto::GetDefaultsRequest;
 
@@ -19,7 +19,9 @@ pub(super) async fn apply_to(client: &Client, target: Target<'_>) -> Result<bool
         // Nodes before 0.16 lack the operation. Those of 0.7 also hide their version from a project's token.
         Err(ClientError::Other { .. }) => {
             let nodes = fetch_nodes(client).await?;
-            Ok(nodes.iter().any(|node| node.version.is_empty() || supported_by(&node.version) < REFS_FORMAT))
+            Ok(nodes
+                .iter()
+                .any(|node| node.version.is_empty() || supported_by(&node.version) <= COMPACT_FORMAT))
         }
         Err(
             error @ (ClientError::Unreachable { .. }

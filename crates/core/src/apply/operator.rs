@@ -36,7 +36,7 @@ impl ApplyContext<'_> {
             created_at: self.state.clock,
             preview_password_epoch: 0,
             pushed_refs: Arc::default(),
-            legacy_defaults: false,
+            legacy_defaults: None,
         };
         self.state.projects.insert(id, project);
         id
@@ -74,7 +74,7 @@ impl ApplyContext<'_> {
             schema: None,
             maintenance: None,
             preview: None,
-            legacy_defaults: false,
+            legacy_defaults: None,
         };
         self.state.environments.insert(id, environment);
         id
@@ -110,7 +110,7 @@ impl ApplyContext<'_> {
         let layers = self.config_layers(project, environment, spec);
         let (mut spec, overridden) = self.with_settings(&previews::merge_settings(&layers), spec)?;
         let target = Target { project, environment, is_preview: spec.preview.is_some() };
-        if self.version >= REFS_FORMAT && !legacy_defaults::is_marked(self.state, target) {
+        if self.version >= REFS_FORMAT && legacy_defaults::mark_of(self.state, target).is_none() {
             spec.routes.options.fill_defaults();
         }
         validate::source(source, &spec)?;

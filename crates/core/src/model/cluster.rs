@@ -51,8 +51,17 @@ pub struct Project {
     #[serde(default, skip_serializing_if = "PushedRefs::is_empty")]
     pub pushed_refs: Arc<PushedRefs>,
     /// Whether the project's previews keep the [defaults of version 0.7](crate::legacy_defaults).
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub legacy_defaults: bool,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub legacy_defaults: Option<LegacyDefaults>,
+}
+
+/// Which defaults of version 0.7 are kept.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum LegacyDefaults {
+    /// Only those of `pass_authorization` and `rewrite_redirects`.
+    Routes,
+    All,
 }
 
 /// Whether an environment should run instances.
@@ -134,8 +143,8 @@ pub struct Environment {
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub jobs: BTreeMap<String, Job>,
     /// Whether the environment keeps the [defaults of version 0.7](crate::legacy_defaults).
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub legacy_defaults: bool,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub legacy_defaults: Option<LegacyDefaults>,
 }
 
 /// An immutable, deployable version of an environment: source, artifact, configuration and variables.

@@ -49,7 +49,8 @@ pub use audit::{ActorKind, AuditEntry, AuditLog, AuditOutcome};
 pub use authority::{Authorities, Authority};
 pub use backup::{BackupDestination, BackupFailure, BackupTarget, SavedBackup};
 pub use cluster::{
-    ClusterState, Environment, EnvironmentGroup, EnvironmentStatus, JoinToken, Project, Release, Role, Token,
+    ClusterState, Environment, EnvironmentGroup, EnvironmentStatus, JoinToken, LegacyDefaults, Project,
+    Release, Role, Token,
 };
 pub use commit::{Commit, short_hash};
 pub use container::{BuildOptions, ContainerOptions, DEFAULT_CAPABILITIES, InjectedFiles, SAFE_CAPABILITIES};

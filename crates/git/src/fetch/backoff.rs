@@ -11,6 +11,8 @@ const MIN_ATTEMPT_TIME: Duration = Duration::from_secs(1);
 const MAX_DELAY: Duration = Duration::from_secs(30 * 60);
 /// The delays before the last attempt add up to more than an hour.
 const MAX_ATTEMPTS: u32 = 13;
+/// How long a commit must fail before its error no longer counts as a brief outage.
+const BRIEF_OUTAGE: Duration = Duration::from_secs(10 * 60);
 
 /// The failing commits, by project and ref. A new leader starts without any.
 #[derive(Default)]
@@ -20,6 +22,7 @@ struct FailedCommit {
     commit: String,
     reason: String,
     attempts: u32,
+    first_failed_at: Instant,
     retry_at: Instant,
     /// When a requested poll may try again. The pause is as long as the last attempt, so that frequent webhooks
     /// cannot keep the repository busy with this commit.
@@ -41,6 +44,14 @@ impl Backoff {
             }
             Some(_) | None => Ok(()),
         }
+    }
+
+    /// Returns whether the commit has been failing for at least [`BRIEF_OUTAGE`].
+    pub(super) fn keeps_failing(&self, project: &str, pending: &PendingCommit, now: Instant) -> bool {
+        let failed = self.0.get(&(project.to_owned(), pending.reference.clone()));
+        failed.is_some_and(|failed| {
+            failed.commit == pending.commit && now >= failed.first_failed_at + BRIEF_OUTAGE
+        })
     }
 
     /// Records an attempt and returns its result. The delay doubles with each failure, starting from the time
@@ -65,6 +76,7 @@ impl Backoff {
             }
             previous => previous,
         };
+        let first_failed_at = previous.as_ref().map_or(now, |failed| failed.first_failed_at);
         let attempts = previous.map_or(1, |failed| failed.attempts + 1);
         if attempts >= MAX_ATTEMPTS && pending.default_branch.as_ref() != Some(&pending.reference) {
             let reason = format!("{attempts} attempts failed; push a new commit to try again: {reason}");
@@ -72,8 +84,17 @@ impl Backoff {
         }
         let delay = (now - started_at).max(MIN_ATTEMPT_TIME).saturating_mul(2_u32.saturating_pow(attempts));
         let (commit, retry_at) = (pending.commit.clone(), now + delay.min(MAX_DELAY));
-        self.0
-            .insert(key, FailedCommit { commit, reason: reason.clone(), attempts, retry_at, early_retry_at });
+        self.0.insert(
+            key,
+            FailedCommit {
+                commit,
+                reason: reason.clone(),
+                attempts,
+                first_failed_at,
+                retry_at,
+                early_retry_at,
+            },
+        );
         Err(reason)
     }
 }
@@ -84,7 +105,7 @@ mod tests {
 
     use temps_control::PendingCommit;
 
-    use super::{Backoff, MAX_ATTEMPTS, MAX_DELAY};
+    use super::{BRIEF_OUTAGE, Backoff, MAX_ATTEMPTS, MAX_DELAY};
 
     fn pending(reference: &str, commit: &str) -> PendingCommit {
         PendingCommit {
@@ -126,6 +147,17 @@ mod tests {
             assert!(backoff.record("shop", &requested, (now, now), down()).is_err());
         }
         assert_eq!(backoff.check("shop", &commit, start + 300 * second), Ok(()));
+    }
+
+    #[test]
+    fn outage_counts_from_the_first_failure_of_a_commit() {
+        let (mut backoff, start, commit) = (Backoff::default(), Instant::now(), pending("main", "a"));
+        for now in [start, start + BRIEF_OUTAGE / 2] {
+            assert!(!backoff.keeps_failing("shop", &commit, now));
+            assert!(backoff.record("shop", &commit, (now, now), Err("down".to_owned())).is_err());
+        }
+        assert!(backoff.keeps_failing("shop", &commit, start + BRIEF_OUTAGE));
+        assert!(!backoff.keeps_failing("shop", &pending("main", "b"), start + BRIEF_OUTAGE));
     }
 
     #[test]

@@ -13,7 +13,9 @@ use temps_project::push::{CommitOrigin, DeployTarget, SKIP_MARKER, resolve_targe
 
 use super::branches::{self, Branch};
 use super::tree::Tree;
-use super::{DeployOutcome, Hook, is_ancestor, plan_deploy, queue, short_name, skip, tags, tree};
+use super::{
+    DeployOutcome, Hook, is_ancestor, is_retryable, plan_deploy, queue, short_name, skip, tags, tree,
+};
 use crate::fetch;
 use crate::protocol::{CANDIDATE_PREFIX, FETCHED_REF, FetchedCommit, HookReport, RefUpdate};
 
@@ -76,7 +78,10 @@ impl Hook {
             Ok(tree) => return Ok(Some(tree)),
             Err(failure) => failure,
         };
-        // Retryable failures count too, because a server that is gone for good looks like one that is down.
+        // Retry first, but not forever: a server that no longer exists looks like one that is down.
+        if is_retryable(&failure) && !fetched.keeps_failing {
+            return Err(failure);
+        }
         match rules.allow_missing_files {
             Some(true) => Ok(None),
             None if self.deployer.has_legacy_defaults(&self.request.project, target).await? => {

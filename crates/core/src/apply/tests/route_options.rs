@@ -7,7 +7,7 @@ use crate::command::{Action, Command, Entry, Resource};
 use crate::legacy_defaults::{self, Target};
 use crate::model::{NodeId, Phase, Redacted, Spec};
 use crate::routing::table_builder::routes;
-use crate::version::{COMPACT_FORMAT, DATABASES_FORMAT};
+use crate::version::{COMPACT_FORMAT, DATABASES_FORMAT, ISOLATION_FORMAT};
 
 fn protected_spec(login: &str) -> Spec {
     let mut spec = spec();
@@ -88,6 +88,17 @@ fn legacy_defaults_cover_old_environments_and_previews_of_old_projects() {
             .map(|cluster| legacy_defaults::apply_to(&cluster.state, target));
         assert_eq!(actual, [true, expected, expected, false], "{target:?}");
     }
+}
+
+#[test]
+fn legacy_defaults_cover_only_routes_once_0_15_has_run() {
+    let mut cluster = cluster_of_0_7();
+    write_in_format(&mut cluster, ISOLATION_FORMAT, Command::Upgrade);
+    let target = Target { project: "shop", environment: "production", is_preview: false };
+    assert!(!legacy_defaults::apply_to(&cluster.state, target));
+    cluster.succeed(deploy('b', protected_spec("ann:secret")));
+    assert!(!legacy_defaults::apply_to(&cluster.state, target));
+    assert_eq!(edge_options(&cluster), (false, false));
 }
 
 #[test]

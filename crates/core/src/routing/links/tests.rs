@@ -18,7 +18,7 @@ fn deploy(state: &mut ClusterState, n: u64, name: &str, spec: Spec) {
         created_at: 0,
         preview_password_epoch: 0,
         pushed_refs: Default::default(),
-        legacy_defaults: false,
+        legacy_defaults: None,
     };
     state.projects.insert(project.id, project);
     let environment = Environment {
@@ -41,7 +41,7 @@ fn deploy(state: &mut ClusterState, n: u64, name: &str, spec: Spec) {
         preview: None,
         archives: BTreeMap::new(),
         volumes_lost: None,
-        legacy_defaults: false,
+        legacy_defaults: None,
     };
     state.environments.insert(environment.id, environment);
     let release = Release {
