@@ -25,6 +25,7 @@ pub enum AvailableRuntimes {
 
 /// How a directory is deployed.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[expect(clippy::large_enum_variant, reason = "a deployment has only one plan")]
 pub enum BuildPlan {
     /// A bundle that runs directly, without a build.
     Bundle,
