@@ -262,8 +262,10 @@ async fn prepare_source(
     let source = match &job.image {
         Some(reference) => image::resolve(console, client, reference).await?,
         None => {
-            job.apply_defaults(Some(client)).await?;
-            let build_plan = job.build_plan(runtimes::detect(client).await?)?;
+            // Without a quorum, each read waits for a leader before it is answered.
+            let ((), runtimes) =
+                tokio::try_join!(job.apply_defaults(Some(client)), runtimes::detect(client))?;
+            let build_plan = job.build_plan(runtimes)?;
             if let BuildPlan::Image { generated: Some(detected), .. } = &build_plan {
                 job.legacy_warning.clone_from(&detected.legacy_warning);
             }
