@@ -11,11 +11,20 @@ use crate::cluster::backend::{Backend, BackendFilter};
 use crate::error::{Result, TestError};
 use crate::wait;
 
-/// A test function that checks user-visible behaviour on a running cluster.
-pub type TestFn = fn(&mut Cluster) -> Result;
+/// A test that uses a running cluster, which it shares with other tests.
+pub type Shared = fn(&mut Cluster) -> Result;
+
+/// A test that starts its own cluster. The shared one is closed first, because an idle cluster still uses CPU time.
+pub type Standalone = fn(Backend) -> Result;
 
 /// A test case: the backends it runs on, its name and its function.
-pub type Case<'a> = (BackendFilter, &'a str, TestFn);
+pub type Case<F> = (BackendFilter, &'static str, F);
+
+#[derive(Clone, Copy)]
+enum Test {
+    Shared(Shared),
+    Standalone(Standalone),
+}
 
 /// Maximum number of test cases that share a cluster. It is limited because their deployments keep running
 /// and use up the host's resources.
@@ -34,24 +43,36 @@ struct Args {
 /// Runs the test cases one by one on the backend that `TEMPS_GROUND` selects (processes by default). If the
 /// host does not support the backend, reports each case as ignored.
 #[must_use]
-pub fn run(cases: &[Case]) -> ExitCode {
-    run_with_default(Backend::Processes, cases)
+pub fn run(shared: &[Case<Shared>], standalone: &[Case<Standalone>]) -> ExitCode {
+    run_with_default(Backend::Processes, shared, standalone)
 }
 
 /// Like [`run`] for cases that run only on containers, with Docker as the default backend.
 #[must_use]
-pub fn run_on_containers(cases: &[(&str, TestFn)]) -> ExitCode {
-    let cases: Vec<_> = cases.iter().map(|(name, test)| (BackendFilter::Containers, *name, *test)).collect();
-    run_with_default(Backend::Docker, &cases)
+pub fn run_on_containers(
+    shared: &[(&'static str, Shared)],
+    standalone: &[(&'static str, Standalone)],
+) -> ExitCode {
+    fn on_containers<F: Copy>(cases: &[(&'static str, F)]) -> Vec<Case<F>> {
+        cases.iter().map(|&(name, test)| (BackendFilter::Containers, name, test)).collect()
+    }
+    run_with_default(Backend::Docker, &on_containers(shared), &on_containers(standalone))
 }
 
-fn run_with_default(default_backend: Backend, cases: &[Case]) -> ExitCode {
+fn run_with_default(
+    default_backend: Backend,
+    shared: &[Case<Shared>],
+    standalone: &[Case<Standalone>],
+) -> ExitCode {
+    let shared = shared.iter().map(|&(filter, name, test)| (filter, name, Test::Shared(test)));
+    let standalone = standalone.iter().map(|&(filter, name, test)| (filter, name, Test::Standalone(test)));
+    let cases: Vec<_> = shared.chain(standalone).collect();
     if std::env::var_os("TEMPS_GROUND").is_some_and(|backend| backend == "none") {
         print("\nno tests selected: TEMPS_GROUND is none\n\n");
         return ExitCode::SUCCESS;
     }
     match Backend::from_env() {
-        Ok(requested_backend) => run_on(requested_backend.unwrap_or(default_backend), cases),
+        Ok(requested_backend) => run_on(requested_backend.unwrap_or(default_backend), &cases),
         Err(error) => {
             print(&format!("{error}\n"));
             ExitCode::FAILURE
@@ -59,11 +80,11 @@ fn run_with_default(default_backend: Backend, cases: &[Case]) -> ExitCode {
     }
 }
 
-fn run_on(backend: Backend, cases: &[Case]) -> ExitCode {
+fn run_on(backend: Backend, cases: &[Case<Test>]) -> ExitCode {
     let args = Args::parse();
-    let (applicable_cases, other_backend_cases): (Vec<&Case>, Vec<_>) =
+    let (applicable_cases, other_backend_cases): (Vec<&Case<Test>>, Vec<_>) =
         cases.iter().partition(|(run_on, ..)| run_on.includes(backend));
-    let is_selected = |case: &&&Case| args.selects(case.1);
+    let is_selected = |case: &&&Case<Test>| args.selects(case.1);
     let selected_cases: Vec<_> = applicable_cases.iter().filter(is_selected).collect();
     if args.list {
         for (_, name, _) in &selected_cases {
@@ -144,16 +165,21 @@ fn run_on(backend: Backend, cases: &[Case]) -> ExitCode {
     if failed_names.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 
-fn run_case(shared_cluster: &mut Option<Cluster>, backend: Backend, test: TestFn) -> Result {
-    let mut cluster = match shared_cluster.take() {
-        Some(cluster) => cluster,
-        None => Cluster::start(backend)?,
-    };
-    let result = catch_unwind(AssertUnwindSafe(|| {
-        test(&mut cluster)?;
-        cluster.heal()
+fn run_case(shared_cluster: &mut Option<Cluster>, backend: Backend, test: Test) -> Result {
+    let result = catch_unwind(AssertUnwindSafe(|| match test {
+        Test::Shared(test) => {
+            let cluster = match shared_cluster {
+                Some(cluster) => cluster,
+                None => shared_cluster.insert(Cluster::start(backend)?),
+            };
+            test(cluster)?;
+            cluster.heal()
+        }
+        Test::Standalone(test) => {
+            shared_cluster.take().map_or(Ok(()), Cluster::close)?;
+            test(backend)
+        }
     }));
-    *shared_cluster = Some(cluster);
     result.unwrap_or_else(|_| Err(TestError::new("the test case panicked")))
 }
 

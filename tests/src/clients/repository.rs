@@ -2,7 +2,7 @@
 
 use std::fs;
 use std::os::unix::fs::symlink;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 
 use crate::app::App;
@@ -10,6 +10,16 @@ use crate::cluster::Cluster;
 use crate::cluster::backend::Backend;
 use crate::error::{Context, Result, TestError};
 use crate::{check, paths};
+
+const AUTHOR: [&str; 4] = ["-c", "user.name=Ann", "-c", "user.email=ann@example.com"];
+
+/// Runs Git in a directory that is not pushed to the cluster.
+pub fn git(directory: &Path, args: &[&str]) -> Result {
+    let output =
+        Command::new("git").args(AUTHOR).args(args).current_dir(directory).output().context("git")?;
+    check!(output.status.success(), "{args:?}: {}", String::from_utf8_lossy(&output.stderr));
+    Ok(())
+}
 
 /// A user's local Git repository.
 #[derive(Debug)]
@@ -59,14 +69,7 @@ impl Repository {
     #[must_use]
     pub fn command(&self, args: &[&str]) -> Command {
         let mut command = Command::new("git");
-        command.args([
-            "-c",
-            "user.name=Ann",
-            "-c",
-            "user.email=ann@example.com",
-            "-c",
-            "http.sslVerify=false",
-        ]);
+        command.args(AUTHOR).args(["-c", "http.sslVerify=false"]);
         command.args(args).current_dir(&self.directory).envs(self.env.iter().map(|(k, v)| (k, v)));
         command
     }

@@ -8,6 +8,7 @@ use http::Method;
 use temps_tests::app::App;
 use temps_tests::clients::http_client::{self, HttpClient};
 use temps_tests::cluster::Cluster;
+use temps_tests::cluster::backend::Backend;
 use temps_tests::error::Result;
 use temps_tests::{check, wait};
 
@@ -52,7 +53,7 @@ pub(crate) fn caps_log_size(cluster: &mut Cluster) -> Result {
 
 /// A deployment to a node without free space fails immediately, with an error that names the node. Running
 /// instances are unaffected.
-pub(crate) fn reports_full_disk(_: &mut Cluster) -> Result {
+pub(crate) fn reports_full_disk(_: Backend) -> Result {
     let cluster = Cluster::start_with_small_disk(DISK_BYTES)?;
     let app = |version: &str| App::named("tight", version)?.set("processes.web.instances", 1);
     cluster.deploy_ok(&app("v1")?)?;

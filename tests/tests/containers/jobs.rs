@@ -82,7 +82,7 @@ pub(crate) fn runs_and_reports(cluster: &mut Cluster) -> Result {
 }
 
 /// Kills the leader just before each due time, and when the run is queued, begins and exits.
-pub(crate) fn survives_leader_kills(_: &mut Cluster) -> Result {
+pub(crate) fn survives_leader_kills(_: Backend) -> Result {
     const RUN_COUNT: usize = 3;
     let mut cluster = Cluster::start_with(Backend::Docker, 3, "15s")?;
     let log = LogCollector::open(cluster.host_ip())?;
@@ -118,7 +118,7 @@ pub(crate) fn survives_leader_kills(_: &mut Cluster) -> Result {
 }
 
 /// A run on a node that is cut off stops before the next run starts elsewhere.
-pub(crate) fn never_overlaps_across_a_partition(_: &mut Cluster) -> Result {
+pub(crate) fn never_overlaps_across_a_partition(_: Backend) -> Result {
     let mut cluster = Cluster::start_with(Backend::Docker, 3, "3s")?;
     let app = with_job(App::named("cron", "v1")?, "endless", "/hello worker", "* * * * *")?;
     cluster.deploy_ok(&app)?;

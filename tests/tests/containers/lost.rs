@@ -21,7 +21,7 @@ fn builder_node(cluster: &Cluster, deployment: &Deployment) -> Result<usize> {
 
 /// A build restarts on another node if its machine fails. A rollback to an image that was built on a failed
 /// machine uses a replica of the image and serves within seconds.
-pub(crate) fn survives_machine_loss(_: &mut Cluster) -> Result {
+pub(crate) fn survives_machine_loss(_: Backend) -> Result {
     let mut cluster = Cluster::start_with(Backend::Docker, 3, "3s")?;
     let first_deployment = cluster.deploy_ok(&App::quick("v1")?)?;
     let slow_build_app =
@@ -74,7 +74,7 @@ pub(crate) fn survives_machine_loss(_: &mut Cluster) -> Result {
 }
 
 /// The builder loses power when the first instance is healthy, but the image exists nowhere else.
-pub(crate) fn survives_builder_loss_while_storing(_: &mut Cluster) -> Result {
+pub(crate) fn survives_builder_loss_while_storing(_: Backend) -> Result {
     let mut cluster = Cluster::start_with(Backend::Docker, 3, "3s")?;
     let builder = builder_node(&cluster, &cluster.deploy_ok(&App::quick("v1")?)?)?;
     // Without these directories, no node can fetch a chunk.

@@ -1,7 +1,6 @@
 //! Tests that a preview has its own containers and volumes, and that removing it deletes them.
 
 use std::path::Path;
-use std::process::Command;
 use std::time::Duration;
 
 use base64::Engine;
@@ -9,19 +8,12 @@ use base64::engine::general_purpose::STANDARD;
 use http::Method;
 use temps_tests::app::App;
 use temps_tests::clients::http_client::HttpClient;
+use temps_tests::clients::repository::git;
 use temps_tests::cluster::Cluster;
-use temps_tests::error::{Context, Result};
+use temps_tests::error::Result;
 use temps_tests::{check, check_eq, wait};
 
 const TIMEOUT: Duration = Duration::from_secs(120);
-
-pub(crate) fn git(directory: &Path, args: &[&str]) -> Result {
-    let author = ["-c", "user.name=Ann", "-c", "user.email=ann@example.com"];
-    let output =
-        Command::new("git").args(author).args(args).current_dir(directory).output().context("git")?;
-    check!(output.status.success(), "{args:?}: {}", String::from_utf8_lossy(&output.stderr));
-    Ok(())
-}
 
 /// Returns the names of the preview's containers and volumes on all machines.
 fn preview_resources(cluster: &Cluster) -> Result<Vec<String>> {

@@ -6,6 +6,7 @@ use http::Method;
 use temps_tests::app::App;
 use temps_tests::clients::http_client::{self, HttpClient};
 use temps_tests::cluster::Cluster;
+use temps_tests::cluster::backend::Backend;
 use temps_tests::error::Result;
 use temps_tests::services::webhook::WebhookReceiver;
 use temps_tests::{check, check_eq, wait};
@@ -71,9 +72,9 @@ pub(crate) fn honors_required_labels(cluster: &mut Cluster) -> Result {
 
 /// An exclusive process with a volume keeps running while the other machines are off, and stays stopped once
 /// its own machine is removed.
-pub(crate) fn survives_quorum_loss(shared_cluster: &mut Cluster) -> Result {
+pub(crate) fn survives_quorum_loss(backend: Backend) -> Result {
     const TIMEOUT: Duration = Duration::from_secs(90);
-    let mut cluster = Cluster::start_with(shared_cluster.backend(), 3, "3s")?;
+    let mut cluster = Cluster::start_with(backend, 3, "3s")?;
     let webhook = WebhookReceiver::subscribe(&cluster)?;
     let await_notification = |topic: &str| webhook.await_notification(topic, "", TIMEOUT);
     let app =

@@ -80,7 +80,7 @@ pub(crate) fn requires_passing_check_command(cluster: &mut Cluster) -> Result {
 }
 
 /// A worker on a partitioned node stops before its replacement starts on another node.
-pub(crate) fn stops_when_partitioned(_: &mut Cluster) -> Result {
+pub(crate) fn stops_when_partitioned(_: Backend) -> Result {
     let mut cluster = Cluster::start_with(Backend::Docker, 3, "3s")?;
     // A disconnected node cannot send log lines, so `LOG_TO` is left empty.
     let unused_log = LogCollector::open(cluster.host_ip())?;

@@ -1,7 +1,6 @@
 //! Environments that version 0.7.0 created keep their behaviour after an upgrade.
 
 use std::fs;
-use std::process::Command;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -10,14 +9,15 @@ use temps_tests::app::App;
 use temps_tests::clients::cli::Cli;
 use temps_tests::clients::http_client::HttpClient;
 use temps_tests::clients::repository::Repository;
+use temps_tests::cluster::backend::Backend;
 use temps_tests::cluster::deployment::json_str;
 use temps_tests::cluster::{Cluster, DEPLOY_TIMEOUT};
-use temps_tests::error::{Result, TestError};
+use temps_tests::error::Result;
 use temps_tests::services::gitea::Gitea;
 use temps_tests::{check, check_eq, paths, wait};
 
-pub(crate) fn keeps_routes_and_secrets(shared_cluster: &mut Cluster) -> Result {
-    let mut cluster = start_0_7(shared_cluster)?;
+pub(crate) fn keeps_routes_and_secrets(backend: Backend) -> Result {
+    let mut cluster = start_0_7(backend)?;
     let cli = current_cli(&cluster)?;
     let set_empty_secret = |project: &str, code: i32| -> Result {
         let output = cli.run(&["secrets", "set", "EMPTY", "--file", "/dev/null", "-p", project])?;
@@ -59,8 +59,8 @@ pub(crate) fn keeps_routes_and_secrets(shared_cluster: &mut Cluster) -> Result {
     cluster.close()
 }
 
-pub(crate) fn deploys_without_submodule(shared_cluster: &mut Cluster) -> Result {
-    let mut cluster = start_0_7(shared_cluster)?;
+pub(crate) fn deploys_without_submodule(backend: Backend) -> Result {
+    let mut cluster = start_0_7(backend)?;
     let (cli, gitea) = (current_cli(&cluster)?, Gitea::start(&cluster)?);
     let repository = Repository::init(&cluster, "shop")?;
     fs::create_dir(repository.directory.join("notes"))?;
@@ -102,15 +102,8 @@ pub(crate) fn deploys_without_submodule(shared_cluster: &mut Cluster) -> Result 
 }
 
 /// Starts one node of version 0.7.0. The cluster's own client has that version too.
-fn start_0_7(shared_cluster: &Cluster) -> Result<Cluster> {
-    for binary in paths::released_binaries()? {
-        if String::from_utf8_lossy(&Command::new(&binary).arg("--version").output()?.stdout)
-            .contains(" 0.7.0")
-        {
-            return Cluster::start_n_with_binary(shared_cluster.backend(), 1, &binary);
-        }
-    }
-    Err(TestError::skip("TEMPS_RELEASED does not list version 0.7.0"))
+fn start_0_7(backend: Backend) -> Result<Cluster> {
+    Cluster::start_n_with_binary(backend, 1, &paths::released_binary((0, 7))?)
 }
 
 fn current_cli(cluster: &Cluster) -> Result<Cli> {

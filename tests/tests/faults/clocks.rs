@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 use temps_tests::app::App;
 use temps_tests::clients::cli::Cli;
 use temps_tests::cluster::Cluster;
+use temps_tests::cluster::backend::Backend;
 use temps_tests::error::Result;
 use temps_tests::load::{Load, RequestMix};
 use temps_tests::{check, check_eq, paths, wait};
@@ -22,13 +23,13 @@ const DEADLINE: Duration = Duration::from_secs(15);
 
 /// One node is an hour ahead and one an hour behind; then the leader's clock jumps. No deadline fires early
 /// or late.
-pub(crate) fn deadlines_ignore_clock_skew(shared_cluster: &mut Cluster) -> Result {
+pub(crate) fn deadlines_ignore_clock_skew(backend: Backend) -> Result {
     if !fs::exists(LIBFAKETIME)? {
         use std::io::Write;
         writeln!(std::io::stderr(), "skipped: clock_skew: the package faketime is missing")?;
         return Ok(());
     }
-    let mut cluster = Cluster::start_with(shared_cluster.backend(), 3, LEASE)?;
+    let mut cluster = Cluster::start_with(backend, 3, LEASE)?;
     let root = cluster.root().to_owned();
     let clock_file = |name: &str| root.join(format!("{name}.clock"));
     for (node, offset) in cluster.nodes.iter_mut().zip(["+3600", "-3600", "+0"]) {

@@ -33,7 +33,7 @@ fn fill_disk(filler_path: &Path) -> Result {
 
 /// The node reports its full disk and keeps running, and the other nodes keep accepting writes. The node
 /// recovers automatically once space is freed, even after a restart.
-pub(crate) fn survives_full_disk(_: &mut Cluster) -> Result {
+pub(crate) fn survives_full_disk(_: Backend) -> Result {
     let mut cluster = Cluster::start_with(Backend::Processes, 2, LEASE)?;
     cluster.deploy_ok(&App::quick("v1")?)?;
     let mut node = cluster.new_node("n3", LEASE)?;

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use temps_tests::app::App;
 use temps_tests::cluster::Cluster;
+use temps_tests::cluster::backend::Backend;
 use temps_tests::error::Result;
 use temps_tests::load::{Load, RequestMix};
 use temps_tests::{check, check_eq, wait};
@@ -13,8 +14,8 @@ const LEASE: &str = "6s";
 
 /// The rollout continues without the lost node, whose edge keeps serving from a stale routing table. Once the
 /// node returns, no old or surplus instances remain.
-pub(crate) fn rollout_continues_without_lost_node(shared_cluster: &mut Cluster) -> Result {
-    let mut cluster = Cluster::start_with(shared_cluster.backend(), 3, LEASE)?;
+pub(crate) fn rollout_continues_without_lost_node(backend: Backend) -> Result {
+    let mut cluster = Cluster::start_with(backend, 3, LEASE)?;
     cluster.deploy_ok(&App::quick("v1")?)?;
     let load = Load::start(cluster.edges(), RequestMix::all_kinds("hello.localhost"));
     let bundle = cluster.write_app(&App::quick("v2")?)?;

@@ -9,6 +9,7 @@ use std::time::Duration;
 use temps_tests::app::App;
 use temps_tests::clients::http_client;
 use temps_tests::cluster::Cluster;
+use temps_tests::cluster::backend::Backend;
 use temps_tests::cluster::node::Node;
 use temps_tests::error::Result;
 use temps_tests::faults::outages::{Fault, OutageTrial};
@@ -26,8 +27,8 @@ pub(crate) fn survives_leader_power_loss(cluster: &mut Cluster) -> Result {
 
 /// A virtual IPv6 address and the DNS records in a real name server keep pointing to serving nodes during a
 /// drain and a power loss.
-pub(crate) fn addresses_follow_serving_nodes(shared_cluster: &mut Cluster) -> Result {
-    let mut cluster = Cluster::start_with_package_defaults(shared_cluster.backend())?;
+pub(crate) fn addresses_follow_serving_nodes(backend: Backend) -> Result {
+    let mut cluster = Cluster::start_with_package_defaults(backend)?;
     let ip =
         cluster.switch()?.enable_ipv6(cluster.nodes.iter().map(Node::netns).collect::<Result<Vec<_>>>()?)?;
     let virtual_ip = SocketAddr::from((ip, cluster.nodes[0].config.edge_addr.port()));
@@ -133,8 +134,8 @@ pub(crate) fn addresses_follow_serving_nodes(shared_cluster: &mut Cluster) -> Re
     cluster.close()
 }
 
-pub(crate) fn reports_blocked_port(shared_cluster: &mut Cluster) -> Result {
-    let mut cluster = Cluster::start_partitionable(shared_cluster.backend(), "15s")?;
+pub(crate) fn reports_blocked_port(backend: Backend) -> Result {
+    let mut cluster = Cluster::start_partitionable(backend, "15s")?;
     let cli = cluster.cli();
     check_eq!(cli.text(&["status", "--check"])?.trim(), "ok", "a healthy cluster");
     // The node that joined last may not have started its edge yet.

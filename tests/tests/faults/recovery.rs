@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use temps_tests::app::App;
 use temps_tests::cluster::Cluster;
+use temps_tests::cluster::backend::Backend;
 use temps_tests::cluster::node::free_addresses;
 use temps_tests::error::Result;
 use temps_tests::load::{Load, RequestMix};
@@ -42,8 +43,8 @@ fn check_superseded(cluster: &mut Cluster, old_nodes: &[usize]) -> Result {
 
 /// Two of three machines are permanently lost. The third recovers the cluster, then serves and deploys on its
 /// own.
-pub(crate) fn recovers_from_single_survivor(shared_cluster: &mut Cluster) -> Result {
-    let mut cluster = Cluster::start_with(shared_cluster.backend(), 3, LEASE)?;
+pub(crate) fn recovers_from_single_survivor(backend: Backend) -> Result {
+    let mut cluster = Cluster::start_with(backend, 3, LEASE)?;
     cluster.deploy_ok(&App::quick("v1")?)?;
     let bundle = cluster.write_app(&App::quick("v2")?)?;
 
@@ -77,8 +78,8 @@ pub(crate) fn recovers_from_single_survivor(shared_cluster: &mut Cluster) -> Res
 }
 
 /// All machines are lost, and the cluster is restored from a backup.
-pub(crate) fn restores_from_backup(shared_cluster: &mut Cluster) -> Result {
-    let mut cluster = Cluster::start_with(shared_cluster.backend(), 3, LEASE)?;
+pub(crate) fn restores_from_backup(backend: Backend) -> Result {
+    let mut cluster = Cluster::start_with(backend, 3, LEASE)?;
     cluster.deploy_ok(&App::quick("v1")?)?;
     let [key_file, backup_file] = ["recovery.key", "cluster.age"].map(|name| cluster.root().join(name));
     let (key_path, backup_path) =

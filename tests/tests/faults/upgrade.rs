@@ -4,26 +4,38 @@ use std::path::Path;
 
 use nix::sys::signal::Signal;
 use temps_tests::app::App;
+use temps_tests::cluster::backend::Backend;
 use temps_tests::cluster::{Cluster, DEPLOY_TIMEOUT, node};
-use temps_tests::error::{Result, TestError};
+use temps_tests::error::{Context, Result};
 use temps_tests::load::{Load, RequestMix};
 use temps_tests::{check, check_eq, paths};
 
-/// Upgrades a cluster from each earlier release.
-pub(crate) fn upgrades_from_each_release(shared_cluster: &mut Cluster) -> Result {
-    paths::released_binaries()?.iter().try_for_each(|old_binary| {
-        upgrade_from(shared_cluster, old_binary)
-            .map_err(|error| TestError::new(format!("from {}: {error}", old_binary.display())))
-    })
+pub(crate) fn upgrades_from_0_1(backend: Backend) -> Result {
+    upgrade_from(backend, &paths::released_binary((0, 1))?)
+}
+
+pub(crate) fn upgrades_from_0_7(backend: Backend) -> Result {
+    upgrade_from(backend, &paths::released_binary((0, 7))?)
+}
+
+/// Upgrades a cluster from each release since 0.15. The two before it have their own cases, which take turns.
+pub(crate) fn upgrades_from_recent_releases(backend: Backend) -> Result {
+    paths::released_binary((0, 15))?;
+    for binary in paths::released_binaries()? {
+        if paths::version_of(&binary)? >= (0, 15) {
+            upgrade_from(backend, &binary).context(binary.display())?;
+        }
+    }
+    Ok(())
 }
 
 /// Upgrades three nodes to the current binary during a deployment, in the order follower, leader, follower.
 /// No request fails, no server exits, and all nodes report the same state, even with mixed versions. A
 /// downgraded node also keeps working. The cluster then switches to the new log format, deploys, and rolls back to
 /// a release from before the switch.
-fn upgrade_from(shared_cluster: &Cluster, old_binary: &Path) -> Result {
+fn upgrade_from(backend: Backend, old_binary: &Path) -> Result {
     let new_binary = paths::temps_binary()?;
-    let mut cluster = Cluster::start_with_binary(shared_cluster.backend(), old_binary)?;
+    let mut cluster = Cluster::start_with_binary(backend, old_binary)?;
     cluster.deploy_ok(&App::quick("v1")?)?;
     let load = Load::start(cluster.edges(), RequestMix::all_kinds("hello.localhost"));
     let app = App::quick("v2")?.set("rollback.watch", "20s")?;

@@ -5,6 +5,7 @@ use std::path::Path;
 use temps_tests::app::App;
 use temps_tests::clients::cli::Cli;
 use temps_tests::cluster::Cluster;
+use temps_tests::cluster::backend::Backend;
 use temps_tests::error::{Context, Result};
 use temps_tests::{check, check_eq, paths};
 
@@ -17,15 +18,15 @@ pub(crate) fn old_clients_work(cluster: &mut Cluster) -> Result {
 }
 
 /// The current client deploys to each released cluster. It refuses what the cluster would ignore.
-pub(crate) fn old_clusters_work(shared_cluster: &mut Cluster) -> Result {
+pub(crate) fn old_clusters_work(backend: Backend) -> Result {
     paths::released_binaries()?
         .iter()
-        .try_for_each(|binary| old_cluster_works(shared_cluster, binary).context(binary.display()))
+        .try_for_each(|binary| old_cluster_works(backend, binary).context(binary.display()))
 }
 
-fn old_cluster_works(shared_cluster: &Cluster, binary: &Path) -> Result {
+fn old_cluster_works(backend: Backend, binary: &Path) -> Result {
     let version = paths::version_of(binary)?;
-    let cluster = Cluster::start_with_binary(shared_cluster.backend(), binary)?;
+    let cluster = Cluster::start_with_binary(backend, binary)?;
     let cli = Cli { binary: paths::temps_binary()?, ..cluster.cli() };
     deploys_and_reports(&cluster, &cli, "v1")?;
     let app = cluster.write_app(&App::quick("v2")?.set("assets.keep", "30d")?)?;

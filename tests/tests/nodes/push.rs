@@ -9,6 +9,7 @@ use temps_tests::app::App;
 use temps_tests::clients::http_client::HttpClient;
 use temps_tests::clients::repository::Repository;
 use temps_tests::cluster::Cluster;
+use temps_tests::cluster::backend::Backend;
 use temps_tests::cluster::node::Node;
 use temps_tests::error::{Result, TestError};
 use temps_tests::load::{Load, RequestMix};
@@ -33,8 +34,8 @@ fn await_live_at(cluster: &Cluster, host: &str, version: &str) -> Result {
 
 /// A push to any node deploys the commit. Bad pushes are refused and can be retried, and no push is lost when
 /// the leader dies.
-pub(crate) fn deploy_by_push(shared_cluster: &mut Cluster) -> Result {
-    let mut cluster = Cluster::start_with(shared_cluster.backend(), 3, LEASE)?;
+pub(crate) fn deploy_by_push(backend: Backend) -> Result {
+    let mut cluster = Cluster::start_with(backend, 3, LEASE)?;
     let mut repository = Repository::init(&cluster, "hello")?;
     let first_commit = repository.commit(&App::quick("v1")?, "Begin")?;
     let push_output = repository.git(&["push", "temps", "main"])?;
@@ -140,8 +141,8 @@ const PUSHES_PER_CLONE: usize = 10;
 
 /// Clones push concurrently while leaders are killed. Each commit is deployed once, the last commit ends up
 /// live, and no request fails.
-pub(crate) fn deploys_concurrent_pushes_once(shared_cluster: &mut Cluster) -> Result {
-    let mut cluster = Cluster::start_with(shared_cluster.backend(), 3, LEASE)?;
+pub(crate) fn deploys_concurrent_pushes_once(backend: Backend) -> Result {
+    let mut cluster = Cluster::start_with(backend, 3, LEASE)?;
     let repository = Repository::init(&cluster, "many")?;
     let mut branches = toml::Table::new();
     let branch_names: Vec<String> =

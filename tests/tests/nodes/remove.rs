@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use temps_tests::app::App;
 use temps_tests::cluster::Cluster;
+use temps_tests::cluster::backend::Backend;
 use temps_tests::cluster::node::Node;
 use temps_tests::error::{Context, Result};
 use temps_tests::faults::tamper;
@@ -57,8 +58,8 @@ fn number_label(number: &str) -> toml::Value {
 
 /// A node removed while it was down is refused when it returns, and stops its instances. A new node can then
 /// join.
-pub(crate) fn removed_node_cannot_rejoin(shared_cluster: &mut Cluster) -> Result {
-    let mut cluster = Cluster::start_with(shared_cluster.backend(), 3, LEASE)?;
+pub(crate) fn removed_node_cannot_rejoin(backend: Backend) -> Result {
+    let mut cluster = Cluster::start_with(backend, 3, LEASE)?;
     cluster.deploy_ok(&App::quick("v1")?)?;
     let victim = (cluster.leader()? + 1) % 3;
     let name = cluster.nodes[victim].name.clone();
@@ -99,8 +100,8 @@ fn check_cannot_rejoin(cluster: &mut Cluster, node: &mut Node) -> Result {
 }
 
 /// Removing the leader transfers leadership first, and no request fails.
-pub(crate) fn removes_leader(shared_cluster: &mut Cluster) -> Result {
-    let mut cluster = Cluster::start_with(shared_cluster.backend(), 3, LEASE)?;
+pub(crate) fn removes_leader(backend: Backend) -> Result {
+    let mut cluster = Cluster::start_with(backend, 3, LEASE)?;
     cluster.deploy_ok(&App::quick("v1")?)?;
     for remaining_nodes in [2, 1] {
         let leader = cluster.leader()?;

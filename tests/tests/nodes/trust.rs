@@ -10,6 +10,7 @@ use std::time::Duration;
 use temps_tests::app::App;
 use temps_tests::clients::cli::Cli;
 use temps_tests::cluster::Cluster;
+use temps_tests::cluster::backend::Backend;
 use temps_tests::cluster::node::{self, Node, NodeHost};
 use temps_tests::error::{Context, Result};
 use temps_tests::load::{Load, RequestMix};
@@ -24,8 +25,8 @@ const NO_LANDLOCK_MESSAGE: &str = "the kernel has no Landlock";
 const NOBODY_ID: u32 = 65_534;
 
 /// Rotates the certificate authority under load, while a server restarts and another machine joins.
-pub(crate) fn rotates_ca_under_load(shared_cluster: &mut Cluster) -> Result {
-    let mut cluster = Cluster::start_with(shared_cluster.backend(), 3, LEASE)?;
+pub(crate) fn rotates_ca_under_load(backend: Backend) -> Result {
+    let mut cluster = Cluster::start_with(backend, 3, LEASE)?;
     cluster.deploy_ok(&App::quick("v1")?)?;
     let token_cli = cluster.cli();
     // A logged-in user whose token is stored in a file.
@@ -65,7 +66,7 @@ pub(crate) fn rotates_ca_under_load(shared_cluster: &mut Cluster) -> Result {
 
 /// An application runs as the same user as its server, as in the packaged setup, but cannot read the node's
 /// data.
-pub(crate) fn app_cannot_read_node_key(_: &mut Cluster) -> Result {
+pub(crate) fn app_cannot_read_node_key(_: Backend) -> Result {
     if !nix::unistd::geteuid().is_root() {
         writeln!(
             std::io::stderr(),

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use temps_tests::app::App;
 use temps_tests::cluster::Cluster;
+use temps_tests::cluster::backend::Backend;
 use temps_tests::error::Result;
 use temps_tests::{check, check_eq, wait};
 
@@ -73,8 +74,8 @@ pub(crate) fn rejects_api_token(cluster: &mut Cluster) -> Result {
 
 /// Both the joining node and the node that accepted it are killed during the join. The joining node still
 /// becomes a full member, even though it restarts without `--join`.
-pub(crate) fn completes_interrupted_join(shared_cluster: &mut Cluster) -> Result {
-    let mut cluster = Cluster::start_with(shared_cluster.backend(), 3, "3s")?;
+pub(crate) fn completes_interrupted_join(backend: Backend) -> Result {
+    let mut cluster = Cluster::start_with(backend, 3, "3s")?;
     let token = cluster.join_token()?;
     let mut fourth_node = cluster.new_node("n4", "3s")?;
     let endpoint = cluster.nodes[0].config.listen_addr.to_string();

@@ -9,22 +9,22 @@ mod startup;
 use std::process::ExitCode;
 
 use temps_tests::cluster::backend::BackendFilter::Processes;
-use temps_tests::suite;
+use temps_tests::suite::{self, Case, Shared, Standalone};
+
+const SHARED: &[Case<Shared>] = &[
+    (Processes, "a_join_token_of_another_cluster_is_refused", joining::rejects_token_of_other_cluster),
+    (Processes, "a_used_join_token_is_refused", joining::rejects_used_token),
+    (Processes, "rejects_api_token_as_join_token", joining::rejects_api_token),
+    (Processes, "errors_have_documented_exit_codes", commands::uses_documented_exit_codes),
+    (Processes, "validates_temps_toml_before_upload", commands::rejects_invalid_config),
+    (Processes, "secrets_are_not_printed", commands::never_prints_secrets),
+    (Processes, "server_checks_configuration_before_writing", startup::checks_configuration_before_writing),
+    (Processes, "two_dev_clusters_run_at_once", startup::runs_two_dev_clusters),
+];
+
+const STANDALONE: &[Case<Standalone>] =
+    &[(Processes, "node_killed_during_join_still_becomes_member", joining::completes_interrupted_join)];
 
 fn main() -> ExitCode {
-    suite::run(&[
-        (Processes, "a_join_token_of_another_cluster_is_refused", joining::rejects_token_of_other_cluster),
-        (Processes, "node_killed_during_join_still_becomes_member", joining::completes_interrupted_join),
-        (Processes, "a_used_join_token_is_refused", joining::rejects_used_token),
-        (Processes, "rejects_api_token_as_join_token", joining::rejects_api_token),
-        (Processes, "errors_have_documented_exit_codes", commands::uses_documented_exit_codes),
-        (Processes, "validates_temps_toml_before_upload", commands::rejects_invalid_config),
-        (Processes, "secrets_are_not_printed", commands::never_prints_secrets),
-        (
-            Processes,
-            "server_checks_configuration_before_writing",
-            startup::checks_configuration_before_writing,
-        ),
-        (Processes, "two_dev_clusters_run_at_once", startup::runs_two_dev_clusters),
-    ])
+    suite::run(SHARED, STANDALONE)
 }

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use temps_tests::clients::cli::Cli;
 use temps_tests::cluster::Cluster;
+use temps_tests::cluster::backend::Backend;
 use temps_tests::error::{Context, Result, TestError};
 use temps_tests::{check, check_eq, wait};
 
@@ -20,7 +21,7 @@ fn deploy_image(cluster: &Cluster, cli: &Cli, project: &str, image: &str) -> Res
 }
 
 /// Using an image that was built for a project requires a role in that project.
-pub(crate) fn private_to_project(_: &mut Cluster) -> Result {
+pub(crate) fn private_to_project(_: Backend) -> Result {
     let cluster = single_node_cluster()?;
     cluster.deploy_ok(&app("bank", "private", "/build")?)?;
     let containers = cluster.containers_of("bank")?;
@@ -87,7 +88,7 @@ impl Drop for Registry {
 
 /// A tag that Temps pulled is removed with the last release that needs it. A tag that the operator created is
 /// kept.
-pub(crate) fn removes_only_pulled_tags(_: &mut Cluster) -> Result {
+pub(crate) fn removes_only_pulled_tags(_: Backend) -> Result {
     let cluster = single_node_cluster()?;
     let (registry, engine) = (Registry::start(&cluster, "")?, cluster.engine(0)?);
     let repository = format!("{REGISTRY}/app");

@@ -15,6 +15,7 @@ use temps_tests::app::App;
 use temps_tests::clients::cli::Cli;
 use temps_tests::clients::http_client::{HttpClient, HttpResponse};
 use temps_tests::clients::repository::Repository;
+use temps_tests::cluster::backend::Backend;
 use temps_tests::cluster::deployment::{json_list, json_str};
 use temps_tests::cluster::{Cluster, DEPLOY_TIMEOUT};
 use temps_tests::error::{Result, TestError};
@@ -82,7 +83,7 @@ struct ActorClient {
     cli: Cli,
 }
 
-pub(crate) fn enforces_access_matrix(_: &mut Cluster) -> Result {
+pub(crate) fn enforces_access_matrix(_: Backend) -> Result {
     let cluster = single_node_cluster()?;
     let other_app =
         app("shop-db", "private", "/data/lines")?.set("volumes.data", "/data")?.with_build_step(CACHE_MOUNT);

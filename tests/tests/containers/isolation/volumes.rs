@@ -75,7 +75,7 @@ fn create_legacy_volume(
 
 /// Volumes stay isolated after an upgrade from each binary in `TEMPS_RELEASED`. If it lists none, the test
 /// creates volumes in the legacy format instead.
-pub(crate) fn stay_isolated_after_upgrade(_: &mut Cluster) -> Result {
+pub(crate) fn stay_isolated_after_upgrade(_: Backend) -> Result {
     match paths::released_binaries() {
         Ok(binaries) => binaries.into_iter().try_for_each(|binary| upgrade_from(Some(binary))),
         Err(_) => upgrade_from(None),
@@ -147,7 +147,7 @@ fn upgrade_from(old_binary: Option<PathBuf>) -> Result {
 }
 
 /// A volume of each binary in `TEMPS_RELEASED` gets a record, a backup and a restore.
-pub(crate) fn are_adopted_after_upgrade(_: &mut Cluster) -> Result {
+pub(crate) fn are_adopted_after_upgrade(_: Backend) -> Result {
     paths::released_binaries()?.iter().try_for_each(|binary| adopt_from(binary))
 }
 

@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 
 use temps_tests::clients::dashboard::{sign_in, url_at};
 use temps_tests::cluster::Cluster;
+use temps_tests::cluster::backend::Backend;
 use temps_tests::cluster::deployment::json_list;
 use temps_tests::databases::{
     self, DATABASE, Member, TIMEOUT, Writer, await_database, await_ready, holder_of, query, run,
@@ -13,7 +14,7 @@ use temps_tests::error::{Result, TestError};
 use temps_tests::services::webhook::WebhookReceiver;
 use temps_tests::{check, check_eq, faults, parallel, stateful, wait};
 
-pub(crate) fn survive_their_machine(_: &mut Cluster) -> Result {
+pub(crate) fn survive_their_machine(_: Backend) -> Result {
     let mut cluster = databases::start_cluster(3)?;
     let receiver = WebhookReceiver::subscribe(&cluster)?;
     databases::create_with_shop(&cluster, "")?;
@@ -28,7 +29,7 @@ pub(crate) fn survive_their_machine(_: &mut Cluster) -> Result {
     cluster.close()
 }
 
-pub(crate) fn fail_no_request_in_maintenance(_: &mut Cluster) -> Result {
+pub(crate) fn fail_no_request_in_maintenance(_: Backend) -> Result {
     let mut cluster = databases::start_cluster(3)?;
     parallel::all(3, |node| stateful::install_restic(&cluster, node))?;
     databases::create_with_shop(&cluster, "--pool")?;
@@ -93,7 +94,7 @@ fn reboot_all(cluster: &mut Cluster, writer: &Writer) -> Result {
 }
 
 /// A single copy moves, grows to three, and loses the two that have every write.
-pub(crate) fn move_grow_and_wait_for_a_promotion(_: &mut Cluster) -> Result {
+pub(crate) fn move_grow_and_wait_for_a_promotion(_: Backend) -> Result {
     let mut cluster = databases::start_cluster(3)?;
     let receiver = WebhookReceiver::subscribe(&cluster)?;
     run(&cluster, &format!("create {DATABASE} --copies 1"))?;
@@ -161,7 +162,7 @@ pub(crate) fn move_grow_and_wait_for_a_promotion(_: &mut Cluster) -> Result {
     cluster.close()
 }
 
-pub(crate) fn replace_a_standby_whose_wal_is_gone(_: &mut Cluster) -> Result {
+pub(crate) fn replace_a_standby_whose_wal_is_gone(_: Backend) -> Result {
     let cluster = databases::start_cluster(3)?;
     let receiver = WebhookReceiver::subscribe(&cluster)?;
     run(&cluster, &format!("create {DATABASE}"))?;

@@ -2,7 +2,9 @@
 
 use std::fs;
 
+use temps_tests::clients::repository::git;
 use temps_tests::cluster::Cluster;
+use temps_tests::cluster::backend::Backend;
 use temps_tests::cluster::deployment::json_str;
 use temps_tests::databases::{
     self, DATABASE, Member, TIMEOUT, await_database, fixture, holder_of, query, run,
@@ -11,7 +13,6 @@ use temps_tests::error::Result;
 use temps_tests::services::webhook::WebhookReceiver;
 use temps_tests::{check, check_eq, faults, parallel, wait};
 
-use crate::previews::git;
 use crate::volume_backups::{add_tls_bucket, create_recovery_key};
 
 fn now() -> String {
@@ -26,8 +27,21 @@ fn check_refusal<T: std::fmt::Debug>(result: Result<T>, text: &str) -> Result {
     Ok(())
 }
 
+pub(crate) fn restore_to_a_point_in_time(_: Backend) -> Result {
+    let cluster = databases::start_cluster(1)?;
+    run(&cluster, &format!("create {DATABASE}"))?;
+    run(&cluster, &format!("backup {DATABASE}"))?;
+    query(&cluster, DATABASE, "create table orders as select generate_series(1, 236)")?;
+    let before_delete = now();
+    query(&cluster, DATABASE, "delete from orders")?;
+    run(&cluster, &format!("restore {DATABASE} --to {before_delete} --as copy"))?;
+    check_eq!(query(&cluster, "copy", "select count(*) from orders")?, "236", "the restored rows");
+    check_eq!(query(&cluster, DATABASE, "select count(*) from orders")?, "0", "the original's rows");
+    cluster.close()
+}
+
 /// The cluster's backup is older than the table. The table's WAL is not archived when its primary dies.
-pub(crate) fn survive_the_cluster(_: &mut Cluster) -> Result {
+pub(crate) fn survive_the_cluster(_: Backend) -> Result {
     let mut cluster = databases::start_cluster(3)?;
     let key = create_recovery_key(&cluster)?;
     let (garage, proxy) = add_tls_bucket(&mut cluster)?;
@@ -89,7 +103,7 @@ pub(crate) fn survive_the_cluster(_: &mut Cluster) -> Result {
     cluster.close()
 }
 
-pub(crate) fn restore_import_and_keep_others_out(_: &mut Cluster) -> Result {
+pub(crate) fn restore_import_and_keep_others_out(_: Backend) -> Result {
     let cluster = databases::start_cluster(1)?;
     databases::create_with_shop(&cluster, "--extension vector")?;
     import_and_export(&cluster)?;

@@ -7,6 +7,7 @@ use std::process::Command;
 use jiff::{SignedDuration, Timestamp};
 use nix::sys::signal::Signal;
 use temps_tests::cluster::Cluster;
+use temps_tests::cluster::backend::Backend;
 use temps_tests::cluster::deployment::{json_list, json_str};
 use temps_tests::error::Result;
 use temps_tests::machine::capture_stdout;
@@ -53,7 +54,7 @@ fn add_destination(cluster: &Cluster, endpoint: &str) -> Result {
 }
 
 /// The cluster's backup is older than any backup of the volumes.
-pub(crate) fn survive_the_cluster(_: &mut Cluster) -> Result {
+pub(crate) fn survive_the_cluster(_: Backend) -> Result {
     let mut cluster = stateful::start_cluster("15s")?;
     let key = create_recovery_key(&cluster)?;
     let garage = add_bucket(&cluster)?;
@@ -132,7 +133,7 @@ fn flip_bit_in_largest_file(dir: &Path) -> Result {
     Ok(fs::write(path, bytes)?)
 }
 
-pub(crate) fn report_faults_and_lose_nothing(_: &mut Cluster) -> Result {
+pub(crate) fn report_faults_and_lose_nothing(_: Backend) -> Result {
     let cluster = stateful::start_cluster("15s")?;
     let (receiver, disk) = (WebhookReceiver::subscribe(&cluster)?, SmallDisk(cluster.root().join("nas")));
     let await_notification = |text: &str| receiver.await_notification("volume_failed", text, TIMEOUT);
@@ -193,7 +194,7 @@ pub(crate) fn report_faults_and_lose_nothing(_: &mut Cluster) -> Result {
 }
 
 /// restic itself makes the backups of earlier days, as copies of a real one.
-pub(crate) fn follow_retention_and_destinations(_: &mut Cluster) -> Result {
+pub(crate) fn follow_retention_and_destinations(_: Backend) -> Result {
     let mut cluster = stateful::start_cluster("15s")?;
     let share = cluster.root().join("nas");
     fs::create_dir(&share)?;

@@ -21,7 +21,7 @@ use temps_tests::{check, check_eq, parallel, paths};
 const OLD_LOG_FORMAT: u64 = 20;
 
 /// The old program makes every image and backup that the new one restores. No request fails at any time.
-pub(crate) fn keeps_data_of_0_15(_: &mut Cluster) -> Result {
+pub(crate) fn keeps_data_of_0_15(_: Backend) -> Result {
     let mut cluster = start_old_cluster()?;
     let ((), (first_deployment, volume_backup)) = parallel::both(
         || databases::create_with_shop(&cluster, "--copies 3 --pool"),

@@ -1,0 +1,67 @@
+//! Moves, failovers, backups and restores of volumes and managed databases.
+//!
+//! Nothing runs if `TEMPS_GROUND=process`.
+
+mod database_backups;
+mod databases;
+mod upgrade;
+mod volume_backups;
+mod volume_moves;
+
+use std::process::ExitCode;
+
+use temps_tests::suite::{self, Standalone};
+
+const STANDALONE: &[(&str, Standalone)] = &[
+    ("volumes_survive_a_drain_and_the_loss_of_their_machine", volume_moves::survive_drain_and_machine_loss),
+    ("volumes_of_500_mb_are_drained_without_a_failed_request", volume_moves::large_drain_fails_no_request),
+    (
+        "volumes_keep_one_writer_when_a_server_dies_at_each_stage_of_a_move",
+        volume_moves::survive_server_kills,
+    ),
+    (
+        "volumes_keep_one_writer_when_a_machine_dies_at_each_stage_of_a_move",
+        volume_moves::survive_power_losses,
+    ),
+    ("volumes_survive_the_loss_of_the_whole_cluster", volume_backups::survive_the_cluster),
+    (
+        "volumes_report_a_flipped_bit_a_full_disk_and_an_unreachable_bucket",
+        volume_backups::report_faults_and_lose_nothing,
+    ),
+    (
+        "volumes_move_files_that_were_replaced_between_the_passes",
+        volume_moves::copy_files_replaced_between_the_passes,
+    ),
+    ("postgres_restores_deleted_rows", database_backups::restore_to_a_point_in_time),
+    ("postgres_loses_no_confirmed_row_with_its_machine", databases::survive_their_machine),
+    ("postgres_replaces_a_standby_whose_wal_is_gone", databases::replace_a_standby_whose_wal_is_gone),
+    (
+        "postgres_fails_no_request_in_switchovers_updates_reboots_and_drains",
+        databases::fail_no_request_in_maintenance,
+    ),
+    (
+        "postgres_moves_grows_and_never_promotes_a_stale_copy_by_itself",
+        databases::move_grow_and_wait_for_a_promotion,
+    ),
+    (
+        "postgres_restores_a_dropped_table_after_the_loss_of_the_cluster",
+        database_backups::survive_the_cluster,
+    ),
+    (
+        "postgres_restores_imports_and_keeps_previews_and_strangers_out",
+        database_backups::restore_import_and_keep_others_out,
+    ),
+    ("cluster_of_0_15_keeps_its_data_through_the_upgrade", upgrade::keeps_data_of_0_15),
+    (
+        "volumes_refuse_unsafe_tasks_and_keep_owners_and_holes",
+        volume_moves::refuse_unsafe_tasks_and_keep_attributes,
+    ),
+    (
+        "volumes_keep_a_week_of_backups_and_reach_a_bucket_with_a_private_ca",
+        volume_backups::follow_retention_and_destinations,
+    ),
+];
+
+fn main() -> ExitCode {
+    suite::run_on_containers(&[], STANDALONE)
+}
