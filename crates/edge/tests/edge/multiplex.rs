@@ -174,7 +174,7 @@ async fn scripted_app(
             let mut preface = [0; PREFACE.len()];
             stream.read_exact(&mut preface).await.unwrap();
             stream.write_all(&encode_frame(SETTINGS, 0, 0, &[])).await.unwrap();
-            let (mut bytes, mut buf) = (Vec::new(), [0; 64 * 1024]);
+            let (mut bytes, mut buf) = (Vec::new(), vec![0; 64 * 1024]);
             loop {
                 let Ok(n @ 1..) = stream.read(&mut buf).await else { return };
                 bytes.extend(&buf[..n]);

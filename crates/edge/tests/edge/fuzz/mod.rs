@@ -51,7 +51,7 @@ impl FuzzLane {
         let app = App::with_script(&format!("l{n}"), move |mut conn| {
             let log = Arc::clone(&log);
             async move {
-                let (mut bytes, mut buf, mut sent_continue) = (Vec::new(), [0; 16 * 1024], false);
+                let (mut bytes, mut buf, mut sent_continue) = (Vec::new(), vec![0; 16 * 1024], false);
                 loop {
                     match parse_request(&bytes) {
                         Ok(ParseStatus::Complete(length)) => {
@@ -115,7 +115,7 @@ impl FuzzLane {
             format!("GET /end HTTP/1.1\r\nHost: {}\r\nConnection: close\r\n\r\n", self.host).as_bytes(),
         );
         let _ = client.stream.write_all(&input).await;
-        let (mut responses, mut buf) = (Vec::new(), [0; 16 * 1024]);
+        let (mut responses, mut buf) = (Vec::new(), vec![0; 16 * 1024]);
         let mut timeout = IDLE_TIMEOUT;
         loop {
             match tokio::time::timeout(timeout, client.stream.read(&mut buf)).await {

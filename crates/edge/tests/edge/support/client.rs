@@ -165,7 +165,7 @@ impl Client {
     }
 
     async fn fill_buffer(&mut self) -> Option<()> {
-        let mut buf = [0; 64 * 1024];
+        let mut buf = vec![0; 64 * 1024];
         match self.stream.read(&mut buf).await {
             Ok(0) | Err(_) => None,
             Ok(n) => {

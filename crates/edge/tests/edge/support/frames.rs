@@ -91,7 +91,7 @@ impl FrameClient {
             if let Some(frame) = take_frame(&mut self.buffer) {
                 return Some(frame);
             }
-            let mut buf = [0; 16 * 1024];
+            let mut buf = vec![0; 16 * 1024];
             match self.stream.read(&mut buf).await {
                 Ok(0) | Err(_) => return None,
                 Ok(n) => self.buffer.extend(&buf[..n]),
