@@ -41,14 +41,28 @@ pub fn route_warnings(spec: &Spec) -> Vec<String> {
     password.into_iter().chain(redirects).map(str::to_owned).collect()
 }
 
-/// Returns the [`route_warnings`] of the release that an environment runs or is about to run.
+/// Returns the [`route_warnings`] of the release that an environment runs or is about to run, with what
+/// happens next in this cluster.
 #[must_use]
 pub fn warnings(state: &ClusterState, environment: &Environment) -> Vec<String> {
     let id = environment.id;
     let deployment = state.queued_deployment(id).or_else(|| state.active_deployment(id));
     let release = state.release(deployment.map(|deployment| deployment.to).or(environment.current));
     // Only a release with the old defaults leaves the keys unset.
-    release.map(|release| route_warnings(&release.spec)).unwrap_or_default()
+    let warnings = release.map(|release| route_warnings(&release.spec)).unwrap_or_default();
+    let mark = if environment.preview.is_some() {
+        state.projects.get(&environment.project).and_then(|project| project.legacy_defaults)
+    } else {
+        environment.legacy_defaults
+    };
+    let consequence = if state.version < REFS_FORMAT {
+        " Setting it switches the cluster's log format, which rules out a downgrade."
+    } else if mark.is_none() {
+        " Unless it is set, the next deployment changes this behaviour."
+    } else {
+        ""
+    };
+    warnings.into_iter().map(|warning| warning + consequence).collect()
 }
 
 pub(crate) fn mark_of(state: &ClusterState, target: Target<'_>) -> Option<LegacyDefaults> {

@@ -56,6 +56,10 @@ pub(crate) fn keeps_routes_and_secrets(backend: Backend) -> Result {
     let app = protected_app("old", "v5")?.set("routes.pass_authorization", false)?;
     deploy(&cluster, &app.set("routes.rewrite_redirects", true)?, "-y", 0)?;
     check_routes(&cluster, "old", (false, "/api/login"))?;
+
+    let output = cli.run(&["deployments", "rollback", "-p", "old", "-y"])?;
+    check!(output.code == 0 && count_warnings(&output.stderr) == 2, "{output:#?}");
+    check_routes(&cluster, "old", (true, "/login"))?;
     cluster.close()
 }
 

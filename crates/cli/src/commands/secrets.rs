@@ -105,7 +105,7 @@ async fn check_empty_value(console: &mut Console, target: &Target) -> Result<(),
             .help("pass the value on stdin or with --file; if it should be empty, add --allow-empty"));
     }
     console.screen.warn(
-        "the value is empty; this environment accepts that, as in temps 0.7. If it should be empty, add --allow-empty",
+        "the value is empty, and replaces any earlier one, as in temps 0.7. If it should be empty, add --allow-empty",
     );
     Ok(())
 }

@@ -104,7 +104,11 @@ pub(in crate::commands) async fn rollback(
         risks::warn_if_stopped(console, &client, &request.project, &request.environment).await;
         return Ok(code);
     }
-    wait_for_deployment(console, &response, waiting).await
+    let code = wait_for_deployment(console, &response, waiting).await?;
+    if code == Code::Success {
+        risks::warn_about_risks(console, &client, &request.project, &request.environment).await;
+    }
+    Ok(code)
 }
 
 /// Describes the default rollback target for the confirmation prompt.

@@ -47,8 +47,19 @@ fn cluster_of_0_7() -> Cluster {
     cluster
 }
 
-fn warning_count(cluster: &Cluster) -> usize {
-    legacy_defaults::warnings(&cluster.state, cluster.state.environment("shop", "production").unwrap()).len()
+fn warnings(cluster: &Cluster) -> Vec<String> {
+    legacy_defaults::warnings(&cluster.state, cluster.state.environment("shop", "production").unwrap())
+}
+
+#[test]
+fn legacy_warnings_name_the_format_switch_and_the_coming_change() {
+    let before = cluster_of_0_7();
+    let (mut upgraded, mut via_0_15) = (before.clone(), before.clone());
+    write_in_format(&mut via_0_15, DATABASES_FORMAT, Command::Upgrade);
+    upgraded.write_ok(Command::Upgrade);
+    assert!(warnings(&before)[0].ends_with("rules out a downgrade."));
+    assert!(warnings(&upgraded)[0].ends_with("or `false` to remove it."));
+    assert!(warnings(&via_0_15)[0].ends_with("the next deployment changes this behaviour."));
 }
 
 #[test]
@@ -56,12 +67,12 @@ fn legacy_defaults_last_until_the_keys_are_set() {
     let (mut cluster, mut spec) = (cluster_of_0_7(), protected_spec("ann:secret"));
     // This deployment also raises the log format.
     cluster.succeed(deploy('b', spec.clone()));
-    assert_eq!((edge_options(&cluster), warning_count(&cluster)), ((false, false), 2));
+    assert_eq!((edge_options(&cluster), warnings(&cluster).len()), ((false, false), 2));
 
     spec.routes.options.pass_authorization = Some(false);
     spec.routes.options.rewrite_redirects = Some(true);
     cluster.succeed(deploy('b', spec));
-    assert_eq!((edge_options(&cluster), warning_count(&cluster)), ((true, true), 0));
+    assert_eq!((edge_options(&cluster), warnings(&cluster).len()), ((true, true), 0));
 }
 
 #[test]
