@@ -108,6 +108,16 @@ impl Deployment {
         start_counts.into_iter().filter(|(_, n)| *n > 1).map(|(instance, _)| instance.to_owned()).collect()
     }
 
+    /// Returns the seconds from the start of the first instance to the end, which excludes the upload and the build.
+    pub fn rollout_seconds(&self) -> Result<f64> {
+        let time_of = |kind: &str| {
+            let event = self.events.iter().find(|event| event.kind == kind);
+            let time = event.and_then(|event| event.time.parse::<jiff::Timestamp>().ok());
+            time.ok_or_else(|| TestError::new(format!("no {kind} event has a time: {}", self.timeline())))
+        };
+        Ok(time_of("ended")?.duration_since(time_of("starting")?).as_secs_f64())
+    }
+
     /// Formats the timeline for a test failure message.
     #[must_use]
     pub fn timeline(&self) -> String {

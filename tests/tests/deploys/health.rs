@@ -2,7 +2,6 @@
 
 use std::io::ErrorKind;
 use std::net::TcpListener;
-use std::time::{Duration, Instant};
 
 use temps_tests::app::App;
 use temps_tests::cluster::Cluster;
@@ -61,13 +60,9 @@ pub(crate) fn tolerates_slow_start(cluster: &mut Cluster) -> Result {
             .set("health.start_period", "10s")?
             .set("deploy.deadline", "30s")?
             .env(name, value)?;
-        let start = Instant::now();
         let deployment = cluster.deploy_ok(&app)?;
-        let elapsed = start.elapsed();
-        check!(
-            elapsed < Duration::from_secs(10),
-            "deploying {version} took the whole start period: {elapsed:?}"
-        );
+        let seconds = deployment.rollout_seconds()?;
+        check!(seconds < 10.0, "deploying {version} took the whole start period: {seconds} s");
         check_eq!(deployment.count_events("unhealthy"), 0, "{}", deployment.timeline());
     }
     Ok(())
@@ -81,9 +76,9 @@ pub(crate) fn fails_on_exit_during_start(cluster: &mut Cluster) -> Result {
         .set("deploy.deadline", "120s")?
         .env("START_DELAY_MS", "30000")?
         .env("CRASH_AFTER_MS", "500")?;
-    let start = Instant::now();
     let (output, deployment) = cluster.deploy(&app)?;
-    check!(start.elapsed() < Duration::from_secs(10), "took {:?}", start.elapsed());
+    let seconds = deployment.rollout_seconds()?;
+    check!(seconds < 10.0, "took {seconds} s");
     check_eq!(output.code, 4, "exit code with no release to roll back to");
     check_eq!(deployment.phase, "failed", "{}", deployment.timeline());
     check!(deployment.reason.contains("exit code 1"), "{}", deployment.reason);
