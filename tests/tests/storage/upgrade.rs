@@ -23,10 +23,9 @@ const OLD_LOG_FORMAT: u64 = 20;
 /// The old program makes every image and backup that the new one restores. No request fails at any time.
 pub(crate) fn keeps_data_of_0_15(_: Backend) -> Result {
     let mut cluster = start_old_cluster()?;
-    let ((), (first_deployment, volume_backup)) = parallel::both(
-        || databases::create_with_shop(&cluster, "--copies 3 --pool"),
-        || Ok((deploy_two_releases(&cluster)?, VolumeBackup::create(&cluster)?)),
-    )?;
+    let first_deployment = deploy_two_releases(&cluster)?;
+    let volume_backup = VolumeBackup::create(&cluster)?;
+    databases::create_with_shop(&cluster, "--copies 3 --pool")?;
     databases::await_ready(&cluster)?;
 
     let (began, mut writer) = (Instant::now(), Writer::start(&cluster));
@@ -126,7 +125,7 @@ fn start_old_cluster() -> Result<Cluster> {
 fn deploy_two_releases(cluster: &Cluster) -> Result<Deployment> {
     let app = |version| {
         App::quick(version)?
-            // The engines build and load the database's image at the same time.
+            // The rollback runs while the database is restored.
             .set("deploy.deadline", "120s")?
             .env("MIGRATE_MS", "100")?
             .set("jobs.report.command", "/hello migrate")?
