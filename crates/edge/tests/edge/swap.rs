@@ -145,6 +145,9 @@ async fn rollout_across_three_nodes_fails_no_request() {
                 .collect();
             let draining_instance = (node + 1, old_release, &old_apps[node]);
             publish(index, &serving_instances, &[draining_instance]).await;
+            // Like the agent, trust only a count that was taken after all edges acknowledged the withdrawal.
+            index += 1;
+            publish(index, &serving_instances, &[draining_instance]).await;
             let instance = old_release * 10 + node as u64 + 1;
             wait_until("the old instance is drained", || edges[node].in_flight(instance) == 0).await;
             // The instance stops without a graceful shutdown.
