@@ -175,17 +175,15 @@ impl Cluster {
     /// # Errors
     /// Fails if a node does not come back.
     pub fn heal(&mut self) -> Result {
-        let mut restarted_nodes = Vec::new();
-        for (index, node) in self.nodes.iter_mut().enumerate() {
+        for node in &mut self.nodes {
             node.heal_machine()?;
             if !node.is_up() {
                 node.restart()?;
-                restarted_nodes.push(index);
             }
         }
         // A node counts as up until its lease ends, even while its server is still starting.
-        for node in restarted_nodes {
-            wait::until("a restarted server to rejoin", START_TIMEOUT, || {
+        for node in 0..self.nodes.len() {
+            wait::until("every server to rejoin", START_TIMEOUT, || {
                 self.cli_at(&[node]).json(&["cluster", "status"]).is_ok_and(|status| status["quorum"] == true)
             })?;
         }

@@ -28,9 +28,6 @@ use crate::result::ApiResult;
 
 /// How long a best-effort read waits for the quorum before falling back to local state.
 const QUORUM_TIMEOUT: Duration = Duration::from_secs(2);
-/// Replaces [`QUORUM_TIMEOUT`] once the quorum has been missing for that long, so that the waits of a command's
-/// reads do not add up.
-const LOST_QUORUM_TIMEOUT: Duration = Duration::from_millis(250);
 
 tokio::task_local! {
     /// How long this node has been without a quorum. Set only if the current request was served from stale
@@ -139,10 +136,8 @@ impl ApiContext {
             return StateSnapshot { state: self.ledger.state(), is_fresh };
         }
         let has_leader = self.ledger.leadership().borrow().leader.is_some();
-        let is_lost = self.ledger.time_without_quorum() >= QUORUM_TIMEOUT;
-        let timeout = if is_lost { LOST_QUORUM_TIMEOUT } else { QUORUM_TIMEOUT };
-        let is_fresh =
-            has_leader && tokio::time::timeout(timeout, self.ledger.barrier()).await.is_ok_and(|b| b.is_ok());
+        let is_fresh = has_leader
+            && tokio::time::timeout(QUORUM_TIMEOUT, self.ledger.barrier()).await.is_ok_and(|b| b.is_ok());
         if !is_fresh {
             // The task-local is not set for streams and dashboard pages, which report staleness themselves.
             let _ = STALENESS.try_with(|staleness| staleness.set(Some(self.ledger.time_without_quorum())));

@@ -50,11 +50,9 @@ pub fn warnings(state: &ClusterState, environment: &Environment) -> Vec<String> 
     let release = state.release(deployment.map(|deployment| deployment.to).or(environment.current));
     // Only a release with the old defaults leaves the keys unset.
     let warnings = release.map(|release| route_warnings(&release.spec)).unwrap_or_default();
-    let mark = if environment.preview.is_some() {
-        state.projects.get(&environment.project).and_then(|project| project.legacy_defaults)
-    } else {
-        environment.legacy_defaults
-    };
+    let mark = state.projects.get(&environment.project).and_then(|project| {
+        mark_of(state, Target { project: &project.name, environment: &environment.name, is_preview: false })
+    });
     let consequence = if state.version < REFS_FORMAT {
         " Setting it switches the cluster's log format, which rules out a downgrade."
     } else if mark.is_none() {

@@ -6,7 +6,7 @@ use nix::sys::signal::Signal;
 use temps_tests::app::App;
 use temps_tests::cluster::backend::Backend;
 use temps_tests::cluster::{Cluster, DEPLOY_TIMEOUT, node};
-use temps_tests::error::{Context, Result};
+use temps_tests::error::{Context, Result, TestError};
 use temps_tests::load::{Load, RequestMix};
 use temps_tests::{check, check_eq, paths};
 
@@ -20,13 +20,14 @@ pub(crate) fn upgrades_from_0_7(backend: Backend) -> Result {
 
 /// Upgrades a cluster from each release since 0.15. The two before it have their own cases, which take turns.
 pub(crate) fn upgrades_from_recent_releases(backend: Backend) -> Result {
-    paths::released_binary((0, 15))?;
+    let mut result = Err(TestError::skip("TEMPS_RELEASED does not list any binary since version 0.15"));
     for binary in paths::released_binaries()? {
         if paths::version_of(&binary)? >= (0, 15) {
             upgrade_from(backend, &binary).context(binary.display())?;
+            result = Ok(());
         }
     }
-    Ok(())
+    result
 }
 
 /// Upgrades three nodes to the current binary during a deployment, in the order follower, leader, follower.

@@ -165,14 +165,8 @@ impl Client {
     }
 
     async fn fill_buffer(&mut self) -> Option<()> {
-        let mut buf = vec![0; 64 * 1024];
-        match self.stream.read(&mut buf).await {
-            Ok(0) | Err(_) => None,
-            Ok(n) => {
-                self.buffer.extend(&buf[..n]);
-                Some(())
-            }
-        }
+        self.buffer.reserve(64 * 1024);
+        (self.stream.read_buf(&mut self.buffer).await.ok()? > 0).then_some(())
     }
 }
 

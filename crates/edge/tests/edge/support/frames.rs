@@ -91,11 +91,8 @@ impl FrameClient {
             if let Some(frame) = take_frame(&mut self.buffer) {
                 return Some(frame);
             }
-            let mut buf = vec![0; 16 * 1024];
-            match self.stream.read(&mut buf).await {
-                Ok(0) | Err(_) => return None,
-                Ok(n) => self.buffer.extend(&buf[..n]),
-            }
+            self.buffer.reserve(16 * 1024);
+            self.stream.read_buf(&mut self.buffer).await.ok().filter(|count| *count > 0)?;
         }
     }
 
