@@ -4,6 +4,7 @@
 //! `TEMPS_SIM_SEED=7` replays one seed. `TEMPS_SIM_SEEDS=5000` runs more seeds.
 #![allow(clippy::unwrap_used, clippy::panic, clippy::print_stderr, missing_docs)]
 
+mod bad_days;
 #[cfg(test)]
 mod drain;
 mod world;
@@ -29,15 +30,20 @@ fn env_number(name: &str, default: u64) -> u64 {
     std::env::var(name).ok().and_then(|v| v.parse().ok()).unwrap_or(default)
 }
 
+fn seeds(default_count: u64) -> std::ops::Range<u64> {
+    match env_number("TEMPS_SIM_SEED", u64::MAX) {
+        u64::MAX => 0..env_number("TEMPS_SIM_SEEDS", default_count),
+        seed => seed..seed + 1,
+    }
+}
+
 #[test]
 fn converges_after_random_faults() {
-    let (first_seed, seed_count) = match env_number("TEMPS_SIM_SEED", u64::MAX) {
-        u64::MAX => (0, env_number("TEMPS_SIM_SEEDS", 500)),
-        seed => (seed, 1),
-    };
+    let seeds = seeds(500);
+    let seed_count = seeds.end - seeds.start;
     let (mut stale_plans, mut replaced_nodes, mut drained_nodes, mut redeployments) = (0, 0, 0, 0);
     let mut phase_counts = std::collections::BTreeMap::<&str, u64>::new();
-    for seed in first_seed..first_seed + seed_count {
+    for seed in seeds {
         let result = std::panic::catch_unwind(|| run_with_faults(seed));
         match result {
             Ok(world) => {
@@ -113,7 +119,7 @@ fn assert_no_false_rollbacks(world: &World) {
         let failed_analysis = matches!(deployment.cause.as_deref(), Some(Cause::Traffic { .. }));
         let release = world.state.release(Some(deployment.to)).filter(|_| failed_analysis);
         let digest = release.and_then(|r| r.artifact.as_ref()).map(|a| &a.digest);
-        let behaviour = digest.and_then(|digest| world.behaviours.get(digest));
+        let behaviour = digest.and_then(|digest| world.conditions.behaviours.get(digest));
         assert!(
             behaviour.is_none_or(|b| *b == Behaviour::FailsRequests),
             "{:?}: {:?}",

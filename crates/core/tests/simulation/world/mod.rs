@@ -2,10 +2,12 @@
 //! duplicated. All randomness comes from one seed, so failures can be replayed.
 
 pub(crate) mod hostile;
+pub(crate) mod instance;
 mod large_cluster;
 mod node;
 pub(crate) mod redeploy;
 pub(crate) mod rollback;
+mod services;
 
 use std::collections::BTreeMap;
 
@@ -21,9 +23,10 @@ use temps_core::model::{
 use temps_core::plan::plan;
 use temps_core::routing::table_builder::{TableBuilder, routes};
 
-pub(crate) use node::{Behaviour, VirtualNode};
+pub(crate) use instance::{Behaviour, Conditions};
+pub(crate) use node::VirtualNode;
 
-/// Simulated time per tick.
+/// Simulated time per tick, unless a test sets another.
 pub(crate) const TICK: Millis = 200;
 /// The leader marks a node as lost after this long without a heartbeat.
 const LEASE: Millis = 5_000;
@@ -46,8 +49,8 @@ pub(crate) struct World {
     pub(crate) log: Vec<Entry>,
     pub(crate) nodes: BTreeMap<NodeId, VirtualNode>,
     pub(crate) faults: Faults,
-    /// How each release behaves, by the digest of its artifact.
-    pub(crate) behaviours: BTreeMap<String, Behaviour>,
+    pub(crate) conditions: Conditions,
+    pub(crate) tick_length: Millis,
     /// Proposals in flight, with their arrival times.
     pending_proposals: Vec<(Millis, Command)>,
     pub(crate) stale_plans: u64,
@@ -74,7 +77,8 @@ impl World {
             log: Vec::new(),
             nodes: BTreeMap::new(),
             faults: Faults::Disabled,
-            behaviours: BTreeMap::new(),
+            conditions: Conditions::default(),
+            tick_length: TICK,
             pending_proposals: Vec::new(),
             stale_plans: 0,
             replaced_nodes: 0,
@@ -176,15 +180,15 @@ impl World {
     }
 
     pub(crate) fn deploy(&mut self, spec: Spec, behaviour: Behaviour) -> Receipt {
-        let digest = format!("{:064x}", self.behaviours.len() + 1);
-        self.behaviours.insert(digest.clone(), behaviour);
+        let digest = format!("{:064x}", self.conditions.behaviours.len() + 1);
+        self.conditions.behaviours.insert(digest.clone(), behaviour);
         // The bundle is stored before the deployment is requested.
         for node in self.nodes.values_mut().take(2) {
             node.store_artifact(digest.clone());
         }
         let context = Artifact::bundle(digest, 1_000);
         let source = if self.uses_containers {
-            self.behaviours.insert(built_image(&context).digest, behaviour);
+            self.conditions.behaviours.insert(built_image(&context).digest, behaviour);
             Source::Build {
                 context,
                 dockerfile: "Dockerfile".to_owned(),
@@ -206,7 +210,7 @@ impl World {
 
     /// Advances one tick: delivers messages, runs the nodes, then runs the planner.
     pub(crate) fn tick(&mut self) {
-        self.now += TICK;
+        self.now += self.tick_length;
         let arrived_commands: Vec<Command> =
             self.pending_proposals.extract_if(.., |(at, _)| *at <= self.now).map(|(_, c)| c).collect();
         for command in arrived_commands {
@@ -225,10 +229,10 @@ impl World {
         for node in self.nodes.values_mut() {
             // Skipping a tick simulates a node that receives log entries late.
             if !node.up || faults_enabled && self.rng.random_bool(0.3) {
-                node.advance_instances(self.now);
+                node.advance_instances(&self.conditions, self.now);
                 continue;
             }
-            for command in node.reconcile(&self.state, &self.behaviours, self.now, &mut self.rng) {
+            for command in node.reconcile(&self.state, &self.conditions, self.now, &mut self.rng) {
                 let delay = if faults_enabled { self.rng.random_range(0..2_000) } else { 0 };
                 if faults_enabled && self.rng.random_bool(0.1) {
                     node.clear_reported_states();

@@ -6,47 +6,16 @@ use rand::Rng;
 use rand::rngs::StdRng;
 use temps_core::command::{Command, Observation};
 use temps_core::model::{
-    Artifact, ArtifactKind, BaselineTraffic, ClusterState, DeploymentId, DesiredState, Endpoint, Exit, Index,
-    InstanceId, Millis, NodeFacts, NodeId, ObservedState, RuntimeKind, Source, TrafficStats,
+    Artifact, BaselineTraffic, ClusterState, DeploymentId, DesiredState, Endpoint, Exit, Index, InstanceId,
+    Millis, NodeFacts, NodeId, ObservedState, RuntimeKind, Source, TrafficStats,
 };
 use temps_core::nodes::assignment::{Assignment, AssignmentUpdater, InstanceTask, assignment};
 
 use super::built_image;
+use super::instance::{Behaviour, Conditions, VirtualInstance};
 
 /// The last part of a build, during which the image is being stored.
 const STORING_TIME: Millis = 4_000;
-
-/// The simulated behaviour of a release's instances and builds.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Behaviour {
-    Good,
-    NeverHealthy,
-    ExitsImmediately,
-    /// Exits after being ready for the given time.
-    Crashes(Millis),
-    /// Has requests that never finish, so every drain times out.
-    NeverDrains,
-    /// The image build fails.
-    BuildFails,
-    /// The release command fails.
-    CommandFails,
-    /// Responds to most requests with an error.
-    FailsRequests,
-}
-
-#[derive(Debug)]
-struct VirtualInstance {
-    behaviour: Behaviour,
-    started_at: Millis,
-    ready_after: Millis,
-    ready_at: Option<Millis>,
-    stop_requested: bool,
-    exited: bool,
-    reported_state: Option<ObservedState>,
-    reported_draining: bool,
-    drained_at: Millis,
-    is_release_command: bool,
-}
 
 #[derive(Debug)]
 pub(crate) struct VirtualNode {
@@ -128,9 +97,13 @@ impl VirtualNode {
         self.instances.values().filter(|r| !r.exited).count()
     }
 
-    pub(crate) fn advance_instances(&mut self, now: Millis) {
-        for instance in self.instances.values_mut() {
-            instance.advance(now);
+    pub(crate) fn is_running(&self, id: InstanceId) -> bool {
+        self.instances.get(&id).is_some_and(|instance| !instance.exited)
+    }
+
+    pub(crate) fn advance_instances(&mut self, conditions: &Conditions, now: Millis) {
+        for (id, instance) in &mut self.instances {
+            instance.advance(&self.assignment.instances[id].instance.process, conditions, now);
         }
     }
 
@@ -138,7 +111,7 @@ impl VirtualNode {
     pub(crate) fn reconcile(
         &mut self,
         state: &ClusterState,
-        behaviours: &BTreeMap<String, Behaviour>,
+        conditions: &Conditions,
         now: Millis,
         rng: &mut StdRng,
     ) -> Vec<Command> {
@@ -173,6 +146,10 @@ impl VirtualNode {
             let done_at =
                 *self.build_end_times.entry(*id).or_insert_with(|| now + rng.random_range(0..9_000));
             let Source::Build { context, .. } = &task.source else { continue };
+            // A node runs one build at a time.
+            if conditions.behaviour(&context.digest) == Behaviour::BuildHangs {
+                break;
+            }
             if !self.artifacts.contains(&context.digest) || now + STORING_TIME < done_at {
                 continue;
             }
@@ -181,7 +158,7 @@ impl VirtualNode {
                 observations.push(Observation::Storing { deployment: *id, image });
                 continue;
             }
-            observations.push(if behaviours.get(&context.digest) == Some(&Behaviour::BuildFails) {
+            observations.push(if conditions.behaviour(&context.digest) == Behaviour::BuildFails {
                 let reason = "the step `RUN make` ended with exit code 2".to_owned();
                 Observation::BuildFailed { deployment: *id, reason, log_tail: Vec::new() }
             } else {
@@ -191,9 +168,9 @@ impl VirtualNode {
             });
         }
         for (id, task) in &current_assignment.instances {
-            self.reconcile_instance(*id, task, behaviours, now, rng, &mut observations);
+            self.reconcile_instance(*id, task, conditions, now, rng, &mut observations);
         }
-        self.simulate_traffic(&current_assignment, now, rng, &mut observations);
+        self.simulate_traffic(&current_assignment, conditions, now, rng, &mut observations);
         // Remove orphaned instances that are no longer assigned.
         self.instances.retain(|id, _| current_assignment.instances.contains_key(id));
         self.assignment = current_assignment;
@@ -204,10 +181,11 @@ impl VirtualNode {
         vec![Command::Report { node: self.id, boot: self.boot, seq: self.seq, observations }]
     }
 
-    /// Simulates one second of requests to each serving instance, with a background error rate of 2%.
+    /// Simulates one second of requests to each serving instance.
     fn simulate_traffic(
         &mut self,
         assignment: &Assignment,
+        conditions: &Conditions,
         now: Millis,
         rng: &mut StdRng,
         observations: &mut Vec<Observation>,
@@ -217,9 +195,11 @@ impl VirtualNode {
         }
         self.last_traffic_report = now;
         for (id, task) in assignment.instances.iter().filter(|(_, task)| task.instance.is_serving()) {
-            let Some(instance) = self.instances.get(id).filter(|r| !r.exited) else { continue };
+            if !self.is_running(*id) || !task.process.http {
+                continue;
+            }
             let requests = rng.random_range(0..40);
-            let error_rate = if instance.behaviour == Behaviour::FailsRequests { 0.6 } else { 0.02 };
+            let error_rate = conditions.error_rate(task);
             let errors = (0..requests).filter(|_| rng.random_bool(error_rate)).count();
             let counts = self.stats.releases.or_default(task.instance.release);
             counts.requests += requests;
@@ -241,7 +221,7 @@ impl VirtualNode {
         &mut self,
         id: InstanceId,
         task: &InstanceTask,
-        behaviours: &BTreeMap<String, Behaviour>,
+        conditions: &Conditions,
         now: Millis,
         rng: &mut StdRng,
         observations: &mut Vec<Observation>,
@@ -251,21 +231,7 @@ impl VirtualNode {
             && desired_state == DesiredState::Run
             && !self.removed_instances.contains(&id)
         {
-            let behaviour =
-                behaviours.get(content_digest(&task.artifact)).copied().unwrap_or(Behaviour::Good);
-            let instance = VirtualInstance {
-                behaviour,
-                started_at: now,
-                ready_after: rng.random_range(0..4_000),
-                ready_at: None,
-                stop_requested: false,
-                exited: false,
-                reported_state: None,
-                reported_draining: false,
-                drained_at: now + rng.random_range(0..8_000),
-                is_release_command: task.run_once,
-            };
-            self.instances.insert(id, instance);
+            self.instances.insert(id, VirtualInstance::start(task, conditions, now, rng));
         }
         let Some(instance) = self.instances.get_mut(&id) else {
             // The instance was already removed, but the report of its removal was dropped.
@@ -276,7 +242,7 @@ impl VirtualNode {
             ));
             return;
         };
-        instance.advance(now);
+        instance.advance(&task.instance.process, conditions, now);
         if desired_state == DesiredState::Drain && !instance.exited {
             if !instance.reported_draining {
                 instance.reported_draining = true;
@@ -308,53 +274,6 @@ impl VirtualNode {
     }
 }
 
-impl VirtualInstance {
-    fn advance(&mut self, now: Millis) {
-        let age = now - self.started_at;
-        if self.exited {
-            return;
-        }
-        if self.is_release_command {
-            self.exited = age >= self.ready_after;
-            return;
-        }
-        match self.behaviour {
-            Behaviour::ExitsImmediately => self.exited = age > 300,
-            Behaviour::NeverHealthy => {}
-            Behaviour::Good
-            | Behaviour::NeverDrains
-            | Behaviour::BuildFails
-            | Behaviour::CommandFails
-            | Behaviour::FailsRequests
-            | Behaviour::Crashes(_) => {
-                if age >= self.ready_after {
-                    self.ready_at.get_or_insert(now);
-                }
-            }
-        }
-        if let (Behaviour::Crashes(after), Some(ready_at)) = (self.behaviour, self.ready_at) {
-            self.exited = now - ready_at > after;
-        }
-    }
-
-    fn observed_state(&self, now: Millis) -> ObservedState {
-        match (self.exited, self.ready_at) {
-            (true, _) => ObservedState::Exited,
-            (false, Some(_)) => ObservedState::Ready,
-            (false, None) if now - self.started_at > 8_000 && !self.is_release_command => {
-                ObservedState::Unready
-            }
-            (false, None) => ObservedState::Starting,
-        }
-    }
-
-    fn exit(&self) -> Exit {
-        let succeeded =
-            self.stop_requested || self.is_release_command && self.behaviour != Behaviour::CommandFails;
-        Exit { code: Some(i32::from(!succeeded)), requested: self.stop_requested, ..Exit::default() }
-    }
-}
-
 fn observation(instance: InstanceId, observed: ObservedState, exit: Option<Exit>) -> Observation {
     let endpoint =
         Endpoint { address: format!("127.0.0.1:{}", 20_000 + instance.0), incarnation: "1".to_owned() };
@@ -368,13 +287,5 @@ fn observation(instance: InstanceId, observed: ObservedState, exit: Option<Exit>
         last_check,
         log_tail,
         exit,
-    }
-}
-
-/// Returns the digest that the artifact has, or will have once it is stored.
-fn content_digest(artifact: &Artifact) -> &str {
-    match &artifact.kind {
-        ArtifactKind::Image { id, .. } if artifact.is_unstored_image() => id,
-        ArtifactKind::Image { .. } | ArtifactKind::Bundle => &artifact.digest,
     }
 }

@@ -1,0 +1,174 @@
+//! Decides what should serve from how the releases really behave. It reads none of the cluster's verdicts.
+
+use std::collections::BTreeSet;
+
+use temps_core::command::Command;
+use temps_core::model::{
+    Cause, ClusterState, Deployment, DeploymentId, DeploymentKind, Environment, Exit, Instance, Phase,
+    Release, ReleaseId,
+};
+use temps_core::nodes::drain::{self, Departure};
+use temps_core::rollout::schema;
+
+use crate::world::{Behaviour, World};
+
+#[derive(Default)]
+pub(super) struct Oracle {
+    /// The last release that worked, and those that were rolled out since and that nobody rejected.
+    permitted: BTreeSet<ReleaseId>,
+    rejected: BTreeSet<ReleaseId>,
+    /// The newest instance that has been checked.
+    last_instance: u64,
+    /// The releases that had instances in routing, or were the target, at the previous check.
+    running: BTreeSet<ReleaseId>,
+    /// The first violation that cannot heal.
+    pub(super) violation: Option<String>,
+}
+
+impl Oracle {
+    /// Records what an accepted command says about the releases.
+    pub(super) fn observe_command(&mut self, state: &ClusterState, command: &Command, id: DeploymentId) {
+        let deployment = &state.deployments[&id];
+        let current = state.environments[&deployment.environment].current;
+        match (command, deployment.kind) {
+            (Command::Rollback { .. }, _) => {
+                self.rejected.extend(state.active_deployment(deployment.environment).map(|d| d.to));
+                self.rejected.extend(current);
+                self.rejected.remove(&deployment.to);
+                self.permitted.clear();
+            }
+            (Command::Cancel { .. }, DeploymentKind::Rollback { .. }) => {
+                self.rejected.retain(|release| Some(*release) != current);
+                self.permitted.remove(&deployment.to);
+            }
+            (Command::Cancel { .. }, DeploymentKind::Deploy) if current != Some(deployment.to) => {
+                self.rejected.insert(deployment.to);
+            }
+            _ => {}
+        }
+    }
+
+    pub(super) fn observe(&mut self, world: &World) {
+        let state = &world.state;
+        let Some(environment) = state.environment("shop", "production") else { return };
+        let active = state.active_deployment(environment.id);
+        let is_idle_and_well = active.is_none() && serves_well(world, environment);
+        if is_idle_and_well && world.conditions.outage_since.is_none() {
+            self.permitted.clear();
+        }
+        // A release that has passed its whole watch period and breaks later is not rolled back.
+        let has_passed = |d: &Deployment| {
+            d.ended_at == Some(world.now)
+                && d.watch_until.is_some_and(|end| end <= world.now)
+                && d.took_effect()
+        };
+        if state.deployments_of(environment.id).any(has_passed) && runs_well(world, environment.current) {
+            self.permitted.clear();
+        }
+        let rolled_out = active.filter(|d| d.phase == Phase::Stepping && d.cancelled_by.is_none());
+        self.permitted.extend(environment.current.into_iter().chain(rolled_out.map(|d| d.to)));
+        if let Err(violation) = self.check_decisions(state, environment) {
+            self.violation.get_or_insert(violation.to_owned());
+        }
+        self.last_instance = state.last_ids.instance;
+        let routed = state.instances_in(environment.id).filter(|i| i.is_active() && i.admitted.is_some());
+        let target = active.filter(|d| matches!(d.phase, Phase::Stepping | Phase::Watching)).map(|d| d.to);
+        let target = target.or(environment.current);
+        self.running.retain(|release| Some(*release) == target);
+        self.running.extend(routed.map(|i| i.release).chain(target.filter(|id| !self.rejected.contains(id))));
+    }
+
+    fn check_decisions(&self, state: &ClusterState, environment: &Environment) -> Result<(), &'static str> {
+        let mut started = state.instances_in(environment.id).filter(|i| i.id.0 > self.last_instance);
+        if started.any(|i| {
+            !i.is_one_off() && self.rejected.contains(&i.release) && !self.running.contains(&i.release)
+        }) {
+            return Err("a release that a person rejected came back");
+        }
+        let Some(deployment) = state.active_deployment(environment.id) else { return Ok(()) };
+        let has_crashed =
+            |i: &&Instance| i.release == deployment.to && i.exit.as_ref().is_some_and(Exit::is_crash);
+        let own_crashes = state.instances_created_by(deployment.id).filter(has_crashed).count();
+        match deployment.cause.as_deref() {
+            Some(Cause::CrashLoop { crashes, .. }) if own_crashes < *crashes as usize => {
+                Err("a release was rolled back for the crashes of another")
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Checks the state in which a day must end.
+    pub(super) fn check_outcome(&self, world: &World) -> Result<(), &'static str> {
+        let state = &world.state;
+        let Some(environment) = state.environment("shop", "production") else { return Ok(()) };
+        if !environment.status.is_active() {
+            return Err("a removal never ends");
+        }
+        if state.open_deployments_of(environment.id).next().is_some() {
+            return Err("a deployment never ends");
+        }
+        if state.instances_in(environment.id).any(Instance::is_one_off) {
+            return Err("a command never ends");
+        }
+        if !serves_well(world, environment) {
+            let mut candidates =
+                self.permitted.difference(&self.rejected).filter_map(|id| state.releases.get(id));
+            return match candidates.find(|r| works(world, r) && schema::is_compatible(environment, r)) {
+                None => Ok(()),
+                Some(release) if Some(release.id) == environment.current => Err("a repair never ends"),
+                Some(_) if runs_well(world, environment.current) => {
+                    Err("the target cannot start, although another release works")
+                }
+                Some(_) => Err("a failing release stays, although another works"),
+            };
+        }
+        let can_move = state.release(environment.current).is_some_and(|release| works(world, release));
+        let mut draining = state.nodes.values().filter(|n| n.rebooting.is_some() || n.draining && !n.drained);
+        let has_obstacle = |node| !drain::stuck_environments(state, node, Departure::Drain).is_empty();
+        if can_move && draining.any(|node| !has_obstacle(node.id)) {
+            return Err("a drain never ends");
+        }
+        Ok(())
+    }
+}
+
+/// Whether the current release alone serves, with all its instances and without errors.
+pub(super) fn serves_well(world: &World, environment: &Environment) -> bool {
+    let Some(release) = world.state.release(environment.current) else { return false };
+    let serving = || world.state.instances_in(environment.id).filter(|i| i.is_serving());
+    let is_complete = |process: &String| {
+        serving().filter(|i| i.process == *process).count()
+            == environment.instance_count(&release.spec, process) as usize
+    };
+    runs_well(world, environment.current)
+        && serving().all(|i| i.release == release.id)
+        && release.spec.processes.keys().all(is_complete)
+}
+
+/// Whether the instances of a release work once they have started.
+fn runs_well(world: &World, release: Option<ReleaseId>) -> bool {
+    let Some(release) = world.state.release(release) else { return false };
+    let is_sound = match release.artifact.as_ref().map(|a| world.conditions.behaviour(&a.digest)) {
+        Some(
+            Behaviour::NeverHealthy
+            | Behaviour::ExitsImmediately
+            | Behaviour::Crashes(_)
+            | Behaviour::FailsRequests
+            | Behaviour::FailsAllRequests,
+        )
+        | None => false,
+        Some(Behaviour::WorkerExits) => !release.spec.processes.contains_key("worker"),
+        Some(_) => true,
+    };
+    is_sound && !world.conditions.has_wrong_password(&release.variables)
+}
+
+/// Whether a release would start on some node that it may use, and then work.
+pub(super) fn works(world: &World, release: &Release) -> bool {
+    let Some(artifact) = &release.artifact else { return false };
+    let volume_node = world.state.environments[&release.environment].volume_node;
+    let mut nodes = world.state.up_nodes().filter(|n| volume_node.map_or(!n.cordoned, |id| id == n.id));
+    runs_well(world, Some(release.id))
+        && !world.conditions.outdated.contains(&artifact.digest)
+        && nodes.any(|n| world.conditions.behaviour(&artifact.digest) != Behaviour::ExitsOn(n.id))
+}
