@@ -19,6 +19,7 @@ mod scrape;
 mod transfer;
 mod validate;
 mod views;
+mod waits;
 
 pub use crate::auth::caller::Caller;
 pub use crate::auth::uploads::UploadRecords;

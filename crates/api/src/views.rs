@@ -16,6 +16,8 @@ use tonic::Status;
 
 use crate::refusal::rejection_status;
 use crate::result::ApiResult;
+use crate::waits;
+use temps_core::rollout::rollback_target::{goes_further_back, next_older_target};
 
 /// Converts deployments and environments to API messages, as of a given time.
 pub(crate) struct ViewBuilder<'a> {
@@ -84,6 +86,14 @@ impl<'a> ViewBuilder<'a> {
             path_prefix: release
                 .filter(|r| r.spec.processes.values().any(|process| process.http))
                 .map(|r| r.spec.routes.path_prefix.clone()),
+            verdict: release
+                .filter(|_| temps_core::version::has_verdicts(self.state))
+                .map(|r| r.verdict.as_str().to_owned())
+                .unwrap_or_default(),
+            waiting: env
+                .filter(|_| !d.phase.is_terminal())
+                .map(|e| waits::of_environment(self.state, e, self.now))
+                .unwrap_or_default(),
             build_failed: matches!(d.cause.as_deref(), Some(Cause::Build { .. })),
         }
     }
@@ -131,9 +141,8 @@ impl<'a> ViewBuilder<'a> {
                 message: maintenance.message.clone().unwrap_or_default(),
                 retry_after_s: maintenance.retry_after,
             }),
-            back_to: current_deployment
-                .is_none()
-                .then(|| temps_core::rollout::rollback_target::next_older_target(self.state, e))
+            back_to: goes_further_back(self.state, e)
+                .then(|| next_older_target(self.state, e))
                 .flatten()
                 .map(|id| id.0),
             standing: match e.status {
@@ -143,6 +152,7 @@ impl<'a> ViewBuilder<'a> {
                 EnvironmentStatus::Removing { .. } => "removing",
             }
             .to_owned(),
+            waiting: waits::of_environment(self.state, e, self.now),
             pause: self.backoff_message(e),
             names: release.map(|r| self.host_names(e, r)).unwrap_or_default(),
             last: last_finished_deployment.map(|d| self.deployment(d)),
@@ -178,15 +188,19 @@ impl<'a> ViewBuilder<'a> {
     /// Describes the restart backoff. Returns `None` unless repeated crashes are delaying the start of a
     /// required instance.
     fn backoff_message(&self, e: &Environment) -> Option<String> {
-        let remaining_ms = e.backoff_until.checked_sub(self.now).filter(|remaining_ms| *remaining_ms > 0)?;
         let release = self.state.release(self.state.serving_release(e))?;
         let running_count =
             |name: &String| count_u32(self.state.instances_of(e.id, name).filter(|i| i.is_active()));
         let lacks_instances =
             |name: &String| running_count(name) < self.state.desired_count(e, &release.spec, name);
-        release.spec.processes.keys().any(lacks_instances).then(|| {
-            let seconds = remaining_ms.div_ceil(1_000);
-            format!("instances exited {} times in a row; the next instance starts in {seconds}s", e.crashes)
+        release.spec.processes.keys().filter(|name| lacks_instances(name)).find_map(|name| {
+            let failures =
+                e.failures_of(release.id, name).map(|failures| (failures.count, failures.retry_at));
+            let (count, retry_at) = failures.unwrap_or((e.crashes, e.backoff_until));
+            let seconds = retry_at.saturating_sub(self.now).div_ceil(1_000);
+            (seconds > 0).then(|| {
+                format!("instances exited {count} times in a row; the next instance starts in {seconds}s")
+            })
         })
     }
 }
@@ -194,9 +208,11 @@ impl<'a> ViewBuilder<'a> {
 /// Returns the cause of an environment's unplanned outage, if there is one.
 pub(crate) fn outage_cause(state: &ClusterState, e: &Environment) -> Option<String> {
     let volume_loss = outage::lost_volumes_message(state, e).filter(|_| !e.status.is_active());
-    let process =
-        outage::missing_process(state, e).filter(|_| state.notifications.outages.contains_key(&e.id));
-    volume_loss.or_else(|| Some(outage::cause(state, e, process?)))
+    volume_loss.or_else(|| Some(outage::cause(state, e, process_in_outage(state, e)?)))
+}
+
+pub(crate) fn process_in_outage<'a>(state: &'a ClusterState, e: &Environment) -> Option<&'a str> {
+    outage::missing_process(state, e).filter(|_| state.notifications.outages.contains_key(&e.id))
 }
 
 pub(crate) fn commit_to_proto(commit: &Commit) -> proto::Commit {

@@ -7,6 +7,7 @@ use temps_wire::proto::{
 };
 
 use crate::timeline::timestamp;
+use crate::waits;
 
 /// Converts Unix milliseconds to an RFC 3339 time in UTC, or null if there is no valid time.
 pub(crate) fn time(wall_ms: Option<u64>) -> Value {
@@ -61,6 +62,8 @@ pub(crate) fn deployment(d: &Deployment) -> Value {
         "paused": text_or_null(&d.paused),
         "taken_over_by": d.taken_over_by,
         "waits": text_or_null(&d.waits),
+        "waiting": waits::to_json(&d.waiting),
+        "verdict": text_or_null(&d.verdict),
         "covered": setting_overrides(&d.covered),
         "commit": d.commit.as_ref().map(|commit| json!({
             "hash": commit.hash,
@@ -105,6 +108,7 @@ pub(crate) fn deployment_detail(d: &DeploymentDetail) -> Value {
 pub(crate) fn node(n: &Node) -> Value {
     json!({
         "id": n.id,
+        "waiting": waits::to_json(&n.waiting),
         "name": n.name,
         "status": n.status,
         "leader": n.leader,
@@ -151,6 +155,7 @@ pub(crate) fn node_detail(d: &NodeDetail) -> Value {
 pub(crate) fn instance_history(history: &InstanceStory) -> Value {
     let line_json = |l: &StoryLine| json!({ "time": time(Some(l.wall_ms)), "kind": l.kind, "text": l.text });
     let mut value = instance(&history.instance.clone().unwrap_or_default());
+    value["waiting"] = waits::to_json(&history.waiting);
     value["story"] = history.lines.iter().map(line_json).collect();
     value
 }
@@ -178,6 +183,7 @@ pub(crate) fn environment(e: &EnvironmentStatus) -> Value {
         "hosts": e.hosts,
         "standing": text_or_null(&e.standing),
         "pause": e.pause,
+        "waiting": waits::to_json(&e.waiting),
         "outage": e.outage,
         "risks": e.risks,
         "maintenance": e.maintenance.as_ref().map(|m| json!({

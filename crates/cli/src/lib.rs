@@ -14,6 +14,7 @@ mod screen;
 mod settings;
 mod summary;
 mod timeline;
+mod waits;
 mod watch;
 
 pub use client_only::client_main;

@@ -60,10 +60,9 @@ pub(crate) fn format_live(detail: &DeploymentDetail, urls: Option<&str>) -> Stri
 
 fn format_success(detail: &DeploymentDetail, d: &Deployment) -> String {
     let headline = format!("{} succeeded: {}.", format_title(d), format_live(detail, None));
-    match failure::traffic_summary(d) {
-        Some(traffic) => format!("{headline} {traffic}"),
-        None => headline,
-    }
+    let traffic = failure::traffic_summary(d).map(|traffic| format!(" {traffic}")).unwrap_or_default();
+    let notes: String = failure::rollback_notes(detail).map(|note| format!("\n{}.", escape(note))).collect();
+    format!("{headline}{traffic}{notes}")
 }
 
 fn format_failure(failure: &Failure) -> String {

@@ -56,6 +56,10 @@ fn due_jobs(due_times: &mut DueTimes<JobKey>, state: &ClusterState, now: Millis)
         for (name, job) in &environment.jobs {
             let Some(source) = &job.schedule else { continue };
             let (environment, after) = (environment.id, job.handled_until);
+            if job.has_skipped(now) {
+                commands.push(JobCommand::Rewind { environment, job: name.clone() });
+                continue;
+            }
             let Some(schedule) = due_times.due_schedule((environment, name.clone()), source, after, now)
             else {
                 continue;

@@ -1,6 +1,7 @@
 //! What follows from the records of managed databases. See docs/design/databases.md.
 
 pub mod copies;
+pub(crate) mod failover;
 pub mod health;
 pub mod patroni;
 pub mod routing;

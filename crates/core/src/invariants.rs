@@ -136,16 +136,17 @@ fn check_stop(after: &ClusterState, old: &Instance, new: &Instance) -> Result<()
     Err(format!("{} was stopped while still serving", new.id))
 }
 
-/// Checks that the planner never drains the last serving instance of an environment that should be running.
+/// Checks that the planner never drains the last serving instance of an environment that should be running,
+/// except to move its volumes.
 fn check_last_serving_instance(before: &ClusterState, after: &ClusterState) -> Result<(), String> {
     for environment in after.environments.values() {
         let is_serving = |state: &ClusterState, i: &Instance| {
-            i.is_serving()
-                && !allows_zero_instances(state, i)
-                && i.admitted.is_some_and(|index| is_served_by_all_edges(state, index))
+            i.is_serving() && i.admitted.is_some_and(|index| is_served_by_all_edges(state, index))
         };
-        let serving_before: Vec<_> =
-            before.instances_in(environment.id).filter(|i| is_serving(before, i)).collect();
+        let serving_before: Vec<_> = before
+            .instances_in(environment.id)
+            .filter(|i| is_serving(before, i) && !allows_zero_instances(before, i))
+            .collect();
         let drained_any = serving_before
             .iter()
             .any(|i| after.instances.get(&i.id).is_some_and(|n| n.desired == DesiredState::Drain));
@@ -153,7 +154,7 @@ fn check_last_serving_instance(before: &ClusterState, after: &ClusterState) -> R
         let should_serve = environment.status.is_active() && !environment.scale.values().any(|n| *n == 0);
         let should_serve = should_serve && environment.current.is_some()
             || after.active_deployment(environment.id).is_some_and(|d| d.from.is_some());
-        if drained_any && !still_serving && should_serve && !serving_before.is_empty() {
+        if drained_any && !still_serving && should_serve && !crate::volumes::is_held(before, environment.id) {
             return Err(format!("the planner drained the last serving instance of {}", environment.id));
         }
     }

@@ -28,3 +28,4 @@ mod state_hash;
 pub mod text;
 pub mod version;
 pub mod volumes;
+pub mod waits;

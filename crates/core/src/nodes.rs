@@ -3,6 +3,7 @@
 pub mod assignment;
 pub mod capacity;
 pub mod drain;
+pub(crate) mod eligibility;
 pub mod outage;
 pub mod public_addresses;
 pub mod reach;

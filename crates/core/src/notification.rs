@@ -6,6 +6,7 @@
 //! from the cluster.
 
 mod legacy;
+mod target;
 
 use std::collections::BTreeMap;
 
@@ -50,9 +51,10 @@ pub fn for_event(state: &ClusterState, event: &Event) -> Option<Notification> {
         title: format!("{}.", event.kind.describe_with(&|node| state.node_name(node))),
         details: Vec::new(),
     };
-    match event.deployment.and_then(|id| state.deployments.get(&id)) {
-        Some(deployment) => describe_deployment(state, deployment, &event.kind, &mut notification),
-        None => {
+    match (&event.kind, event.deployment.and_then(|id| state.deployments.get(&id))) {
+        (EventKind::Target { change }, _) => target::describe(state, change, &mut notification),
+        (_, Some(deployment)) => describe_deployment(state, deployment, &event.kind, &mut notification),
+        (_, None) => {
             describe_application(state, event, &mut notification);
             notification.details.extend(advice(topic).map(str::to_owned));
         }
@@ -215,6 +217,8 @@ fn advice(topic: Topic) -> Option<&'static str> {
         | Topic::DatabaseRecovered
         | Topic::NodeRecovered
         | Topic::QuorumRestored
+        | Topic::Blocked
+        | Topic::Unblocked
         | Topic::PreviewRemoved => None,
     }
 }
@@ -242,6 +246,7 @@ fn describe_deployment(
     let mut lines = Vec::new();
     let commit = state.releases.get(&d.to).and_then(|release| release.spec.commit.as_ref());
     lines.extend(commit.map(|commit| format!("Commit {}", commit.summary())));
+    lines.extend(target::rollback_lines(state, d.id));
     notification.title = match notification.topic {
         Topic::Started => format!("{} was accepted: {}.", subject.title(), kind.describe()),
         Topic::Succeeded => {
@@ -260,7 +265,11 @@ fn describe_deployment(
             }
             lines.extend(traffic_line(d));
             lines.push(format!("Next: {}", subject.suggested_commands(stage).join(", ")));
-            if d.phase == Phase::Failed && !matches!(stage, Stage::Finalizing | Stage::Serving) {
+            // Older nodes compare the wording.
+            if d.phase == Phase::Failed
+                && !matches!(stage, Stage::Finalizing | Stage::Serving)
+                && version::supported_by_all(state) < version::ISOLATION_FORMAT
+            {
                 let (project, environment) = (subject.project, subject.environment);
                 lines.push(format!("Roll back: temps deployments rollback -p {project} -e {environment}"));
             }
@@ -289,6 +298,8 @@ fn describe_deployment(
         | Topic::QuorumLost
         | Topic::QuorumRestored
         | Topic::AddressFailed
+        | Topic::Blocked
+        | Topic::Unblocked
         | Topic::PreviewRemoved
         | Topic::Test => return,
     };

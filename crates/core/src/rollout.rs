@@ -7,4 +7,5 @@ pub mod rollback_target;
 pub(crate) mod rollback_traffic;
 pub mod schema;
 pub mod strategy;
+pub mod values;
 pub mod waiting;

@@ -131,6 +131,7 @@ fn strip_event_text(mut event: Event) -> Event {
         | EventKind::VolumesReplaced { .. }
         | EventKind::VolumeMissing { .. }
         | EventKind::Database { .. }
+        | EventKind::Target { .. }
         | EventKind::Ended { .. }
         | EventKind::Scaled { .. }
         | EventKind::Stopped { .. }

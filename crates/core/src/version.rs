@@ -118,6 +118,12 @@ pub fn current(state: &ClusterState) -> u16 {
     state.version.max(FIRST_FORMAT)
 }
 
+/// Whether the cluster's log format records verdicts and waits.
+#[must_use]
+pub fn has_verdicts(state: &ClusterState) -> bool {
+    state.version >= FORMAT_0_16
+}
+
 /// Returns the newest log format that all nodes support.
 #[must_use]
 pub fn supported_by_all(state: &ClusterState) -> u16 {

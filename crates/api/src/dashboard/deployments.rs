@@ -165,7 +165,7 @@ impl DeploymentPage {
             Stage::Releasing | Stage::Finalizing => {
                 (format!("{logs_url}?process={}", temps_core::model::RELEASE_PROCESS), "release command log")
             }
-            Stage::Replacing => (logs_url, "logs"),
+            Stage::Replacing | Stage::Kept => (logs_url, "logs"),
             Stage::Serving => ("/doctor".to_owned(), "cluster checks"),
         }
     }

@@ -53,12 +53,18 @@ pub(super) struct HomeQuery {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum EnvironmentCondition {
     Down,
+    /// One of its waits is a problem.
+    Blocked,
     RolledBack,
     MissingInstances,
     Deploying,
     Healthy,
     /// Stopped, asleep or without a release.
     Inactive,
+}
+
+fn first_problem(env: &EnvironmentStatus) -> Option<&String> {
+    env.waiting.iter().find(|wait| wait.problem)?.lines.first()
 }
 
 /// One environment in the home page's list.
@@ -91,6 +97,7 @@ impl EnvironmentRow {
         let should_be_serving = env.standing == "open" && env.release.is_some();
         let condition = match latest_deployment {
             _ if should_be_serving && desired > 0 && serving == 0 => EnvironmentCondition::Down,
+            _ if first_problem(&env).is_some() => EnvironmentCondition::Blocked,
             Some(d) if env.live.is_none() && has_failed(d) && is_recent(d) => {
                 EnvironmentCondition::RolledBack
             }
@@ -126,6 +133,9 @@ impl EnvironmentRow {
     fn status_note(env: &EnvironmentStatus, latest_deployment: Option<&Deployment>) -> String {
         if env.maintenance.is_some() {
             return "In maintenance mode: visitors get status 503".to_owned();
+        }
+        if let Some(problem) = first_problem(env) {
+            return problem.clone();
         }
         match (env.standing.as_str(), latest_deployment) {
             ("stopped", _) => "Stopped: visitors get status 503".to_owned(),
@@ -202,6 +212,9 @@ fn headline(rows: &[EnvironmentRow], lost_nodes: &[String]) -> (String, String) 
     let mut sentences = Vec::new();
     for row in rows_with_condition(EnvironmentCondition::Down) {
         sentences.push(format!("{} is down", row.name()));
+    }
+    for row in rows_with_condition(EnvironmentCondition::Blocked) {
+        sentences.push(format!("{} needs attention", row.name()));
     }
     for row in rows_with_condition(EnvironmentCondition::RolledBack) {
         let has_failed = row.last_deployment.as_ref().is_some_and(|(status, ..)| status.icon == "bad");

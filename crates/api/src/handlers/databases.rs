@@ -118,7 +118,29 @@ pub(crate) async fn unlink(
     let UnlinkDatabaseRequest { database, project, environment } = request;
     limits::check_environment(&project, &environment)?;
     context.authorize(&caller, Role::Deployer, Scope::Project(&project), "unlinking a database")?;
+    if has_unfinished_move(&*context.read_fresh().await?, &database, &project, &environment) {
+        return Err(Status::already_exists(format!(
+            "{project} ({environment}) has a new URL in place of {database}, but its running instances still use {database}; \
+             apply the new URL with `temps restart -p {project} -e {environment}`, and then unlink"
+        )));
+    }
     propose(context, &caller, database, DatabaseRequest::Unlink { project, environment }).await
+}
+
+/// Whether instances still use a database whose URL has been replaced. Without a replacement, cutting the application
+/// off is the purpose of unlinking.
+fn has_unfinished_move(state: &ClusterState, database: &str, project: &str, environment: &str) -> bool {
+    let Some((view, environment)) =
+        databases::find(state, database).zip(state.environment(project, environment))
+    else {
+        return false;
+    };
+    let is_replaced =
+        |name| environment.secrets.get(name).is_some_and(|secret| !view.database.has_url(&secret.value));
+    let running = state.instances_in(environment.id).filter(|i| i.is_active());
+    let mut variables =
+        running.filter_map(|i| state.releases.get(&i.release)).flat_map(|release| &release.variables);
+    variables.any(|(name, value)| is_replaced(name) && view.database.has_url(value))
 }
 
 pub(crate) async fn switch(

@@ -153,11 +153,12 @@ fn default_rollback_target(
     environment: &str,
 ) -> ApiResult<Option<DeploymentId>> {
     let Some(env) = state.environment(project, environment) else { return Ok(None) };
-    if state.queued_deployment(env.id).or_else(|| state.active_deployment(env.id)).is_some() {
+    if !rollback_target::goes_further_back(state, env) {
         return Ok(None);
     }
     let older_target = rollback_target::next_older_target(state, env);
-    match state.rollback_targets(env).next() {
+    // With nothing older, a rollback that is still being watched is the answer to this one too.
+    match state.rollback_targets(env).next().filter(|_| state.active_deployment(env.id).is_none()) {
         Some(newer_target) if older_target.is_none() => Err(Status::invalid_argument(format!(
             "{project} {environment} already runs the oldest retained release. Deployment {newer_target} has a newer release; to return to it, run: \
              temps deployments rollback -p {project} -e {environment} --to {}",

@@ -12,7 +12,7 @@ use super::addresses;
 use crate::auth::caller::Caller;
 use crate::context::ApiContext;
 use crate::result::ApiResult;
-use crate::views;
+use crate::{views, waits};
 
 /// The findings of one check.
 struct CheckFindings {
@@ -68,6 +68,7 @@ pub(crate) async fn diagnose(
         dns_findings?,
         names::check_certificates(state),
         check_applications(state),
+        check_waits(state, context.ledger.now()),
         check_repositories(state, &caller),
         check_notifications(state),
     ];
@@ -129,6 +130,15 @@ fn check_applications(state: &ClusterState) -> Vec<Diagnosis> {
         }
     }
     check.findings_or_ok("no application is down")
+}
+
+fn check_waits(state: &ClusterState, now: u64) -> Vec<Diagnosis> {
+    let mut check = CheckFindings::new("waits");
+    let problems = waits::environment_problems(state, state.environments.values(), now);
+    for (text, advice) in problems.chain(waits::node_problems(state, now)) {
+        check.add_problem(text, advice);
+    }
+    check.findings
 }
 
 fn check_repositories(state: &ClusterState, caller: &Caller) -> Vec<Diagnosis> {

@@ -6,7 +6,7 @@ use temps_core::command::Command;
 use temps_core::databases::DatabaseView;
 use temps_core::databases::routing::linked;
 use temps_core::legacy_defaults::{self, Target};
-use temps_core::model::{ClusterState, Environment, Maintenance, Redacted, Role};
+use temps_core::model::{ClusterState, Environment, Maintenance, NodeId, Redacted, Role};
 use temps_core::nodes::capacity;
 use temps_wire::proto::{
     CreateProjectRequest, CreateProjectResponse, GetDefaultsRequest, GetDefaultsResponse,
@@ -23,6 +23,7 @@ use crate::context::{ApiContext, StateSnapshot};
 use crate::limits;
 use crate::result::ApiResult;
 use crate::views::ViewBuilder;
+use crate::waits;
 
 pub(crate) async fn list_projects(
     context: &ApiContext,
@@ -52,7 +53,8 @@ pub(crate) async fn status(
     request: StatusRequest,
 ) -> ApiResult<StatusResponse> {
     let StateSnapshot { state, is_fresh } = context.read_best_effort().await;
-    let views = ViewBuilder::new(&state, context.ledger.now());
+    let now = context.ledger.now().max(state.clock);
+    let views = ViewBuilder::new(&state, now);
     let selected_envs = select_environments(&state, &caller, &request.project, &request.environment)?;
     let to_status = |environment: &Environment| {
         let mut status = views.environment(environment);
@@ -71,15 +73,21 @@ pub(crate) async fn status(
     // The parts of a database are listed only when its project is asked for.
     let is_listed =
         |e: &&Environment| !request.project.is_empty() || !state.databases.contains_key(&e.project);
-    let environments = selected_envs.into_iter().filter(is_listed).map(to_status).collect();
+    let environments = selected_envs.iter().copied().filter(is_listed).map(to_status).collect();
     let mut status = StatusResponse { environments, ..StatusResponse::default() };
     if !is_fresh {
         status.problems.push(
             "no quorum: nothing can be changed or repaired, and this status may be out of date".to_owned(),
         );
     }
+    let sentence = |(text, advice): (String, String)| format!("{text}. {advice}");
+    status.problems.extend(waits::environment_problems(&state, selected_envs.into_iter(), now).map(sentence));
     if caller.grant.global_role().is_some() {
         status.nodes = nodes::nodes_needing_attention(&state, context.ledger.leadership().borrow().leader);
+        for node in status.nodes.iter_mut().filter(|node| node.draining) {
+            node.waiting = waits::of_node(&state, NodeId(node.id), now);
+        }
+        status.problems.extend(waits::node_problems(&state, now).map(sentence));
         status.problems.extend(addresses::problems(&state));
         status.warnings = [addresses::warnings(&state), capacity::memory_warnings(&state)].concat();
     }

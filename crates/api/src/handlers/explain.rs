@@ -8,7 +8,7 @@ use tonic::Status;
 use crate::auth::caller::Caller;
 use crate::context::ApiContext;
 use crate::result::ApiResult;
-use crate::views;
+use crate::{views, waits};
 
 pub(crate) async fn explain_instance(
     context: &ApiContext,
@@ -29,7 +29,11 @@ pub(crate) async fn explain_instance(
         kind: line.kind.to_owned(),
         text: line.text,
     };
+    let environment = state.environments.get(&instance.environment);
     Ok(InstanceStory {
+        waiting: environment
+            .map(|e| waits::of_environment(&state, e, context.ledger.now()))
+            .unwrap_or_default(),
         instance: Some(views::instance_to_proto(&state, instance)),
         lines: explain::timeline(&state, instance).into_iter().map(to_proto).collect(),
     })

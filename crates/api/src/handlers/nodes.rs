@@ -39,7 +39,10 @@ pub(crate) async fn get_node(
     let newest_events: Vec<_> = events.take(MAX_EVENTS).collect();
     let remaining_work = if node.draining { drain::remaining_items(&state, node.id) } else { Vec::new() };
     Ok(NodeDetail {
-        node: Some(views::node_to_proto(&state, node, leader)),
+        node: Some(proto::Node {
+            waiting: crate::waits::of_node(&state, node.id, context.ledger.now()),
+            ..views::node_to_proto(&state, node, leader)
+        }),
         left: remaining_work.iter().map(|item| remaining_item_view(&state, node, item)).collect(),
         events: newest_events.into_iter().rev().map(|e| views::event_to_proto(&state, e)).collect(),
     })

@@ -106,12 +106,11 @@ fn parse_key(key: &str) -> ApiResult<Setting> {
 fn deployment_to_restart(state: &ClusterState, environment: &Environment) -> Option<DeploymentId> {
     let live_release = state.live_release(environment)?;
     let unfinished = [state.queued_deployment(environment.id), state.active_deployment(environment.id)];
-    let mut finished = state.deployments_of(environment.id).filter(|d| d.phase.is_terminal());
     unfinished
         .into_iter()
         .flatten()
         .find(|d| d.cancelled_by.is_none() && d.phase != Phase::Reverting)
-        .or_else(|| finished.find(|d| d.to == live_release.id))
+        .or_else(|| state.deployment_of(live_release))
         .map(|d| d.id)
 }
 

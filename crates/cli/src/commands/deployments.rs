@@ -264,7 +264,12 @@ fn render_details(d: &Deployment, created_at: &str) -> String {
         format!("  Took      {}", text::duration(d.duration_ms)),
     ];
     lines.extend(timings::format_stages(d).map(|stages| format!("  Stages    {stages}")));
-    for (name, value) in [("Paused by", &d.paused), ("Source", &d.source), ("Image", &d.image)] {
+    for (name, value) in [
+        ("Paused by", &d.paused),
+        ("Source", &d.source),
+        ("Image", &d.image),
+        ("Verdict", &d.verdict.replace('_', " ")),
+    ] {
         if !value.is_empty() {
             lines.push(format!("  {name:<9} {}", escape(value)));
         }
@@ -274,6 +279,7 @@ fn render_details(d: &Deployment, created_at: &str) -> String {
     );
     lines.extend(d.covered.iter().map(|setting| format!("  Setting   {}", describe_override(setting))));
     lines.push(format!("  Available as a rollback target: {rollback_text}"));
+    lines.extend(crate::waits::format_lines(&d.waiting));
     lines.join("\n")
 }
 

@@ -9,7 +9,7 @@ use super::Console;
 use crate::exit::{Code, Failure};
 use crate::screen::{Table, escape};
 use crate::settings::Target;
-use crate::{json, summary};
+use crate::{json, summary, waits};
 
 #[derive(Clone, Debug, clap::Args)]
 #[command(
@@ -53,7 +53,16 @@ pub(super) async fn run(console: &mut Console, args: StatusArgs) -> Result<Code,
     }
     let mut sections: Vec<String> = response.environments.iter().map(format_environment).collect();
     sections.extend(response.nodes.iter().map(format_node));
-    sections.extend(response.problems.iter().map(|problem| escape(problem)));
+    let shown = response
+        .environments
+        .iter()
+        .flat_map(|e| &e.waiting)
+        .chain(response.nodes.iter().flat_map(|n| &n.waiting));
+    let is_shown = |problem: &str| {
+        shown.clone().filter_map(|wait| wait.lines.first()).any(|line| problem.contains(line))
+    };
+    sections
+        .extend(response.problems.iter().filter(|problem| !is_shown(problem)).map(|problem| escape(problem)));
     if !sections.is_empty() {
         console.screen.print(&sections.join("\n\n"))?;
     }
@@ -63,8 +72,8 @@ pub(super) async fn run(console: &mut Console, args: StatusArgs) -> Result<Code,
     Ok(code)
 }
 
-/// Lists the problems that need attention now. Ignores previews, stopped applications, deployments in
-/// progress and planned reboots.
+/// Lists the problems that need attention now. Ignores previews, stopped applications, and deployments and
+/// reboots that make progress.
 fn collect_problems(status: &StatusResponse) -> Vec<String> {
     let mut problems = status.problems.clone();
     for e in status.environments.iter().filter(|e| !e.preview) {
@@ -92,7 +101,9 @@ fn collect_problems(status: &StatusResponse) -> Vec<String> {
 fn format_node(n: &Node) -> String {
     let noun = if n.instances == 1 { "instance" } else { "instances" };
     let problem = if n.trouble.is_empty() { String::new() } else { format!(": {}", escape(&n.trouble)) };
-    format!("node {} is {} ({} {noun}){problem}", escape(&n.name), machine::status(n), n.instances)
+    let headline =
+        format!("node {} is {} ({} {noun}){problem}", escape(&n.name), machine::status(n), n.instances);
+    [vec![headline], waits::format_lines(&n.waiting)].concat().join("\n")
 }
 
 fn format_environment(e: &EnvironmentStatus) -> String {
@@ -128,7 +139,7 @@ fn format_environment(e: &EnvironmentStatus) -> String {
             deployment.release,
             summary::format_phase(deployment)
         ));
-        if !deployment.waits.is_empty() {
+        if !deployment.waits.is_empty() && e.waiting.is_empty() {
             lines.push(format!("  {}", escape(&deployment.waits)));
         }
     }
@@ -160,6 +171,7 @@ fn format_environment(e: &EnvironmentStatus) -> String {
     if let Some(backoff_message) = &e.pause {
         lines.push(format!("  {}", escape(backoff_message)));
     }
+    lines.extend(waits::format_lines(&e.waiting));
     if !e.instances.is_empty() {
         let mut table = Table::new(["INSTANCE", "PROCESS", "NODE", "RELEASE", "STATE", "LAST CHECK"]);
         for i in &e.instances {
@@ -209,6 +221,7 @@ mod tests {
             outage: None,
             preview: false,
             risks: Vec::new(),
+            waiting: Vec::new(),
             pause: Some("the next one starts in 9s".to_owned()),
             names: vec![
                 HostName {

@@ -5,7 +5,7 @@ use temps_wire::proto::{ExplainInstanceRequest, InstanceStory};
 use super::Console;
 use crate::exit::{Code, Failure};
 use crate::screen::{Tone, escape};
-use crate::{json, timeline};
+use crate::{json, timeline, waits};
 
 pub(super) async fn run(console: &mut Console, instance: u64) -> Result<Code, Failure> {
     let request = ExplainInstanceRequest { instance };
@@ -23,6 +23,9 @@ pub(super) async fn run(console: &mut Console, instance: u64) -> Result<Code, Fa
         let text = escape(&line.text);
         let text = if is_key_event { colours.paint(Tone::Strong, &text) } else { text };
         console.screen.print(&format!("{time}  {text}"))?;
+    }
+    for line in waits::format_lines(&history.waiting) {
+        console.screen.print(&line)?;
     }
     Ok(Code::Success)
 }

@@ -13,7 +13,7 @@ use futures_util::StreamExt;
 use temps_core::model::Phase;
 use temps_core::text;
 use temps_wire::client::{Client, ClientError};
-use temps_wire::proto::{DeploymentDetail, Event, EventId, GetDeploymentRequest, LogLine};
+use temps_wire::proto::{DeploymentDetail, Event, EventId, GetDeploymentRequest, LogLine, Wait};
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep, sleep_until, timeout_at};
 
 pub(crate) use build_log::{BuildLog, BuildLogQuery};
@@ -98,6 +98,9 @@ async fn stream_events(
                     continue;
                 }
                 _ = ticks.tick() => {
+                    if printer.needs_waits() {
+                        printer.set_waits(current_waits(client, number).await.unwrap_or_default());
+                    }
                     printer.tick(screen);
                     continue;
                 }
@@ -149,6 +152,12 @@ async fn stream_events(
         printer.warn(screen, "the event stream closed early; reconnecting");
         sleep(RECONNECT_DELAY).await;
     }
+}
+
+/// Returns `None` if the cluster does not respond at once, so that events are not delayed.
+async fn current_waits(client: &Client, number: u64) -> Option<Vec<Wait>> {
+    let detail = timeout_at(Instant::now() + REDRAW_INTERVAL, get_deployment(client, number)).await;
+    Some(detail.ok()?.ok()?.deployment?.waiting)
 }
 
 /// If `event` shows that the release has gone live and it is still being watched, prints that and returns the

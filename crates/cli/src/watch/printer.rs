@@ -4,15 +4,18 @@ use std::io;
 use std::time::{Duration, Instant};
 
 use indicatif::{MultiProgress, ProgressBar, ProgressDrawTarget, ProgressStyle};
-use temps_wire::proto::{Event, LogLine};
+use temps_wire::proto::{Event, LogLine, Wait};
 
 use super::board::ProgressBoard;
 use crate::screen::{ColourMode, Screen, Tone, escape, escape_bytes};
-use crate::{json, timeline};
+use crate::{json, timeline, waits};
 
 /// A heartbeat line is printed after this long without output. Applies only if the terminal cannot redraw
 /// lines.
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(15);
+
+/// After this long without output, the cluster is asked what it waits for.
+const WAITS_INTERVAL: Duration = Duration::from_secs(4);
 
 /// Where and how events are printed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -30,13 +33,21 @@ pub(super) struct ProgressPrinter {
     board: ProgressBoard,
     status_lines: Option<StatusLines>,
     last_output_at: Instant,
+    /// What the cluster waits for, if it was asked since the last output, and when.
+    waits: (Vec<Wait>, Instant),
 }
 
 impl ProgressPrinter {
     pub(super) fn new(mode: EventOutput, screen: &Screen) -> Self {
         let now = Instant::now();
         let status_lines = screen.options.can_redraw.then(StatusLines::new);
-        Self { mode, board: ProgressBoard::new(now), status_lines, last_output_at: now }
+        Self {
+            mode,
+            board: ProgressBoard::new(now),
+            status_lines,
+            last_output_at: now,
+            waits: (Vec::new(), now),
+        }
     }
 
     pub(super) fn event(&mut self, screen: &mut Screen, event: &Event) -> io::Result<()> {
@@ -83,16 +94,31 @@ impl ProgressPrinter {
         })
     }
 
+    pub(super) fn needs_waits(&self) -> bool {
+        self.last_output_at.max(self.waits.1).elapsed() >= WAITS_INTERVAL
+    }
+
+    pub(super) fn set_waits(&mut self, waits: Vec<Wait>) {
+        self.waits = (waits, Instant::now());
+    }
+
+    fn wait_lines(&self) -> Vec<String> {
+        let (waits, asked_at) = &self.waits;
+        if *asked_at > self.last_output_at { waits::format_lines(waits) } else { Vec::new() }
+    }
+
     /// Redraws the status lines, or prints a heartbeat if one is due. Called periodically.
     pub(super) fn tick(&mut self, screen: &mut Screen) {
         let now = Instant::now();
         if self.status_lines.is_some() {
             self.redraw(now);
         } else if now.duration_since(self.last_output_at) >= HEARTBEAT_INTERVAL {
-            self.last_output_at = now;
             let time = timeline::time_of_day(timeline::now_ms(), &screen.options.zone);
             let line = format!("{time}  … {}", self.board.heartbeat_line(now));
-            screen.note(&screen.options.stderr_colours.paint(Tone::Dim, &line));
+            for line in [vec![line], self.wait_lines()].concat() {
+                screen.note(&screen.options.stderr_colours.paint(Tone::Dim, &line));
+            }
+            self.last_output_at = now;
         }
     }
 
@@ -126,8 +152,9 @@ impl ProgressPrinter {
     }
 
     fn redraw(&mut self, now: Instant) {
+        let wait_lines = self.wait_lines();
         if let Some(status_lines) = &mut self.status_lines {
-            status_lines.draw(&self.board.render_lines(now));
+            status_lines.draw(&[self.board.render_lines(now), wait_lines].concat());
         }
     }
 }

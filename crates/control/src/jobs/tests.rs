@@ -194,3 +194,19 @@ fn outage_makes_up_only_the_newest_run_and_is_reported() {
     ];
     assert_eq!(simulation.problems(), expected);
 }
+
+#[test]
+fn schedule_recovers_from_a_clock_that_was_far_ahead_but_not_from_one_that_is_behind() {
+    let mut simulation = Simulation::new([("UTC", "@hourly".to_owned())].into_iter());
+    let mut due_times = DueTimes::default();
+    let year = 365 * 24 * 60;
+    for minutes in [60, 120, 180, 50, 61, year, 190, 240] {
+        let wall_time = START + minutes * MINUTE;
+        let commands = due_jobs(&mut due_times, &simulation.state, wall_time);
+        simulation.queue(wall_time, commands);
+    }
+    assert_eq!(
+        simulation.started["job-0"],
+        [60, 120, 180, year, 240].map(|minutes| START + minutes * MINUTE)
+    );
+}

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use super::{ApplyContext, invalid};
 use crate::command::Rejection;
 use crate::model::{Environment, Node, RuntimeKind, Source, Spec};
+use crate::nodes::eligibility::{Purpose, Workload};
 use crate::nodes::{capacity, outage};
 use crate::text;
 
@@ -49,7 +50,7 @@ impl ApplyContext<'_> {
                 }
             }));
         }
-        let eligible_nodes = || nodes().filter(|n| n.is_suitable(runtime, spec));
+        let eligible_nodes = || nodes().filter(|n| Workload::of_spec(runtime, spec).fits(n, Purpose::Later));
         if eligible_nodes().next().is_none() {
             return Err(invalid(format!(
                 "no node has the labels listed in placement.require ({}); the nodes are: {}",
@@ -96,7 +97,8 @@ impl ApplyContext<'_> {
         runtime: RuntimeKind,
         (spec, scale): (&Spec, &BTreeMap<String, u32>),
     ) -> Result<(), Rejection> {
-        let eligible_nodes = self.state.nodes.values().filter(|n| n.is_suitable(runtime, spec));
+        let eligible_nodes =
+            self.state.nodes.values().filter(|n| Workload::of_spec(runtime, spec).fits(n, Purpose::Later));
         let mut nodes: Vec<_> = eligible_nodes.collect();
         if !spec.volumes.is_empty() {
             let free_memory = |n: &&&Node| {
@@ -130,8 +132,10 @@ impl ApplyContext<'_> {
         let upload_bytes = source.uploaded_artifact().map_or(0, |a| a.bytes.saturating_mul(2));
         let needed_bytes = upload_bytes.saturating_add(image_bytes).saturating_add(DISK_HEADROOM);
         let is_full = |n: &&Node| n.facts.free_disk.is_some_and(|free| free < needed_bytes);
-        let eligible_nodes =
-            self.state.up_nodes().filter(|n| !n.cordoned && n.is_suitable(source.runtime(), spec));
+        let eligible_nodes = self
+            .state
+            .up_nodes()
+            .filter(|n| !n.cordoned && Workload::of_spec(source.runtime(), spec).fits(n, Purpose::Later));
         let full_nodes: Vec<_> = eligible_nodes.filter(is_full).collect();
         let Some(full_node) = full_nodes.first() else { return Ok(()) };
         let describe_free_disk =

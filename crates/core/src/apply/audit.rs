@@ -118,7 +118,7 @@ fn describe_command(state: &ClusterState, command: &Command) -> Option<AuditActi
         | Command::Liveness { .. }
         | Command::RecordRefs(_)
         | Command::DatabaseStore { .. }
-        | Command::Jobs(JobCommand::Due { .. })
+        | Command::Jobs(JobCommand::Due { .. } | JobCommand::Rewind { .. })
         | Command::Volumes(
             VolumeCommand::Due { .. }
             | VolumeCommand::Finished { .. }

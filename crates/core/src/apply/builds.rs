@@ -8,6 +8,7 @@ use crate::model::{
     Artifact, ArtifactKind, Cause, ClusterState, DEFAULT_ARCH, Deployment, DeploymentId, EventKind, NodeId,
     Phase, Reason,
 };
+use crate::version::FORMAT_0_16;
 
 /// Returns whether `node` is currently building the deployment's image.
 fn is_builder(deployment: &Deployment, node: NodeId) -> bool {
@@ -22,6 +23,11 @@ impl ApplyContext<'_> {
         else {
             return;
         };
+        // The wait for a builder does not use up the time for the build.
+        if self.version >= FORMAT_0_16 && deployment.builder.is_none() {
+            let waited = deployment.started_at.map_or(0, |at| self.state.clock.saturating_sub(at));
+            deployment.deadline = deployment.deadline.map(|deadline| deadline.saturating_add(waited));
+        }
         deployment.builder = Some(node);
         let (environment, release) = (deployment.environment, deployment.to);
         // Discard any artifact from a previous builder, because that node is no longer available.

@@ -2,7 +2,8 @@
 
 use super::{ApplyContext, ApplyResult, not_found};
 use crate::command::{Outcome, Rejection, Resource};
-use crate::model::{Deployment, DeploymentId, EventKind, Phase};
+use crate::model::{Cause, Deployment, DeploymentId, EventKind, Phase};
+use crate::version::FORMAT_0_16;
 
 impl ApplyContext<'_> {
     pub(super) fn cancel(&mut self, id: DeploymentId) -> ApplyResult {
@@ -11,20 +12,25 @@ impl ApplyContext<'_> {
             self.state.deployments.get_mut(&id).ok_or_else(|| not_found(format!("deployment {id}")))?;
         match deployment.phase {
             Phase::Queued => {
+                self.reject_deployment(id);
                 self.end_deployment(id, Phase::Cancelled);
                 Ok(Outcome::Done(Resource::Deployment(id)))
             }
-            Phase::Watching if deployment.contracts_schema && deployment.command_instance.is_some() => {
-                Err(Rejection::Conflict {
-                    reason: format!(
-                        "deployment {id} cannot be cancelled any more: its release command removes parts of the database schema that the previous release needs"
-                    ),
-                })
+            // This stops the release command. The release stays, because the schema may be half removed.
+            Phase::Watching if deployment.is_irreversible() && self.version >= FORMAT_0_16 => {
+                self.fail(id, &Cause::Cancelled { actor });
+                Ok(Outcome::Done(Resource::Deployment(id)))
             }
+            Phase::Watching if deployment.is_irreversible() => Err(Rejection::Conflict {
+                reason: format!(
+                    "deployment {id} cannot be cancelled any more: its release command removes parts of the database schema that the previous release needs"
+                ),
+            }),
             Phase::Building | Phase::Releasing | Phase::Stepping | Phase::Watching
                 if deployment.cancelled_by.is_none() =>
             {
                 deployment.cancelled_by = Some(actor);
+                self.reject_deployment(id);
                 Ok(Outcome::Done(Resource::Deployment(id)))
             }
             Phase::Building | Phase::Releasing | Phase::Stepping | Phase::Watching | Phase::Reverting => {

@@ -3,15 +3,19 @@
 use super::ApplyContext;
 use crate::model::{
     Decision, DeploymentId, DesiredState, EnvironmentId, EventKind, Instance, InstanceGroup, InstanceId,
-    Millis, NodeId, ObservedState, Reason, ReleaseId,
+    Millis, NodeId, ObservedState, Reason, ReleaseId, ReleaseVerdict,
 };
 use crate::nodes::assignment::{drain_timeout, process_spec};
+use crate::rollout::strategy::limits;
 use crate::routing::acknowledged::withdrawn_everywhere;
+use crate::version::FORMAT_0_16;
 
 /// Maximum time to wait for a live node's edge to stop routing to an instance. After this, the drain proceeds
 /// anyway.
 pub(super) const WITHDRAWAL_TIMEOUT: Millis = 60_000;
 const HUNG_DRAIN_TIMEOUT: Millis = 5_000;
+/// The drain timeout of a failing release whose replacement cannot start beside it.
+const FAILING_DRAIN_TIMEOUT: Millis = 2_000;
 
 impl ApplyContext<'_> {
     pub(super) fn start(
@@ -56,7 +60,11 @@ impl ApplyContext<'_> {
             return;
         }
         instance.admitted = Some(index);
-        let (environment, node) = (instance.environment, instance.node);
+        let (environment, node, release) = (instance.environment, instance.node, instance.release);
+        // A watch period counts from the last instance that became healthy.
+        if self.state.environments.get(&environment).is_some_and(|e| e.current == Some(release)) {
+            self.extend_probation(environment);
+        }
         self.emit_to_deployment(environment, EventKind::Admitted { instance: id, node });
     }
 
@@ -80,10 +88,23 @@ impl ApplyContext<'_> {
         let timeout = release.map_or(0, |r| {
             process_spec(r, &instance.process).map_or(0, |process| drain_timeout(&r.spec, &process))
         });
+        let target = self
+            .state
+            .environments
+            .get(&instance.environment)
+            .and_then(|e| self.state.releases.get(&e.current?));
+        let blocks_rollback = release.zip(target).is_some_and(|(own, target)| {
+            own.id != target.id
+                && matches!(own.verdict, ReleaseVerdict::Failing { .. })
+                && (limits(&target.spec, &instance.process).surge == 0
+                    || limits(&own.spec, &instance.process).no_overlap)
+        });
         // Shorten a hung instance's timeout only if its health checks also fail. An instance that is only
         // briefly busy still passes them.
         let timeout = if instance.hung && instance.observed == ObservedState::Unready {
             timeout.min(HUNG_DRAIN_TIMEOUT)
+        } else if blocks_rollback {
+            timeout.min(FAILING_DRAIN_TIMEOUT)
         } else {
             timeout
         };
@@ -112,6 +133,7 @@ impl ApplyContext<'_> {
         };
         instance.desired = DesiredState::Stop;
         instance.withdrawn.get_or_insert(index);
+        instance.stopped_at = Some(self.state.clock).filter(|_| self.version >= FORMAT_0_16);
         instance.decisions.stopped = decision;
     }
 }

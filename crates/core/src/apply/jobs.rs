@@ -12,6 +12,7 @@ use crate::model::{
     InstanceId, Job, JobProblem, JobRun, Millis, NodeId, ObservedState, Phase, Reason, ReleaseId, RunEnd,
     RunOutcome, RunStart, job_process,
 };
+use crate::version::FORMAT_0_16;
 
 /// Number of runs that a job's history keeps.
 const MAX_RUNS: usize = 20;
@@ -32,6 +33,14 @@ impl ApplyContext<'_> {
                     return unchanged();
                 }
                 self.queue_scheduled_run(*environment, job, *due_at, *skipped_count);
+                done()
+            }
+            JobCommand::Rewind { environment, job } => {
+                let now = self.wall_time;
+                let Some(job) = self.job_mut(*environment, job).filter(|job| job.has_skipped(now)) else {
+                    return unchanged();
+                };
+                (job.handled_until, job.skipped_span) = (now, None);
                 done()
             }
             JobCommand::Control { project, environment, job: name, operation } => {
@@ -56,8 +65,16 @@ impl ApplyContext<'_> {
     }
 
     fn queue_scheduled_run(&mut self, id: EnvironmentId, name: &str, due_at: Millis, skipped_count: u64) {
+        let can_rewind = self.version >= FORMAT_0_16;
         let Some(job) = self.job_mut(id, name) else { return };
+        if can_rewind && skipped_count > 0 && due_at > job.handled_until.saturating_add(MAX_CLOCK_SKEW) {
+            job.skipped_span = Some((job.handled_until, due_at));
+        }
         job.handled_until = due_at;
+        // After a rewind, a due time can come a second time.
+        if can_rewind && job.runs.iter().any(|run| run.due_at == due_at && run.requested_by.is_none()) {
+            return;
+        }
         let replaced_run = job.runs.iter().find(|run| run.is_waiting() && run.requested_by.is_none());
         if let Some(run) = replaced_run.map(|run| run.number) {
             self.end_runs(id, name, &RunOutcome::Missed, |other| other.number == run);
@@ -93,7 +110,7 @@ impl ApplyContext<'_> {
             JobOperation::Resume => {
                 let is_ahead = job.handled_until > now.saturating_add(MAX_CLOCK_SKEW);
                 if is_ahead {
-                    job.handled_until = now;
+                    (job.handled_until, job.skipped_span) = (now, None);
                 }
                 job.paused_by.take().is_some() || is_ahead
             }

@@ -11,6 +11,7 @@ use crate::model::{
 };
 use crate::nodes::outage;
 use crate::routing::domains;
+use crate::version::FORMAT_0_16;
 
 impl ApplyContext<'_> {
     pub(super) fn apply_lifecycle(&mut self, request: &Lifecycle) -> ApplyResult {
@@ -148,6 +149,7 @@ impl ApplyContext<'_> {
             if let Some(environment) = self.state.environments.get_mut(&id) {
                 environment.scale.remove(&process);
             }
+            self.rescale_steps(id, &process);
             let spec = self.state.release(newest_release).and_then(|r| r.spec.processes.get(&process));
             if let Some(instances) = spec.map(|p| p.instances) {
                 self.emit(None, Some(id), EventKind::Scaled { process, instances });
@@ -210,12 +212,15 @@ impl ApplyContext<'_> {
         if !deployment.contracts_schema && !command.is_some_and(Instance::occupies_node) {
             return Ok(());
         }
-        let number = deployment.id.0;
+        let advice = if deployment.is_being_undone() {
+            "it is being rolled back, so try again in a moment".to_owned()
+        } else if deployment.is_irreversible() && self.version < FORMAT_0_16 {
+            "wait for the command to finish or time out".to_owned()
+        } else {
+            format!("wait for the command to finish, or use `temps deployments cancel {}`", deployment.id.0)
+        };
         Err(Rejection::Conflict {
-            reason: format!(
-                "deployment {} has an unfinished release command; wait for the command to finish, or use `temps deployments cancel {number}`",
-                deployment.id
-            ),
+            reason: format!("deployment {} has an unfinished release command; {advice}", deployment.id),
         })
     }
 

@@ -16,6 +16,7 @@ mod control;
 mod databases;
 mod degraded;
 mod domains;
+mod failures;
 mod instances;
 mod jobs;
 mod lifecycle;
@@ -31,10 +32,14 @@ mod reboot;
 mod recovery;
 mod report;
 mod repositories;
+mod rollback;
 mod secrets;
 mod settings;
+mod steps;
 mod validate;
+mod verdicts;
 mod volumes;
+mod waits;
 
 use crate::audit::parse_actor;
 use crate::command::{Command, Entry, LOG_FORMAT, Outcome, PendingPlan, Receipt, Rejection, Resource};
@@ -72,6 +77,7 @@ pub fn apply(state: &mut ClusterState, index: Index, entry: &Entry) -> Receipt {
     let is_upgrade = entry.version > version::current(state);
     let adopts_volumes =
         is_upgrade && entry.version >= version::VOLUMES_FORMAT && state.version < version::VOLUMES_FORMAT;
+    let adopts_verdicts = entry.version >= version::FORMAT_0_16 && !version::has_verdicts(state);
     crate::legacy_defaults::mark_existing(state, entry.version);
     if entry.version > version::FIRST_FORMAT {
         state.version = state.version.max(entry.version);
@@ -90,6 +96,9 @@ pub fn apply(state: &mut ClusterState, index: Index, entry: &Entry) -> Receipt {
     }
     if adopts_volumes {
         change.adopt_volumes();
+    }
+    if adopts_verdicts {
+        change.adopt_verdicts();
     }
     let outcome = change.run(&entry.command).unwrap_or_else(Outcome::Rejected);
     if matches!(outcome, Outcome::Done(_)) {

@@ -9,11 +9,11 @@ use std::collections::btree_map::Entry;
 use super::ApplyContext;
 use crate::model::{
     Cause, ClusterState, Deployment, DeploymentId, DeploymentKind, EnvironmentId, EventKind, InstanceId,
-    MILLION, Millis, NodeId, Outage,
+    MILLION, Millis, NodeId, Outage, TargetEvent,
 };
 use crate::nodes::{outage, reach};
 use crate::rollout::strategy;
-use crate::version::MACHINES_FORMAT;
+use crate::version::{FORMAT_0_16, MACHINES_FORMAT};
 
 /// Minimum interval between out-of-memory reports for one environment.
 const OOM_REPORT_INTERVAL: Millis = 10 * 60_000;
@@ -22,7 +22,8 @@ impl ApplyContext<'_> {
     /// Reports an environment as down if a failure has left one of its processes without instances. Previews
     /// are never reported, and databases have their own notifications.
     pub(super) fn check_outage(&mut self, id: EnvironmentId) {
-        if self.version < MACHINES_FORMAT || self.state.notifications.outages.contains_key(&id) {
+        let known = self.state.notifications.outages.get(&id);
+        if self.version < MACHINES_FORMAT || self.version < FORMAT_0_16 && known.is_some() {
             return;
         }
         let environment = self
@@ -30,9 +31,16 @@ impl ApplyContext<'_> {
             .environments
             .get(&id)
             .filter(|e| e.preview.is_none() && !self.state.databases.contains_key(&e.project));
-        let Some(process) = environment.and_then(|e| outage::missing_process(self.state, e)) else { return };
-        let event = EventKind::AppDown { process: process.to_owned() };
-        self.state.notifications.outages.insert(id, Outage { since: self.state.clock, until: None });
+        let missing = environment.into_iter().flat_map(|e| outage::missing_processes(self.state, e));
+        let is_new = |name: &&str| known.is_none_or(|outage| !outage.processes.contains_key(*name));
+        let names: Vec<_> = missing.filter(is_new).map(str::to_owned).collect();
+        let Some(process) = names.first().cloned() else { return };
+        let (event, since) = (EventKind::AppDown { process }, self.state.clock);
+        let outage =
+            self.state.notifications.outages.entry(id).or_insert(Outage { since, ..Outage::default() });
+        if self.version >= FORMAT_0_16 {
+            outage.processes.extend(names.into_iter().map(|name| (name, None)));
+        }
         self.emit(None, Some(id), event);
     }
 
@@ -65,13 +73,25 @@ impl ApplyContext<'_> {
             let is_down =
                 environment.volumes_lost.is_some() && !environment.status.is_active() || is_down(state, *id);
             outage.until = (!is_down).then(|| outage.until.unwrap_or(state.clock));
+            let missing = outage::missing_processes(state, environment);
+            for (name, until) in &mut outage.processes {
+                let is_serving = environment.status.is_active() && !missing.contains(&name.as_str());
+                *until = is_serving.then(|| until.unwrap_or(state.clock));
+            }
             is_down || state.instances_in(*id).any(|i| i.is_serving()) && environment.status.is_active()
         });
         self.state.notifications.outages = outages;
     }
 
     pub(super) fn report_recovered(&mut self, id: EnvironmentId) {
-        let Some(&Outage { since, until: Some(until) }) = self.state.notifications.outages.get(&id) else {
+        let Some(outage) = self.state.notifications.outages.get_mut(&id) else { return };
+        let Outage { since, until: Some(until), .. } = *outage else {
+            let first =
+                outage.processes.iter().filter_map(|(name, until)| Some(((*until)?, name.clone()))).min();
+            if let Some((_, process)) = first {
+                outage.processes.remove(&process);
+                self.emit_target_event(None, Some(id), TargetEvent::ProcessRecovered { process });
+            }
             return;
         };
         self.state.notifications.outages.remove(&id);

@@ -1,15 +1,16 @@
 //! Applies the planner's actions and moves deployments through their phases.
 
+use super::steps::steps_of;
 use super::{ApplyContext, ApplyResult, done};
 use crate::command::{Action, Rejection};
 use crate::model::{
     Cause, Deployment, DeploymentId, DeploymentKind, EnvironmentId, EnvironmentStatus, EventKind, Instance,
     InstanceDecisions, InstanceId, Millis, NodeId, Phase, Progress, RELEASE_PROCESS, Reason, ReleaseId,
-    SmallMap, Source, Step, Timings,
+    SmallMap, Source, Timings,
 };
+use crate::rollout::analysis::Analysis;
 use crate::rollout::schema::{self, Migration};
-use crate::rollout::{analysis, strategy};
-use crate::version::{COMPACT_FORMAT, TIMINGS_FORMAT};
+use crate::version::{COMPACT_FORMAT, FORMAT_0_16, TIMINGS_FORMAT};
 
 impl ApplyContext<'_> {
     pub(super) fn apply_plan(&mut self, revision: u64, actions: &[Action]) -> ApplyResult {
@@ -52,6 +53,9 @@ impl ApplyContext<'_> {
             Action::Revert { deployment, cause } => self.revert(*deployment, cause),
             Action::Fail { deployment, cause } => self.fail(*deployment, cause),
             Action::End { deployment, phase } => self.end_deployment(*deployment, *phase),
+            Action::Judge { release, verdict, cause } => _ = self.judge(*release, *verdict, cause.as_ref()),
+            Action::Retarget { from, to, change, cause } => _ = self.retarget(*from, *to, *change, cause),
+            Action::RecordWait { subject, record, report } => self.record_wait(subject, *record, report),
             Action::Sleep { environment } => self.put_preview_to_sleep(*environment),
             Action::Expire { environment } => self.expire_preview(*environment),
             Action::ExpireArchive { environment, release } => self.expire_archive(*environment, *release),
@@ -67,58 +71,14 @@ impl ApplyContext<'_> {
         }
     }
 
-    fn progress_mut(&mut self, deployment: DeploymentId, process: &str) -> Option<&mut Progress> {
-        self.state.deployments.get_mut(&deployment)?.progress.get_mut(process)
-    }
-
-    fn advance_step(&mut self, id: DeploymentId, process: &str) {
-        let had_hold = self.progress_mut(id, process).is_some_and(|p| p.hold_until.is_some());
-        if had_hold {
-            self.emit_analysis(id);
-        }
-        let Some(progress) = self.progress_mut(id, process) else { return };
-        progress.current_step = (progress.current_step + 1).min(progress.steps.len());
-        progress.hold_until = None;
-        let Some(step) = progress.steps.get(progress.current_step).copied() else { return };
-        let previous_weight =
-            progress.current_step.checked_sub(1).and_then(|i| progress.steps.get(i)?.weight);
-        // If the step has a hold time, the traffic-share event is emitted later, when the hold starts.
-        if step.hold == 0 && step.weight != previous_weight {
-            self.emit_traffic_share(id, step);
-        }
-    }
-
-    /// Starts the hold time of a step that has reached its target instance counts. Extends the deployment's
-    /// deadline to cover the hold.
-    fn start_hold(&mut self, id: DeploymentId, process: &str) {
-        let clock = self.state.clock;
-        let Some(progress) = self.progress_mut(id, process) else { return };
-        let Some(step) = progress.steps.get(progress.current_step).copied() else { return };
-        let hold_end = clock.saturating_add(step.hold);
-        progress.hold_until = Some(hold_end);
-        if let Some(deployment) = self.state.deployments.get(&id) {
-            let timeout = self.phase_timeout(deployment.to, Phase::Stepping);
-            if let Some(deployment) = self.state.deployments.get_mut(&id).filter(|d| d.deadline.is_some()) {
-                deployment.deadline = deployment.deadline.max(Some(hold_end.saturating_add(timeout)));
-            }
-        }
-        self.emit_traffic_share(id, step);
-    }
-
-    fn emit_traffic_share(&mut self, id: DeploymentId, step: Step) {
-        let environment = self.state.deployments.get(&id).map(|d| d.environment);
-        if let Some(percent) = step.weight {
-            self.emit(Some(id), environment, EventKind::TrafficShifted { percent, hold: step.hold });
-        }
-    }
-
     /// Emits an event with the release's traffic analysis, if the release serves HTTP and any traffic was
     /// reported.
-    fn emit_analysis(&mut self, id: DeploymentId) {
+    pub(super) fn emit_analysis(&mut self, id: DeploymentId) {
         let Some(deployment) = self.state.deployments.get(&id) else { return };
         let Some(release) = self.state.releases.get(&deployment.to) else { return };
         if deployment.traffic.has_reports() && release.spec.processes.values().any(|p| p.http) {
-            let finding = analysis::evaluate(deployment, &release.spec.rollback, self.state.clock);
+            let finding =
+                Analysis::of_deployment(deployment, &release.spec.rollback).evaluate(self.state.clock);
             let environment = deployment.environment;
             self.emit(Some(id), Some(environment), EventKind::Analyzed { finding: Box::new(finding) });
         }
@@ -161,6 +121,7 @@ impl ApplyContext<'_> {
             deployment.contracts_schema = migration == Ok(Migration::AfterRollout);
             deployment.build_failure = migration.err().map(|reason| Box::new(Cause::Schema { reason }));
         }
+        self.begin_analysis(id);
         self.record_expected_downtime(id);
         self.enter_next_phase(id);
     }
@@ -185,19 +146,12 @@ impl ApplyContext<'_> {
         } else if needs_release_command {
             Phase::Releasing
         } else {
-            // Rollbacks skip weighted traffic steps.
-            let allows_weights = deployment.kind == DeploymentKind::Deploy;
-            for (process, p) in &spec.processes {
+            for process in spec.processes.keys() {
                 let desired_count = environment.instance_count(spec, process);
                 let is_old = |i: &&Instance| i.is_active() && i.release != deployment.to;
                 let old_count = self.state.instances_of(environment.id, process).filter(is_old).count();
                 let old_count = u32::try_from(old_count).unwrap_or(u32::MAX);
-                let limits = strategy::limits(spec, process);
-                let is_weighted = allows_weights && p.http;
-                let mut steps = strategy::steps(&spec.deploy, limits, is_weighted, old_count, desired_count);
-                if spec.rollback.warm {
-                    steps = strategy::keep_warm(steps, limits, is_weighted, old_count);
-                }
+                let steps = steps_of(deployment, spec, process, old_count, desired_count);
                 progress.insert(process.clone(), Progress { steps, current_step: 0, hold_until: None });
             }
             Phase::Stepping
@@ -361,7 +315,7 @@ impl ApplyContext<'_> {
 
     /// Marks a deployment as failed because its final release command, which contracts the database schema,
     /// failed. The new release stays live, because the previous release may no longer work.
-    fn fail(&mut self, id: DeploymentId, cause: &Cause) {
+    pub(super) fn fail(&mut self, id: DeploymentId, cause: &Cause) {
         let Some(deployment) = self.state.deployments.get_mut(&id) else { return };
         if deployment.phase != Phase::Watching || !deployment.contracts_schema {
             return;
@@ -369,19 +323,17 @@ impl ApplyContext<'_> {
         let cause = Box::new(cause.clone());
         deployment.cause = Some(cause.clone());
         let (environment, to) = (deployment.environment, deployment.to);
-        if let Some(environment) = self.state.environments.get_mut(&environment) {
-            environment.current = Some(to);
+        deployment.is_kept = self.version >= FORMAT_0_16;
+        // A command that is interrupted may have removed what the previous release needs.
+        let command = deployment.command_instance.and_then(|id| self.state.instances.get(&id));
+        if deployment.is_kept
+            && command.is_some_and(|i| i.exit.as_ref().is_none_or(|exit| exit.external_cause))
+        {
+            self.record_schema(id);
         }
+        self.make_current(id);
         self.emit(Some(id), Some(environment), EventKind::Failed { cause, release: to });
         self.end_deployment(id, Phase::Failed);
-    }
-
-    /// Resets the crash backoff, so that earlier failures do not delay a new attempt.
-    pub(super) fn reset_backoff(&mut self, environment: EnvironmentId) {
-        if let Some(environment) = self.state.environments.get_mut(&environment) {
-            environment.crashes = 0;
-            environment.backoff_until = 0;
-        }
     }
 
     pub(super) fn end_deployment(&mut self, id: DeploymentId, phase: Phase) {
@@ -395,20 +347,20 @@ impl ApplyContext<'_> {
             self.emit_analysis(id);
         }
         let phase = if succeeded && self.fail_if_unserved(id) { Phase::Failed } else { phase };
+        if succeeded {
+            self.make_current(id);
+        }
         let Some(deployment) = self.state.deployments.get_mut(&id) else { return };
         deployment.phase = phase;
         deployment.ended_at = Some(clock);
         deployment.deadline = None;
         deployment.unstored_image = None;
-        let (environment, to, errors) = (deployment.environment, deployment.to, error_count(deployment));
+        let (environment, errors) = (deployment.environment, error_count(deployment));
         if version >= COMPACT_FORMAT {
             deployment.traffic.compact();
         }
         if succeeded && deployment.contracts_schema {
             self.record_schema(id);
-        }
-        if succeeded && let Some(environment) = self.state.environments.get_mut(&environment) {
-            environment.current = Some(to);
         }
         self.reset_backoff(environment);
         self.retire_archives(environment);

@@ -4,16 +4,14 @@ use std::sync::Arc;
 
 use super::{ApplyContext, ApplyResult, done, not_found, unchanged};
 use crate::command::Observation;
+use crate::databases::failover;
 use crate::model::{
-    DesiredState, Endpoint, EnvironmentId, EventKind, Exit, Index, Instance, InstanceId, Millis, NodeId,
+    DesiredState, Endpoint, EnvironmentId, EventKind, Evidence, Exit, Index, Instance, InstanceId, NodeId,
     ObservedState, Phase, RELEASE_PROCESS, TrafficStats,
 };
-use crate::rollout::analysis;
+use crate::rollout::analysis::{self, Analysis};
 use crate::routing::acknowledged::withdrawn_everywhere;
-
-/// Initial restart delay for an instance that crashes outside a deployment. Doubles with each further crash.
-const INITIAL_BACKOFF: Millis = 1_000;
-const MAX_BACKOFF: Millis = 60_000;
+use crate::version::FORMAT_0_16;
 
 /// Borrowed fields of [`Observation::Instance`].
 struct InstanceReport<'a> {
@@ -222,7 +220,7 @@ impl ApplyContext<'_> {
                         environment,
                         EventKind::Unhealthy { instance: id, node, last_check },
                     );
-                    self.back_off(environment);
+                    self.back_off(id);
                     self.on_instance_failure(environment);
                 }
             }
@@ -271,6 +269,7 @@ impl ApplyContext<'_> {
         let (environment, release) = (instance.environment, instance.release);
         self.emit_to_deployment(environment, EventKind::Healthy { instance: id, node, attempts });
         self.request_archive(id);
+        self.record_successful_start(id);
         let timeout = self.state.releases.get(&release).map_or(0, |r| r.spec.deploy.deadline);
         let deadline = self.state.clock.saturating_add(timeout);
         let deployment = self.state.active_deployment_mut(environment);
@@ -279,55 +278,56 @@ impl ApplyContext<'_> {
         }
     }
 
-    fn record_crash(&mut self, id: InstanceId, node: NodeId, exit: Option<&Exit>) {
-        let Some(instance) = self.state.instances.get(&id) else { return };
-        let (environment, was_ready, deployment) =
-            (instance.environment, instance.was_ready, instance.deployment);
-        let exit_reason = exit.map_or_else(|| "unknown".to_owned(), Exit::describe);
-        self.emit_to_deployment(environment, EventKind::Crashed { instance: id, node, exit_reason });
-        if exit.is_some_and(|exit| exit.oom) {
-            self.report_out_of_memory(environment, id, node);
+    fn record_traffic(&mut self, node: NodeId, id: EnvironmentId, report: &TrafficStats) -> bool {
+        let is_excused = self.version >= FORMAT_0_16 && failover::affects(self.state, id, self.state.clock);
+        let results = [
+            self.record_deployment_traffic(node, id, report),
+            self.record_probation_traffic(node, id, report),
+        ];
+        let is_changed = results.contains(&Some(true));
+        if is_changed && is_excused {
+            self.discard_evidence(id);
         }
-        self.on_instance_failure(environment);
-        if exit.is_some_and(|exit| exit.external_cause) {
-            return;
-        }
-        let active_deployment = self.state.active_deployment_mut(environment);
-        match active_deployment {
-            Some(active_deployment)
-                if Some(active_deployment.id) == deployment
-                    && active_deployment.phase != Phase::Reverting =>
-            {
-                active_deployment.crashes += u32::from(was_ready);
-            }
-            Some(_) | None => self.back_off(environment),
-        }
+        is_changed
     }
 
-    /// Delays restarts if instances fail repeatedly outside a deployment. A minute without failures resets
-    /// the backoff.
-    fn back_off(&mut self, environment: EnvironmentId) {
-        let clock = self.state.clock;
-        let Some(env) = self.state.environments.get_mut(&environment) else { return };
-        if clock > env.backoff_until.saturating_add(MAX_BACKOFF) {
-            env.crashes = 0;
-        }
-        let delay = INITIAL_BACKOFF.saturating_mul(1 << env.crashes.min(16)).min(MAX_BACKOFF);
-        // The first failure after a backoff reset causes an immediate restart.
-        env.backoff_until = if env.crashes == 0 { clock } else { clock.saturating_add(delay) };
-        env.crashes += 1;
-    }
-
-    fn record_traffic(&mut self, node: NodeId, environment: EnvironmentId, report: &TrafficStats) -> bool {
-        let clock = self.state.clock;
-        let Some(deployment) = self.state.active_deployment(environment) else { return false };
-        let Some(rules) = self.state.releases.get(&deployment.to).map(|r| r.spec.rollback.clone()) else {
-            return false;
-        };
-        let Some(deployment) = self.state.active_deployment_mut(environment) else { return false };
+    fn record_deployment_traffic(
+        &mut self,
+        node: NodeId,
+        id: EnvironmentId,
+        report: &TrafficStats,
+    ) -> Option<bool> {
+        let deployment = self.state.active_deployment(id)?.id;
+        let deployment = self.state.deployments.get_mut(&deployment)?;
+        let rules = &self.state.releases.get(&deployment.to)?.spec.rollback;
         let had_reports = deployment.traffic.has_reports();
         let delta = deployment.traffic.report(node, report);
-        analysis::record(deployment, &rules, &delta, clock);
-        !had_reports || delta != TrafficStats::default()
+        analysis::record(deployment, rules, &delta, self.state.clock);
+        Some(!had_reports || delta != TrafficStats::default())
+    }
+
+    fn record_probation_traffic(
+        &mut self,
+        node: NodeId,
+        id: EnvironmentId,
+        report: &TrafficStats,
+    ) -> Option<bool> {
+        let current = self.state.environments.get(&id).filter(|e| e.probation.is_some())?.current?;
+        let release = self.state.releases.get(&current)?;
+        let probation = self.state.environments.get_mut(&id)?.probation.as_mut()?;
+        let delta = probation.traffic.report(node, report);
+        probation.evidence =
+            Analysis::of_probation(probation, release).evidence_with(&delta, self.state.clock);
+        Some(delta != TrafficStats::default())
+    }
+
+    /// Forgets the failures that a database's failover may have caused.
+    fn discard_evidence(&mut self, id: EnvironmentId) -> Option<()> {
+        if self.state.active_deployment(id).is_some_and(|d| !analysis::has_control_group(self.state, d)) {
+            self.state.active_deployment_mut(id)?.evidence = Evidence::tolerating_blips();
+        }
+        self.extend_probation(id)?;
+        self.state.environments.get_mut(&id)?.probation.as_mut()?.evidence = Evidence::tolerating_blips();
+        Some(())
     }
 }

@@ -6,8 +6,8 @@ use super::{ApplyContext, ApplyResult, done, invalid, not_found, previews, secre
 use crate::command::{Outcome, Rejection, Resource, SettingsChange};
 use crate::model::{
     Artifact, CanaryStep, Deployment, DeploymentId, DeploymentKind, Environment, EventKind, Millis,
-    OverriddenValues, Phase, Release, ReleaseId, Setting, Settings, SettingsChanged, Source, Spec, Strategy,
-    Value,
+    OverriddenValues, Phase, Release, ReleaseId, ReleaseVerdict, Setting, Settings, SettingsChanged, Source,
+    Spec, Strategy, Value,
 };
 use crate::version::ISOLATION_FORMAT;
 
@@ -115,6 +115,8 @@ impl ApplyContext<'_> {
             variables,
             files,
             created_at: 0,
+            verdict: ReleaseVerdict::Unproven,
+            copy_of: None,
         };
         // A repeated request returns the existing deployment.
         let deployment =

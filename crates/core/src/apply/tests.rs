@@ -6,7 +6,7 @@ use crate::command::{
 };
 use crate::model::{
     Artifact, ClusterState, DeploymentId, Exit, Health, InstanceId, Maintenance, NodeId, ObservedState,
-    Phase, ProcessSpec, Redacted, Source, Spec, Variables,
+    Phase, ProcessSpec, Redacted, ReleaseVerdict, Source, Spec, Variables,
 };
 use crate::nodes::assignment::{Assignment, AssignmentUpdater, assignment};
 use crate::routing::table_builder::TableBuilder;
@@ -91,6 +91,8 @@ impl Cluster {
     fn succeed(&mut self, command: Command) -> DeploymentId {
         let Resource::Deployment(deployment) = self.write_ok(command) else { panic!("no deployment") };
         self.apply_action(Action::Begin { deployment });
+        let release = self.state.deployments[&deployment].to;
+        self.apply_action(Action::Judge { release, verdict: ReleaseVerdict::Good, cause: None });
         self.apply_action(Action::End { deployment, phase: Phase::Succeeded });
         deployment
     }

@@ -5,6 +5,7 @@ use serde::{Deserialize, Serialize};
 use super::DatabaseStep;
 use crate::model::{
     Cause, DeploymentId, EnvironmentId, InstanceId, NodeId, Phase, ProjectId, Reason, ReleaseId,
+    ReleaseVerdict, TargetChange, WaitRecord, WaitSubject,
 };
 
 /// One decision of the planner.
@@ -63,6 +64,17 @@ pub enum Action {
         deployment: DeploymentId,
         /// The deployment's final phase.
         phase: Phase,
+    },
+    /// Records a verdict. `Good` ends the release's probation.
+    Judge { release: ReleaseId, verdict: ReleaseVerdict, cause: Option<Cause> },
+    /// Makes `to` the current release, on probation, because `from` has failed.
+    Retarget { from: ReleaseId, to: ReleaseId, change: TargetChange, cause: Cause },
+    /// Stores or deletes the record of a wait.
+    RecordWait {
+        subject: WaitSubject,
+        record: Option<WaitRecord>,
+        /// The lines of the notification that is due, if any. For a problem that has ended, only its subject.
+        report: Vec<String>,
     },
     /// Puts an idle preview to sleep. The preview runs no instances until it receives a request.
     Sleep { environment: EnvironmentId },

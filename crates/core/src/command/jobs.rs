@@ -19,6 +19,8 @@ pub enum JobCommand {
         /// Number of due times between the two. A large number may be too low.
         skipped_count: u64,
     },
+    /// Continues a schedule from now, if [a wrong clock has skipped](crate::model::Job::has_skipped) the present.
+    Rewind { environment: EnvironmentId, job: String },
     /// A user's request.
     Control { project: String, environment: String, job: String, operation: JobOperation },
 }

@@ -14,8 +14,8 @@ use super::{
 };
 use crate::model::{BackupTarget, DatabasePart, DeploymentId};
 use crate::version::{
-    ASSETS_FORMAT, DATABASES_FORMAT, FIRST_FORMAT, JOBS_FORMAT, LIFECYCLE_FORMAT, MACHINES_FORMAT,
-    PREVIEWS_FORMAT, RECOVERY_FORMAT, REFS_FORMAT, SECRETS_FORMAT, VOLUMES_FORMAT,
+    ASSETS_FORMAT, DATABASES_FORMAT, FIRST_FORMAT, FORMAT_0_16, JOBS_FORMAT, LIFECYCLE_FORMAT,
+    MACHINES_FORMAT, PREVIEWS_FORMAT, RECOVERY_FORMAT, REFS_FORMAT, SECRETS_FORMAT, VOLUMES_FORMAT,
 };
 
 pub(crate) struct Properties<'a> {
@@ -160,6 +160,7 @@ fn row(command: &Command) -> Row<'_> {
         Command::RecordRefs(_) | Command::Notify(NotifyCommand::Refused { .. }) => {
             (REFS_FORMAT, Valid, ByKey, Unguarded)
         }
+        Command::Jobs(JobCommand::Rewind { .. }) => (FORMAT_0_16, Stale, ByKey, Unguarded),
         Command::Jobs(
             JobCommand::Due { .. }
             | JobCommand::Control {

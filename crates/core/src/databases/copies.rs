@@ -1,19 +1,16 @@
 //! Which copies of a database may lead, stop or leave.
 
 use super::{DatabaseView, patroni};
-use crate::model::{
-    ClusterState, CopyId, CopyStatus, DatabasePart, InstanceGroup, Node, NodeId, RuntimeKind,
-};
+use crate::model::{ClusterState, CopyId, CopyStatus, DatabasePart, InstanceGroup, Node, NodeId};
 use crate::nodes::capacity;
+use crate::nodes::eligibility::{Purpose, Workload};
 
 /// A standby that is further behind would hold up commits if it became the synchronous one.
 const MAX_CANDIDATE_LAG: u64 = 64 << 20;
 
 /// Returns the nodes that accept new containers.
 pub(crate) fn available_nodes(state: &ClusterState) -> impl Iterator<Item = &Node> {
-    state.up_nodes().filter(|n| {
-        n.can_run(RuntimeKind::Docker) && !n.cordoned && !n.unreachable && n.facts.problem.is_none()
-    })
+    state.nodes.values().filter(|n| Workload::CONTAINER.fits(n, Purpose::Start) && !n.unreachable)
 }
 
 impl<'a> DatabaseView<'a> {
@@ -95,8 +92,9 @@ impl<'a> DatabaseView<'a> {
                 .filter(|other| other.facts.labels.get("zone") == zone);
             (!fits, in_zone.count(), state.instances.count(InstanceGroup::ByNode(n.id)), n.id)
         };
+        let workload = Workload { artifact: Some(artifact), ..Workload::CONTAINER };
         available_nodes(state)
-            .filter(|n| n.matches_arch(artifact) && !is_excluded(n.id))
+            .filter(|n| workload.fits(n, Purpose::Start) && !is_excluded(n.id))
             .min_by_key(rank)
             .map(|n| n.id)
     }

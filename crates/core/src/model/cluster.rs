@@ -33,7 +33,9 @@ use super::shared_map::SharedMap;
 use super::spec::{Spec, Variables};
 use super::tls::Tls;
 use super::users::{Grant, Users};
+use super::verdict::{Probation, ProcessFailures, ReleaseVerdict};
 use super::volume::VolumeSet;
+use super::wait::{WaitRecord, WaitSubject};
 use crate::command::Receipt;
 use crate::nodes::retention::DerivedState;
 
@@ -103,7 +105,7 @@ pub struct Environment {
     pub label: Option<String>,
     #[serde(rename = "standing", default, skip_serializing_if = "EnvironmentStatus::is_active")]
     pub status: EnvironmentStatus,
-    /// The release of the last successful deployment.
+    /// The release that should run, unless a deployment is replacing it.
     pub current: Option<ReleaseId>,
     /// Variables for the next release. They override those in `temps.toml`.
     pub variables: Variables,
@@ -115,11 +117,16 @@ pub struct Environment {
     pub settings: Settings,
     /// Instance counts by process that override the release's counts.
     pub scale: BTreeMap<String, u32>,
-    /// Number of instance crashes outside deployments since the last crash-free period. Determines the
-    /// restart backoff.
+    /// Before log format 21, the number of recent failures of all processes together.
     pub crashes: u32,
-    /// No instance starts before this time, on the cluster clock.
+    /// Before log format 21, the time on the cluster clock before which no instance starts.
     pub backoff_until: Millis,
+    /// Determines the restart backoff of each process, and the nodes that it avoids.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub failures: Vec<ProcessFailures>,
+    /// Set until the current release has passed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub probation: Option<Box<Probation>>,
     /// The node that holds the environment's volumes, if it has any. All instances run there.
     #[serde(rename = "home", default)]
     pub volume_node: Option<NodeId>,
@@ -168,6 +175,11 @@ pub struct Release {
     pub files: Variables,
     /// Creation time, on the cluster clock.
     pub created_at: Millis,
+    #[serde(default, skip_serializing_if = "super::is_default")]
+    pub verdict: ReleaseVerdict,
+    /// The release that a rollback copied to give it the current database links.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub copy_of: Option<ReleaseId>,
 }
 
 impl Release {
@@ -290,6 +302,8 @@ pub struct ClusterState {
     /// Public addresses that point to the serving nodes, keyed by IP address or DNS name.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub addresses: BTreeMap<String, PublicAddress>,
+    #[serde(default, skip_serializing_if = "SharedMap::is_empty")]
+    pub waits: SharedMap<WaitSubject, WaitRecord>,
     /// The cluster's generation, which advances with each recovery.
     #[serde(default, skip_serializing_if = "Era::is_first")]
     pub era: Era,

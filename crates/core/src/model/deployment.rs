@@ -284,7 +284,7 @@ pub struct Deployment {
     pub id: DeploymentId,
     pub environment: EnvironmentId,
     pub kind: DeploymentKind,
-    /// The release that was live when the deployment started.
+    /// The release that a rollback restores. It was live when the deployment started, unless that one has failed.
     pub from: Option<ReleaseId>,
     /// The release being deployed.
     pub to: ReleaseId,
@@ -339,6 +339,9 @@ pub struct Deployment {
     /// instances stop before new ones start.
     #[serde(rename = "has_gap", default, skip_serializing_if = "super::is_default")]
     pub expects_downtime: bool,
+    /// Whether the release became the current one although the deployment did not succeed.
+    #[serde(default, skip_serializing_if = "super::is_default")]
+    pub is_kept: bool,
 }
 
 impl Deployment {
@@ -346,7 +349,23 @@ impl Deployment {
     #[must_use]
     pub fn took_effect(&self) -> bool {
         let is_unserved = matches!(self.cause.as_deref(), Some(Cause::Unserved { .. }));
-        self.phase == Phase::Succeeded || self.phase == Phase::Failed && is_unserved
+        self.phase == Phase::Succeeded || self.phase == Phase::Failed && is_unserved || self.is_kept
+    }
+
+    #[must_use]
+    pub fn is_rollback(&self) -> bool {
+        matches!(self.kind, DeploymentKind::Rollback { .. })
+    }
+
+    /// Returns whether a release command has begun to remove parts of the schema, which no rollback can undo.
+    #[must_use]
+    pub fn is_irreversible(&self) -> bool {
+        self.contracts_schema && self.command_instance.is_some()
+    }
+
+    /// Returns whether the deployment is being rolled back or is about to be, so that cancelling it changes nothing.
+    pub(crate) fn is_being_undone(&self) -> bool {
+        self.phase == Phase::Reverting || self.cancelled_by.is_some() && !self.is_irreversible()
     }
 
     /// Creates a queued deployment. The requester is left empty, and the creation time is 0.
@@ -379,6 +398,7 @@ impl Deployment {
             traffic: DeploymentTraffic::default(),
             evidence: Evidence::default(),
             expects_downtime: false,
+            is_kept: false,
         }
     }
 

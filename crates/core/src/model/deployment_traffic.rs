@@ -44,6 +44,12 @@ impl DeploymentTraffic {
         report.since(Some(&previous))
     }
 
+    /// Counts from the latest reports on. The baseline stays.
+    pub(crate) fn restart(&mut self) {
+        self.at_start = self.latest.clone();
+        (self.from_exited_edges, self.at_watch_start) = (SmallMap::default(), None);
+    }
+
     /// Records the totals at the start of the watch period.
     pub(crate) fn mark_watch_start(&mut self) {
         self.at_watch_start = Some(self.by_node());

@@ -4,12 +4,14 @@ mod database;
 mod describe;
 mod machine;
 mod properties;
+mod target;
 
 use serde::{Deserialize, Serialize};
 
 pub use self::database::DatabaseEvent;
 pub use self::machine::MachineEvent;
 pub use self::properties::{EventProperties, EventSubject};
+pub use self::target::TargetEvent;
 use super::deployment::{Cause, Phase};
 use super::finding::Finding;
 use super::id::{DeploymentId, EnvironmentId, Index, InstanceId, Millis, NodeId, ReleaseId};
@@ -283,6 +285,9 @@ pub enum EventKind {
     },
     Database {
         change: DatabaseEvent,
+    },
+    Target {
+        change: Box<TargetEvent>,
     },
     /// The deployment finished.
     Ended {

@@ -13,7 +13,7 @@ use super::traffic::is_zero;
 
 /// Length of one sample, equal to the interval between an edge's reports.
 const SAMPLE_INTERVAL: Millis = 1_000;
-/// A sample is considered complete this long after it ends, because all nodes should have reported by then.
+/// Before log format 21, a sample is scored this long after it ends.
 const REPORT_DELAY: Millis = 2_000;
 /// A score at or above this threshold is a breach. Measured in thousandths of a failed request.
 const BREACH_THRESHOLD: u64 = 10_000;
@@ -21,6 +21,13 @@ const BREACH_THRESHOLD: u64 = 10_000;
 const MAX_POINTS_PER_SAMPLE: u64 = 4_000;
 /// Scores are capped so that they fall back quickly if both releases turn out to be failing.
 const MAX_POINTS: u64 = 20_000;
+/// A score at or above this makes a release suspect.
+const SUSPECT_POINTS: u64 = 3_000;
+/// How long a release must have been suspect before its score can be a breach. It exceeds a blip of five seconds by
+/// the time in which the nodes report it.
+const BLIP_TIME: Millis = 7_000;
+/// Failures have ended once so many requests have succeeded in a row that this many should have failed.
+const MISSING_FAILURES: u64 = 10;
 /// A rate of 100%, in parts per million.
 pub const MILLION: u64 = 1_000_000;
 
@@ -92,6 +99,12 @@ pub struct Score {
     /// Request totals since the score last rose above 0.
     #[serde(rename = "seen")]
     pub observed: RatioPair,
+    /// When the release became suspect, on the cluster clock.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub suspect_since: Option<Millis>,
+    /// Number of requests since the last sample that exceeded the allowed rate.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub good_requests: u64,
 }
 
 impl Score {
@@ -108,6 +121,28 @@ impl Score {
         }
         self.points = points.min(self.points.saturating_add(MAX_POINTS_PER_SAMPLE)).min(MAX_POINTS);
         self.observed.add(pair);
+    }
+
+    /// Keeps the score below a breach while the failures are young, and once they have ended. It stays high, so failures
+    /// that continue or return are a breach at once.
+    fn allow_for_blip(&mut self, sample_start: Millis, sample: Ratio, allowed_rate: u64) {
+        let is_good = sample.rate() <= allowed_rate.min(self.observed.new.rate() / 2);
+        self.good_requests = if is_good { self.good_requests.saturating_add(sample.total) } else { 0 };
+        if self.points < SUSPECT_POINTS {
+            self.suspect_since = None;
+            return;
+        }
+        let since = *self.suspect_since.get_or_insert(sample_start);
+        if sample_start < since.saturating_add(BLIP_TIME) || !self.is_suspect() {
+            self.points = self.points.min(BREACH_THRESHOLD - SUSPECT_POINTS);
+        }
+    }
+
+    /// Returns whether there are failures that may still become a breach.
+    fn is_suspect(&self) -> bool {
+        let Ratio { count, total } = self.observed.new;
+        let rate = Ratio { count, total: total.saturating_sub(self.good_requests) }.rate();
+        self.suspect_since.is_some() && self.good_requests.saturating_mul(rate) < MISSING_FAILURES * MILLION
     }
 
     /// Returns whether the new release has exceeded `limit` (in parts per million) for long enough to count
@@ -134,6 +169,9 @@ pub struct Evidence {
     /// See [`TrafficSample::regressed`].
     #[serde(default, skip_serializing_if = "Score::is_empty")]
     pub regressed: Score,
+    /// False for deployments that began before log format 21, where three seconds of failures are a breach.
+    #[serde(default, skip_serializing_if = "super::is_default")]
+    pub tolerates_blips: bool,
 }
 
 /// Allowed rates for the new release, in parts per million. `None` means unlimited.
@@ -148,6 +186,29 @@ pub struct AllowedRates {
 }
 
 impl Evidence {
+    pub(crate) fn tolerating_blips() -> Self {
+        Self { tolerates_blips: true, ..Self::default() }
+    }
+
+    /// Returns the evidence without the failures of the previous release, which then excuse nothing.
+    pub(crate) fn without_old_release(&self) -> Self {
+        let mut evidence = self.clone();
+        let samples = evidence.pending_samples.iter_mut().flat_map(|s| [&mut s.failing, &mut s.slow]);
+        for pair in samples.chain([&mut evidence.failing.observed, &mut evidence.slow.observed]) {
+            pair.old = Ratio::default();
+        }
+        evidence
+    }
+
+    pub(crate) fn is_suspect(&self) -> bool {
+        [self.failing, self.slow, self.regressed].iter().any(Score::is_suspect)
+    }
+
+    fn complete_at(&self, sample: &TrafficSample) -> Millis {
+        let delay = if self.tolerates_blips { 0 } else { REPORT_DELAY };
+        sample.started_at.saturating_add(SAMPLE_INTERVAL + delay)
+    }
+
     /// Adds one node's latest counts to the current sample.
     pub(crate) fn record(&mut self, now: Millis, failing: RatioPair, slow: RatioPair, regressed: u64) {
         let started_at = now - now % SAMPLE_INTERVAL;
@@ -164,7 +225,7 @@ impl Evidence {
     /// Adds complete samples to the scores and removes them from `pending_samples`.
     pub(crate) fn update_scores(&mut self, now: Millis, allowed: AllowedRates) {
         let complete_count =
-            self.pending_samples.iter().take_while(|sample| is_complete(sample, now)).count();
+            self.pending_samples.iter().take_while(|sample| now >= self.complete_at(sample)).count();
         for sample in self.pending_samples.drain(..complete_count) {
             let regression_ratios = RatioPair {
                 new: Ratio { count: sample.regressed, ..sample.failing.new },
@@ -176,7 +237,12 @@ impl Evidence {
                 (&mut self.slow, sample.slow, allowed.slow),
             ] {
                 match allowed_rate {
-                    Some(allowed_rate) => score.add(sample.started_at, pair, allowed_rate),
+                    Some(allowed_rate) => {
+                        score.add(sample.started_at, pair, allowed_rate);
+                        if self.tolerates_blips {
+                            score.allow_for_blip(sample.started_at, pair.new, allowed_rate);
+                        }
+                    }
                     None => *score = Score::default(),
                 }
             }
@@ -191,12 +257,6 @@ impl Evidence {
     /// Returns when the oldest pending sample becomes complete.
     #[must_use]
     pub fn next_update_at(&self) -> Option<Millis> {
-        self.pending_samples
-            .first()
-            .map(|sample| sample.started_at.saturating_add(SAMPLE_INTERVAL + REPORT_DELAY))
+        self.pending_samples.first().map(|sample| self.complete_at(sample))
     }
-}
-
-fn is_complete(sample: &TrafficSample, now: Millis) -> bool {
-    now >= sample.started_at.saturating_add(SAMPLE_INTERVAL + REPORT_DELAY)
 }

@@ -170,6 +170,12 @@ pub struct Instance {
     /// evenly.
     #[serde(default, skip_serializing_if = "is_default")]
     pub rebalanced: bool,
+    /// Whether the instance failed to start while a linked database was failing over.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub excused: bool,
+    /// When the instance was told to stop, on the cluster clock.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub stopped_at: Option<Millis>,
 }
 
 impl Instance {
@@ -211,6 +217,8 @@ impl Instance {
             decisions: InstanceDecisions::default(),
             hung: false,
             rebalanced: false,
+            excused: false,
+            stopped_at: None,
         }
     }
 
@@ -249,6 +257,12 @@ impl Instance {
             DesiredState::Stop | DesiredState::Gone => None,
         };
         index.filter(|_| self.occupies_node())
+    }
+
+    /// Returns whether the instance should run, but fails its health check.
+    #[must_use]
+    pub fn is_unhealthy(&self) -> bool {
+        self.is_active() && self.observed == ObservedState::Unready
     }
 
     /// Returns whether the instance is healthy and in the routing tables.

@@ -40,6 +40,9 @@ pub struct Job {
     pub schedule: Option<CronSchedule>,
     /// No due time up to this wall-clock time will be accepted.
     pub handled_until: Millis,
+    /// The last long span of wall-clock time that `handled_until` passed without a run.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub skipped_span: Option<(Millis, Millis)>,
     pub paused_by: Option<String>,
     /// The newest runs, oldest first.
     pub runs: Vec<JobRun>,
@@ -105,6 +108,14 @@ pub fn job_of_process(process: &str) -> Option<&str> {
 }
 
 impl Job {
+    /// Whether a leader whose clock was far ahead has skipped the wall-clock time `now`. Continuing from there repeats
+    /// nothing, unlike continuing from any time that a clock which is behind may show.
+    #[must_use]
+    pub fn has_skipped(&self, now: Millis) -> bool {
+        self.skipped_span
+            .is_some_and(|(from, to)| from <= now && now.saturating_add(crate::apply::MAX_CLOCK_SKEW) < to)
+    }
+
     /// Returns the oldest run that is waiting or running.
     #[must_use]
     pub fn open_run(&self) -> Option<&JobRun> {

@@ -40,8 +40,10 @@ mod timings;
 mod tls;
 mod traffic;
 mod users;
+mod verdict;
 mod volume;
 mod volume_task;
+mod wait;
 
 pub use archive::{Archive, ArchiveContent, AssetRules, StoredArchive};
 pub use artifact::{Artifact, ArtifactKind, RuntimeKind, Source};
@@ -65,6 +67,7 @@ pub use deployment::{Cause, Deployment, DeploymentGroup, DeploymentKind, Phase, 
 pub use deployment_traffic::DeploymentTraffic;
 pub use event::{
     DatabaseEvent, Event, EventGroup, EventId, EventKind, EventProperties, EventSubject, MachineEvent,
+    TargetEvent,
 };
 pub use evidence::{AllowedRates, Evidence, MILLION, Ratio, RatioPair, Score, TrafficSample};
 pub use finding::{Finding, Verdict, format_percent};
@@ -114,8 +117,10 @@ pub use traffic::{
 pub use users::{
     Grant, MAX_SESSION_LIFETIME, OneTimeCode, SESSION_COOKIE, SESSION_IDLE_TIMEOUT, Session, User, Users,
 };
+pub use verdict::{Probation, ProcessFailures, ReleaseVerdict, TargetChange};
 pub use volume::{BackupPlace, BackupRules, Deletion, Retention, Snapshot, Volume, VolumeBackup, VolumeSet};
 pub use volume_task::{FailureSeries, FinishedTask, TaskFailure, TaskKind, TaskStage, VolumeTask};
+pub use wait::{WaitRecord, WaitSubject};
 
 /// Lets serde skip fields that have their default value, because older log formats lack these fields.
 fn is_default<T: Default + PartialEq>(value: &T) -> bool {

@@ -37,12 +37,15 @@ pub struct Notifications {
 }
 
 /// A period during which an application is down. Times are on the cluster clock.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Outage {
     /// When the cluster detected the outage.
     pub since: Millis,
     /// When the application started serving again, if it has.
     pub until: Option<Millis>,
+    /// The processes that are known to be down, each with the time since which it serves again.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub processes: BTreeMap<String, Option<Millis>>,
 }
 
 impl Notifications {
@@ -108,6 +111,9 @@ pub enum Topic {
     /// A database has a problem with a copy, its backups or its disk.
     DatabaseDegraded,
     DatabaseRecovered,
+    /// A wait has become a problem.
+    Blocked,
+    Unblocked,
     /// A preview was removed. Only the project's forge is notified.
     PreviewRemoved,
     /// A user requested a test notification.
@@ -116,7 +122,7 @@ pub enum Topic {
 
 impl Topic {
     /// All topics that a channel can subscribe to.
-    pub const ALL: [Topic; 28] = [
+    pub const ALL: [Topic; 30] = [
         Topic::Started,
         Topic::Succeeded,
         Topic::RolledBack,
@@ -145,6 +151,8 @@ impl Topic {
         Topic::DatabaseFailover,
         Topic::DatabaseDegraded,
         Topic::DatabaseRecovered,
+        Topic::Blocked,
+        Topic::Unblocked,
     ];
 
     /// Returns the user-facing name.
@@ -179,6 +187,8 @@ impl Topic {
             Topic::DatabaseFailover => "database_failover",
             Topic::DatabaseDegraded => "database_degraded",
             Topic::DatabaseRecovered => "database_recovered",
+            Topic::Blocked => "blocked",
+            Topic::Unblocked => "unblocked",
             Topic::PreviewRemoved => "preview_removed",
             Topic::Test => "test",
         }

@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use super::cluster::name_hash;
 use super::{
     Artifact, ClusterState, Deployment, DeploymentGroup, DeploymentId, Environment, EnvironmentGroup,
-    EnvironmentId, Instance, InstanceGroup, Node, NodeId, NodeStatus, Phase, ProcessSpec, Project, ProjectId,
-    Release, ReleaseId, RuntimeKind, Spec,
+    EnvironmentId, Instance, InstanceGroup, Node, NodeId, NodeStatus, Phase, ProcessFailures, ProcessSpec,
+    Project, ProjectId, Release, ReleaseId, ReleaseVerdict, RuntimeKind, Spec,
 };
 
 impl Node {
@@ -26,20 +26,19 @@ impl Node {
     pub fn matches_arch(&self, artifact: &Artifact) -> bool {
         self.facts.arch.as_deref() == artifact.architecture()
     }
-
-    /// Returns whether the node has all of the given labels.
-    #[must_use]
-    pub fn has_labels(&self, labels: &BTreeMap<String, String>) -> bool {
-        labels.iter().all(|(name, value)| self.facts.labels.get(name) == Some(value))
-    }
-
-    /// Returns whether the node has the runtime and the labels that a release needs.
-    pub(crate) fn is_suitable(&self, runtime: RuntimeKind, spec: &Spec) -> bool {
-        self.can_run(runtime) && self.has_labels(&spec.placement.required_labels)
-    }
 }
 
 impl Environment {
+    /// Returns the releases that may replace the current one if it fails its probation.
+    pub(crate) fn alternatives(&self) -> impl Iterator<Item = ReleaseId> {
+        self.probation.iter().flat_map(|probation| probation.alternatives.iter().copied())
+    }
+
+    #[must_use]
+    pub fn failures_of(&self, release: ReleaseId, process: &str) -> Option<&ProcessFailures> {
+        self.failures.iter().find(|failures| failures.release == release && failures.process == process)
+    }
+
     /// Returns the desired instance count of a process, ignoring whether the environment is stopped.
     #[must_use]
     pub fn instance_count(&self, spec: &Spec, process: &str) -> u32 {
@@ -206,6 +205,25 @@ impl ClusterState {
         self.releases.get(&id?)
     }
 
+    #[must_use]
+    pub fn verdict(&self, release: ReleaseId) -> ReleaseVerdict {
+        self.releases.get(&release).map(|release| release.verdict).unwrap_or_default()
+    }
+
+    /// Whether an instance of the release has ever been in routing.
+    pub(crate) fn has_served(&self, release: &Release) -> bool {
+        let mut instances = self.instances.in_group(InstanceGroup::ByEnvironment(release.environment));
+        instances.any(|i| i.release == release.id && i.admitted.is_some())
+    }
+
+    /// Returns the finished deployment that rolled a release out, or the original of a copy.
+    #[must_use]
+    pub fn deployment_of(&self, release: &Release) -> Option<&Deployment> {
+        let deployments = self.deployments_of(release.environment).filter(|d| d.phase.is_terminal());
+        let matches = deployments.filter(|d| d.to == release.id || Some(d.to) == release.copy_of);
+        matches.min_by_key(|d| !d.took_effect())
+    }
+
     /// Returns a node's name, or its ID if the node is unknown.
     #[must_use]
     pub fn node_name(&self, id: NodeId) -> String {
@@ -222,7 +240,8 @@ impl ClusterState {
         self.nodes.values().filter(|n| n.is_up_and_not_draining())
     }
 
-    /// Returns the successful deployments that an environment can roll back to, newest first.
+    /// Returns the deployments that an environment can roll back to, newest first. These are the successful ones, and
+    /// while the current release fails, those that were rolled back to it.
     ///
     /// The deployment's release must still exist and differ from the current release. It must support the
     /// database's schema version, and its artifact must be stored on a node that is up.
@@ -236,7 +255,11 @@ impl ClusterState {
     /// Returns whether a deployment is one of the environment's [`ClusterState::rollback_targets`].
     #[must_use]
     pub fn is_rollback_target(&self, environment: &Environment, deployment: &Deployment) -> bool {
-        deployment.took_effect()
+        let is_alternative = deployment.phase.is_terminal()
+            && self.verdict(deployment.to) != ReleaseVerdict::CannotStart
+            && environment.current.is_some_and(|current| self.verdict(current).is_bad())
+            && environment.probation.as_ref().is_some_and(|p| p.alternatives.contains(&deployment.to));
+        (deployment.took_effect() || is_alternative)
             && Some(deployment.to) != environment.current
             && self.can_start(deployment.to)
             && self

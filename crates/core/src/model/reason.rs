@@ -32,6 +32,8 @@ pub enum Reason {
     ReleaseCommand {
         deployment: DeploymentId,
     },
+    /// The release command outlasted its deployment, which timed out or was cancelled.
+    CommandAbandoned,
     /// The instance is the given run of a job.
     JobRun {
         number: u64,
@@ -115,6 +117,16 @@ pub enum Reason {
     DrainTimedOut,
     /// The instance had already exited.
     Exited,
+}
+
+impl Reason {
+    /// Whether an instance that starts for this reason replaces one that has failed.
+    pub(crate) fn is_repair(&self) -> bool {
+        matches!(
+            self,
+            Self::Crashed { .. } | Self::Terminated { .. } | Self::Unhealthy { .. } | Self::NodeLost { .. }
+        )
+    }
 }
 
 /// A planner decision, with its time and reason.

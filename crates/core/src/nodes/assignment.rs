@@ -231,18 +231,25 @@ fn preview_status(environment: &Environment) -> Option<(EnvironmentId, PreviewSt
     Some((environment.id, PreviewStatus { asleep: environment.status == EnvironmentStatus::Asleep }))
 }
 
-/// Returns, for each active deployment, the releases whose traffic must be reported. These are the old and
-/// new releases, any other release that is still running, and any release with earlier traffic reports.
+/// Returns the releases whose traffic must be reported for deployments and probations: those that run or may run next,
+/// and any release with earlier traffic reports.
 fn monitored_releases(state: &ClusterState) -> BTreeMap<EnvironmentId, BTreeSet<ReleaseId>> {
-    let deployments = state.active_deployments();
-    deployments
-        .map(|d| {
-            let instances = state.instances_in(d.environment).filter(|i| i.occupies_node());
-            let releases =
-                instances.map(|i| i.release).chain(d.from).chain([d.to]).chain(d.traffic.releases());
-            (d.environment, releases.collect())
-        })
-        .collect()
+    let mut monitored = BTreeMap::<_, BTreeSet<_>>::new();
+    for d in state.active_deployments() {
+        let instances = state.instances_in(d.environment).filter(|i| i.occupies_node());
+        let releases = instances.map(|i| i.release).chain(d.from).chain([d.to]).chain(d.traffic.releases());
+        monitored.insert(d.environment, releases.collect());
+    }
+    let active = state.active_environments();
+    for environment in active.unsteady().filter_map(|id| state.environments.get(&id)) {
+        let Some(probation) = environment.probation.as_ref().filter(|_| environment.status.is_active())
+        else {
+            continue;
+        };
+        let releases = probation.alternatives.iter().copied().chain(probation.traffic.releases());
+        monitored.entry(environment.id).or_default().extend(releases.chain(environment.current));
+    }
+    monitored
 }
 
 fn missing_baselines(state: &ClusterState, node: NodeId) -> BTreeMap<DeploymentId, EnvironmentId> {

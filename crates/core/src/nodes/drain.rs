@@ -2,12 +2,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::eligibility::{Purpose, Unfit, Workload};
 use super::public_addresses;
 use crate::model::{
     ClusterState, DatabasePart, DeploymentId, DesiredState, Environment, EnvironmentId, Index, Instance,
     InstanceId, Node, NodeId, NodeStatus, ObservedState, Phase, RELEASE_PROCESS, ReleaseId, RuntimeKind,
     TaskKind, VolumeSet,
 };
+use crate::version::FORMAT_0_16;
 use crate::{databases, volumes};
 
 /// Why an environment's instances cannot move to another node.
@@ -22,6 +24,8 @@ pub enum Obstacle {
     Runtime(RuntimeKind),
     /// No other node has the required labels.
     Labels(BTreeMap<String, String>),
+    /// No other node has the CPU architecture of the image.
+    Architecture,
     /// Other nodes could run the instances, but none of them currently accepts new instances.
     OthersUnavailable(String),
 }
@@ -118,35 +122,23 @@ pub fn obstacle(
     if !release.spec.volumes.is_empty() && environment.volume_node == Some(node) && !can_move {
         return Some(Obstacle::Volumes);
     }
-    let other_nodes: Vec<&Node> = state.nodes.values().filter(|n| n.id != node).collect();
-    if other_nodes.is_empty() {
-        return Some(Obstacle::NoOtherNode);
+    let mut workload = Workload::of_release(state, release);
+    // Entries of older log formats were accepted whatever the architecture.
+    workload.artifact.take_if(|_| state.version < FORMAT_0_16);
+    let others = || state.nodes.values().filter(|n| n.id != node);
+    let suitable = || others().filter(|n| workload.fits(n, Purpose::Later));
+    if suitable().next().is_none() {
+        // The node that comes closest explains the most.
+        return Some(match others().filter_map(|n| workload.check(n, Purpose::Later).err()).max() {
+            Some(Unfit::Runtime(runtime)) => Obstacle::Runtime(runtime),
+            Some(Unfit::Labels) => Obstacle::Labels(release.spec.placement.required_labels.clone()),
+            Some(Unfit::Architecture) => Obstacle::Architecture,
+            Some(Unfit::Lost | Unfit::Cordoned | Unfit::Degraded(_)) | None => Obstacle::NoOtherNode,
+        });
     }
-    let runtime = release.source.runtime();
-    let runtime_nodes: Vec<&Node> = other_nodes.into_iter().filter(|n| n.can_run(runtime)).collect();
-    if runtime_nodes.is_empty() {
-        return Some(Obstacle::Runtime(runtime));
-    }
-    let required_labels = &release.spec.placement.required_labels;
-    let labelled_nodes: Vec<&Node> =
-        runtime_nodes.into_iter().filter(|n| n.has_labels(required_labels)).collect();
-    if labelled_nodes.is_empty() {
-        return Some(Obstacle::Labels(required_labels.clone()));
-    }
-    let reasons: Vec<String> = labelled_nodes.iter().filter_map(|n| unavailable_reason(n)).collect();
-    (reasons.len() == labelled_nodes.len()).then(|| Obstacle::OthersUnavailable(reasons.join(", ")))
-}
-
-/// Describes why a node does not accept new instances, or returns `None` if it does.
-fn unavailable_reason(node: &Node) -> Option<String> {
-    let name = &node.name;
-    if node.status == NodeStatus::Lost {
-        return Some(format!("{name} is lost"));
-    }
-    if node.cordoned {
-        return Some(format!("{name} is cordoned"));
-    }
-    node.facts.problem.as_ref().map(|problem| format!("{name} is degraded ({problem})"))
+    let reason =
+        |n: &Node| Some(format!("{} {}", n.name, workload.check(n, Purpose::Start).err()?.describe()));
+    Some(Obstacle::OthersUnavailable(suitable().map(reason).collect::<Option<Vec<_>>>()?.join(", ")))
 }
 
 /// Builds the error message, with a suggested fix, for a node that cannot be drained.
@@ -184,6 +176,7 @@ impl Obstacle {
                 let labels: Vec<_> = labels.iter().map(|(name, value)| format!("{name}={value}")).collect();
                 format!("no other node has the labels {}", labels.join(" "))
             }
+            Obstacle::Architecture => "no other node has the CPU architecture of its image".to_owned(),
             Obstacle::OthersUnavailable(reasons) => format!("no other node is available: {reasons}"),
         }
     }
@@ -198,6 +191,7 @@ impl Obstacle {
             Obstacle::DatabaseCopy => "it needs three copies, with the other two on nodes in service",
             Obstacle::NoOtherNode => "add another node first: `temps cluster token`",
             Obstacle::Runtime(_) => "add a node with that runtime",
+            Obstacle::Architecture => "add such a node, or cordon this one and deploy the application again",
             Obstacle::Labels(_) => {
                 "add these labels to another node, or redeploy with a different `placement.require`"
             }
@@ -278,7 +272,7 @@ fn describe_move(state: &ClusterState, set: &VolumeSet) -> String {
     }
 }
 
-fn running_builds(state: &ClusterState, node: NodeId) -> impl Iterator<Item = DeploymentId> {
+pub(crate) fn running_builds(state: &ClusterState, node: NodeId) -> impl Iterator<Item = DeploymentId> {
     let is_building = move |d: &&crate::model::Deployment| {
         let is_built = state.releases.get(&d.to).is_none_or(|r| r.artifact.is_some());
         d.phase == Phase::Building && d.builder == Some(node) && !is_built

@@ -5,7 +5,7 @@ use super::reach;
 use crate::model::{ClusterState, DesiredState, Environment, Instance, NodeStatus, ObservedState, Release};
 
 /// Single-instance processes trigger a warning only in this environment.
-const PRODUCTION: &str = "production";
+pub(crate) const PRODUCTION: &str = "production";
 
 /// Whether an instance is serving from a visitor's point of view.
 #[must_use]
@@ -16,7 +16,12 @@ pub fn is_available(state: &ClusterState, instance: &Instance) -> bool {
 /// Returns a process that should be running but has no available instance, preferring the HTTP process.
 #[must_use]
 pub fn missing_process<'a>(state: &'a ClusterState, environment: &Environment) -> Option<&'a str> {
-    let spec = &state.release(environment.current)?.spec;
+    missing_processes(state, environment).first().copied()
+}
+
+/// Returns the processes that should be running but have no available instance, the HTTP process first.
+pub(crate) fn missing_processes<'a>(state: &'a ClusterState, environment: &Environment) -> Vec<&'a str> {
+    let Some(Release { spec, .. }) = state.release(environment.current) else { return Vec::new() };
     let next_release = state.release(state.active_deployment(environment.id).map(|deployment| deployment.to));
     let is_missing = |name: &str| {
         let mut instances = state.instances_in(environment.id).filter(|i| i.process == name);
@@ -24,8 +29,10 @@ pub fn missing_process<'a>(state: &'a ClusterState, environment: &Environment) -
             && next_release.is_none_or(|release| release.spec.processes.contains_key(name))
             && !instances.any(|i| is_available(state, i))
     };
-    let missing_processes = spec.processes.iter().filter(|(name, _)| is_missing(name));
-    missing_processes.min_by_key(|(_, process)| !process.http).map(|(name, _)| name.as_str())
+    let mut names: Vec<_> =
+        spec.processes.keys().map(String::as_str).filter(|name| is_missing(name)).collect();
+    names.sort_by_key(|name| spec.processes.get(*name).is_none_or(|process| !process.http));
+    names
 }
 
 /// Explains to the user why no instance of a process is available.
@@ -54,7 +61,7 @@ pub fn cause(state: &ClusterState, environment: &Environment, process: &str) -> 
     failure.unwrap_or_else(|| "no instance has started yet".to_owned())
 }
 
-fn describe_failure(state: &ClusterState, instance: &Instance) -> Option<String> {
+pub(crate) fn describe_failure(state: &ClusterState, instance: &Instance) -> Option<String> {
     let subject = format!("{} on {}", instance.id, state.node_name(instance.node));
     if let Some(exit) = instance.exit.as_ref().filter(|exit| !exit.requested) {
         Some(format!("{subject} exited ({})", exit.describe()))

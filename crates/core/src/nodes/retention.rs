@@ -83,11 +83,14 @@ impl ClusterState {
         }
         let deploying_ids =
             self.open_deployments_of(environment).flat_map(|d| d.from.into_iter().chain([d.to]));
+        let alternatives = self.environments.get(&environment).into_iter().flat_map(|e| e.alternatives());
         let running_ids = self.instances_in(environment).filter(|i| i.occupies_node()).map(|i| i.release);
         distinct_releases
             .iter()
             .map(|r| r.id)
             .chain(current)
+            .chain(self.release(current).and_then(|release| release.copy_of))
+            .chain(alternatives)
             .chain(deploying_ids)
             .chain(running_ids)
             .collect()

@@ -78,6 +78,10 @@ impl ActiveEnvironments {
         Self { nodes, environments }
     }
 
+    pub(crate) fn unsteady(&self) -> impl Iterator<Item = EnvironmentId> {
+        self.environments.iter().filter(|(_, scope)| **scope == PlanScope::Full).map(|(id, _)| *id)
+    }
+
     /// Returns the active environments, ordered by id.
     pub(super) fn environments(&self) -> &BTreeMap<EnvironmentId, PlanScope> {
         &self.environments
@@ -114,7 +118,8 @@ fn is_steady(state: &ClusterState, environment: &Environment, nodes: &NodeSummar
     if matches!(environment.status, EnvironmentStatus::Removing { .. })
         || state.open_deployments_of(environment.id).next().is_some()
         || environment.jobs.values().any(|job| job.waiting_run().is_some())
-        || crate::volumes::is_held(state, environment.id)
+        || environment.probation.is_some() && environment.status.is_active()
+        || crate::volumes::task(state, environment.id).is_some()
     {
         return false;
     }

@@ -11,7 +11,7 @@ const DEGRADED_ALERT_DELAY: Millis = 3_000;
 /// reported as lost before the delay ends.
 const UNREACHABLE_ALERT_DELAY: Millis = 15_000;
 /// A node is reported as overdue if its reboot, including the drain, takes longer than this.
-const REBOOT_ALERT_DELAY: Millis = 10 * 60_000;
+pub(super) const REBOOT_ALERT_DELAY: Millis = 10 * 60_000;
 /// How long an application must keep serving to count as recovered. The delay makes a crash loop count as a
 /// single outage.
 const RECOVERED_ALERT_DELAY: Millis = 10_000;
@@ -28,8 +28,8 @@ pub(super) fn plan_alerts(state: &ClusterState, now: Millis, plan: &mut Plan) {
         }
     }
     for (id, outage) in &state.notifications.outages {
-        if outage.until.is_some_and(|until| plan.check_due(now, until.saturating_add(RECOVERED_ALERT_DELAY)))
-        {
+        let until = outage.until.or_else(|| outage.processes.values().flatten().copied().min());
+        if until.is_some_and(|until| plan.check_due(now, until.saturating_add(RECOVERED_ALERT_DELAY))) {
             plan.actions.push(Action::ReportRecovered { environment: *id });
         }
     }

@@ -7,16 +7,12 @@ use std::collections::BTreeMap;
 
 use super::evict::{self, should_evict};
 use super::goal::Goal;
-use super::{Plan, count_serving_target, placement, reason, serving_instances};
+use super::{Plan, count_serving_target, reason, serving_instances, starts, waits};
 use crate::command::Action;
 use crate::model::{ClusterState, DesiredState, Instance, Millis, NodeId, ObservedState};
 use crate::nodes::reach;
 
-/// How long to wait before replacing an instance that never became healthy. The wait lets the instance
-/// recover, for example if a dependency was down.
-pub(super) const REPLACE_UNHEALTHY_AFTER: Millis = 300_000;
-
-/// Plans the actions that are possible now. Returns true once the goal is reached.
+/// Plans the actions that are possible now. Returns true once the goal is reached, and records a wait until then.
 pub(super) fn converge(state: &ClusterState, goal: &Goal<'_>, now: Millis, plan: &mut Plan) -> bool {
     let may_overlap = !goal.stops_first && !goal.limits.no_overlap;
     let instances = state.instances_of(goal.environment.id, goal.process);
@@ -31,17 +27,26 @@ pub(super) fn converge(state: &ClusterState, goal: &Goal<'_>, now: Millis, plan:
             plan.actions.push(Action::Admit { instance: instance.id });
         }
     }
-    drain_surplus(state, goal, &active_instances, now, plan);
-    start_missing_instances(state, goal, &present_instances, &active_instances, now, plan);
+    drain_surplus(state, goal, &active_instances, plan);
+    let blocker =
+        starts::start_missing_instances(state, goal, &present_instances, &active_instances, now, plan);
 
     let serving_count = count_serving_target(state, goal);
     let target_count = active_instances.iter().filter(|i| goal.is_target(i)).count();
     let old_count = active_instances.len() - target_count;
     let terminating_count = present_instances.len() - active_instances.len();
-    serving_count >= goal.ready_count as usize
+    let is_reached = serving_count >= goal.ready_count as usize
         && target_count == serving_count
         && old_count <= goal.keep_old as usize
-        && terminating_count == 0
+        && terminating_count == 0;
+    let is_pending = |i: &&Instance| !i.is_serving() && Some(i.release) != goal.upcoming_release;
+    if blocker.is_some()
+        || present_instances.iter().any(is_pending)
+        || !is_reached && goal.upcoming_release.is_none()
+    {
+        waits::processes::add_wait(state, goal, blocker, now, plan);
+    }
+    is_reached
 }
 
 /// Whether an instance should stop but may be slow to do so, because its node is degraded or unreachable. The
@@ -55,13 +60,7 @@ pub(super) fn is_stuck_stopping(state: &ClusterState, instance: &Instance) -> bo
 }
 
 /// Drains surplus instances, as long as enough others keep serving.
-fn drain_surplus(
-    state: &ClusterState,
-    goal: &Goal<'_>,
-    active_instances: &[&Instance],
-    now: Millis,
-    plan: &mut Plan,
-) {
+fn drain_surplus(state: &ClusterState, goal: &Goal<'_>, active_instances: &[&Instance], plan: &mut Plan) {
     let min_serving = goal.min_serving(goal.limits) as usize;
     let mut serving_ids: Vec<_> = serving_instances(state, goal).map(|i| i.id).collect();
     let (target_instances, mut old_instances): (Vec<&Instance>, Vec<&Instance>) =
@@ -79,6 +78,7 @@ fn drain_surplus(
     let mut surplus_instances = Vec::new();
     let excess_count = old_instances.len().saturating_sub(goal.keep_old as usize);
     let mut old_instances = in_removal_order(state, old_instances);
+    old_instances.sort_by_key(|i| !(goal.is_holding && goal.is_unsound(state, i)));
     surplus_instances.extend(old_instances.drain(..excess_count));
     // Instances that are being evicted from their node are handled separately.
     let (evicted_instances, target_instances): (Vec<&Instance>, Vec<&Instance>) =
@@ -93,17 +93,16 @@ fn drain_surplus(
         surplus_instances.extend(unhealthy);
     } else {
         // Remove one unhealthy instance for each ready one, which makes room for the next replacement.
-        unhealthy.retain(|i| {
-            i.admitted.is_some()
-                || ready_count >= desired_count
-                || plan.check_due(now, i.created_at.saturating_add(REPLACE_UNHEALTHY_AFTER))
-        });
+        // Those that never became healthy may only be slow, so they stay until they are in the way.
+        unhealthy.retain(|i| i.admitted.is_some() || ready_count >= desired_count);
         let spare_count = (ready_count + unhealthy.len()).saturating_sub(desired_count);
         surplus_instances.extend(in_removal_order(state, unhealthy).into_iter().take(spare_count));
     }
     let excess_count = healthy.len().saturating_sub(desired_count);
     surplus_instances.extend(in_removal_order(state, healthy).into_iter().take(excess_count));
 
+    let is_joining = active_instances.iter().any(|i| i.observed == ObservedState::Ready);
+    let mut routed_count = active_instances.iter().filter(|i| i.admitted.is_some()).count();
     for instance in surplus_instances {
         let stop_reason = Some(reason::surplus_reason(state, goal, instance, active_instances));
         if instance.admitted.is_none() {
@@ -118,9 +117,13 @@ fn drain_surplus(
                 || remaining_count > 0 && reach::dependent_edge(state, instance, &serving_ids).is_none();
             remaining_count >= min_serving && (goal.limits.allow_zero || goal.desired == 0 || is_replaced())
         } else {
-            remaining_count > 0 || min_serving == 0
+            // While none is healthy, the minimum stays in routing, because their dependency may return.
+            remaining_count > 0
+                || min_serving == 0
+                || instance.is_unhealthy() && routed_count > min_serving && !is_joining
         };
         if can_drain {
+            routed_count -= 1;
             serving_ids.retain(|id| *id != instance.id);
             plan.actions.push(Action::Drain { instance: instance.id, reason: stop_reason });
         }
@@ -154,80 +157,4 @@ fn in_removal_order<'a>(state: &ClusterState, mut instances: Vec<&'a Instance>) 
         )
     });
     instances
-}
-
-fn start_missing_instances(
-    state: &ClusterState,
-    goal: &Goal<'_>,
-    present_instances: &[&Instance],
-    active_instances: &[&Instance],
-    now: Millis,
-    plan: &mut Plan,
-) {
-    if goal.limits.no_overlap && present_instances.iter().any(|i| !goal.is_target(i)) {
-        return;
-    }
-    let max_instances = evict::max_running(state, goal, active_instances) as usize;
-    let mut start_budget = max_instances
-        .saturating_sub(present_instances.len() + count_possibly_running(state, goal, now, plan));
-
-    let old_instances = || active_instances.iter().filter(|i| !goal.is_target(i));
-    let old_to_keep = goal.keep_old as usize;
-    let refill_count = (goal.refill_count as usize).saturating_sub(old_instances().count());
-    let staying_count = old_instances().filter(|i| !should_evict(state, i)).count();
-    let move_count = if goal.is_holding {
-        old_to_keep.saturating_sub(staying_count).saturating_sub(refill_count)
-    } else {
-        0
-    };
-    // Replace unhealthy instances only outside a rollout. During a rollout, an unhealthy instance counts as a
-    // failure of the release.
-    let needs_replacement = |i: &Instance| goal.is_steady() && i.observed == ObservedState::Unready;
-    let is_kept = |i: &Instance| goal.is_target(i) && !needs_replacement(i) && !should_evict(state, i);
-    let missing_count =
-        (goal.ready_count as usize).saturating_sub(active_instances.iter().filter(|i| is_kept(i)).count());
-
-    for (release, count) in [
-        (goal.refill_release, refill_count),
-        (goal.release, missing_count),
-        (goal.refill_release, move_count),
-    ] {
-        let Some(release) = release else { continue };
-        let under_analysis = goal.under_analysis && Some(release) == goal.release;
-        if count > 0 && !under_analysis && !plan.check_due(now, goal.environment.backoff_until) {
-            continue;
-        }
-        for _ in 0..count {
-            if start_budget == 0 {
-                return;
-            }
-            let Some(node) = placement::pick_node(state, goal, release, plan) else { return };
-            let slot = placement::free_slot(state, goal, release, plan);
-            start_budget -= 1;
-            plan.actions.push(Action::Start {
-                environment: goal.environment.id,
-                deployment: goal.deployment,
-                release,
-                process: goal.process.to_owned(),
-                slot,
-                node,
-                reason: Some(reason::start_reason(state, goal, release, slot)),
-            });
-        }
-    }
-}
-
-/// Counts the instances of an exclusive process that may still be running on lost nodes.
-fn count_possibly_running(state: &ClusterState, goal: &Goal<'_>, now: Millis, plan: &mut Plan) -> usize {
-    let Some(stop_delay) = goal.exclusive_stop_delay else { return 0 };
-    let lost_instances = state
-        .instances_of(goal.environment.id, goal.process)
-        .filter(|i| i.lost && i.desired != DesiredState::Gone && i.observed < ObservedState::Exited);
-    // An instance with volumes keeps running after its node's lease expires.
-    lost_instances
-        .filter(|i| {
-            crate::volumes::has_mounts(state, i)
-                || !plan.check_due(now, i.lost_at.unwrap_or(now).saturating_add(stop_delay))
-        })
-        .count()
 }

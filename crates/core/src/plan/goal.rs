@@ -53,6 +53,8 @@ pub(super) struct Goal<'a> {
     /// Whether the release is still being evaluated. If so, an exiting instance triggers a rollback instead
     /// of a delayed restart.
     pub(super) under_analysis: bool,
+    /// Whether instances of other releases are left out of `max_instances`, so that none can delay a rollback.
+    pub(super) is_restoring: bool,
     /// Total desired instance count. The surge and unavailability limits are relative to it.
     pub(super) desired: u32,
     pub(super) limits: Limits,
@@ -88,6 +90,7 @@ impl<'a> Goal<'a> {
             upcoming_release: None,
             is_holding: false,
             under_analysis: false,
+            is_restoring: false,
             desired: desired_count,
             limits: spec.map_or_else(Limits::default, |s| limits(s, process)),
             stops_first: spec.is_some_and(|s| stops_before_starting(s, process)),
@@ -121,18 +124,37 @@ impl<'a> Goal<'a> {
         self.max_instances = self.max_instances.max(self.desired.saturating_add(self.keep_old));
     }
 
-    pub(super) fn set_limits(&mut self, limits: Limits) {
-        self.limits = limits;
-        self.set_desired(self.desired);
+    /// Prepares an automatic rollback. If the release that it replaces must not run beside others, it does not now either.
+    pub(super) fn restore(&mut self, state: &ClusterState) {
+        let newest = state.release(self.leaving_instances(state).last().map(|i| i.release));
+        let exclusive_limits =
+            newest.map(|r| limits(&r.spec, self.process)).filter(|limits| limits.no_overlap);
+        self.limits = exclusive_limits.unwrap_or(self.limits);
+        self.maximize_surge();
     }
 
-    /// Raises the surge limit so that all instances of a known-good release start at once. Has no effect if
-    /// surging is disabled.
+    /// Lets all instances of a rollback's target start at once, unless surging is disabled.
     pub(super) fn maximize_surge(&mut self) {
         if self.limits.surge > 0 {
             self.limits.surge = self.limits.surge.max(self.desired);
-            self.set_desired(self.desired);
+            // What runs now stays until its replacement serves, because the target may no longer start.
+            self.limits.unavailable = 0;
+            self.is_restoring = true;
         }
+        self.set_desired(self.desired);
+    }
+
+    /// Returns the instances of the releases that the goal replaces.
+    pub(super) fn leaving_instances(&self, state: &'a ClusterState) -> impl Iterator<Item = &'a Instance> {
+        let instances = state.instances_in(self.environment.id).filter(|i| i.process == self.process);
+        instances
+            .filter(|i| i.occupies_node() && !self.is_target(i) && Some(i.release) != self.upcoming_release)
+    }
+
+    /// Whether an old instance should give way to one of `refill_release`.
+    pub(super) fn is_unsound(&self, state: &ClusterState, instance: &Instance) -> bool {
+        instance.is_unhealthy()
+            || Some(instance.release) != self.refill_release && state.verdict(instance.release).is_bad()
     }
 
     /// Whether the goal involves no old release. Always true outside a rollout.

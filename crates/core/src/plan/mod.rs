@@ -3,6 +3,7 @@
 
 pub(crate) mod active;
 mod alerts;
+mod builders;
 mod converge;
 mod databases;
 mod early_start;
@@ -12,22 +13,28 @@ mod jobs;
 mod placement;
 mod prepare;
 mod previews;
+mod probation;
 mod reason;
 mod rebalance;
 mod rollback;
+mod starts;
+mod steps;
 mod takeover;
+mod target;
 mod volumes;
+pub(crate) mod waits;
+mod watch;
 
 use crate::command::Action;
 use crate::model::{
-    ClusterState, Deployment, DeploymentKind, DesiredState, Environment, EnvironmentStatus, Instance, Millis,
-    ObservedState, Phase, Reason, ReleaseId, Step,
+    ClusterState, Deployment, DesiredState, Environment, EnvironmentStatus, Instance, Millis, ObservedState,
+    Phase, RELEASE_PROCESS, Reason, ReleaseId,
 };
-use crate::rollout::strategy::{limits, peak_instance_count};
+use crate::version;
+use crate::waits::Wait;
 use active::PlanScope;
 use converge::converge;
 use early_start::EarlyStart;
-use evict::should_evict;
 pub(crate) use goal::LOST_NODE_STOP_MARGIN;
 use goal::{Goal, Stage};
 pub use jobs::{JobWait, place_job};
@@ -45,6 +52,7 @@ pub struct Plan {
     /// Number of instances that this plan rebalances.
     rebalance_count: usize,
     has_job_start: bool,
+    waits: Vec<Wait>,
 }
 
 impl Plan {
@@ -78,6 +86,7 @@ pub fn plan(state: &ClusterState, now: Millis) -> Plan {
     }
     databases::plan_databases(state, now, &mut plan);
     alerts::plan_alerts(state, now, &mut plan);
+    waits::plan_records(state, now, &mut plan);
     if cfg!(debug_assertions) {
         for environment in state.environments.values() {
             let (mut full_plan, mut incremental_plan) = (Plan::default(), Plan::default());
@@ -107,22 +116,29 @@ fn plan_environment(state: &ClusterState, environment: &Environment, now: Millis
     }
     plan_expiry(state, environment, now, plan);
     stop_finished_instances(state, environment, now, plan);
+    waits::add_waits(state, environment, now, plan);
     if crate::volumes::is_held(state, environment.id) {
         return volumes::stop_instances(state, environment, plan);
     }
+    let decisions = probation::plan_probation(state, environment, now, plan);
+    let changes_target = decisions.iter().any(|action| matches!(action, Action::Retarget { .. }));
+    plan.actions.extend(decisions);
+    if changes_target {
+        return;
+    }
     jobs::plan_runs(state, environment, now, plan);
-    match state.active_deployment(environment.id) {
-        Some(deployment) => match takeover::plan_takeover(state, deployment, now) {
+    if let Some(deployment) = state.active_deployment(environment.id) {
+        match takeover::plan_takeover(state, environment, deployment, now) {
             actions if actions.is_empty() => advance_deployment(state, environment, deployment, now, plan),
             actions => plan.actions.extend(actions),
-        },
-        None => match state.queued_deployment(environment.id) {
-            Some(queued_deployment) => plan.actions.push(Action::Begin { deployment: queued_deployment.id }),
-            None => {
-                maintain_current_release(state, environment, None, now, plan);
-                rebalance::plan_move(state, environment, now, plan);
-            }
-        },
+        }
+    } else if let Some(queued) =
+        state.queued_deployment(environment.id).filter(|d| !takeover::awaits_command(state, d))
+    {
+        plan.actions.push(Action::Begin { deployment: queued.id });
+    } else {
+        maintain_current_release(state, environment, None, now, plan);
+        rebalance::plan_move(state, environment, now, plan);
     }
 }
 
@@ -136,7 +152,8 @@ fn plan_expiry(state: &ClusterState, environment: &Environment, now: Millis, pla
     }
 }
 
-/// Stops instances that have drained, reached their drain timeout, or exited.
+/// Stops instances that have drained, reached their drain timeout, or exited, and release commands that have
+/// outlasted their deployment.
 fn stop_finished_instances(state: &ClusterState, environment: &Environment, now: Millis, plan: &mut Plan) {
     for instance in state.instances_in(environment.id).filter(|i| !i.lost) {
         let exited = instance.observed == ObservedState::Exited;
@@ -149,7 +166,14 @@ fn stop_finished_instances(state: &ClusterState, environment: &Environment, now:
             }
             DesiredState::Run | DesiredState::Stop | DesiredState::Gone => None,
         };
-        if reason.is_some() {
+        let has_ended = |id| state.deployments.get(&id).is_none_or(|d| d.phase.is_terminal());
+        if instance.process == RELEASE_PROCESS
+            && instance.is_active()
+            && instance.deployment.is_some_and(has_ended)
+        {
+            let reason = version::has_verdicts(state).then_some(Reason::CommandAbandoned);
+            plan.actions.push(Action::Stop { instance: instance.id, reason });
+        } else if reason.is_some() {
             plan.actions.push(Action::Stop { instance: instance.id, reason });
         }
     }
@@ -167,6 +191,9 @@ fn maintain_current_release(
     for process in process_names(state, environment, environment.current) {
         let mut goal = Goal::at_full_scale(state, environment, &process, environment.current, None);
         goal.upcoming_release = upcoming_release;
+        if environment.probation.is_some() && goal.leaving_instances(state).next().is_some() {
+            goal.restore(state);
+        }
         converge(state, &goal, now, plan);
     }
 }
@@ -192,12 +219,10 @@ fn advance_deployment(
     match deployment.phase {
         Phase::Reverting => return revert(state, environment, deployment, now, plan),
         Phase::Building | Phase::Releasing | Phase::Stepping | Phase::Watching => {
-            // A schema migration that removes data cannot be undone, so never roll back after such a
-            // migration has started.
-            let is_irreversible = deployment.contracts_schema && deployment.command_instance.is_some();
-            if let Some(cause) = rollback::rollback_cause(state, deployment, now).filter(|_| !is_irreversible)
+            if let Some(cause) =
+                rollback::rollback_cause(state, deployment, now).filter(|_| !deployment.is_irreversible())
             {
-                plan.actions.push(Action::Revert { deployment: deployment.id, cause });
+                plan.actions.extend(target::leave_deployment(state, environment, deployment, cause));
                 return;
             }
             if let Some(update_at) = deployment.evidence.next_update_at() {
@@ -222,12 +247,7 @@ fn advance_deployment(
         return;
     }
     if deployment.phase == Phase::Watching {
-        let has_watch_ended = plan.check_due(now, deployment.watch_until.unwrap_or(now));
-        if has_watch_ended && deployment.contracts_schema {
-            prepare::plan_schema_contraction(state, environment, deployment, now, plan);
-        } else if has_watch_ended {
-            plan.actions.push(Action::End { deployment: deployment.id, phase: Phase::Succeeded });
-        }
+        let has_watch_ended = watch::plan_end(state, environment, deployment, now, plan);
         for process in process_names(state, environment, Some(deployment.to)) {
             let mut goal =
                 Goal::at_full_scale(state, environment, &process, Some(deployment.to), Some(deployment.id));
@@ -252,116 +272,11 @@ fn advance_deployment(
             is_complete = false;
             continue;
         }
-        is_complete &= plan_step(state, environment, deployment, &process, now, plan);
+        is_complete &= steps::plan_step(state, environment, deployment, &process, now, plan);
     }
     if is_complete {
         plan.actions.push(Action::Watch { deployment: deployment.id });
     }
-}
-
-fn to_u32(n: usize) -> u32 {
-    u32::try_from(n).unwrap_or(u32::MAX)
-}
-
-/// Plans the current step of one process. Returns true once all its steps are complete.
-fn plan_step(
-    state: &ClusterState,
-    environment: &Environment,
-    deployment: &Deployment,
-    process: &str,
-    now: Millis,
-    plan: &mut Plan,
-) -> bool {
-    let progress = deployment.progress.get(process);
-    let Some((progress, step)) = progress.and_then(|p| Some((p, p.steps.get(p.current_step)?))) else {
-        // Either all steps are done, or the process does not exist in the new release.
-        let mut goal =
-            Goal::at_full_scale(state, environment, process, Some(deployment.to), Some(deployment.id));
-        goal.keep_warm(state, deployment);
-        return converge(state, &goal, now, plan);
-    };
-    let mut goal = Goal::at_full_scale(state, environment, process, Some(deployment.to), Some(deployment.id));
-    if let Some(last_step) = progress.steps.last() {
-        goal.set_desired(last_step.ready);
-        goal.max_instances = peak_instance_count(&progress.steps, goal.limits, last_step.ready);
-    }
-    // A rollback restores a known-good release, so skip to the last step.
-    let is_rollback = matches!(deployment.kind, DeploymentKind::Rollback { .. });
-    let step = progress.steps.last().filter(|_| is_rollback && goal.limits.surge > 0).unwrap_or(step);
-    if is_rollback {
-        goal.maximize_surge();
-    }
-    goal.under_analysis = true;
-    goal.ready_count = step.ready;
-    goal.keep_old = step.keep_old;
-    goal.refill_release = deployment.from;
-    goal.refill_count = step.keep_old;
-    let remaining_steps = &progress.steps[progress.current_step..];
-    let is_pipelined = can_pipeline(state, deployment, &goal, remaining_steps);
-    let started_steps = if is_pipelined { pipeline_steps(state, &mut goal, remaining_steps) } else { 0 };
-    let (current, total) = (to_u32(progress.current_step).saturating_add(1), to_u32(progress.steps.len()));
-    let next_step = current.saturating_add(to_u32(started_steps)).min(total);
-    goal.stage = Stage::Step { deployment: deployment.id, step: current, next: next_step, total };
-    // Move old instances off draining nodes only if the step holds or is paused. Otherwise the next step
-    // replaces them anyway.
-    goal.is_holding = step.hold > 0 || deployment.paused_by.is_some();
-    let is_step_done = converge(state, &goal, now, plan)
-        || is_pipelined && current < total && is_step_satisfied(state, &goal, step);
-    if !is_step_done || deployment.paused_by.is_some() {
-        return false;
-    }
-    match progress.hold_until {
-        None if step.hold > 0 => {
-            plan.actions.push(Action::Hold { deployment: deployment.id, process: process.to_owned() });
-        }
-        Some(until) if !plan.check_due(now, until) => {}
-        None | Some(_) => {
-            plan.actions.push(Action::Advance { deployment: deployment.id, process: process.to_owned() });
-        }
-    }
-    false
-}
-
-/// Whether the remaining steps can overlap, which requires that none of them has a hold time or traffic
-/// weight. If they can, only the surge and unavailability limits restrict how many instances are replaced at
-/// once.
-fn can_pipeline(
-    state: &ClusterState,
-    deployment: &Deployment,
-    goal: &Goal<'_>,
-    remaining_steps: &[Step],
-) -> bool {
-    let any_moving = || {
-        state.instances_of(goal.environment.id, goal.process).any(|i| i.is_active() && should_evict(state, i))
-    };
-    remaining_steps.iter().all(|step| step.hold == 0 && step.weight.is_none())
-        && remaining_steps.last().is_some_and(|last| last.keep_old == 0)
-        && deployment.paused_by.is_none()
-        && goal.limits.unavailable == 0
-        && !any_moving()
-}
-
-/// Sets the goal to the last step. New instances then start as soon as the limits allow, and old instances
-/// drain as new ones begin serving. Returns the number of steps whose instances have all started, whether or
-/// not they are ready.
-fn pipeline_steps(state: &ClusterState, goal: &mut Goal<'_>, remaining_steps: &[Step]) -> usize {
-    let instances =
-        state.instances_of(goal.environment.id, goal.process).filter(|i| i.is_active() && goal.is_target(i));
-    let running_count = to_u32(instances.count());
-    goal.ready_count = remaining_steps.last().map_or(goal.ready_count, |last| last.ready);
-    // Use only the remaining steps: earlier steps, such as canary steps, may have allowed more instances.
-    goal.max_instances = peak_instance_count(remaining_steps, goal.limits, goal.ready_count);
-    goal.keep_old = goal.ready_count.saturating_sub(to_u32(count_serving_target(state, goal)));
-    remaining_steps.iter().filter(|step| step.ready <= running_count).count()
-}
-
-/// Whether a step has reached its target counts: enough new instances are serving, and no more old instances
-/// are active than the step allows. Draining instances are not counted.
-fn is_step_satisfied(state: &ClusterState, goal: &Goal<'_>, step: &Step) -> bool {
-    let old_instances =
-        state.instances_of(goal.environment.id, goal.process).filter(|i| i.is_active() && !goal.is_target(i));
-    count_serving_target(state, goal) >= step.ready as usize
-        && old_instances.count() <= step.keep_old as usize
 }
 
 /// Plans a rollback: restores the previous release and removes all instances of the new one.
@@ -386,17 +301,16 @@ fn revert(
         let mut goal =
             Goal::at_full_scale(state, environment, &process, deployment.from, Some(deployment.id));
         goal.stage = Stage::Rollback { deployment: deployment.id };
-        goal.maximize_surge();
-        // If the new release must not run alongside other releases, honour that during the rollback too.
-        let exclusive_limits =
-            state.release(Some(deployment.to)).map(|r| limits(&r.spec, &process)).filter(|l| l.no_overlap);
-        if let Some(limits) = exclusive_limits {
-            goal.set_limits(limits);
-        }
+        goal.restore(state);
         is_complete &= converge(state, &goal, now, plan);
     }
-    let phase = match is_complete {
+    // If the previous release needs a repair, that is not the business of a deployment which replaced nothing.
+    let is_gone =
+        !state.instances_in(environment.id).any(|i| i.release == deployment.to && i.occupies_node());
+    let has_failed_too = environment.probation.as_ref().is_some_and(|probation| probation.cause.is_some());
+    let phase = match is_complete || is_gone && deployment.progress.is_empty() {
         true => takeover::phase_after_revert(deployment),
+        false if is_gone && has_failed_too => Phase::Failed,
         false if plan.check_due(now, rollback::deadline(state, deployment).unwrap_or(now)) => Phase::Failed,
         false => return,
     };

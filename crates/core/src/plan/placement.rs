@@ -6,10 +6,9 @@ use super::Plan;
 use super::evict::should_evict;
 use super::goal::{Goal, occupies_slot};
 use crate::command::Action;
-use crate::model::{
-    ArtifactKind, ClusterState, Environment, InstanceGroup, Node, NodeId, Release, ReleaseId, Source,
-};
+use crate::model::{ClusterState, Environment, InstanceGroup, Node, NodeId, Release, ReleaseId};
 use crate::nodes::capacity;
+use crate::nodes::eligibility::{Purpose, Workload};
 
 /// An instance that an earlier action in the current plan will start.
 struct PlannedStart<'a> {
@@ -89,24 +88,16 @@ pub(super) fn candidate_nodes<'a>(
 ) -> impl Iterator<Item = &'a Node> {
     let has_volumes = !release.spec.volumes.is_empty();
     let is_blocked = has_volumes && environment.volumes_lost.is_some();
-    let is_suitable = move |n: &Node| n.is_suitable(release.source.runtime(), &release.spec);
-    // A bundle does not state its architecture. It counts as x86-64, unless no suitable node is.
-    let artifact = release.artifact.as_ref().filter(|artifact| {
-        !matches!(artifact.kind, ArtifactKind::Bundle)
-            || state.nodes.values().any(|n| is_suitable(n) && n.matches_arch(artifact))
-    });
+    let workload = Workload::of_release(state, release);
     // Until its volumes have left a cordoned node, an application can run nowhere else.
     let has_record = has_volumes && state.volumes.contains_key(&environment.id);
     let pool_node = crate::databases::pool_node(state, environment.id);
     let is_exempt = move |n: &Node| {
         pool_node.is_some() || has_record && environment.volume_node == Some(n.id) && n.rebooting.is_none()
     };
-    let eligible_nodes = move || {
-        state
-            .up_nodes()
-            .filter(move |n| !is_blocked && (!n.cordoned || is_exempt(n)) && n.facts.problem.is_none())
-            .filter(move |n| is_suitable(n) && artifact.is_none_or(|artifact| n.matches_arch(artifact)))
-    };
+    let purpose = move |n: &Node| if is_exempt(n) { Purpose::Pinned } else { Purpose::Start };
+    let eligible_nodes =
+        move || state.nodes.values().filter(move |n| !is_blocked && workload.fits(n, purpose(n)));
     let least_loaded_node = || {
         let process_memory = |name: &String| {
             instance_memory(release, name)
@@ -208,7 +199,8 @@ pub(super) fn pick_node(
 }
 
 /// Returns the best node for a new instance, and whether that node has enough memory. Nodes are ranked by
-/// [`TopologySpread::key`], then by total instance count. Unreachable or full nodes rank last but remain eligible.
+/// [`TopologySpread::key`], then by total instance count. Unreachable or full nodes rank last but remain eligible,
+/// and so do those on which the process has failed to start.
 pub(super) fn best_node<'a>(
     state: &'a ClusterState,
     environment: &'a Environment,
@@ -221,11 +213,21 @@ pub(super) fn best_node<'a>(
         TopologySpread::new(state, environment, process, release, &plan.actions[plan.environment_start..]);
     let needed_bytes = instance_memory(release, process);
     let ranked_nodes = candidate_nodes(state, environment, release).map(|node| {
+        let failed_starts =
+            environment.failures_of(release.id, process).and_then(|f| f.failed_starts.get(&node.id));
         let is_too_small = node.facts.memory.is_some_and(|memory| memory.total < needed_bytes);
         let has_capacity = plan.loads.has_free_memory(state, node, needed_bytes);
         let load = plan.loads.instance_counts.get(&node.id).copied().unwrap_or_default();
         (
-            (node.unreachable, is_too_small, !has_capacity, spread.key(node.id), load, node.id),
+            (
+                node.unreachable,
+                is_too_small,
+                !has_capacity,
+                failed_starts,
+                spread.key(node.id),
+                load,
+                node.id,
+            ),
             (node, has_capacity),
         )
     });
@@ -244,27 +246,7 @@ pub(super) fn has_room(
     plan.loads.has_free_memory(state, node, instance_memory(release, process))
 }
 
-/// Picks the node for a build. Prefers the node that built the environment's last image, because its engine has the
-/// build cache.
-pub(super) fn pick_builder(
-    state: &ClusterState,
-    environment: &Environment,
-    release: &Release,
-) -> Option<NodeId> {
-    let is_built = |id| state.releases.get(id).is_some_and(|r| matches!(r.source, Source::Build { .. }));
-    let last_builder = state
-        .deployments_of(environment.id)
-        .filter(|d| d.builder.is_some() && is_built(&d.to))
-        .max_by_key(|d| d.id)
-        .and_then(|d| d.builder);
-    let is_last_builder = |node: &&Node| Some(node.id) == last_builder && !node.unreachable;
-    candidate_nodes(state, environment, release).find(is_last_builder).map(|node| node.id).or_else(|| {
-        let context = release.source.uploaded_artifact().map(|context| context.digest.as_str());
-        pick_task_node(state, environment, release, context)
-    })
-}
-
-/// Picks the node for a release's one-off task, such as a build. Prefers nodes that already have the
+/// Picks the node for a release's one-off task, such as its release command. Prefers nodes that already have the
 /// artifact, then the node with the fewest instances.
 pub(super) fn pick_task_node(
     state: &ClusterState,
@@ -278,7 +260,11 @@ pub(super) fn pick_task_node(
 }
 
 /// Ranks a node for a one-off task; the lowest is best.
-fn task_rank(state: &ClusterState, node: &Node, artifact_digest: Option<&str>) -> (bool, usize, NodeId) {
+pub(super) fn task_rank(
+    state: &ClusterState,
+    node: &Node,
+    artifact_digest: Option<&str>,
+) -> (bool, usize, NodeId) {
     let lacks_artifact = artifact_digest.is_some_and(|digest| !node.artifacts.contains(digest));
     (lacks_artifact, instance_count(state, node.id), node.id)
 }

@@ -1,7 +1,7 @@
 //! Plans the phases before the first step: building and replicating the image, and running the
 //! release command. Users see no change during these phases.
 
-use super::{Plan, placement, rollback};
+use super::{Plan, builders, placement, rollback};
 use crate::command::Action;
 use crate::model::{
     Cause, ClusterState, Deployment, Environment, Instance, Millis, Node, NodeId, NodeStatus, Phase, Release,
@@ -23,7 +23,12 @@ pub(super) fn plan_preparation(
     }
     let Some(release) = state.releases.get(&deployment.to) else { return };
     let action = match deployment.phase {
-        Phase::Building => plan_build(state, environment, deployment, release),
+        Phase::Building => {
+            if deployment.builder.is_none() {
+                plan.check_due(now, builders::cache_wait_end(deployment));
+            }
+            plan_build(state, environment, deployment, release, now)
+        }
         Phase::Releasing => plan_release_command(state, environment, deployment, release),
         Phase::Queued
         | Phase::Stepping
@@ -45,6 +50,7 @@ fn plan_build(
     environment: &Environment,
     deployment: &Deployment,
     release: &Release,
+    now: Millis,
 ) -> Option<Action> {
     // If the builder's container engine is unresponsive, move the build to another node. An imported image
     // cannot move, because it exists only on that node.
@@ -73,12 +79,7 @@ fn plan_build(
     } else if deployment.builder.is_some_and(can_build) {
         return None;
     }
-    let node = match &release.source {
-        // An existing image can be exported only by the node that has it.
-        Source::Image { node, .. } => Some(*node).filter(|node| can_build(*node)),
-        Source::Build { .. } | Source::Bundle { .. } => placement::pick_builder(state, environment, release),
-    };
-    Some(Action::Build { deployment: deployment.id, node: node? })
+    Some(Action::Build { deployment: deployment.id, node: builders::pick_builder(state, deployment, now)? })
 }
 
 /// Starts the release command once, and advances the deployment when the command succeeds. A failed command

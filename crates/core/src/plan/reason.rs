@@ -63,6 +63,7 @@ fn replacement_reason(state: &ClusterState, previous: &Instance) -> Option<Reaso
             | Reason::Deployment { .. }
             | Reason::ReleaseCommand { .. }
             | Reason::JobRun { .. }
+            | Reason::CommandAbandoned
             | Reason::JobTimedOut
             | Reason::JobCancelled
             | Reason::JobAbandoned

@@ -2,13 +2,14 @@
 
 use super::converge::is_stuck_stopping;
 use super::placement::candidate_nodes;
+use crate::databases::failover;
 use crate::model::{
     Cause, ClusterState, Deployment, DesiredState, Exit, Instance, Millis, NodeId, NodeStatus, ObservedState,
-    Phase, RELEASE_PROCESS, Release, Source, Verdict,
+    Phase, RELEASE_PROCESS, Release, Source,
 };
 use crate::nodes::assignment::stop_grace_period;
 use crate::nodes::{outage, reach};
-use crate::rollout::analysis::evaluate;
+use crate::rollout::analysis::{Analysis, has_control_group};
 use crate::rollout::strategy::limits;
 use crate::routing::acknowledged::is_served_by_all_edges;
 
@@ -21,7 +22,7 @@ pub(super) fn rollback_cause(state: &ClusterState, deployment: &Deployment, now:
     match deployment.phase {
         Phase::Building => {
             return build_failure(state, deployment, release, now)
-                .or_else(|| instance_failure(state, deployment, release));
+                .or_else(|| instance_failure(state, deployment, release, now));
         }
         Phase::Releasing => return release_command_failure(state, deployment, release, now),
         Phase::Queued
@@ -34,29 +35,28 @@ pub(super) fn rollback_cause(state: &ClusterState, deployment: &Deployment, now:
         | Phase::Cancelled
         | Phase::Superseded => {}
     }
-    if let Some(cause) = instance_failure(state, deployment, release) {
+    if let Some(cause) = instance_failure(state, deployment, release, now) {
         return Some(cause);
     }
-    let finding = evaluate(deployment, &release.spec.rollback, now);
-    if matches!(finding.verdict, Verdict::Failing | Verdict::Slow | Verdict::NotFound) {
-        return Some(Cause::Traffic { finding });
+    let is_excused =
+        failover::affects(state, deployment.environment, now) && !has_control_group(state, deployment);
+    let breach = Analysis::of_deployment(deployment, &release.spec.rollback).breach(now);
+    if breach.is_some() && !is_excused {
+        return breach;
     }
     let is_overdue = || deadline(state, deployment).is_some_and(|deadline| now >= deadline);
     if deployment.phase == Phase::Stepping && is_overdue() && !can_proceed(state, deployment, release) {
-        let unready_instance = new_instances(state, deployment).find(|i| i.is_active() && !i.was_ready);
-        let waiting_for = match unready_instance {
-            Some(i) => {
-                let last_check = i.last_check.clone().unwrap_or_else(|| "nothing reported".to_owned());
-                format!("{} on {} ({last_check})", i.id, state.node_name(i.node))
-            }
-            None => {
-                let blocker = node_wait_reason(state, deployment, release)
-                    .or_else(|| connection_wait_reason(state, deployment));
-                blocker.unwrap_or_else(|| "instances to be replaced".to_owned())
-            }
-        };
-        let log_tail = unready_instance.map(|i| i.log_tail.clone()).unwrap_or_default();
-        return Some(Cause::Deadline { timeout: release.spec.deploy.deadline, waiting_for, log_tail });
+        if let Some(instance) = new_instances(state, deployment).find(|i| i.is_active() && !i.was_ready) {
+            return Some(missed_deadline(state, release, instance));
+        }
+        let blocker = node_wait_reason(state, deployment, release)
+            .or_else(|| connection_wait_reason(state, deployment));
+        let waiting_for = blocker.unwrap_or_else(|| "instances to be replaced".to_owned());
+        return Some(Cause::Deadline {
+            timeout: release.spec.deploy.deadline,
+            waiting_for,
+            log_tail: Vec::new(),
+        });
     }
     None
 }
@@ -71,37 +71,63 @@ fn new_instances<'a>(
 }
 
 /// Returns a cause if the new instances exit or fail their health checks.
-fn instance_failure(state: &ClusterState, deployment: &Deployment, release: &Release) -> Option<Cause> {
-    for instance in new_instances(state, deployment).filter(|i| !i.lost) {
-        if let Some(exit) = crash_exit(instance).filter(|_| !instance.was_ready) {
-            return Some(Cause::Exited {
-                instance: instance.id,
-                node: instance.node,
-                exit_reason: exit.describe(),
-                log_tail: exit.log_tail.clone(),
-            });
-        }
-        let is_unhealthy =
-            instance.observed == ObservedState::Unready && instance.desired == DesiredState::Run;
-        if is_unhealthy && !is_shared_failure(state, deployment, instance) {
-            return Some(Cause::Unhealthy {
-                instance: instance.id,
-                node: instance.node,
-                failures: release.spec.health.unhealthy_threshold,
-                last_check: instance.last_check.clone().unwrap_or_else(|| "none".to_owned()),
-                log_tail: instance.log_tail.clone(),
-            });
-        }
+fn instance_failure(
+    state: &ClusterState,
+    deployment: &Deployment,
+    release: &Release,
+    now: Millis,
+) -> Option<Cause> {
+    let is_failing_over = failover::affects(state, deployment.environment, now);
+    let is_excused =
+        |i: &Instance| i.excused || i.was_ready && is_failing_over || is_shared_failure(state, deployment, i);
+    let has_crash_loop = deployment.crashes >= release.spec.rollback.crash_limit;
+    let failure =
+        new_instances(state, deployment).filter(|i| !is_excused(i)).find_map(|i| failure_of(release, i));
+    failure
+        .or_else(|| has_crash_loop.then(|| crash_loop(deployment.crashes, new_instances(state, deployment))))
+}
+
+/// Returns a cause if an instance exited before it was healthy, or fails its health check.
+pub(super) fn failure_of(release: &Release, instance: &Instance) -> Option<Cause> {
+    if instance.lost {
+        return None;
     }
-    if deployment.crashes >= release.spec.rollback.crash_limit {
-        let last_crash = new_instances(state, deployment).filter_map(crash_exit).next_back();
-        return Some(Cause::CrashLoop {
-            crashes: deployment.crashes,
-            exit_reason: last_crash.map_or_else(|| "unknown".to_owned(), Exit::describe),
-            log_tail: last_crash.map(|e| e.log_tail.clone()).unwrap_or_default(),
+    if let Some(exit) = crash_exit(instance).filter(|_| !instance.was_ready) {
+        return Some(Cause::Exited {
+            instance: instance.id,
+            node: instance.node,
+            exit_reason: exit.describe(),
+            log_tail: exit.log_tail.clone(),
         });
     }
-    None
+    instance.is_unhealthy().then(|| Cause::Unhealthy {
+        instance: instance.id,
+        node: instance.node,
+        failures: release.spec.health.unhealthy_threshold,
+        last_check: instance.last_check.clone().unwrap_or_else(|| "none".to_owned()),
+        log_tail: instance.log_tail.clone(),
+    })
+}
+
+pub(super) fn crash_loop<'a>(
+    crashes: u32,
+    instances: impl DoubleEndedIterator<Item = &'a Instance>,
+) -> Cause {
+    let last_crash = instances.filter_map(crash_exit).next_back();
+    Cause::CrashLoop {
+        crashes,
+        exit_reason: last_crash.map_or_else(|| "unknown".to_owned(), Exit::describe),
+        log_tail: last_crash.map(|e| e.log_tail.clone()).unwrap_or_default(),
+    }
+}
+
+pub(super) fn missed_deadline(state: &ClusterState, release: &Release, instance: &Instance) -> Cause {
+    let last_check = instance.last_check.as_deref().unwrap_or("nothing reported");
+    Cause::Deadline {
+        timeout: release.spec.deploy.deadline,
+        waiting_for: format!("{} on {} ({last_check})", instance.id, state.node_name(instance.node)),
+        log_tail: instance.log_tail.clone(),
+    }
 }
 
 /// Returns the time at which the current step fails unless an instance becomes healthy first.
@@ -109,10 +135,14 @@ fn instance_failure(state: &ClusterState, deployment: &Deployment, release: &Rel
 /// Slow draining is not the new release's fault, so the deadline is extended by the old instances' drain and
 /// stop time. Each new instance also gets the full timeout, counted from its own start.
 pub(super) fn deadline(state: &ClusterState, deployment: &Deployment) -> Option<Millis> {
+    // Repeated attempts would extend the deadline without end.
+    let is_retry = |i: &Instance| {
+        state.environments.get(&i.environment).is_some_and(|e| e.failures_of(i.release, &i.process).is_some())
+    };
     let instance_deadline = |i: &Instance| {
         let spec = &state.releases.get(&i.release)?.spec;
         match i.desired {
-            DesiredState::Run if i.deployment == Some(deployment.id) && !i.was_ready => {
+            DesiredState::Run if i.deployment == Some(deployment.id) && !i.was_ready && !is_retry(i) => {
                 Some(i.created_at.saturating_add(spec.deploy.deadline))
             }
             DesiredState::Drain | DesiredState::Stop => Some(
@@ -140,13 +170,16 @@ fn can_proceed(state: &ClusterState, deployment: &Deployment, release: &Release)
         }
         DesiredState::Gone => true,
     };
-    state.instances_in(deployment.environment).filter(|i| i.job().is_none()).all(allows_progress)
+    let environment = state.environments.get(&deployment.environment);
+    environment
+        .is_some_and(|e| e.failures.iter().all(|f| f.release != release.id || f.retry_at <= state.clock))
+        && state.instances_in(deployment.environment).filter(|i| i.job().is_none()).all(allows_progress)
         && node_wait_reason(state, deployment, release).is_none()
         && connection_wait_reason(state, deployment).is_none()
 }
 
 /// Describes the blocked edge-to-edge connection, if any, that keeps an old instance from being drained.
-fn connection_wait_reason(state: &ClusterState, deployment: &Deployment) -> Option<String> {
+pub(super) fn connection_wait_reason(state: &ClusterState, deployment: &Deployment) -> Option<String> {
     let serving_instances = || state.instances_in(deployment.environment).filter(|i| i.is_serving());
     serving_instances().filter(|old| old.release != deployment.to).find_map(|old| {
         let replacements: Vec<_> =

@@ -2,17 +2,28 @@
 //! deployment starts from the instances that are running, which avoids restoring old instances only to
 //! replace them again.
 
-use super::rollback;
+use super::{rollback, target, watch};
 use crate::command::Action;
-use crate::model::{Cause, ClusterState, Deployment, Instance, Millis, Phase};
+use crate::databases::is_alive;
+use crate::model::{Cause, ClusterState, Deployment, Environment, Instance, Millis, Phase, RELEASE_PROCESS};
 
 /// Returns the actions that end the active deployment and start the queued one. Returns no actions if the
 /// queued deployment must keep waiting.
-pub(super) fn plan_takeover(state: &ClusterState, deployment: &Deployment, now: Millis) -> Vec<Action> {
+pub(super) fn plan_takeover(
+    state: &ClusterState,
+    environment: &Environment,
+    deployment: &Deployment,
+    now: Millis,
+) -> Vec<Action> {
     let Some(queued_deployment) = state.queued_deployment(deployment.environment) else { return Vec::new() };
     // The active deployment's release command must exit before another deployment may start.
     let command = deployment.command_instance.and_then(|id| state.instances.get(&id));
-    if deployment.contracts_schema || command.is_some_and(Instance::occupies_node) {
+    if deployment.contracts_schema && deployment.phase != Phase::Reverting
+        || command.is_some_and(Instance::occupies_node)
+    {
+        return Vec::new();
+    }
+    if awaits_command(state, queued_deployment) {
         return Vec::new();
     }
     let end = |phase| Action::End { deployment: deployment.id, phase };
@@ -20,14 +31,28 @@ pub(super) fn plan_takeover(state: &ClusterState, deployment: &Deployment, now: 
     match (deployment.phase, &deployment.cancelled_by) {
         (Phase::Stepping | Phase::Watching, Some(cancelled_by)) => {
             let cause = Cause::Cancelled { actor: cancelled_by.clone() };
-            vec![Action::Revert { deployment: deployment.id, cause }, end(Phase::Cancelled), begin]
+            [
+                target::leave_deployment(state, environment, deployment, cause),
+                vec![end(Phase::Cancelled), begin],
+            ]
+            .concat()
         }
-        (Phase::Watching, None) if rollback::rollback_cause(state, deployment, now).is_none() => {
+        (Phase::Watching, None)
+            if rollback::rollback_cause(state, deployment, now).is_none()
+                && !watch::awaits_verdict(state, deployment, deployment.timings.live_at, now) =>
+        {
             vec![end(Phase::Succeeded), begin]
         }
         (Phase::Reverting, _) => vec![end(phase_after_revert(deployment)), begin],
         _ => Vec::new(),
     }
+}
+
+/// Whether a queued deployment would run its release command beside one that has not exited yet.
+pub(super) fn awaits_command(state: &ClusterState, queued: &Deployment) -> bool {
+    !queued.is_rollback()
+        && state.releases.get(&queued.to).is_some_and(|release| release.spec.release.is_some())
+        && state.instances_in(queued.environment).any(|i| i.process == RELEASE_PROCESS && is_alive(i))
 }
 
 /// Returns the phase in which a deployment ends after its rollback completes.

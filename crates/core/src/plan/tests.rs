@@ -177,6 +177,9 @@ fn describe_action(action: &Action) -> Option<String> {
         Action::ExpireArchive { .. } => Some("expire archive".to_owned()),
         Action::Rebalance { instance } => Some(format!("rebalance {instance}")),
         Action::Begin { .. }
+        | Action::Judge { .. }
+        | Action::Retarget { .. }
+        | Action::RecordWait { .. }
         | Action::Advance { .. }
         | Action::Hold { .. }
         | Action::Watch { .. }

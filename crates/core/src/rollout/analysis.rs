@@ -14,32 +14,53 @@
 //! floor.
 
 use crate::model::{
-    AllowedRates, Deployment, DeploymentKind, Evidence, Finding, LATENCY_BUCKETS, LatencyHistogram, MILLION,
-    Millis, Phase, Ratio, RatioPair, ReleaseCounts, RollbackRules, Score, TrafficStats, Verdict,
-    latency_bucket,
+    AllowedRates, Cause, ClusterState, Deployment, DeploymentTraffic, Evidence, Finding, LATENCY_BUCKETS,
+    LatencyHistogram, MILLION, Millis, Phase, Probation, Ratio, RatioPair, Release, ReleaseCounts, ReleaseId,
+    RollbackRules, Score, TrafficStats, Verdict, latency_bucket,
 };
 
 /// Pseudo-counts (a statistical prior) that are added to the previous release's counts.
 const PRIOR_COUNTS: Ratio = Ratio { count: 2, total: 40 };
 
+/// A release that fails more than this share of its requests does not pass, however bad its baseline is.
+const MAX_PASSING_RATE: u64 = MILLION / 3;
+
+/// A release's traffic, during its deployment or its probation.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Analysis<'a> {
+    release: ReleaseId,
+    previous: Option<ReleaseId>,
+    is_rollback: bool,
+    /// A probation asks whether the release works, not only whether it is worse than another.
+    is_probation: bool,
+    rules: &'a RollbackRules,
+    traffic: &'a DeploymentTraffic,
+    evidence: &'a Evidence,
+}
+
 /// The previous release's counts, from which the limits are derived.
 #[derive(Clone, Debug)]
-pub(crate) struct Baseline {
+struct Baseline {
     counts: ReleaseCounts,
     /// Latency bucket above which a response counts as slow. `None` until the baseline has enough requests.
     slow_bucket: Option<u8>,
     /// Rollbacks skip the 404 check, because they intentionally remove the pages that the newer release
     /// added.
     is_rollback: bool,
+    /// The failure limit is never higher, unless the configured floor is.
+    ceiling: u64,
 }
 
 impl Baseline {
-    pub(crate) fn new(deployment: &Deployment, rules: &RollbackRules) -> Self {
-        let traffic = &deployment.traffic;
+    fn new(analysis: Analysis<'_>) -> Self {
+        let Analysis { traffic, rules, .. } = analysis;
         let mut counts = ReleaseCounts::default();
-        if let Some(from) = deployment.from {
-            counts.add(&traffic.baseline_counts(from));
-            counts.add(&traffic.release_counts(from));
+        if let Some(previous) = analysis.previous {
+            counts.add(&traffic.baseline_counts(previous));
+            // A release's present failures must not raise its own limit.
+            if previous != analysis.release || !analysis.evidence.tolerates_blips {
+                counts.add(&traffic.release_counts(previous));
+            }
         }
         let median = counts.latency.quantile(500).filter(|_| counts.latency.count() >= rules.min_requests);
         let threshold = median
@@ -47,7 +68,8 @@ impl Baseline {
         Self {
             counts,
             slow_bucket: threshold.map(latency_bucket),
-            is_rollback: deployment.kind != DeploymentKind::Deploy,
+            is_rollback: analysis.is_rollback,
+            ceiling: if analysis.is_probation { MAX_PASSING_RATE } else { MILLION },
         }
     }
 
@@ -59,7 +81,7 @@ impl Baseline {
     fn max_failure_rate(&self, rules: &RollbackRules) -> u64 {
         let rate = with_prior(self.counts.failure_ratio()).rate();
         let scaled_rate = rate.saturating_mul(rules.error_rate_factor.into());
-        rate.midpoint(scaled_rate).min(halfway_to_max(rate)).max(rules.error_rate_floor)
+        rate.midpoint(scaled_rate).min(halfway_to_max(rate)).min(self.ceiling).max(rules.error_rate_floor)
     }
 
     /// Maximum share of slow responses, in parts per million. The limit is at least 50%, because "slow" is
@@ -93,81 +115,147 @@ fn ratio_slower_than(latencies: &LatencyHistogram, bucket: u8) -> Ratio {
 
 /// Adds one node's request counts since its last report to the deployment's traffic analysis.
 pub(crate) fn record(deployment: &mut Deployment, rules: &RollbackRules, delta: &TrafficStats, now: Millis) {
-    if !matches!(deployment.phase, Phase::Stepping | Phase::Watching) {
-        return;
-    }
-    let baseline = Baseline::new(deployment, rules);
-    let (mut failures, mut slow_responses) = (RatioPair::default(), RatioPair::default());
-    for (id, counts) in &delta.releases {
-        let (failures, slow_responses) = if *id == deployment.to {
-            (&mut failures.new, &mut slow_responses.new)
-        } else if Some(*id) == deployment.from {
-            (&mut failures.old, &mut slow_responses.old)
-        } else {
-            continue;
-        };
-        failures.add(counts.failure_ratio());
-        if let Some(bucket) = baseline.slow_bucket {
-            slow_responses.add(ratio_slower_than(&counts.latency, bucket));
-        }
-    }
-    let limits = baseline.limits(rules);
-    deployment.evidence.update_scores(now, limits);
-    let new_404s = delta.releases.get(&deployment.to).map_or(0, |counts| counts.regressed);
-    if failures != RatioPair::default() || slow_responses != RatioPair::default() || new_404s > 0 {
-        deployment.evidence.record(now, failures, slow_responses, new_404s);
+    if matches!(deployment.phase, Phase::Stepping | Phase::Watching) {
+        deployment.evidence = Analysis::of_deployment(deployment, rules).evidence_with(delta, now);
     }
 }
 
-/// Analyzes the recorded traffic up to the last full second before `now`.
-pub(crate) fn evaluate(deployment: &Deployment, rules: &RollbackRules, now: Millis) -> Finding {
-    let baseline = Baseline::new(deployment, rules);
-    let mut evidence: Evidence = deployment.evidence.clone();
-    evidence.update_scores(now, baseline.limits(rules));
-    let counts = deployment.traffic.release_counts(deployment.to);
-    let base_finding = Finding {
-        verdict: Verdict::WithinLimit,
-        new: counts.failure_ratio(),
-        window: None,
-        old: baseline.counts.failure_ratio(),
-        limit: baseline.max_failure_rate(rules),
-        min_requests: rules.min_requests,
-        slow_threshold: None,
-        failures_by_kind: [counts.errors, counts.refused, counts.reset],
-        p95: [counts.latency.quantile(950), baseline.counts.latency.quantile(950)],
-    };
-    if counts.requests < rules.min_requests {
-        return Finding { verdict: Verdict::TooFewRequests, ..base_finding };
+/// Whether a canary step is holding. The requests of the previous release then show whether it fails too.
+pub(crate) fn has_control_group(state: &ClusterState, deployment: &Deployment) -> bool {
+    let mut instances = state.instances_in(deployment.environment);
+    deployment.phase == Phase::Stepping
+        && deployment.progress.values().any(|progress| progress.hold_until.is_some())
+        && instances.any(|i| i.is_serving() && Some(i.release) == deployment.from)
+}
+
+impl<'a> Analysis<'a> {
+    pub(crate) fn of_deployment(deployment: &'a Deployment, rules: &'a RollbackRules) -> Self {
+        Self {
+            release: deployment.to,
+            previous: deployment.from,
+            is_rollback: deployment.is_rollback(),
+            is_probation: false,
+            rules,
+            traffic: &deployment.traffic,
+            evidence: &deployment.evidence,
+        }
     }
-    let finding_for = |verdict, score: &Score| Finding {
-        verdict,
-        new: score.observed.new,
-        window: Some(now.saturating_sub(score.since)),
-        ..base_finding
-    };
-    if evidence.failing.is_breach(base_finding.limit) {
-        return finding_for(Verdict::Failing, &evidence.failing);
+
+    pub(crate) fn of_probation(probation: &'a Probation, release: &'a Release) -> Self {
+        let is_older = Some(release.copy_of.unwrap_or(release.id)) <= probation.baseline_release;
+        Self {
+            release: release.id,
+            previous: probation.baseline_release,
+            is_rollback: probation.may_return || is_older,
+            is_probation: true,
+            rules: &release.spec.rollback,
+            traffic: &probation.traffic,
+            evidence: &probation.evidence,
+        }
     }
-    if evidence.slow.is_breach(baseline.max_slow_rate()) {
-        return Finding {
-            old: baseline.slow_ratio(),
-            limit: baseline.max_slow_rate(),
-            slow_threshold: baseline.slow_bucket.map(bucket_upper_bound),
-            ..finding_for(Verdict::Slow, &evidence.slow)
+
+    /// Returns the cause for leaving the release, if its requests are one.
+    pub(crate) fn breach(self, now: Millis) -> Option<Cause> {
+        let finding = self.evaluate(now);
+        matches!(finding.verdict, Verdict::Failing | Verdict::Slow | Verdict::NotFound)
+            .then_some(Cause::Traffic { finding })
+    }
+
+    /// Whether the release fails too much to pass, even if that is no breach.
+    pub(crate) fn is_doubtful(self, now: Millis) -> bool {
+        let failures = self.traffic.release_counts(self.release).failure_ratio();
+        let fails_too_often = failures.total >= self.rules.min_requests
+            && failures.rate() > MAX_PASSING_RATE.max(self.rules.error_rate_floor);
+        self.scored(now).is_suspect() || fails_too_often && !self.is_probation
+    }
+
+    /// Whether enough requests have succeeded to show that the release works now.
+    pub(crate) fn has_succeeded(self, now: Millis) -> bool {
+        let Ratio { count, total } = self.traffic.release_counts(self.release).failure_ratio();
+        total.saturating_sub(count) >= self.rules.min_requests && !self.is_doubtful(now)
+    }
+
+    fn scored(self, now: Millis) -> Evidence {
+        self.evidence_with(&TrafficStats::default(), now)
+    }
+
+    /// Returns the evidence with one node's request counts since its last report.
+    pub(crate) fn evidence_with(self, delta: &TrafficStats, now: Millis) -> Evidence {
+        let baseline = Baseline::new(self);
+        let (mut failures, mut slow_responses) = (RatioPair::default(), RatioPair::default());
+        for (id, counts) in &delta.releases {
+            let (failures, slow_responses) = if *id == self.release {
+                (&mut failures.new, &mut slow_responses.new)
+            } else if Some(*id) == self.previous && !self.is_probation {
+                (&mut failures.old, &mut slow_responses.old)
+            } else {
+                continue;
+            };
+            failures.add(counts.failure_ratio());
+            if let Some(bucket) = baseline.slow_bucket {
+                slow_responses.add(ratio_slower_than(&counts.latency, bucket));
+            }
+        }
+        let limits = baseline.limits(self.rules);
+        let mut evidence = self.evidence.clone();
+        evidence.update_scores(now, limits);
+        let new_404s = delta.releases.get(&self.release).map_or(0, |counts| counts.regressed);
+        if failures != RatioPair::default() || slow_responses != RatioPair::default() || new_404s > 0 {
+            evidence.record(now, failures, slow_responses, new_404s);
+        }
+        evidence
+    }
+
+    /// Analyzes the recorded traffic up to the last full second before `now`.
+    pub(crate) fn evaluate(self, now: Millis) -> Finding {
+        let rules = self.rules;
+        let baseline = Baseline::new(self);
+        let evidence = self.scored(now);
+        let counts = self.traffic.release_counts(self.release);
+        let base_finding = Finding {
+            verdict: Verdict::WithinLimit,
+            new: counts.failure_ratio(),
+            window: None,
+            old: baseline.counts.failure_ratio(),
+            limit: baseline.max_failure_rate(rules),
+            min_requests: rules.min_requests,
+            slow_threshold: None,
+            failures_by_kind: [counts.errors, counts.refused, counts.reset],
+            p95: [counts.latency.quantile(950), baseline.counts.latency.quantile(950)],
         };
-    }
-    if evidence.regressed.is_breach(rules.not_found_limit) {
-        return Finding {
-            limit: rules.not_found_limit,
-            ..finding_for(Verdict::NotFound, &evidence.regressed)
+        if counts.requests < rules.min_requests {
+            return Finding { verdict: Verdict::TooFewRequests, ..base_finding };
+        }
+        let finding_for = |verdict, score: &Score| Finding {
+            verdict,
+            new: score.observed.new,
+            window: Some(now.saturating_sub(score.since)),
+            ..base_finding
         };
+        if evidence.failing.is_breach(base_finding.limit) {
+            return finding_for(Verdict::Failing, &evidence.failing);
+        }
+        if evidence.slow.is_breach(baseline.max_slow_rate()) {
+            return Finding {
+                old: baseline.slow_ratio(),
+                limit: baseline.max_slow_rate(),
+                slow_threshold: baseline.slow_bucket.map(bucket_upper_bound),
+                ..finding_for(Verdict::Slow, &evidence.slow)
+            };
+        }
+        if evidence.regressed.is_breach(rules.not_found_limit) {
+            return Finding {
+                limit: rules.not_found_limit,
+                ..finding_for(Verdict::NotFound, &evidence.regressed)
+            };
+        }
+        let verdict = if base_finding.new.rate() > base_finding.limit {
+            Verdict::Inconclusive
+        } else {
+            Verdict::WithinLimit
+        };
+        Finding { verdict, ..base_finding }
     }
-    let verdict = if base_finding.new.rate() > base_finding.limit {
-        Verdict::Inconclusive
-    } else {
-        Verdict::WithinLimit
-    };
-    Finding { verdict, ..base_finding }
 }
 
 fn bucket_upper_bound(bucket: u8) -> Millis {

@@ -1,14 +1,14 @@
 //! Finds the next older release of an environment, so that repeated rollbacks go further back.
 
-use crate::model::{ClusterState, Deployment, DeploymentId, DeploymentKind, Environment};
+use crate::model::{ClusterState, Deployment, DeploymentId, DeploymentKind, Environment, Phase};
 
 /// Returns the newest rollback target that predates the first deployment of the current release, or `None` if
 /// no older one is retained.
 #[must_use]
 pub fn next_older_target(state: &ClusterState, environment: &Environment) -> Option<DeploymentId> {
-    let current_release = state.release(environment.current)?;
-    let mut first_deployment =
-        state.deployments_of(environment.id).find(|d| d.took_effect() && Some(d.to) == environment.current);
+    let watched = watched_rollback(state, environment);
+    let current_release = state.release(watched.map(|d| d.to).or(environment.current))?;
+    let mut first_deployment = watched.or_else(|| state.deployment_of(current_release));
     // If the deployment is a rollback, follow it back to the deployment that it restored.
     while let Some(Deployment { kind: DeploymentKind::Rollback { target }, id, .. }) = first_deployment {
         first_deployment = state.deployments.get(target).filter(|earlier| earlier.id < *id);
@@ -19,4 +19,17 @@ pub fn next_older_target(state: &ClusterState, environment: &Environment) -> Opt
         release.is_some_and(|release| !release.is_equivalent(current_release))
     };
     state.rollback_targets(environment).filter(|id| *id < first_id).find(has_other_release)
+}
+
+/// Whether a rollback without a target goes to [`next_older_target`]. Otherwise it undoes the unfinished deployment, or
+/// is the same as the unfinished rollback.
+#[must_use]
+pub fn goes_further_back(state: &ClusterState, environment: &Environment) -> bool {
+    state.open_deployments_of(environment.id).next().is_none()
+        || watched_rollback(state, environment).is_some()
+}
+
+fn watched_rollback<'a>(state: &'a ClusterState, environment: &Environment) -> Option<&'a Deployment> {
+    let newest = state.open_deployments_of(environment.id).next();
+    newest.filter(|d| d.is_rollback() && d.phase == Phase::Watching && d.cancelled_by.is_none())
 }

@@ -1,6 +1,6 @@
 //! Identifies releases that are being rolled back and limits the traffic they still get.
 
-use crate::model::{Cause, ClusterState, DeploymentKind, Environment, Phase, ReleaseId};
+use crate::model::{Cause, ClusterState, DeploymentKind, Environment, Phase, ReleaseId, ReleaseVerdict};
 
 /// The multiple of its normal load that an instance can handle for a few seconds while other instances are
 /// replaced.
@@ -22,7 +22,9 @@ pub(crate) fn is_fallback_only(state: &ClusterState, environment: &Environment, 
         .filter(|_| environment.current != Some(release))
         .and_then(|deployment| deployment.cause.as_deref())
         .is_some_and(|cause| !matches!(cause, Cause::Cancelled { .. }));
-    is_rolling_back || is_faulty
+    let is_condemned = environment.current != Some(release)
+        && matches!(state.verdict(release), ReleaseVerdict::Failing { .. } | ReleaseVerdict::CannotStart);
+    is_rolling_back || is_faulty || is_condemned
 }
 
 /// Returns the percentage of traffic that `healthy` instances can handle, given that `desired` instances

@@ -11,28 +11,35 @@ pub fn wait_message(state: &ClusterState, deployment: &Deployment, now: Millis) 
         return None;
     }
     let active_deployment = state.active_deployment(deployment.environment)?;
-    let activity = match active_deployment.phase {
-        Phase::Building => "is building",
-        Phase::Releasing => "is running its release command",
-        Phase::Reverting => "is rolling back",
-        // The queued deployment takes over at once.
-        Phase::Watching if !active_deployment.contracts_schema => return None,
-        _ => "is replacing instances",
-    };
-    let status = match &active_deployment.paused_by {
-        Some(user) => format!("{user} paused"),
-        None => format!(
-            "{activity} (at most {} left)",
-            text::duration(max_remaining_time(state, active_deployment, now))
-        ),
-    };
+    // The queued deployment takes over at once.
+    if active_deployment.phase == Phase::Watching && !active_deployment.contracts_schema {
+        return None;
+    }
+    let mut status = activity(active_deployment);
+    if active_deployment.paused_by.is_none() {
+        status +=
+            &format!(" (at most {} left)", text::duration(max_remaining_time(state, active_deployment, now)));
+    }
     let id = active_deployment.id;
     Some(format!("Waiting for {id}, which {status}. To skip the wait: temps deployments cancel {}", id.0))
 }
 
+/// Completes the clause "the deployment, which".
+pub(crate) fn activity(deployment: &Deployment) -> String {
+    match (&deployment.paused_by, deployment.phase) {
+        (Some(user), _) => return format!("{user} paused"),
+        (None, Phase::Building) => "is building",
+        (None, Phase::Releasing) => "is running its release command",
+        (None, Phase::Watching) => "is being watched or running its release command",
+        (None, Phase::Reverting) => "is rolling back",
+        (None, _) => "is replacing instances",
+    }
+    .to_owned()
+}
+
 /// Returns an upper bound on the time until the next deployment can begin, assuming that each remaining step
 /// uses its full deadline.
-fn max_remaining_time(state: &ClusterState, deployment: &Deployment, now: Millis) -> Millis {
+pub(crate) fn max_remaining_time(state: &ClusterState, deployment: &Deployment, now: Millis) -> Millis {
     let deadline = state.release(Some(deployment.to)).map_or(0, |r| r.spec.deploy.deadline);
     let steps =
         deployment.progress.values().flat_map(|p| p.steps.iter().skip(p.current_step.saturating_add(1)));

@@ -111,6 +111,7 @@ fn describe_event(
         | EventKind::VolumeTaskFailed { .. }
         | EventKind::VolumesReplaced { .. }
         | EventKind::Database { .. }
+        | EventKind::Target { .. }
         | EventKind::VolumeMissing { .. }
         | EventKind::Watching { .. }
         | EventKind::Reverting { .. }
@@ -195,6 +196,7 @@ fn describe_reason(state: &ClusterState, instance: &Instance, kind: DecisionKind
         }
         Reason::JobRun { number } => format!("run {number} of job {}", instance.job().unwrap_or_default()),
         Reason::VolumesReplaced => "its volumes are being moved or restored".to_owned(),
+        Reason::CommandAbandoned => "the release command timed out or was cancelled".to_owned(),
         Reason::JobTimedOut => "the job's timeout expired".to_owned(),
         Reason::JobCancelled => "the run was cancelled".to_owned(),
         Reason::JobAbandoned => "its node was lost".to_owned(),

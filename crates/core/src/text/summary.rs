@@ -1,6 +1,6 @@
 //! Summaries of finished deployments, shared by the CLI and notifications.
 
-use crate::model::{Cause, EventKind, Phase, RELEASE_PROCESS, TrafficStats};
+use crate::model::{Cause, EventKind, Phase, RELEASE_PROCESS, TargetEvent, TrafficStats};
 
 /// How far a deployment had progressed when it ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -15,6 +15,8 @@ pub enum Stage {
     Finalizing,
     /// All instances were replaced, but too many requests did not reach any instance.
     Serving,
+    /// The release failed, but stays because no other is better.
+    Kept,
 }
 
 impl Stage {
@@ -37,6 +39,9 @@ impl Stage {
             Some(Stage::Finalizing)
         } else if matches!(event, EventKind::Unserved { .. }) {
             Some(Stage::Serving)
+        } else if matches!(event, EventKind::Target { change } if matches!(**change, TargetEvent::ReleaseKept { .. }))
+        {
+            Some(Stage::Kept)
         } else {
             None
         }
@@ -77,6 +82,12 @@ impl DeploymentSummary<'_> {
         let failure = match (self.phase, stage) {
             (_, Stage::Finalizing) => {
                 return format!("{subject} failed in its last step; release r{} stays live.", self.release);
+            }
+            (_, Stage::Kept) => {
+                return format!(
+                    "{subject} failed; r{} stays, because there is no better release to return to.",
+                    self.release
+                );
             }
             (_, Stage::Serving) => {
                 return format!(
@@ -124,6 +135,7 @@ impl DeploymentSummary<'_> {
                 [format!("temps logs {target} --process {RELEASE_PROCESS}"), timeline_command]
             }
             Stage::Serving => ["temps doctor".to_owned(), timeline_command],
+            Stage::Kept => [format!("temps status {target}"), timeline_command],
             Stage::Replacing => [timeline_command, format!("temps logs {target}")],
         }
     }

@@ -6,9 +6,9 @@
 #![deny(clippy::wildcard_enum_match_arm, clippy::match_wildcard_for_single_variants)]
 
 use super::{
-    ASSETS_FORMAT, DATABASES_FORMAT, FIRST_FORMAT, JOBS_FORMAT, LIFECYCLE_FORMAT, MACHINES_FORMAT,
-    NETWORK_FORMAT, PREVIEWS_FORMAT, REFS_FORMAT, SECRETS_FORMAT, TIMINGS_FORMAT, VOLUMES_FORMAT,
-    newest_feature,
+    ASSETS_FORMAT, DATABASES_FORMAT, FIRST_FORMAT, FORMAT_0_16, JOBS_FORMAT, LIFECYCLE_FORMAT,
+    MACHINES_FORMAT, NETWORK_FORMAT, PREVIEWS_FORMAT, REFS_FORMAT, SECRETS_FORMAT, TIMINGS_FORMAT,
+    VOLUMES_FORMAT, newest_feature,
 };
 use crate::command::{Action, Command, DatabaseStep, Observation, RepositoryCommand};
 use crate::model::{Cause, NodeFacts, Reason, Topic, TrafficStats};
@@ -64,6 +64,7 @@ fn for_action(action: &Action) -> u16 {
             newest(reason.iter().map(for_reason))
         }
         Action::Revert { cause, .. } | Action::Fail { cause, .. } => for_cause(cause),
+        Action::Judge { .. } | Action::Retarget { .. } | Action::RecordWait { .. } => FORMAT_0_16,
         Action::StartJob { .. } => JOBS_FORMAT,
         Action::Database { step, .. } => match step {
             DatabaseStep::EndSession(_)
@@ -97,6 +98,7 @@ fn for_action(action: &Action) -> u16 {
 
 fn for_reason(reason: &Reason) -> u16 {
     match reason {
+        Reason::CommandAbandoned => FORMAT_0_16,
         Reason::VolumesReplaced => VOLUMES_FORMAT,
         Reason::JobRun { .. } | Reason::JobTimedOut | Reason::JobCancelled | Reason::JobAbandoned => {
             JOBS_FORMAT
@@ -190,6 +192,7 @@ fn for_topic(topic: Topic) -> u16 {
         | Topic::QuorumRestored
         | Topic::AddressFailed => MACHINES_FORMAT,
         Topic::JobFailed | Topic::JobMissed => JOBS_FORMAT,
+        Topic::Blocked | Topic::Unblocked => FORMAT_0_16,
         Topic::VolumeFailed => VOLUMES_FORMAT,
         Topic::DatabaseFailover | Topic::DatabaseDegraded | Topic::DatabaseRecovered => DATABASES_FORMAT,
         Topic::PreviewRemoved => REFS_FORMAT,

@@ -5,9 +5,10 @@ use std::cmp::Reverse;
 use super::{is_available, is_evacuated, is_in_use, is_up, node_of, place_name, rules};
 use crate::command::TaskRequest;
 use crate::model::{
-    BackupPlace, ClusterState, EnvironmentStatus, InstanceGroup, Node, NodeId, NodeStatus, RuntimeKind,
-    Snapshot, TaskStage, Volume, VolumeSet,
+    BackupPlace, ClusterState, EnvironmentStatus, InstanceGroup, Node, NodeId, Snapshot, TaskStage, Volume,
+    VolumeSet,
 };
+use crate::nodes::eligibility::{Purpose, Workload};
 use crate::nodes::{capacity, outage};
 use crate::text;
 
@@ -200,18 +201,11 @@ fn unsuitability(state: &ClusterState, set: &VolumeSet, node: &Node, bytes: u64)
     let environment = state.environments.get(&set.id)?;
     let release = state.live_release(environment);
     let needed_bytes = bytes.saturating_add(DISK_RESERVE);
-    if node.status == NodeStatus::Lost {
-        Some("is lost".to_owned())
-    } else if node.cordoned {
-        Some("is cordoned".to_owned())
-    } else if let Some(problem) = &node.facts.problem {
-        Some(format!("is degraded ({problem})"))
-    } else if !node.can_run(RuntimeKind::Docker) {
-        Some("does not run containers".to_owned())
-    } else if release.is_some_and(|r| !node.has_labels(&r.spec.placement.required_labels)) {
-        Some("lacks the labels in `placement.require`".to_owned())
-    } else if release.and_then(|r| r.artifact.as_ref()).is_some_and(|image| !node.matches_arch(image)) {
-        Some("has another CPU architecture than the image".to_owned())
+    let labels = release.map(|r| &r.spec.placement.required_labels);
+    let workload =
+        Workload { labels, artifact: release.and_then(|r| r.artifact.as_ref()), ..Workload::CONTAINER };
+    if let Err(reason) = workload.check(node, Purpose::Start) {
+        Some(reason.describe())
     } else if let Some(free) = node.facts.free_disk.filter(|free| *free < needed_bytes) {
         Some(format!("has {} free and needs {}", text::bytes(free), text::bytes(needed_bytes)))
     } else {

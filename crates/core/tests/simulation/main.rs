@@ -1,7 +1,8 @@
 //! Seeded simulation. The first phase injects faults and checks safety. The second phase stops injecting
 //! faults and checks that the cluster converges.
 //!
-//! `TEMPS_SIM_SEED=7` replays one seed. `TEMPS_SIM_SEEDS=5000` runs more seeds.
+//! `TEMPS_SIM_SEED=7` replays one seed. `TEMPS_SIM_SEEDS=5000` runs the seeds below 5000, from
+//! `TEMPS_SIM_FIRST_SEED` on.
 #![allow(clippy::unwrap_used, clippy::panic, clippy::print_stderr, missing_docs)]
 
 mod bad_days;
@@ -24,6 +25,9 @@ use temps_core::routing::table_builder::routes;
 
 use world::{Behaviour, Faults, TICK, World, spec};
 
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
 // Reading environment variables is allowed here, because they only configure the run, such as its seeds.
 #[allow(clippy::disallowed_methods)]
 fn env_number(name: &str, default: u64) -> u64 {
@@ -32,7 +36,7 @@ fn env_number(name: &str, default: u64) -> u64 {
 
 fn seeds(default_count: u64) -> std::ops::Range<u64> {
     match env_number("TEMPS_SIM_SEED", u64::MAX) {
-        u64::MAX => 0..env_number("TEMPS_SIM_SEEDS", default_count),
+        u64::MAX => env_number("TEMPS_SIM_FIRST_SEED", 0)..env_number("TEMPS_SIM_SEEDS", default_count),
         seed => seed..seed + 1,
     }
 }

@@ -12,7 +12,7 @@ const MAX_LOG_LINES: usize = 20;
 pub struct Failure {
     /// One sentence stating that the deployment did not go live, and naming the release that is live.
     pub text: String,
-    /// Details labelled `Why`, `Instance`, `Exit`, `CheckFindings`, `Now` and `Traffic`. Empty values are omitted.
+    /// Details labelled `Why`, `Instance`, `Exit`, `Check`, `Rollback`, `Now` and `Traffic`. Empty values are omitted.
     pub facts: Vec<(&'static str, String)>,
     /// Source of the log lines, such as `the failed instance`.
     pub log_source: &'static str,
@@ -42,13 +42,14 @@ impl Failure {
             facts.push(("Exit", exit.clone()));
             facts.push(("Check", last_check.clone()));
         }
+        facts.extend(rollback_notes(detail).map(|note| ("Rollback", note.to_owned())));
         facts.push(("Now", describe_serving_release(detail, deployment, stage)));
         facts.push(("Traffic", traffic_summary(deployment).unwrap_or_default()));
         facts.retain(|(_, value)| !value.is_empty());
         let log_source = match stage {
             Stage::Building => "the build",
             Stage::Releasing | Stage::Finalizing => "the release command",
-            Stage::Replacing | Stage::Serving => "the failed instance",
+            Stage::Replacing | Stage::Serving | Stage::Kept => "the failed instance",
         };
         let log = deployment.log_tail[deployment.log_tail.len().saturating_sub(MAX_LOG_LINES)..].to_vec();
         Some(Self {
@@ -95,6 +96,13 @@ pub fn traffic_summary(deployment: &Deployment) -> Option<String> {
     ))
 }
 
+/// Returns what a rollback has changed besides the code, or why it changed less than expected.
+pub fn rollback_notes(detail: &DeploymentDetail) -> impl Iterator<Item = &str> {
+    let is_note =
+        |kind: &str| matches!(kind, "values_restored" | "links_kept" | "already_live" | "target_changed");
+    detail.events.iter().filter(move |event| is_note(&event.kind)).map(|event| event.text.as_str())
+}
+
 fn stage_reached(detail: &DeploymentDetail) -> Stage {
     let mut stage = Stage::Replacing;
     for event in &detail.events {
@@ -103,6 +111,7 @@ fn stage_reached(detail: &DeploymentDetail) -> Stage {
             "release_started" => stage = Stage::Releasing,
             "built" | "release_done" | "starting" => stage = Stage::Replacing,
             "failed" => stage = Stage::Finalizing,
+            "release_kept" => stage = Stage::Kept,
             "unserved" => stage = Stage::Serving,
             _ => {}
         }
@@ -116,6 +125,17 @@ fn describe_serving_release(detail: &DeploymentDetail, deployment: &Deployment, 
         let instances = detail.instances.iter().filter(|i| i.release == release && i.state == "serving");
         instances.map(|i| i.id.as_str()).collect()
     };
+    if detail
+        .events
+        .iter()
+        .skip_while(|event| event.kind != "ended")
+        .any(|event| event.kind == "target_changed")
+    {
+        return "the release has changed since; see temps status".to_owned();
+    }
+    if stage == Stage::Kept {
+        return format!("r{} is the target, and is watched until it has recovered", deployment.release);
+    }
     if stage == Stage::Serving {
         return format!(
             "r{} has replaced the previous release; a rollback would not make the application reachable again",
@@ -141,7 +161,7 @@ fn describe_serving_release(detail: &DeploymentDetail, deployment: &Deployment, 
             if serving_ids.is_empty() { String::new() } else { format!(" on {}", serving_ids.join(", ")) };
         let impact = match stage {
             Stage::Building => "nothing was changed",
-            Stage::Releasing | Stage::Replacing | Stage::Finalizing | Stage::Serving => {
+            Stage::Releasing | Stage::Replacing | Stage::Finalizing | Stage::Serving | Stage::Kept => {
                 "no instance was replaced"
             }
         };

@@ -164,7 +164,8 @@ async fn why_command_prints_instance_history() {
         line(2, "healthy", "Health check passed (attempt 3)"),
         line(3, "withdrawn", "Withdrawn from routing: node n2 is drained"),
     ];
-    user.cluster().instance_history = Some(InstanceStory { instance: Some(instance), lines });
+    user.cluster().instance_history =
+        Some(InstanceStory { instance: Some(instance), lines, waiting: Vec::new() });
     let output = user.run("deployments why i7").await;
     assert_eq!(
         (output.code, output.stdout.as_str()),

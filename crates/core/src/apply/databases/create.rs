@@ -9,8 +9,8 @@ use crate::databases::copies::available_nodes;
 use crate::databases::{DatabaseView, IMAGE_ENVIRONMENT, IN_CLUSTER, spec};
 use crate::model::{
     Artifact, BackupTarget, CopyId, Database, DatabaseOrigin, DatabasePart, DatabaseSettings, DatabaseStore,
-    DeploymentKind, EnvironmentId, Millis, OverriddenValues, ProjectId, Release, ReleaseId, RepositoryStatus,
-    RuntimeKind, Source, Variables,
+    DeploymentKind, EnvironmentId, Millis, OverriddenValues, ProjectId, Release, ReleaseId, ReleaseVerdict,
+    RepositoryStatus, RuntimeKind, Source, Variables,
 };
 use crate::text;
 
@@ -112,6 +112,8 @@ impl ApplyContext<'_> {
             variables: Variables::new(),
             files: Variables::new(),
             created_at: 0,
+            verdict: ReleaseVerdict::Unproven,
+            copy_of: None,
         });
         Ok(Outcome::Done(Resource::Deployment(self.queue_deployment(
             environment,

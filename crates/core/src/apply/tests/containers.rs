@@ -166,6 +166,9 @@ fn externally_caused_exit_is_not_counted_as_crash() {
                 exit: Some(Exit { external_cause, error, ..Exit::default() }),
             },
         );
-        assert_eq!(cluster.state.environments[&environment].crashes, crashes);
+        assert_eq!(
+            cluster.state.environments[&environment].failures.iter().map(|f| f.count).sum::<u32>(),
+            crashes
+        );
     }
 }

@@ -351,5 +351,6 @@ fn legacy_release_has_no_overrides() {
     let (id, environment, created_at) = (*id, *environment, *created_at);
     let legacy_release = LegacyRelease { id, environment, source, artifact, spec, variables, created_at };
     let decoded: Release = rmp_serde::from_slice(&rmp_serde::to_vec_named(&legacy_release).unwrap()).unwrap();
-    assert_eq!((decoded.file_spec(), &decoded), (health_spec("/file"), release));
+    let expected = Release { verdict: Default::default(), ..release.clone() };
+    assert_eq!((decoded.file_spec(), decoded), (health_spec("/file"), expected));
 }

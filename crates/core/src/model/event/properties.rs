@@ -7,11 +7,11 @@
 use std::slice;
 
 use self::EventSubject::{Instance, Nodes, Other, Rollout};
-use super::{DatabaseEvent, EventKind, MachineEvent};
-use crate::model::{InstanceId, JobProblem, NodeId, Phase, Topic};
+use super::{DatabaseEvent, EventKind, MachineEvent, TargetEvent};
+use crate::model::{InstanceId, JobProblem, NodeId, Phase, TargetChange, Topic};
 use crate::version::{
-    ASSETS_FORMAT, DATABASES_FORMAT, FIRST_FORMAT, JOBS_FORMAT, LIFECYCLE_FORMAT, MACHINES_FORMAT,
-    PREVIEWS_FORMAT, SECRETS_FORMAT, TIMINGS_FORMAT, VOLUMES_FORMAT,
+    ASSETS_FORMAT, DATABASES_FORMAT, FIRST_FORMAT, FORMAT_0_16, JOBS_FORMAT, LIFECYCLE_FORMAT,
+    MACHINES_FORMAT, PREVIEWS_FORMAT, SECRETS_FORMAT, TIMINGS_FORMAT, VOLUMES_FORMAT,
 };
 
 #[derive(Clone, Copy, Debug)]
@@ -125,6 +125,7 @@ impl EventKind {
             }
             Self::VolumesReplaced { .. } => (VOLUMES_FORMAT, None, Other),
             Self::Database { change } => database_row(change),
+            Self::Target { change } => target_row(change),
         }
     }
 }
@@ -152,6 +153,24 @@ fn database_row(event: &DatabaseEvent) -> Row<'_> {
             (DATABASES_FORMAT, Some(Topic::DatabaseDegraded), Other)
         }
         DatabaseEvent::Recovered => (DATABASES_FORMAT, Some(Topic::DatabaseRecovered), Other),
+    }
+}
+
+fn target_row(event: &TargetEvent) -> Row<'_> {
+    match event {
+        TargetEvent::TargetChanged { change: TargetChange::Rollback | TargetChange::Retry, .. } => {
+            (FORMAT_0_16, Some(Topic::RolledBack), Rollout)
+        }
+        TargetEvent::TargetChanged { change: TargetChange::Return, .. } => {
+            (FORMAT_0_16, Some(Topic::Failed), Rollout)
+        }
+        TargetEvent::ReleaseKept { .. }
+        | TargetEvent::ValuesRestored { .. }
+        | TargetEvent::LinksKept { .. }
+        | TargetEvent::AlreadyLive { .. } => (FORMAT_0_16, None, Other),
+        TargetEvent::ProcessRecovered { .. } => (FORMAT_0_16, Some(Topic::AppRecovered), Other),
+        TargetEvent::Blocked { .. } => (FORMAT_0_16, Some(Topic::Blocked), Other),
+        TargetEvent::Unblocked { .. } => (FORMAT_0_16, Some(Topic::Unblocked), Other),
     }
 }
 

@@ -1,5 +1,5 @@
 use super::{Kind, Setting, Settings, SettingsChanged, Value};
-use crate::model::{CanaryStep, Release, ReleaseId, Source, Spec, Strategy};
+use crate::model::{CanaryStep, Release, ReleaseId, ReleaseVerdict, Source, Spec, Strategy};
 
 fn settings(pairs: &[(&str, &str)]) -> Settings {
     let parse_pair = |(key, text): &(&str, &str)| {
@@ -21,6 +21,8 @@ fn release(settings: &Settings, file_spec: &Spec) -> Release {
         variables: Default::default(),
         files: Default::default(),
         created_at: 0,
+        verdict: ReleaseVerdict::Unproven,
+        copy_of: None,
     }
 }
 

@@ -2,7 +2,7 @@
 
 use super::{Cluster, bundle, web_spec, with_first_release};
 use crate::command::{Command, Observation};
-use crate::model::{EventKind, InstanceId, NodeId, ObservedState, Order, Strategy};
+use crate::model::{EventKind, InstanceId, NodeFacts, NodeId, ObservedState, Order, Strategy};
 use crate::nodes::drain::{Obstacle, RemainingItem, WaitReason, remaining_items};
 
 impl Cluster {
@@ -170,4 +170,15 @@ fn instance_that_never_served_moves_immediately() {
     cluster.report_state(2, ObservedState::Starting);
     cluster.drain(2);
     assert_eq!(cluster.plan(), ["stop i2", "start 1 on n1"]);
+}
+
+#[test]
+fn refuses_to_drain_the_only_node_of_an_architecture() {
+    let mut cluster = with_first_release();
+    for node in [2, 3] {
+        let facts = NodeFacts { arch: Some("arm64".to_owned()), ..NodeFacts::default() };
+        cluster.observe(NodeId(node), Observation::Facts(facts));
+    }
+    let refusal = cluster.try_write(Command::DrainNode { node: NodeId(1) }).unwrap_err().to_string();
+    assert!(refusal.contains("no other node has the CPU architecture"), "{refusal}");
 }

@@ -108,9 +108,7 @@ fn early_instance_gives_way_to_a_repair_of_the_current_release() {
     let mut cluster = Cluster::with_unstored_image(web_spec(1));
     cluster.plan();
     cluster.report_state(1, ObservedState::Unready);
-    assert_eq!(cluster.plan(), ["stop i2"]);
-    cluster.report_exit(2, Exit { requested: true, ..Exit::default() });
-    assert_eq!(cluster.plan(), ["start 0 on n2"]);
+    assert_eq!(cluster.plan(), ["stop i2", "start 0 on n2"]);
     assert_eq!(Some(cluster.task(3).instance.release), cluster.deployment().from);
 }
 

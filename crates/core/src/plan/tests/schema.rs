@@ -118,10 +118,12 @@ fn contracting_migration_runs_after_old_release_is_gone() {
 
     cluster.now += 120_000;
     assert_eq!(cluster.plan(), ["release command on n2"]);
-    let deployment = DeploymentId(3);
-    assert!(
-        cluster.try_write(Command::Cancel { deployment }).is_err(),
-        "a contracting migration cannot be cancelled"
+    let mut cancelled = Cluster { state: cluster.state.clone(), ..cluster };
+    cancelled.write(Command::Cancel { deployment: DeploymentId(3) });
+    assert_eq!(
+        cancelled.plan(),
+        [format!("stop i{}", cluster.state.last_ids.instance)],
+        "nothing is rolled back"
     );
     let command_id = cluster.state.last_ids.instance;
     cluster.report_exit(command_id, successful_exit());

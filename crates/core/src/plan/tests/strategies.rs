@@ -233,7 +233,13 @@ fn traffic_share_never_decreases_during_rollout() {
     assert_eq!(cluster.traffic_shares(), [(1, 40), (2, 60)]);
     cluster.ack_routing_tables();
     let actions = crate::plan::plan(&cluster.state, cluster.now).actions;
-    assert!(matches!(&actions[..], [crate::command::Action::Advance { .. }]), "{actions:?}");
+    assert!(
+        matches!(
+            &actions[..],
+            [crate::command::Action::Advance { .. }, crate::command::Action::RecordWait { .. }]
+        ),
+        "{actions:?}"
+    );
     cluster.write(Command::Plan { revision: cluster.state.revision, actions });
     assert_eq!(
         cluster.traffic_shares(),

@@ -5,7 +5,6 @@ use crate::command::{Command, Observation};
 use crate::model::{
     DesiredState, Exit, InstanceId, NodeFacts, NodeId, ObservedState, Order, Placement, Spec,
 };
-use crate::plan::converge::REPLACE_UNHEALTHY_AFTER;
 
 fn worker_spec(exclusive: bool) -> Spec {
     let mut spec = web_spec(1);
@@ -103,13 +102,13 @@ fn replaces_unhealthy_instances_one_at_a_time() {
     let mut cluster = super::with_first_release();
     cluster.report_state(1, ObservedState::Unready);
     cluster.report_state(2, ObservedState::Unready);
+    // Instances that fail repeatedly are restarted with backoff.
+    cluster.now += 60_000;
+    let mut actions = cluster.plan();
     for new_id in [4, 5] {
-        // Instances that fail repeatedly are restarted with backoff.
-        cluster.now += 60_000;
-        let actions = cluster.plan();
-        assert!(matches!(&actions[..], [action] if action.starts_with("start")), "{actions:?}");
+        assert_eq!(actions.iter().filter(|action| action.starts_with("start")).count(), 1, "{actions:?}");
         cluster.report_ready(new_id);
-        cluster.plan();
+        actions = cluster.plan();
         let draining_id =
             cluster.state.instances.values().find(|i| i.desired == DesiredState::Drain).map(|i| i.id.0);
         cluster.drain_and_remove(draining_id.expect("an unhealthy instance is draining"));
@@ -131,10 +130,8 @@ fn retries_replacement_that_never_becomes_healthy() {
     assert_eq!(cluster.plan(), ["start 0 on n2"]);
     cluster.report_state(2, ObservedState::Unready);
     assert_eq!(cluster.plan(), [""; 0], "both instances may depend on a service that can recover");
-    cluster.now += REPLACE_UNHEALTHY_AFTER;
-    assert_eq!(cluster.plan(), ["stop i2"], "the first instance still receives traffic");
-    cluster.report_removed(2);
-    assert_eq!(cluster.plan(), ["start 0 on n2"]);
+    cluster.now += 5_000;
+    assert_eq!(cluster.plan(), ["stop i2", "start 0 on n3"], "the next attempt avoids the node of the last");
 }
 
 #[test]

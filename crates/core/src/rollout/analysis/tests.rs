@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::{evaluate, record};
+use super::{Analysis, record};
 use crate::model::{
     BaselineTraffic, Deployment, DeploymentId, DeploymentKind, EnvironmentId, Finding, LatencyHistogram,
     Millis, NodeId, Phase, ReleaseCounts, ReleaseId, RollbackRules, TrafficStats, Verdict, latency_bucket,
@@ -34,6 +34,7 @@ impl Scenario {
         let mut deployment = Deployment::new(DeploymentId(1), EnvironmentId(1), DeploymentKind::Deploy, NEW);
         deployment.phase = Phase::Stepping;
         deployment.from = Some(OLD);
+        deployment.evidence.tolerates_blips = true;
         let stats = TrafficStats { releases: [(OLD, baseline)].into(), ..TrafficStats::default() };
         deployment.traffic.baseline.insert(NodeId(1), BaselineTraffic { duration: 300_000, stats });
         let mut sim = Self {
@@ -70,7 +71,7 @@ impl Scenario {
     }
 
     fn finding(&self) -> Finding {
-        evaluate(&self.deployment, &self.rules, self.now)
+        Analysis::of_deployment(&self.deployment, &self.rules).evaluate(self.now)
     }
 }
 
@@ -197,9 +198,9 @@ fn partial_failures_are_weighted_by_request_share() {
 }
 
 #[test]
-fn ignores_two_second_error_spike() {
+fn ignores_seven_second_error_spike() {
     let mut sim = Scenario::with_baseline(counts(5_000, 0, 5));
-    for _ in 0..2 {
+    for _ in 0..7 {
         sim.tick(&counts(50, 50, 5), &no_traffic());
     }
     for _ in 0..30 {
@@ -210,10 +211,21 @@ fn ignores_two_second_error_spike() {
 
 #[test]
 fn detects_failure_quickly_after_long_healthy_period() {
-    let mut sim = Scenario::with_baseline(counts(50_000, 50, 5));
-    assert_eq!(sim.run_for(600, &counts(100, 0, 5), &no_traffic()), None);
-    let detected_after = sim.run_for(30, &counts(100, 100, 5), &no_traffic());
-    assert!(detected_after.is_some_and(|seconds| seconds <= 7), "after {detected_after:?} s");
+    for (tolerates_blips, limit) in [(false, 7), (true, 9)] {
+        let mut sim = Scenario::with_baseline(counts(50_000, 50, 5));
+        sim.deployment.evidence.tolerates_blips = tolerates_blips;
+        assert_eq!(sim.run_for(600, &counts(100, 0, 5), &no_traffic()), None);
+        let detected_after = sim.run_for(30, &counts(100, 100, 5), &no_traffic());
+        assert!(detected_after.is_some_and(|seconds| seconds <= limit), "after {detected_after:?} s");
+    }
+}
+
+#[test]
+fn detects_spikes_that_keep_returning() {
+    let mut sim = Scenario::with_baseline(counts(5_000, 0, 5));
+    assert_eq!(sim.run_for(4, &counts(2, 2, 5), &no_traffic()), None);
+    assert_eq!(sim.run_for(8, &counts(2, 0, 5), &no_traffic()), None);
+    assert!(sim.run_for(4, &counts(2, 2, 5), &no_traffic()).is_some());
 }
 
 #[test]

@@ -4,8 +4,8 @@ use std::sync::Arc;
 use super::{active_names, check, check_extra_ports, names, resolve, services};
 use crate::model::{
     ClusterState, Endpoint, Environment, EnvironmentId, Instance, InstanceId, NetworkRules, NodeId,
-    ObservedState, OverriddenValues, ProcessSpec, Project, ProjectId, Release, ReleaseId, Source, Spec,
-    Variables,
+    ObservedState, OverriddenValues, ProcessSpec, Project, ProjectId, Release, ReleaseId, ReleaseVerdict,
+    Source, Spec, Variables,
 };
 use crate::routing::table::{InternalHostname, internal_host};
 use crate::routing::table_builder::{TableBuilder, routes};
@@ -35,6 +35,8 @@ fn deploy(state: &mut ClusterState, n: u64, name: &str, spec: Spec) {
         scale: BTreeMap::new(),
         crashes: 0,
         backoff_until: 0,
+        failures: Vec::new(),
+        probation: None,
         volume_node: None,
         schema: None,
         maintenance: None,
@@ -54,6 +56,8 @@ fn deploy(state: &mut ClusterState, n: u64, name: &str, spec: Spec) {
         variables: Variables::new(),
         files: Variables::new(),
         created_at: 0,
+        verdict: ReleaseVerdict::Unproven,
+        copy_of: None,
     };
     state.releases.insert(release.id, release);
 }

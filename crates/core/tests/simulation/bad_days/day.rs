@@ -8,10 +8,11 @@ use temps_core::model::{
     ClusterState, DeploymentId, Environment, Instance, Millis, NodeId, Phase, Redacted, ReleaseId,
     SecretForm, Spec,
 };
-use temps_core::rollout::rollback_target::next_older_target;
+use temps_core::rollout::rollback_target::{goes_further_back, next_older_target};
+use temps_core::waits::Wait;
 
-use super::actions;
 use super::oracle::Oracle;
+use super::{actions, waits};
 use crate::world::instance::PASSWORD;
 use crate::world::{Behaviour, World};
 
@@ -37,6 +38,7 @@ impl Day {
     /// Deploys a good release, and waits until it has passed.
     pub(super) fn begin(mut world: World, spec: Spec) -> Self {
         world.tick_length = 500;
+        world.nodes.values_mut().for_each(|node| node.check_interval = 13);
         let mut day = Self {
             world,
             spec: spec.clone(),
@@ -82,6 +84,11 @@ impl Day {
         self.environment().into_iter().flat_map(|e| self.state().instances_in(e.id))
     }
 
+    /// Returns what `temps status --check` reports.
+    pub(super) fn problems(&self) -> Vec<Wait> {
+        waits::all(self.state(), self.world.now).into_iter().filter(|wait| wait.is_problem).collect()
+    }
+
     pub(super) fn note(&mut self, text: String) {
         self.notes.push((self.world.now, format!("* {text}")));
     }
@@ -104,6 +111,14 @@ impl Day {
         if let Outcome::Done(Resource::Deployment(id)) = receipt.outcome {
             self.oracle.observe_command(&self.world.state, &command, id);
         }
+        if let Err(refusal) = receipt.result() {
+            self.oracle.record(waits::check_refusal(
+                &self.world.state,
+                self.world.now,
+                &command,
+                &refusal.to_string(),
+            ));
+        }
         receipt.result()
     }
 
@@ -117,8 +132,11 @@ impl Day {
     /// Does what `temps deployments rollback` does.
     pub(super) fn roll_back(&mut self) -> Option<DeploymentId> {
         let environment = self.environment()?;
-        let is_idle = self.state().open_deployments_of(environment.id).next().is_none();
-        let to = if is_idle { Some(next_older_target(self.state(), environment)?) } else { None };
+        let to = if goes_further_back(self.state(), environment) {
+            Some(next_older_target(self.state(), environment)?)
+        } else {
+            None
+        };
         let (project, environment) = names();
         accepted(self.send(Command::Rollback { project, environment, to }))
     }
@@ -185,13 +203,23 @@ impl Day {
         while self.world.now < right_since + 60_000 {
             self.tick();
             self.oracle.violation.clone().map_or(Ok(()), Err)?;
-            match self.oracle.check_outcome(&self.world) {
+            match self.oracle.check_outcome(&self.world).and_then(|()| self.check_problems()) {
                 Err(violation) if self.world.now > deadline => return Err(violation.to_owned()),
                 Err(_) => right_since = self.world.now,
                 Ok(()) => {}
             }
         }
         Ok(())
+    }
+
+    fn check_problems(&self) -> Result<(), &'static str> {
+        let is_rejected =
+            self.environment().and_then(|e| e.current).is_some_and(|id| self.oracle.is_rejected(id));
+        match waits::should_report_problem(&self.world).map(|is_wrong| is_wrong || is_rejected) {
+            Some(true) if self.problems().is_empty() => Err("a problem is not reported"),
+            Some(false) if !self.problems().is_empty() => Err("a problem is reported, although all is well"),
+            _ => Ok(()),
+        }
     }
 
     fn tick(&mut self) {
@@ -210,6 +238,9 @@ impl Day {
         world.tick();
         world.run_services();
         self.oracle.observe(world);
+        if world.rng.random_bool(0.1) {
+            self.oracle.record(waits::check(&world.state, world.now));
+        }
     }
 }
 

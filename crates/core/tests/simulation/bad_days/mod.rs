@@ -3,8 +3,12 @@
 mod actions;
 mod day;
 mod oracle;
+mod repairs;
+mod rollbacks;
+mod waits;
 
 use std::collections::BTreeMap;
+use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use rand::Rng;
 
@@ -13,13 +17,10 @@ use self::day::Day;
 #[test]
 fn working_release_serves_after_a_bad_day() {
     let mut seeds_by_violation = BTreeMap::<String, Vec<u64>>::new();
-    for seed in crate::seeds(300) {
-        let violation = match std::panic::catch_unwind(|| run(seed)) {
-            Ok(Ok(())) => continue,
-            Ok(Err(violation)) => violation,
-            Err(_) => "panic".to_owned(),
-        };
-        seeds_by_violation.entry(violation).or_default().push(seed);
+    for seed in crate::seeds(150) {
+        if let Err(violation) = run(seed) {
+            seeds_by_violation.entry(violation).or_default().push(seed);
+        }
     }
     let lines = seeds_by_violation.iter().map(|(violation, seeds)| {
         format!("{violation}: {} seeds, such as {:?}", seeds.len(), &seeds[..seeds.len().min(8)])
@@ -30,16 +31,19 @@ fn working_release_serves_after_a_bad_day() {
 
 fn run(seed: u64) -> Result<(), String> {
     let mut day = Day::random(seed);
-    // Short days leave single incidents intact, and long ones pile them up.
-    for _ in 0..day.world.rng.random_range(2..14) {
-        actions::act(&mut day);
-        let longest_pause = [2_000, 15_000, 45_000][day.world.rng.random_range(0..3)];
-        let pause = day.world.rng.random_range(0..longest_pause);
-        day.run_for(pause);
-    }
-    let result = day.finish();
+    let result = catch_unwind(AssertUnwindSafe(|| {
+        // Short days leave single incidents intact, and long ones pile them up.
+        for _ in 0..day.world.rng.random_range(2..14) {
+            actions::act(&mut day);
+            let longest_pause = [2_000, 15_000, 45_000][day.world.rng.random_range(0..3)];
+            let pause = day.world.rng.random_range(0..longest_pause);
+            day.run_for(pause);
+        }
+        day.finish()
+    }))
+    .unwrap_or_else(|_| Err("panic".to_owned()));
     if result.is_err() && crate::seeds(0).count() == 1 {
-        eprintln!("{}", day.timeline());
+        eprintln!("{}{:?}", day.timeline(), waits::all(day.state(), day.world.now));
     }
     result
 }

@@ -4,8 +4,7 @@ use std::collections::BTreeSet;
 
 use temps_core::command::Command;
 use temps_core::model::{
-    Cause, ClusterState, Deployment, DeploymentId, DeploymentKind, Environment, Exit, Instance, Phase,
-    Release, ReleaseId,
+    Cause, ClusterState, DeploymentId, DeploymentKind, Environment, Exit, Instance, Phase, Release, ReleaseId,
 };
 use temps_core::nodes::drain::{self, Departure};
 use temps_core::rollout::schema;
@@ -17,6 +16,8 @@ pub(super) struct Oracle {
     /// The last release that worked, and those that were rolled out since and that nobody rejected.
     permitted: BTreeSet<ReleaseId>,
     rejected: BTreeSet<ReleaseId>,
+    /// After an outage, the cluster cannot know that a release which failed in it works.
+    has_seen_outage: bool,
     /// The newest instance that has been checked.
     last_instance: u64,
     /// The releases that had instances in routing, or were the target, at the previous check.
@@ -26,6 +27,14 @@ pub(super) struct Oracle {
 }
 
 impl Oracle {
+    pub(super) fn record(&mut self, result: Result<(), String>) {
+        self.violation = self.violation.take().or(result.err());
+    }
+
+    pub(super) fn is_rejected(&self, release: ReleaseId) -> bool {
+        self.rejected.contains(&release)
+    }
+
     /// Records what an accepted command says about the releases.
     pub(super) fn observe_command(&mut self, state: &ClusterState, command: &Command, id: DeploymentId) {
         let deployment = &state.deployments[&id];
@@ -52,24 +61,17 @@ impl Oracle {
         let state = &world.state;
         let Some(environment) = state.environment("shop", "production") else { return };
         let active = state.active_deployment(environment.id);
-        let is_idle_and_well = active.is_none() && serves_well(world, environment);
-        if is_idle_and_well && world.conditions.outage_since.is_none() {
-            self.permitted.clear();
-        }
-        // A release that has passed its whole watch period and breaks later is not rolled back.
-        let has_passed = |d: &Deployment| {
-            d.ended_at == Some(world.now)
-                && d.watch_until.is_some_and(|end| end <= world.now)
-                && d.took_effect()
-        };
-        if state.deployments_of(environment.id).any(has_passed) && runs_well(world, environment.current) {
-            self.permitted.clear();
+        // A release that has worked and breaks later need not be rolled back to an earlier one.
+        let is_serving = state
+            .instances_in(environment.id)
+            .any(|i| i.is_serving() && Some(i.release) == environment.current);
+        if is_serving && runs_well(world, environment.current) && world.conditions.outage_since.is_none() {
+            self.permitted.retain(|id| active.is_some_and(|d| d.to == *id));
         }
         let rolled_out = active.filter(|d| d.phase == Phase::Stepping && d.cancelled_by.is_none());
         self.permitted.extend(environment.current.into_iter().chain(rolled_out.map(|d| d.to)));
-        if let Err(violation) = self.check_decisions(state, environment) {
-            self.violation.get_or_insert(violation.to_owned());
-        }
+        self.record(self.check_decisions(state, environment).map_err(str::to_owned));
+        self.has_seen_outage |= world.conditions.outage_since.is_some();
         self.last_instance = state.last_ids.instance;
         let routed = state.instances_in(environment.id).filter(|i| i.is_active() && i.admitted.is_some());
         let target = active.filter(|d| matches!(d.phase, Phase::Stepping | Phase::Watching)).map(|d| d.to);
@@ -116,6 +118,7 @@ impl Oracle {
             return match candidates.find(|r| works(world, r) && schema::is_compatible(environment, r)) {
                 None => Ok(()),
                 Some(release) if Some(release.id) == environment.current => Err("a repair never ends"),
+                Some(_) if self.has_seen_outage && lacks_only_worker(world, environment) => Ok(()),
                 Some(_) if runs_well(world, environment.current) => {
                     Err("the target cannot start, although another release works")
                 }
@@ -143,6 +146,18 @@ pub(super) fn serves_well(world: &World, environment: &Environment) -> bool {
     runs_well(world, environment.current)
         && serving().all(|i| i.release == release.id)
         && release.spec.processes.keys().all(is_complete)
+}
+
+fn lacks_only_worker(world: &World, environment: &Environment) -> bool {
+    let Some(release) = world.state.release(environment.current) else { return false };
+    let behaviour = release.artifact.as_ref().map(|artifact| world.conditions.behaviour(&artifact.digest));
+    let has_sound_web = runs_well(world, Some(release.id))
+        || behaviour == Some(Behaviour::WorkerExits)
+            && !world.conditions.has_wrong_password(&release.variables);
+    let serves = |process: &str| {
+        world.state.instances_of(environment.id, process).any(|i| i.release == release.id && i.is_serving())
+    };
+    has_sound_web && serves("web") && release.spec.processes.contains_key("worker") && !serves("worker")
 }
 
 /// Whether the instances of a release work once they have started.

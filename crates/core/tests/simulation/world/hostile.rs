@@ -10,8 +10,8 @@ use temps_core::command::{
 use temps_core::model::{
     AddressMethod, Cause, ChannelId, DeploymentId, Endpoint, EnvironmentId, EventId, Exit, Grant, InstanceId,
     LatencyHistogram, Memory, NodeFacts, NodeId, ObservedState, Phase, Receiver, Redacted, ReleaseCounts,
-    ReleaseId, Role, SessionId, Setting, Settings, Strategy, TaskStage, TokenId, Traffic, TrafficStats,
-    UserId, Value, VolumeId,
+    ReleaseId, ReleaseVerdict, Role, SessionId, Setting, Settings, Strategy, TargetChange, TaskStage,
+    TokenId, Traffic, TrafficStats, UserId, Value, VolumeId, WaitRecord, WaitSubject,
 };
 
 fn random_number(rng: &mut StdRng) -> u64 {
@@ -208,7 +208,23 @@ fn random_notify_command(rng: &mut StdRng) -> NotifyCommand {
 
 fn random_action(rng: &mut StdRng) -> Action {
     let (deployment, instance) = (DeploymentId(random_number(rng)), InstanceId(random_number(rng)));
-    match rng.random_range(0..12) {
+    match rng.random_range(0..15) {
+        12 => {
+            let verdict = [ReleaseVerdict::Good, ReleaseVerdict::Failing { severity: rng.random() }]
+                [rng.random_range(0..2)];
+            Action::Judge { release: ReleaseId(random_number(rng)), verdict, cause: None }
+        }
+        13 => Action::Retarget {
+            from: ReleaseId(random_number(rng)),
+            to: ReleaseId(random_number(rng)),
+            change: TargetChange::Retry,
+            cause: Cause::Cancelled { actor: "eve".to_owned() },
+        },
+        14 => Action::RecordWait {
+            subject: WaitSubject::Release(EnvironmentId(random_number(rng))),
+            record: Some(WaitRecord { since: rng.random(), is_reported: true, ..WaitRecord::default() }),
+            report: vec![String::new()],
+        },
         10 => Action::Rebalance { instance },
         11 => match rng.random_range(0..3) {
             0 => Action::ReportDegraded { node: NodeId(random_number(rng)) },

@@ -46,6 +46,8 @@ pub(crate) struct Conditions {
     pub(crate) behaviours: BTreeMap<String, Behaviour>,
     /// The artifacts that exit at their start since a migration. Their running instances keep working.
     pub(crate) outdated: BTreeSet<String>,
+    /// Whether clients keep a request open to every instance.
+    pub(crate) has_open_streams: bool,
     /// Since when the shared dependency is down.
     pub(crate) outage_since: Option<Millis>,
     /// The values of [`PASSWORD`] with which every request fails.

@@ -25,6 +25,8 @@ pub(crate) struct VirtualNode {
     pub(crate) last_heartbeat: Millis,
     /// Arrival time of the node's latest report.
     pub(crate) report_arrives_at: Millis,
+    /// Number of log entries between checks of the assignment.
+    pub(crate) check_interval: u64,
     boot: u64,
     seq: u64,
     edge_index: Index,
@@ -49,6 +51,7 @@ impl VirtualNode {
             up: true,
             last_heartbeat: 0,
             report_arrives_at: 0,
+            check_interval: 1,
             boot: 1,
             seq: 0,
             edge_index: 0,
@@ -118,11 +121,13 @@ impl VirtualNode {
         let mut current_assignment = std::mem::take(&mut self.assignment);
         if current_assignment.index != state.index {
             self.assignment_updater.update(&mut current_assignment, state);
-            assert_eq!(
-                current_assignment,
-                assignment(state, self.id),
-                "the incrementally updated assignment is stale"
-            );
+            if state.index.is_multiple_of(self.check_interval) {
+                assert_eq!(
+                    current_assignment,
+                    assignment(state, self.id),
+                    "the incrementally updated assignment is stale"
+                );
+            }
         }
         let mut observations = Vec::new();
         self.edge_index = state.index;
@@ -249,7 +254,9 @@ impl VirtualNode {
                 instance.drained_at = now + rng.random_range(0..8_000);
                 observations.push(Observation::Draining { instance: id, in_flight: 3 });
             }
-            let is_idle = instance.behaviour != Behaviour::NeverDrains && now >= instance.drained_at;
+            let is_idle = instance.behaviour != Behaviour::NeverDrains
+                && !conditions.has_open_streams
+                && now >= instance.drained_at;
             if task.withdrawn_everywhere && is_idle {
                 observations.push(Observation::Drained { instance: id });
             }

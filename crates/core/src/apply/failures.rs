@@ -1,0 +1,106 @@
+//! Records the instances that exit or become unhealthy, and delays the next attempt.
+
+use super::ApplyContext;
+use crate::databases::failover;
+use crate::model::{EnvironmentId, EventKind, Exit, InstanceId, Millis, NodeId, Phase, ProcessFailures};
+use crate::version::FORMAT_0_16;
+
+/// The restart delay doubles with each further failure.
+const INITIAL_BACKOFF: Millis = 1_000;
+const MAX_BACKOFF: Millis = 60_000;
+
+impl ApplyContext<'_> {
+    pub(super) fn record_crash(&mut self, id: InstanceId, node: NodeId, exit: Option<&Exit>) -> Option<()> {
+        let instance = self.state.instances.get(&id)?;
+        let (environment, release) = (instance.environment, instance.release);
+        let (was_ready, deployment) = (instance.was_ready, instance.deployment);
+        let exit_reason = exit.map_or_else(|| "unknown".to_owned(), Exit::describe);
+        self.emit_to_deployment(environment, EventKind::Crashed { instance: id, node, exit_reason });
+        if exit.is_some_and(|exit| exit.oom) {
+            self.report_out_of_memory(environment, id, node);
+        }
+        self.on_instance_failure(environment);
+        if exit.is_some_and(|exit| exit.external_cause) {
+            return None;
+        }
+        let is_excused = failover::affects(self.state, environment, self.state.clock);
+        let counts_any_release = self.version < FORMAT_0_16;
+        let active = self.state.active_deployment_mut(environment);
+        let active = active.filter(|d| Some(d.id) == deployment && d.phase != Phase::Reverting);
+        match active.filter(|d| counts_any_release || d.to == release && !is_excused) {
+            Some(active) => active.crashes += u32::from(was_ready),
+            None => self.back_off(id)?,
+        }
+        Some(())
+    }
+
+    /// Delays the next instance of a process that fails repeatedly. A minute without failures resets the delay.
+    pub(super) fn back_off(&mut self, id: InstanceId) -> Option<()> {
+        let (now, environment) = (self.state.clock, self.state.instances.get(&id)?.environment);
+        let is_excused = failover::affects(self.state, environment, now);
+        let environment = self.state.environments.get_mut(&environment)?;
+        if self.version < FORMAT_0_16 {
+            if now > environment.backoff_until.saturating_add(MAX_BACKOFF) {
+                environment.crashes = 0;
+            }
+            environment.backoff_until = now.saturating_add(delay_after(environment.crashes));
+            environment.crashes = environment.crashes.saturating_add(1);
+            return Some(());
+        }
+        let instance = self.state.instances.get_mut(&id)?;
+        // An instance that had been healthy is expected to recover with its database.
+        instance.excused = is_excused && !instance.was_ready;
+        let (release, process) = (instance.release, instance.process.clone());
+        let previous =
+            environment.failures.extract_if(.., |f| f.release == release && f.process == process).last();
+        // An instance that never became healthy ends no series, however long it took to fail.
+        let is_series = |f: &ProcessFailures| {
+            now <= f.retry_at.saturating_add(MAX_BACKOFF)
+                || !instance.was_ready && !f.failed_starts.is_empty()
+        };
+        let mut failures = previous.filter(is_series).unwrap_or(ProcessFailures {
+            release,
+            process,
+            ..ProcessFailures::default()
+        });
+        (failures.last_at, failures.retry_at) = (now, now.saturating_add(delay_after(failures.count)));
+        failures.count = failures.count.saturating_add(1);
+        if instance.was_ready {
+            failures.crashes += u32::from(!is_excused && !instance.is_active());
+        } else if !is_excused {
+            *failures.failed_starts.entry(instance.node).or_default() += 1;
+        }
+        environment.failures.push(failures);
+        Some(())
+    }
+
+    /// Forgets the failed starts on the node of an instance that has become healthy.
+    pub(super) fn record_successful_start(&mut self, id: InstanceId) -> Option<()> {
+        let instance = self.state.instances.get(&id)?;
+        self.state
+            .environments
+            .get(&instance.environment)?
+            .failures_of(instance.release, &instance.process)?;
+        let mut all = self.state.environments.get_mut(&instance.environment)?.failures.iter_mut();
+        let failures = all.find(|f| f.release == instance.release && f.process == instance.process)?;
+        failures.failed_starts.remove(&instance.node).map(drop)
+    }
+
+    /// Resets the backoff, so that earlier failures do not delay a new attempt.
+    pub(super) fn reset_backoff(&mut self, environment: EnvironmentId) {
+        if let Some(environment) = self.state.environments.get_mut(&environment) {
+            (environment.crashes, environment.backoff_until) = (0, 0);
+            // A crash loop of the current release is still one afterwards.
+            environment.failures.retain(|f| Some(f.release) == environment.current && f.crashes > 0);
+            for failures in &mut environment.failures {
+                (failures.count, failures.retry_at) = (0, failures.retry_at.min(self.state.clock));
+                failures.failed_starts.clear();
+            }
+        }
+    }
+}
+
+/// The first failure of a series causes an immediate restart.
+fn delay_after(earlier_failures: u32) -> Millis {
+    if earlier_failures == 0 { 0 } else { (INITIAL_BACKOFF << earlier_failures.min(16)).min(MAX_BACKOFF) }
+}

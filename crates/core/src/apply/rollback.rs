@@ -1,0 +1,136 @@
+//! A rollback that an operator requests.
+
+use std::sync::Arc;
+
+use super::{ApplyContext, ApplyResult, invalid};
+use crate::command::{Outcome, Rejection, Resource};
+use crate::model::{Deployment, DeploymentId, DeploymentKind, EventKind, Phase, ReleaseId, ReleaseVerdict};
+use crate::rollout::schema;
+use crate::routing::{moved_domains, shared_hosts};
+use crate::version::{FORMAT_0_16, ISOLATION_FORMAT, LIFECYCLE_FORMAT};
+
+impl ApplyContext<'_> {
+    pub(super) fn rollback(
+        &mut self,
+        project: &str,
+        environment: &str,
+        to: Option<DeploymentId>,
+    ) -> ApplyResult {
+        let env = self.require_environment(project, environment)?;
+        let (id, current) = (env.id, env.current);
+        // If a deployment is queued or active, it is the one to roll back. A repeated request returns the
+        // existing rollback.
+        let newest_deployment = self.state.queued_deployment(id).or_else(|| self.state.active_deployment(id));
+        let matches_request = |target: &DeploymentId| to.is_none_or(|to| to == *target);
+        if let Some(Deployment { id, kind: DeploymentKind::Rollback { target }, cancelled_by: None, .. }) =
+            newest_deployment
+            && matches_request(target)
+        {
+            return Ok(Outcome::Done(Resource::Deployment(*id)));
+        }
+        let in_progress = newest_deployment.is_some();
+        let targets: Vec<_> = self.state.rollback_targets(env).collect();
+        let original = self.state.release(current).and_then(|release| release.copy_of);
+        let current_deployment = self
+            .state
+            .deployments_of(id)
+            .find(|d| d.took_effect() && [current, original].contains(&Some(d.to)))
+            .map(|d| d.id);
+        let list_targets = || {
+            let names: Vec<_> = targets.iter().map(ToString::to_string).collect();
+            if names.is_empty() { "none".to_owned() } else { names.join(", ") }
+        };
+        // A person may overrule an automatic rollback of a release that had gone live.
+        let is_reverting = |to| {
+            let active = self.state.active_deployment(id).filter(|_| self.version >= FORMAT_0_16);
+            active.is_some_and(|d| d.id == to && d.phase == Phase::Reverting && d.watch_until.is_some())
+        };
+        // Naming the current release takes back its rejection.
+        let is_rejected = current.is_some_and(|id| self.state.verdict(id) == ReleaseVerdict::Rejected);
+        let target = match to {
+            None if in_progress => current_deployment,
+            None => targets.iter().copied().find(|target| self.has_different_release(*target, current)),
+            Some(to) if Some(to) == current_deployment && !in_progress && !is_rejected => {
+                return Ok(Outcome::NoChange(Resource::Deployment(to)));
+            }
+            Some(to) => Some(to)
+                .filter(|to| targets.contains(to) || Some(*to) == current_deployment || is_reverting(*to)),
+        };
+        let Some(target) = target else {
+            let target_text = to.map_or_else(|| "an earlier deployment".to_owned(), |to| to.to_string());
+            let release = to.and_then(|to| self.state.deployments.get(&to)).map(|d| d.to);
+            let schemas = self.state.release(release).and_then(|r| r.spec.schema).zip(env.schema);
+            let detail =
+                schemas.filter(|(schema, version)| !schema.supports(*version)).map(|(schema, version)| {
+                    format!(
+                        ", which needs schema {} while the database is at {version}",
+                        schema::format_range(schema)
+                    )
+                });
+            return Err(invalid(format!(
+                "{project} {environment} cannot roll back to {target_text}{}; deployments it can roll back to: {}",
+                detail.unwrap_or_default(),
+                list_targets()
+            )));
+        };
+        // The current release may be a copy of its deployment's release.
+        let release = current
+            .filter(|_| Some(target) == current_deployment)
+            .unwrap_or(self.state.deployments[&target].to);
+        self.check_shared_paths(project, release)?;
+        let (release, names) = self.without_moved_domains(release);
+        let rollback_id = self.queue_deployment(id, release, DeploymentKind::Rollback { target }, true);
+        self.reject_others(id, release, rollback_id);
+        if !names.is_empty() {
+            self.emit(Some(rollback_id), Some(id), EventKind::DomainsSkipped { names });
+        }
+        Ok(Outcome::Done(Resource::Deployment(rollback_id)))
+    }
+
+    /// Rejects a rollback if the release needs a path on a shared host that another project now serves. The
+    /// host cannot simply be dropped from the release, because the application would go offline on that host.
+    fn check_shared_paths(&self, project: &str, release: ReleaseId) -> Result<(), Rejection> {
+        let Some(release) = self.state.releases.get(&release) else { return Ok(()) };
+        let current_release =
+            self.state.release(self.state.environments.get(&release.environment).and_then(|e| e.current));
+        let is_served =
+            |host: &String| current_release.is_some_and(|current| current.spec.routes.domains.contains(host));
+        let mut overlapping_hosts = shared_hosts::overlapping_hosts(self.state, project, &release.spec)
+            .filter(|(host, _)| is_served(host));
+        overlapping_hosts.try_for_each(|(host, other)| self.check_may_share_host(host, other))
+    }
+
+    /// Removes domains that now belong to other environments from the release. Returns the resulting release
+    /// (a copy, if changed) and the removed domains.
+    fn without_moved_domains(&mut self, id: ReleaseId) -> (ReleaseId, Vec<String>) {
+        let Some(release) = self.state.releases.get(&id).filter(|_| self.version >= LIFECYCLE_FORMAT) else {
+            return (id, Vec::new());
+        };
+        let mut names = moved_domains::names(self.state, release);
+        if self.version >= ISOLATION_FORMAT {
+            let project = self.state.project_of_environment(release.environment).unwrap_or_default();
+            let overlapping_hosts = shared_hosts::overlapping_hosts(self.state, project, &release.spec);
+            let refused_hosts =
+                overlapping_hosts.filter(|(host, other)| self.check_may_share_host(host, *other).is_err());
+            names.extend(refused_hosts.map(|(host, _)| host.clone()));
+        }
+        if names.is_empty() {
+            return (id, Vec::new());
+        }
+        let mut release = release.clone();
+        let routes = &mut Arc::make_mut(&mut release.spec).routes;
+        routes.domains.retain(|name| !names.contains(name));
+        routes.options.redirect_from.retain(|name| !names.contains(name));
+        (self.new_release(release), names.into_iter().collect())
+    }
+
+    /// Returns whether the deployment's release differs in content from the current release.
+    fn has_different_release(&self, deployment: DeploymentId, current: Option<ReleaseId>) -> bool {
+        let release = self.state.deployments.get(&deployment).map(|d| d.to);
+        match (self.state.release(release), self.state.release(current)) {
+            (Some(release), Some(current)) => !release.is_equivalent(current),
+            (Some(_), None) => true,
+            (None, _) => false,
+        }
+    }
+}

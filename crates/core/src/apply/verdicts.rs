@@ -1,0 +1,300 @@
+//! Records the verdicts on releases, and the changes of target that the planner derives from them.
+
+use std::collections::BTreeSet;
+
+use super::ApplyContext;
+use crate::model::{
+    Cause, DeploymentGroup, DeploymentId, EnvironmentId, EventKind, Evidence, MILLION, Millis, Phase,
+    Probation, Release, ReleaseId, ReleaseVerdict, SmallMap, TargetChange, TargetEvent,
+};
+use crate::rollout::values;
+use crate::version::FORMAT_0_16;
+
+/// Limits the releases that a series of failed deployments keeps stored.
+const MAX_ALTERNATIVES: usize = 5;
+/// A probation has stricter limits than a deployment, and needs this long to apply them.
+const MIN_PROBATION: Millis = 30_000;
+
+impl ApplyContext<'_> {
+    /// Counts the releases that succeeded in an older log format as good, and catches up on the rollbacks under way.
+    pub(super) fn adopt_verdicts(&mut self) {
+        let ids: BTreeSet<_> =
+            self.state.deployments.values().filter(|d| d.took_effect()).map(|d| d.to).collect();
+        self.state.releases.update_where(|r| ids.contains(&r.id), |r| r.verdict = ReleaseVerdict::Good);
+        let unfinished: Vec<_> = self.state.deployments.in_group(DeploymentGroup::Open).cloned().collect();
+        for deployment in unfinished.iter().filter(|d| d.phase == Phase::Reverting && !d.progress.is_empty())
+        {
+            let Some((from, cause)) = deployment.from.zip(deployment.cause.as_deref()) else { continue };
+            let is_cancelled = deployment.cancelled_by.is_some();
+            self.set_verdict(
+                deployment.to,
+                if is_cancelled {
+                    ReleaseVerdict::Rejected
+                } else {
+                    ReleaseVerdict::Failing { severity: MILLION }
+                },
+            );
+            self.retarget(deployment.to, from, TargetChange::Rollback, cause);
+        }
+        for rollback in unfinished.iter().filter(|d| d.is_rollback() && !d.is_being_undone()) {
+            self.reject_others(rollback.environment, rollback.to, rollback.id);
+        }
+    }
+
+    pub(super) fn set_verdict(&mut self, id: ReleaseId, verdict: ReleaseVerdict) {
+        if self.version >= FORMAT_0_16
+            && let Some(release) = self.state.releases.get_mut(&id)
+        {
+            release.verdict = verdict;
+        }
+    }
+
+    pub(super) fn judge(
+        &mut self,
+        id: ReleaseId,
+        verdict: ReleaseVerdict,
+        cause: Option<&Cause>,
+    ) -> Option<()> {
+        let release = self.state.releases.get(&id)?;
+        let (environment, was_bad, now) = (release.environment, release.verdict.is_bad(), self.state.clock);
+        self.set_verdict(id, verdict);
+        let record = self.state.environments.get_mut(&environment).filter(|e| e.current == Some(id))?;
+        record.probation.take_if(|_| verdict == ReleaseVerdict::Good);
+        let probation = record.probation.as_mut()?;
+        probation.cause = cause.cloned().map(Box::new);
+        if was_bad != verdict.is_bad() {
+            probation.since = now;
+        }
+        // A release that has recovered was the right choice.
+        probation.may_return &= verdict.is_bad();
+        self.extend_probation(environment)
+    }
+
+    /// Gives the release on probation a whole watch period from now.
+    pub(super) fn extend_probation(&mut self, id: EnvironmentId) -> Option<()> {
+        let environment = self.state.environments.get(&id).filter(|e| e.probation.is_some())?;
+        let until =
+            self.state.clock.saturating_add(self.state.release(environment.current)?.spec.rollback.watch);
+        self.state.environments.get_mut(&id)?.probation.as_mut()?.until = until;
+        Some(())
+    }
+
+    /// Makes `to` the current release, because `from` has failed. They are the same if a deployment's release stays.
+    pub(super) fn retarget(
+        &mut self,
+        from: ReleaseId,
+        to: ReleaseId,
+        change: TargetChange,
+        cause: &Cause,
+    ) -> Option<()> {
+        let id = self.state.releases.get(&from)?.environment;
+        self.state.releases.get(&to).filter(|release| release.environment == id)?;
+        let active = self.state.active_deployment(id);
+        let failed_deployment = active.filter(|d| d.to == from && d.phase != Phase::Reverting).map(|d| d.id);
+        // People look for the cause in the newest timeline, even if that deployment has ended.
+        let deployment = self.state.deployments_of(id).find(|d| d.started_at.is_some()).map(|d| d.id);
+
+        // Nobody wants a release any more whose rollout was superseded halfway.
+        let is_abandoned = self.state.verdict(from) == ReleaseVerdict::Unproven
+            && active.is_some_and(|d| d.to == from && !d.is_rollback() && d.watch_until.is_none());
+        let target = self.with_links_of(from, to, deployment).unwrap_or(to);
+        self.begin_probation(id, target, failed_deployment)?;
+        let probation = self.state.environments.get_mut(&id)?.probation.as_mut()?;
+        probation.alternatives.retain(|other| ![from, to].contains(other));
+        probation.alternatives.extend((from != to && !is_abandoned).then_some(from));
+        probation.may_return = change != TargetChange::Return;
+        probation.retries = probation.retries.saturating_add(u32::from(change == TargetChange::Retry));
+        self.reset_backoff(id);
+
+        if failed_deployment.is_none() {
+            let event = TargetEvent::TargetChanged { from, to: target, change, cause: cause.clone() };
+            self.emit_target_event(deployment, Some(id), event);
+        }
+        self.report_restored_values(from, target, deployment);
+        match self.state.active_deployment_mut(id) {
+            Some(active) if active.to == target && change != TargetChange::Rollback => {
+                active.cause.get_or_insert_with(|| Box::new(cause.clone()));
+                active.is_kept = true;
+                let kept = active.id;
+                self.emit_target_event(Some(kept), Some(id), TargetEvent::ReleaseKept { release: target });
+                self.end_deployment(kept, Phase::Failed);
+            }
+            Some(active) => active.from = Some(target),
+            None => {}
+        }
+        if let Some(archive) = self.state.environments.get_mut(&id)?.archives.get_mut(&target) {
+            archive.expires_at = None;
+        }
+        self.retire_archives(id);
+        let origin =
+            self.state.deployment_of(self.state.releases.get(&target)?).filter(|d| !d.took_effect())?.id;
+        self.state.deployments.get_mut(&origin)?.is_kept = true;
+        Some(())
+    }
+
+    /// Makes the release of a deployment that has succeeded the current one. It stays watched unless it has passed.
+    pub(super) fn make_current(&mut self, id: DeploymentId) -> Option<()> {
+        let deployment = self.state.deployments.get(&id)?;
+        let (environment, release, watch_until) =
+            (deployment.environment, deployment.to, deployment.watch_until);
+        if self.version < FORMAT_0_16 || self.state.verdict(release) == ReleaseVerdict::Good {
+            let environment = self.state.environments.get_mut(&environment)?;
+            (environment.current, environment.probation) = (Some(release), None);
+            return Some(());
+        }
+        self.begin_probation(environment, release, Some(id))?;
+        let end = watch_until?.max(self.state.clock.saturating_add(MIN_PROBATION));
+        let probation = self.state.environments.get_mut(&environment)?.probation.as_mut()?;
+        probation.until = probation.until.min(end);
+        Some(())
+    }
+
+    /// Makes `release` current, and the previous one an alternative. `ended` is the deployment that led to this.
+    fn begin_probation(
+        &mut self,
+        id: EnvironmentId,
+        release: ReleaseId,
+        ended: Option<DeploymentId>,
+    ) -> Option<()> {
+        let environment = self.state.environments.get_mut(&id)?;
+        let previous = environment.current.replace(release);
+        let had_probation = environment.probation.is_some();
+        let mut probation: Probation = environment.probation.take().map(|old| *old).unwrap_or_default();
+        let ended = ended.and_then(|ended| self.state.deployments.get(&ended));
+        let is_continued =
+            previous == Some(release) && had_probation && ended.is_none_or(|d| d.to != release);
+        if let Some(deployment) = ended.filter(|_| !is_continued) {
+            probation.baseline_release = deployment.from;
+            probation.traffic = deployment.traffic.clone();
+            probation.evidence = deployment.evidence.without_old_release();
+        }
+        if !is_continued {
+            (probation.since, probation.cause, probation.may_return) = (self.state.clock, None, false);
+            if ended.is_none_or(|d| d.to != release) {
+                probation.traffic.restart();
+                probation.evidence = Evidence::tolerating_blips();
+            }
+        }
+        if ended.is_some() {
+            probation.retries = 0;
+        }
+        let alternatives = &mut probation.alternatives;
+        alternatives.retain(|other| *other != release && Some(*other) != previous);
+        alternatives.extend(previous.filter(|previous| *previous != release));
+        while alternatives.len() >= MAX_ALTERNATIVES {
+            let worst = alternatives.iter().rev().copied().max_by_key(|other| self.state.verdict(*other));
+            alternatives.retain(|other| Some(*other) != worst);
+        }
+        self.state.environments.get_mut(&id)?.probation = Some(Box::new(probation));
+        self.extend_probation(id)
+    }
+
+    /// Returns a copy of `to` that uses the databases of `from`, or `None` if `to` can run as it is.
+    fn with_links_of(
+        &mut self,
+        from: ReleaseId,
+        to: ReleaseId,
+        deployment: Option<DeploymentId>,
+    ) -> Option<ReleaseId> {
+        let (left, target) = (self.state.releases.get(&from)?, self.state.releases.get(&to)?);
+        let environment = self.state.environments.get(&target.environment)?;
+        let links = values::links_to_keep(self.state, environment, left, target);
+        if links.is_empty() {
+            return None;
+        }
+        let (id, names) = (environment.id, links.keys().cloned().collect());
+        let mut copy = Release { copy_of: target.copy_of.or(Some(to)), ..target.clone() };
+        copy.variables.extend(links);
+        let release = self.new_release(copy);
+        self.emit_target_event(deployment, Some(id), TargetEvent::LinksKept { original: to, release, names });
+        Some(release)
+    }
+
+    pub(super) fn report_restored_values(
+        &mut self,
+        from: ReleaseId,
+        to: ReleaseId,
+        deployment: Option<DeploymentId>,
+    ) -> Option<()> {
+        let (from, to) = (self.state.releases.get(&from)?, self.state.releases.get(&to)?);
+        let names = Some(values::changed_names(from, to)).filter(|names| !names.is_empty())?;
+        self.emit_target_event(deployment, Some(to.environment), TargetEvent::ValuesRestored { names });
+        Some(())
+    }
+
+    /// Records that a person wants `target` instead of everything else that runs or is being rolled out.
+    pub(super) fn reject_others(
+        &mut self,
+        id: EnvironmentId,
+        target: ReleaseId,
+        rollback: DeploymentId,
+    ) -> Option<()> {
+        let environment = self.state.environments.get(&id).filter(|_| self.version >= FORMAT_0_16)?;
+        let routed = self.state.instances_in(id).filter(|i| i.is_active() && i.admitted.is_some());
+        let active = self.state.active_deployment(id);
+        let rolled_out = active.filter(|d| d.phase >= Phase::Stepping).map(|d| d.to);
+        let mut others: BTreeSet<_> =
+            routed.map(|i| i.release).chain(environment.current).chain(rolled_out).collect();
+        others.remove(&target);
+        match rolled_out.filter(|release| *release != target).or(others.last().copied()) {
+            Some(left) => _ = self.report_restored_values(left, target, Some(rollback)),
+            None if active.is_none() => {}
+            None => {
+                self.emit_target_event(Some(rollback), Some(id), TargetEvent::AlreadyLive { release: target })
+            }
+        }
+        for other in others {
+            self.set_verdict(other, ReleaseVerdict::Rejected);
+        }
+        Some(())
+    }
+
+    /// Prepares the traffic analysis of a deployment that begins.
+    pub(super) fn begin_analysis(&mut self, id: DeploymentId) -> Option<()> {
+        let deployment = self.state.deployments.get_mut(&id).filter(|_| self.version >= FORMAT_0_16)?;
+        let environment = self.state.environments.get_mut(&deployment.environment)?;
+        deployment.evidence = Evidence::tolerating_blips();
+        // Nodes do not repeat the counts that they have already reported for the probation.
+        if let Some(probation) = &environment.probation {
+            deployment.traffic = probation.traffic.clone();
+            deployment.traffic.restart();
+            deployment.traffic.baseline = SmallMap::default();
+        }
+        // The target of a manual rollback proves itself like a new release, and no earlier one takes its place.
+        if deployment.is_rollback() && deployment.build_failure.is_none() {
+            let target = deployment.to;
+            let is_rejected = |id: &ReleaseId| {
+                self.state.releases.get(id).is_some_and(|r| r.verdict == ReleaseVerdict::Rejected)
+            };
+            if let Some(probation) = &mut environment.probation {
+                // These stay stored, in case the person needs one of them back.
+                probation.alternatives.retain(|id| *id != target && is_rejected(id));
+            }
+            self.set_verdict(target, ReleaseVerdict::Unproven);
+        }
+        Some(())
+    }
+
+    /// Records that a person prefers the current release to that of a deployment.
+    pub(super) fn reject_deployment(&mut self, id: DeploymentId) -> Option<()> {
+        let deployment = self.state.deployments.get(&id)?;
+        let current = self.state.environments.get(&deployment.environment)?.current;
+        let (release, is_rollback) = (deployment.to, deployment.is_rollback());
+        if current != Some(release) && (deployment.phase.is_active() || !is_rollback) {
+            self.set_verdict(release, ReleaseVerdict::Rejected);
+        }
+        if is_rollback && self.state.verdict(current?) == ReleaseVerdict::Rejected {
+            self.set_verdict(current?, ReleaseVerdict::Unproven);
+        }
+        Some(())
+    }
+
+    pub(super) fn emit_target_event(
+        &mut self,
+        deployment: Option<DeploymentId>,
+        environment: Option<EnvironmentId>,
+        event: TargetEvent,
+    ) {
+        self.emit(deployment, environment, EventKind::Target { change: Box::new(event) });
+    }
+}

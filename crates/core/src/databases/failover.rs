@@ -1,0 +1,33 @@
+//! Whether a managed database may be the cause of an application's failures.
+
+use super::DatabaseView;
+use super::routing::linked;
+use crate::model::{ClusterState, CopyId, DatabasePart, EnvironmentId, Millis, SwitchStage};
+use crate::version;
+
+/// How long applications may take to reconnect, and to pass their health checks again.
+const RECONNECT_TIME: Millis = 20_000;
+/// A database that has been down for longer is not failing over, and must not protect a bad release.
+const MAX_FAILOVER_TIME: Millis = 120_000;
+
+/// Whether a database that the environment is linked to is failing over, or has only just done so.
+pub(crate) fn affects(state: &ClusterState, environment: EnvironmentId, now: Millis) -> bool {
+    let mut databases = state.environments.get(&environment).into_iter().flat_map(|e| linked(state, e));
+    version::has_verdicts(state)
+        && databases.any(|database| is_failing_over(DatabaseView::new(state, database), now))
+}
+
+fn is_failing_over(view: DatabaseView<'_>, now: Millis) -> bool {
+    let database = view.database;
+    let is_recent = |since: Millis, limit| now < since.saturating_add(limit);
+    // Edges notice a dead machine before its lease ends. Commits wait for the synchronous standby too.
+    let has_just_failed = |id: &CopyId| {
+        let Some((copy, node)) = database.copies.get(id).zip(view.node(*id)) else { return false };
+        let since = copy.since.max(node.degraded.map_or(0, |degraded| degraded.since));
+        (database.primary().is_none() || node.unreachable || view.instance(DatabasePart::Copy(*id)).is_none())
+            && is_recent(since, MAX_FAILOVER_TIME)
+    };
+    database.primary().is_some_and(|primary| is_recent(database.copies[&primary].since, RECONNECT_TIME))
+        || database.switch.is_some_and(|switch| switch.stage != SwitchStage::Preparing)
+        || database.promotable.iter().chain(&database.last_primary).any(has_just_failed)
+}

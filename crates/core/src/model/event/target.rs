@@ -1,0 +1,78 @@
+//! Events about which release should run, and about what keeps it from running.
+
+use serde::{Deserialize, Serialize};
+
+use crate::model::{Cause, NodeId, ReleaseId, TargetChange};
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case", tag = "kind")]
+pub enum TargetEvent {
+    /// The current release failed outside its own deployment.
+    TargetChanged {
+        from: ReleaseId,
+        to: ReleaseId,
+        change: TargetChange,
+        cause: Cause,
+    },
+    /// A deployment's release stays although it failed, because no other is better.
+    ReleaseKept {
+        release: ReleaseId,
+    },
+    /// A rollback changes the values of these variables and secrets.
+    ValuesRestored {
+        names: Vec<String>,
+    },
+    /// A rollback runs `release`, a copy of `original` with the current values of these database URLs.
+    LinksKept {
+        original: ReleaseId,
+        release: ReleaseId,
+        names: Vec<String>,
+    },
+    /// A manual rollback found no instance to replace.
+    AlreadyLive {
+        release: ReleaseId,
+    },
+    /// One process serves again while another is still down.
+    ProcessRecovered {
+        process: String,
+    },
+    /// A wait has become a problem. The planner words the lines.
+    Blocked {
+        lines: Vec<String>,
+    },
+    Unblocked {
+        subject: String,
+    },
+}
+
+impl TargetEvent {
+    pub(super) fn describe(&self, node_name: &dyn Fn(NodeId) -> String) -> String {
+        match self {
+            Self::TargetChanged { from, to, change, cause } => {
+                let cause = cause.describe_with(node_name);
+                match change {
+                    TargetChange::Rollback => format!("Rolling back to {to}, because {from} fails: {cause}"),
+                    TargetChange::Return => {
+                        format!("Returning to {to}, because {from} is no better: {cause}")
+                    }
+                    TargetChange::Retry => format!("Trying {to} again in place of {from}: {cause}"),
+                }
+            }
+            Self::ReleaseKept { release } => {
+                format!("Release {release} remains the target, because no other is both better and permitted")
+            }
+            Self::ValuesRestored { names } => {
+                format!("The rollback changes these variables and secrets: {}", names.join(", "))
+            }
+            Self::LinksKept { original, release, names } => {
+                format!("Release {release} is {original} with the current value of {}", names.join(", "))
+            }
+            Self::AlreadyLive { release } => format!(
+                "Nothing is replaced: {release} was still live, and only the unfinished deployment is cancelled. To leave {release}, roll back again"
+            ),
+            Self::ProcessRecovered { process } => format!("Process {process} is serving again"),
+            Self::Blocked { lines } => lines.first().cloned().unwrap_or_default(),
+            Self::Unblocked { subject } => format!("No longer blocked: {subject}"),
+        }
+    }
+}

@@ -1,0 +1,44 @@
+//! The stored part of a [wait](crate::waits). The planner derives the rest from the state.
+
+use serde::{Deserialize, Serialize};
+
+use super::id::{DeploymentId, EnvironmentId, Millis, NodeId};
+
+/// What is not as it should be. A subject has at most one wait.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum WaitSubject {
+    /// The environment's current release has not passed.
+    Release(EnvironmentId),
+    Deployment(EnvironmentId, DeploymentId),
+    Process(EnvironmentId, String),
+    Job(EnvironmentId, String),
+    Volumes(EnvironmentId),
+    /// A drain or a reboot.
+    Node(NodeId),
+}
+
+impl WaitSubject {
+    #[must_use]
+    pub fn environment(&self) -> Option<EnvironmentId> {
+        match self {
+            Self::Release(id)
+            | Self::Deployment(id, _)
+            | Self::Process(id, _)
+            | Self::Job(id, _)
+            | Self::Volumes(id) => Some(*id),
+            Self::Node(_) => None,
+        }
+    }
+}
+
+/// Times are on the cluster clock.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct WaitRecord {
+    pub since: Millis,
+    pub is_problem: bool,
+    /// When `is_problem` last changed.
+    pub changed_at: Millis,
+    /// Whether a notification was sent. The record then outlasts its wait until the end is reported too.
+    pub is_reported: bool,
+}

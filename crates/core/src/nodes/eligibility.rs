@@ -1,0 +1,96 @@
+//! The one rule for whether a node can run a workload. Placement, admission, drains, volumes and databases all use it.
+
+use std::collections::BTreeMap;
+
+use crate::model::{Artifact, ArtifactKind, ClusterState, Node, NodeStatus, Release, RuntimeKind, Spec};
+
+/// What a workload needs from a node.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Workload<'a> {
+    pub(crate) runtime: RuntimeKind,
+    pub(crate) labels: Option<&'a BTreeMap<String, String>>,
+    /// Decides the CPU architecture. `None` if any will do.
+    pub(crate) artifact: Option<&'a Artifact>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Purpose {
+    /// An instance starts now.
+    Start,
+    /// An instance starts now and can run nowhere else, so a cordon does not count.
+    Pinned,
+    /// An instance may start later, so only the node's lasting properties count.
+    Later,
+}
+
+/// Why a node cannot run a workload. The last three are in the order in which they are checked.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Unfit<'a> {
+    Lost,
+    Cordoned,
+    Degraded(&'a str),
+    Runtime(RuntimeKind),
+    Labels,
+    Architecture,
+}
+
+impl<'a> Workload<'a> {
+    pub(crate) const CONTAINER: Self = Self { runtime: RuntimeKind::Docker, labels: None, artifact: None };
+
+    /// Returns the needs of a release that has not been built yet.
+    pub(crate) fn of_spec(runtime: RuntimeKind, spec: &'a Spec) -> Self {
+        Self { runtime, labels: Some(&spec.placement.required_labels), artifact: None }
+    }
+
+    pub(crate) fn of_release(state: &ClusterState, release: &'a Release) -> Self {
+        let unbuilt = Self::of_spec(release.source.runtime(), &release.spec);
+        let built = Self { artifact: release.artifact.as_ref(), ..unbuilt };
+        // A bundle does not state its architecture. It counts as x86-64, unless no suitable node is.
+        let is_bundle = built.artifact.is_some_and(|artifact| artifact.kind == ArtifactKind::Bundle);
+        if is_bundle && !state.nodes.values().any(|node| built.fits(node, Purpose::Later)) {
+            unbuilt
+        } else {
+            built
+        }
+    }
+
+    pub(crate) fn fits(self, node: &Node, purpose: Purpose) -> bool {
+        self.check(node, purpose).is_ok()
+    }
+
+    pub(crate) fn check(self, node: &Node, purpose: Purpose) -> Result<(), Unfit<'_>> {
+        let is_now = purpose != Purpose::Later;
+        let has_label = |(name, value)| node.facts.labels.get::<String>(name) == Some(value);
+        if is_now && node.status == NodeStatus::Lost {
+            Err(Unfit::Lost)
+        } else if purpose == Purpose::Start && node.cordoned {
+            Err(Unfit::Cordoned)
+        } else if is_now && let Some(problem) = &node.facts.problem {
+            Err(Unfit::Degraded(problem))
+        } else if !node.can_run(self.runtime) {
+            Err(Unfit::Runtime(self.runtime))
+        } else if !self.labels.into_iter().flatten().all(has_label) {
+            Err(Unfit::Labels)
+        } else if self.artifact.is_some_and(|artifact| !node.matches_arch(artifact)) {
+            Err(Unfit::Architecture)
+        } else {
+            Ok(())
+        }
+    }
+}
+
+impl Unfit<'_> {
+    /// Returns the predicate of a sentence about the node.
+    pub(crate) fn describe(self) -> String {
+        match self {
+            Self::Lost => "is lost",
+            Self::Cordoned => "is cordoned",
+            Self::Degraded(problem) => return format!("is degraded ({problem})"),
+            Self::Runtime(RuntimeKind::Docker) => "does not run containers",
+            Self::Runtime(RuntimeKind::Process) => "does not run local processes",
+            Self::Labels => "lacks the labels in `placement.require`",
+            Self::Architecture => "has another CPU architecture than the image",
+        }
+        .to_owned()
+    }
+}

@@ -1,0 +1,26 @@
+//! Notifications about changes of target and about waits.
+
+use crate::model::{ClusterState, DeploymentId, EventGroup, EventKind, Notification, TargetEvent};
+use crate::rollout::values::changed_names;
+
+pub(super) fn describe(state: &ClusterState, event: &TargetEvent, notification: &mut Notification) {
+    let Notification { project, environment, title, details, .. } = notification;
+    if !project.is_empty() {
+        *title = format!("{project} ({environment}): {title}");
+    }
+    if let TargetEvent::Blocked { lines } = event {
+        details.extend(lines.iter().skip(1).cloned());
+    } else if let TargetEvent::TargetChanged { from, to, .. } = event {
+        let releases = state.releases.get(from).zip(state.releases.get(to));
+        let names = releases.map(|(from, to)| changed_names(from, to)).filter(|names| !names.is_empty());
+        details.extend(names.map(|names| format!("Changed variables and secrets: {}", names.join(", "))));
+        details.push(format!("Next: temps status -p {project} -e {environment}"));
+    }
+}
+
+/// Returns what a deployment's rollback has changed besides the code, and why it may have been undone.
+pub(super) fn rollback_lines(state: &ClusterState, deployment: DeploymentId) -> impl Iterator<Item = String> {
+    let events = state.events.in_group(EventGroup::ByDeployment(deployment));
+    let events = events.filter(|event| matches!(event.kind, EventKind::Target { .. }));
+    events.map(|event| event.kind.describe_with(&|node| state.node_name(node)))
+}

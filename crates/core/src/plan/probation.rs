@@ -1,0 +1,182 @@
+//! Watches an environment's current release until it has passed, and changes the target if it fails.
+
+use std::mem::discriminant;
+
+use super::target::{self, TieBreak, judge};
+use super::{Plan, rollback};
+use crate::command::Action;
+use crate::databases::failover;
+use crate::model::{
+    Cause, ClusterState, Environment, Instance, MILLION, Millis, ObservedState, Phase, Probation,
+    ProcessFailures, Release, ReleaseId, ReleaseVerdict, TargetChange,
+};
+use crate::rollout::analysis::Analysis;
+use crate::rollout::strategy::limits;
+
+/// How long a release must answer its requests to show that it works again, or that a rollback has helped.
+const PROOF_TIME: Millis = 10_000;
+/// How long failures that are too few for a verdict can extend a probation.
+const MAX_DOUBT_TIME: Millis = 60_000;
+/// A crash loop is over once no instance has failed for this long after the last restart.
+const CRASH_FREE_TIME: Millis = 60_000;
+/// The pause before the first further attempt with a release that has failed. It doubles each time.
+const RETRY_PAUSE: Millis = 5 * 60_000;
+const MAX_RETRIES: u32 = 4;
+/// The interval of checks that depend on time alone, such as the end of a failover.
+pub(super) const CHECK_INTERVAL: Millis = 1_000;
+
+/// Returns the decisions about the current release. Other planning must wait until they are applied.
+pub(super) fn plan_probation(
+    state: &ClusterState,
+    environment: &Environment,
+    now: Millis,
+    plan: &mut Plan,
+) -> Vec<Action> {
+    let Some((probation, release)) = watched_release(state, environment) else { return Vec::new() };
+    plan.schedule_wakeup(now.saturating_add(CHECK_INTERVAL));
+    if failover::affects(state, environment.id, now) {
+        return Vec::new();
+    }
+    let analysis = Analysis::of_probation(probation, release);
+    let failure = match release.verdict {
+        ReleaseVerdict::Rejected => {
+            Some((release.verdict, Cause::Cancelled { actor: "an operator".to_owned() }))
+        }
+        _ => failure(state, environment, (probation, release), now)
+            .and_then(|cause| Some((target::verdict_for(state, release, &cause)?, cause))),
+    };
+    let Some((verdict, cause)) = failure else {
+        let serving_since = probation.until.saturating_sub(release.spec.rollback.watch);
+        let has_proof = now >= serving_since.saturating_add(PROOF_TIME) && analysis.has_succeeded(now);
+        let has_ended = now >= probation.until
+            && (!analysis.is_doubtful(now)
+                || !release.verdict.is_bad() && now >= probation.until.saturating_add(MAX_DOUBT_TIME));
+        let next = match release.verdict {
+            _ if !is_complete(state, environment, release) => None,
+            ReleaseVerdict::Good => (has_proof || has_ended).then_some(ReleaseVerdict::Good),
+            ReleaseVerdict::Unproven => has_ended.then_some(ReleaseVerdict::Good),
+            ReleaseVerdict::CannotStart => Some(ReleaseVerdict::Unproven),
+            ReleaseVerdict::Failing { .. } => (has_proof || has_ended).then_some(ReleaseVerdict::Unproven),
+            ReleaseVerdict::Rejected => None,
+        };
+        return next.map(|verdict| judge(release.id, verdict, None)).into_iter().collect();
+    };
+    let tie_break = if probation.may_return { TieBreak::Return } else { TieBreak::Stay };
+    let alternatives = target::alternatives(state, environment, release);
+    let is_news = probation.cause.is_none() || differs(verdict, release.verdict);
+    let retry = next_retry(state, environment).filter(|(_, at)| !is_news && now >= *at);
+    let change = target::better_target(state, verdict, &alternatives, tie_break)
+        .or(retry.map(|(id, _)| (id, TargetChange::Retry)));
+    let judgement = (is_news || change.is_some()).then(|| judge(release.id, verdict, Some(cause.clone())));
+    let retarget = change.map(|(to, change)| Action::Retarget { from: release.id, to, change, cause });
+    judgement.into_iter().chain(retarget).collect()
+}
+
+/// Whether two verdicts differ by more than the noise of a measurement.
+fn differs(a: ReleaseVerdict, b: ReleaseVerdict) -> bool {
+    match (a, b) {
+        (ReleaseVerdict::Failing { severity: a }, ReleaseVerdict::Failing { severity: b }) => {
+            a.abs_diff(b) > MILLION / 10
+        }
+        _ => discriminant(&a) != discriminant(&b),
+    }
+}
+
+/// Returns the release on probation, unless it is not meant to run now.
+pub(super) fn watched_release<'a>(
+    state: &'a ClusterState,
+    environment: &'a Environment,
+) -> Option<(&'a Probation, &'a Release)> {
+    let (probation, release) = (environment.probation.as_deref()?, state.release(environment.current)?);
+    let is_replaced = state.active_deployment(environment.id).is_some_and(|d| {
+        let keeps_old =
+            d.progress.values().any(|p| p.steps.get(p.current_step).is_some_and(|s| s.keep_old > 0));
+        d.phase == Phase::Watching || d.phase == Phase::Stepping && (d.is_rollback() || !keeps_old)
+    });
+    let is_replaced = is_replaced || state.queued_deployment(environment.id).is_some_and(|d| d.is_rollback());
+    (environment.status.is_active() && !is_replaced && !crate::volumes::is_held(state, environment.id))
+        .then_some((probation, release))
+}
+
+/// Returns the alternative that is tried again if the current release does not recover, and when.
+///
+/// Two releases that fail at the same time say nothing about which of them works once the common cause has ended. But
+/// an attempt can fail requests, so it is made only while there is little to lose.
+pub(super) fn next_retry(state: &ClusterState, environment: &Environment) -> Option<(ReleaseId, Millis)> {
+    let (probation, release) = watched_release(state, environment)?;
+    let is_useless = release.verdict >= ReleaseVerdict::Failing { severity: target::MAJOR };
+    if !is_useless
+        || probation.retries >= MAX_RETRIES
+        || state.open_deployments_of(environment.id).next().is_some()
+    {
+        return None;
+    }
+    // A rejected release that had to stop for the attempt could not come back.
+    let stops_first = |r: &Release| r.spec.processes.keys().any(|p| limits(&r.spec, p).allow_zero);
+    let is_safe =
+        |r: &Release| release.verdict != ReleaseVerdict::Rejected || !stops_first(r) && !stops_first(release);
+    let mut alternatives = target::alternatives(state, environment, release).into_iter();
+    let next = alternatives.find(|r| r.verdict != ReleaseVerdict::Rejected && is_safe(r))?;
+    Some((next.id, probation.since.saturating_add(RETRY_PAUSE << probation.retries)))
+}
+
+/// Returns how the release fails now. Single instances that fail are left to the repair.
+fn failure(
+    state: &ClusterState,
+    environment: &Environment,
+    (probation, release): (&Probation, &Release),
+    now: Millis,
+) -> Option<Cause> {
+    let mut processes: Vec<_> = wanted_processes(environment, release).collect();
+    processes.sort_by_key(|process| !target::is_essential(release, process));
+    let process_failure = |process: &&str| {
+        let instances: Vec<_> =
+            state.instances_of(environment.id, process).filter(|i| i.release == release.id).collect();
+        let failures = environment.failures_of(release.id, process);
+        let has_crash_loop = |f: &&ProcessFailures| {
+            f.crashes >= release.spec.rollback.crash_limit && now < f.retry_at.saturating_add(CRASH_FREE_TIME)
+        };
+        if let Some(failures) = failures.filter(has_crash_loop) {
+            return Some(rollback::crash_loop(failures.crashes, instances.iter().copied()));
+        }
+        let active = || instances.iter().copied().filter(|i| i.is_active());
+        let is_late = |i: &Instance| now >= i.created_at.saturating_add(release.spec.deploy.deadline);
+        let is_promising = |i: &Instance| {
+            i.observed == ObservedState::Ready || i.observed < ObservedState::Ready && !is_late(i)
+        };
+        if active().any(is_promising) {
+            return None;
+        }
+        if let Some(late) = active().find(|i| i.observed < ObservedState::Ready) {
+            return Some(rollback::missed_deadline(state, release, late));
+        }
+        // One failure may be due to its node, so its replacement decides. A failed check takes too long to repeat.
+        let failed_starts = failures.map_or(0, |f| f.failed_starts.values().sum::<u32>());
+        let is_conclusive = |i: &&&Instance| !i.excused && failed_starts > u32::from(!i.is_active());
+        instances.iter().rev().filter(is_conclusive).find_map(|i| rollback::failure_of(release, i))
+    };
+    // The state of a worker says little while the HTTP process is still starting.
+    let (first, others) = processes.split_first()?;
+    process_failure(first)
+        .or_else(|| Analysis::of_probation(probation, release).breach(now))
+        .or_else(|| others.iter().filter(|_| is_serving(state, release, first)).find_map(process_failure))
+}
+
+fn wanted_processes<'a>(environment: &'a Environment, release: &'a Release) -> impl Iterator<Item = &'a str> {
+    let names = release.spec.processes.keys().map(String::as_str);
+    names.filter(|name| environment.instance_count(&release.spec, name) > 0)
+}
+
+fn is_serving(state: &ClusterState, release: &Release, process: &str) -> bool {
+    state
+        .instances_in(release.environment)
+        .any(|i| i.release == release.id && i.process == process && i.is_serving())
+}
+
+/// Whether every process serves, and no longer needs the instances of another release.
+fn is_complete(state: &ClusterState, environment: &Environment, release: &Release) -> bool {
+    let is_rolling_out = state.active_deployment(environment.id).is_some_and(|d| d.phase != Phase::Reverting);
+    let mut others = state.instances_in(environment.id).filter(|i| i.release != release.id);
+    wanted_processes(environment, release).all(|process| is_serving(state, release, process))
+        && (is_rolling_out || !others.any(Instance::is_serving))
+}

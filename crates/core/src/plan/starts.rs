@@ -1,0 +1,171 @@
+//! Starts the instances that a goal lacks, and says why if it cannot.
+
+use super::evict::{self, should_evict};
+use super::goal::Goal;
+use super::waits::processes::StartBlocker;
+use super::{Plan, placement, reason};
+use crate::command::Action;
+use crate::model::{ClusterState, DesiredState, Instance, Millis, ObservedState, Reason, ReleaseId};
+
+/// How long an instance that has used up its start period may still become healthy before another is tried. The time
+/// doubles with each failure, so a slow start succeeds in the end.
+const INITIAL_PATIENCE: Millis = 5_000;
+const MAX_PATIENCE: Millis = 300_000;
+
+pub(super) fn start_missing_instances(
+    state: &ClusterState,
+    goal: &Goal<'_>,
+    present_instances: &[&Instance],
+    active_instances: &[&Instance],
+    now: Millis,
+    plan: &mut Plan,
+) -> Option<StartBlocker> {
+    if goal.limits.no_overlap && present_instances.iter().any(|i| !goal.is_target(i)) {
+        return None;
+    }
+    let lost_instances = possibly_running(state, goal, now, plan);
+    let mut budget =
+        start_budget(state, goal, present_instances, active_instances).saturating_sub(lost_instances.len());
+    let mut blocker = None;
+    for (release, count) in missing_counts(state, goal, active_instances) {
+        let Some(release) = release.filter(|_| count > 0) else { continue };
+        let retry_at = retry_time(goal, release);
+        if !plan.check_due(now, retry_at) {
+            blocker = Some(StartBlocker::Retry(retry_at));
+            continue;
+        }
+        for _ in 0..count {
+            let Some(node) = placement::pick_node(state, goal, release, plan) else {
+                blocker = Some(StartBlocker::NoNode(release));
+                break;
+            };
+            if budget == 0 {
+                let lost = lost_instances.first().map(|until| StartBlocker::LostInstance(*until));
+                return lost.or_else(|| give_up_attempt(goal, present_instances, now, plan));
+            }
+            budget -= 1;
+            let slot = placement::free_slot(state, goal, release, plan);
+            plan.actions.push(Action::Start {
+                environment: goal.environment.id,
+                deployment: goal.deployment,
+                release,
+                process: goal.process.to_owned(),
+                slot,
+                node,
+                reason: Some(reason::start_reason(state, goal, release, slot)),
+            });
+        }
+    }
+    blocker
+}
+
+/// Returns how many instances of which release are missing, the most urgent first.
+fn missing_counts(
+    state: &ClusterState,
+    goal: &Goal<'_>,
+    active_instances: &[&Instance],
+) -> [(Option<ReleaseId>, usize); 3] {
+    let old_instances = || active_instances.iter().filter(|i| !goal.is_target(i));
+    // Unless the step holds, a release that fails gives way to the new one instead of being repaired.
+    let is_failing = goal.refill_release.is_some_and(|id| {
+        state.verdict(id).is_bad()
+            || goal.environment.failures_of(id, goal.process).is_some_and(|f| f.count > 1)
+    });
+    let refill_count = (goal.refill_count as usize).saturating_sub(old_instances().count());
+    let staying_count =
+        old_instances().filter(|i| !should_evict(state, i) && !goal.is_unsound(state, i)).count();
+    let urgent_count = if is_failing { 0 } else { refill_count };
+    let later_count = if goal.is_holding {
+        (goal.refill_count as usize).saturating_sub(staying_count + urgent_count)
+    } else {
+        0
+    };
+    // During a rollout, an unhealthy instance counts as a failure of the release, unless that is excused.
+    let needs_replacement =
+        |i: &Instance| i.is_unhealthy() && (goal.is_steady() || i.excused || i.deployment != goal.deployment);
+    let is_kept = |i: &Instance| goal.is_target(i) && !needs_replacement(i) && !should_evict(state, i);
+    let missing_count =
+        (goal.ready_count as usize).saturating_sub(active_instances.iter().filter(|i| is_kept(i)).count());
+    [(goal.refill_release, urgent_count), (goal.release, missing_count), (goal.refill_release, later_count)]
+}
+
+/// Returns how many more instances may run. Those that take no new work count only while enough others are healthy.
+fn start_budget(
+    state: &ClusterState,
+    goal: &Goal<'_>,
+    present_instances: &[&Instance],
+    active_instances: &[&Instance],
+) -> usize {
+    let may_overlap = !goal.stops_first && !goal.limits.no_overlap;
+    let healthy_count = active_instances.iter().filter(|i| !i.is_unhealthy()).count();
+    let shortage =
+        if may_overlap { (goal.min_serving(goal.limits) as usize).saturating_sub(healthy_count) } else { 0 };
+    let counted =
+        || present_instances.iter().filter(|i| !goal.is_restoring || goal.is_target(i) && i.is_active());
+    let leaving_count = counted().filter(|i| !i.is_active()).count();
+    let replaces_old = may_overlap
+        && goal.is_holding
+        && active_instances.iter().any(|i| !goal.is_target(i) && goal.is_unsound(state, i));
+    let limit = evict::max_running(state, goal, active_instances) as usize + usize::from(replaces_old);
+    let repairs = limit.saturating_sub(counted().count() - leaving_count).min(shortage);
+    limit.saturating_sub(counted().count()).max(repairs)
+}
+
+fn retry_time(goal: &Goal<'_>, release: ReleaseId) -> Millis {
+    match goal.environment.failures_of(release, goal.process) {
+        Some(failures) => failures.retry_at,
+        None if goal.under_analysis && Some(release) == goal.release => 0,
+        None => goal.environment.backoff_until,
+    }
+}
+
+/// Makes room by stopping the newest instance that never became healthy. Older ones get more time.
+fn give_up_attempt(
+    goal: &Goal<'_>,
+    present_instances: &[&Instance],
+    now: Millis,
+    plan: &mut Plan,
+) -> Option<StartBlocker> {
+    let attempts = || present_instances.iter().filter(|i| i.admitted.is_none());
+    let failed = attempts().rfind(|i| i.is_unhealthy()).filter(|_| attempts().all(|i| i.is_unhealthy()))?;
+    let actions = &plan.actions[plan.environment_start..];
+    if actions.iter().any(|action| matches!(action, Action::Stop { instance, .. } if *instance == failed.id))
+    {
+        return None;
+    }
+    let at = match goal.environment.failures_of(failed.release, goal.process) {
+        Some(failures) => {
+            let patience =
+                INITIAL_PATIENCE << failures.failed_starts.values().sum::<u32>().saturating_sub(1).min(16);
+            failures.last_at.saturating_add(patience.min(MAX_PATIENCE))
+        }
+        // The backoff was reset.
+        None if goal.environment.crashes == 0 => now,
+        None => failed.created_at.saturating_add(MAX_PATIENCE),
+    };
+    if plan.check_due(now, at) {
+        let reason = Some(Reason::Unhealthy { instance: failed.id });
+        plan.actions.push(Action::Stop { instance: failed.id, reason });
+    }
+    Some(StartBlocker::Retry(at))
+}
+
+/// Returns until when each instance of an exclusive process may still be running on a lost node. An instance with
+/// volumes keeps running after its node's lease expires.
+fn possibly_running(
+    state: &ClusterState,
+    goal: &Goal<'_>,
+    now: Millis,
+    plan: &mut Plan,
+) -> Vec<Option<Millis>> {
+    let Some(stop_delay) = goal.exclusive_stop_delay else { return Vec::new() };
+    state
+        .instances_of(goal.environment.id, goal.process)
+        .filter(|i| i.lost && i.desired != DesiredState::Gone && i.observed < ObservedState::Exited)
+        .map(|i| {
+            (!crate::volumes::has_mounts(state, i))
+                .then(|| i.lost_at.unwrap_or(now).saturating_add(stop_delay))
+        })
+        .filter(|until| until.is_none_or(|until| !plan.check_due(now, until)))
+        .collect()
+}

@@ -1,0 +1,231 @@
+//! Chooses from the verdicts which release should run when the target fails. See docs/design/verdicts.md.
+
+use std::cmp::Reverse;
+
+use super::placement::candidate_nodes;
+use crate::command::Action;
+use crate::model::{
+    Cause, ClusterState, Deployment, DeploymentKind, Environment, Exit, Instance, MILLION, Millis, Phase,
+    Release, ReleaseId, ReleaseVerdict, Schema, TargetChange, Verdict,
+};
+use crate::rollout::{schema, values};
+use crate::routing::routes::guard;
+use crate::routing::{moved_domains, shared_hosts};
+use crate::version;
+
+/// The severity of a failure that leaves most requests answered, such as slow responses or a broken worker.
+const MINOR: u64 = MILLION / 4;
+/// The severity of a crash loop of the HTTP process.
+pub(super) const MAJOR: u64 = MILLION / 2;
+/// How long a crash counts as a part of a crash loop. This is longer than the longest backoff.
+const RECENT: Millis = 120_000;
+
+/// Returns the actions that follow when a deployment's release has failed or was cancelled.
+pub(super) fn leave_deployment(
+    state: &ClusterState,
+    environment: &Environment,
+    deployment: &Deployment,
+    cause: Cause,
+) -> Vec<Action> {
+    let revert = Action::Revert { deployment: deployment.id, cause: cause.clone() };
+    let Some(failed) = state.releases.get(&deployment.to).filter(|_| version::has_verdicts(state)) else {
+        return vec![revert];
+    };
+    let verdict = verdict_for(state, failed, &cause);
+    let mut actions: Vec<_> = verdict.map(|verdict| judge(failed.id, verdict, None)).into_iter().collect();
+    let target = match verdict {
+        _ if deployment.phase < Phase::Stepping => None,
+        Some(verdict) => target_after(state, environment, deployment, (failed, verdict)),
+        None => deployment.from,
+    };
+    let is_kept = verdict.is_some() && target == Some(failed.id);
+    let change = if is_kept { TargetChange::Return } else { TargetChange::Rollback };
+    actions.extend(target.map(|to| Action::Retarget { from: failed.id, to, change, cause }));
+    actions.extend((!is_kept).then_some(revert));
+    actions
+}
+
+pub(super) fn judge(release: ReleaseId, verdict: ReleaseVerdict, cause: Option<Cause>) -> Action {
+    Action::Judge { release, verdict, cause }
+}
+
+/// Returns the release that should run after a deployment has failed, which may be the deployment's own.
+fn target_after(
+    state: &ClusterState,
+    environment: &Environment,
+    deployment: &Deployment,
+    (failed, verdict): (&Release, ReleaseVerdict),
+) -> Option<ReleaseId> {
+    let alternatives = alternatives(state, environment, failed);
+    let previous = alternatives.iter().find(|r| Some(r.id) == deployment.from);
+    let is_replacing = deployment.kind == DeploymentKind::Deploy && deployment.phase == Phase::Stepping;
+    // Going back to instances that still run risks nothing.
+    if is_replacing && previous.is_some_and(|r| routed_instances(state, r).next().is_some()) {
+        return deployment.from;
+    }
+    // A newer release that fails may have been deployed because the others fail too, so it wins a tie.
+    let better = better_target(state, verdict, &alternatives, TieBreak::Stay).map(|(id, _)| id);
+    if better.is_none() && is_replacing && !state.has_served(failed) {
+        let is_rejected = previous.is_some_and(|r| r.verdict == ReleaseVerdict::Rejected);
+        return if is_rejected { Some(failed.id) } else { deployment.from };
+    }
+    better.or(Some(failed.id)).filter(|_| deployment.from.is_some() || !is_replacing)
+}
+
+/// What happens if an alternative has failed about as badly as the target.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum TieBreak {
+    Stay,
+    Return,
+}
+
+/// Returns the release that should replace a target with the bad verdict `verdict`, if any should.
+pub(super) fn better_target(
+    state: &ClusterState,
+    verdict: ReleaseVerdict,
+    alternatives: &[&Release],
+    tie_break: TieBreak,
+) -> Option<(ReleaseId, TargetChange)> {
+    let (cannot_start, may_return) = (verdict == ReleaseVerdict::CannotStart, tie_break == TieBreak::Return);
+    let is_better = |other: &&&Release| match (other.verdict, verdict) {
+        (ReleaseVerdict::Good | ReleaseVerdict::Unproven, _) => true,
+        // Severities are measured at different times, so a difference of a quarter counts as a tie.
+        (ReleaseVerdict::Failing { severity: theirs }, ReleaseVerdict::Failing { severity }) => {
+            may_return && severity >= theirs - theirs / 4 || severity / 3 > theirs
+        }
+        (ReleaseVerdict::Failing { .. }, _) => cannot_start,
+        (ReleaseVerdict::CannotStart, _) => {
+            cannot_start && (may_return || routed_instances(state, other).any(Instance::is_serving))
+        }
+        // A rejected release never comes back. But it stays if it still runs and its replacement cannot.
+        (ReleaseVerdict::Rejected, _) => cannot_start && routed_instances(state, other).next().is_some(),
+    };
+    // What still answers requests goes before what could not even start.
+    let is_useless =
+        |r: &Release| r.verdict == ReleaseVerdict::CannotStart && routed_instances(state, r).next().is_none();
+    let best =
+        alternatives.iter().filter(is_better).min_by_key(|r| (is_useless(r), r.verdict, Reverse(r.id)))?;
+    Some((best.id, if best.verdict.is_bad() { TargetChange::Return } else { TargetChange::Rollback }))
+}
+
+/// Returns the releases that could run in place of `failed`, the least recently tried first.
+pub(super) fn alternatives<'a>(
+    state: &'a ClusterState,
+    environment: &Environment,
+    failed: &Release,
+) -> Vec<&'a Release> {
+    // Whatever still runs is better than nothing.
+    let is_down = routed_instances(state, failed).next().is_none();
+    let routed =
+        state.instances_in(environment.id).filter(|i| is_down && i.is_active() && i.admitted.is_some());
+    let active = state.active_deployment(environment.id);
+    // A release command that runs now is changing the schema.
+    let migrating = active.filter(|d| d.phase <= Phase::Releasing && !d.contracts_schema);
+    let next_schema = state.release(migrating.map(|d| d.to)).and_then(|r| r.spec.schema);
+    let upcoming = active.filter(|d| d.phase != Phase::Reverting).map(|d| d.to);
+    let has_node = |release: &Release| candidate_nodes(state, environment, release).next().is_some();
+    let can_run = |release: &&Release| {
+        let supports_next = |schema: Schema| next_schema.is_none_or(|n| schema.max >= n.provides);
+        schema::is_compatible(environment, release)
+            && release.spec.schema.is_none_or(supports_next)
+            && (environment.current == Some(release.id)
+                || state.can_start(release.id) && keeps_to_its_hosts(state, release, failed))
+            && !is_duplicate(state, environment, failed, release)
+            && keeps_protections(state, environment, release)
+            && (has_node(release) || !has_node(failed) || routed_instances(state, release).next().is_some())
+    };
+    let mut releases = Vec::<&Release>::new();
+    for id in environment.alternatives().chain(environment.current).chain(routed.map(|i| i.release)) {
+        if id != failed.id && Some(id) != upcoming && releases.iter().all(|known| known.id != id) {
+            releases.extend(state.releases.get(&id).filter(can_run));
+        }
+    }
+    releases
+}
+
+/// Whether a release claims nothing that another project or environment has taken since.
+fn keeps_to_its_hosts(state: &ClusterState, release: &Release, failed: &Release) -> bool {
+    let project = state.project_of_environment(release.environment).unwrap_or_default();
+    let (routes, served) = (&release.spec.routes, &failed.spec.routes);
+    routes == served
+        || moved_domains::names(state, release).is_empty()
+            && shared_hosts::overlapping_hosts(state, project, &release.spec)
+                .all(|(host, _)| served.domains.contains(host) && served.path_prefix == routes.path_prefix)
+}
+
+/// Whether a release, with the database links that it would get, is the same as one that is already known.
+fn is_duplicate(
+    state: &ClusterState,
+    environment: &Environment,
+    failed: &Release,
+    release: &Release,
+) -> bool {
+    let links = values::links_to_keep(state, environment, failed, release);
+    if links.is_empty() {
+        return false;
+    }
+    let variables = release.variables.clone().into_iter().chain(links).collect();
+    let known = environment.alternatives().chain(environment.current).chain([failed.id]);
+    known
+        .filter_map(|id| state.releases.get(&id))
+        .any(|r| r.has_config(&release.source, &release.spec, (&variables, &release.files)))
+}
+
+/// Whether going back to a release keeps the password, the allowlist and the volumes that the current one has added.
+/// Their deployment has ended, so people rely on them.
+fn keeps_protections(state: &ClusterState, environment: &Environment, release: &Release) -> bool {
+    let age = |r: &Release| r.copy_of.unwrap_or(r.id);
+    state.release(environment.current).filter(|current| age(current) > age(release)).is_none_or(|current| {
+        let (now, then) = (guard(environment, current), guard(environment, release));
+        (now.login.is_none() || then.login.is_some())
+            && (now.allow.is_empty()
+                || !then.allow.is_empty() && then.allow.iter().all(|net| now.allow.contains(net)))
+            && current.spec.volumes.keys().all(|name| release.spec.volumes.contains_key(name))
+    })
+}
+
+/// Returns the release's instances that are in routing. Workers count only if the release has no HTTP process.
+fn routed_instances<'a>(state: &'a ClusterState, release: &'a Release) -> impl Iterator<Item = &'a Instance> {
+    let instances = state.instances_in(release.environment).filter(|i| i.release == release.id);
+    instances.filter(|i| i.is_active() && i.admitted.is_some() && is_essential(release, &i.process))
+}
+
+/// Whether visitors notice at once that a process is down.
+pub(super) fn is_essential(release: &Release, process: &str) -> bool {
+    release.spec.processes.iter().all(|(name, spec)| !spec.http || name == process)
+}
+
+/// Returns what a failure says about a release, or `None` if it says nothing.
+pub(super) fn verdict_for(state: &ClusterState, release: &Release, cause: &Cause) -> Option<ReleaseVerdict> {
+    let failing = |severity| ReleaseVerdict::Failing { severity };
+    let is_serving = routed_instances(state, release).any(Instance::is_serving);
+    Some(match cause {
+        Cause::Traffic { finding } if finding.verdict == Verdict::Slow => failing(MINOR),
+        Cause::Traffic { finding } => failing(finding.new.rate().min(MILLION)),
+        Cause::CrashLoop { .. } => {
+            let processes = release.spec.processes.keys().filter(|name| is_essential(release, name));
+            let instances = processes.flat_map(|name| state.instances_of(release.environment, name));
+            let is_recent =
+                |i: &&Instance| i.stopped_at.is_none_or(|at| state.clock < at.saturating_add(RECENT));
+            let mut exits = instances
+                .filter(|i| i.release == release.id)
+                .filter(is_recent)
+                .filter_map(|i| i.exit.as_ref());
+            failing(if exits.any(Exit::is_crash) { MAJOR } else { MINOR })
+        }
+        Cause::Exited { .. } | Cause::Unhealthy { .. } | Cause::Deadline { .. } if is_serving => {
+            failing(MINOR)
+        }
+        Cause::Exited { .. } | Cause::Unhealthy { .. } | Cause::Deadline { .. } => {
+            match routed_instances(state, release).next() {
+                Some(_) => failing(MILLION),
+                None => ReleaseVerdict::CannotStart,
+            }
+        }
+        Cause::Build { .. }
+        | Cause::Schema { .. }
+        | Cause::ReleaseCommand { .. }
+        | Cause::Unserved { .. }
+        | Cause::Cancelled { .. } => return None,
+    })
+}

@@ -1,0 +1,114 @@
+//! Finds the waits of an environment, except for those of its processes, which `converge` finds.
+
+use super::{deployments, processes, wait};
+use crate::databases::failover;
+use crate::model::{
+    ClusterState, Environment, Millis, RELEASE_PROCESS, ReleaseVerdict, TaskKind, WaitSubject,
+};
+use crate::plan::target::MAJOR;
+use crate::plan::{JobWait, Plan, place_job, probation};
+use crate::rollout::rollback_target::next_older_target;
+use crate::volumes;
+use crate::waits::{Wait, WayOut};
+
+pub(in crate::plan) fn add_waits(
+    state: &ClusterState,
+    environment: &Environment,
+    now: Millis,
+    plan: &mut Plan,
+) {
+    plan.waits.extend(for_release(state, environment, now));
+    for deployment in state.open_deployments_of(environment.id) {
+        let found = deployments::find(state, environment, deployment, now, plan);
+        plan.waits.push(Wait { since: deployments::stage_start(state, deployment), ..found });
+    }
+    plan.waits.extend(environment.jobs.keys().filter_map(|job| for_job(state, environment, job, now)));
+    plan.waits.extend(for_command(state, environment));
+    plan.waits.extend(for_volumes(state, environment));
+}
+
+fn for_release(state: &ClusterState, environment: &Environment, now: Millis) -> Option<Wait> {
+    let (probation, release) = probation::watched_release(state, environment)?;
+    let (subject, id, logs) =
+        (WaitSubject::Release(environment.id), release.id, WayOut::ShowLogs(environment.id));
+    let cause = probation.cause.as_ref().map(|cause| cause.describe_with(&|node| state.node_name(node)));
+    let problem = match (release.verdict, cause) {
+        (ReleaseVerdict::Good | ReleaseVerdict::Unproven, _) => {
+            let is_excused = failover::affects(state, environment.id, now);
+            let deadline = Some(probation.until).filter(|until| *until > now && !is_excused);
+            let expiry = (deadline, "it passes if its instances and its requests are healthy");
+            return Some(wait(subject, format!("{id} to prove itself"), expiry, logs));
+        }
+        (ReleaseVerdict::Rejected, _) => {
+            format!("{id} was rejected by a person, but nothing has replaced it")
+        }
+        (ReleaseVerdict::CannotStart, Some(cause)) => format!("{id} cannot start: {cause}"),
+        (ReleaseVerdict::Failing { .. }, Some(cause)) => format!("{id} is failing: {cause}"),
+        (ReleaseVerdict::CannotStart | ReleaseVerdict::Failing { .. }, None) => {
+            format!("{id} has failed, and has not shown yet that it works again")
+        }
+    };
+    let (deadline, outcome) = match probation::next_retry(state, environment) {
+        Some((other, at)) => (Some(at.max(now)), format!("{other} is tried again")),
+        None => (None, format!("{id} stays until it recovers or you deploy another release")),
+    };
+    // Only a person may bring back a rejected release, which may be better than one that is almost useless.
+    let is_worth_trying = |target: &_| match state.deployments.get(target).map(|d| state.verdict(d.to)) {
+        Some(ReleaseVerdict::Rejected) => release.verdict >= ReleaseVerdict::Failing { severity: MAJOR },
+        verdict => verdict.is_some_and(|verdict| !verdict.is_bad()),
+    };
+    let mut targets =
+        next_older_target(state, environment).into_iter().chain(state.rollback_targets(environment));
+    let target = targets.find(is_worth_trying);
+    let accepted = state.deployment_of(release).filter(|_| release.verdict == ReleaseVerdict::Rejected);
+    let target = accepted
+        .map(|d| d.id)
+        .or(target)
+        .filter(|_| state.open_deployments_of(environment.id).next().is_none());
+    let way_out = target.map_or(logs, |target| WayOut::RollBackTo(environment.id, target));
+    let found = wait(subject, format!("a release that works: {problem}"), (deadline, &outcome), way_out);
+    Some(Wait { is_problem: true, ..found })
+}
+
+fn for_job(state: &ClusterState, environment: &Environment, name: &str, now: Millis) -> Option<Wait> {
+    let (job, subject) = (environment.jobs.get(name)?, WaitSubject::Job(environment.id, name.to_owned()));
+    let mut instances = state.instances_in(environment.id).filter(|i| i.job() == Some(name));
+    if let Some(stopping) = instances.find(|i| i.occupies_node() && !i.is_active()) {
+        return Some(processes::for_exit(state, subject, stopping));
+    }
+    job.waiting_run()?;
+    let reason = place_job(state, environment, name, now).err()?;
+    if reason == JobWait::Node {
+        return Some(processes::no_node(state, subject, environment, state.live_release(environment)));
+    }
+    let expiry = match job.running() {
+        Some(run) => (Some(run.deadline), "the previous run is stopped"),
+        None => (None, "the run starts afterwards"),
+    };
+    let way_out = WayOut::CancelJob(environment.id, name.to_owned());
+    Some(wait(subject, format!("its turn: {}", reason.describe()), expiry, way_out))
+}
+
+/// Returns the wait for a release command that is being stopped, or for the command that cleans up after a preview.
+fn for_command(state: &ClusterState, environment: &Environment) -> Option<Wait> {
+    let subject = WaitSubject::Process(environment.id, RELEASE_PROCESS.to_owned());
+    let command =
+        state.instances_in(environment.id).find(|i| i.process == RELEASE_PROCESS && i.occupies_node())?;
+    if !command.is_active() {
+        return Some(processes::for_exit(state, subject, command));
+    }
+    let expiry = (None, "the preview is removed when the command has exited or timed out");
+    command
+        .deployment
+        .is_none()
+        .then(|| wait(subject, "the preview's cleanup", expiry, WayOut::Explain(command.id)))
+}
+
+fn for_volumes(state: &ClusterState, environment: &Environment) -> Option<Wait> {
+    let (subject, way_out) = (WaitSubject::Volumes(environment.id), WayOut::ShowVolumes(environment.id));
+    let set = state.volumes.get(&environment.id)?;
+    let task = set.task.as_ref().filter(|task| task.kind != TaskKind::Backup)?;
+    let blocker =
+        format!("a stage of the {}: {}", task.kind.as_str(), volumes::describe_stage(state, set, task));
+    Some(wait(subject, blocker, (None, "if a stage fails, the old volumes stay in use"), way_out))
+}

@@ -1,0 +1,115 @@
+//! Finds the [waits](crate::waits), records when each began, and reports those that are problems.
+
+mod deployments;
+mod environments;
+mod nodes;
+pub(super) mod processes;
+
+use std::collections::BTreeMap;
+
+use super::{Plan, plan_environment};
+use crate::command::Action;
+use crate::model::{ClusterState, Environment, Millis, WaitRecord, WaitSubject};
+use crate::version;
+use crate::waits::{Wait, WayOut, describe_subject};
+
+pub(super) use environments::add_waits;
+
+/// A wait that lasts this much longer than its deadline is a problem, whatever it waits for.
+const OVERDUE_AFTER: Millis = 30_000;
+/// How long a problem must last before it is reported.
+const REPORT_DELAY: Millis = 30_000;
+/// How long a reported problem must be absent to count as over, so that a crash loop is reported once.
+const RECOVERY_DELAY: Millis = 90_000;
+
+#[must_use]
+pub fn of_environment(state: &ClusterState, environment: &Environment, now: Millis) -> Vec<Wait> {
+    let (mut plan, now) = (Plan::default(), now.max(state.clock));
+    plan_environment(state, environment, now, &mut plan);
+    complete(state, now, &mut plan)
+}
+
+/// Returns the waits of drains and reboots.
+#[must_use]
+pub fn of_nodes(state: &ClusterState, now: Millis) -> Vec<Wait> {
+    let (mut plan, now) = (Plan::default(), now.max(state.clock));
+    nodes::add_waits(state, now, &mut plan);
+    complete(state, now, &mut plan)
+}
+
+/// Takes the waits out of a plan, and adds what depends on their age.
+fn complete(state: &ClusterState, now: Millis, plan: &mut Plan) -> Vec<Wait> {
+    let mut waits = std::mem::take(&mut plan.waits);
+    waits.sort_by(|a, b| a.subject.cmp(&b.subject));
+    for wait in &mut waits {
+        wait.since =
+            state.waits.get(&wait.subject).map(|record| record.since.max(wait.since.unwrap_or_default()));
+        wait.is_problem |=
+            wait.deadline.is_some_and(|at| plan.check_due(now, at.saturating_add(OVERDUE_AFTER)));
+    }
+    waits
+}
+
+/// Brings the records in line with the waits that planning has found.
+pub(super) fn plan_records(state: &ClusterState, now: Millis, plan: &mut Plan) {
+    if !version::has_verdicts(state) {
+        return;
+    }
+    nodes::add_waits(state, now, plan);
+    let waits = complete(state, now, plan);
+    let mut subjects: BTreeMap<_, _> = state.waits.iter().map(|(subject, _)| (subject, None)).collect();
+    subjects.extend(waits.iter().map(|wait| (&wait.subject, Some(wait))));
+    for (subject, wait) in subjects {
+        let stored = state.waits.get(subject).copied();
+        let mut record =
+            stored.unwrap_or(WaitRecord { since: now, changed_at: now, ..WaitRecord::default() });
+        let is_problem = wait.is_some_and(|wait| wait.is_problem);
+        if is_problem != record.is_problem {
+            (record.is_problem, record.changed_at) = (is_problem, now);
+        }
+        let delay = if is_problem { REPORT_DELAY } else { RECOVERY_DELAY };
+        let mut report = Vec::new();
+        if is_problem != record.is_reported
+            && (record.is_reported || needs_report(state, subject))
+            && plan.check_due(now, record.changed_at.saturating_add(delay))
+        {
+            record.is_reported = is_problem;
+            report = match wait.filter(|_| is_problem) {
+                Some(wait) => wait.lines(state, now).into(),
+                None => vec![describe_subject(state, subject)],
+            };
+        }
+        let record = Some(record).filter(|record| wait.is_some() || record.is_reported);
+        if record != stored {
+            plan.actions.push(Action::RecordWait { subject: subject.clone(), record, report });
+        }
+    }
+}
+
+/// Previews are never reported. Databases, outages and lost nodes have their own notifications.
+fn needs_report(state: &ClusterState, subject: &WaitSubject) -> bool {
+    let environment = subject.environment().and_then(|id| state.environments.get(&id));
+    let is_reported_otherwise = match subject {
+        WaitSubject::Process(id, name) => {
+            state.notifications.outages.get(id).is_some_and(|o| o.processes.contains_key(name))
+        }
+        WaitSubject::Node(id) => state.up_nodes().all(|node| node.id != *id),
+        WaitSubject::Release(_)
+        | WaitSubject::Deployment(..)
+        | WaitSubject::Job(..)
+        | WaitSubject::Volumes(_) => false,
+    };
+    !is_reported_otherwise
+        && environment.is_none_or(|e| e.preview.is_none() && !state.databases.contains_key(&e.project))
+}
+
+/// Returns a wait that is no problem.
+fn wait(
+    subject: WaitSubject,
+    blocker: impl Into<String>,
+    (deadline, on_expiry): (Option<Millis>, &str),
+    way_out: WayOut,
+) -> Wait {
+    let (blocker, on_expiry) = (blocker.into(), on_expiry.to_owned());
+    Wait { subject, blocker, since: None, deadline, on_expiry, way_out, is_problem: false }
+}

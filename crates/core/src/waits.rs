@@ -1,0 +1,112 @@
+//! Every difference between what should run and what runs, with its cause and its way out.
+//!
+//! The planner finds the waits while it plans, so they cannot disagree with its decisions.
+
+use crate::model::{
+    ClusterState, Deployment, DeploymentId, EnvironmentId, InstanceId, Millis, NodeId, WaitSubject,
+};
+use crate::text;
+
+pub use crate::plan::waits::{of_environment, of_nodes};
+
+/// Times are on the cluster clock.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Wait {
+    pub subject: WaitSubject,
+    /// Completes the sentence "The subject waits for".
+    pub blocker: String,
+    /// `None` until the wait is recorded, which an older log format never does.
+    pub since: Option<Millis>,
+    /// `None` if only a person, a machine or the application can end the wait.
+    pub deadline: Option<Millis>,
+    /// What happens at the deadline, or for as long as the wait lasts if there is none.
+    pub on_expiry: String,
+    pub way_out: WayOut,
+    /// Whether something is wrong, as opposed to being under way.
+    pub is_problem: bool,
+}
+
+/// The command that ends a wait. If none can, the command that shows what to fix.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum WayOut {
+    Cancel(DeploymentId),
+    Promote(DeploymentId),
+    Resume(DeploymentId),
+    RollBackTo(EnvironmentId, DeploymentId),
+    Uncordon(NodeId),
+    CancelJob(EnvironmentId, String),
+    ShowVolumes(EnvironmentId),
+    ShowLogs(EnvironmentId),
+    Explain(InstanceId),
+    Doctor,
+}
+
+impl Wait {
+    /// Returns the wait as three lines without final periods: what waits for what, what comes next, and the command.
+    #[must_use]
+    pub fn lines(&self, state: &ClusterState, now: Millis) -> [String; 3] {
+        let seconds = |time: Millis| text::duration(time.div_ceil(1_000).saturating_mul(1_000));
+        let waited = self.since.map(|since| now.saturating_sub(since)).filter(|time| *time >= 1_000);
+        let verb = waited.map_or_else(|| "waits".to_owned(), |time| format!("has waited {}", seconds(time)));
+        let deadline = match self.deadline {
+            Some(deadline) if deadline > now => format!("In {}", seconds(deadline - now)),
+            Some(_) => "Due now".to_owned(),
+            None => "No deadline".to_owned(),
+        };
+        let purpose = match self.way_out {
+            WayOut::Cancel(id) if state.deployments.get(&id).is_some_and(Deployment::is_irreversible) => {
+                "To stop the migration, which rules out a rollback".to_owned()
+            }
+            WayOut::Cancel(id) => format!("To give up {id} and roll it back"),
+            WayOut::RollBackTo(_, id) => format!("To run the release of {id}"),
+            _ if self.way_out.ends_wait() => "To end the wait".to_owned(),
+            _ => "For details".to_owned(),
+        };
+        [
+            format!("{} {verb} for {}", describe_subject(state, &self.subject), self.blocker),
+            format!("{deadline}: {}", self.on_expiry),
+            format!("{purpose}: {}", self.way_out.command(state)),
+        ]
+    }
+}
+
+impl WayOut {
+    #[must_use]
+    pub fn ends_wait(&self) -> bool {
+        !matches!(self, Self::ShowVolumes(_) | Self::ShowLogs(_) | Self::Explain(_) | Self::Doctor)
+    }
+
+    #[must_use]
+    pub fn command(&self, state: &ClusterState) -> String {
+        let flags = |id: &EnvironmentId| {
+            let name = state.environments.get(id).map(|e| e.name.as_str()).unwrap_or_default();
+            format!("-p {} -e {name}", state.project_of_environment(*id).unwrap_or_default())
+        };
+        match self {
+            Self::Cancel(id) => format!("temps deployments cancel {}", id.0),
+            Self::Promote(id) => format!("temps deployments promote {}", id.0),
+            Self::Resume(id) => format!("temps deployments resume {}", id.0),
+            Self::RollBackTo(id, target) => {
+                format!("temps deployments rollback {} --to {}", flags(id), target.0)
+            }
+            Self::Uncordon(node) => format!("temps nodes uncordon {}", state.node_name(*node)),
+            Self::CancelJob(id, job) => format!("temps jobs cancel {job} {}", flags(id)),
+            Self::ShowVolumes(id) => format!("temps volumes show {}", flags(id)),
+            Self::ShowLogs(id) => format!("temps logs {}", flags(id)),
+            Self::Explain(instance) => format!("temps deployments why {instance}"),
+            Self::Doctor => "temps doctor".to_owned(),
+        }
+    }
+}
+
+#[must_use]
+pub fn describe_subject(state: &ClusterState, subject: &WaitSubject) -> String {
+    match subject {
+        WaitSubject::Release(_) => "The application".to_owned(),
+        WaitSubject::Deployment(_, id) => format!("Deployment {id}"),
+        WaitSubject::Process(_, name) => format!("Process {name}"),
+        WaitSubject::Job(_, name) => format!("Job {name}"),
+        WaitSubject::Volumes(_) => "The replacement of the volumes".to_owned(),
+        WaitSubject::Node(id) => format!("Node {}", state.node_name(*id)),
+    }
+}
