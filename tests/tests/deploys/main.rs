@@ -4,6 +4,7 @@
 
 mod analysis;
 mod assets;
+mod bad_days;
 mod crash;
 mod diagnostics;
 mod drain;
@@ -57,6 +58,7 @@ const SHARED: &[Case<Shared>] = &[
     (Processes, "low_traffic_and_client_aborts_cause_no_rollback", analysis::ignores_inconclusive_errors),
     (Processes, "rolls_back_when_instance_hangs", analysis::rolls_back_hung_instance),
     (Processes, "warm_rollback_starts_no_instances", analysis::warm_rollback_starts_nothing),
+    (Processes, "open_stream_does_not_delay_a_rollback", bad_days::open_stream_does_not_delay_a_rollback),
     (Both, "manual_rollback_takes_seconds", rollback::manual_rollback_is_fast),
     (Processes, "blue_green_moves_all_requests_at_once", strategies::blue_green_switches_at_once),
     (Processes, "canary_gets_weighted_traffic_with_sticky_clients", strategies::canary_gets_weighted_traffic),
@@ -95,6 +97,7 @@ const SHARED: &[Case<Shared>] = &[
 ];
 
 const STANDALONE: &[Case<Standalone>] = &[
+    (Processes, "failed_rollback_is_reported_everywhere", bad_days::failed_rollback_is_reported_everywhere),
     (Processes, "legacy_defaults_keep_routes_and_empty_secrets", legacy_defaults::keeps_routes_and_secrets),
     (
         Processes,

@@ -168,6 +168,9 @@ pub(crate) fn restore_import_and_keep_others_out(_: Backend) -> Result {
     check_refusal(psql("production", &url), "does not exist")?;
     let typo = cluster.cli().text(&["databases", "unlink", DATABASE, "--from", "shoop"]);
     check_refusal(typo, "link from shoop")?;
+    cli.text(&["secrets", "set", "DATABASE_URL", "--file", &fixture("shop/temps.toml"), "-p", "shop"])?;
+    check_refusal(run(&cluster, &format!("unlink {DATABASE} --from shop")), "temps restart -p shop")?;
+    run(&cluster, &format!("link {DATABASE} --for shop --replace"))?;
     let sleeper = || cli.text(&["exec", "-p", "shop", "--", "psql", &url, "-c", "select pg_sleep(120)"]);
     parallel::both(
         || check_refusal(sleeper(), "server closed the connection"),

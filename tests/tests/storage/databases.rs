@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use temps_tests::clients::dashboard::{sign_in, url_at};
 use temps_tests::cluster::Cluster;
 use temps_tests::cluster::backend::Backend;
-use temps_tests::cluster::deployment::json_list;
+use temps_tests::cluster::deployment::{deployment_number, json_list};
 use temps_tests::databases::{
     self, DATABASE, Member, TIMEOUT, Writer, await_database, await_ready, holder_of, query, run,
 };
@@ -14,17 +14,24 @@ use temps_tests::error::{Result, TestError};
 use temps_tests::services::webhook::WebhookReceiver;
 use temps_tests::{check, check_eq, faults, parallel, stateful, wait};
 
+/// The failover happens in the watch period of a good release, which stays live.
 pub(crate) fn survive_their_machine(_: Backend) -> Result {
     let mut cluster = databases::start_cluster(3)?;
     let receiver = WebhookReceiver::subscribe(&cluster)?;
     databases::create_with_shop(&cluster, "")?;
     let (writer, primary) = (Writer::start(&cluster), Member::with_role(&cluster, "primary")?);
+    cluster.cli().text(&["projects", "set", "shop", "rollback.watch=1m"])?;
+    let restart = databases::cli(&cluster).json(&["restart", "-p", "shop", "--until-live"])?;
     writer.await_progress()?;
     writer.exclude(&[primary.node]);
     cluster.nodes[primary.node].power_off()?;
     writer.await_progress()?;
     writer.check_nothing_is_lost(&cluster)?;
     receiver.await_notification("database_failover", &format!("from {}", primary.name), TIMEOUT)?;
+    let deployment = cluster.await_finished(deployment_number(&restart)?, TIMEOUT)?;
+    check_eq!(deployment.phase, "succeeded", "{}", deployment.timeline());
+    let status = cluster.cli().json(&["status", "-p", "shop"])?;
+    check_eq!(status["environments"][0]["release"], deployment.release, "{status:#}");
     drop(writer);
     cluster.close()
 }
