@@ -1,7 +1,9 @@
 //! Invariants that must hold during every rollback.
 
 use temps_core::command::Action;
-use temps_core::model::{Cause, ClusterState, Environment, Instance, NodeId, Phase, ReleaseId};
+use temps_core::model::{
+    Cause, ClusterState, Environment, Instance, NodeId, Phase, RELEASE_PROCESS, ReleaseCounts, ReleaseId,
+};
 use temps_core::plan::plan;
 use temps_core::routing::table_builder::routes;
 
@@ -49,11 +51,19 @@ fn check_no_wasted_starts(state: &ClusterState, environment: &Environment) -> Re
     let Some(deployment) = state.active_deployment(environment.id).filter(can_be_taken_over) else {
         return Ok(());
     };
-    let is_command_running = deployment
-        .command_instance
-        .and_then(|id| state.instances.get(&id))
-        .is_some_and(Instance::occupies_node);
-    if state.queued_deployment(environment.id).is_none() || deployment.contracts_schema || is_command_running
+    let is_command = |i: &Instance| i.process == RELEASE_PROCESS && i.occupies_node();
+    // Repairs go on while the takeover waits briefly for the verdict on a release that fails its requests.
+    let fails_often = |counts: &ReleaseCounts| counts.failed() * 3 > counts.requests;
+    let evidence = &deployment.evidence;
+    let is_in_doubt = evidence.failing.points > 0
+        || evidence.pending_samples.iter().any(|sample| sample.failing.new.count >= 3)
+        || deployment.traffic.total().releases.get(&deployment.to).is_some_and(fails_often);
+    let has_just_gone_live = deployment.phase == Phase::Watching
+        && deployment.timings.live_at.is_some_and(|at| state.clock < at + 12_000);
+    if state.queued_deployment(environment.id).is_none()
+        || deployment.contracts_schema
+        || state.instances_in(environment.id).any(is_command)
+        || has_just_gone_live && is_in_doubt
     {
         return Ok(());
     }
