@@ -78,7 +78,7 @@ fn drain_surplus(state: &ClusterState, goal: &Goal<'_>, active_instances: &[&Ins
     let mut surplus_instances = Vec::new();
     let excess_count = old_instances.len().saturating_sub(goal.keep_old as usize);
     let mut old_instances = in_removal_order(state, old_instances);
-    old_instances.sort_by_key(|i| !(goal.is_holding && goal.is_unsound(state, i)));
+    old_instances.sort_by_key(|i| !(i.is_unhealthy() || goal.is_holding && goal.is_unsound(state, i)));
     surplus_instances.extend(old_instances.drain(..excess_count));
     // Instances that are being evicted from their node are handled separately.
     let (evicted_instances, target_instances): (Vec<&Instance>, Vec<&Instance>) =

@@ -109,7 +109,7 @@ pub(super) fn evict(
                     // The instance is not serving. Drain it only if it is unhealthy; otherwise the edges are
                     // about to start routing to it.
                     instance.observed == ObservedState::Unready
-                        && (!serving_ids.is_empty() || limits.allow_zero)
+                        && (!serving_ids.is_empty() || limits.allow_zero || goal.desired == 0)
                 };
                 if can_drain {
                     serving_ids.retain(|id| *id != instance.id);
