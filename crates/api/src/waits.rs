@@ -21,15 +21,13 @@ pub(crate) fn of_node(state: &ClusterState, node: NodeId, now: Millis) -> Vec<pr
         .collect()
 }
 
-/// Returns the description and the advice of each problem of the environments. As in notifications, previews are left
-/// out, and outages and databases have their own messages.
+/// Returns the description and the advice of each problem of the environments. Outages have their own messages.
 pub(crate) fn environment_problems<'a>(
     state: &'a ClusterState,
     environments: impl Iterator<Item = &'a Environment>,
     now: Millis,
 ) -> impl Iterator<Item = (String, String)> {
-    let applications =
-        environments.filter(|e| e.preview.is_none() && !state.databases.contains_key(&e.project));
+    let applications = environments.filter(|e| state.reports_problems_of(e));
     applications.flat_map(move |environment| {
         let down = crate::views::process_in_outage(state, environment);
         let mut waits = waits::of_environment(state, environment, now);

@@ -53,9 +53,13 @@ impl Wait {
             Some(_) => "Due now".to_owned(),
             None => "No deadline".to_owned(),
         };
+        let is_foreign = |d: &Deployment| self.subject.environment().is_some_and(|id| id != d.environment);
         let purpose = match self.way_out {
             WayOut::Cancel(id) if state.deployments.get(&id).is_some_and(Deployment::is_irreversible) => {
                 "To stop the migration, which rules out a rollback".to_owned()
+            }
+            WayOut::Cancel(id) if state.deployments.get(&id).is_some_and(is_foreign) => {
+                format!("Someone who may deploy its project can give up {id}")
             }
             WayOut::Cancel(id) => format!("To give up {id} and roll it back"),
             WayOut::RollBackTo(_, id) => format!("To run the release of {id}"),

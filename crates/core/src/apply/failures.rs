@@ -14,13 +14,15 @@ impl ApplyContext<'_> {
         let instance = self.state.instances.get(&id)?;
         let (environment, release) = (instance.environment, instance.release);
         let (was_ready, deployment) = (instance.was_ready, instance.deployment);
+        // An instance that went down with its machine says nothing about its release.
+        let was_lost = instance.lost && self.version >= FORMAT_0_16;
         let exit_reason = exit.map_or_else(|| "unknown".to_owned(), Exit::describe);
         self.emit_to_deployment(environment, EventKind::Crashed { instance: id, node, exit_reason });
         if exit.is_some_and(|exit| exit.oom) {
             self.report_out_of_memory(environment, id, node);
         }
         self.on_instance_failure(environment);
-        if exit.is_some_and(|exit| exit.external_cause) {
+        if was_lost || exit.is_some_and(|exit| exit.external_cause) {
             return None;
         }
         let is_excused = failover::affects(self.state, environment, self.state.clock);

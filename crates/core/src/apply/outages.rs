@@ -19,18 +19,13 @@ use crate::version::{FORMAT_0_16, MACHINES_FORMAT};
 const OOM_REPORT_INTERVAL: Millis = 10 * 60_000;
 
 impl ApplyContext<'_> {
-    /// Reports an environment as down if a failure has left one of its processes without instances. Previews
-    /// are never reported, and databases have their own notifications.
+    /// Reports an environment as down if a failure has left one of its processes without instances.
     pub(super) fn check_outage(&mut self, id: EnvironmentId) {
         let known = self.state.notifications.outages.get(&id);
         if self.version < MACHINES_FORMAT || self.version < FORMAT_0_16 && known.is_some() {
             return;
         }
-        let environment = self
-            .state
-            .environments
-            .get(&id)
-            .filter(|e| e.preview.is_none() && !self.state.databases.contains_key(&e.project));
+        let environment = self.state.environments.get(&id).filter(|e| self.state.reports_problems_of(e));
         let missing = environment.into_iter().flat_map(|e| outage::missing_processes(self.state, e));
         let is_new = |name: &&str| known.is_none_or(|outage| !outage.processes.contains_key(*name));
         let names: Vec<_> = missing.filter(is_new).map(str::to_owned).collect();

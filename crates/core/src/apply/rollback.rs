@@ -58,7 +58,14 @@ impl ApplyContext<'_> {
         };
         let Some(target) = target else {
             let target_text = to.map_or_else(|| "an earlier deployment".to_owned(), |to| to.to_string());
-            let release = to.and_then(|to| self.state.deployments.get(&to)).map(|d| d.to);
+            let is_previous = |d: &&Deployment| d.took_effect() && Some(d.to) != current;
+            let deployment = match to {
+                Some(to) => self.state.deployments.get(&to),
+                None => {
+                    self.state.deployments_of(id).find(is_previous).filter(|_| self.version >= FORMAT_0_16)
+                }
+            };
+            let release = deployment.map(|d| d.to);
             let schemas = self.state.release(release).and_then(|r| r.spec.schema).zip(env.schema);
             let detail =
                 schemas.filter(|(schema, version)| !schema.supports(*version)).map(|(schema, version)| {

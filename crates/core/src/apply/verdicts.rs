@@ -11,7 +11,7 @@ use crate::rollout::values;
 use crate::version::FORMAT_0_16;
 
 /// Limits the releases that a series of failed deployments keeps stored.
-const MAX_ALTERNATIVES: usize = 5;
+const MAX_ALTERNATIVES: usize = 10;
 /// A probation has stricter limits than a deployment, and needs this long to apply them.
 const MIN_PROBATION: Millis = 30_000;
 
@@ -203,7 +203,7 @@ impl ApplyContext<'_> {
             return None;
         }
         let (id, names) = (environment.id, links.keys().cloned().collect());
-        let mut copy = Release { copy_of: target.copy_of.or(Some(to)), ..target.clone() };
+        let mut copy = Release { copy_of: Some(target.origin()), ..target.clone() };
         copy.variables.extend(links);
         let release = self.new_release(copy);
         self.emit_target_event(deployment, Some(id), TargetEvent::LinksKept { original: to, release, names });
@@ -230,7 +230,7 @@ impl ApplyContext<'_> {
         rollback: DeploymentId,
     ) -> Option<()> {
         let environment = self.state.environments.get(&id).filter(|_| self.version >= FORMAT_0_16)?;
-        let routed = self.state.instances_in(id).filter(|i| i.is_active() && i.admitted.is_some());
+        let routed = self.state.instances_in(id).filter(|i| i.is_routed());
         let active = self.state.active_deployment(id);
         let rolled_out = active.filter(|d| d.phase >= Phase::Stepping).map(|d| d.to);
         let mut others: BTreeSet<_> =

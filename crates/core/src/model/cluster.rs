@@ -183,6 +183,11 @@ pub struct Release {
 }
 
 impl Release {
+    /// Returns the release that was deployed: this one, or the one that it is a copy of.
+    pub(crate) fn origin(&self) -> ReleaseId {
+        self.copy_of.unwrap_or(self.id)
+    }
+
     /// Replaces this release's spec with a clone of the `other` pointer if the two specs are equal, to save
     /// memory.
     pub(crate) fn share_spec(&mut self, other: &Arc<Spec>) {

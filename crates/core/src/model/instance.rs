@@ -268,7 +268,13 @@ impl Instance {
     /// Returns whether the instance is healthy and in the routing tables.
     #[must_use]
     pub fn is_serving(&self) -> bool {
-        self.is_active() && self.admitted.is_some() && self.observed == ObservedState::Ready
+        self.is_routed() && self.observed == ObservedState::Ready
+    }
+
+    /// Returns whether the instance is in the routing tables, healthy or not.
+    #[must_use]
+    pub fn is_routed(&self) -> bool {
+        self.is_active() && self.admitted.is_some()
     }
 }
 

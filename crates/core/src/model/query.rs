@@ -210,6 +210,12 @@ impl ClusterState {
         self.releases.get(&release).map(|release| release.verdict).unwrap_or_default()
     }
 
+    /// Whether an environment's outages and waits are reported. Previews never are, and databases have their own messages.
+    #[must_use]
+    pub fn reports_problems_of(&self, environment: &Environment) -> bool {
+        environment.preview.is_none() && !self.databases.contains_key(&environment.project)
+    }
+
     /// Whether an instance of the release has ever been in routing.
     pub(crate) fn has_served(&self, release: &Release) -> bool {
         let mut instances = self.instances.in_group(InstanceGroup::ByEnvironment(release.environment));

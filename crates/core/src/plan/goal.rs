@@ -126,7 +126,7 @@ impl<'a> Goal<'a> {
 
     /// Prepares an automatic rollback. If the release that it replaces must not run beside others, it does not now either.
     pub(super) fn restore(&mut self, state: &ClusterState) {
-        let newest = state.release(self.leaving_instances(state).last().map(|i| i.release));
+        let newest = state.release(self.leaving_instances(state).map(|i| i.release).max());
         let exclusive_limits =
             newest.map(|r| limits(&r.spec, self.process)).filter(|limits| limits.no_overlap);
         self.limits = exclusive_limits.unwrap_or(self.limits);

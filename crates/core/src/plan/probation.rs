@@ -19,9 +19,10 @@ const PROOF_TIME: Millis = 10_000;
 const MAX_DOUBT_TIME: Millis = 60_000;
 /// A crash loop is over once no instance has failed for this long after the last restart.
 const CRASH_FREE_TIME: Millis = 60_000;
-/// The pause before the first further attempt with a release that has failed. It doubles each time.
+/// The pause before a further attempt with a release that has failed.
 const RETRY_PAUSE: Millis = 5 * 60_000;
-const MAX_RETRIES: u32 = 4;
+/// How many attempts follow once each alternative has had one. The pause doubles before each.
+const MAX_REPEATS: u32 = 3;
 /// The interval of checks that depend on time alone, such as the end of a failover.
 pub(super) const CHECK_INTERVAL: Millis = 1_000;
 
@@ -101,12 +102,12 @@ pub(super) fn watched_release<'a>(
 /// Returns the alternative that is tried again if the current release does not recover, and when.
 ///
 /// Two releases that fail at the same time say nothing about which of them works once the common cause has ended. But
-/// an attempt can fail requests, so it is made only while there is little to lose.
+/// an attempt can fail requests, so it is made only while there is little to lose, and only if it can be undone.
 pub(super) fn next_retry(state: &ClusterState, environment: &Environment) -> Option<(ReleaseId, Millis)> {
     let (probation, release) = watched_release(state, environment)?;
     let is_useless = release.verdict >= ReleaseVerdict::Failing { severity: target::MAJOR };
     if !is_useless
-        || probation.retries >= MAX_RETRIES
+        || !state.can_start(release.id) && target::routed_instances(state, release).next().is_some()
         || state.open_deployments_of(environment.id).next().is_some()
     {
         return None;
@@ -115,9 +116,11 @@ pub(super) fn next_retry(state: &ClusterState, environment: &Environment) -> Opt
     let stops_first = |r: &Release| r.spec.processes.keys().any(|p| limits(&r.spec, p).allow_zero);
     let is_safe =
         |r: &Release| release.verdict != ReleaseVerdict::Rejected || !stops_first(r) && !stops_first(release);
-    let mut alternatives = target::alternatives(state, environment, release).into_iter();
-    let next = alternatives.find(|r| r.verdict != ReleaseVerdict::Rejected && is_safe(r))?;
-    Some((next.id, probation.since.saturating_add(RETRY_PAUSE << probation.retries)))
+    let mut alternatives = target::alternatives(state, environment, release);
+    alternatives.retain(|r| r.verdict != ReleaseVerdict::Rejected && is_safe(r));
+    let next = alternatives.first()?;
+    let repeats = probation.retries.saturating_add(1).saturating_sub(u32::try_from(alternatives.len()).ok()?);
+    (repeats <= MAX_REPEATS).then(|| (next.id, probation.since.saturating_add(RETRY_PAUSE << repeats)))
 }
 
 /// Returns how the release fails now. Single instances that fail are left to the repair.

@@ -9,7 +9,7 @@ use crate::model::{
     Release, ReleaseId, ReleaseVerdict, Schema, TargetChange, Verdict,
 };
 use crate::rollout::{schema, values};
-use crate::routing::routes::guard;
+use crate::routing::routes::{guard, is_as_strict};
 use crate::routing::{moved_domains, shared_hosts};
 use crate::version;
 
@@ -116,8 +116,7 @@ pub(super) fn alternatives<'a>(
 ) -> Vec<&'a Release> {
     // Whatever still runs is better than nothing.
     let is_down = routed_instances(state, failed).next().is_none();
-    let routed =
-        state.instances_in(environment.id).filter(|i| is_down && i.is_active() && i.admitted.is_some());
+    let routed = state.instances_in(environment.id).filter(|i| is_down && i.is_routed());
     let active = state.active_deployment(environment.id);
     // A release command that runs now is changing the schema.
     let migrating = active.filter(|d| d.phase <= Phase::Releasing && !d.contracts_schema);
@@ -174,20 +173,22 @@ fn is_duplicate(
 /// Whether going back to a release keeps the password, the allowlist and the volumes that the current one has added.
 /// Their deployment has ended, so people rely on them.
 fn keeps_protections(state: &ClusterState, environment: &Environment, release: &Release) -> bool {
-    let age = |r: &Release| r.copy_of.unwrap_or(r.id);
-    state.release(environment.current).filter(|current| age(current) > age(release)).is_none_or(|current| {
-        let (now, then) = (guard(environment, current), guard(environment, release));
-        (now.login.is_none() || then.login.is_some())
-            && (now.allow.is_empty()
-                || !then.allow.is_empty() && then.allow.iter().all(|net| now.allow.contains(net)))
-            && current.spec.volumes.keys().all(|name| release.spec.volumes.contains_key(name))
-    })
+    state.release(environment.current).filter(|current| current.origin() > release.origin()).is_none_or(
+        |current| {
+            let now = guard(environment, current);
+            is_as_strict(&guard(environment, release), &now.allow, now.login.is_some())
+                && current.spec.volumes.keys().all(|name| release.spec.volumes.contains_key(name))
+        },
+    )
 }
 
 /// Returns the release's instances that are in routing. Workers count only if the release has no HTTP process.
-fn routed_instances<'a>(state: &'a ClusterState, release: &'a Release) -> impl Iterator<Item = &'a Instance> {
+pub(super) fn routed_instances<'a>(
+    state: &'a ClusterState,
+    release: &'a Release,
+) -> impl Iterator<Item = &'a Instance> {
     let instances = state.instances_in(release.environment).filter(|i| i.release == release.id);
-    instances.filter(|i| i.is_active() && i.admitted.is_some() && is_essential(release, &i.process))
+    instances.filter(|i| i.is_routed() && is_essential(release, &i.process))
 }
 
 /// Whether visitors notice at once that a process is down.

@@ -142,7 +142,7 @@ impl<'a> Analysis<'a> {
     }
 
     pub(crate) fn of_probation(probation: &'a Probation, release: &'a Release) -> Self {
-        let is_older = Some(release.copy_of.unwrap_or(release.id)) <= probation.baseline_release;
+        let is_older = Some(release.origin()) <= probation.baseline_release;
         Self {
             release: release.id,
             previous: probation.baseline_release,

@@ -5,7 +5,7 @@ mod guards;
 use std::collections::{BTreeMap, BTreeSet};
 
 use self::guards::Guards;
-pub(crate) use self::guards::guard;
+pub(crate) use self::guards::{guard, is_as_strict};
 use super::acknowledged::withdrawn_everywhere;
 use super::table::{
     Archive, Backend, Guard, Options, Protocol, Route, StickyCookie, TOTAL_SHARES, Target, internal_host,

@@ -100,7 +100,9 @@ pub fn traffic_summary(deployment: &Deployment) -> Option<String> {
 pub fn rollback_notes(detail: &DeploymentDetail) -> impl Iterator<Item = &str> {
     let is_note =
         |kind: &str| matches!(kind, "values_restored" | "links_kept" | "already_live" | "target_changed");
-    detail.events.iter().filter(move |event| is_note(&event.kind)).map(|event| event.text.as_str())
+    let notes = detail.events.iter().filter(move |event| is_note(&event.kind));
+    let mut seen = std::collections::BTreeSet::new();
+    notes.map(|event| event.text.as_str()).filter(move |text| seen.insert(*text))
 }
 
 fn stage_reached(detail: &DeploymentDetail) -> Stage {
@@ -125,6 +127,10 @@ fn describe_serving_release(detail: &DeploymentDetail, deployment: &Deployment, 
         let instances = detail.instances.iter().filter(|i| i.release == release && i.state == "serving");
         instances.map(|i| i.id.as_str()).collect()
     };
+    let location_of = |release: u64| match serving_ids_of(release) {
+        ids if ids.is_empty() => String::new(),
+        ids => format!(" on {}", ids.join(", ")),
+    };
     if detail
         .events
         .iter()
@@ -144,9 +150,9 @@ fn describe_serving_release(detail: &DeploymentDetail, deployment: &Deployment, 
     }
     if stage == Stage::Finalizing {
         return format!(
-            "r{} is serving on {}; its release command may not have finished cleaning up",
+            "r{} is serving{}; its release command may not have finished cleaning up",
             deployment.release,
-            serving_ids_of(deployment.release).join(", ")
+            location_of(deployment.release)
         );
     }
     // If a later deployment took over mid-rollout, do not claim that the previous release is serving: its
@@ -157,8 +163,7 @@ fn describe_serving_release(detail: &DeploymentDetail, deployment: &Deployment, 
     let Some(previous_release) = deployment.from_release else { return "no release is serving".to_owned() };
     let serving_ids = serving_ids_of(previous_release);
     if stage != Stage::Replacing {
-        let location =
-            if serving_ids.is_empty() { String::new() } else { format!(" on {}", serving_ids.join(", ")) };
+        let location = location_of(previous_release);
         let impact = match stage {
             Stage::Building => "nothing was changed",
             Stage::Releasing | Stage::Replacing | Stage::Finalizing | Stage::Serving | Stage::Kept => {

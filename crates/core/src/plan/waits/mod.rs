@@ -25,7 +25,9 @@ const RECOVERY_DELAY: Millis = 90_000;
 #[must_use]
 pub fn of_environment(state: &ClusterState, environment: &Environment, now: Millis) -> Vec<Wait> {
     let (mut plan, now) = (Plan::default(), now.max(state.clock));
-    plan_environment(state, environment, now, &mut plan);
+    if state.active_environments().environments().contains_key(&environment.id) {
+        plan_environment(state, environment, now, &mut plan);
+    }
     complete(state, now, &mut plan)
 }
 
@@ -86,7 +88,7 @@ pub(super) fn plan_records(state: &ClusterState, now: Millis, plan: &mut Plan) {
     }
 }
 
-/// Previews are never reported. Databases, outages and lost nodes have their own notifications.
+/// Outages and lost nodes have their own notifications.
 fn needs_report(state: &ClusterState, subject: &WaitSubject) -> bool {
     let environment = subject.environment().and_then(|id| state.environments.get(&id));
     let is_reported_otherwise = match subject {
@@ -99,8 +101,7 @@ fn needs_report(state: &ClusterState, subject: &WaitSubject) -> bool {
         | WaitSubject::Job(..)
         | WaitSubject::Volumes(_) => false,
     };
-    !is_reported_otherwise
-        && environment.is_none_or(|e| e.preview.is_none() && !state.databases.contains_key(&e.project))
+    !is_reported_otherwise && environment.is_none_or(|e| state.reports_problems_of(e))
 }
 
 /// Returns a wait that is no problem.

@@ -51,14 +51,7 @@ impl<'a> Guards<'a> {
 
     /// Whether every release restricts access at least as much as the archived release did.
     pub(super) fn can_serve_archive(&self, archive: &Archive) -> bool {
-        let archived_networks = || archive.allow.iter().filter_map(|text| Network::parse(text));
-        let was_allowed = |text: &String| {
-            Network::parse(text).is_some_and(|network| archived_networks().any(|b| b.contains(network)))
-        };
-        self.releases.iter().all(|(_, guard)| {
-            let is_narrower = !guard.allow.is_empty() && guard.allow.iter().all(was_allowed);
-            (archive.allow.is_empty() || is_narrower) && (!archive.login || guard.login.is_some())
-        })
+        self.releases.iter().all(|(_, guard)| is_as_strict(guard, &archive.allow, archive.login))
     }
 
     /// Returns the per-release access rules for a host and path prefix. Empty if all releases have the same
@@ -109,6 +102,15 @@ impl<'a> Guards<'a> {
         });
         Options { allow: allow.unwrap_or_default(), login, ..options }
     }
+}
+
+/// Whether a guard restricts access at least as much as an allowlist and a login do.
+pub(crate) fn is_as_strict(guard: &Guard, allow: &[String], needs_login: bool) -> bool {
+    let networks = || allow.iter().filter_map(|text| Network::parse(text));
+    let is_allowed =
+        |text: &String| Network::parse(text).is_some_and(|network| networks().any(|n| n.contains(network)));
+    let is_narrower = !guard.allow.is_empty() && guard.allow.iter().all(is_allowed);
+    (allow.is_empty() || is_narrower) && (!needs_login || guard.login.is_some())
 }
 
 pub(crate) fn guard(environment: &Environment, release: &Release) -> Guard {

@@ -9,6 +9,7 @@ use temps_core::model::{
     SecretForm, Spec,
 };
 use temps_core::rollout::rollback_target::{goes_further_back, next_older_target};
+use temps_core::version::has_verdicts;
 use temps_core::waits::Wait;
 
 use super::oracle::Oracle;
@@ -238,7 +239,7 @@ impl Day {
         world.tick();
         world.run_services();
         self.oracle.observe(world);
-        if world.rng.random_bool(0.1) {
+        if world.rng.random_bool(0.1) && has_verdicts(&world.state) {
             self.oracle.record(waits::check(&world.state, world.now));
         }
     }

@@ -4,12 +4,16 @@ use std::collections::BTreeSet;
 
 use temps_core::command::Command;
 use temps_core::model::{
-    Cause, ClusterState, DeploymentId, DeploymentKind, Environment, Exit, Instance, Phase, Release, ReleaseId,
+    Cause, ClusterState, DeploymentId, DeploymentKind, Environment, Exit, Instance, Millis, Phase, Release,
+    ReleaseId,
 };
 use temps_core::nodes::drain::{self, Departure};
 use temps_core::rollout::schema;
 
 use crate::world::{Behaviour, World};
+
+/// How long the first failures of an outage may take to reach the log.
+const REPORT_DELAY: Millis = 2_000;
 
 #[derive(Default)]
 pub(super) struct Oracle {
@@ -42,7 +46,8 @@ impl Oracle {
         match (command, deployment.kind) {
             (Command::Rollback { .. }, _) => {
                 self.rejected.extend(state.active_deployment(deployment.environment).map(|d| d.to));
-                self.rejected.extend(current);
+                let routed = state.instances_in(deployment.environment).filter(|i| i.is_routed());
+                self.rejected.extend(routed.map(|i| i.release).chain(current));
                 self.rejected.remove(&deployment.to);
                 self.permitted.clear();
             }
@@ -65,18 +70,25 @@ impl Oracle {
         let is_serving = state
             .instances_in(environment.id)
             .any(|i| i.is_serving() && Some(i.release) == environment.current);
-        if is_serving && runs_well(world, environment.current) && world.conditions.outage_since.is_none() {
-            self.permitted.retain(|id| active.is_some_and(|d| d.to == *id));
+        let is_in_outage =
+            world.conditions.outage_since.is_some_and(|since| world.now > since + REPORT_DELAY);
+        if is_serving && runs_well(world, environment.current) && !is_in_outage {
+            let can_restart = state.release(environment.current).is_some_and(|release| works(world, release));
+            let undecided = active.filter(|d| d.phase != Phase::Reverting || !can_restart);
+            self.permitted.retain(|id| undecided.is_some_and(|d| d.to == *id));
         }
         let rolled_out = active.filter(|d| d.phase == Phase::Stepping && d.cancelled_by.is_none());
         self.permitted.extend(environment.current.into_iter().chain(rolled_out.map(|d| d.to)));
         self.record(self.check_decisions(state, environment).map_err(str::to_owned));
         self.has_seen_outage |= world.conditions.outage_since.is_some();
         self.last_instance = state.last_ids.instance;
-        let routed = state.instances_in(environment.id).filter(|i| i.is_active() && i.admitted.is_some());
+        let routed = state.instances_in(environment.id).filter(|i| i.is_routed());
         let target = active.filter(|d| matches!(d.phase, Phase::Stepping | Phase::Watching)).map(|d| d.to);
         let target = target.or(environment.current);
-        self.running.retain(|release| Some(*release) == target);
+        // The current release is repaired until a deployment has replaced it.
+        let is_replacing = active.is_some_and(|d| d.phase == Phase::Stepping && !d.is_rollback());
+        let repaired = environment.current.filter(|_| is_replacing);
+        self.running.retain(|release| [target, repaired].contains(&Some(*release)));
         self.running.extend(routed.map(|i| i.release).chain(target.filter(|id| !self.rejected.contains(id))));
     }
 
@@ -112,7 +124,8 @@ impl Oracle {
         if state.instances_in(environment.id).any(Instance::is_one_off) {
             return Err("a command never ends");
         }
-        if !serves_well(world, environment) {
+        // A first deployment that fails leaves nothing running.
+        if environment.current.is_some() && !serves_well(world, environment) {
             let mut candidates =
                 self.permitted.difference(&self.rejected).filter_map(|id| state.releases.get(id));
             return match candidates.find(|r| works(world, r) && schema::is_compatible(environment, r)) {

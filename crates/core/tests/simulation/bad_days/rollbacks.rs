@@ -1,6 +1,7 @@
 //! Single incidents in which the wrong release could end up serving.
 
-use temps_core::model::{CanaryStep, DeploymentId, Phase, ReleaseId, Spec, Strategy, Topic};
+use temps_core::model::{CanaryStep, DeploymentId, Phase, ReleaseId, ReleaseVerdict, Spec, Strategy, Topic};
+use temps_core::version::FORMAT_0_16;
 
 use super::actions::{application, make_exclusive, revoke_old_passwords};
 use super::day::Day;
@@ -273,4 +274,33 @@ fn allowlist_outlasts_the_failure_of_a_release_whose_deployment_has_ended() {
     day.change_behaviour(ReleaseId(2), Behaviour::FailsAllRequests);
     day.run_for(600_000);
     assert!(day.instances().all(|i| i.release == ReleaseId(2)) && !day.problems().is_empty());
+}
+
+#[test]
+fn deployments_in_flight_end_rightly_when_verdicts_are_introduced() {
+    for (behaviour, phase, expected) in [
+        (Behaviour::Good, Phase::Stepping, 2),
+        (Behaviour::Good, Phase::Watching, 2),
+        (Behaviour::FailsAllRequests, Phase::Stepping, 1),
+        (Behaviour::FailsAllRequests, Phase::Reverting, 1),
+    ] {
+        let mut day = Day::begin(World::in_format(1, 3, FORMAT_0_16 - 1), application(2));
+        let second = day.deploy_until(behaviour, phase);
+        assert_eq!(day.phase(second), phase);
+        day.world.log_format = FORMAT_0_16;
+        day.assert_ends_with(expected);
+        assert_eq!(day.state().verdict(ReleaseId(expected)), ReleaseVerdict::Good);
+    }
+}
+
+#[test]
+fn release_that_failed_only_in_an_outage_is_found_among_many_bad_ones() {
+    let mut day = Day::with(application(1));
+    day.change_behaviour(ReleaseId(1), Behaviour::NeverHealthy);
+    day.begin_outage(60_000);
+    day.deploy_until(Behaviour::Good, Phase::Succeeded);
+    for _ in 0..6 {
+        day.deploy_until(Behaviour::ExitsImmediately, Phase::Succeeded);
+    }
+    day.assert_ends_with(2);
 }

@@ -47,6 +47,7 @@ pub(crate) struct World {
     /// The project that deployments and other commands target.
     pub(crate) project: String,
     pub(crate) log: Vec<Entry>,
+    pub(crate) log_format: u16,
     pub(crate) nodes: BTreeMap<NodeId, VirtualNode>,
     pub(crate) faults: Faults,
     pub(crate) conditions: Conditions,
@@ -69,12 +70,17 @@ pub(crate) struct World {
 
 impl World {
     pub(crate) fn new(seed: u64, nodes: u64) -> Self {
+        Self::in_format(seed, nodes, LOG_FORMAT)
+    }
+
+    pub(crate) fn in_format(seed: u64, nodes: u64, log_format: u16) -> Self {
         let mut world = World {
             rng: StdRng::seed_from_u64(seed),
             now: 1_000,
             state: ClusterState::default(),
             project: "shop".to_owned(),
             log: Vec::new(),
+            log_format,
             nodes: BTreeMap::new(),
             faults: Faults::Disabled,
             conditions: Conditions::default(),
@@ -134,7 +140,7 @@ impl World {
     /// Appends one entry to the log and applies it.
     pub(crate) fn write(&mut self, command: Command) -> Receipt {
         let entry = Entry {
-            version: LOG_FORMAT,
+            version: self.log_format,
             clock: self.now,
             wall_time: self.now,
             key: None,
@@ -183,7 +189,9 @@ impl World {
         let digest = format!("{:064x}", self.conditions.behaviours.len() + 1);
         self.conditions.behaviours.insert(digest.clone(), behaviour);
         // The bundle is stored before the deployment is requested.
-        for node in self.nodes.values_mut().take(2) {
+        let mut nodes: Vec<_> = self.nodes.iter_mut().collect();
+        nodes.sort_by_key(|(id, _)| self.state.nodes.get(id).is_none_or(|node| node.draining));
+        for (_, node) in nodes.into_iter().take(2) {
             node.store_artifact(digest.clone());
         }
         let context = Artifact::bundle(digest, 1_000);
