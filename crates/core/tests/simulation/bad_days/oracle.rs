@@ -20,7 +20,6 @@ pub(super) struct Oracle {
     /// The last release that worked, and those that were rolled out since and that nobody rejected.
     permitted: BTreeSet<ReleaseId>,
     rejected: BTreeSet<ReleaseId>,
-    /// After an outage, the cluster cannot know that a release which failed in it works.
     has_seen_outage: bool,
     /// The newest instance that has been checked.
     last_instance: u64,
@@ -111,6 +110,13 @@ impl Oracle {
         }
     }
 
+    /// Whether the cluster may have seen a release fail, although it can work.
+    fn may_have_failed(&self, world: &World, release: &Release) -> bool {
+        let behaviour =
+            release.artifact.as_ref().map(|artifact| world.conditions.behaviour(&artifact.digest));
+        self.has_seen_outage || matches!(behaviour, Some(Behaviour::ExitsOn(_)))
+    }
+
     /// Checks the state in which a day must end.
     pub(super) fn check_outcome(&self, world: &World) -> Result<(), &'static str> {
         let state = &world.state;
@@ -131,7 +137,11 @@ impl Oracle {
             return match candidates.find(|r| works(world, r) && schema::is_compatible(environment, r)) {
                 None => Ok(()),
                 Some(release) if Some(release.id) == environment.current => Err("a repair never ends"),
-                Some(_) if self.has_seen_outage && lacks_only_worker(world, environment) => Ok(()),
+                Some(release)
+                    if self.may_have_failed(world, release) && lacks_only_worker(world, environment) =>
+                {
+                    Ok(())
+                }
                 Some(_) if runs_well(world, environment.current) => {
                     Err("the target cannot start, although another release works")
                 }
