@@ -6,6 +6,7 @@
 pub mod docker;
 pub mod exec;
 pub mod process;
+mod stop_signal;
 mod variables;
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -23,6 +23,7 @@ mod limitation;
 mod liveness;
 mod network;
 mod oom;
+mod processes;
 mod raw_call;
 mod secrets;
 mod start;

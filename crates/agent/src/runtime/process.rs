@@ -34,7 +34,10 @@ use self::bundle::BundleCache;
 use self::dir::{DirState, InstanceDir};
 use self::ports::PortAllocator;
 use super::exec::{Exec, ExecTarget};
-use super::{Asset, InstanceJob, ListedInstance, RunInfo, RunState, Runtime, StartError, parse_instance_id};
+use super::{
+    Asset, InstanceJob, ListedInstance, RunInfo, RunState, Runtime, StartError, parse_instance_id,
+    stop_signal,
+};
 use crate::files;
 use crate::host::confine::{self, Confinement};
 use crate::host::{proc, sockets, usage};
@@ -362,8 +365,9 @@ impl Runtime for ProcessRuntime {
         let DirState::Running(start_record) = self.wait_for_stable_state(&dir).await? else { return Ok(()) };
         dir.mark_stop_requested()?;
         let signal = dir.read_record()?.map_or(Signal::SIGTERM, |record| record.stop_signal());
-        start_record.app.signal_group(signal);
-        if self.exits_within(&dir, grace).await? {
+        let deadline = Instant::now() + grace;
+        stop_signal::stop_local(start_record.app, signal, deadline).await;
+        if self.exits_within(&dir, deadline.saturating_duration_since(Instant::now())).await? {
             return Ok(());
         }
         dir.mark_killed()?;

@@ -60,6 +60,10 @@ pub(super) fn has_shell_parent(argv: &[String]) -> bool {
     matches!(argv, [shell, flag, line] if shell == "/bin/sh" && flag == "-c" && !line.starts_with("exec "))
 }
 
+pub(super) fn has_background_job(line: &str) -> bool {
+    line.replace("&&", "").replace(">&", "").contains('&')
+}
+
 fn starts_with_program(argv: &[String]) -> bool {
     argv.first()
         .is_some_and(|first_word| !first_word.contains('=') && !SHELL_BUILTINS.contains(&first_word.as_str()))

@@ -8,6 +8,8 @@ use bollard::models::{ContainerInspectResponse, ContainerStateStatusEnum};
 use jiff::Timestamp;
 use temps_core::model::{Endpoint, EnvironmentId, InstanceId, Millis, NodeId};
 
+use super::command_line::has_background_job;
+use super::create::SIGNAL_GROUP_VARIABLE;
 use super::engine::{Engine, EngineError};
 
 pub(super) const CLUSTER_LABEL: &str = "dev.temps.cluster";
@@ -96,6 +98,8 @@ pub(super) struct Container {
     pub(super) exit_code: Option<i32>,
     pub(super) oom_killed: bool,
     pub(super) stop_signal: String,
+    /// Whether the init would signal the program's own children. After `a & exec b`, a child is a program too.
+    pub(super) signals_children: bool,
     address: Option<String>,
     /// PID of the container's init process, while it runs.
     pid: Option<i32>,
@@ -151,6 +155,17 @@ impl Container {
             finished_at: state.finished_at.as_deref().and_then(parse_time),
             exit_code: state.exit_code.and_then(|code| i32::try_from(code).ok()),
             oom_killed: state.oom_killed.unwrap_or_default(),
+            signals_children: config
+                .env
+                .iter()
+                .flatten()
+                .any(|variable| variable.starts_with(SIGNAL_GROUP_VARIABLE))
+                && !config
+                    .entrypoint
+                    .iter()
+                    .chain(&config.cmd)
+                    .flatten()
+                    .any(|word| has_background_job(word)),
             stop_signal: config.stop_signal.filter(|s| !s.is_empty()).unwrap_or_else(|| "SIGTERM".to_owned()),
             address: address.filter(|address| !address.is_empty()),
             pid: state.pid.and_then(|pid| i32::try_from(pid).ok()).filter(|pid| *pid > 0),

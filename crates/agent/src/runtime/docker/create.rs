@@ -26,7 +26,7 @@ use crate::runtime::{InstanceJob, PYTHON_UNBUFFERED};
 const DEFAULT_SHM_BYTES: u64 = 1 << 30;
 /// Environment variable that makes the container's init process forward signals to the whole process group,
 /// not only to the shell.
-const SIGNAL_GROUP_VARIABLE: &str = "TINI_KILL_PROCESS_GROUP";
+pub(super) const SIGNAL_GROUP_VARIABLE: &str = "TINI_KILL_PROCESS_GROUP";
 
 /// Returns the value of `PORT`, or `None` if the process is not configured to listen.
 fn listen_port(job: &InstanceJob, image: &ImageConfig) -> Option<u16> {

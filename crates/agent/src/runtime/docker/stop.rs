@@ -14,7 +14,9 @@ use tokio::time::{Instant, sleep};
 use super::DockerRuntime;
 use super::container::{Container, ENVIRONMENT_LABEL, PROJECT_LABEL, State};
 use super::engine::{EngineError, QUICK_TIMEOUT, SLOW_TIMEOUT};
+use super::processes::ContainerProcesses;
 use super::{container_log, network};
+use crate::runtime::stop_signal::{ProcessTree, Recipients};
 
 /// Poll interval if no engine event arrives.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -27,19 +29,27 @@ pub(super) async fn stop(runtime: &DockerRuntime, instance: InstanceId, grace: D
     let Some(container) = find_running_container(runtime, instance).await? else { return Ok(()) };
     let state_dir = runtime.state_dir(instance);
     state_dir.mark_stop_requested()?;
+    let tree = ContainerProcesses::new(&runtime.engine, &container);
     // Signal only once: applications may treat a second signal as a request to exit immediately.
-    let elapsed_grace = match state_dir.time_since_signal() {
-        Some(elapsed) => elapsed,
+    let (elapsed_grace, recipients) = match state_dir.time_since_signal() {
+        Some(elapsed) => (elapsed, tree.list().await.and_then(|all| Recipients::find_signalled(&all))),
         None => {
             runtime.watch.expect_events(&container.id, &["die", "disconnect"]);
-            if !send_signal(runtime, &container.id, &container.stop_signal).await? {
+            let recipients = signal_programs(&tree, &container).await;
+            if recipients.is_none() && !send_signal(runtime, &container.id, &container.stop_signal).await? {
                 return Ok(());
             }
             state_dir.mark_signalled()?;
-            Duration::ZERO
+            (Duration::ZERO, recipients)
         }
     };
-    if exits_within(runtime, instance, &container.id, grace.saturating_sub(elapsed_grace)).await {
+    let deadline = Instant::now() + grace.saturating_sub(elapsed_grace);
+    if let Some(recipients) = recipients.filter(Recipients::has_wrappers) {
+        recipients.finish(&tree, deadline).await;
+    }
+    if exits_within(runtime, instance, &container.id, deadline.saturating_duration_since(Instant::now()))
+        .await
+    {
         return Ok(());
     }
     state_dir.mark_killed()?;
@@ -51,6 +61,19 @@ pub(super) async fn stop(runtime: &DockerRuntime, instance: InstanceId, grace: D
         return Ok(());
     }
     Err(io::Error::new(io::ErrorKind::TimedOut, "the instance is still running after SIGKILL"))
+}
+
+/// Signals the container's programs if its init would signal other processes. Returns `None` if nothing was sent.
+async fn signal_programs(tree: &ContainerProcesses<'_>, container: &Container) -> Option<Recipients> {
+    let signal = container.stop_signal.parse().ok()?;
+    let processes = tree.list().await?;
+    // An engine that hung may have carried out an earlier attempt after all.
+    if let Some(signalled) = Recipients::find_signalled(&processes) {
+        return Some(signalled);
+    }
+    let recipients = Recipients::find(&processes, signal)?;
+    let is_needed = recipients.has_wrappers() || container.signals_children;
+    (is_needed && recipients.send(tree, signal).await).then_some(recipients)
 }
 
 async fn find_running_container(

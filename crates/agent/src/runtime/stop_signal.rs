@@ -1,0 +1,237 @@
+//! Delivers the stop signal to the program below any shell or package manager, in both runtimes.
+//!
+//! A wrapper that got the signal would exit at once and take its container along. A program's own children must not
+//! get it either, because programs such as Celery let them finish their jobs. The wrappers are suspended until the
+//! programs have exited, so that they start no further command.
+
+use std::time::Duration;
+
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
+use tokio::time::{Instant, sleep_until};
+
+use crate::host::proc::{self, Process};
+
+const INITS: [&str; 6] = ["catatonit", "docker-init", "dumb-init", "podman-init", "tini", "tini-static"];
+const SHELLS: [&str; 7] = ["ash", "bash", "busybox", "dash", "ksh", "sh", "zsh"];
+/// These handle the signal, but pass it only to the shell that runs their script.
+const PACKAGE_MANAGERS: [&str; 5] = ["corepack", "npm", "npx", "pnpm", "yarn"];
+/// Bounds the work for an instance that forks without end.
+const MAX_PROCESSES: usize = 4_096;
+const MIN_POLL_INTERVAL: Duration = Duration::from_millis(10);
+const MAX_POLL_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The processes of one instance.
+pub(super) trait ProcessTree: Sync {
+    /// Returns the live processes with the root first, or `None` if they cannot be read now.
+    fn list(&self) -> impl Future<Output = Option<Vec<ProcessInfo>>> + Send;
+
+    /// Sends signals in order. Returns whether any was delivered, not counting SIGSTOP.
+    fn signal(&self, signals: &[(Signal, i32)]) -> impl Future<Output = bool> + Send;
+}
+
+#[derive(Debug)]
+pub(super) struct ProcessInfo {
+    pid: i32,
+    parent_pid: i32,
+    is_suspended: bool,
+    /// Bit masks of signals.
+    blocked: u64,
+    caught: u64,
+    /// The start of the command line, without directories.
+    words: Vec<String>,
+}
+
+impl ProcessInfo {
+    /// Reads the contents of a process's `stat` and `cmdline`. Returns `None` if it has exited.
+    pub(super) fn parse(stat: &str, command_line: &str) -> Option<Self> {
+        let ((pid, name), rest) =
+            stat.rsplit_once(')').and_then(|(start, rest)| Some((start.split_once(" (")?, rest)))?;
+        let fields: Vec<_> = rest.split_ascii_whitespace().collect();
+        let mask = |index: usize| fields.get(index)?.parse::<u64>().ok();
+        let words = if command_line.is_empty() { name } else { command_line }.split([' ', '\0']).take(2);
+        Some(Self {
+            pid: pid.parse().ok()?,
+            parent_pid: fields.get(1)?.parse().ok()?,
+            is_suspended: *fields.first().filter(|state| !matches!(**state, "Z" | "X"))? == "T",
+            blocked: mask(29)?,
+            caught: mask(31)?,
+            words: words.filter_map(|word| word.rsplit('/').next()).map(str::to_owned).collect(),
+        })
+    }
+
+    fn is_one_of(&self, names: &[&str]) -> bool {
+        self.words.first().is_some_and(|word| names.contains(&word.as_str()))
+    }
+
+    fn is_wrapper(&self) -> bool {
+        // For example `node yarn-4.5.0.cjs`.
+        let script = self.words.get(1).and_then(|word| word.split(['.', '-']).next());
+        self.is_one_of(&SHELLS)
+            || self.is_one_of(&PACKAGE_MANAGERS)
+            || self.is_one_of(&["node", "nodejs"])
+                && script.is_some_and(|name| PACKAGE_MANAGERS.contains(&name))
+            || self.words == ["bun", "run"]
+            || self.words == ["go", "run"]
+    }
+
+    fn handles(&self, signal: Signal) -> bool {
+        // Some programs block the signal to read it when it suits them. A shell does so only while it forks.
+        let blocked = if self.is_one_of(&SHELLS) { 0 } else { self.blocked };
+        (self.caught | blocked) & (1 << (signal as i32 - 1)) != 0
+    }
+}
+
+/// The programs that handle the stop signal, and the wrappers above them.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(super) struct Recipients {
+    programs: Vec<i32>,
+    wrappers: Vec<i32>,
+}
+
+impl Recipients {
+    /// Returns `None` if no program handles the signal, or if a shell has a trap and so decides for itself.
+    pub(super) fn find(processes: &[ProcessInfo], signal: Signal) -> Option<Self> {
+        let (mut found, mut candidates) = (Self::default(), vec![processes.first()?]);
+        for _ in 0..MAX_PROCESSES {
+            let Some(process) = candidates.pop() else {
+                return Some(found).filter(|f| !f.programs.is_empty());
+            };
+            let children: Vec<_> = processes.iter().filter(|child| child.parent_pid == process.pid).collect();
+            if process.is_one_of(&INITS) {
+                candidates.extend(children);
+            } else if process.is_one_of(&SHELLS) && process.handles(signal) {
+                return None;
+            } else if process.is_wrapper() && !children.is_empty() {
+                found.wrappers.push(process.pid);
+                candidates.extend(children);
+            } else if process.handles(signal) {
+                found.programs.push(process.pid);
+            }
+        }
+        None
+    }
+
+    /// Returns the recipients of a signal that an earlier server has sent, if it left wrappers suspended.
+    pub(super) fn find_signalled(processes: &[ProcessInfo]) -> Option<Self> {
+        let wrappers: Vec<_> =
+            processes.iter().filter(|p| p.is_suspended && p.is_wrapper()).map(|p| p.pid).collect();
+        let programs = processes.iter().filter(|p| !p.is_suspended && wrappers.contains(&p.parent_pid));
+        Some(Self { programs: programs.map(|p| p.pid).collect(), wrappers }).filter(Self::has_wrappers)
+    }
+
+    pub(super) fn has_wrappers(&self) -> bool {
+        !self.wrappers.is_empty()
+    }
+
+    /// Returns whether the programs got the signal. If not, the wrappers keep running.
+    pub(super) async fn send(&self, tree: &impl ProcessTree, signal: Signal) -> bool {
+        let is_sent = tree
+            .signal(&[each(Signal::SIGSTOP, &self.wrappers), each(signal, &self.programs)].concat())
+            .await;
+        if !is_sent && self.has_wrappers() {
+            tree.signal(&each(Signal::SIGCONT, &self.wrappers)).await;
+        }
+        is_sent
+    }
+
+    /// Waits for the programs to exit, and then ends their wrappers. Returns `false` if the deadline came first.
+    pub(super) async fn finish(&self, tree: &impl ProcessTree, deadline: Instant) -> bool {
+        let started_at = Instant::now();
+        let processes = loop {
+            match tree.list().await {
+                Some(processes) if !processes.iter().any(|p| self.programs.contains(&p.pid)) => {
+                    break processes;
+                }
+                _ if Instant::now() >= deadline => return false,
+                _ => {
+                    let pause = (started_at.elapsed() / 8).clamp(MIN_POLL_INTERVAL, MAX_POLL_INTERVAL);
+                    sleep_until(deadline.min(Instant::now() + pause)).await;
+                }
+            }
+        };
+        let wrappers: Vec<_> =
+            processes.iter().rev().map(|p| p.pid).filter(|pid| self.wrappers.contains(pid)).collect();
+        if !wrappers.is_empty() {
+            tree.signal(&[each(Signal::SIGTERM, &wrappers), each(Signal::SIGCONT, &wrappers)].concat()).await;
+        }
+        true
+    }
+}
+
+/// Asks the programs of a local instance to exit, and then whatever is left of its process group.
+pub(super) async fn stop_local(root: Process, signal: Signal, deadline: Instant) {
+    let processes = root.list().await.unwrap_or_default();
+    let recipients = match (Recipients::find_signalled(&processes), Recipients::find(&processes, signal)) {
+        (None, Some(found)) => found.send(&root, signal).await.then_some(found),
+        (signalled, _) => signalled,
+    };
+    if let Some(recipients) = recipients
+        && !recipients.finish(&root, deadline).await
+    {
+        return;
+    }
+    root.signal_group(signal);
+}
+
+fn each(signal: Signal, pids: &[i32]) -> Vec<(Signal, i32)> {
+    pids.iter().map(|pid| (signal, *pid)).collect()
+}
+
+/// A process of this machine with its descendants.
+impl ProcessTree for Process {
+    async fn list(&self) -> Option<Vec<ProcessInfo>> {
+        let root = *self;
+        tokio::task::spawn_blocking(move || read_tree(root)).await.ok()
+    }
+
+    async fn signal(&self, signals: &[(Signal, i32)]) -> bool {
+        signals
+            .iter()
+            .filter(|(signal, pid)| kill(Pid::from_raw(*pid), *signal).is_ok() && *signal != Signal::SIGSTOP)
+            .count()
+            > 0
+    }
+}
+
+fn read_tree(root: Process) -> Vec<ProcessInfo> {
+    let (mut processes, mut pids) = (Vec::new(), Vec::from_iter(root.is_alive().then_some(root.pid)));
+    while let Some(pid) = pids.pop().filter(|_| processes.len() < MAX_PROCESSES) {
+        let [stat, command_line] =
+            ["stat", "cmdline"].map(|name| std::fs::read(format!("/proc/{pid}/{name}")).unwrap_or_default());
+        processes.extend(ProcessInfo::parse(
+            &String::from_utf8_lossy(&stat),
+            &String::from_utf8_lossy(&command_line),
+        ));
+        pids.extend(proc::children(pid).iter().map(|child| child.process.pid));
+    }
+    processes
+}
+
+#[cfg(test)]
+mod tests {
+    use nix::sys::signal::Signal;
+
+    use super::{ProcessInfo, Recipients};
+
+    /// Each process is the child of the one before it, and `!` marks those that catch SIGTERM.
+    fn find(chain: &str) -> Option<(Vec<i32>, Vec<i32>)> {
+        let parse = |(pid, command): (i32, &str)| {
+            let caught = if command.ends_with('!') { 1 << 14 } else { 0 };
+            let stat = format!("{pid} (a) b) S {} {}{caught} 0", pid - 1, "0 ".repeat(29));
+            ProcessInfo::parse(&stat, command.trim_end_matches('!')).unwrap()
+        };
+        let processes: Vec<_> = (1..).zip(chain.split(" > ")).map(parse).collect();
+        Recipients::find(&processes, Signal::SIGTERM).map(|found| (found.wrappers, found.programs))
+    }
+
+    #[test]
+    fn signal_goes_to_the_program_below_its_wrappers() {
+        assert_eq!(find("/sbin/docker-init > celery worker! > celery worker!"), Some((vec![], vec![2])));
+        assert_eq!(find("tini > npm run worker! > sh -c > node w.js!"), Some((vec![2, 3], vec![4])));
+        assert_eq!(find("node /opt/yarn-4.5.0.cjs! > node w.js!"), Some((vec![1], vec![2])));
+        assert_eq!(find("/bin/bash ./start > shoryuken!"), Some((vec![1], vec![2])));
+        assert_eq!(find("/bin/sh ./start! > node w.js!"), None);
+        assert_eq!(find("sh -c > python plain.py > python helper.py!"), None);
+    }
+}
