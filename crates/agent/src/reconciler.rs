@@ -12,6 +12,7 @@ pub(crate) mod condition;
 pub(crate) mod diff;
 pub(crate) mod drain;
 pub(crate) mod facts;
+mod failing_requests;
 pub(crate) mod lease;
 mod listing;
 mod mtime;
@@ -29,6 +30,7 @@ use temps_core::command::{ArchiveResult, Outcome, Receipt};
 use temps_core::model::{Artifact, DeploymentId, DesiredState, Exit, InstanceId};
 use temps_core::nodes::assignment::{Assignment, AssignmentUpdater};
 use temps_core::routing::table::EdgeReport;
+use temps_core::version::FORMAT_0_16;
 use temps_ledger::{Ledger, LedgerError, Proposal};
 use tokio::sync::{mpsc, watch};
 use tokio::task::{AbortHandle, JoinSet};
@@ -345,7 +347,12 @@ impl Reconciler {
             archives: self.archives.results(),
             node_facts: self.node_monitor.condition.pending_update(&self.assignment.facts, now),
         };
-        let facts = collect_facts(&inputs);
+        let mut facts = collect_facts(&inputs);
+        if let Some(failures) =
+            self.traffic_history.failures().filter(|_| self.assignment.log_format >= FORMAT_0_16)
+        {
+            facts.extend(failing_requests::facts(failures, &self.assignment.failing_environments));
+        }
         let Some(command) = self.outbox.next_report(facts, self.reported_boot, now) else { return };
         let (ledger, event_tx) = (Arc::clone(&self.ledger), self.event_tx.clone());
         self.tasks.spawn(async move {

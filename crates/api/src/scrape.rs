@@ -89,6 +89,8 @@ fn write_request_metrics(writer: &mut MetricsWriter, state: &ClusterState, edge:
             ("refused", traffic.refused),
             ("cut", traffic.cut),
             ("shed", traffic.shed),
+            ("unanswered", traffic.unanswered),
+            ("overloaded", traffic.overloaded),
         ] {
             let labels = [("project", project.as_str()), ("environment", environment), ("cause", cause)];
             writer.write_sample("temps_failed_requests_total", &labels, n);
@@ -120,7 +122,11 @@ fn write_request_metrics(writer: &mut MetricsWriter, state: &ClusterState, edge:
 /// inflate sums over `temps_failed_requests_total`.
 fn write_disruption_metrics(writer: &mut MetricsWriter, state: &ClusterState, edge: &EdgeReport) {
     type Counter<T> = (&'static str, &'static str, fn(&T) -> u64);
-    let environment_counters: [Counter<Traffic>; 3] = [
+    let environment_counters: [Counter<Traffic>; 5] = [
+        ("temps_accepted_requests_total", "Requests that this node's edge set out to forward.", |t| {
+            t.accepted
+        }),
+        ("temps_cancelled_requests_total", "Requests that their client gave up early.", |t| t.cancelled),
         ("temps_assets_recovered_total", "Assets served from an archive or by another release.", |t| {
             t.assets_recovered
         }),

@@ -94,6 +94,8 @@ impl<'a> ViewBuilder<'a> {
                 .filter(|_| !d.phase.is_terminal())
                 .map(|e| waits::of_environment(self.state, e, self.now))
                 .unwrap_or_default(),
+            caveats: temps_core::rollout::caveats::caveats(self.state, d),
+            killed_workers: d.incidents.killed_workers,
             build_failed: matches!(d.cause.as_deref(), Some(Cause::Build { .. })),
         }
     }
@@ -465,6 +467,13 @@ mod tests {
         assert_eq!(kind_name(&EventKind::Built { node, id: String::new(), bytes: 1 }), "built");
         assert_eq!(kind_name(&EventKind::ReleaseCommandStarted { instance, node }), "release_started");
         assert_eq!(kind_name(&EventKind::ReleaseCommandDone { instance, node }), "release_done");
-        assert_eq!(kind_name(&EventKind::Ended { phase: Phase::Succeeded, errors: Some(0) }), "ended");
+        assert_eq!(
+            kind_name(&EventKind::Ended {
+                phase: Phase::Succeeded,
+                errors: Some(0),
+                incidents: Default::default()
+            }),
+            "ended"
+        );
     }
 }

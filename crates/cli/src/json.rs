@@ -55,6 +55,8 @@ pub(crate) fn deployment(d: &Deployment) -> Value {
         "platform_caused": d.platform_caused,
         "assets_missed": d.assets_missed,
         "pages_missed": d.pages_missed,
+        "killed_workers": d.killed_workers,
+        "caveats": d.caveats,
         "sockets_closed": d.sockets_closed,
         "rollback_target": d.rollback_target,
         "source": text_or_null(&d.source),

@@ -61,7 +61,8 @@ pub(crate) fn format_live(detail: &DeploymentDetail, urls: Option<&str>) -> Stri
 fn format_success(detail: &DeploymentDetail, d: &Deployment) -> String {
     let headline = format!("{} succeeded: {}.", format_title(d), format_live(detail, None));
     let traffic = failure::traffic_summary(d).map(|traffic| format!(" {traffic}")).unwrap_or_default();
-    let notes: String = failure::rollback_notes(detail).map(|note| format!("\n{}.", escape(note))).collect();
+    let notes = failure::rollback_notes(detail).chain(d.caveats.iter().map(String::as_str));
+    let notes: String = notes.map(|note| format!("\n{}.", escape(note))).collect();
     format!("{headline}{traffic}{notes}")
 }
 

@@ -96,7 +96,10 @@ mod tests {
             ("14:31:03", EventKind::Draining { instance: old, node, in_flight: 12, is_new: false }),
             ("14:31:18", EventKind::Drained { instance: old, node }),
             ("14:31:18", EventKind::Removed { instance: old, node, killed: false, is_new: false }),
-            ("14:31:18", EventKind::Ended { phase: Phase::Succeeded, errors: Some(0) }),
+            (
+                "14:31:18",
+                EventKind::Ended { phase: Phase::Succeeded, errors: Some(0), incidents: Default::default() },
+            ),
         ];
         let lines: Vec<String> = events
             .iter()

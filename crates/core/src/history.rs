@@ -111,11 +111,11 @@ pub trait Columns: Sized {
 }
 
 impl Columns for Traffic {
-    const WIDTH: usize = 6;
+    const WIDTH: usize = 8;
 
     fn to_columns(&self) -> Vec<u64> {
-        let Self { requests, app_errors, refused, reset, cut, shed, .. } = *self;
-        vec![requests, app_errors, refused, reset, cut, shed]
+        let Self { requests, app_errors, refused, reset, cut, shed, unanswered, overloaded, .. } = *self;
+        vec![requests, app_errors, refused, reset, cut, shed, unanswered, overloaded]
     }
 
     fn from_columns(columns: &[u64]) -> Self {
@@ -127,6 +127,8 @@ impl Columns for Traffic {
             reset: column(3),
             cut: column(4),
             shed: column(5),
+            unanswered: column(6),
+            overloaded: column(7),
             ..Self::default()
         }
     }

@@ -253,7 +253,7 @@ fn describe_deployment(
             let started_at = d.started_at.unwrap_or(d.created_at);
             let total_time = d.ended_at.unwrap_or(state.clock).saturating_sub(started_at);
             let elapsed = text::duration(d.time_to_live().unwrap_or(total_time));
-            lines.extend(traffic_line(d));
+            lines.extend(traffic_line(d).into_iter().chain(d.incidents.describe()));
             lines.extend(analysis_line(state, d));
             format!("{} succeeded: r{} is live after {elapsed}.", subject.title(), subject.release)
         }
@@ -263,7 +263,7 @@ fn describe_deployment(
             if stage != Stage::Building {
                 lines.extend(failed_instance_lines(state, d));
             }
-            lines.extend(traffic_line(d));
+            lines.extend(traffic_line(d).into_iter().chain(d.incidents.describe()));
             lines.push(format!("Next: {}", subject.suggested_commands(stage).join(", ")));
             // Older nodes compare the wording.
             if d.phase == Phase::Failed

@@ -1,6 +1,7 @@
 //! How one release replaces another: strategies, traffic analysis, schemas and rollbacks.
 
 pub(crate) mod analysis;
+pub mod caveats;
 pub mod dry_run;
 pub mod metrics;
 pub mod rollback_target;

@@ -106,7 +106,7 @@ impl WayOut {
 #[must_use]
 pub fn describe_subject(state: &ClusterState, subject: &WaitSubject) -> String {
     match subject {
-        WaitSubject::Release(_) => "The application".to_owned(),
+        WaitSubject::Release(_) | WaitSubject::Requests(_) => "The application".to_owned(),
         WaitSubject::Deployment(_, id) => format!("Deployment {id}"),
         WaitSubject::Process(_, name) => format!("Process {name}"),
         WaitSubject::Job(_, name) => format!("Job {name}"),

@@ -9,6 +9,7 @@ use std::time::Duration;
 use temps_core::model::{EnvironmentId, LATENCY_BUCKETS, Traffic, latency_bucket};
 
 use crate::assets::recent::{RecentUrls, ServedRequest};
+use crate::patience::Patience;
 use crate::process::activity::ChangeMarker;
 
 /// A counter on its own cache line.
@@ -44,7 +45,7 @@ impl ShardedCounter {
     }
 }
 
-/// Why a client got no complete response from the application.
+/// Why a client got no successful and complete response.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Fault {
     /// No instance accepted the connection.
@@ -56,6 +57,12 @@ pub(crate) enum Fault {
     Interrupted,
     /// The request was rejected because no instance was available.
     Shed,
+    /// The application responded with a server error.
+    Application,
+    /// The client left after a long wait, or the response timeout expired.
+    Unanswered,
+    /// The instance stayed at its concurrency limit.
+    Overloaded,
 }
 
 /// One worker's counters for an environment.
@@ -68,6 +75,10 @@ struct EnvironmentCounts {
     reset: AtomicU64,
     cut: AtomicU64,
     shed: AtomicU64,
+    accepted: AtomicU64,
+    cancelled: AtomicU64,
+    unanswered: AtomicU64,
+    overloaded: AtomicU64,
     assets_recovered: AtomicU64,
     assets_missed: AtomicU64,
     pages_missed: AtomicU64,
@@ -80,6 +91,7 @@ struct EnvironmentCounts {
 pub(crate) struct EnvironmentMeter {
     shards: Box<[EnvironmentCounts]>,
     pub(crate) recent_urls: RecentUrls,
+    pub(crate) patience: Patience,
     activity: Arc<ChangeMarker>,
 }
 
@@ -88,6 +100,7 @@ impl EnvironmentMeter {
         Self {
             shards: (0..worker_count).map(|_| EnvironmentCounts::default()).collect(),
             recent_urls: RecentUrls::default(),
+            patience: Patience::default(),
             activity,
         }
     }
@@ -101,7 +114,7 @@ impl EnvironmentMeter {
         let sum = |field: fn(&EnvironmentCounts) -> &AtomicU64| {
             self.shards.iter().map(|shard| field(shard).load(Ordering::Relaxed)).sum()
         };
-        Traffic {
+        let traffic = Traffic {
             requests: sum(|counts| &counts.requests),
             app_errors: sum(|counts| &counts.app_errors),
             refused: sum(|counts| &counts.refused),
@@ -111,7 +124,14 @@ impl EnvironmentMeter {
             assets_recovered: sum(|counts| &counts.assets_recovered),
             assets_missed: sum(|counts| &counts.assets_missed),
             pages_missed: sum(|counts| &counts.pages_missed),
-        }
+            overloaded: sum(|counts| &counts.overloaded),
+            unanswered: sum(|counts| &counts.unanswered),
+            cancelled: sum(|counts| &counts.cancelled),
+            accepted: sum(|counts| &counts.accepted),
+        };
+        self.patience
+            .observe_successes(traffic.requests.saturating_sub(traffic.app_errors + traffic.failed()));
+        traffic
     }
 }
 
@@ -146,12 +166,21 @@ impl CounterHandle {
         &self.meter.shards[self.worker]
     }
 
-    /// Records a response from the application.
-    pub(crate) fn record_response(&self, status: http::StatusCode) {
+    pub(crate) fn patience(&self) -> &Patience {
+        &self.meter.patience
+    }
+
+    pub(crate) fn record_accepted(&self) {
+        self.meter.activity.increment(&self.counts().accepted);
+    }
+
+    pub(crate) fn record_cancelled(&self) {
+        self.meter.activity.increment(&self.counts().cancelled);
+    }
+
+    /// Records the head of a successful response.
+    pub(crate) fn record_response(&self) {
         self.meter.activity.increment(&self.counts().requests);
-        if status.is_server_error() {
-            self.meter.activity.increment(&self.counts().app_errors);
-        }
     }
 
     pub(crate) fn record_asset_recovered(&self) {
@@ -176,10 +205,11 @@ impl CounterHandle {
         self.meter.activity.mark_changed();
     }
 
-    /// Records a request that got an error from the edge because the application did not respond.
+    /// Records a request that failed before or with its response's head.
     pub(crate) fn record_failure(&self, fault: Fault) {
-        self.meter.activity.increment(&self.counts().requests);
+        // In this order, a report never takes the request for a success.
         self.record_fault(fault);
+        self.meter.activity.increment(&self.counts().requests);
     }
 
     /// Records a fault, such as an interrupted response, without incrementing the request count.
@@ -190,6 +220,9 @@ impl CounterHandle {
             Fault::Reset => &counts.reset,
             Fault::Interrupted => &counts.cut,
             Fault::Shed => &counts.shed,
+            Fault::Application => &counts.app_errors,
+            Fault::Unanswered => &counts.unanswered,
+            Fault::Overloaded => &counts.overloaded,
         };
         self.meter.activity.increment(counter);
     }
@@ -204,6 +237,8 @@ struct ReleaseCounts {
     refused: AtomicU64,
     reset: AtomicU64,
     aborted: AtomicU64,
+    unanswered: AtomicU64,
+    stalled: AtomicU64,
     client_errors: AtomicU64,
     sockets_closed: AtomicU64,
     latencies: [AtomicU64; LATENCY_BUCKETS.len() + 1],
@@ -213,12 +248,13 @@ struct ReleaseCounts {
 #[derive(Debug)]
 pub(crate) struct ReleaseMeter {
     shards: Box<[ReleaseCounts]>,
+    pub(crate) patience: Patience,
     activity: Arc<ChangeMarker>,
 }
 
 impl ReleaseMeter {
-    pub(crate) fn new(worker_count: usize, activity: Arc<ChangeMarker>) -> Self {
-        Self { shards: (0..worker_count).map(|_| ReleaseCounts::default()).collect(), activity }
+    pub(crate) fn new(worker_count: usize, activity: Arc<ChangeMarker>, patience: Patience) -> Self {
+        Self { shards: (0..worker_count).map(|_| ReleaseCounts::default()).collect(), activity, patience }
     }
 
     /// Records a response head and its latency.
@@ -231,6 +267,20 @@ impl ReleaseMeter {
             self.activity.increment(&shard.client_errors);
         }
         self.activity.increment(shard.bucket(latency));
+    }
+
+    /// Records that a gRPC call with a successful HTTP status has failed.
+    pub(crate) fn record_call_error(&self, worker: usize) {
+        self.activity.increment(&self.shards[worker].errors);
+    }
+
+    pub(crate) fn record_unanswered(&self, worker: usize) {
+        self.activity.increment(&self.shards[worker].unanswered);
+    }
+
+    pub(crate) fn record_stalled(&self, count: u64) {
+        self.shards[0].stalled.fetch_add(count, Ordering::SeqCst);
+        self.activity.mark_changed();
     }
 
     /// Records that the instance refused the connection.
@@ -250,7 +300,7 @@ impl ReleaseMeter {
         self.activity.increment(&self.shards[worker].reset);
     }
 
-    /// Records that the edge closed a WebSocket of a draining instance.
+    /// Records that the edge closed a WebSocket or an event stream of a draining instance.
     pub(crate) fn record_socket_closed(&self, worker: usize) {
         self.activity.increment(&self.shards[worker].sockets_closed);
     }
@@ -269,6 +319,8 @@ impl ReleaseMeter {
             sum.errors += load(&shard.errors);
             sum.refused += load(&shard.refused);
             sum.reset += load(&shard.reset);
+            sum.unanswered += load(&shard.unanswered);
+            sum.stalled += load(&shard.stalled);
             sum.aborted += load(&shard.aborted);
             sum.client_errors += load(&shard.client_errors);
             sum.sockets_closed += load(&shard.sockets_closed);
@@ -277,6 +329,7 @@ impl ReleaseMeter {
                 *sum.latency.0.or_default(bucket) += n;
             }
         }
+        self.patience.observe_successes(sum.requests.saturating_sub(sum.failed() + sum.client_errors));
         sum
     }
 }

@@ -17,6 +17,7 @@ mod client;
 pub(crate) mod counters;
 mod http1;
 mod names;
+mod patience;
 mod process;
 mod routing;
 mod upstream;

@@ -32,6 +32,7 @@ use crate::client::connection_limit::ConnectionLimiter;
 use crate::client::connections::{Connection, TickClock};
 use crate::client::network::Network;
 use crate::client::request_id::IdGenerator;
+use crate::client::upload_buffer::UploadSpace;
 use crate::counters::{CounterHandle, ShardedCounter};
 use crate::process::config::Limits;
 use crate::routing::table::{
@@ -87,6 +88,7 @@ pub(crate) struct SharedState {
     pub(crate) log: Option<AccessLog>,
     /// The socket at which the server accepts webhooks.
     pub(crate) webhook_socket: PathBuf,
+    pub(crate) upload_space: Arc<UploadSpace>,
     /// Counts the webhooks in flight from each client address.
     pub(crate) webhook_limiter: Arc<ConnectionLimiter>,
 }

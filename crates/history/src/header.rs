@@ -94,6 +94,7 @@ fn decode_copy(bytes: &[u8]) -> Option<TimeSeries> {
         2 => Series::Release(environment, release),
         3 => Series::InFlight(environment, release),
         4 => Series::Usage(environment, InstanceId(release.0)),
+        5 => Series::Unanswered(environment),
         _ => return None,
     };
     let width = series.width();

@@ -6,7 +6,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::{fs, io};
 
 use temps_core::history::{Columns, NodeSeries, Point, Resolution, Span};
-use temps_core::model::{EnvironmentId, TrafficStats};
+use temps_core::model::{EnvironmentId, Traffic, TrafficStats};
 use temps_core::routing::table::EdgeReport;
 use tracing::{debug, warn};
 
@@ -233,32 +233,42 @@ impl History {
         let matching_series: Vec<_> = {
             let state = self.state();
             let is_match = |series_data: &&TimeSeries| match series_data.id {
-                Series::Environment(id) => id == environment,
                 Series::Release(id, _) => id == environment && u64::from(series_data.last_active) > span.from,
                 Series::InFlight(id, _) => {
                     id == environment
                         && (series_data.fill_mode == FillMode::Zero
                             || u64::from(series_data.last_active) > span.from)
                 }
-                Series::Usage(..) => false,
+                Series::Environment(_) | Series::Unanswered(_) | Series::Usage(..) => false,
             };
             state.time_series.values().filter(is_match).map(|series_data| series_data.id).collect()
         };
-        let mut result = NodeSeries::default();
+        let mut result =
+            NodeSeries { traffic: self.query_traffic(environment, span), ..NodeSeries::default() };
         for series in matching_series {
             let points = self.query(series, span);
             match series {
-                Series::Environment(_) => result.traffic = typed_points(points),
                 Series::Release(_, release) => {
                     result.releases.insert(release, typed_points(points));
                 }
                 Series::InFlight(_, release) => {
                     result.in_flight.insert(release, typed_points(points));
                 }
-                Series::Usage(..) => {}
+                Series::Environment(_) | Series::Unanswered(_) | Series::Usage(..) => {}
             }
         }
         result
+    }
+
+    pub(crate) fn query_traffic(&self, environment: EnvironmentId, span: Span) -> Vec<Point<Traffic>> {
+        let mut points: Vec<Point<Traffic>> =
+            typed_points(self.query(Series::Environment(environment), span));
+        for unanswered in self.query(Series::Unanswered(environment), span) {
+            if let Ok(index) = points.binary_search_by_key(&unanswered.at, |point| point.at) {
+                points[index].value.add(unanswered.value.to_unanswered_traffic());
+            }
+        }
+        points
     }
 
     /// Returns the environments that received requests after `since`, in Unix seconds.
@@ -327,7 +337,8 @@ impl State {
             }
             let stats: &mut TrafficStats = self.meter.totals.entry(series.environment()).or_default();
             match series {
-                Series::Environment(_) => stats.traffic = series_data.total.to_metrics(),
+                Series::Environment(_) => stats.traffic.add(series_data.total.to_metrics()),
+                Series::Unanswered(_) => stats.traffic.add(series_data.total.to_unanswered_traffic()),
                 Series::Release(_, release) => {
                     stats.releases.insert(*release, series_data.total.to_metrics());
                 }
@@ -431,7 +442,7 @@ impl State {
         let is_reported = |series: Series| {
             let stats = self.meter.totals.get(&series.environment());
             stats.is_some_and(|stats| match series {
-                Series::Environment(_) => true,
+                Series::Environment(_) | Series::Unanswered(_) => true,
                 Series::Release(_, release) => stats.releases.contains_key(&release),
                 Series::InFlight(..) | Series::Usage(..) => false,
             })

@@ -59,7 +59,7 @@ mod tests {
     fn finish_second(peaks: &mut InFlightPeaks) -> Option<Vec<(u64, u64)>> {
         let release = |series| match series {
             Series::InFlight(_, release) => release.0,
-            Series::Environment(_) | Series::Release(..) | Series::Usage(..) => 0,
+            Series::Environment(_) | Series::Unanswered(_) | Series::Release(..) | Series::Usage(..) => 0,
         };
         peaks.finish_second().map(|peaks| peaks.into_iter().map(|(series, n)| (release(series), n)).collect())
     }

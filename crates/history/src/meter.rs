@@ -72,6 +72,8 @@ impl DeltaTracker {
             changes.removed_series.extend(removed_series);
             if current.is_none() {
                 changes.removed_series.push(Series::Environment(*id));
+                let had_unanswered = !Values::from_traffic(&previous.traffic).1.is_zero();
+                changes.removed_series.extend(had_unanswered.then_some(Series::Unanswered(*id)));
             }
             current.is_some()
         });
@@ -80,8 +82,12 @@ impl DeltaTracker {
             if previous == Some(current) {
                 continue;
             }
-            let traffic = previous.map(|previous| Values::from_metrics(&previous.traffic));
-            changes.add_delta(Series::Environment(*id), Values::from_metrics(&current.traffic), traffic);
+            let (total, before) = (
+                Values::from_traffic(&current.traffic),
+                previous.map(|p| Values::from_traffic(&p.traffic)).unzip(),
+            );
+            changes.add_delta(Series::Environment(*id), total.0, before.0);
+            changes.add_delta(Series::Unanswered(*id), total.1, before.1);
             for (release, counts) in &current.releases {
                 let previous = previous.and_then(|previous| previous.releases.get(release));
                 if previous != Some(counts) {

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use temps_core::history::{Point, Resolution, Span, sum_by_minute};
 use temps_core::model::{EnvironmentId, Traffic};
 
-use crate::history::{History, typed_points};
+use crate::history::History;
 use crate::series::Series;
 
 const CACHE_TTL: Duration = Duration::from_secs(10);
@@ -39,8 +39,9 @@ impl History {
         }
         let read_at = Instant::now();
         let span = Span { from, to, step: Resolution::TenSeconds };
-        let query_series =
-            |series: Series| (series.environment(), sum_by_minute(typed_points(self.query(series, span))));
+        let query_series = |series: Series| {
+            (series.environment(), sum_by_minute(self.query_traffic(series.environment(), span)))
+        };
         let traffic: TrafficByMinute = self.busy_environments(from).into_iter().map(query_series).collect();
         *cache = Some(CachedTraffic { read_at, span: (from, to), traffic: traffic.clone() });
         traffic

@@ -3,10 +3,14 @@
 use temps_core::history::{Columns, InFlight, Usage};
 use temps_core::model::{EnvironmentId, InstanceId, ReleaseCounts, ReleaseId, Traffic};
 
+const ENVIRONMENT_WIDTH: usize = 6;
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Series {
     /// Responses that this node's edge sent to an environment's clients.
     Environment(EnvironmentId),
+    /// The rest of an environment's counters, for which the released format of its file has no space.
+    Unanswered(EnvironmentId),
     /// Requests handled by a release's instances on this node.
     Release(EnvironmentId, ReleaseId),
     /// Requests and streams in flight to a release's instances on this node. The value is unknown while the
@@ -32,6 +36,7 @@ impl Series {
     pub fn environment(self) -> EnvironmentId {
         match self {
             Self::Environment(environment)
+            | Self::Unanswered(environment)
             | Self::Release(environment, _)
             | Self::InFlight(environment, _)
             | Self::Usage(environment, _) => environment,
@@ -41,7 +46,8 @@ impl Series {
     /// Returns the number of values per point.
     pub(crate) const fn width(self) -> usize {
         match self {
-            Self::Environment(_) => Traffic::WIDTH,
+            Self::Environment(_) => ENVIRONMENT_WIDTH,
+            Self::Unanswered(_) => Traffic::WIDTH - ENVIRONMENT_WIDTH,
             Self::Release(..) => ReleaseCounts::WIDTH,
             Self::InFlight(..) => InFlight::WIDTH,
             Self::Usage(..) => Usage::WIDTH,
@@ -50,7 +56,7 @@ impl Series {
 
     pub(crate) const fn merge_mode(self) -> MergeMode {
         match self {
-            Self::Environment(_) | Self::Release(..) => MergeMode::Sum,
+            Self::Environment(_) | Self::Unanswered(_) | Self::Release(..) => MergeMode::Sum,
             Self::InFlight(..) => MergeMode::Max,
             Self::Usage(..) => MergeMode::SumWithGauge,
         }
@@ -59,6 +65,7 @@ impl Series {
     pub(crate) fn file_name(self) -> String {
         match self {
             Self::Environment(environment) => environment.to_string(),
+            Self::Unanswered(environment) => format!("{environment}-unanswered"),
             Self::Release(_, release) => release.to_string(),
             Self::InFlight(_, release) => format!("{release}-in-flight"),
             Self::Usage(_, InstanceId(0)) => "machine-usage".to_owned(),
@@ -73,6 +80,7 @@ impl Series {
             Self::Release(_, release) => (2, release.0),
             Self::InFlight(_, release) => (3, release.0),
             Self::Usage(_, instance) => (4, instance.0),
+            Self::Unanswered(_) => (5, 0),
         }
     }
 
@@ -119,6 +127,18 @@ impl Values {
 
     pub(crate) fn from_metrics<T: Columns>(metrics: &T) -> Self {
         Self(metrics.to_columns().into())
+    }
+
+    /// Divides an environment's counters between [`Series::Environment`] and [`Series::Unanswered`].
+    pub(crate) fn from_traffic(traffic: &Traffic) -> (Self, Self) {
+        let mut columns = traffic.to_columns();
+        let rest = columns.split_off(ENVIRONMENT_WIDTH);
+        (Self(columns.into()), Self(rest.into()))
+    }
+
+    /// Reads the values of [`Series::Unanswered`].
+    pub(crate) fn to_unanswered_traffic(&self) -> Traffic {
+        Traffic::from_columns(&[&[0; ENVIRONMENT_WIDTH], &*self.0].concat())
     }
 
     pub(crate) fn to_metrics<T: Columns>(&self) -> T {

@@ -407,3 +407,29 @@ fn limits_number_of_series() {
     history.flush();
     assert_eq!(fs::read_dir(dir.path().join("history")).unwrap().count(), 3);
 }
+
+#[test]
+fn unanswered_requests_are_counted_once_across_a_restart() {
+    let dir = tempfile::tempdir().unwrap();
+    let traffic = |n| Traffic { requests: 5 * n, unanswered: 2 * n, overloaded: n, ..Traffic::default() };
+    for seconds in [0..3, 3..6] {
+        let history = History::open(dir.path().join("history")).unwrap();
+        for n in seconds.clone() {
+            let stats = TrafficStats { traffic: traffic(n), ..TrafficStats::default() };
+            history.record(
+                &EdgeReport {
+                    pid: 1,
+                    counter_epoch: 1,
+                    traffic: [(E1, stats)].into(),
+                    ..EdgeReport::default()
+                },
+                START + n,
+            );
+        }
+        let (mut total, span) =
+            (Traffic::default(), Span { from: START, to: START + 9, step: Resolution::Second });
+        history.query_environment(E1, span).traffic.iter().for_each(|point| total.add(point.value));
+        assert_eq!(total, traffic(seconds.end - 1));
+        history.close();
+    }
+}

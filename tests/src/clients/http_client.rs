@@ -1,6 +1,7 @@
 //! A blocking HTTP client that sends requests sequentially on one connection.
 
 use std::collections::BTreeMap;
+use std::io::{self, Write};
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -224,4 +225,16 @@ impl HttpResponse {
 /// Fails if there is no response.
 pub fn get(edge: SocketAddr, host: &str, path: &str) -> Result<HttpResponse> {
     HttpClient::connect(edge, host)?.get(path)
+}
+
+/// Returns whether a visitor gets a page with the status 200. The visitor leaves after `patience` without data.
+#[must_use]
+pub fn gets_page(edge: SocketAddr, host: &str, path: &str, patience: Duration) -> bool {
+    let request = format!("GET {path} HTTP/1.1\r\nHost: {host}\r\nConnection: close\r\n\r\n");
+    let response = std::net::TcpStream::connect(edge).and_then(|mut stream| {
+        stream.set_read_timeout(Some(patience))?;
+        stream.write_all(request.as_bytes())?;
+        io::read_to_string(stream)
+    });
+    response.is_ok_and(|text| text.starts_with("HTTP/1.1 200"))
 }

@@ -2,6 +2,7 @@
 //!
 //! Cases marked `Both` depend on the runtime, so they run on both processes and containers.
 
+mod accounting;
 mod analysis;
 mod assets;
 mod bad_days;
@@ -21,6 +22,7 @@ mod schemas;
 mod settings;
 mod sockets;
 mod strategies;
+mod workers;
 
 use std::process::ExitCode;
 
@@ -58,6 +60,13 @@ const SHARED: &[Case<Shared>] = &[
     (Processes, "low_traffic_and_client_aborts_cause_no_rollback", analysis::ignores_inconclusive_errors),
     (Processes, "rolls_back_when_instance_hangs", analysis::rolls_back_hung_instance),
     (Processes, "warm_rollback_starts_no_instances", analysis::warm_rollback_starts_nothing),
+    (Processes, "hanging_release_is_rolled_back", accounting::hanging_release_is_rolled_back),
+    (Both, "worker_finishes_its_job_behind_any_shell", workers::worker_finishes_its_job_behind_any_shell),
+    (
+        Processes,
+        "killed_worker_is_reported_and_a_raised_timeout_applies_at_once",
+        workers::killed_worker_is_reported_and_a_raised_timeout_applies_at_once,
+    ),
     (Processes, "open_stream_does_not_delay_a_rollback", bad_days::open_stream_does_not_delay_a_rollback),
     (Both, "manual_rollback_takes_seconds", rollback::manual_rollback_is_fast),
     (Processes, "blue_green_moves_all_requests_at_once", strategies::blue_green_switches_at_once),
@@ -97,6 +106,11 @@ const SHARED: &[Case<Shared>] = &[
 ];
 
 const STANDALONE: &[Case<Standalone>] = &[
+    (
+        Processes,
+        "lasting_errors_are_reported_after_the_watch_period",
+        accounting::lasting_errors_are_reported_after_the_watch_period,
+    ),
     (Processes, "failed_rollback_is_reported_everywhere", bad_days::failed_rollback_is_reported_everywhere),
     (Processes, "legacy_defaults_keep_routes_and_empty_secrets", legacy_defaults::keeps_routes_and_secrets),
     (

@@ -7,6 +7,8 @@ use std::time::{Duration, Instant};
 use temps_core::model::{BaselineTraffic, DeploymentId, EnvironmentId, SharedMap, TrafficStats};
 use temps_core::routing::table::EdgeReport;
 
+use super::failing_requests::{self, Failures};
+
 /// How long samples are retained.
 const BASELINE_WINDOW: Duration = Duration::from_secs(300);
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(10);
@@ -16,6 +18,7 @@ const SAMPLE_INTERVAL: Duration = Duration::from_secs(10);
 pub(crate) struct TrafficHistory {
     samples: VecDeque<(Instant, SharedMap<EnvironmentId, TrafficStats>)>,
     baselines: BTreeMap<DeploymentId, BaselineTraffic>,
+    failures: Option<Failures>,
 }
 
 impl TrafficHistory {
@@ -41,6 +44,8 @@ impl TrafficHistory {
         }
         if self.samples.back().is_none_or(|(at, _)| now.duration_since(*at) >= SAMPLE_INTERVAL) {
             self.samples.push_back((now, edge.traffic.clone()));
+            let newest_first: Vec<_> = self.samples.iter().rev().map(|(_, sample)| sample).collect();
+            self.failures = failing_requests::find(&newest_first);
         }
     }
 
@@ -63,6 +68,11 @@ impl TrafficHistory {
             duration: u64::try_from(now.duration_since(*at).as_millis()).unwrap_or(u64::MAX),
             stats: current_stats.since(Some(sample)),
         })
+    }
+
+    /// Returns the environments whose requests keep failing, once there are enough samples to know.
+    pub(super) fn failures(&self) -> Option<&Failures> {
+        self.failures.as_ref()
     }
 
     /// Returns the baselines that the cluster has not recorded yet.

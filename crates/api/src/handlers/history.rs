@@ -310,6 +310,8 @@ pub(crate) fn traffic_view(t: Traffic) -> HistoryTraffic {
         reset: t.reset,
         cut: t.cut,
         shed: t.shed,
+        unanswered: t.unanswered,
+        overloaded: t.overloaded,
         platform_caused: t.platform_failures(),
     }
 }

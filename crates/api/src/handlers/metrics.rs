@@ -47,6 +47,9 @@ fn metrics_view(state: &ClusterState, deployment: proto::Deployment, metrics: &M
             reset: traffic.reset,
             cut: traffic.cut,
             shed: traffic.shed,
+            unanswered: traffic.unanswered,
+            overloaded: traffic.overloaded,
+            cancelled: traffic.cancelled,
             platform_caused: traffic.platform_failures(),
             served: served_counts.collect(),
             assets_recovered: traffic.assets_recovered,
@@ -62,6 +65,8 @@ fn metrics_view(state: &ClusterState, deployment: proto::Deployment, metrics: &M
 fn release_views(by_release: &CountsByRelease) -> Vec<proto::ReleaseMetrics> {
     let to_view = |(id, counts): (&ReleaseId, &ReleaseCounts)| proto::ReleaseMetrics {
         client_errors: Some(counts.client_errors),
+        unanswered: Some(counts.unanswered),
+        requests: counts.requests.saturating_add(counts.unanswered),
         ..release_view(*id, counts)
     };
     by_release.iter().map(to_view).collect()
@@ -81,6 +86,7 @@ pub(crate) fn release_view(id: ReleaseId, counts: &ReleaseCounts) -> proto::Rele
         p95_ms: counts.latency.quantile(950),
         p99_ms: counts.latency.quantile(990),
         client_errors: None,
+        unanswered: None,
     }
 }
 
@@ -130,6 +136,7 @@ fn process_view(
         steps: rollout.steps.iter().map(step_view).collect(),
         nodes: rollout.nodes.iter().map(|node| state.node_name(*node)).collect(),
         peak: rollout.peak,
+        after: rollout.after.iter().cloned().collect(),
         least_serving: rollout.min_serving,
         critical_nodes: rollout.single_points_of_failure.iter().map(|node| state.node_name(*node)).collect(),
     }

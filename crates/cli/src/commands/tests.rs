@@ -152,7 +152,11 @@ fn success_events() -> Vec<Event> {
             "removed",
             &EventKind::Removed { instance: old_instance, node, killed: false, is_new: false },
         ),
-        event(7, "ended", &EventKind::Ended { phase: Phase::Succeeded, errors: Some(0) }),
+        event(
+            7,
+            "ended",
+            &EventKind::Ended { phase: Phase::Succeeded, errors: Some(0), incidents: Default::default() },
+        ),
     ]
 }
 

@@ -117,6 +117,8 @@ pub(super) fn traffic_json(t: &HistoryTraffic) -> Value {
         "reset": t.reset,
         "cut": t.cut,
         "shed": t.shed,
+        "unanswered": t.unanswered,
+        "overloaded": t.overloaded,
         "platform_caused": t.platform_caused,
     })
 }

@@ -2,7 +2,9 @@
 
 use super::ApplyContext;
 use crate::databases::failover;
-use crate::model::{EnvironmentId, EventKind, Exit, InstanceId, Millis, NodeId, Phase, ProcessFailures};
+use crate::model::{
+    EnvironmentId, EventKind, Exit, Instance, InstanceId, Millis, NodeId, Phase, ProcessFailures,
+};
 use crate::version::FORMAT_0_16;
 
 /// The restart delay doubles with each further failure.
@@ -33,6 +35,14 @@ impl ApplyContext<'_> {
             Some(active) => active.crashes += u32::from(was_ready),
             None => self.back_off(id)?,
         }
+        Some(())
+    }
+
+    /// Counts a worker that outlasted its grace period. The edge counts what the kill of an HTTP instance costs.
+    pub(super) fn record_kill(&mut self, instance: &Instance) -> Option<()> {
+        let release = self.state.releases.get(&instance.release).filter(|_| self.version >= FORMAT_0_16)?;
+        release.spec.processes.get(&instance.process).filter(|process| !process.http)?;
+        self.state.active_deployment_mut(instance.environment)?.incidents.killed_workers += 1;
         Some(())
     }
 

@@ -5,7 +5,7 @@ use crate::model::{
     Decision, DeploymentId, DesiredState, EnvironmentId, EventKind, Instance, InstanceGroup, InstanceId,
     Millis, NodeId, ObservedState, Reason, ReleaseId, ReleaseVerdict,
 };
-use crate::nodes::assignment::{drain_timeout, process_spec};
+use crate::nodes::assignment::{drain_timeout, instance_spec};
 use crate::rollout::strategy::limits;
 use crate::routing::acknowledged::withdrawn_everywhere;
 use crate::version::FORMAT_0_16;
@@ -77,7 +77,23 @@ impl ApplyContext<'_> {
         instance.desired = DesiredState::Drain;
         instance.withdrawn = Some(index);
         instance.decisions.withdrawn = decision;
+        self.raise_drain_timeout(id);
         self.set_drain_deadline(id, WITHDRAWAL_TIMEOUT);
+    }
+
+    /// Lets the deployment that raises a drain timeout protect the instances that it replaces.
+    fn raise_drain_timeout(&mut self, id: InstanceId) -> Option<()> {
+        let instance = self.state.instances.get(&id).filter(|_| self.version >= FORMAT_0_16)?;
+        let timeout_of = |release| {
+            let spec = &self.state.releases.get(&release)?.spec;
+            Some(drain_timeout(spec, spec.processes.get(&instance.process)?))
+        };
+        let (own, next) = (
+            timeout_of(instance.release)?,
+            timeout_of(self.state.active_deployment(instance.environment)?.to)?,
+        );
+        self.state.instances.get_mut(&id)?.raised_drain_timeout = (next > own).then_some(next);
+        Some(())
     }
 
     /// Sets the instance's drain deadline to the current time plus its drain timeout plus `extra`.
@@ -85,9 +101,8 @@ impl ApplyContext<'_> {
         let clock = self.state.clock;
         let Some(instance) = self.state.instances.get_mut(&id) else { return };
         let release = self.state.releases.get(&instance.release);
-        let timeout = release.map_or(0, |r| {
-            process_spec(r, &instance.process).map_or(0, |process| drain_timeout(&r.spec, &process))
-        });
+        let timeout = release
+            .map_or(0, |r| instance_spec(r, instance).map_or(0, |process| drain_timeout(&r.spec, &process)));
         let target = self
             .state
             .environments

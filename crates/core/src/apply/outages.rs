@@ -9,7 +9,7 @@ use std::collections::btree_map::Entry;
 use super::ApplyContext;
 use crate::model::{
     Cause, ClusterState, Deployment, DeploymentId, DeploymentKind, EnvironmentId, EventKind, InstanceId,
-    MILLION, Millis, NodeId, Outage, TargetEvent,
+    MILLION, Millis, NodeId, Outage, Ratio, TargetEvent,
 };
 use crate::nodes::{outage, reach};
 use crate::rollout::strategy;
@@ -75,6 +75,15 @@ impl ApplyContext<'_> {
             }
             is_down || state.instances_in(*id).any(|i| i.is_serving()) && environment.status.is_active()
         });
+        for (id, _) in
+            outages.iter().filter(|(_, outage)| outage.until.is_none() && self.version >= FORMAT_0_16)
+        {
+            if self.state.active_deployment(*id).is_some_and(|d| !d.incidents.had_outage)
+                && let Some(deployment) = self.state.active_deployment_mut(*id)
+            {
+                deployment.incidents.had_outage = true;
+            }
+        }
         self.state.notifications.outages = outages;
     }
 
@@ -91,6 +100,22 @@ impl ApplyContext<'_> {
         };
         self.state.notifications.outages.remove(&id);
         self.emit(None, Some(id), EventKind::AppRecovered { downtime: until.saturating_sub(since) });
+    }
+
+    /// Records whether an environment's requests keep failing at a node's edge. Returns whether that is news.
+    pub(super) fn set_failing_requests(
+        &mut self,
+        node: NodeId,
+        id: EnvironmentId,
+        failures: Option<Ratio>,
+    ) -> bool {
+        let Some(environment) = self.state.environments.get_mut(&id) else { return false };
+        let previous = environment.failing_edges.get(&node).copied();
+        environment.failing_edges.retain(|id, _| *id != node && self.state.nodes.contains_key(id));
+        if let Some(failures) = failures {
+            environment.failing_edges.insert(node, failures);
+        }
+        previous != failures
     }
 
     pub(super) fn report_out_of_memory(

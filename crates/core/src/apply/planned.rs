@@ -355,7 +355,12 @@ impl ApplyContext<'_> {
         deployment.ended_at = Some(clock);
         deployment.deadline = None;
         deployment.unstored_image = None;
-        let (environment, errors) = (deployment.environment, error_count(deployment));
+        // A release that hung was down, even if its visitors waited until another one answered them.
+        deployment.incidents.had_outage |= deployment.cause.as_deref().is_some_and(
+            |cause| matches!(cause, Cause::Traffic { finding } if finding.unanswered > finding.new.total / 2),
+        );
+        let (environment, errors, incidents) =
+            (deployment.environment, error_count(deployment), deployment.incidents);
         if version >= COMPACT_FORMAT {
             deployment.traffic.compact();
         }
@@ -367,7 +372,7 @@ impl ApplyContext<'_> {
         if phase != Phase::Superseded {
             self.drop_unbuilt_extensions(environment);
         }
-        self.emit(Some(id), Some(environment), EventKind::Ended { phase, errors });
+        self.emit(Some(id), Some(environment), EventKind::Ended { phase, errors, incidents });
     }
 }
 

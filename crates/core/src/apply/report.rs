@@ -115,6 +115,9 @@ impl ApplyContext<'_> {
                 self.record_build_failure(node, *deployment, reason, log_tail)
             }
             Observation::Facts(facts) => self.update_facts(node, facts),
+            Observation::FailingRequests { environment, failures } => {
+                self.set_failing_requests(node, *environment, *failures)
+            }
             Observation::Hung { instance, hung } => self.set_hung(node, *instance, *hung),
             Observation::PreviewRequested { environment, .. } => self.touch_preview(*environment),
             Observation::Traffic { environment, stats } => self.record_traffic(node, *environment, stats),
@@ -229,6 +232,9 @@ impl ApplyContext<'_> {
                 if old_instance.exit.is_none() && !was_requested && old_instance.desired < DesiredState::Stop
                 {
                     self.record_crash(id, node, exit.as_ref());
+                }
+                if old_instance.exit.is_none() && exit.as_ref().is_some_and(|e| e.killed_after_grace) {
+                    self.record_kill(&old_instance);
                 }
                 // A crash already has its own timeline event.
                 if report.observed == ObservedState::Gone && exit.as_ref().is_none_or(|e| e.requested) {

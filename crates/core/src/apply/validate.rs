@@ -194,6 +194,15 @@ fn check_process(name: &str, spec: &ProcessSpec) -> Result<(), Rejection> {
     if spec.protocol != Protocol::default() && !spec.http {
         return process_error("sets an HTTP protocol, so it must serve HTTP".to_owned());
     }
+    if !spec.requests.is_default() && !spec.http {
+        return process_error("limits its requests, so it must serve HTTP".to_owned());
+    }
+    if let Some((key, problem)) = spec.requests.problem() {
+        return process_error(format!("is invalid: `{key}` {problem}"));
+    }
+    if spec.replace_first && spec.http {
+        return process_error("serves HTTP, but `replace_first` is for workers".to_owned());
+    }
     if spec.port == Some(0) {
         return process_error("must have a port from 1 to 65535".to_owned());
     }

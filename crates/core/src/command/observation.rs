@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::model::{
     Artifact, BaselineTraffic, DeploymentId, Endpoint, EnvironmentId, Exit, Index, InstanceId, NodeFacts,
-    ObservedState, StoredArchive, TrafficStats,
+    ObservedState, Ratio, StoredArchive, TrafficStats,
 };
 
 /// The result of collecting the assets of a release.
@@ -102,6 +102,12 @@ pub enum Observation {
         /// Number of requests since the edge started. Included so that consecutive reports are never
         /// identical.
         requests: u64,
+    },
+    /// Whether an environment's requests keep failing at this node's edge.
+    FailingRequests {
+        environment: EnvironmentId,
+        /// The failed share of the latest requests. `None` once the failures have ended.
+        failures: Option<Ratio>,
     },
     /// An environment's traffic at this node's edge in the period before a deployment began.
     #[serde(rename = "past")]

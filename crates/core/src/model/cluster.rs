@@ -127,6 +127,9 @@ pub struct Environment {
     /// Set until the current release has passed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub probation: Option<Box<Probation>>,
+    /// The nodes at whose edges requests keep failing, with the failed share.
+    #[serde(default, skip_serializing_if = "super::is_default")]
+    pub failing_edges: super::SmallMap<NodeId, super::Ratio>,
     /// The node that holds the environment's volumes, if it has any. All instances run there.
     #[serde(rename = "home", default)]
     pub volume_node: Option<NodeId>,

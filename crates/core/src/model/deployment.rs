@@ -342,6 +342,8 @@ pub struct Deployment {
     /// Whether the release became the current one although the deployment did not succeed.
     #[serde(default, skip_serializing_if = "super::is_default")]
     pub is_kept: bool,
+    #[serde(default, skip_serializing_if = "super::is_default")]
+    pub incidents: super::Incidents,
 }
 
 impl Deployment {
@@ -399,6 +401,7 @@ impl Deployment {
             evidence: Evidence::default(),
             expects_downtime: false,
             is_kept: false,
+            incidents: super::Incidents::default(),
         }
     }
 

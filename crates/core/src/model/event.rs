@@ -294,6 +294,8 @@ pub enum EventKind {
         phase: Phase,
         /// See [`Traffic::errors`](super::Traffic::errors). `None` if no traffic was reported.
         errors: Option<u64>,
+        #[serde(default, skip_serializing_if = "super::is_default")]
+        incidents: super::Incidents,
     },
     /// The desired instance count of a process changed.
     Scaled {

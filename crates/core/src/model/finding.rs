@@ -49,6 +49,9 @@ pub struct Finding {
     /// Failures since the deployment started: 5xx responses, refused connections and reset responses.
     #[serde(rename = "kinds")]
     pub failures_by_kind: [u64; 3],
+    /// Requests since the deployment started that count as failed because they got no response.
+    #[serde(default, skip_serializing_if = "super::is_default")]
+    pub unanswered: u64,
     /// 95th percentile of time to first byte, for the new and the previous release.
     pub p95: [Option<Millis>; 2],
 }
@@ -89,8 +92,12 @@ impl Finding {
             ),
             Verdict::Failing => {
                 let [errors, refused, reset] = self.failures_by_kind;
+                let unanswered = match self.unanswered {
+                    0 => String::new(),
+                    count => format!("{count} got no response, "),
+                };
                 format!(
-                    "error rate {} ({count} of {total} requests{window}), previously {}; the limit is {limit}; in total, {errors} returned 5xx, {refused} were refused and {reset} were reset",
+                    "error rate {} ({count} of {total} requests{window}), previously {}; the limit is {limit}; in total, {unanswered}{errors} returned 5xx, {refused} were refused and {reset} were reset",
                     format_percent(self.new.rate()),
                     self.describe_baseline()
                 )

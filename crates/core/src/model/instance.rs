@@ -142,6 +142,9 @@ pub struct Instance {
     /// instance.
     #[serde(rename = "drain_timed")]
     pub drain_timer_started: bool,
+    /// The drain timeout of the release that replaces the instance, if that is longer than its own.
+    #[serde(default, skip_serializing_if = "super::is_default")]
+    pub raised_drain_timeout: Option<Millis>,
     /// Number of requests in flight when draining started, once the node has reported it.
     #[serde(rename = "draining")]
     pub in_flight_at_drain: Option<u64>,
@@ -207,6 +210,7 @@ impl Instance {
             log_tail: Vec::new(),
             drain_deadline: None,
             drain_timer_started: false,
+            raised_drain_timeout: None,
             in_flight_at_drain: None,
             drained: false,
             aborted_requests: 0,

@@ -16,6 +16,7 @@ mod event;
 mod evidence;
 mod finding;
 mod id;
+mod incidents;
 mod instance;
 mod job;
 mod maintenance;
@@ -31,6 +32,7 @@ mod records;
 mod recovery;
 mod redacted;
 mod repository;
+mod request_limits;
 mod secret;
 mod settings;
 mod shared_map;
@@ -75,6 +77,7 @@ pub use id::{
     CertificateId, ChannelId, CopyId, DAY, DeploymentId, EnvironmentId, Index, InstanceId, Millis, NodeId,
     ProjectId, ReleaseId, SessionId, TokenId, UserId, VolumeId,
 };
+pub use incidents::Incidents;
 pub use instance::{DesiredState, Endpoint, Exit, Instance, InstanceGroup, ObservedState};
 pub use job::{
     CronSchedule, Job, JobProblem, JobRun, JobSpec, MAX_JOBS, RunEnd, RunOutcome, RunStart, job_of_process,
@@ -98,6 +101,7 @@ pub use records::{Record, Records};
 pub use recovery::{Era, RecoveryKey};
 pub use redacted::Redacted;
 pub use repository::{CommitOutcome, Forge, ProcessedCommit, PullRequest, Repository, RepositorySecret};
+pub use request_limits::RequestLimits;
 pub use secret::{DOCKER_HUB, RegistryLogin, Secret, SecretForm, canonical_registry};
 pub use settings::{
     Kind as SettingKind, OverriddenValues, Setting, SettingOverride, Settings, SettingsChanged, Value,

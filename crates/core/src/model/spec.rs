@@ -115,6 +115,11 @@ pub struct ProcessSpec {
     pub check: Option<String>,
     #[serde(default, skip_serializing_if = "ContainerOptions::is_default")]
     pub container: ContainerOptions,
+    #[serde(default, skip_serializing_if = "super::is_default")]
+    pub requests: super::RequestLimits,
+    /// Whether a deployment replaces this worker before it touches the other processes.
+    #[serde(default, skip_serializing_if = "super::is_default")]
+    pub replace_first: bool,
 }
 
 /// The HTTP version that an instance speaks.

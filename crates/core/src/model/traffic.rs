@@ -10,12 +10,20 @@ use super::id::{Millis, ReleaseId};
 use super::small_map::SmallMap;
 
 /// Outcomes of one environment's client requests at one edge.
+///
+/// An accepted request is pending, cancelled, or one of `requests`. Each of those has failed in at most one way.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Traffic {
-    /// Requests that received a response.
+    /// Requests that the edge set out to forward.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub accepted: u64,
+    /// Requests that their client gave up or broke, with no fault of the application.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub cancelled: u64,
+    /// Requests that received a response or have failed.
     pub requests: u64,
-    /// Application responses with a status of 500 or above.
+    /// Application responses with a status of 500 or above, and gRPC calls with a server error.
     pub app_errors: u64,
     /// Requests that failed because no instance accepted the connection.
     pub refused: u64,
@@ -25,6 +33,12 @@ pub struct Traffic {
     pub cut: u64,
     /// Requests that the edge rejected because no instance was available.
     pub shed: u64,
+    /// Requests whose client left after a long wait for the response, or that reached the response timeout.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub unanswered: u64,
+    /// Requests that the edge rejected because their instance stayed at its concurrency limit.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub overloaded: u64,
     /// Asset requests that the selected release could not serve, but an archive or another release could.
     #[serde(skip_serializing_if = "is_zero")]
     pub assets_recovered: u64,
@@ -45,7 +59,9 @@ impl Traffic {
     /// Returns the number of requests that got no complete response from the application.
     #[must_use]
     pub fn failed(self) -> u64 {
-        self.reset.saturating_add(self.platform_failures())
+        [self.reset, self.unanswered, self.overloaded]
+            .into_iter()
+            .fold(self.platform_failures(), u64::saturating_add)
     }
 
     /// Returns the number of requests that failed from a visitor's point of view. The timeline reports "Zero
@@ -82,6 +98,10 @@ impl Traffic {
             reset: op(self.reset, other.reset),
             cut: op(self.cut, other.cut),
             shed: op(self.shed, other.shed),
+            unanswered: op(self.unanswered, other.unanswered),
+            overloaded: op(self.overloaded, other.overloaded),
+            accepted: op(self.accepted, other.accepted),
+            cancelled: op(self.cancelled, other.cancelled),
             assets_recovered: op(self.assets_recovered, other.assets_recovered),
             assets_missed: op(self.assets_missed, other.assets_missed),
             pages_missed: op(self.pages_missed, other.pages_missed),
@@ -165,9 +185,15 @@ pub struct ReleaseCounts {
     pub refused: u64,
     /// Requests that failed because a serving instance closed the connection before completing the response.
     pub reset: u64,
-    /// Requests whose client disconnected before the response started. These are also recorded in `latency`,
-    /// but in no other field.
+    /// Requests whose client disconnected before the response started. These are recorded in `latency`,
+    /// but not in `requests`.
     pub aborted: u64,
+    /// The aborted requests that the release should have answered by then.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub unanswered: u64,
+    /// Requests that piled up at an instance which had long stopped responding. They may still get any outcome.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub stalled: u64,
     /// Time to first byte, or time until the client disconnected.
     #[serde(rename = "times")]
     pub latency: LatencyHistogram,
@@ -218,6 +244,8 @@ impl ReleaseCounts {
             refused: op(self.refused, other.refused),
             reset: op(self.reset, other.reset),
             aborted: op(self.aborted, other.aborted),
+            unanswered: op(self.unanswered, other.unanswered),
+            stalled: op(self.stalled, other.stalled),
             latency,
             client_errors: op(self.client_errors, other.client_errors),
             regressed: op(self.regressed, other.regressed),
@@ -262,6 +290,17 @@ impl TrafficStats {
     /// Clears the counters that the given log format does not support.
     #[must_use]
     pub fn for_log_format(mut self, format: u16) -> Self {
+        if format < crate::version::FORMAT_0_16 {
+            // These failures count as the most similar older kind, so that no receipt loses them.
+            let old = self.traffic;
+            let (reset, shed) =
+                (old.reset.saturating_add(old.unanswered), old.shed.saturating_add(old.overloaded));
+            self.traffic =
+                Traffic { reset, shed, unanswered: 0, overloaded: 0, accepted: 0, cancelled: 0, ..old };
+            let downgrade =
+                |counts: &ReleaseCounts| ReleaseCounts { unanswered: 0, stalled: 0, ..counts.clone() };
+            self.releases = self.releases.iter().map(|(id, counts)| (*id, downgrade(counts))).collect();
+        }
         if format < crate::version::ASSETS_FORMAT {
             self.traffic = Traffic { assets_recovered: 0, assets_missed: 0, pages_missed: 0, ..self.traffic };
             let downgrade = |counts: &ReleaseCounts| ReleaseCounts {

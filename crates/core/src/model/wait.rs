@@ -14,6 +14,8 @@ pub enum WaitSubject {
     Process(EnvironmentId, String),
     Job(EnvironmentId, String),
     Volumes(EnvironmentId),
+    /// The environment's requests keep failing.
+    Requests(EnvironmentId),
     /// A drain or a reboot.
     Node(NodeId),
 }
@@ -26,6 +28,7 @@ impl WaitSubject {
             | Self::Deployment(id, _)
             | Self::Process(id, _)
             | Self::Job(id, _)
+            | Self::Requests(id)
             | Self::Volumes(id) => Some(*id),
             Self::Node(_) => None,
         }

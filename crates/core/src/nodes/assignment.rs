@@ -37,6 +37,8 @@ pub struct Assignment {
     pub monitored_releases: BTreeMap<EnvironmentId, BTreeSet<ReleaseId>>,
     /// Deployments for which this node has not yet reported its pre-deployment traffic.
     pub missing_baselines: BTreeMap<DeploymentId, EnvironmentId>,
+    /// The environments whose requests this node has reported as failing.
+    pub failing_environments: BTreeSet<EnvironmentId>,
     /// Images to build on this node.
     pub builds: BTreeMap<DeploymentId, BuildTask>,
     /// Images that other nodes are still storing, and that this node will need.
@@ -215,6 +217,7 @@ impl AssignmentUpdater {
                 .and_then(|n| awaited_index(state).filter(|index| n.applied_index < *index)),
             monitored_releases: monitored_releases(state),
             missing_baselines: missing_baselines(state, node),
+            failing_environments: failing_environments(state, node),
             builds: build_tasks(state, node),
             incoming_images: incoming_images(state, node),
             facts: state.nodes.get(&node).map(|n| n.facts.clone()).unwrap_or_default(),
@@ -250,6 +253,11 @@ fn monitored_releases(state: &ClusterState) -> BTreeMap<EnvironmentId, BTreeSet<
         monitored.entry(environment.id).or_default().extend(releases.chain(environment.current));
     }
     monitored
+}
+
+fn failing_environments(state: &ClusterState, node: NodeId) -> BTreeSet<EnvironmentId> {
+    let is_failing = |id: &_| state.environments.get(id).is_some_and(|e| e.failing_edges.contains_key(&node));
+    state.active_environments().unsteady().filter(is_failing).collect()
 }
 
 fn missing_baselines(state: &ClusterState, node: NodeId) -> BTreeMap<DeploymentId, EnvironmentId> {
@@ -315,7 +323,7 @@ fn instance_task(state: &ClusterState, instance: &Instance) -> Option<InstanceTa
     let environment = state.environments.get(&instance.environment)?;
     let process = match previews::cleanup_command(environment, instance) {
         Some(command) => ProcessSpec { command, instances: 1, ..ProcessSpec::default() },
-        None => process_spec(release, &instance.process)?,
+        None => instance_spec(release, instance)?,
     };
     let project = state.projects.get(&environment.project)?;
     let volume_set = state.volumes.get(&environment.id);
@@ -400,6 +408,12 @@ pub fn process_spec(release: &Release, name: &str) -> Option<ProcessSpec> {
     let ReleaseCommand { command, keep_entrypoint, .. } = release.spec.release.clone()?;
     let container = ContainerOptions { keep_entrypoint, ..ContainerOptions::default() };
     Some(ProcessSpec { command, container, instances: 1, ..ProcessSpec::default() })
+}
+
+/// Returns the spec of an instance's process, with the drain timeout that applies to this instance.
+pub(crate) fn instance_spec(release: &Release, instance: &Instance) -> Option<ProcessSpec> {
+    let process = process_spec(release, &instance.process)?;
+    Some(ProcessSpec { drain_timeout: instance.raised_drain_timeout.or(process.drain_timeout), ..process })
 }
 
 /// Returns the spec of a job's instances. They are exclusive, so that a node that is cut off stops its run before

@@ -1,6 +1,6 @@
 //! Checks whether a node can be removed permanently.
 
-use super::assignment::{process_spec, stop_grace_period};
+use super::assignment::{instance_spec, stop_grace_period};
 use super::drain::{display_name, releases_only_on};
 use crate::command::Rejection;
 use crate::model::{
@@ -122,7 +122,7 @@ fn running_exclusive_process(state: &ClusterState, node: &Node) -> Option<(Strin
         // An instance with volumes keeps running when its node is lost. It is replaced only at an operator's
         // request.
         let is_pinned = !spec.volumes.is_empty() && version::current(state) >= version::MACHINES_FORMAT;
-        let process = &process_spec(release, &i.process).filter(|p| p.exclusive && !is_pinned)?;
+        let process = &instance_spec(release, i).filter(|p| p.exclusive && !is_pinned)?;
         let stop_deadline =
             i.lost_at?.saturating_add(stop_grace_period(spec, process)).saturating_add(LOST_NODE_STOP_MARGIN);
         let environment = display_name(state, state.environments.get(&i.environment));

@@ -60,6 +60,7 @@ mod tests {
                 limit: 500_000,
                 slow_threshold: None,
                 failures_by_kind: [0; 3],
+                unanswered: 0,
                 p95: [Some(20), Some(10)],
             };
             reword(&format!("Analysis: {}", finding.describe()))

@@ -119,6 +119,7 @@ fn is_steady(state: &ClusterState, environment: &Environment, nodes: &NodeSummar
         || state.open_deployments_of(environment.id).next().is_some()
         || environment.jobs.values().any(|job| job.waiting_run().is_some())
         || environment.probation.is_some() && environment.status.is_active()
+        || !environment.failing_edges.is_empty()
         || crate::volumes::task(state, environment.id).is_some()
     {
         return false;

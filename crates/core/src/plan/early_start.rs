@@ -56,7 +56,10 @@ impl<'a> EarlyStart<'a> {
             environment.instance_count(spec, name) > 0
                 && !others().any(|i| i.process == *name && i.is_serving())
         };
-        let lacks_process = spec.processes.keys().any(|name| name != process && is_missing(name));
+        let lacks_process = spec
+            .processes
+            .iter()
+            .any(|(name, other)| name != process && (other.replace_first || is_missing(name)));
         (!may_change_data
             && !needs_repair
             && !lacks_process

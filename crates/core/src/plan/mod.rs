@@ -38,6 +38,7 @@ use early_start::EarlyStart;
 pub(crate) use goal::LOST_NODE_STOP_MARGIN;
 use goal::{Goal, Stage};
 pub use jobs::{JobWait, place_job};
+pub(crate) use steps::leading_processes;
 
 /// The actions to take now, and the time at which to plan again if the cluster state does not change.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -263,9 +264,9 @@ fn advance_deployment(
         plan.check_due(now, deadline);
     }
     let mut is_complete = deployment.paused_by.is_none();
-    let lead_process = deployment.shifting_process().map(|(process, _)| process);
+    let leading_processes = leading_processes(state, deployment);
     for process in process_names(state, environment, Some(deployment.to)) {
-        if lead_process.is_some_and(|lead_process| lead_process != process) {
+        if !leading_processes.is_empty() && !leading_processes.contains(&process.as_str()) {
             // Keep the previous release at full capacity as long as traffic might shift back to it.
             let goal = Goal::at_full_scale(state, environment, &process, deployment.from, None);
             converge(state, &goal, now, plan);

@@ -7,7 +7,7 @@ use crate::model::{
     Cause, ClusterState, Deployment, DesiredState, Exit, Instance, Millis, NodeId, NodeStatus, ObservedState,
     Phase, RELEASE_PROCESS, Release, Source,
 };
-use crate::nodes::assignment::stop_grace_period;
+use crate::nodes::assignment::{instance_spec, stop_grace_period};
 use crate::nodes::{outage, reach};
 use crate::rollout::analysis::{Analysis, has_control_group};
 use crate::rollout::strategy::limits;
@@ -140,14 +140,15 @@ pub(super) fn deadline(state: &ClusterState, deployment: &Deployment) -> Option<
         state.environments.get(&i.environment).is_some_and(|e| e.failures_of(i.release, &i.process).is_some())
     };
     let instance_deadline = |i: &Instance| {
-        let spec = &state.releases.get(&i.release)?.spec;
+        let release = state.releases.get(&i.release)?;
+        let spec = &release.spec;
         match i.desired {
             DesiredState::Run if i.deployment == Some(deployment.id) && !i.was_ready && !is_retry(i) => {
                 Some(i.created_at.saturating_add(spec.deploy.deadline))
             }
-            DesiredState::Drain | DesiredState::Stop => Some(
-                i.drain_deadline?.saturating_add(stop_grace_period(spec, spec.processes.get(&i.process)?)),
-            ),
+            DesiredState::Drain | DesiredState::Stop => Some(i.drain_deadline?.saturating_add(
+                stop_grace_period(spec, &instance_spec(release, i).filter(|_| !i.is_one_off())?),
+            )),
             DesiredState::Run | DesiredState::Gone => None,
         }
     };

@@ -1,11 +1,12 @@
 //! Starts the instances that a goal lacks, and says why if it cannot.
 
 use super::evict::{self, should_evict};
-use super::goal::Goal;
+use super::goal::{Goal, LOST_NODE_STOP_MARGIN};
 use super::waits::processes::StartBlocker;
 use super::{Plan, placement, reason};
 use crate::command::Action;
 use crate::model::{ClusterState, DesiredState, Instance, Millis, ObservedState, Reason, ReleaseId};
+use crate::nodes::assignment::{instance_spec, stop_grace_period};
 
 /// How long an instance that has used up its start period may still become healthy before another is tried. The time
 /// doubles with each failure, so a slow start succeeds in the end.
@@ -163,6 +164,10 @@ fn possibly_running(
         .instances_of(goal.environment.id, goal.process)
         .filter(|i| i.lost && i.desired != DesiredState::Gone && i.observed < ObservedState::Exited)
         .map(|i| {
+            // The instance may have a longer grace period than its replacement.
+            let release = state.releases.get(&i.release);
+            let grace = release.and_then(|r| Some(stop_grace_period(&r.spec, &instance_spec(r, i)?)));
+            let stop_delay = stop_delay.max(grace.unwrap_or(0).saturating_add(LOST_NODE_STOP_MARGIN));
             (!crate::volumes::has_mounts(state, i))
                 .then(|| i.lost_at.unwrap_or(now).saturating_add(stop_delay))
         })

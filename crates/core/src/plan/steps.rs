@@ -12,6 +12,24 @@ fn to_u32(n: usize) -> u32 {
     u32::try_from(n).unwrap_or(u32::MAX)
 }
 
+/// Returns the processes for which the others wait, if any: first the workers with `replace_first`, and then also a
+/// process that shifts traffic.
+pub(crate) fn leading_processes<'a>(state: &'a ClusterState, deployment: &'a Deployment) -> Vec<&'a str> {
+    // In a rollback, the visitors go first.
+    let release =
+        state.releases.get(&deployment.to).filter(|_| deployment.from.is_some() && !deployment.is_rollback());
+    let processes = release.into_iter().flat_map(|release| &release.spec.processes);
+    let workers: Vec<_> =
+        processes.filter(|(_, spec)| spec.replace_first).map(|(name, _)| name.as_str()).collect();
+    if workers
+        .iter()
+        .any(|name| deployment.progress.get(*name).is_some_and(|p| p.current_step < p.steps.len()))
+    {
+        return workers;
+    }
+    deployment.shifting_process().map_or_else(Vec::new, |(process, _)| [workers, vec![process]].concat())
+}
+
 /// Plans the current step of one process. Returns true once all its steps are complete.
 pub(super) fn plan_step(
     state: &ClusterState,

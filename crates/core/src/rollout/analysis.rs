@@ -1,7 +1,7 @@
 //! Decides whether a release performs worse than the previous one, based on the requests that reached its
 //! instances.
 //!
-//! Only instance failures count. Errors between two edges and client aborts are ignored, so a network problem
+//! Only instance failures count. Errors between two edges and quick cancellations are ignored, so a network problem
 //! is not blamed on the release. The baseline is the previous release's traffic, from a few minutes before
 //! the deployment onwards. Releases that failed and were rolled back in between are ignored.
 //!
@@ -24,6 +24,10 @@ const PRIOR_COUNTS: Ratio = Ratio { count: 2, total: 40 };
 
 /// A release that fails more than this share of its requests does not pass, however bad its baseline is.
 const MAX_PASSING_RATE: u64 = MILLION / 3;
+
+/// If this share of the previous release's responses took longer than [`LONG_WAIT`], long waits are no failures.
+const LONG_POLL_RATE: u64 = MILLION / 4;
+const LONG_WAIT: Millis = 5_000;
 
 /// A release's traffic, during its deployment or its probation.
 #[derive(Clone, Copy, Debug)]
@@ -49,6 +53,8 @@ struct Baseline {
     is_rollback: bool,
     /// The failure limit is never higher, unless the configured floor is.
     ceiling: u64,
+    /// Whether unanswered requests count as failures.
+    expects_prompt_responses: bool,
 }
 
 impl Baseline {
@@ -65,12 +71,26 @@ impl Baseline {
         let median = counts.latency.quantile(500).filter(|_| counts.latency.count() >= rules.min_requests);
         let threshold = median
             .map(|median| median.saturating_mul(rules.error_rate_factor.into()).max(rules.latency_floor));
+        let long_polls = counts.latency.count_above(latency_bucket(LONG_WAIT)).saturating_sub(counts.aborted);
+        let has_long_polls = Ratio { count: long_polls, total: counts.requests }.rate() >= LONG_POLL_RATE;
         Self {
+            expects_prompt_responses: analysis.previous.is_some() && !has_long_polls,
             counts,
             slow_bucket: threshold.map(latency_bucket),
             is_rollback: analysis.is_rollback,
             ceiling: if analysis.is_probation { MAX_PASSING_RATE } else { MILLION },
         }
+    }
+
+    fn unanswered(&self, counts: &ReleaseCounts) -> u64 {
+        // A stalled request is unanswered too once its client leaves.
+        if self.expects_prompt_responses { counts.unanswered.max(counts.stalled) } else { 0 }
+    }
+
+    fn failures(&self, counts: &ReleaseCounts) -> Ratio {
+        let (mut failures, unanswered) = (counts.failure_ratio(), self.unanswered(counts));
+        failures.add(Ratio { count: unanswered, total: unanswered });
+        failures
     }
 
     fn slow_ratio(&self) -> Ratio {
@@ -79,7 +99,7 @@ impl Baseline {
 
     /// Maximum failure rate, in parts per million.
     fn max_failure_rate(&self, rules: &RollbackRules) -> u64 {
-        let rate = with_prior(self.counts.failure_ratio()).rate();
+        let rate = with_prior(self.failures(&self.counts)).rate();
         let scaled_rate = rate.saturating_mul(rules.error_rate_factor.into());
         rate.midpoint(scaled_rate).min(halfway_to_max(rate)).min(self.ceiling).max(rules.error_rate_floor)
     }
@@ -163,7 +183,7 @@ impl<'a> Analysis<'a> {
 
     /// Whether the release fails too much to pass, even if that is no breach.
     pub(crate) fn is_doubtful(self, now: Millis) -> bool {
-        let failures = self.traffic.release_counts(self.release).failure_ratio();
+        let failures = Baseline::new(self).failures(&self.traffic.release_counts(self.release));
         let fails_too_often = failures.total >= self.rules.min_requests
             && failures.rate() > MAX_PASSING_RATE.max(self.rules.error_rate_floor);
         self.scored(now).is_suspect() || fails_too_often && !self.is_probation
@@ -191,7 +211,7 @@ impl<'a> Analysis<'a> {
             } else {
                 continue;
             };
-            failures.add(counts.failure_ratio());
+            failures.add(baseline.failures(counts));
             if let Some(bucket) = baseline.slow_bucket {
                 slow_responses.add(ratio_slower_than(&counts.latency, bucket));
             }
@@ -214,16 +234,17 @@ impl<'a> Analysis<'a> {
         let counts = self.traffic.release_counts(self.release);
         let base_finding = Finding {
             verdict: Verdict::WithinLimit,
-            new: counts.failure_ratio(),
+            new: baseline.failures(&counts),
             window: None,
-            old: baseline.counts.failure_ratio(),
+            old: baseline.failures(&baseline.counts),
             limit: baseline.max_failure_rate(rules),
             min_requests: rules.min_requests,
             slow_threshold: None,
             failures_by_kind: [counts.errors, counts.refused, counts.reset],
+            unanswered: baseline.unanswered(&counts),
             p95: [counts.latency.quantile(950), baseline.counts.latency.quantile(950)],
         };
-        if counts.requests < rules.min_requests {
+        if base_finding.new.total < rules.min_requests {
             return Finding { verdict: Verdict::TooFewRequests, ..base_finding };
         }
         let finding_for = |verdict, score: &Score| Finding {

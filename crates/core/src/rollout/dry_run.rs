@@ -8,7 +8,7 @@ use crate::apply::apply;
 use crate::command::{Command, Entry, LOG_FORMAT, Observation, Outcome, Rejection, Resource};
 use crate::model::{
     Artifact, ClusterState, Deployment, DeploymentId, DesiredState, Endpoint, Exit, Instance, Millis, NodeId,
-    ObservedState, Release, SettingOverride, Source, Spec, Step,
+    ObservedState, Phase, Release, SettingOverride, Source, Spec, Step,
 };
 use crate::nodes::assignment::assignment;
 use crate::plan::plan;
@@ -20,6 +20,8 @@ const MAX_ITERATIONS: usize = 20_000;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ProcessRollout {
     pub steps: Vec<Step>,
+    /// The processes that are replaced before this one.
+    pub after: BTreeSet<String>,
     /// The nodes that run the instances once the deployment has finished.
     pub nodes: Vec<NodeId>,
     /// Maximum number of instances running at once.
@@ -188,6 +190,7 @@ impl Simulation {
         let Some(deployment) = self.state.deployments.get(&id).filter(|d| d.phase.is_active()) else {
             return;
         };
+        let leading = crate::plan::leading_processes(&self.state, deployment);
         for (process, progress) in &deployment.progress {
             let instances = || self.state.instances_of(deployment.environment, process);
             let serving_instances: Vec<&Instance> = instances().filter(|i| i.is_serving()).collect();
@@ -197,6 +200,9 @@ impl Simulation {
                 min_serving: serving_count,
                 ..ProcessRollout::default()
             });
+            if deployment.phase == Phase::Stepping && !leading.contains(&process.as_str()) {
+                rollout.after.extend(leading.iter().map(|name| (*name).to_owned()));
+            }
             let running_count = instances().filter(|i| i.occupies_node()).count();
             rollout.peak = rollout.peak.max(u32::try_from(running_count).unwrap_or(u32::MAX));
             rollout.min_serving = rollout.min_serving.min(serving_count);

@@ -59,6 +59,9 @@ pub(crate) fn environment_routes(
     let mut options = release.map_or_else(Options::default, options);
     options.preview = environment.preview.is_some();
     options.long_wait = crate::volumes::may_pause(state, environment.id);
+    options.buffer_uploads = state
+        .live_release(environment)
+        .is_some_and(|live| live.spec.processes.values().any(|process| process.requests.buffers_uploads()));
     options.affinity |= guards.any_has_affinity();
     // A branch must not weaken the password of its preview.
     if !options.preview {
@@ -417,6 +420,7 @@ fn local_targets(
                 protocol: *protocol,
                 draining: !is_active,
                 close_schedule: websockets::close_schedule(state, i),
+                limits: state.releases.get(&i.release)?.spec.processes.get(&i.process)?.requests,
             })
         })
         .collect()

@@ -10,8 +10,8 @@ use serde::{Deserialize, Serialize};
 pub use self::by_environment::{ByEnvironment, EnvironmentScoped};
 pub use crate::model::Protocol;
 use crate::model::{
-    Endpoint, EnvironmentId, Index, InstanceId, Maintenance, Millis, NodeId, ReleaseId, SharedMap,
-    TrafficStats,
+    Endpoint, EnvironmentId, Index, InstanceId, Maintenance, Millis, NodeId, ReleaseId, RequestLimits,
+    SharedMap, TrafficStats,
 };
 
 /// The complete routing configuration of one node's edge.
@@ -233,6 +233,9 @@ pub struct Options {
     /// volumes or is about to be.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub long_wait: bool,
+    /// See [`RequestLimits::buffer_uploads`].
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub buffer_uploads: bool,
 }
 
 /// Pins each client to one of two releases. A client whose cookie hash is below `share` goes to `release`,
@@ -277,6 +280,8 @@ pub struct Target {
     /// Schedule for closing the instance's WebSockets. Set if the instance is about to be stopped.
     #[serde(rename = "closing", default, skip_serializing_if = "Option::is_none")]
     pub close_schedule: Option<CloseSchedule>,
+    #[serde(default, skip_serializing_if = "RequestLimits::is_default")]
+    pub limits: RequestLimits,
 }
 
 /// Schedule for closing the WebSockets of a draining instance, relative to the start of the drain.

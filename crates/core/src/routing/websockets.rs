@@ -18,7 +18,8 @@ const CLOSE_HANDSHAKE_MARGIN: Millis = 3_000;
 pub(crate) fn close_schedule(state: &ClusterState, instance: &Instance) -> Option<CloseSchedule> {
     let spec =
         &state.releases.get(&instance.release).filter(|_| instance.desired == DesiredState::Drain)?.spec;
-    let timeout = drain_timeout(spec, spec.processes.get(&instance.process)?);
+    let timeout =
+        instance.raised_drain_timeout.unwrap_or(drain_timeout(spec, spec.processes.get(&instance.process)?));
     let deployment = state.active_deployment(instance.environment).filter(|d| d.phase == Phase::Stepping);
     let batch_count = deployment
         .and_then(|deployment| rollout_batch_count(state, deployment, &instance.process))

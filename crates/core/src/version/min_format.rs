@@ -146,6 +146,7 @@ fn for_observation(observation: &Observation) -> u16 {
     match observation {
         Observation::Facts(facts) => for_facts(facts),
         Observation::Storing { .. } => TIMINGS_FORMAT,
+        Observation::FailingRequests { .. } => FORMAT_0_16,
         Observation::Hung { .. } => MACHINES_FORMAT,
         Observation::Built { image, .. } => {
             max_required_format([(image.architecture().is_some(), NETWORK_FORMAT)])
@@ -215,5 +216,6 @@ fn for_topic(topic: Topic) -> u16 {
 }
 
 fn for_traffic(stats: &TrafficStats) -> u16 {
-    max_required_format([(*stats != stats.clone().for_log_format(FIRST_FORMAT), ASSETS_FORMAT)])
+    let needs = |format: u16| (*stats != stats.clone().for_log_format(format - 1), format);
+    max_required_format([needs(FORMAT_0_16), needs(ASSETS_FORMAT)])
 }

@@ -4,8 +4,8 @@
 //! until its log format is decided. A field that is bound to `_` is as old as its section, or is a [`Setting`].
 
 use super::{
-    ASSETS_FORMAT, FIRST_FORMAT, JOBS_FORMAT, LIFECYCLE_FORMAT, NETWORK_FORMAT, PREVIEWS_FORMAT, REFS_FORMAT,
-    SECRETS_FORMAT, VOLUMES_FORMAT,
+    ASSETS_FORMAT, FIRST_FORMAT, FORMAT_0_16, JOBS_FORMAT, LIFECYCLE_FORMAT, NETWORK_FORMAT, PREVIEWS_FORMAT,
+    REFS_FORMAT, SECRETS_FORMAT, VOLUMES_FORMAT,
 };
 use crate::model::{
     AssetRules, BackupRules, BuildOptions, ContainerOptions, DeployRules, Health, JobSpec, NetworkRules,
@@ -152,6 +152,8 @@ impl Feature {
             port,
             extra_ports,
             container,
+            requests,
+            replace_first,
             command: _,
             instances: _,
             memory: _,
@@ -180,6 +182,11 @@ impl Feature {
             (!http && port.is_some(), NETWORK_FORMAT, "a port without HTTP"),
             (!extra_ports.is_empty(), REFS_FORMAT, "`extra_ports`"),
             (*keep_entrypoint, REFS_FORMAT, "`keep_entrypoint`"),
+            (requests.concurrency.is_some(), FORMAT_0_16, "`concurrency`"),
+            (requests.queue_timeout.is_some(), FORMAT_0_16, "`queue_timeout`"),
+            (requests.response_timeout.is_some(), FORMAT_0_16, "`response_timeout`"),
+            (requests.buffer_uploads.is_some(), FORMAT_0_16, "`buffer_uploads`"),
+            (*replace_first, FORMAT_0_16, "`replace_first`"),
         ]);
     }
 

@@ -24,8 +24,8 @@ pub(crate) struct FileBody {
 }
 
 impl FileBody {
-    pub(crate) fn new(file: File, offset: u64, length: u64) -> Self {
-        Self { file: Arc::new(file), offset, remaining: length, read_task: None }
+    pub(crate) fn new(file: impl Into<Arc<File>>, offset: u64, length: u64) -> Self {
+        Self { file: file.into(), offset, remaining: length, read_task: None }
     }
 
     /// Restricts the body to a byte range. Call before reading from it.

@@ -29,6 +29,7 @@ pub(crate) struct RouteOptions {
     pub(crate) rewrite_redirects: bool,
     /// See [`Options::long_wait`].
     pub(crate) long_wait: bool,
+    pub(crate) buffer_uploads: bool,
 }
 
 impl RouteOptions {
@@ -46,6 +47,7 @@ impl RouteOptions {
             compress,
             preview,
             long_wait,
+            buffer_uploads,
             login_cookie: _,
             allow_preflight,
             rewrite_redirects,
@@ -60,6 +62,7 @@ impl RouteOptions {
             allow_preflight,
             rewrite_redirects,
             long_wait,
+            buffer_uploads,
         })
     }
 }

@@ -6,6 +6,7 @@ use http::Response;
 use temps_core::model::{InstanceId, NodeId, ReleaseId};
 
 use super::local_reply::{LocalReply, peer_fault};
+use super::outcome::PendingRequest;
 use crate::client::body::ResponseBody;
 use crate::client::connections::ActiveRequest;
 use crate::client::headers::{ANSWERED_BY, FAILED_HEADER, FAILED_ONCE};
@@ -66,12 +67,13 @@ impl UpstreamResponse {
             }
             entry.retries += self.parse_answered_by().and_then(|[.., n]| u32::try_from(n).ok()).unwrap_or(0);
             if let Some(fault) = peer_fault(headers) {
-                let cause = if fault == Fault::Interrupted {
-                    "the instance was stopped"
-                } else {
-                    "the instance failed"
+                let cause = match fault {
+                    Fault::Interrupted => "the instance was stopped before responding",
+                    Fault::Overloaded => "the instance was too busy",
+                    Fault::Unanswered => "the instance did not respond in time",
+                    _ => "the instance failed before responding",
                 };
-                entry.error = Some(format!("{cause} before responding").into());
+                entry.error = Some(cause.into());
             }
         });
     }
@@ -101,7 +103,7 @@ impl Attempts {
         let uid = lease.pool.instance.uid;
         match instance::send(&lease, call, &worker.shared.retries).await {
             SendResult::Response(response, connection) => {
-                lease.record_response(response.status());
+                lease.record_response(call, &response);
                 let release = Some(lease.pool.instance.release);
                 return Some(UpstreamResponse {
                     response,
@@ -111,12 +113,13 @@ impl Attempts {
                     release,
                 });
             }
+            SendResult::OverLimit(fault) => return self.give_up(fault),
             SendResult::Unsent(reason) => {
                 lease.record_refused();
                 self.connect_error = reason;
             }
             SendResult::NoResponse(reason) => {
-                let fault = lease.record_no_response(call.client_error().is_some());
+                let fault = lease.record_no_response(call);
                 let must_stop = call.can_replay() && Box::pin(lease.may_crash_last_instance(fault)).await;
                 self.tried_targets.releases.extend(lease.stopping_release());
                 self.record_failure(reason, fault, call);
@@ -158,6 +161,7 @@ impl Attempts {
                 };
                 return Some(UpstreamResponse { response, connection, lease: None, node, release });
             }
+            PeerReply::Attempted(SendResult::OverLimit(fault)) => return self.give_up(fault),
             PeerReply::NoInstance => {}
             PeerReply::Attempted(SendResult::Unsent(reason)) => self.connect_error = reason,
             PeerReply::Attempted(SendResult::NoResponse(reason)) => {
@@ -167,6 +171,11 @@ impl Attempts {
         worker.shared.retries.add(worker.index, 1);
         call.record_retry();
         self.tried_targets.peers.push((forward.link.peer.node, forward.selector));
+        None
+    }
+
+    fn give_up(&mut self, fault: Fault) -> Option<UpstreamResponse> {
+        (self.failure, self.is_final) = (Some((String::new(), fault)), true);
         None
     }
 
@@ -183,7 +192,7 @@ impl Attempts {
         &mut self,
         reply: LocalReply,
         host: &RequestedHost,
-        call: &Call,
+        (call, pending): (&Call, &mut PendingRequest<'_>),
         context: &RequestContext,
         active_request: ActiveRequest,
     ) -> Response<ResponseBody> {
@@ -194,7 +203,7 @@ impl Attempts {
             return context.reply(&LocalReply::Refused(refusal), host.display_name(), active_request);
         }
         let (reply, fault) = match self.failure.take() {
-            Some((reason, fault)) => (LocalReply::NoResponse(reason), fault),
+            Some((reason, fault)) => (LocalReply::for_failure(fault, reason), fault),
             None => match reply {
                 LocalReply::NoInstance(_) if !self.connect_error.is_empty() => {
                     (LocalReply::NoInstance(std::mem::take(&mut self.connect_error)), Fault::Refused)
@@ -202,9 +211,7 @@ impl Attempts {
                 reply => (reply, Fault::Shed),
             },
         };
-        if let Some(counters) = &self.counters {
-            counters.record_failure(fault);
-        }
+        pending.fail(fault);
         context.reply(&reply, host.display_name(), active_request)
     }
 

@@ -16,8 +16,10 @@ use crate::assets::body::FileBody;
 use crate::client::connections::ActiveRequest;
 use crate::client::headers::sanitize_trailers;
 use crate::client::log_entry::LogRecord;
+use crate::client::outcome::has_grpc_error;
 use crate::counters::{CounterHandle, Fault};
 use crate::http1::body::Incoming;
+use crate::upstream::event_stream::EventStream;
 use crate::upstream::instance::Lease;
 use crate::upstream::peer_client;
 use crate::upstream::pool::UpstreamConnection;
@@ -32,6 +34,7 @@ pub(crate) struct ResponseBody {
     last_byte: Option<Bytes>,
     /// Set once the upstream body has failed.
     pending_error: Option<DeferredError>,
+    events: Option<Box<EventStream>>,
 }
 
 /// Default HTTP/2 frame size. Larger chunks span several frames.
@@ -51,6 +54,7 @@ pub(crate) struct ResponseGuard {
     pub(crate) upload: Option<Rc<Upload>>,
     /// Keeps the request counted as in flight until the guard is dropped.
     pub(crate) lease: Option<Lease>,
+    /// `None` if another edge counts the request, or if it has failed already.
     pub(crate) counters: Option<Rc<CounterHandle>>,
     pub(crate) active_request: Option<ActiveRequest>,
 }
@@ -75,6 +79,11 @@ impl ResponseGuard {
             }
         }
         drop(lease);
+    }
+
+    fn record_call_error(&self, trailers: &http::HeaderMap) {
+        self.lease.iter().for_each(|lease| lease.record_call_error(trailers, None));
+        self.counters.iter().for_each(|counters| counters.record_fault(Fault::Application));
     }
 
     /// Records an interrupted response and returns its cause.
@@ -103,7 +112,7 @@ impl ResponseGuard {
 
 impl ResponseBody {
     fn new(kind: BodyKind, guard: ResponseGuard) -> Self {
-        Self { kind, guard: Some(guard), record: None, last_byte: None, pending_error: None }
+        Self { kind, guard: Some(guard), record: None, last_byte: None, pending_error: None, events: None }
     }
 
     pub(crate) fn text(text: Bytes, active_request: Option<ActiveRequest>) -> Self {
@@ -114,8 +123,10 @@ impl ResponseBody {
         Self::new(BodyKind::File(Box::new(file)), ResponseGuard::without_upstream(Some(active_request)))
     }
 
-    pub(crate) fn stream(incoming: Incoming, guard: ResponseGuard) -> Self {
-        Self::new(BodyKind::Stream(incoming), guard)
+    pub(crate) fn stream(incoming: Incoming, guard: ResponseGuard, events: Option<Box<EventStream>>) -> Self {
+        let mut body = Self::new(BodyKind::Stream(incoming), guard);
+        body.events = events;
+        body
     }
 
     /// Drops the content. The request stays in progress until the empty body is sent.
@@ -171,6 +182,16 @@ impl ResponseBody {
         self.pending_error = Some(DeferredError::new(error, active_request));
     }
 
+    /// Closes the connection to the instance, and ends the response as if it were complete.
+    fn end_event_stream(&mut self) {
+        if let Some(lease) = self.guard.as_ref().and_then(|guard| guard.lease.as_ref()) {
+            lease.pool.instance.meter.record_socket_closed(lease.pool.worker);
+        }
+        let record = self.record.take();
+        self.clear();
+        self.record = record;
+    }
+
     fn finish(&mut self) {
         if let Some(record) = self.record.take() {
             record.mark_complete();
@@ -196,6 +217,9 @@ impl Body for ResponseBody {
         if let Some(pending_error) = &mut this.pending_error {
             return pending_error.poll(cx).map(|error| error.map(Err));
         }
+        if this.events.as_mut().is_some_and(|events| events.should_end(cx)) {
+            this.end_event_stream();
+        }
         match &mut this.kind {
             BodyKind::Text(text) if text.is_empty() => Poll::Ready(None),
             BodyKind::Text(text) => {
@@ -213,6 +237,12 @@ impl Body for ResponseBody {
                 Some(Ok(mut frame)) => {
                     if let Some(trailers) = frame.trailers_mut() {
                         sanitize_trailers(trailers);
+                        if let Some(guard) = this.guard.as_ref().filter(|_| has_grpc_error(trailers)) {
+                            guard.record_call_error(trailers);
+                        }
+                    }
+                    if let Some((events, data)) = this.events.as_mut().zip(frame.data_mut()) {
+                        events.pass(data);
                     }
                     let is_last = frame.is_trailers() || incoming.is_end_stream();
                     if let Some(data) = frame.data_ref() {

@@ -12,6 +12,7 @@ use crate::client::log_entry::LogRecord;
 use crate::counters::CounterHandle;
 use crate::http1::body::Incoming;
 use crate::upstream::call::Call;
+use crate::upstream::event_stream::EventStream;
 use crate::upstream::instance::Lease;
 use crate::upstream::pool::UpstreamConnection;
 use crate::upstream::tunnel;
@@ -70,6 +71,7 @@ pub(crate) fn deliver_response(
     if call.upload.as_ref().is_some_and(|upload| upload.is_gated()) {
         response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
     }
+    let events = lease.as_ref().and_then(|lease| EventStream::of(&call, &response, lease));
     let guard = ResponseGuard {
         connection,
         upload: call.upload,
@@ -77,7 +79,7 @@ pub(crate) fn deliver_response(
         counters,
         active_request: Some(active_request),
     };
-    Ok(response.map(|incoming| ResponseBody::stream(incoming, guard)))
+    Ok(response.map(|incoming| ResponseBody::stream(incoming, guard, events)))
 }
 
 /// Whether the request's `Upgrade` header lists `protocol`.

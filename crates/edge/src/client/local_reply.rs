@@ -14,6 +14,13 @@ use crate::client::headers::{
 use crate::client::requested_host::Refusal;
 use crate::counters::Fault;
 
+/// The faults that edges report to each other by name. Any other, and an unknown name, is a reset.
+const FAULT_NAMES: [(Fault, &str); 3] = [
+    (Fault::Interrupted, INSTANCE_STOPPED),
+    (Fault::Overloaded, "overloaded"),
+    (Fault::Unanswered, "unanswered"),
+];
+
 #[derive(Debug)]
 pub(crate) enum LocalReply {
     /// The request is malformed or unsupported.
@@ -28,6 +35,10 @@ pub(crate) enum LocalReply {
     NoInstance(String),
     /// An application may have received the request but did not respond.
     NoResponse(String),
+    /// The instance stayed at its concurrency limit; the request was not sent to it.
+    Overloaded,
+    /// The response timeout expired.
+    TimedOut,
     /// The application switched to a protocol that the client did not request.
     BadUpgrade,
     /// Redirect to this URL.
@@ -51,6 +62,15 @@ pub(crate) enum LocalReply {
 }
 
 impl LocalReply {
+    /// Returns the reply to a request that failed at an instance.
+    pub(crate) fn for_failure(fault: Fault, reason: String) -> Self {
+        match fault {
+            Fault::Overloaded => Self::Overloaded,
+            Fault::Unanswered => Self::TimedOut,
+            _ => Self::NoResponse(reason),
+        }
+    }
+
     fn status(&self) -> StatusCode {
         match self {
             LocalReply::Refused(Refusal::Connect) => StatusCode::METHOD_NOT_ALLOWED,
@@ -63,7 +83,9 @@ impl LocalReply {
             | LocalReply::NoServer
             | LocalReply::NoInstance(_)
             | LocalReply::Stopping
+            | LocalReply::Overloaded
             | LocalReply::OutOfService => StatusCode::SERVICE_UNAVAILABLE,
+            LocalReply::TimedOut => StatusCode::GATEWAY_TIMEOUT,
             LocalReply::NoRoute => StatusCode::NOT_FOUND,
             LocalReply::NoResponse(_) | LocalReply::BadUpgrade => StatusCode::BAD_GATEWAY,
             LocalReply::Redirect(_) => StatusCode::PERMANENT_REDIRECT,
@@ -93,6 +115,8 @@ impl LocalReply {
                 "the server of this node did not respond; the repository will be polled within a minute"
                     .to_owned()
             }
+            LocalReply::Overloaded => format!("{host} is too busy; try again in a moment"),
+            LocalReply::TimedOut => format!("the instance of {host} did not respond in time"),
             LocalReply::NoRoute => format!("no application is served at {host} for this path"),
             LocalReply::NoInstance(detail) if detail.is_empty() => format!("no instance of {host} is ready"),
             LocalReply::NoInstance(detail) => format!("no instance of {host} can be reached: {detail}"),
@@ -141,7 +165,7 @@ pub(crate) fn to_response(
     let headers = response.headers_mut();
     headers.insert(CONTENT_TYPE, HeaderValue::from_static("text/plain; charset=utf-8"));
     match reply {
-        LocalReply::NotReady | LocalReply::NoServer | LocalReply::NoInstance(_) => {
+        LocalReply::NotReady | LocalReply::NoServer | LocalReply::NoInstance(_) | LocalReply::Overloaded => {
             headers.insert(RETRY_AFTER, HeaderValue::from_static("1"));
         }
         // After a malformed request, the rest of the connection's data cannot be trusted.
@@ -163,6 +187,7 @@ pub(crate) fn to_response(
         LocalReply::NoRoute
         | LocalReply::NoResponse(_)
         | LocalReply::BadUpgrade
+        | LocalReply::TimedOut
         | LocalReply::UpgradeUnsupported
         | LocalReply::Misdirected
         | LocalReply::Forbidden
@@ -199,9 +224,8 @@ pub(crate) fn retryable_failure_response(
 /// Returns the fault that a peer edge reported, or `None` if the response came from an application.
 pub(crate) fn peer_fault(headers: &HeaderMap) -> Option<Fault> {
     let failed_header = headers.get(FAILED_HEADER)?;
-    let was_stopped = failed_header == INSTANCE_STOPPED
-        || headers.get(FAILURE_CAUSE).is_some_and(|cause| cause == INSTANCE_STOPPED);
-    Some(if was_stopped { Fault::Interrupted } else { Fault::Reset })
+    let cause = headers.get(FAILURE_CAUSE).unwrap_or(failed_header);
+    Some(FAULT_NAMES.iter().find(|(_, name)| cause == name).map_or(Fault::Reset, |(fault, _)| *fault))
 }
 
 /// Tells a peer edge that an application may have received the request but will not respond.
@@ -213,7 +237,7 @@ pub(crate) fn final_failure_response(
     active_request: ActiveRequest,
 ) -> Response<ResponseBody> {
     let mut response = to_response(reply, host, id, active_request);
-    let value = if fault == Fault::Interrupted { INSTANCE_STOPPED } else { "1" };
+    let value = FAULT_NAMES.iter().find(|(named, _)| *named == fault).map_or("1", |(_, name)| *name);
     response.headers_mut().insert(FAILED_HEADER, HeaderValue::from_static(value));
     response
 }

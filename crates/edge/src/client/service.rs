@@ -10,12 +10,14 @@ use std::rc::Rc;
 
 use http::header::{CONNECTION, HeaderValue};
 use http::uri::PathAndQuery;
-use http::{Request, Response, StatusCode, Uri, Version};
+use http::{Request, Response, Uri, Version};
 
 use super::attempts::{Attempts, UpstreamResponse};
 use super::half_close::WatchedBody;
-use super::local_reply::{LocalReply, peer_fault};
+use super::local_reply::LocalReply;
+use super::outcome::PendingRequest;
 use super::response_rules::ResponseRules;
+use super::upload_buffer;
 use crate::assets::miss::{self, AssetMiss, Recovery};
 use crate::assets::response;
 use crate::client::body::ResponseBody;
@@ -128,11 +130,27 @@ async fn respond(
     mut request: Request<Incoming>,
 ) -> Response<ResponseBody> {
     let upgrade = request.extensions_mut().remove::<hyper::upgrade::OnUpgrade>();
-    let (parts, incoming) = request.into_parts();
+    let (parts, mut incoming) = request.into_parts();
     let mut headers = parts.headers;
-    let options = sanitize_request(&mut headers, client);
+    let mut options = sanitize_request(&mut headers, client);
     insert_forwarding_headers(&mut headers, client, &host.header, &context.id);
     let (hostname, path) = (host.name(), parts.uri.path());
+    let buffers_uploads = |route: &Route| {
+        route.maintenance.is_none() && route.options.as_ref().is_some_and(|o| o.buffer_uploads)
+    };
+    if upload_buffer::is_suitable(&incoming)
+        && worker.with_route(hostname, path, buffers_uploads) == Some(true)
+        && !is_grpc(&headers)
+    {
+        let read = upload_buffer::read(incoming, &worker.shared.upload_space, worker.limits.body_timeout);
+        incoming = match Box::pin(read).await {
+            Ok(body) => body,
+            Err(refusal) => {
+                return context.reply(&LocalReply::Refused(refusal), host.display_name(), active_request);
+            }
+        };
+        options.expects_continue = false;
+    }
     let apply_route = |route: &Route| {
         let withheld_from = route.access.withhold_password(requester, &mut headers);
         let new_uri = admission::rewrite_uri(route, requester, &parts.uri, &mut headers);
@@ -156,21 +174,35 @@ async fn respond(
     let mut attempts = Attempts::default();
     let hedge = Hedge { worker, requester, route: (hostname, path) };
     let upload = call.upload.clone();
+    let mut pending = PendingRequest::new(&worker.ticks, path, upload.as_deref());
     let local_response = loop {
         let upstream = match worker.choose(hostname, path, (&call, requester), &mut attempts.tried_targets) {
             RouteDecision::Denied(denial) => {
                 break context.reply(&denial.into(), host.display_name(), active_request);
             }
             RouteDecision::NotReady => {
-                break attempts.failure_response(LocalReply::NotReady, host, &call, context, active_request);
+                break attempts.failure_response(
+                    LocalReply::NotReady,
+                    host,
+                    (&call, &mut pending),
+                    context,
+                    active_request,
+                );
             }
             RouteDecision::NoRoute => {
-                break attempts.failure_response(LocalReply::NoRoute, host, &call, context, active_request);
+                break attempts.failure_response(
+                    LocalReply::NoRoute,
+                    host,
+                    (&call, &mut pending),
+                    context,
+                    active_request,
+                );
             }
             RouteDecision::Maintenance(settings) => {
                 break maintenance::response(&settings, &call.headers, active_request);
             }
             RouteDecision::Unavailable(counters) => {
+                pending.accept(&counters);
                 let should_retry = attempts.failure.is_none()
                     && Box::pin(attempts.waiter.wait(worker, &counters, (hostname, path))).await;
                 attempts.counters = Some(counters);
@@ -183,20 +215,23 @@ async fn respond(
                 break attempts.failure_response(
                     LocalReply::NoInstance(String::new()),
                     host,
-                    &call,
+                    (&call, &mut pending),
                     context,
                     active_request,
                 );
             }
             RouteDecision::Local(counters, lease) if lease.is_unsupported_upgrade(&call) => {
-                counters.record_response(StatusCode::NOT_IMPLEMENTED);
+                pending.accept(&counters);
+                pending.fail(Fault::Application);
                 break context.reply(&LocalReply::UpgradeUnsupported, host.display_name(), active_request);
             }
             RouteDecision::Local(counters, lease) => {
+                pending.accept(&counters);
                 attempts.counters = Some(counters);
                 hedge.try_instance(&mut attempts, lease, &call).await
             }
             RouteDecision::Remote(counters, forward) => {
+                pending.accept(&counters);
                 attempts.counters = Some(counters);
                 Box::pin(hedge.try_peer(&mut attempts, forward, &call)).await
             }
@@ -206,22 +241,16 @@ async fn respond(
                 break attempts.failure_response(
                     LocalReply::NoInstance(String::new()),
                     host,
-                    &call,
+                    (&call, &mut pending),
                     context,
                     active_request,
                 );
             }
             continue;
         };
-        let counters = attempts.counters.clone();
-        if let Some(counters) = &counters {
-            match peer_fault(upstream.response.headers()) {
-                Some(fault) => counters.record_failure(fault),
-                None => counters.record_response(upstream.response.status()),
-            }
-        }
+        let counters = pending.respond(&upstream.response);
         let instance = session.and_then(|_| upstream.instance(worker));
-        match &counters {
+        match &attempts.counters {
             Some(counters) if miss::is_file_missing(&call, &upstream.response) => {
                 let miss = AssetMiss { worker, counters, requester, route: (hostname, path) };
                 upstream = match Box::pin(miss.recover(&mut call, upstream)).await {
@@ -258,5 +287,6 @@ async fn respond(
             }
         };
     };
+    drop(pending);
     discard(parts.version, upload, local_response)
 }

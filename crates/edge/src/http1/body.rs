@@ -10,6 +10,7 @@ use http_body::{Body, Frame, SizeHint};
 
 use super::buffered::{BodyState, BufferedConn};
 use crate::client::half_close::WatchedBody;
+use crate::client::upload_buffer::BufferedBody;
 use crate::http1::framing::{DecodeResult, Decoder};
 use crate::upstream::upload::BodyError;
 
@@ -18,6 +19,7 @@ pub(crate) enum Incoming {
     Hyper(hyper::body::Incoming),
     FastPath(BodyReader),
     Watched(Box<WatchedBody>),
+    Buffered(Box<BufferedBody>),
 }
 
 impl From<hyper::body::Incoming> for Incoming {
@@ -40,6 +42,7 @@ impl Body for Incoming {
             }
             Self::FastPath(reader) => reader.poll(cx).map(Result::transpose),
             Self::Watched(watched) => watched.poll(cx),
+            Self::Buffered(body) => body.poll(cx),
         }
     }
 
@@ -48,6 +51,7 @@ impl Body for Incoming {
             Self::Hyper(incoming) => incoming.is_end_stream(),
             Self::FastPath(reader) => reader.decoder.is_done(),
             Self::Watched(watched) => watched.body.is_end_stream(),
+            Self::Buffered(body) => body.is_end_stream(),
         }
     }
 
@@ -58,6 +62,7 @@ impl Body for Incoming {
                 reader.decoder.exact_length().map_or_else(SizeHint::default, SizeHint::with_exact)
             }
             Self::Watched(watched) => watched.body.size_hint(),
+            Self::Buffered(body) => body.size_hint(),
         }
     }
 }

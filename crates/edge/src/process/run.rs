@@ -26,6 +26,7 @@ use crate::client::certificates::{Keyring, KeyringBuilder};
 use crate::client::connection_limit::ConnectionLimiter;
 use crate::client::connections::{self, TICK};
 use crate::client::listeners::{IDLE_USER_TIMEOUT, Sockets, bind, bind_https};
+use crate::client::upload_buffer::UploadSpace;
 use crate::client::{access_log, tls};
 use crate::counters::ShardedCounter;
 use crate::names::relay;
@@ -87,6 +88,7 @@ pub fn run(config: EdgeConfig) -> Result<(), EdgeError> {
         trusted_proxies,
         proxy_protocol_networks,
         log,
+        upload_space: Arc::new(UploadSpace::new(data_dir.clone())),
         webhook_limiter: Arc::default(),
         webhook_socket: EdgeConfig::webhook_socket_path(&data_dir),
     });

@@ -48,7 +48,7 @@ impl TrafficTally {
         release: ReleaseId,
     ) -> Arc<ReleaseMeter> {
         let worker_count = self.worker_count;
-        let Counters { activity, release_meters, .. } = self.counters(environment);
+        let Counters { activity, release_meters, meter: environment_meter } = self.counters(environment);
         if let Some(meter) = release_meters.get(&release) {
             return Arc::clone(meter);
         }
@@ -59,11 +59,11 @@ impl TrafficTally {
             release_meters.remove(&old_release);
         }
         activity.mark_changed();
-        Arc::clone(
-            release_meters
-                .entry(release)
-                .or_insert(Arc::new(ReleaseMeter::new(worker_count, Arc::clone(activity)))),
-        )
+        Arc::clone(release_meters.entry(release).or_insert(Arc::new(ReleaseMeter::new(
+            worker_count,
+            Arc::clone(activity),
+            environment_meter.patience.for_release(),
+        ))))
     }
 
     fn counters(&mut self, environment: EnvironmentId) -> &mut Counters {

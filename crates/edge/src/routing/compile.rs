@@ -23,6 +23,7 @@ use crate::routing::table::{
     Backend, CompiledTable, DownMarker, Instance, LocalInstance, Peer, PendingForwards, Route, TableUpdate,
     Uptime, Withdrawal,
 };
+use crate::upstream::limiter::Limiter;
 use crate::upstream::websocket::CloseScheduler;
 
 type BackendKey = (EnvironmentId, ReleaseId, NodeId);
@@ -154,14 +155,15 @@ impl Compiler {
         counts
     }
 
-    /// Returns the instances that have pending requests but have not responded for a while.
+    /// Samples the instances, and returns those that have pending requests but have not responded for a while.
     pub(crate) fn stalled_instances(&self) -> BTreeSet<InstanceId> {
         let now = self.uptime.now();
-        let instances = self.instances.values().map(|tracked| &tracked.instance);
-        instances
-            .filter(|instance| instance.stall_detector.is_stalled(now))
-            .map(|instance| instance.id)
-            .collect()
+        let mut stalled = BTreeSet::new();
+        for TrackedInstance { instance, .. } in self.instances.values() {
+            stalled.extend(instance.stall_detector.is_stalled(now).then_some(instance.id));
+            instance.stall_detector.count_backlog(now, &instance.meter);
+        }
+        stalled
     }
 
     /// Returns the in-flight counts by release, for all tracked instances.
@@ -242,6 +244,7 @@ impl Compiler {
                 meter,
                 withdrawn: AtomicBool::new(target.draining),
                 stall_detector: StallDetector::new(self.worker_count),
+                limiter: Limiter::new(target.limits),
                 close_scheduler: CloseScheduler::default(),
                 down_marker: DownMarker::new(self.uptime),
                 outlier,

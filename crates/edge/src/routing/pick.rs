@@ -203,6 +203,9 @@ pub(crate) fn pick_for_peer<'t>(
 /// node, its instances fill up first, and further requests are distributed by weight until the other nodes
 /// are equally busy. If clients connect to all nodes, each edge underestimates the others' load, so under
 /// heavy load nodes are picked by weight alone.
+///
+/// A request that falls to the local node leaves it if another node would be idler even if every edge sent it as
+/// many requests as this one.
 fn pick_by_weight<'t>(
     table: &'t CompiledTable,
     route: &'t Route,
@@ -254,10 +257,20 @@ fn pick_by_weight<'t>(
     }
     let release = Some(backend.release);
     if backend.node == table.node {
-        return pick_instance(route, release, exclusions, worker, tier).map(Pick::Local);
-    }
-    let peer = table.peers.get(&backend.node)?;
-    if tier == Tier::Preferred
+        let instance = pick_instance(route, release, exclusions, worker, tier)?;
+        let others = release_backends(backend.release).filter(|c| c.node != table.node);
+        let is_much_idler = |other: &&Backend| {
+            let waiting = instance.stall_detector.pending_requests();
+            waiting > (forwarded_load(other) + 1) * (table.peers.len() as u64 + 1)
+                && tier == Tier::Preferred
+                && is_healthy(other)
+                && !instance.outlier.is_probing()
+        };
+        match others.filter(is_much_idler).min_by_key(|other| forwarded_load(other)) {
+            Some(other) => backend = other,
+            None => return Some(Pick::Local(instance)),
+        }
+    } else if tier == Tier::Preferred
         && release_backends(backend.release).any(|c| c.node == table.node && is_healthy(c))
         && let Some(instance) = pick_instance(route, release, exclusions, worker, tier)
         // A request that was chosen to probe an ejected instance must go to that instance.
@@ -266,7 +279,13 @@ fn pick_by_weight<'t>(
     {
         return Some(Pick::Local(instance));
     }
+    let peer = table.peers.get(&backend.node)?;
     Some(Pick::Remote(peer, Selector::Release(backend.release), Some(&backend.pending_forwards)))
+}
+
+/// Returns how many requests from this edge are waiting at each instance of a remote backend.
+fn forwarded_load(backend: &Backend) -> u64 {
+    backend.pending_forwards.0.sum() / backend.instance_count
 }
 
 /// Scales `cursor` to the total weight and returns the backend whose range contains it.

@@ -4,8 +4,9 @@
 //! which then runs a health check.
 
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
 
-use crate::counters::ShardedCounter;
+use crate::counters::{ReleaseMeter, ShardedCounter};
 
 /// An instance counts as stalled once requests have waited this many milliseconds without any response.
 const STALL_THRESHOLD_MS: u64 = 600;
@@ -16,9 +17,12 @@ pub(crate) struct StallDetector {
     pending_requests: ShardedCounter,
     response_count: ShardedCounter,
     /// The response count at the last sample, and the time since which requests have been pending without a
-    /// new response. Only `is_stalled` uses these two fields.
+    /// new response. Only `is_stalled` writes these two fields.
     last_response_count: AtomicU64,
     pending_since: AtomicU64,
+    /// The most pending requests since the silence became excessive. Only further ones count as stalled.
+    peak_backlog: AtomicU64,
+    excused_until: AtomicU64,
 }
 
 impl StallDetector {
@@ -30,6 +34,8 @@ impl StallDetector {
             response_count,
             last_response_count: AtomicU64::new(0),
             pending_since: AtomicU64::new(u64::MAX),
+            peak_backlog: AtomicU64::new(0),
+            excused_until: AtomicU64::new(0),
         }
     }
 
@@ -44,6 +50,30 @@ impl StallDetector {
     /// Records that a request is no longer pending, whatever its outcome.
     pub(crate) fn finish_request(&self, worker: usize) {
         self.pending_requests.decrement(worker);
+    }
+
+    pub(crate) fn pending_requests(&self) -> u64 {
+        self.pending_requests.sum()
+    }
+
+    /// Returns for how long requests have been pending without any response, as of the last sample.
+    pub(crate) fn silence(&self, now: u64) -> Duration {
+        let since =
+            self.pending_since.load(Ordering::Relaxed).max(self.excused_until.load(Ordering::Relaxed));
+        Duration::from_millis(now.saturating_sub(since))
+    }
+
+    pub(crate) fn excuse_silence(&self, now: u64) {
+        self.excused_until.store(now, Ordering::Relaxed);
+    }
+
+    /// Counts the requests that pile up in a long silence, because a browser waits for minutes before it gives up.
+    pub(crate) fn count_backlog(&self, now: u64, meter: &ReleaseMeter) {
+        let pending = self.pending_requests();
+        if !meter.patience.is_silence_excessive(self.silence(now)) {
+            return self.peak_backlog.store(pending, Ordering::Relaxed);
+        }
+        meter.record_stalled(pending.saturating_sub(self.peak_backlog.fetch_max(pending, Ordering::Relaxed)));
     }
 
     /// Samples the counters and returns whether the instance is stalled. `now` is in milliseconds.

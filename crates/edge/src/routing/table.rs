@@ -27,6 +27,7 @@ use crate::routing::hosts::HostIndex;
 use crate::routing::outlier::{Failure, OutlierState};
 use crate::routing::reach::{Liveness, Reachability};
 use crate::routing::stall::StallDetector;
+use crate::upstream::limiter::Limiter;
 use crate::upstream::websocket::CloseScheduler;
 
 /// After a target refuses a connection, it is skipped for this long if other targets are available.
@@ -109,6 +110,7 @@ pub(crate) struct Instance {
     /// edge reports to the server as soon as the last request finishes.
     pub(crate) withdrawn: AtomicBool,
     pub(crate) stall_detector: StallDetector,
+    pub(crate) limiter: Option<Limiter>,
     pub(crate) close_scheduler: CloseScheduler,
     pub(crate) down_marker: DownMarker,
     pub(crate) outlier: OutlierState,

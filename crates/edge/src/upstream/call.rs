@@ -2,8 +2,10 @@
 
 use std::borrow::Cow;
 use std::cell::Cell;
+use std::net::IpAddr;
 use std::rc::Rc;
 use std::sync::Arc;
+use std::time::Duration;
 
 use http::header::{AUTHORIZATION, CONTENT_LENGTH, HOST, HeaderMap, HeaderValue, TRANSFER_ENCODING};
 use http::uri::{Authority, PathAndQuery, Scheme};
@@ -21,6 +23,7 @@ use crate::http1::body::Incoming;
 use crate::routing::access::PASSED_RULES;
 use crate::routing::affinity;
 use crate::routing::pick::Selector;
+use crate::upstream::forwarded_headers::REAL_IP;
 use crate::upstream::upload::{ContinueGate, RequestBody, Upload};
 use crate::worker::Forward;
 
@@ -114,6 +117,15 @@ impl Call {
     pub(crate) fn client_error(&self) -> Option<Refusal> {
         let upload = self.upload.as_ref().filter(|upload| upload.has_failed())?;
         Some(if upload.has_timed_out() { Refusal::BodyTimeout } else { Refusal::BadBody })
+    }
+
+    /// See [`Upload::time_since_sent`].
+    pub(crate) fn time_since_sent(&self, age: Duration) -> Duration {
+        self.upload.as_ref().map_or(age, |upload| upload.time_since_sent(age))
+    }
+
+    pub(crate) fn client_address(&self) -> Option<IpAddr> {
+        self.headers.get(REAL_IP)?.to_str().ok()?.parse().ok()
     }
 
     pub(crate) fn mark_replayed(&self) {

@@ -1,20 +1,28 @@
 //! Sends requests to local instances.
 
 use std::cell::Cell;
+use std::convert::Infallible;
 use std::fmt;
+use std::net::IpAddr;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
+use http::header::{CONTENT_TYPE, HeaderMap};
 use http::{Response, StatusCode};
 use temps_core::model::ReleaseId;
 use temps_core::routing::table::Protocol;
+use tokio::sync::OwnedSemaphorePermit;
 use tracing::{debug, info};
 
+use crate::client::outcome;
 use crate::counters::{Fault, ReleaseMeter, ShardedCounter};
 use crate::http1::body::Incoming;
 use crate::http1::exchange::SendError;
+use crate::patience::LONG_WAIT;
 use crate::routing::outlier::Failure;
 use crate::upstream::call::Call;
+use crate::upstream::event_stream::{is_event_stream, is_subscription};
+use crate::upstream::limiter::Limiter;
 use crate::upstream::multiplex::{self, Stream};
 use crate::upstream::pool::{INSTANCE_EXITED, Pool, UpstreamConnection};
 
@@ -34,6 +42,8 @@ pub(crate) struct Lease {
     is_recorded: Cell<bool>,
     /// The request's stream, if it uses a multiplexed connection.
     stream: Cell<Option<Stream>>,
+    /// The slot under the concurrency limit, if there is one.
+    slot: Cell<Option<OwnedSemaphorePermit>>,
 }
 
 impl Lease {
@@ -47,6 +57,7 @@ impl Lease {
             started_at: Instant::now(),
             is_recorded: Cell::new(false),
             stream: Cell::new(None),
+            slot: Cell::new(None),
         }
     }
 
@@ -61,12 +72,41 @@ impl Lease {
     }
 
     /// Records the arrival of the response head.
-    pub(crate) fn record_response(&self, status: StatusCode) {
+    pub(crate) fn record_response(&self, call: &Call, response: &Response<Incoming>) {
+        let (status, waited) = (response.status(), self.waited(call));
+        if status.is_success() && outcome::is_error(response) {
+            self.record_call_error(response.headers(), call.client_address());
+        } else if waited >= LONG_WAIT && status < StatusCode::BAD_REQUEST {
+            self.meter().patience.record_slow_success(call.path_only(), waited);
+        }
         self.is_recorded.set(true);
         self.pool.instance.stall_detector.record_response(self.pool.worker);
         self.end_head_wait();
-        self.meter().record_response(self.pool.worker, status, self.started_at.elapsed());
+        self.meter().record_response(self.pool.worker, status, waited);
         self.pool.instance.record_status(status);
+    }
+
+    /// Records the gRPC error in a response's headers or trailers.
+    pub(crate) fn record_call_error(&self, fields: &HeaderMap, client: Option<IpAddr>) {
+        if !outcome::is_provokable(fields) || self.meter().patience.may_count(client) {
+            self.meter().record_call_error(self.pool.worker);
+        }
+    }
+
+    /// Records that nobody waits for the response any longer.
+    #[cold]
+    fn record_abandoned(&self, call: &Call, is_overdue: impl FnOnce(Duration) -> bool) {
+        let waited = self.waited(call);
+        self.is_recorded.set(true);
+        self.meter().record_aborted(self.pool.worker, waited);
+        if is_overdue(waited) && self.meter().patience.may_count(call.client_address()) {
+            self.meter().record_unanswered(self.pool.worker);
+        }
+    }
+
+    /// Returns for how long the instance has owed a response. A slow upload is not its fault.
+    fn waited(&self, call: &Call) -> Duration {
+        call.time_since_sent(self.started_at.elapsed())
     }
 
     /// Records that the instance refused the connection.
@@ -77,8 +117,9 @@ impl Lease {
 
     /// Records that the connection failed before the response. The failure does not count against the
     /// instance if the instance was removed from routing or the client aborted first.
-    pub(crate) fn record_no_response(&self, is_client_fault: bool) -> Fault {
-        if is_client_fault {
+    pub(crate) fn record_no_response(&self, call: &Call) -> Fault {
+        if call.client_error().is_some() {
+            self.record_abandoned(call, |_| false);
             return Fault::Reset;
         }
         self.is_recorded.set(true);
@@ -165,11 +206,87 @@ pub(crate) enum SendResult {
     Unsent(String),
     /// An application may have received the request, but no response will come.
     NoResponse(String),
+    /// The request reached one of the instance's limits. Another attempt would only add to the load.
+    OverLimit(Fault),
+}
+
+/// Records a request that is dropped while it waits for its response.
+struct AbandonGuard<'a>(&'a Lease, &'a Call);
+
+impl Drop for AbandonGuard<'_> {
+    fn drop(&mut self) {
+        let Self(lease, call) = *self;
+        // Some event streams send their head only with their first event.
+        lease.record_abandoned(call, |waited| {
+            !is_subscription(call) && lease.meter().patience.is_exceeded(call.path_only(), waited)
+        });
+    }
+}
+
+pub(crate) async fn send(lease: &Lease, call: &Call, retries: &ShardedCounter) -> SendResult {
+    let guard = AbandonGuard(lease, call);
+    let result = match &lease.pool.instance.limiter {
+        Some(limiter) => Box::pin(send_within_limits(lease, call, retries, limiter)).await,
+        None => send_now(lease, call, retries).await,
+    };
+    std::mem::forget(guard);
+    result
+}
+
+async fn send_within_limits(
+    lease: &Lease,
+    call: &Call,
+    retries: &ShardedCounter,
+    limiter: &Limiter,
+) -> SendResult {
+    let instance = &lease.pool.instance;
+    let Some(slot) = limiter.acquire().await else {
+        // A burst says nothing about a release, as long as its queue moves.
+        lease.is_recorded.set(true);
+        if instance
+            .meter
+            .patience
+            .is_silence_excessive(instance.stall_detector.silence(instance.uptime.now()))
+        {
+            instance.meter.record_stalled(1);
+        }
+        return SendResult::OverLimit(Fault::Overloaded);
+    };
+    tokio::select! {
+        biased;
+        result = send_now(lease, call, retries) => {
+            // WebSockets and event streams never end, so they would use up the slots.
+            let is_endless = matches!(&result, SendResult::Response(response, _) if is_endless(response));
+            lease.slot.set(Some(slot).filter(|_| !is_endless));
+            result
+        }
+        never = excuse_slow_upload(lease, call), if call.upload.is_some() => match never {},
+        () = limiter.response_deadline(call) => {
+            lease.record_abandoned(call, |_| true);
+            SendResult::OverLimit(Fault::Unanswered)
+        }
+    }
+}
+
+/// An instance whose slots are taken by slow uploads responds to nothing, through no fault of its release.
+async fn excuse_slow_upload(lease: &Lease, call: &Call) -> Infallible {
+    let instance = &lease.pool.instance;
+    loop {
+        tokio::time::sleep(LONG_WAIT).await;
+        if lease.waited(call) < LONG_WAIT {
+            instance.stall_detector.excuse_silence(instance.uptime.now());
+        }
+    }
+}
+
+fn is_endless(response: &Response<Incoming>) -> bool {
+    response.status() == StatusCode::SWITCHING_PROTOCOLS
+        || response.headers().get(CONTENT_TYPE).is_some_and(is_event_stream)
 }
 
 /// Sends a request to an instance. If a pooled connection fails and the request is replayable, retries once
 /// on a new connection. If that connection cannot be opened, the request may have crashed the instance.
-pub(crate) async fn send(lease: &Lease, call: &Call, retries: &ShardedCounter) -> SendResult {
+async fn send_now(lease: &Lease, call: &Call, retries: &ShardedCounter) -> SendResult {
     let pool = &lease.pool;
     call.begin_attempt(pool.instance.release);
     if pool.instance.protocol == Protocol::Http2 {

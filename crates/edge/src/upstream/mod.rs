@@ -1,9 +1,11 @@
 //! The upstream side of the proxy: connections and requests to applications and peer edges.
 
 pub(crate) mod call;
+pub(crate) mod event_stream;
 pub(crate) mod forwarded_headers;
 pub(crate) mod instance;
 pub(crate) mod last_read;
+pub(crate) mod limiter;
 pub(crate) mod multiplex;
 pub(crate) mod observed;
 pub(crate) mod peer_client;

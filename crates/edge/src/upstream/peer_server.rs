@@ -34,6 +34,7 @@ use crate::client::local_reply::{
 };
 use crate::client::request_id::REQUEST_ID;
 use crate::client::socket::Socket;
+use crate::client::unread_body::discard;
 use crate::counters::Fault;
 use crate::names::relay;
 use crate::routing::access::{ForwardedAccess, PASSED_RULES, Requester};
@@ -171,7 +172,7 @@ async fn handle_request(
         exclusions.instances.push(lease.pool.instance.uid);
         match instance::send(&lease, &call, &worker.shared.retries).await {
             SendResult::Response(response, connection) => {
-                lease.record_response(response.status());
+                lease.record_response(&call, &response);
                 let report = is_logged.then(|| answered_by_value(&lease, &call));
                 let delivery = Delivery {
                     response,
@@ -196,9 +197,14 @@ async fn handle_request(
                 }
                 break client_response;
             }
+            SendResult::OverLimit(fault) => {
+                let reply = LocalReply::for_failure(fault, String::new());
+                let response = final_failure_response(&reply, fault, &host_name, id.as_ref(), active_request);
+                break discard(version, call.upload, response);
+            }
             SendResult::Unsent(_) => lease.record_refused(),
             SendResult::NoResponse(reason) => {
-                let fault = lease.record_no_response(call.client_error().is_some());
+                let fault = lease.record_no_response(&call);
                 if !call.can_replay() || Box::pin(lease.may_crash_last_instance(fault)).await {
                     break final_failure_response(
                         &LocalReply::NoResponse(reason),

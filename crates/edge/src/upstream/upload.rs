@@ -1,6 +1,6 @@
 //! Streams a client's request body to an application.
 //!
-//! The body is never buffered in full. When it is forwarded to a peer edge, its first bytes are kept for
+//! When the body is forwarded to a peer edge, its first bytes are kept for
 //! replay, because the peer may reply that it has no instance. The peer sends that reply before reading the
 //! body, so at most one initial flow-control window has been sent by then. If more can be sent, the peer has
 //! accepted the request.
@@ -94,6 +94,9 @@ pub(crate) struct Upload {
     reader_id: Cell<u64>,
     has_started: Cell<bool>,
     is_complete: Cell<bool>,
+    /// When the client last sent data that the edge had been waiting for.
+    last_wait_end: Cell<Option<Instant>>,
+    awaits_client: Cell<bool>,
     has_failed: Cell<bool>,
     /// Number of bytes read, if counting was requested.
     bytes_received: OnceCell<Rc<Cell<u64>>>,
@@ -122,6 +125,8 @@ impl Upload {
             reader_id: Cell::new(0),
             has_started: Cell::new(false),
             is_complete: Cell::new(false),
+            last_wait_end: Cell::new(None),
+            awaits_client: Cell::new(false),
             has_failed: Cell::new(false),
             bytes_received: OnceCell::new(),
             read_timeout: Cell::new(None),
@@ -156,6 +161,14 @@ impl Upload {
 
     pub(crate) fn is_complete(&self) -> bool {
         self.is_complete.get()
+    }
+
+    /// Returns the part of a request's `age` since the edge last had to wait for its client.
+    pub(crate) fn time_since_sent(&self, age: Duration) -> Duration {
+        if self.awaits_client.get() || self.has_failed() {
+            return Duration::ZERO;
+        }
+        self.last_wait_end.get().map_or(age, |at| at.elapsed().min(age))
     }
 
     /// Returns whether reading from the client failed.
@@ -249,6 +262,7 @@ impl Upload {
         let result = Pin::new(&mut *body).poll_frame(cx);
         let Poll::Ready(frame) = result else {
             *waker = Some(cx.waker().clone());
+            self.awaits_client.set(true);
             if let Some(timeout) = self.read_timeout.get() {
                 ready!(poll_timeout(waiting_since, timer, timeout, cx));
                 self.has_failed.set(true);
@@ -258,6 +272,9 @@ impl Upload {
             return Poll::Pending;
         };
         *waiting_since = None;
+        if self.awaits_client.replace(false) {
+            self.last_wait_end.set(Some(Instant::now()));
+        }
         match frame {
             Some(Ok(mut frame)) => {
                 if let Some(trailers) = frame.trailers_mut() {
@@ -312,7 +329,7 @@ fn poll_timeout(
     timer.as_mut().poll(cx)
 }
 
-async fn next_frame(incoming: &mut Incoming) -> Option<Result<Frame<Bytes>, BodyError>> {
+pub(crate) async fn next_frame(incoming: &mut Incoming) -> Option<Result<Frame<Bytes>, BodyError>> {
     std::future::poll_fn(|cx| Pin::new(&mut *incoming).poll_frame(cx)).await
 }
 

@@ -24,8 +24,9 @@ const OPCODE_CLOSE: u8 = 8;
 
 /// A WebSocket stays open at least this long, so that short-lived ones can finish on their own.
 const MIN_SOCKET_LIFETIME: Duration = Duration::from_secs(5);
+const YOUNG_STREAM_SPREAD: Duration = Duration::from_millis(1_500);
 
-/// Decides when each WebSocket of one instance is closed.
+/// Decides when each WebSocket and event stream of one instance is closed.
 #[derive(Debug, Default)]
 pub(crate) struct CloseScheduler {
     drain_schedule: SetOnce<(Instant, CloseSchedule)>,
@@ -44,11 +45,29 @@ impl CloseScheduler {
         let opened_at = Instant::now();
         let (start, CloseSchedule { close_period, deadline }) = *self.drain_schedule.wait().await;
         let [spread, latest] = [close_period, deadline].map(Duration::from_millis);
-        let point = self.socket_count.fetch_add(1, Ordering::Relaxed).wrapping_mul(GOLDEN_RATIO_STEP);
-        let offset = spread / 0x1_0000 * u32::try_from(point >> 48).unwrap_or_default();
+        let offset = self.next_offset(spread);
         let min_delay = MIN_SOCKET_LIFETIME.saturating_sub(start.saturating_duration_since(opened_at));
         tokio::time::sleep((spread - offset).max(min_delay).min(latest).saturating_sub(start.elapsed()))
             .await;
+    }
+
+    /// The same for an event stream. A young one may be a response that ends by itself, so it gets nearly as much time
+    /// from its start as the drain timeout gives any other response.
+    pub(crate) async fn wait_until_stream_due(&self) {
+        let opened_at = Instant::now();
+        let (start, CloseSchedule { close_period, deadline }) = *self.drain_schedule.wait().await;
+        let [period, latest] = [close_period, deadline].map(Duration::from_millis);
+        let age = start.saturating_duration_since(opened_at);
+        // Young streams may have held up an earlier round of the rollout.
+        let spread = if age < latest * 2 { period.min(YOUNG_STREAM_SPREAD) } else { period };
+        tokio::time::sleep_until(start + latest.saturating_sub(age).max(spread) - self.next_offset(spread))
+            .await;
+    }
+
+    /// Returns the next of a series of times that are evenly distributed below `spread`.
+    fn next_offset(&self, spread: Duration) -> Duration {
+        let point = self.socket_count.fetch_add(1, Ordering::Relaxed).wrapping_mul(GOLDEN_RATIO_STEP);
+        spread / 0x1_0000 * u32::try_from(point >> 48).unwrap_or_default()
     }
 }
 

@@ -17,6 +17,7 @@ use crate::routing::pick::{self, Exclusions, Freshness, Pick, Selector};
 use crate::routing::sticky::Preference;
 use crate::routing::table::{CompiledTable, Route};
 use crate::upstream::call::Call;
+use crate::upstream::event_stream::is_subscription;
 use crate::upstream::instance::Lease;
 
 /// The outcome of routing a request.
@@ -191,7 +192,8 @@ fn preferred_release(
     // Prefer the release being rolled out for new WebSockets and for clients whose pinned instance was
     // removed. An old instance would soon interrupt them again. With affinity, a WebSocket must go to the
     // same instance as the client's other requests.
-    let is_long_lived = call.client.map_or(call.upgrade.is_some(), |client| client.pin.is_some());
+    let is_long_lived =
+        call.client.map_or(call.upgrade.is_some() || is_subscription(call), |client| client.pin.is_some());
     let incoming_preference =
         route.incoming_release.filter(|_| is_long_lived).map(Preference::Release).filter(is_reachable);
     incoming_preference

@@ -47,6 +47,15 @@ async fn handle_call(request: Request<RecvStream>, mut respond: SendResponse<Byt
             let response = response_builder().header("grpc-status", "7").body(()).unwrap();
             respond.send_response(response, true).unwrap();
         }
+        "/raises" => {
+            respond
+                .send_response(response_builder().header("grpc-status", "2").body(()).unwrap(), true)
+                .unwrap();
+        }
+        "/raises-later" => {
+            let mut body = respond.send_response(response_builder().body(()).unwrap(), false).unwrap();
+            body.send_trailers(status_trailers("14")).unwrap();
+        }
         "/stream" => {
             let mut body = respond.send_response(response_builder().body(()).unwrap(), false).unwrap();
             for n in 0..3 {
@@ -209,4 +218,21 @@ async fn propagates_stream_resets_in_both_directions() {
         );
     }
     assert_eq!(edges[0].release_counts(1).reset, 2);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn server_errors_count_in_headers_and_in_trailers() {
+    let app = grpc_app(&Log::default()).await;
+    let edges = start_edge_pair(&app).await;
+    for edge in &edges {
+        for path in ["/unary", "/refused", "/raises", "/raises-later"] {
+            let (response, _) = connect(edge.http).await.send_request(grpc_request(path), true).unwrap();
+            read_body_text(response.await.unwrap().body_mut()).await;
+        }
+        wait_until("two of four calls have failed", || {
+            (edge.traffic().requests, edge.traffic().errors()) == (4, 2)
+        })
+        .await;
+    }
+    wait_until("they count against the release", || edges[0].release_counts(1).errors == 4).await;
 }

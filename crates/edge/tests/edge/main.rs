@@ -23,6 +23,8 @@ mod drain_timeout;
 #[cfg(test)]
 mod ejection;
 #[cfg(test)]
+mod event_streams;
+#[cfg(test)]
 mod fatal_requests;
 #[cfg(test)]
 mod floods;
@@ -60,6 +62,10 @@ mod logins;
 mod maintenance;
 #[cfg(test)]
 mod multiplex;
+#[cfg(test)]
+mod outcomes;
+#[cfg(test)]
+mod overload;
 #[cfg(test)]
 mod proxy_protocol;
 #[cfg(test)]

@@ -1,6 +1,6 @@
 //! Reads `[processes.NAME]`: each process's command, instance count and replacement order.
 
-use temps_core::model::{Order, ProcessSpec, Protocol, RELEASE_PROCESS, SmallMap};
+use temps_core::model::{Order, ProcessSpec, Protocol, RELEASE_PROCESS, RequestLimits, SmallMap};
 use temps_core::routing::links;
 use toml::Spanned;
 
@@ -79,12 +79,47 @@ fn parse_process(process: &raw::Process, http: bool, problems: &mut Problems) ->
         protocol: parse_protocol(process, http, problems),
         check: parse_check_command(process, http, problems),
         container: container::parse_options(process, problems),
+        requests: parse_request_limits(process, http, problems),
+        replace_first: process.replace_first.as_ref().is_some_and(|value| *value.get_ref()),
     };
+    if let Some(value) = process.replace_first.as_ref().filter(|_| http && spec.replace_first) {
+        let help = "set it on the worker that must be replaced before this process";
+        problems.report_with_help(
+            value.span(),
+            "`replace_first` is for workers, and this process serves HTTP",
+            help,
+        );
+    }
     check_exclusive_instances(&spec, &process.instances, problems);
     if let (Some(value), Err(reason)) = (&process.extra_ports, links::check_extra_ports(&spec)) {
         problems.report(value.span(), reason);
     }
     spec
+}
+
+fn parse_request_limits(process: &raw::Process, http: bool, problems: &mut Problems) -> RequestLimits {
+    let raw::Process { concurrency, queue_timeout, response_timeout, buffer_uploads, .. } = process;
+    let limits = RequestLimits {
+        concurrency: concurrency.as_ref().map(|count| *count.get_ref()),
+        queue_timeout: queue_timeout.as_ref().map(|duration| duration.get_ref().0),
+        response_timeout: response_timeout.as_ref().map(|duration| duration.get_ref().0),
+        buffer_uploads: buffer_uploads.as_ref().map(|value| *value.get_ref()),
+    };
+    let spans = [
+        ("concurrency", concurrency.as_ref().map(Spanned::span)),
+        ("queue_timeout", queue_timeout.as_ref().map(Spanned::span)),
+        ("response_timeout", response_timeout.as_ref().map(Spanned::span)),
+        ("buffer_uploads", buffer_uploads.as_ref().map(Spanned::span)),
+    ];
+    for (key, span) in spans.into_iter().filter_map(|(key, span)| Some((key, span?))) {
+        if !http {
+            let message = format!("`{key}` applies to requests, and this process serves no HTTP");
+            problems.report_with_help(span, message, "remove it; a worker's own command sets its limits");
+        } else if let Some((_, problem)) = limits.problem().filter(|(invalid_key, _)| *invalid_key == key) {
+            problems.report(span, format!("`{key}` {problem}"));
+        }
+    }
+    limits
 }
 
 /// Checks that an exclusive process has only one instance.

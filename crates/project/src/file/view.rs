@@ -91,6 +91,16 @@ struct Process<'a> {
     drain_timeout: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     stop_signal: Option<&'a str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    concurrency: Option<u32>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    queue_timeout: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    response_timeout: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    buffer_uploads: Option<bool>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    replace_first: Option<bool>,
     order: &'static str,
     #[serde(skip_serializing_if = "Option::is_none")]
     protocol: Option<&'static str>,
@@ -329,6 +339,11 @@ fn process_view(p: &ProcessSpec) -> Process<'_> {
         cpus: p.cpus.map(to_cores),
         drain_timeout: p.drain_timeout.map(format),
         stop_signal: p.stop_signal.as_deref(),
+        concurrency: p.requests.concurrency,
+        queue_timeout: p.requests.queue_timeout.map(format),
+        response_timeout: p.requests.response_timeout.map(format),
+        buffer_uploads: p.requests.buffer_uploads,
+        replace_first: p.replace_first.then_some(true),
         order: match p.order {
             Order::StartFirst => "start_first",
             Order::StopFirst => "stop_first",

@@ -45,6 +45,7 @@ impl Failure {
         facts.extend(rollback_notes(detail).map(|note| ("Rollback", note.to_owned())));
         facts.push(("Now", describe_serving_release(detail, deployment, stage)));
         facts.push(("Traffic", traffic_summary(deployment).unwrap_or_default()));
+        facts.extend(deployment.caveats.iter().map(|caveat| ("Warning", caveat.clone())));
         facts.retain(|(_, value)| !value.is_empty());
         let log_source = match stage {
             Stage::Building => "the build",

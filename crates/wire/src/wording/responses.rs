@@ -37,8 +37,11 @@ pub fn last_result(instance: &Instance) -> &str {
 /// Returns the fraction of a release's requests that failed, for any reason.
 #[must_use]
 pub fn failed_share(metrics: &ReleaseMetrics) -> Ratio {
+    let unanswered = metrics.unanswered.unwrap_or_default();
     Ratio {
-        count: metrics.app_errors.saturating_add(metrics.refused).saturating_add(metrics.reset),
+        count: [metrics.app_errors, metrics.refused, metrics.reset]
+            .into_iter()
+            .fold(unanswered, u64::saturating_add),
         total: metrics.requests,
     }
 }
@@ -46,9 +49,24 @@ pub fn failed_share(metrics: &ReleaseMetrics) -> Ratio {
 /// Counts the requests that failed for any reason, including those that never reached an instance.
 #[must_use]
 pub fn total_failed(traffic: &HistoryTraffic) -> u64 {
-    [traffic.app_errors, traffic.refused, traffic.reset, traffic.cut, traffic.shed]
-        .iter()
-        .fold(0, |sum, n| sum.saturating_add(*n))
+    [
+        traffic.app_errors,
+        traffic.refused,
+        traffic.reset,
+        traffic.cut,
+        traffic.shed,
+        traffic.unanswered,
+        traffic.overloaded,
+    ]
+    .iter()
+    .fold(0, |sum, n| sum.saturating_add(*n))
+}
+
+/// Continues a list of failures with those that have occurred of the two kinds.
+#[must_use]
+pub fn describe_unanswered(unanswered: u64, overloaded: u64) -> String {
+    let kinds = [(unanswered, "unanswered"), (overloaded, "over the concurrency limit")];
+    kinds.iter().filter(|(count, _)| *count > 0).map(|(count, kind)| format!(", {count} {kind}")).collect()
 }
 
 /// Describes where an environment's domain was configured.

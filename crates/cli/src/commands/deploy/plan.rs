@@ -28,6 +28,7 @@ pub(super) fn to_json(plan: &DeploymentPreview) -> Value {
         json!({
             "name": p.name,
             "steps": p.steps.iter().map(step_json).collect::<Vec<_>>(),
+            "after": p.after,
             "nodes": p.nodes,
             "peak_instances": p.peak,
             "least_serving": p.least_serving,
@@ -54,6 +55,9 @@ pub(super) fn render(plan: &DeploymentPreview) -> String {
     }
     for process in &plan.processes {
         lines.push(format!("{}:", escape(&process.name)));
+        if !process.after.is_empty() {
+            lines.push(format!("  Order     after {}", escape(&process.after.join(" and "))));
+        }
         let steps: Vec<String> = process.steps.iter().map(render_step).collect();
         lines.push(format!("  Steps     {}", steps.join(", then ")));
         lines.push(format!("  Nodes     {}", escape(&process.nodes.join(", "))));
@@ -104,12 +108,14 @@ mod tests {
             steps: vec![step(1, 3, Some(5), 120_000), step(3, 0, None, 0)],
             nodes: vec!["n1".to_owned(), "n2".to_owned(), "n3".to_owned()],
             peak: 4,
+            after: vec!["worker".to_owned()],
             least_serving: 3,
             critical_nodes: Vec::new(),
         };
         let worker_process = ProcessPreview {
             name: "worker".to_owned(),
             critical_nodes: vec!["n1".to_owned(), "n2".to_owned()],
+            after: Vec::new(),
             ..web_process.clone()
         };
         let preview = DeploymentPreview {
@@ -123,6 +129,7 @@ mod tests {
             "\
 The deployment would be queued behind deployment #41.
 web:
+  Order     after worker
   Steps     1 new beside 3 old (5% of requests for 2m), then 3 new
   Nodes     n1, n2, n3
   Capacity  at most 4 instances at once, at least 3 serving

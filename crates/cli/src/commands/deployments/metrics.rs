@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 use temps_core::model::format_percent;
 use temps_core::text;
 use temps_wire::proto::{DeploymentMetrics, GetMetricsRequest, MetricsReceipt, ReleaseMetrics};
-use temps_wire::wording::responses::failed_share;
+use temps_wire::wording::responses::{describe_unanswered, failed_share};
 use temps_wire::wording::timings::format_stages;
 
 use crate::commands::Console;
@@ -62,6 +62,9 @@ pub(in crate::commands) fn release_json(r: &ReleaseMetrics) -> Value {
     if let Some(count) = r.client_errors {
         counts_json["client_errors"] = count.into();
     }
+    if let Some(count) = r.unanswered {
+        counts_json["unanswered"] = count.into();
+    }
     counts_json
 }
 
@@ -75,6 +78,9 @@ fn receipt_json(r: &MetricsReceipt) -> Value {
         "reset": r.reset,
         "cut": r.cut,
         "shed": r.shed,
+        "unanswered": r.unanswered,
+        "overloaded": r.overloaded,
+        "cancelled": r.cancelled,
         "platform_caused": r.platform_caused,
         "assets_recovered": r.assets_recovered,
         "assets_missed": r.assets_missed,
@@ -156,8 +162,8 @@ fn render_receipt(r: &MetricsReceipt) -> Vec<String> {
         lines.push(format!("  r{} on {}: {}", served.release, escape(&served.node), served.requests));
     }
     lines.push(format!(
-        "  failed: {} 5xx from the application, {} reset by the application, {} refused, {} cut off, {} with no instance available",
-        r.app_errors, r.reset, r.refused, r.cut, r.shed
+        "  failed: {} 5xx from the application, {} reset by the application, {} refused, {} cut off, {} with no instance available{}",
+        r.app_errors, r.reset, r.refused, r.cut, r.shed, describe_unanswered(r.unanswered, r.overloaded)
     ));
     lines.push(format!("  caused by the platform: {}", r.platform_caused));
     lines.push(format!(

@@ -1,7 +1,7 @@
 //! Formats events as timeline lines.
 
 use super::EventKind;
-use crate::model::{NodeId, Phase};
+use crate::model::{Incidents, NodeId, Phase};
 use crate::text;
 
 impl EventKind {
@@ -122,7 +122,7 @@ impl EventKind {
             EventKind::VolumeMissing { volume, node } => {
                 format!("The volume {volume} is missing on {}", node_name(*node))
             }
-            EventKind::Ended { phase, errors } => describe_end(*phase, *errors),
+            EventKind::Ended { phase, errors, incidents } => describe_end(*phase, *errors, *incidents),
             EventKind::Scaled { process, instances } => format!("Scaled {process} to {instances}"),
             EventKind::Stopped { actor } => format!("Stopped by {actor}: requests now get a 503 response"),
             EventKind::Asleep => "Idle preview put to sleep: the next request wakes it".to_owned(),
@@ -196,7 +196,7 @@ fn new_or_old(is_new: bool) -> &'static str {
     if is_new { "New" } else { "Old" }
 }
 
-fn describe_end(phase: Phase, errors: Option<u64>) -> String {
+fn describe_end(phase: Phase, errors: Option<u64>, incidents: Incidents) -> String {
     let summary = match phase {
         Phase::Succeeded => "Deployment complete.",
         Phase::RolledBack => "Rolled back.",
@@ -210,13 +210,15 @@ fn describe_end(phase: Phase, errors: Option<u64>) -> String {
         | Phase::Watching
         | Phase::Reverting => "Deployment ended.",
     };
-    match errors {
-        None => summary.to_owned(),
-        Some(0) if phase == Phase::Failed => format!("{summary} No requests failed."),
-        Some(0) => format!("{summary} Zero errors."),
-        Some(1) => format!("{summary} 1 error."),
-        Some(n) => format!("{summary} {n} errors."),
-    }
+    let incidents: String = incidents.describe().map(|sentence| format!(" {sentence}.")).collect();
+    let errors = match errors {
+        None => String::new(),
+        Some(0) if phase == Phase::Failed || !incidents.is_empty() => " No requests failed.".to_owned(),
+        Some(0) => " Zero errors.".to_owned(),
+        Some(1) => " 1 error.".to_owned(),
+        Some(n) => format!(" {n} errors."),
+    };
+    format!("{summary}{errors}{incidents}")
 }
 
 /// Formats a number of days, such as `in 3 days`.

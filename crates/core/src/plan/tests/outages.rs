@@ -125,3 +125,14 @@ fn warns_about_single_instance_in_production() {
     );
     assert_eq!(warnings_for(2), "");
 }
+
+#[test]
+fn deployment_with_an_outage_does_not_end_with_zero_errors() {
+    let mut cluster = Cluster::with_deployment(web_spec(1));
+    cluster.deploy_runnable('b', web_spec(1));
+    cluster.advance(1_000);
+    cluster.mark_node_lost(cluster.routed_nodes()[0]);
+    cluster.advance(200_000);
+    let mut lines = cluster.state.events.values().map(|event| event.kind.describe());
+    assert!(lines.any(|line| line == "Deployment complete. A process was down during the deployment."));
+}

@@ -3,8 +3,10 @@
 use super::{Cluster, bundle, web_spec};
 use crate::command::{Command, Observation};
 use crate::model::{
-    DesiredState, Exit, InstanceId, NodeFacts, NodeId, ObservedState, Order, Placement, Spec,
+    DesiredState, Exit, InstanceId, NodeFacts, NodeId, ObservedState, Order, Placement, ProcessSpec, Spec,
+    Strategy,
 };
+use crate::rollout::dry_run::simulate;
 
 fn worker_spec(exclusive: bool) -> Spec {
     let mut spec = web_spec(1);
@@ -188,4 +190,23 @@ fn degraded_node_gets_no_new_instances() {
     cluster.deploy_with(bundle('a'), web_spec(2));
     cluster.plan();
     assert_eq!(cluster.instance_nodes(), [2, 3]);
+}
+
+#[test]
+fn worker_with_replace_first_is_replaced_before_the_web_process_starts() {
+    let mut spec = web_spec(1);
+    let worker =
+        ProcessSpec { replace_first: true, ..worker_spec(false).processes.remove("worker").unwrap() };
+    spec.processes.insert("worker".to_owned(), worker);
+    let mut cluster = Cluster::with_deployment(spec.clone());
+    spec.deploy.strategy = Strategy::BlueGreen;
+    let plan =
+        simulate(&cluster.state, cluster.now, "admin", "shop", "production", &bundle('b'), &spec).unwrap();
+    assert_eq!(Vec::from_iter(&plan.processes["web"].after), ["worker"]);
+    assert!(plan.processes["worker"].after.is_empty());
+    cluster.deploy_runnable('b', spec);
+    assert_eq!(cluster.plan(), ["drain i2"]);
+    cluster.advance(200_000);
+    assert_eq!(cluster.serving_ids(), [3, 4]);
+    assert_eq!(cluster.state.instances[&InstanceId(3)].process, "worker");
 }

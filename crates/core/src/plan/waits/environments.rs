@@ -1,6 +1,6 @@
 //! Finds the waits of an environment, except for those of its processes, which `converge` finds.
 
-use super::{deployments, processes, wait};
+use super::{deployments, processes, requests, wait};
 use crate::databases::failover;
 use crate::model::{
     ClusterState, Environment, Millis, RELEASE_PROCESS, ReleaseVerdict, TaskKind, WaitSubject,
@@ -18,6 +18,7 @@ pub(in crate::plan) fn add_waits(
     plan: &mut Plan,
 ) {
     plan.waits.extend(for_release(state, environment, now));
+    plan.waits.extend(requests::find(state, environment, now));
     for deployment in state.open_deployments_of(environment.id) {
         let found = deployments::find(state, environment, deployment, now, plan);
         plan.waits.push(Wait { since: deployments::stage_start(state, deployment), ..found });

@@ -4,6 +4,7 @@ mod deployments;
 mod environments;
 mod nodes;
 pub(super) mod processes;
+mod requests;
 
 use std::collections::BTreeMap;
 
@@ -99,6 +100,7 @@ fn needs_report(state: &ClusterState, subject: &WaitSubject) -> bool {
         WaitSubject::Release(_)
         | WaitSubject::Deployment(..)
         | WaitSubject::Job(..)
+        | WaitSubject::Requests(_)
         | WaitSubject::Volumes(_) => false,
     };
     !is_reported_otherwise && environment.is_none_or(|e| state.reports_problems_of(e))

@@ -52,7 +52,7 @@ impl Scenario {
     fn tick(&mut self, new: &ReleaseCounts, old: &ReleaseCounts) {
         for (node, total) in &mut self.totals {
             for (release, counts) in [(NEW, new), (OLD, old)] {
-                if counts.requests > 0 || counts.aborted > 0 {
+                if counts.requests > 0 || counts.aborted > 0 || counts.stalled > 0 {
                     total.releases.or_default(release).add(counts);
                 }
             }
@@ -291,4 +291,16 @@ fn rolled_back_release_does_not_raise_limit() {
         .baseline
         .insert(NodeId(2), BaselineTraffic { duration: 300_000, stats: failing_stats });
     assert!(sim.run_for(20, &counts(10, 2, 5), &no_traffic()).is_some());
+}
+
+#[test]
+fn unanswered_requests_are_failures_unless_the_application_usually_takes_long() {
+    let abandoned = ReleaseCounts { aborted: 1, unanswered: 1, ..ReleaseCounts::default() };
+    for hanging in [abandoned, ReleaseCounts { stalled: 1, ..ReleaseCounts::default() }] {
+        let mut sim = Scenario::with_baseline(counts(28, 0, 5));
+        assert!(sim.run_for(12, &hanging, &ReleaseCounts::default()).is_some());
+        assert!(sim.finding().describe().contains("got no response"), "{}", sim.finding().describe());
+        let mut long_polls = Scenario::with_baseline(counts(28, 0, 25_000));
+        assert_eq!(long_polls.run_for(60, &hanging, &ReleaseCounts::default()), None);
+    }
 }

@@ -37,6 +37,7 @@ fn deploy(state: &mut ClusterState, n: u64, name: &str, spec: Spec) {
         backoff_until: 0,
         failures: Vec::new(),
         probation: None,
+        failing_edges: Default::default(),
         volume_node: None,
         schema: None,
         maintenance: None,

@@ -9,9 +9,9 @@ use temps_core::command::{
 };
 use temps_core::model::{
     AddressMethod, Cause, ChannelId, DeploymentId, Endpoint, EnvironmentId, EventId, Exit, Grant, InstanceId,
-    LatencyHistogram, Memory, NodeFacts, NodeId, ObservedState, Phase, Receiver, Redacted, ReleaseCounts,
-    ReleaseId, ReleaseVerdict, Role, SessionId, Setting, Settings, Strategy, TargetChange, TaskStage,
-    TokenId, Traffic, TrafficStats, UserId, Value, VolumeId, WaitRecord, WaitSubject,
+    LatencyHistogram, Memory, NodeFacts, NodeId, ObservedState, Phase, Ratio, Receiver, Redacted,
+    ReleaseCounts, ReleaseId, ReleaseVerdict, Role, SessionId, Setting, Settings, Strategy, TargetChange,
+    TaskStage, TokenId, Traffic, TrafficStats, UserId, Value, VolumeId, WaitRecord, WaitSubject,
 };
 
 fn random_number(rng: &mut StdRng) -> u64 {
@@ -258,6 +258,10 @@ fn random_action(rng: &mut StdRng) -> Action {
 fn random_observation(rng: &mut StdRng) -> Observation {
     let instance = InstanceId(random_number(rng));
     match rng.random_range(0..8) {
+        6 if rng.random() => {
+            let failures = rng.random_bool(0.5).then(|| Ratio { count: rng.random(), total: rng.random() });
+            Observation::FailingRequests { environment: EnvironmentId(rng.random_range(0..3)), failures }
+        }
         6 => Observation::Hung { instance, hung: rng.random() },
         7 => Observation::Facts(NodeFacts {
             unreachable_peers: [NodeId(random_number(rng)), NodeId(random_number(rng))].into(),

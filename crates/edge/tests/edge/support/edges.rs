@@ -117,6 +117,16 @@ fn bind_listener() -> TcpListener {
 }
 
 impl Edge {
+    /// Starts the edge of an instance of release 1, and an edge that forwards to it.
+    pub(crate) async fn start_pair(instance: Target) -> [Self; 2] {
+        let authority = Authority::new();
+        let [app_edge, ingress] =
+            [EdgeBuilder::node(1).start(&authority).await, EdgeBuilder::node(2).start(&authority).await];
+        app_edge.apply_table(1, table(vec![choice(1, 1, 1)], vec![instance], &[&ingress])).await;
+        ingress.apply_table(1, table(vec![choice(1, 1, 1)], vec![], &[&app_edge])).await;
+        [app_edge, ingress]
+    }
+
     /// Starts a standalone edge as node 1.
     pub(crate) async fn start_single() -> Self {
         EdgeBuilder::node(1).start(&Authority::new()).await

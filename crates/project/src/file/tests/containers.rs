@@ -181,6 +181,22 @@ fn explains_invalid_container_settings() {
         "3:15: SIGKILL cannot be caught, so the process would lose its work in progress",
     );
     assert_error_line("stop_signal = \"9\"\n", "3:15: \"9\" is not a supported stop signal");
+    assert_error_line(
+        "concurrency = 0\n",
+        "3:15: `concurrency` must be from 1 to 100000; remove it to have no limit",
+    );
+    assert_error_line(
+        "queue_timeout = \"1s\"\n",
+        "3:17: `queue_timeout` needs `concurrency`, because requests are queued only above that limit",
+    );
+    assert_error_line(
+        "[processes.w]\nconcurrency = 4\n",
+        "4:15: `concurrency` applies to requests, and this process serves no HTTP",
+    );
+    assert_error_line(
+        "replace_first = true\n",
+        "3:17: `replace_first` is for workers, and this process serves HTTP",
+    );
     assert_error_line("port = 65536\n", "3:8: port must be from 1 to 65535");
     assert_error_line("[processes.w]\ncheck = \"\"\n", "4:9: the check is empty");
     assert_error_line(

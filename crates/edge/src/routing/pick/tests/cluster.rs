@@ -175,3 +175,14 @@ fn release_shares_are_exact_regardless_of_placement() {
         assert!(stats.by_release[&2].abs_diff(300) <= 4, "{:?} with {clients:?}", stats.by_release);
     }
 }
+
+#[test]
+fn slow_instance_on_the_entry_node_is_avoided() {
+    let cluster = Cluster::new(&[&[1], &[1], &[1]], &[1]);
+    let slow_instance = cluster.0[0].instance(111);
+    for _ in 0..8 {
+        slow_instance.in_flight.add(0, 1);
+        slow_instance.stall_detector.record_request(0);
+    }
+    assert_eq!(cluster.run(&[2], 0, 300).served_locally, 0);
+}

@@ -1,0 +1,82 @@
+//! Finds the environments whose requests keep failing at this node's edge. Only these are reported, so a healthy
+//! environment writes nothing to the log.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use temps_core::command::Observation;
+use temps_core::model::{EnvironmentId, MILLION, Ratio, SharedMap, TrafficStats};
+
+use super::outbox::{Fact, FactKey};
+
+/// Failures last if each of the three latest periods has this many, and more than this share.
+const MIN_FAILURES: u64 = 3;
+const MIN_RATE: u64 = MILLION / 10;
+/// The lengths of a period, in samples. The longer one is for applications with few requests.
+const PERIODS: [usize; 2] = [2, 8];
+const UPDATE_INTERVAL: Duration = Duration::from_secs(60);
+
+pub(super) type Failures = BTreeMap<EnvironmentId, Ratio>;
+
+/// Takes the edge's counters with the newest first. Returns `None` if there are too few to judge.
+pub(super) fn find(samples: &[&SharedMap<EnvironmentId, TrafficStats>]) -> Option<Failures> {
+    samples.get(3 * PERIODS[0])?;
+    let busy_environments = samples.first()?.differing_keys(samples.last()?).into_iter();
+    Some(busy_environments.filter_map(|id| Some((id, lasting_failures(samples, id)?))).collect())
+}
+
+fn lasting_failures(samples: &[&SharedMap<EnvironmentId, TrafficStats>], id: EnvironmentId) -> Option<Ratio> {
+    let counters =
+        |index: usize| Some(samples.get(index)?.get(&id).map(|stats| stats.traffic).unwrap_or_default());
+    let between = |newer, older| {
+        let traffic = counters(newer)?.since(counters(older)?);
+        Some(Ratio { count: traffic.failed().saturating_add(traffic.app_errors), total: traffic.requests })
+    };
+    // The failures have ended if the latest few requests show none to speak of.
+    let latest = (1..).map_while(|older| between(0, older)).find(|ratio| ratio.total >= 3 * MIN_FAILURES)?;
+    let is_bad = |ratio: Ratio| ratio.count >= MIN_FAILURES && ratio.rate() > MIN_RATE;
+    let lasts = |period: &usize| (0..3).all(|n| between(n * period, (n + 1) * period).is_some_and(is_bad));
+    between(0, 3 * PERIODS.into_iter().find(lasts)?).filter(|_| latest.rate() > MIN_RATE / 2)
+}
+
+/// Returns the reports that bring the `recorded` environments in line with the failures.
+pub(super) fn facts(failures: &Failures, recorded: &BTreeSet<EnvironmentId>) -> Vec<Fact> {
+    let to_fact = |environment: &EnvironmentId| {
+        let is_update = failures.contains_key(environment) && recorded.contains(environment);
+        Fact {
+            key: FactKey::FailingRequests(*environment),
+            observation: Observation::FailingRequests {
+                environment: *environment,
+                failures: failures.get(environment).copied(),
+            },
+            min_interval: if is_update { UPDATE_INTERVAL } else { Duration::ZERO },
+            resend_after: Some(UPDATE_INTERVAL),
+        }
+    };
+    failures.keys().chain(recorded).collect::<BTreeSet<_>>().into_iter().map(to_fact).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use temps_core::model::{EnvironmentId, SharedMap, Traffic, TrafficStats};
+
+    /// Each digit is the number of failures in one sample of `requests` requests, the oldest first.
+    fn failures(digits: &str, requests: u64) -> Option<u64> {
+        let (mut samples, mut traffic) = (vec![SharedMap::default()], Traffic::default());
+        for digit in digits.bytes() {
+            traffic.add(Traffic { requests, unanswered: u64::from(digit - b'0'), ..Traffic::default() });
+            samples.insert(0, SharedMap::default());
+            samples[0].insert(EnvironmentId(1), TrafficStats { traffic, ..TrafficStats::default() });
+        }
+        super::find(&samples.iter().collect::<Vec<_>>()).unwrap().values().next().map(|ratio| ratio.count)
+    }
+
+    #[test]
+    fn only_lasting_failures_are_reported() {
+        assert_eq!(failures("000555555", 20), Some(30));
+        assert_eq!(failures(&"10".repeat(12), 1), Some(12));
+        assert_eq!(failures("000000099", 20), None, "a short outage");
+        assert_eq!(failures("999999990", 20), None, "the failures have ended");
+        assert_eq!(failures("555555555", 100), None, "a low rate");
+    }
+}

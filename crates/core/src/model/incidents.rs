@@ -1,0 +1,26 @@
+//! What went wrong during a deployment that its request counts do not show.
+
+use serde::{Deserialize, Serialize};
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Incidents {
+    /// Whether a failure left a process without any instance.
+    pub had_outage: bool,
+    /// Number of workers that were still running at the end of their grace period.
+    pub killed_workers: u32,
+}
+
+impl Incidents {
+    /// Returns a sentence for each kind of incident, without a final period.
+    pub fn describe(self) -> impl Iterator<Item = String> {
+        let outage = self.had_outage.then(|| "A process was down during the deployment".to_owned());
+        let workers = match self.killed_workers {
+            0 => None,
+            1 => Some("1 worker was".to_owned()),
+            count => Some(format!("{count} workers were")),
+        };
+        let advice = "so jobs may be lost or run twice; raise `drain_timeout` if they need more time";
+        outage.into_iter().chain(workers.map(|workers| format!("{workers} killed, {advice}")))
+    }
+}

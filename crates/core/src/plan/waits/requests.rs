@@ -1,0 +1,44 @@
+//! Reports requests that keep failing, whether or not a release is being watched.
+
+use super::wait;
+use crate::model::{ClusterState, Environment, Millis, NodeStatus, Ratio, WaitSubject, format_percent};
+use crate::text;
+use crate::waits::{Wait, WayOut};
+
+pub(super) fn find(state: &ClusterState, environment: &Environment, now: Millis) -> Option<Wait> {
+    // An outage and a bad verdict have their own reports.
+    let release = state.release(environment.current).filter(|release| !release.verdict.is_bad())?;
+    if !environment.status.is_active() || state.notifications.outages.contains_key(&environment.id) {
+        return None;
+    }
+    let (mut failures, mut names) = (Ratio::default(), Vec::new());
+    for (id, ratio) in &environment.failing_edges {
+        let node = state.nodes.get(id).filter(|node| node.status == NodeStatus::Up);
+        if let Some(node) = node.filter(|_| ratio.rate() > release.spec.rollback.error_rate_floor) {
+            failures.add(*ratio);
+            names.push(node.name.as_str());
+        }
+    }
+    if names.is_empty() {
+        return None;
+    }
+    let last_change = state.deployments_of(environment.id).find_map(|d| {
+        let age = text::duration(now.saturating_sub(d.started_at?) / 1_000 * 1_000);
+        Some(format!(
+            "; the last change was deployment {} of {} by {}, {age} ago",
+            d.id, d.to, d.requested_by
+        ))
+    });
+    let blocker = format!(
+        "its requests to succeed: {} of the latest {} at {} failed or got no response ({}){}",
+        failures.count,
+        failures.total,
+        names.join(", "),
+        format_percent(failures.rate()),
+        last_change.unwrap_or_default()
+    );
+    let expiry = (None, "a release that has passed is not rolled back automatically");
+    let found =
+        wait(WaitSubject::Requests(environment.id), blocker, expiry, WayOut::ShowLogs(environment.id));
+    Some(Wait { is_problem: true, ..found })
+}

@@ -1,0 +1,94 @@
+//! Gives every request that the edge sets out to forward exactly one outcome.
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use http::header::{HeaderMap, HeaderName};
+use http::{Response, Version};
+
+use super::connections::{TICK, TickClock};
+use super::local_reply::peer_fault;
+use crate::counters::{CounterHandle, Fault};
+use crate::patience::LONG_WAIT;
+use crate::upstream::upload::Upload;
+
+const GRPC_STATUS: HeaderName = HeaderName::from_static("grpc-status");
+
+/// A request without an outcome. If it is dropped, for whatever reason, it counts as unanswered or as cancelled.
+pub(crate) struct PendingRequest<'a> {
+    counters: Option<Rc<CounterHandle>>,
+    path: &'a str,
+    upload: Option<&'a Upload>,
+    clock: &'a TickClock,
+    started_at: u32,
+}
+
+impl<'a> PendingRequest<'a> {
+    pub(crate) fn new(clock: &'a TickClock, path: &'a str, upload: Option<&'a Upload>) -> Self {
+        Self { counters: None, path, upload, clock, started_at: clock.now() }
+    }
+
+    /// Counts the request for the first environment that it is routed to.
+    pub(crate) fn accept(&mut self, counters: &Rc<CounterHandle>) {
+        if self.counters.is_none() {
+            counters.record_accepted();
+            self.counters = Some(Rc::clone(counters));
+        }
+    }
+
+    pub(crate) fn fail(&mut self, fault: Fault) {
+        if let Some(counters) = self.counters.take() {
+            counters.record_failure(fault);
+        }
+    }
+
+    /// Counts a response by its head. If that is a success, returns the counters for a failure of its body.
+    pub(crate) fn respond<B>(&mut self, response: &Response<B>) -> Option<Rc<CounterHandle>> {
+        let error = is_error(response).then(|| peer_fault(response.headers()).unwrap_or(Fault::Application));
+        if let Some(fault) = error {
+            self.fail(fault);
+        }
+        let counters = self.counters.take()?;
+        if self.clock.now() != self.started_at && self.waited() >= LONG_WAIT {
+            counters.patience().record_slow_success(self.path, self.waited());
+        }
+        counters.record_response();
+        Some(counters)
+    }
+
+    fn waited(&self) -> Duration {
+        let age = TICK * self.clock.now().wrapping_sub(self.started_at);
+        self.upload.map_or(age, |upload| upload.time_since_sent(age))
+    }
+}
+
+impl Drop for PendingRequest<'_> {
+    fn drop(&mut self) {
+        match &self.counters {
+            Some(counters) if counters.patience().is_exceeded(self.path, self.waited()) => {
+                counters.record_failure(Fault::Unanswered);
+            }
+            Some(counters) => counters.record_cancelled(),
+            None => {}
+        }
+    }
+}
+
+/// Whether a response's head reports a failure of the server.
+pub(crate) fn is_error<B>(response: &Response<B>) -> bool {
+    response.status().is_server_error()
+        || response.version() == Version::HTTP_2 && has_grpc_error(response.headers())
+}
+
+/// Whether headers or trailers have the gRPC status UNKNOWN, DEADLINE_EXCEEDED, UNIMPLEMENTED, INTERNAL, UNAVAILABLE or
+/// DATA_LOSS. The others are the caller's concern, like a 4xx.
+pub(crate) fn has_grpc_error(headers: &HeaderMap) -> bool {
+    headers
+        .get(GRPC_STATUS)
+        .is_some_and(|status| matches!(status.as_bytes(), b"2" | b"4" | b"12" | b"13" | b"14" | b"15"))
+}
+
+/// Whether a gRPC call failed in a way that any caller can bring about: a short deadline, or an unknown method.
+pub(crate) fn is_provokable(headers: &HeaderMap) -> bool {
+    headers.get(GRPC_STATUS).is_some_and(|status| status == "4" || status == "12")
+}

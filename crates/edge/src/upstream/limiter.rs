@@ -1,0 +1,68 @@
+//! Enforces an instance's concurrency limit and response timeout.
+//!
+//! Every request to an instance passes through the edge of its node, so the limit is exact. A request whose client
+//! leaves is dropped with its task, which takes it out of the queue.
+
+use std::future::pending;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use temps_core::model::RequestLimits;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::time::{Instant, sleep, timeout};
+
+use super::call::Call;
+
+/// The most requests that wait for one instance.
+const MAX_QUEUED: u64 = 1_024;
+
+#[derive(Debug)]
+pub(crate) struct Limiter {
+    slots: Arc<Semaphore>,
+    queued: AtomicU64,
+    queue_timeout: Duration,
+    response_timeout: Option<Duration>,
+}
+
+impl Limiter {
+    /// Returns `None` if there is nothing to enforce.
+    pub(crate) fn new(limits: RequestLimits) -> Option<Self> {
+        (limits.concurrency.is_some() || limits.response_timeout.is_some()).then(|| Self {
+            slots: Arc::new(Semaphore::new(
+                limits.concurrency.map_or(Semaphore::MAX_PERMITS, |n| n as usize),
+            )),
+            queued: AtomicU64::new(0),
+            queue_timeout: Duration::from_millis(limits.max_queue_time()),
+            response_timeout: limits.response_timeout.map(Duration::from_millis),
+        })
+    }
+
+    /// Waits for a slot, in order of arrival. Returns `None` if the queue is full or the wait too long.
+    pub(super) async fn acquire(&self) -> Option<OwnedSemaphorePermit> {
+        let position = self.queued.fetch_add(1, Ordering::Relaxed);
+        let _place = QueuePlace(&self.queued);
+        if position >= MAX_QUEUED {
+            return None;
+        }
+        timeout(self.queue_timeout, Arc::clone(&self.slots).acquire_owned()).await.ok()?.ok()
+    }
+
+    /// Completes when the response is overdue. The time in which the client sends its body does not count.
+    pub(super) async fn response_deadline(&self, call: &Call) {
+        let Some(limit) = self.response_timeout else { return pending().await };
+        let (started_at, mut waited) = (Instant::now(), Duration::ZERO);
+        while waited < limit {
+            sleep(limit - waited).await;
+            waited = call.time_since_sent(started_at.elapsed());
+        }
+    }
+}
+
+struct QueuePlace<'a>(&'a AtomicU64);
+
+impl Drop for QueuePlace<'_> {
+    fn drop(&mut self) {
+        self.0.fetch_sub(1, Ordering::Relaxed);
+    }
+}

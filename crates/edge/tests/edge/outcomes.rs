@@ -1,0 +1,67 @@
+//! Requests without a response: every one has an outcome, at both edges that it passes.
+
+use std::time::Duration;
+
+use temps_core::model::Traffic;
+
+use crate::support::{App, Client, Edge, HOST, get, target, wait_until};
+
+fn pending(traffic: Traffic) -> u64 {
+    traffic.accepted.saturating_sub(traffic.requests + traffic.cancelled)
+}
+
+/// Sends the start of a request, and leaves after `millis`.
+async fn give_up(edge: &Edge, request_line: &str, rest: &str, millis: u64) {
+    let mut client = Client::connect(edge.http).await;
+    client.send(format!("{request_line} HTTP/1.1\r\nHost: {HOST}\r\n{rest}\r\n")).await;
+    assert!(tokio::time::timeout(Duration::from_millis(millis), client.read_head()).await.is_err());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn long_wait_is_a_failure_but_a_cancellation_or_a_slow_upload_is_not() {
+    let app = App::start("app").await;
+    let edges = Edge::start_pair(target(1, 1, &app)).await;
+    let visit = async |edge: &Edge| {
+        tokio::join!(
+            give_up(edge, "GET /slow?60000", "", 6_000),
+            give_up(edge, "GET /slow?60000", "", 500),
+            give_up(edge, "POST /", "Content-Length: 100\r\n\r\nslow", 6_000),
+            get(edge.http, HOST, "/fail"),
+            wait_until("two requests are left", || (edge.traffic().accepted, pending(edge.traffic()))
+                == (4, 2)),
+        );
+        wait_until("all have an outcome", || pending(edge.traffic()) == 0).await;
+        let expected = Traffic {
+            accepted: 4,
+            cancelled: 2,
+            requests: 2,
+            app_errors: 1,
+            unanswered: 1,
+            ..Traffic::default()
+        };
+        assert_eq!(edge.traffic(), expected);
+    };
+    tokio::join!(visit(&edges[0]), visit(&edges[1]));
+    wait_until("the release has its counts", || {
+        let counts = edges[0].release_counts(1);
+        (counts.aborted, counts.unanswered) == (6, 2)
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn abandoned_long_poll_is_harmless() {
+    let app = App::start("app").await;
+    let [app_edge, ingress] = Edge::start_pair(target(1, 1, &app)).await;
+    assert_eq!(get(ingress.http, HOST, "/slow?6000").await.status, 200);
+    let other_visitor = async {
+        wait_until("the poll waits", || ingress.traffic().accepted == 2).await;
+        get(ingress.http, HOST, "/slow?1000").await
+    };
+    tokio::join!(give_up(&ingress, "GET /slow?60000", "", 5_000), other_visitor);
+    wait_until("the poll is counted", || {
+        ingress.traffic().cancelled == 1 && app_edge.release_counts(1).aborted == 1
+    })
+    .await;
+    assert_eq!((ingress.traffic().errors(), app_edge.release_counts(1).unanswered), (0, 0));
+}

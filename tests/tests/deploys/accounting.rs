@@ -1,0 +1,75 @@
+//! Compares what Temps reports with what visitors experienced.
+
+use std::thread;
+use std::time::{Duration, Instant};
+
+use temps_tests::app::App;
+use temps_tests::clients::http_client::gets_page;
+use temps_tests::cluster::backend::Backend;
+use temps_tests::cluster::{Cluster, DEPLOY_TIMEOUT};
+use temps_tests::error::Result;
+use temps_tests::load::{Load, RequestKind, RequestMix};
+use temps_tests::services::webhook::WebhookReceiver;
+use temps_tests::{check, check_eq, wait};
+
+/// The new release passes its health check and answers nothing else. Some visitors give up, and browsers keep waiting.
+pub(crate) fn hanging_release_is_rolled_back(cluster: &mut Cluster) -> Result {
+    let edge = cluster.nodes[0].config.edge_addr;
+    for (project, patience) in [("impatient", 6), ("patient", 300)] {
+        let app = |version| {
+            App::named(project, version)?
+                .set("processes.web.instances", 1)?
+                .set("deploy.drain_timeout", "10s")
+        };
+        cluster.deploy_ok(&app("good")?)?;
+        let number = cluster
+            .deploy_detached(&app("hangs")?.env("ANSWER_MS", "600000")?.set("rollback.watch", "2m")?)?;
+        cluster.await_deployment(number, "its watch", DEPLOY_TIMEOUT, |d| d.has_event("watching"))?;
+        let (started_at, mut visitors) = (Instant::now(), Vec::new());
+        wait::until("the rollback", DEPLOY_TIMEOUT, || {
+            while (visitors.len() as u128) < started_at.elapsed().as_millis() / 250 {
+                visitors.push(thread::spawn(move || {
+                    gets_page(edge, &format!("{project}.localhost"), "/", Duration::from_secs(patience))
+                }));
+            }
+            cluster.deployment(number).is_ok_and(|d| d.has_event("reverting"))
+        })?;
+        let lost_pages =
+            visitors.into_iter().map(|visitor| visitor.join()).filter(|got| !matches!(got, Ok(true))).count();
+        let deployment = cluster.await_finished(number, DEPLOY_TIMEOUT)?;
+        check!(
+            deployment.phase == "rolled_back" && deployment.reason.contains("got no response"),
+            "{}",
+            deployment.timeline()
+        );
+        check!(!deployment.timeline().contains("Zero errors"), "{}", deployment.timeline());
+        let metrics = cluster.cli().json(&["deployments", "metrics", &number.to_string()])?;
+        check_eq!(metrics["receipt"]["errors"], lost_pages, "{metrics:#}");
+        wait::until("the history to have the same count", DEPLOY_TIMEOUT, || {
+            cluster
+                .cli()
+                .json(&["metrics", "-p", project])
+                .is_ok_and(|history| history["total"]["failed"] == lost_pages)
+        })?;
+    }
+    Ok(())
+}
+
+pub(crate) fn lasting_errors_are_reported_after_the_watch_period(backend: Backend) -> Result {
+    let cluster = Cluster::start(backend)?;
+    let (receiver, cli) = (WebhookReceiver::subscribe(&cluster)?, cluster.cli());
+    cluster.deploy_ok(&App::quick("v1")?.env("ERROR_FRACTION", "50")?)?;
+    let load =
+        Load::start(cluster.edges(), RequestMix::new("hello.localhost", vec![(RequestKind::KeepAlive, 9.0)]));
+    receiver.await_notification(
+        "blocked",
+        "the last change was deployment #1 of r1",
+        Duration::from_secs(150),
+    )?;
+    let output = cli.run(&["status", "--check"])?;
+    check!(output.code == 9 && output.stdout.contains("failed or got no response"), "{output:?}");
+    cluster.deploy_ok(&App::quick("v2")?)?;
+    wait::until("the problem to end", Duration::from_secs(45), || cli.text(&["status", "--check"]).is_ok())?;
+    load.stop()?;
+    cluster.close()
+}

@@ -1,0 +1,53 @@
+//! Workers that are stopped in the middle of a job.
+
+use std::fs;
+use std::path::Path;
+
+use temps_tests::app::App;
+use temps_tests::cluster::Cluster;
+use temps_tests::error::Result;
+use temps_tests::{check, check_eq};
+
+pub(crate) fn worker_finishes_its_job_behind_any_shell(cluster: &mut Cluster) -> Result {
+    let commands = [
+        ("variable", "QUEUE=mail ./hello worker"),
+        ("list", "cd . && ./hello worker; exit 3"),
+        ("exec", "cd . && exec ./hello worker"),
+        ("loop", "while :; do ./hello worker; done"),
+        ("script", "sh start"),
+    ];
+    let mut app = App::named("shells", "v1")?.without_key("processes").env("JOB_MS", "3000")?;
+    app = app.with_file("start", "./hello worker\nexit 3\n").with_build_step("COPY busybox /bin/sh");
+    for (name, command) in commands {
+        app = app.set(&format!("processes.{name}.command"), command)?;
+    }
+    fs::copy("/bin/busybox", Path::new(&cluster.write_app(&app)?).join("busybox"))?;
+    let first = cluster.deploy_ok(&app)?;
+    check_eq!(first.instances.len(), commands.len(), "{}", first.timeline());
+    let summary = cluster.cli().text(&["restart", "-p", "shells", "--yes"])?;
+    check!(
+        summary.contains("Not checked: whether loop does its work") && !summary.contains("killed"),
+        "{summary}"
+    );
+    for instance in &first.instances {
+        let log = cluster.cli().text(&["logs", "-p", "shells", "--instance", &instance.id])?;
+        let is_complete = log.matches(" started").count() == log.matches(" done").count();
+        check!(is_complete && log.contains("no job left"), "{}: {log}", instance.process);
+    }
+    cluster.cli().text(&["stop", "-p", "shells", "--yes"]).map(drop)
+}
+
+pub(crate) fn killed_worker_is_reported_and_a_raised_timeout_applies_at_once(
+    cluster: &mut Cluster,
+) -> Result {
+    let app = |version, job_millis, timeout: &str| {
+        let app = App::named("long-jobs", version)?.without_key("processes").env("JOB_MS", job_millis)?;
+        app.set("processes.worker.command", "./hello worker")?.set("processes.worker.drain_timeout", timeout)
+    };
+    cluster.deploy_ok(&app("v1", "600000", "1s")?)?;
+    let timeline = cluster.deploy_ok(&app("v2", "14000", "1s")?)?.timeline();
+    check!(timeline.contains("1 worker was killed") && !timeline.contains("Zero errors"), "{timeline}");
+    let timeline = cluster.deploy_ok(&app("v3", "1000", "30s")?)?.timeline();
+    check!(timeline.contains("Zero errors."), "{timeline}");
+    Ok(())
+}
