@@ -13,6 +13,9 @@ use crate::rollout::analysis::{Analysis, has_control_group};
 use crate::rollout::strategy::limits;
 use crate::routing::acknowledged::is_served_by_all_edges;
 
+/// The time for a node to report an instance's exit. If it has failed, it is declared lost within this time.
+const EXIT_REPORT_MARGIN: Millis = 30_000;
+
 /// Returns the cause for rolling back the deployment, or `None` if it may continue.
 pub(super) fn rollback_cause(state: &ClusterState, deployment: &Deployment, now: Millis) -> Option<Cause> {
     if let Some(cancelled_by) = &deployment.cancelled_by {
@@ -146,9 +149,10 @@ pub(super) fn deadline(state: &ClusterState, deployment: &Deployment) -> Option<
             DesiredState::Run if i.deployment == Some(deployment.id) && !i.was_ready && !is_retry(i) => {
                 Some(i.created_at.saturating_add(spec.deploy.deadline))
             }
-            DesiredState::Drain | DesiredState::Stop => Some(i.drain_deadline?.saturating_add(
-                stop_grace_period(spec, &instance_spec(release, i).filter(|_| !i.is_one_off())?),
-            )),
+            DesiredState::Drain | DesiredState::Stop => {
+                let grace = stop_grace_period(spec, &instance_spec(release, i).filter(|_| !i.is_one_off())?);
+                Some(i.drain_deadline?.saturating_add(grace).saturating_add(EXIT_REPORT_MARGIN))
+            }
             DesiredState::Run | DesiredState::Gone => None,
         }
     };

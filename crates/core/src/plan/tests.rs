@@ -387,3 +387,14 @@ fn draining_instance_still_serves_forwarded_requests() {
     assert_eq!(remaining_ids, [4], "the instance is removed once every live edge has the new table");
     assert_eq!(cluster.state.deployments.values().next_back().unwrap().phase, Phase::Stepping);
 }
+
+#[test]
+fn silent_node_of_an_old_instance_does_not_fail_the_release() {
+    let mut cluster = with_first_drain();
+    let deadline = cluster.state.instances.values().find_map(|i| i.drain_deadline).unwrap();
+    cluster.state.deployments.update_where(|d| d.phase.is_active(), |d| d.deadline = Some(deadline));
+    cluster.now = deadline + Spec::default().deploy.stop_grace + 15_000;
+    assert!(!cluster.plan().contains(&"revert".to_owned()));
+    cluster.now += 60_000;
+    assert!(cluster.plan().contains(&"revert".to_owned()));
+}
