@@ -64,7 +64,7 @@ pub(crate) fn lasting_errors_are_reported_after_the_watch_period(backend: Backen
     receiver.await_notification(
         "blocked",
         "the last change was deployment #1 of r1",
-        Duration::from_secs(150),
+        Duration::from_secs(180),
     )?;
     let output = cli.run(&["status", "--check"])?;
     check!(output.code == 9 && output.stdout.contains("failed or got no response"), "{output:?}");

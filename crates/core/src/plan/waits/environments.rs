@@ -18,7 +18,8 @@ pub(in crate::plan) fn add_waits(
     plan: &mut Plan,
 ) {
     plan.waits.extend(for_release(state, environment, now));
-    plan.waits.extend(requests::find(state, environment, now));
+    let failing_requests = requests::find(state, environment, now, plan);
+    plan.waits.extend(failing_requests);
     for deployment in state.open_deployments_of(environment.id) {
         let found = deployments::find(state, environment, deployment, now, plan);
         plan.waits.push(Wait { since: deployments::stage_start(state, deployment), ..found });

@@ -2,10 +2,19 @@
 
 use super::wait;
 use crate::model::{ClusterState, Environment, Millis, NodeStatus, Ratio, WaitSubject, format_percent};
+use crate::plan::Plan;
 use crate::text;
 use crate::waits::{Wait, WayOut};
 
-pub(super) fn find(state: &ClusterState, environment: &Environment, now: Millis) -> Option<Wait> {
+/// For this long after a release went live, the nodes may still report the failures of its predecessor.
+const REPORT_LAG: Millis = 90_000;
+
+pub(super) fn find(
+    state: &ClusterState,
+    environment: &Environment,
+    now: Millis,
+    plan: &mut Plan,
+) -> Option<Wait> {
     // An outage and a bad verdict have their own reports.
     let release = state.release(environment.current).filter(|release| !release.verdict.is_bad())?;
     if !environment.status.is_active() || state.notifications.outages.contains_key(&environment.id) {
@@ -19,7 +28,8 @@ pub(super) fn find(state: &ClusterState, environment: &Environment, now: Millis)
             names.push(node.name.as_str());
         }
     }
-    if names.is_empty() {
+    let live_at = || state.deployments_of(environment.id).find_map(|d| d.timings.live_at);
+    if names.is_empty() || live_at().is_some_and(|at| !plan.check_due(now, at.saturating_add(REPORT_LAG))) {
         return None;
     }
     let last_change = state.deployments_of(environment.id).find_map(|d| {
