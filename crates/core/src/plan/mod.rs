@@ -310,6 +310,7 @@ fn revert(
         !state.instances_in(environment.id).any(|i| i.release == deployment.to && i.occupies_node());
     let has_failed_too = environment.probation.as_ref().is_some_and(|probation| probation.cause.is_some());
     let phase = match is_complete || is_gone && deployment.progress.is_empty() {
+        true if !plan.check_due(now, rollback::receipt_complete_at(state, deployment)) => return,
         true => takeover::phase_after_revert(deployment),
         false if is_gone && has_failed_too => Phase::Failed,
         false if plan.check_due(now, rollback::deadline(state, deployment).unwrap_or(now)) => Phase::Failed,

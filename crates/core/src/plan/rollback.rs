@@ -15,6 +15,8 @@ use crate::routing::acknowledged::is_served_by_all_edges;
 
 /// The time for a node to report an instance's exit. If it has failed, it is declared lost within this time.
 const EXIT_REPORT_MARGIN: Millis = 30_000;
+/// Nodes report their counts every second, and a busy one takes longer.
+const TRAFFIC_REPORT_LAG: Millis = 3_000;
 
 /// Returns the cause for rolling back the deployment, or `None` if it may continue.
 pub(super) fn rollback_cause(state: &ClusterState, deployment: &Deployment, now: Millis) -> Option<Cause> {
@@ -162,6 +164,13 @@ pub(super) fn deadline(state: &ClusterState, deployment: &Deployment) -> Option<
         .filter_map(instance_deadline)
         .max();
     deployment.deadline.map(|deadline| deadline.max(latest_deadline.unwrap_or_default()))
+}
+
+/// Returns when every edge has reported the last failures of a release that was rolled back for its requests.
+pub(super) fn receipt_complete_at(state: &ClusterState, deployment: &Deployment) -> Millis {
+    let has_failed_requests = matches!(deployment.cause.as_deref(), Some(Cause::Traffic { .. }));
+    let last_stop = new_instances(state, deployment).filter_map(|i| i.stopped_at).max();
+    last_stop.filter(|_| has_failed_requests).map_or(0, |at| at.saturating_add(TRAFFIC_REPORT_LAG))
 }
 
 /// Whether all started instances of the new release are serving, and the next instance is free to start.
