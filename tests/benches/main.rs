@@ -1,11 +1,13 @@
 //! Benchmarks. See `scripts/bench`.
 
 mod analysis;
+mod child;
 mod databases;
 mod edge;
 mod instance;
 mod live;
 mod nodes;
+mod overload;
 mod ports;
 mod raft;
 mod rollback;
@@ -24,7 +26,7 @@ use temps_tests::error::{Result, TestError};
 const USAGE: &str = "usage: scripts/bench judge [--deployments N] [--json], back [--deployments N] [--json], databases [--json], \
      edge [--rounds N] [--seconds S] [--workload small|large|close|tls|http2] [--headers all] [--count] [--json], \
      live [--app next|django|go] [--dockerfile generated|hand-written] [--only time|memory] [--rounds N] [--logs DIR] [--json], \
-     nodes NODES [ENVIRONMENTS] [--json], raft [--rounds N] [--kills N] [--seconds S] [--json], rollout [--docker] [--rounds N] [--json], scale [--json], or volumes [MEGABYTES] [--json]";
+     nodes NODES [ENVIRONMENTS] [--json], overload [--json], raft [--rounds N] [--kills N] [--seconds S] [--json], rollout [--docker] [--rounds N] [--json], scale [--json], or volumes [MEGABYTES] [--json]";
 
 fn main() -> ExitCode {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
@@ -35,6 +37,7 @@ fn main() -> ExitCode {
             ["judge"] => analysis::run(console, 10_000),
             ["judge", "--deployments", number] => analysis::run(console, parse_number(number)?),
             ["databases"] => databases::run(console),
+            ["overload"] => overload::run(console),
             ["back"] => rollback::run(console, 100),
             ["back", "--deployments", number] => rollback::run(console, parse_number(number)?),
             ["nodes", nodes] => nodes::run(console, parse_number(nodes)?, 0),

@@ -3,7 +3,6 @@
 use std::fs;
 use std::net::TcpStream;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
 use tempfile::TempDir;
@@ -13,29 +12,7 @@ use temps_tests::wait;
 
 use super::load::Ports;
 use super::{ON_CLIENT_CORE, certificates};
-
-/// A child process that is killed on drop.
-pub(super) struct ChildGuard {
-    child: Child,
-}
-
-impl ChildGuard {
-    fn start(launcher: &[&str], args: &[String], log: &Path) -> Result<Self> {
-        let log = fs::File::create(log)?;
-        let mut command = Command::new(launcher[0]);
-        command.args(&launcher[1..]).args(args);
-        command.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log);
-        Ok(Self { child: command.spawn().context(launcher[0])? })
-    }
-}
-
-impl Drop for ChildGuard {
-    fn drop(&mut self) {
-        // The process may have exited already.
-        let _ = self.child.kill();
-        let _ = self.child.wait();
-    }
-}
+use crate::child::ChildGuard;
 
 /// The headers that the baseline proxies add. The edge always adds the full set.
 #[derive(Clone, Copy)]
