@@ -3,6 +3,7 @@
 //! Releases and nodes are picked by weight using an additive low-discrepancy sequence rather than random
 //! numbers, so traffic matches the weights closely even over a few requests.
 
+use std::cell::LazyCell;
 use std::sync::Arc;
 
 use temps_core::model::{NodeId, ReleaseId};
@@ -259,9 +260,9 @@ fn pick_by_weight<'t>(
     if backend.node == table.node {
         let instance = pick_instance(route, release, exclusions, worker, tier)?;
         let others = release_backends(backend.release).filter(|c| c.node != table.node);
+        let waiting = LazyCell::new(|| instance.stall_detector.pending_requests());
         let is_much_idler = |other: &&Backend| {
-            let waiting = instance.stall_detector.pending_requests();
-            waiting > (forwarded_load(other) + 1) * (table.peers.len() as u64 + 1)
+            *waiting > (forwarded_load(other) + 1) * (table.peers.len() as u64 + 1)
                 && tier == Tier::Preferred
                 && is_healthy(other)
                 && !instance.outlier.is_probing()
