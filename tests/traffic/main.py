@@ -1,0 +1,86 @@
+"""Deploys real workers and servers while they are busy, and counts lost jobs and failed requests."""
+
+import argparse
+import asyncio
+import os
+import shutil
+import signal
+import subprocess
+import sys
+import tempfile
+import time
+from collections import Counter
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+
+import web
+import workers
+from cluster import Failed
+from project import SingleNode
+
+# Each scenario with the runtime of its node.
+SCENARIOS = {
+    "workers-local": (workers.stopping, "process"),
+    "workers-containers": (workers.stopping, "docker"),
+    "grpc": (web.failing_grpc, "process"),
+    "uploads": (web.uploads, "process"),
+    "streams": (web.streams, "process"),
+    "slow-report": (web.slow_report, "process"),
+    "failing-jobs": (workers.failing_jobs, "process"),
+}
+GROUPS = {"workers": ["workers-local", "workers-containers"]}
+
+
+def can_run_containers() -> bool:
+    if os.geteuid() or not all(map(shutil.which, ["apt-get", "micromamba", "docker"])):
+        return False
+    return subprocess.run(["docker", "info"], capture_output=True, check=False).returncode == 0
+
+
+async def test(name: str, program: str) -> tuple[bool, str]:
+    """Returns whether the scenario passed, and its counts. A failure keeps the logs."""
+    # Every stream and waiting visitor needs a thread.
+    asyncio.get_running_loop().set_default_executor(ThreadPoolExecutor(200))
+    scenario, runtime = SCENARIOS[name]
+    root = Path(tempfile.mkdtemp(prefix=f"temps-{name}-")).resolve()
+    cluster, passed = SingleNode(program, root, runtime), False
+    try:
+        await cluster.start()
+        counts, passed = await scenario(cluster), True
+    except Failed as error:
+        counts = f"{error}; logs are in {root}"
+        await cluster.save_logs()
+    finally:
+        cluster.stop()
+        for path in [root] if passed else [path for path in root.iterdir() if path.is_dir()]:
+            shutil.rmtree(path, ignore_errors=True)
+    return passed, counts
+
+
+def main() -> int:
+    parser = argparse.ArgumentParser(prog="scripts/traffic-test", description=__doc__)
+    parser.add_argument("--temps", required=True, type=os.path.abspath, help="the program; the script defaults to TEMPS_BIN, or builds it")
+    parser.add_argument("scenarios", nargs="*", metavar="SCENARIO", help=f"any of {', '.join([*GROUPS, *SCENARIOS])}; all by default")
+    arguments = parser.parse_args()
+    names = [name for group in arguments.scenarios or SCENARIOS for name in GROUPS.get(group, [group])]
+    if unknown := set(names) - set(SCENARIOS):
+        parser.error(f"unknown scenario: {', '.join(unknown)}")
+    # Clean up after SIGTERM as after Ctrl-C.
+    signal.signal(signal.SIGTERM, signal.default_int_handler)
+    results: Counter[bool] = Counter()
+    for name in names:
+        if SCENARIOS[name][1] == "docker" and not can_run_containers():
+            print(f"skipped: traffic: {name} needs root, apt-get, micromamba and a Docker engine")
+            continue
+        began = time.monotonic()
+        passed, counts = asyncio.run(test(name, arguments.temps))
+        results[passed] += 1
+        print(f"{'ok' if passed else 'FAILED':7} {name} ({time.monotonic() - began:.0f} s): {counts}", flush=True)
+    failed, ignored = results[False], len(names) - results.total()
+    # scripts/test counts this line.
+    print(f"test result: {'FAILED' if failed else 'ok'}. {results[True]} passed; {failed} failed; {ignored} ignored;")
+    return min(failed, 1)
+
+
+if __name__ == "__main__":
+    sys.exit(main())
