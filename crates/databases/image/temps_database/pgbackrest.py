@@ -3,6 +3,7 @@
 import json
 import shutil
 import subprocess
+import time
 from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
@@ -20,6 +21,8 @@ REPOSITORY_PORT = 8433
 MARKER_FILE = "restorable.json"
 # What precedes the 32 bytes of an Ed25519 key in PKCS #8.
 KEY_PREFIX = "302e020100300506032b657004220420"
+LOCK_ERROR = "ERROR: [050]"
+LOCK_WAIT_SECONDS = 60
 
 
 @dataclass(frozen=True)
@@ -134,8 +137,16 @@ def list_backups() -> list[Backup]:
 
 
 def create_stanza() -> None:
-    """Idempotent, but archiving fails while it runs."""
-    _run(CONFIG, "stanza-create")
+    """Idempotent, but shares a lock with archiving: it waits for a running transfer, and new ones fail meanwhile."""
+    deadline = time.monotonic() + LOCK_WAIT_SECONDS
+    while True:
+        try:
+            _run(CONFIG, "stanza-create")
+            return
+        except Failure as error:
+            if LOCK_ERROR not in str(error) or time.monotonic() >= deadline:
+                raise
+            time.sleep(0.3)
 
 
 def back_up(kind: str, keep_days: int) -> None:
