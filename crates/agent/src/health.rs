@@ -11,7 +11,9 @@ use std::time::{Duration, Instant};
 use futures_util::{StreamExt, TryStreamExt};
 use temps_core::model::{Health, InstanceId, Millis, ObservedState};
 use temps_core::nodes::assignment::InstanceTask;
+use temps_core::routing::table::EdgeReport;
 use tokio::net::TcpStream;
+use tokio::sync::watch;
 
 use crate::host::sockets;
 use crate::logs::{TAIL_LINES, Until, to_printable};
@@ -63,6 +65,7 @@ pub(crate) struct HealthMonitor {
     pub(crate) runtime: Arc<dyn Runtime>,
     pub(crate) task: InstanceTask,
     pub(crate) running: RunInfo,
+    pub(crate) edge_reports: watch::Receiver<EdgeReport>,
 }
 
 enum CheckMethod<'a> {
@@ -152,7 +155,14 @@ impl HealthMonitor {
                     result.text.starts_with(&probe::connection_refused_message(address.port()))
                 };
                 address_to_wait_for = method.address().filter(was_refused);
-                delay = gate.record_check(self.uptime_at(monitor_started_at, started_at), result.passed);
+                // The check waited in the backlog of an instance that serves. A replacement would meet the same load.
+                let is_only_busy = gate.state() == ObservedState::Ready
+                    && started_at.elapsed() >= Duration::from_millis(health.timeout)
+                    && self.edge_reports.borrow().busy_instances.contains(&self.task.instance.id);
+                delay = gate.record_check(
+                    self.uptime_at(monitor_started_at, started_at),
+                    result.passed || is_only_busy,
+                );
                 let mut new_status = status.clone();
                 if !was_ready {
                     new_status.attempts = new_status.attempts.saturating_add(1);

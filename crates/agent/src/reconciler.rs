@@ -11,6 +11,7 @@ mod builds;
 pub(crate) mod condition;
 pub(crate) mod diff;
 pub(crate) mod drain;
+mod error_lines;
 pub(crate) mod facts;
 mod failing_requests;
 pub(crate) mod lease;
@@ -27,7 +28,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use temps_core::command::{ArchiveResult, Outcome, Receipt};
-use temps_core::model::{Artifact, DeploymentId, DesiredState, Exit, InstanceId};
+use temps_core::model::{Artifact, DeploymentId, DesiredState, ErrorLines, Exit, InstanceId};
 use temps_core::nodes::assignment::{Assignment, AssignmentUpdater};
 use temps_core::routing::table::EdgeReport;
 use temps_core::version::FORMAT_0_16;
@@ -40,6 +41,7 @@ pub(crate) use mtime::release_mtime;
 use self::archives::AssetCollections;
 use self::artifacts::ArtifactFetches;
 use self::builds::Builds;
+use self::error_lines::ErrorCounts;
 use self::listing::ListSchedule;
 use crate::AgentOptions;
 use crate::build::{Build, BuildError};
@@ -76,6 +78,7 @@ pub(crate) enum Event {
     Exiting(InstanceId),
     /// The instance's exit status is known.
     Exited(InstanceId, Exit),
+    ErrorLinesCounted(InstanceId, ErrorLines),
     Stopped(InstanceId, std::io::Result<()>),
     Removed(InstanceId, std::io::Result<()>),
     Fetched(String, Result<(), StoreError>),
@@ -117,6 +120,7 @@ pub(crate) struct Reconciler {
     archives: AssetCollections,
     node_monitor: NodeMonitor,
     traffic_history: TrafficHistory,
+    error_counts: ErrorCounts,
     outbox: Outbox,
 }
 
@@ -158,6 +162,7 @@ impl Reconciler {
             builds: Builds::default(),
             archives: AssetCollections::default(),
             traffic_history: TrafficHistory::default(),
+            error_counts: ErrorCounts::default(),
         };
         (reconciler, events)
     }
@@ -211,6 +216,7 @@ impl Reconciler {
             Event::Started(id, result) => self.on_started(id, result),
             Event::HealthChecked(id, health) => self.on_health_checked(id, health),
             Event::Hung(id, hung) => self.on_hung_changed(id, hung),
+            Event::ErrorLinesCounted(id, lines) => self.error_counts.on_counted(id, lines),
             Event::Exiting(id) => self.on_exiting(id),
             Event::Exited(id, exit) => self.on_exited(id, exit),
             Event::Stopped(id, result) => self.on_stopped(id, result),
@@ -265,6 +271,7 @@ impl Reconciler {
         self.copy_incoming_images();
         self.prepare_upcoming_releases(&stored_digests);
         self.collect_assets(now);
+        self.count_error_lines(now);
         for action in diff(&self.assignment, &self.local_state(stored_digests, now)) {
             self.execute(action, now);
         }
@@ -348,6 +355,7 @@ impl Reconciler {
             node_facts: self.node_monitor.condition.pending_update(&self.assignment.facts, now),
         };
         let mut facts = collect_facts(&inputs);
+        facts.extend(self.error_counts.facts());
         if let Some(failures) =
             self.traffic_history.failures().filter(|_| self.assignment.log_format >= FORMAT_0_16)
         {

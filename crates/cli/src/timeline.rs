@@ -58,7 +58,7 @@ fn event_tone(event: &Event) -> Option<Tone> {
     match event.kind.as_str() {
         "assets_archived" if event.text.contains("warning: ") => Some(Tone::Warn),
         "crashed" | "reverting" => Some(Tone::Error),
-        "unhealthy" | "drain_timed_out" | "node_lost" => Some(Tone::Warn),
+        "unhealthy" | "worker_errors" | "drain_timed_out" | "node_lost" => Some(Tone::Warn),
         "ended" => Some(Tone::Strong),
         _ => None,
     }

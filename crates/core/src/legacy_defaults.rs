@@ -1,6 +1,6 @@
-//! Environments from version 0.7 or older keep the defaults that later versions have changed.
+//! Environments keep the defaults that later versions have changed.
 //!
-//! The defaults concern `pass_authorization`, `rewrite_redirects`, empty secrets, development servers, and
+//! Those of version 0.7 concern `pass_authorization`, `rewrite_redirects`, empty secrets, development servers, and
 //! submodules that cannot be fetched. Version 0.15 changed the first two with [`REFS_FORMAT`], and the
 //! others in every log format. What it has changed stays changed.
 
@@ -21,6 +21,17 @@ pub struct Target<'a> {
 #[must_use]
 pub fn apply_to(state: &ClusterState, target: Target<'_>) -> bool {
     state.version <= COMPACT_FORMAT || mark_of(state, target) == Some(LegacyDefaults::All)
+}
+
+/// Returns whether the environment has the defaults that version 0.16 introduced: buffered uploads, overlapping drains,
+/// and threads with a concurrency limit for generated commands.
+#[must_use]
+pub fn has_overload_defaults(state: &ClusterState, target: Target<'_>) -> bool {
+    let created_in_format = match follows_project(state, target) {
+        true => state.project(target.project).map(|project| project.created_in_format),
+        false => state.environment(target.project, target.environment).map(|e| e.created_in_format),
+    };
+    created_in_format.unwrap_or(Some(state.version)) >= Some(FORMAT_0_16)
 }
 
 /// Returns a warning for each key of `[routes]` whose old default takes effect.
@@ -64,13 +75,16 @@ pub fn warnings(state: &ClusterState, environment: &Environment) -> Vec<String> 
 }
 
 pub(crate) fn mark_of(state: &ClusterState, target: Target<'_>) -> Option<LegacyDefaults> {
-    let existing = state.environment(target.project, target.environment);
-    let is_preview = target.is_preview || existing.is_some_and(|existing| existing.preview.is_some());
-    if is_preview || target.environment == PREVIEW_ENVIRONMENT {
-        state.project(target.project).and_then(|project| project.legacy_defaults)
-    } else {
-        existing.and_then(|existing| existing.legacy_defaults)
+    match follows_project(state, target) {
+        true => state.project(target.project)?.legacy_defaults,
+        false => state.environment(target.project, target.environment)?.legacy_defaults,
     }
+}
+
+fn follows_project(state: &ClusterState, target: Target<'_>) -> bool {
+    target.is_preview
+        || target.environment == PREVIEW_ENVIRONMENT
+        || state.environment(target.project, target.environment).is_some_and(|e| e.preview.is_some())
 }
 
 /// Marks all projects and environments if the cluster skips the log formats 16 to 20. Call this before the state

@@ -219,6 +219,7 @@ fn advice(topic: Topic) -> Option<&'static str> {
         | Topic::QuorumRestored
         | Topic::Blocked
         | Topic::Unblocked
+        | Topic::WorkerErrors
         | Topic::PreviewRemoved => None,
     }
 }
@@ -300,6 +301,7 @@ fn describe_deployment(
         | Topic::AddressFailed
         | Topic::Blocked
         | Topic::Unblocked
+        | Topic::WorkerErrors
         | Topic::PreviewRemoved
         | Topic::Test => return,
     };
@@ -359,6 +361,7 @@ fn failed_instance_lines(state: &ClusterState, d: &Deployment) -> Vec<String> {
             | Cause::Build { .. }
             | Cause::Schema { .. }
             | Cause::Unserved { .. }
+            | Cause::WorkerErrors { .. }
             | Cause::Cancelled { .. },
         )
         | None => None,

@@ -181,7 +181,10 @@ fn strip_cause_text(cause: &mut Cause) {
         | Cause::Build { reason: text, .. }
         | Cause::Schema { reason: text }
         | Cause::ReleaseCommand { reason: text, .. } => text.clear(),
-        Cause::Traffic { .. } | Cause::Unserved { .. } | Cause::Cancelled { .. } => {}
+        Cause::Traffic { .. }
+        | Cause::Unserved { .. }
+        | Cause::WorkerErrors { .. }
+        | Cause::Cancelled { .. } => {}
     }
 }
 

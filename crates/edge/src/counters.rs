@@ -4,11 +4,12 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use temps_core::model::{EnvironmentId, LATENCY_BUCKETS, Traffic, latency_bucket};
 
 use crate::assets::recent::{RecentUrls, ServedRequest};
+use crate::client::hedge_limits::HedgeLimits;
 use crate::patience::Patience;
 use crate::process::activity::ChangeMarker;
 
@@ -91,6 +92,7 @@ struct EnvironmentCounts {
 pub(crate) struct EnvironmentMeter {
     shards: Box<[EnvironmentCounts]>,
     pub(crate) recent_urls: RecentUrls,
+    pub(crate) hedge_limits: HedgeLimits,
     pub(crate) patience: Patience,
     activity: Arc<ChangeMarker>,
 }
@@ -100,6 +102,7 @@ impl EnvironmentMeter {
         Self {
             shards: (0..worker_count).map(|_| EnvironmentCounts::default()).collect(),
             recent_urls: RecentUrls::default(),
+            hedge_limits: HedgeLimits::default(),
             patience: Patience::default(),
             activity,
         }
@@ -131,6 +134,7 @@ impl EnvironmentMeter {
         };
         self.patience
             .observe_successes(traffic.requests.saturating_sub(traffic.app_errors + traffic.failed()));
+        self.hedge_limits.observe_requests(traffic.accepted, Instant::now());
         traffic
     }
 }

@@ -229,7 +229,7 @@ impl Worker {
         Lease::new(Rc::clone(pool), route.serving_count.saturating_sub(1))
     }
 
-    fn counters_for(&self, route: &Route) -> Rc<CounterHandle> {
+    pub(crate) fn counters_for(&self, route: &Route) -> Rc<CounterHandle> {
         let mut counters = self.counters.borrow_mut();
         let handle = counters.entry(route.environment).or_insert_with(|| {
             Rc::new(CounterHandle::new(route.environment, Arc::clone(&route.meter), self.index))

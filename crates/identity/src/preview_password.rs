@@ -41,6 +41,7 @@ mod tests {
             preview_password_epoch: generation,
             pushed_refs: Default::default(),
             legacy_defaults: None,
+            created_in_format: None,
         };
         let initial_password = password(&seal, &project(1, 0));
         assert_eq!((initial_password.len(), credentials_hash(&seal, &project(1, 0)).len()), (20, 64));

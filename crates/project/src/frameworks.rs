@@ -24,15 +24,20 @@ pub fn enable_affinity_for_socket_io(directory: &Directory, file: &mut ProjectFi
     Some(package)
 }
 
-/// Sets `[health] path` if `temps.toml` leaves it unset, and the detected application is known to have no page
-/// at `/`. `directory` is the build context.
-pub fn choose_health_path(directory: &Directory, file: &mut ProjectFile) {
+/// Sets `[health] path` and `concurrency` to what suits the detected application, if `temps.toml` leaves them unset.
+/// `directory` is the build context.
+pub fn apply_detected_settings(directory: &Directory, file: &mut ProjectFile) {
     let input = ProjectInput { directory, file, missing_file: None };
-    if let Ok(BuildPlan::Image { generated: Some(detected), .. }) =
+    let Ok(BuildPlan::Image { generated: Some(detected), .. }) =
         build_plan::choose(input, AvailableRuntimes::Containers)
-        && let Some(path) = detected.health_path
-    {
+    else {
+        return;
+    };
+    if let Some(path) = detected.health_path {
         file.spec.health.path = path;
+    }
+    for process in file.spec.processes.values_mut().filter(|process| process.http) {
+        process.requests.concurrency = process.requests.concurrency.or(detected.concurrency);
     }
 }
 

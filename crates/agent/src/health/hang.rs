@@ -34,7 +34,9 @@ pub(crate) async fn watch_for_hang(
         let result = probe::check(address, None, &task.host, health, task.process.protocol).await;
         let timed_out = !result.passed && started_at.elapsed() >= Duration::from_millis(health.timeout);
         let was_paused = runtime.was_paused_since(task.instance.environment, started_at.into_std());
-        let is_hung_now = timed_out && !was_paused && (is_hung || is_stalled(&edge_reports.borrow()));
+        let is_busy = edge_reports.borrow().busy_instances.contains(&task.instance.id);
+        let is_hung_now =
+            timed_out && !was_paused && !is_busy && (is_hung || is_stalled(&edge_reports.borrow()));
         if is_hung_now != is_hung {
             is_hung = is_hung_now;
             report(is_hung);

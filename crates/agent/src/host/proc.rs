@@ -41,6 +41,10 @@ pub(crate) struct Stat {
     pub(crate) process: Process,
     /// Whether the process is a zombie: it has exited but has not been reaped.
     pub(crate) is_zombie: bool,
+    pub(crate) is_suspended: bool,
+    /// Bit masks of signals.
+    pub(crate) blocked_signals: u64,
+    pub(crate) caught_signals: u64,
     pub(crate) parent_pid: i32,
     pub(crate) process_group_id: i32,
     /// CPU time used by the process and its reaped children, in clock ticks.
@@ -133,14 +137,18 @@ pub(crate) fn read_stat(pid: i32) -> Option<Stat> {
     parse_stat(pid, line.get(..length)?)
 }
 
-fn parse_stat(pid: i32, line: &[u8]) -> Option<Stat> {
+pub(crate) fn parse_stat(pid: i32, line: &[u8]) -> Option<Stat> {
     // The name in parentheses may contain anything, parentheses and spaces included.
     let fields_offset = line.iter().rposition(|b| *b == b')')? + 1;
     let rest = std::str::from_utf8(line.get(fields_offset..)?).ok()?;
     let fields: Vec<&str> = rest.split_ascii_whitespace().collect();
+    let mask = |index: usize| fields.get(index).and_then(|field| field.parse().ok()).unwrap_or_default();
     Some(Stat {
         // The state is the third field of the line, and the first after the name.
         is_zombie: matches!(*fields.first()?, "Z" | "X" | "x"),
+        is_suspended: *fields.first()? == "T",
+        blocked_signals: mask(29),
+        caught_signals: mask(31),
         parent_pid: fields.get(1)?.parse().ok()?,
         process_group_id: fields.get(2)?.parse().ok()?,
         process: Process { pid, start: fields.get(19)?.parse().ok()? },
@@ -219,6 +227,9 @@ mod tests {
         let expected = Stat {
             process: Process { pid: 7, start: 208_409 },
             is_zombie: false,
+            is_suspended: false,
+            blocked_signals: 0,
+            caught_signals: 0,
             parent_pid: 3,
             process_group_id: 4,
             cpu_ticks: 0,

@@ -107,8 +107,12 @@ impl Reconciler {
         }
         let address =
             run_info.endpoint.as_ref().filter(|_| task.process.http).and_then(|e| e.address.parse().ok());
-        let monitor =
-            HealthMonitor { runtime: Arc::clone(&self.runtime), task: task.clone(), running: run_info };
+        let monitor = HealthMonitor {
+            runtime: Arc::clone(&self.runtime),
+            task: task.clone(),
+            running: run_info,
+            edge_reports: self.edge.clone(),
+        };
         let (event_tx, edge) = (self.event_tx.clone(), self.edge.clone());
         let runtime = Arc::clone(&self.runtime);
         instance.hung = task.instance.hung;

@@ -72,6 +72,13 @@ mod tests {
     }
 
     #[test]
+    fn end_of_recorded_failures_is_reported() {
+        let facts = super::facts(&super::Failures::new(), &[EnvironmentId(1)].into());
+        let cleared = super::Observation::FailingRequests { environment: EnvironmentId(1), failures: None };
+        assert_eq!(Vec::from_iter(facts.into_iter().map(|fact| fact.observation)), [cleared]);
+    }
+
+    #[test]
     fn only_lasting_failures_are_reported() {
         assert_eq!(failures("000555555", 20), Some(30));
         assert_eq!(failures(&"10".repeat(12), 1), Some(12));

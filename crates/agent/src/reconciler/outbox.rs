@@ -40,6 +40,7 @@ pub(crate) enum FactKey {
     PreviewRequested(EnvironmentId),
     Traffic(EnvironmentId),
     FailingRequests(EnvironmentId),
+    ErrorLines(InstanceId),
     /// The baseline traffic before a deployment.
     Baseline(DeploymentId),
 }
@@ -83,13 +84,14 @@ impl Outbox {
         if self.in_flight_facts.is_some() || self.retry_at.is_some_and(|at| now < at) {
             return None;
         }
-        // The state of an instance may end a deployment, whose receipt must then have the latest counts.
-        let reports_instance =
-            facts.iter().any(|fact| matches!(fact.key, FactKey::Instance(_)) && self.is_due(fact, now));
+        // Either of these facts may end a deployment, whose receipt must then have the latest counts.
+        let may_end_deployment = facts.iter().any(|fact| {
+            matches!(fact.key, FactKey::Applied | FactKey::Instance(_)) && self.is_due(fact, now)
+        });
         let is_new_traffic = |fact: &Fact| {
             matches!(fact.key, FactKey::Traffic(_)) && self.is_due(fact, now + fact.min_interval)
         };
-        let is_sent = |fact: &Fact| self.is_due(fact, now) || reports_instance && is_new_traffic(fact);
+        let is_sent = |fact: &Fact| self.is_due(fact, now) || may_end_deployment && is_new_traffic(fact);
         let mut due_facts: Vec<Fact> = facts.into_iter().filter(is_sent).collect();
         if due_facts.is_empty() {
             return None;

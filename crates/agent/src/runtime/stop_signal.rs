@@ -10,7 +10,7 @@ use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use tokio::time::{Instant, sleep_until};
 
-use crate::host::proc::{self, Process};
+use crate::host::proc::{self, Process, Stat};
 
 const INITS: [&str; 6] = ["catatonit", "docker-init", "dumb-init", "podman-init", "tini", "tini-static"];
 const SHELLS: [&str; 7] = ["ash", "bash", "busybox", "dash", "ksh", "sh", "zsh"];
@@ -33,11 +33,7 @@ pub(super) trait ProcessTree: Sync {
 #[derive(Debug)]
 pub(super) struct ProcessInfo {
     pid: i32,
-    parent_pid: i32,
-    is_suspended: bool,
-    /// Bit masks of signals.
-    blocked: u64,
-    caught: u64,
+    stat: Stat,
     /// The start of the command line, without directories.
     words: Vec<String>,
 }
@@ -45,17 +41,12 @@ pub(super) struct ProcessInfo {
 impl ProcessInfo {
     /// Reads the contents of a process's `stat` and `cmdline`. Returns `None` if it has exited.
     pub(super) fn parse(stat: &str, command_line: &str) -> Option<Self> {
-        let ((pid, name), rest) =
-            stat.rsplit_once(')').and_then(|(start, rest)| Some((start.split_once(" (")?, rest)))?;
-        let fields: Vec<_> = rest.split_ascii_whitespace().collect();
-        let mask = |index: usize| fields.get(index)?.parse::<u64>().ok();
-        let words = if command_line.is_empty() { name } else { command_line }.split([' ', '\0']).take(2);
+        let (pid, name) = stat.rsplit_once(')')?.0.split_once(" (")?;
+        let stat = proc::parse_stat(pid.parse().ok()?, stat.as_bytes()).filter(|stat| !stat.is_zombie)?;
+        let words = if command_line.is_empty() { name } else { command_line }.split([' ', '\0']).take(3);
         Some(Self {
-            pid: pid.parse().ok()?,
-            parent_pid: fields.get(1)?.parse().ok()?,
-            is_suspended: *fields.first().filter(|state| !matches!(**state, "Z" | "X"))? == "T",
-            blocked: mask(29)?,
-            caught: mask(31)?,
+            pid: stat.process.pid,
+            stat,
             words: words.filter_map(|word| word.rsplit('/').next()).map(str::to_owned).collect(),
         })
     }
@@ -67,18 +58,20 @@ impl ProcessInfo {
     fn is_wrapper(&self) -> bool {
         // For example `node yarn-4.5.0.cjs`.
         let script = self.words.get(1).and_then(|word| word.split(['.', '-']).next());
+        let is_run = self.words.get(1).is_some_and(|word| word == "run");
+        // Bun runs a file itself, and a script of package.json in a child.
+        let names_file = self.words.get(2).is_some_and(|word| word.contains('.'));
         self.is_one_of(&SHELLS)
             || self.is_one_of(&PACKAGE_MANAGERS)
             || self.is_one_of(&["node", "nodejs"])
                 && script.is_some_and(|name| PACKAGE_MANAGERS.contains(&name))
-            || self.words == ["bun", "run"]
-            || self.words == ["go", "run"]
+            || is_run && (self.is_one_of(&["go"]) || self.is_one_of(&["bun"]) && !names_file)
     }
 
     fn handles(&self, signal: Signal) -> bool {
         // Some programs block the signal to read it when it suits them. A shell does so only while it forks.
-        let blocked = if self.is_one_of(&SHELLS) { 0 } else { self.blocked };
-        (self.caught | blocked) & (1 << (signal as i32 - 1)) != 0
+        let blocked = if self.is_one_of(&SHELLS) { 0 } else { self.stat.blocked_signals };
+        (self.stat.caught_signals | blocked) & (1 << (signal as i32 - 1)) != 0
     }
 }
 
@@ -97,7 +90,8 @@ impl Recipients {
             let Some(process) = candidates.pop() else {
                 return Some(found).filter(|f| !f.programs.is_empty());
             };
-            let children: Vec<_> = processes.iter().filter(|child| child.parent_pid == process.pid).collect();
+            let children: Vec<_> =
+                processes.iter().filter(|child| child.stat.parent_pid == process.pid).collect();
             if process.is_one_of(&INITS) {
                 candidates.extend(children);
             } else if process.is_one_of(&SHELLS) && process.handles(signal) {
@@ -115,8 +109,9 @@ impl Recipients {
     /// Returns the recipients of a signal that an earlier server has sent, if it left wrappers suspended.
     pub(super) fn find_signalled(processes: &[ProcessInfo]) -> Option<Self> {
         let wrappers: Vec<_> =
-            processes.iter().filter(|p| p.is_suspended && p.is_wrapper()).map(|p| p.pid).collect();
-        let programs = processes.iter().filter(|p| !p.is_suspended && wrappers.contains(&p.parent_pid));
+            processes.iter().filter(|p| p.stat.is_suspended && p.is_wrapper()).map(|p| p.pid).collect();
+        let programs =
+            processes.iter().filter(|p| !p.stat.is_suspended && wrappers.contains(&p.stat.parent_pid));
         Some(Self { programs: programs.map(|p| p.pid).collect(), wrappers }).filter(Self::has_wrappers)
     }
 
@@ -231,6 +226,7 @@ mod tests {
         assert_eq!(find("tini > npm run worker! > sh -c > node w.js!"), Some((vec![2, 3], vec![4])));
         assert_eq!(find("node /opt/yarn-4.5.0.cjs! > node w.js!"), Some((vec![1], vec![2])));
         assert_eq!(find("/bin/bash ./start > shoryuken!"), Some((vec![1], vec![2])));
+        assert_eq!(find("bun run worker! > bun run app.js! > ffmpeg!"), Some((vec![1], vec![2])));
         assert_eq!(find("/bin/sh ./start! > node w.js!"), None);
         assert_eq!(find("sh -c > python plain.py > python helper.py!"), None);
     }

@@ -107,7 +107,10 @@ pub(crate) async fn get_defaults(
     limits::check_environment(project, environment)?;
     let state = context.read_best_effort().await.state;
     let target = Target { project, environment, is_preview: *preview };
-    Ok(GetDefaultsResponse { legacy: legacy_defaults::apply_to(&state, target) })
+    Ok(GetDefaultsResponse {
+        legacy: legacy_defaults::apply_to(&state, target),
+        overload: legacy_defaults::has_overload_defaults(&state, target),
+    })
 }
 
 pub(crate) async fn scale(

@@ -1,27 +1,28 @@
-//! Asks the cluster whether an environment keeps the [defaults of version 0.7](temps_core::legacy_defaults).
+//! Asks the cluster which [defaults](temps_core::legacy_defaults) an environment has.
 
 use temps_core::legacy_defaults::Target;
 use temps_core::version::{COMPACT_FORMAT, supported_by};
 use temps_wire::client::{Api, Client, ClientError};
-use temps_wire::proto::GetDefaultsRequest;
+use temps_wire::proto::{GetDefaultsRequest, GetDefaultsResponse};
 
 use super::known_nodes::fetch_nodes;
 use crate::exit::Failure;
 
-pub(super) async fn apply_to(client: &Client, target: Target<'_>) -> Result<bool, Failure> {
+pub(super) async fn fetch(client: &Client, target: Target<'_>) -> Result<GetDefaultsResponse, Failure> {
     let request = GetDefaultsRequest {
         project: target.project.to_owned(),
         environment: target.environment.to_owned(),
         preview: target.is_preview,
     };
     match client.send(&request, Api::get_defaults).await {
-        Ok(response) => Ok(response.legacy),
+        Ok(response) => Ok(response),
         // Nodes before 0.16 lack the operation. Those of 0.7 also hide their version from a project's token.
         Err(ClientError::Other { .. }) => {
             let nodes = fetch_nodes(client).await?;
-            Ok(nodes
+            let legacy = nodes
                 .iter()
-                .any(|node| node.version.is_empty() || supported_by(&node.version) <= COMPACT_FORMAT))
+                .any(|node| node.version.is_empty() || supported_by(&node.version) <= COMPACT_FORMAT);
+            Ok(GetDefaultsResponse { legacy, overload: false })
         }
         Err(
             error @ (ClientError::Unreachable { .. }
@@ -29,6 +30,6 @@ pub(super) async fn apply_to(client: &Client, target: Target<'_>) -> Result<bool
             | ClientError::Unauthenticated { .. }),
         ) => Err(error.into()),
         // The token or a name was refused. The caller's own request reports that more precisely.
-        Err(_) => Ok(false),
+        Err(_) => Ok(GetDefaultsResponse::default()),
     }
 }

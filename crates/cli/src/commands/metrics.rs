@@ -11,7 +11,7 @@ use temps_wire::proto::{
     GetHistoryRequest, GetHistoryResponse, GetUsageRequest, HistoryInFlight, HistoryMarker, HistoryOfNode,
     HistoryPoint,
 };
-use temps_wire::wording::responses::{describe_unanswered, failed_share, total_failed};
+use temps_wire::wording::responses::{describe_failures, failed_share, total_failed};
 
 use super::deployments::metrics;
 use super::traffic::{format_tenths, missing_nodes_json, traffic_json, warn_missing_metrics};
@@ -162,14 +162,17 @@ fn render(title: &str, h: &GetHistoryResponse, options: &OutputOptions) -> Strin
     let mut lines = vec![
         format!("{}, {range_text} in steps of {step}", escape(title)),
         format!(
-            "{} requests; {} 5xx from the application, {} reset by the application, {} refused, {} cut off, {} with no instance available{}",
+            "{} requests; {}",
             total.requests,
-            total.app_errors,
-            total.reset,
-            total.refused,
-            total.cut,
-            total.shed,
-            describe_unanswered(total.unanswered, total.overloaded)
+            describe_failures([
+                total.app_errors,
+                total.reset,
+                total.refused,
+                total.cut,
+                total.shed,
+                total.unanswered,
+                total.overloaded
+            ])
         ),
         String::new(),
     ];

@@ -100,7 +100,7 @@ pub(super) async fn run(console: &mut Console, subcommand: SecretsCommand) -> Re
 async fn check_empty_value(console: &mut Console, target: &Target) -> Result<(), Failure> {
     let (project, environment) = (&console.project(target)?, &console.environment(target)?);
     let target = temps_core::legacy_defaults::Target { project, environment, is_preview: false };
-    if !legacy_defaults::apply_to(&console.client()?, target).await? {
+    if !legacy_defaults::fetch(&console.client()?, target).await?.legacy {
         return Err(Failure::usage("the value is empty, so the secret was not changed")
             .help("pass the value on stdin or with --file; if it should be empty, add --allow-empty"));
     }

@@ -76,6 +76,7 @@ impl ApplyContext<'_> {
         };
         instance.desired = DesiredState::Drain;
         instance.withdrawn = Some(index);
+        instance.withdrawn_at = Some(self.state.clock).filter(|_| self.version >= FORMAT_0_16);
         instance.decisions.withdrawn = decision;
         self.raise_drain_timeout(id);
         self.set_drain_deadline(id, WITHDRAWAL_TIMEOUT);

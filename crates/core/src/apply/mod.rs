@@ -29,6 +29,7 @@ mod previews;
 mod prune;
 mod pushed_refs;
 mod reboot;
+mod receipt;
 mod recovery;
 mod report;
 mod repositories;
@@ -40,6 +41,7 @@ mod validate;
 mod verdicts;
 mod volumes;
 mod waits;
+mod worker_errors;
 
 use crate::audit::parse_actor;
 use crate::command::{Command, Entry, LOG_FORMAT, Outcome, PendingPlan, Receipt, Rejection, Resource};

@@ -14,7 +14,7 @@ use crate::model::{
 use crate::rollout::schema;
 use crate::routing::routes::{AddedDomains, claimed_routes};
 use crate::routing::{address, shared_hosts};
-use crate::version::{LIFECYCLE_FORMAT, REFS_FORMAT};
+use crate::version::{FORMAT_0_16, LIFECYCLE_FORMAT, REFS_FORMAT};
 
 impl ApplyContext<'_> {
     pub(super) fn create_project(&mut self, name: &str) -> ApplyResult {
@@ -38,6 +38,7 @@ impl ApplyContext<'_> {
             preview_password_epoch: 0,
             pushed_refs: Arc::default(),
             legacy_defaults: None,
+            created_in_format: Some(self.version).filter(|format| *format >= FORMAT_0_16),
         };
         self.state.projects.insert(id, project);
         id
@@ -79,6 +80,7 @@ impl ApplyContext<'_> {
             maintenance: None,
             preview: None,
             legacy_defaults: None,
+            created_in_format: Some(self.version).filter(|format| *format >= FORMAT_0_16),
         };
         self.state.environments.insert(id, environment);
         id

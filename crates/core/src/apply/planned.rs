@@ -50,6 +50,7 @@ impl ApplyContext<'_> {
             }
             Action::Hold { deployment, process } => self.start_hold(*deployment, process),
             Action::Watch { deployment } => self.start_watching(*deployment),
+            Action::RequestFinalReports { deployment } => self.request_final_reports(*deployment),
             Action::Revert { deployment, cause } => self.revert(*deployment, cause),
             Action::Fail { deployment, cause } => self.fail(*deployment, cause),
             Action::End { deployment, phase } => self.end_deployment(*deployment, *phase),
@@ -304,6 +305,7 @@ impl ApplyContext<'_> {
         }
         let timeout = self.state.releases.get(&deployment.to).map_or(0, |r| r.spec.deploy.deadline);
         deployment.phase = Phase::Reverting;
+        deployment.final_reports = None;
         deployment.paused_by = None;
         let cause = Box::new(cause.clone());
         deployment.cause = Some(cause.clone());
@@ -342,6 +344,8 @@ impl ApplyContext<'_> {
         if deployment.phase.is_terminal() || !phase.is_terminal() {
             return;
         }
+        deployment.usual_error_lines = Default::default();
+        self.close_receipt(id);
         let succeeded = phase == Phase::Succeeded;
         if succeeded {
             self.emit_analysis(id);

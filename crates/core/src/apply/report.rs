@@ -118,6 +118,9 @@ impl ApplyContext<'_> {
             Observation::FailingRequests { environment, failures } => {
                 self.set_failing_requests(node, *environment, *failures)
             }
+            Observation::ErrorLines { deployment, instance, lines } => {
+                self.record_error_lines(node, *deployment, *instance, *lines).is_some()
+            }
             Observation::Hung { instance, hung } => self.set_hung(node, *instance, *hung),
             Observation::PreviewRequested { environment, .. } => self.touch_preview(*environment),
             Observation::Traffic { environment, stats } => self.record_traffic(node, *environment, stats),
@@ -310,6 +313,10 @@ impl ApplyContext<'_> {
         let deployment = self.state.deployments.get_mut(&deployment)?;
         let rules = &self.state.releases.get(&deployment.to)?.spec.rollback;
         let had_reports = deployment.traffic.has_reports();
+        let elapsed = self.state.clock.saturating_sub(deployment.started_at.unwrap_or_default());
+        if self.version >= FORMAT_0_16 && deployment.traffic.has_gap_before(node, report, elapsed) {
+            deployment.uncounted_nodes.insert(node);
+        }
         let delta = deployment.traffic.report(node, report);
         analysis::record(deployment, rules, &delta, self.state.clock);
         Some(!had_reports || delta != TrafficStats::default())

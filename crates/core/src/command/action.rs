@@ -56,6 +56,8 @@ pub enum Action {
     Hold { deployment: DeploymentId, process: String },
     /// Starts the watch period after all steps are complete.
     Watch { deployment: DeploymentId },
+    /// Asks every edge for its counts, because the deployment is about to end.
+    RequestFinalReports { deployment: DeploymentId },
     /// Starts rolling back a deployment.
     Revert { deployment: DeploymentId, cause: Cause },
     /// Marks a deployment as failed after its final release command failed. The new release keeps running.

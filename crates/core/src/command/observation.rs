@@ -3,8 +3,8 @@
 use serde::{Deserialize, Serialize};
 
 use crate::model::{
-    Artifact, BaselineTraffic, DeploymentId, Endpoint, EnvironmentId, Exit, Index, InstanceId, NodeFacts,
-    ObservedState, Ratio, StoredArchive, TrafficStats,
+    Artifact, BaselineTraffic, DeploymentId, Endpoint, EnvironmentId, ErrorLines, Exit, Index, InstanceId,
+    NodeFacts, ObservedState, Ratio, StoredArchive, TrafficStats,
 };
 
 /// The result of collecting the assets of a release.
@@ -109,6 +109,8 @@ pub enum Observation {
         /// The failed share of the latest requests. `None` once the failures have ended.
         failures: Option<Ratio>,
     },
+    /// A worker's recent error lines, during a deployment of its environment.
+    ErrorLines { deployment: DeploymentId, instance: InstanceId, lines: ErrorLines },
     /// An environment's traffic at this node's edge in the period before a deployment began.
     #[serde(rename = "past")]
     Baseline {

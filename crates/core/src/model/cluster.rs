@@ -55,6 +55,9 @@ pub struct Project {
     /// Whether the project's previews keep the [defaults of version 0.7](crate::legacy_defaults).
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub legacy_defaults: Option<LegacyDefaults>,
+    /// The log format at its creation, which decides about newer defaults. `None` before format 21.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub created_in_format: Option<u16>,
 }
 
 /// Which defaults of version 0.7 are kept.
@@ -155,6 +158,9 @@ pub struct Environment {
     /// Whether the environment keeps the [defaults of version 0.7](crate::legacy_defaults).
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub legacy_defaults: Option<LegacyDefaults>,
+    /// The log format at its creation, which decides about newer defaults. `None` before format 21.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub created_in_format: Option<u16>,
 }
 
 /// An immutable, deployable version of an environment: source, artifact, configuration and variables.

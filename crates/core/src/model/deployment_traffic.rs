@@ -2,9 +2,19 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::id::{NodeId, ReleaseId};
+use super::id::{Index, Millis, NodeId, ReleaseId};
 use super::small_map::SmallMap;
 use super::traffic::{BaselineTraffic, ReleaseCounts, TrafficStats};
+
+/// How long a node may take for its first and its final report. After that, the receipt says that it lacks counts.
+pub const REPORT_TIMEOUT: Millis = 4_000;
+
+/// Asks every edge to acknowledge the routing table at `index`. An acknowledgement brings the edge's counts with it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ReportRequest {
+    pub index: Index,
+    pub at: Millis,
+}
 
 /// Request counters that edges reported during a deployment, by node. Counters are cumulative since the edge
 /// started, so the next report makes up for a lost one.
@@ -42,6 +52,11 @@ impl DeploymentTraffic {
             return report.clone();
         }
         report.since(Some(&previous))
+    }
+
+    /// Whether counts are missing before a report: it is the node's first and is late, or the edge has crashed.
+    pub(crate) fn has_gap_before(&self, node: NodeId, report: &TrafficStats, elapsed: Millis) -> bool {
+        self.latest.get(&node).map_or(elapsed > REPORT_TIMEOUT, |previous| report.is_reset_since(previous))
     }
 
     /// Counts from the latest reports on. The baseline stays.

@@ -9,6 +9,8 @@ pub struct Incidents {
     pub had_outage: bool,
     /// Number of workers that were still running at the end of their grace period.
     pub killed_workers: u32,
+    /// Whether a new worker logged far more errors than its predecessors.
+    pub had_worker_errors: bool,
 }
 
 impl Incidents {
@@ -21,6 +23,9 @@ impl Incidents {
             count => Some(format!("{count} workers were")),
         };
         let advice = "so jobs may be lost or run twice; raise `drain_timeout` if they need more time";
-        outage.into_iter().chain(workers.map(|workers| format!("{workers} killed, {advice}")))
+        let errors = self.had_worker_errors.then(|| {
+            "A worker logged many more error lines than before; see temps logs --level error".to_owned()
+        });
+        outage.into_iter().chain(workers.map(|workers| format!("{workers} killed, {advice}"))).chain(errors)
     }
 }

@@ -127,6 +127,9 @@ pub struct Instance {
     pub admitted: Option<Index>,
     /// Index of the log entry that removed the instance from the routing tables.
     pub withdrawn: Option<Index>,
+    /// The time of that entry. `None` before log format 21.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub withdrawn_at: Option<Millis>,
     /// Set once the instance is running.
     pub endpoint: Option<Endpoint>,
     /// Number of health checks before the instance became ready.
@@ -204,6 +207,7 @@ impl Instance {
             was_ready: false,
             admitted: None,
             withdrawn: None,
+            withdrawn_at: None,
             endpoint: None,
             attempts: 0,
             last_check: None,

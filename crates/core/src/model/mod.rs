@@ -5,6 +5,7 @@ mod artifact;
 mod audit;
 mod authority;
 mod backup;
+mod cause;
 mod cluster;
 mod commit;
 mod container;
@@ -46,12 +47,14 @@ mod verdict;
 mod volume;
 mod volume_task;
 mod wait;
+mod worker_errors;
 
 pub use archive::{Archive, ArchiveContent, AssetRules, StoredArchive};
 pub use artifact::{Artifact, ArtifactKind, RuntimeKind, Source};
 pub use audit::{ActorKind, AuditEntry, AuditLog, AuditOutcome};
 pub use authority::{Authorities, Authority};
 pub use backup::{BackupDestination, BackupFailure, BackupTarget, SavedBackup};
+pub use cause::Cause;
 pub use cluster::{
     ClusterState, Environment, EnvironmentGroup, EnvironmentStatus, JoinToken, LegacyDefaults, Project,
     Release, Role, Token,
@@ -65,8 +68,8 @@ pub use database::{
 pub use database_store::{
     DatabaseStore, DiskSpace, PartReport, RepositoryStatus, StoredKey, WalArchiveStatus,
 };
-pub use deployment::{Cause, Deployment, DeploymentGroup, DeploymentKind, Phase, Progress, Step};
-pub use deployment_traffic::DeploymentTraffic;
+pub use deployment::{Deployment, DeploymentGroup, DeploymentKind, Phase, Progress, Step};
+pub use deployment_traffic::{DeploymentTraffic, REPORT_TIMEOUT, ReportRequest};
 pub use event::{
     DatabaseEvent, Event, EventGroup, EventId, EventKind, EventProperties, EventSubject, MachineEvent,
     TargetEvent,
@@ -125,6 +128,7 @@ pub use verdict::{Probation, ProcessFailures, ReleaseVerdict, TargetChange};
 pub use volume::{BackupPlace, BackupRules, Deletion, Retention, Snapshot, Volume, VolumeBackup, VolumeSet};
 pub use volume_task::{FailureSeries, FinishedTask, TaskFailure, TaskKind, TaskStage, VolumeTask};
 pub use wait::{WaitRecord, WaitSubject};
+pub use worker_errors::{ERROR_LINE_WINDOW, ErrorJump, ErrorLines};
 
 /// Lets serde skip fields that have their default value, because older log formats lack these fields.
 fn is_default<T: Default + PartialEq>(value: &T) -> bool {

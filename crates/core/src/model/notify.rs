@@ -114,6 +114,8 @@ pub enum Topic {
     /// A wait has become a problem.
     Blocked,
     Unblocked,
+    /// A new release's worker logs far more errors than its predecessors.
+    WorkerErrors,
     /// A preview was removed. Only the project's forge is notified.
     PreviewRemoved,
     /// A user requested a test notification.
@@ -122,7 +124,7 @@ pub enum Topic {
 
 impl Topic {
     /// All topics that a channel can subscribe to.
-    pub const ALL: [Topic; 30] = [
+    pub const ALL: [Topic; 31] = [
         Topic::Started,
         Topic::Succeeded,
         Topic::RolledBack,
@@ -153,6 +155,7 @@ impl Topic {
         Topic::DatabaseRecovered,
         Topic::Blocked,
         Topic::Unblocked,
+        Topic::WorkerErrors,
     ];
 
     /// Returns the user-facing name.
@@ -189,6 +192,7 @@ impl Topic {
             Topic::DatabaseRecovered => "database_recovered",
             Topic::Blocked => "blocked",
             Topic::Unblocked => "unblocked",
+            Topic::WorkerErrors => "worker_errors",
             Topic::PreviewRemoved => "preview_removed",
             Topic::Test => "test",
         }

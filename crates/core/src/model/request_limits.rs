@@ -10,7 +10,7 @@ const MAX_QUEUE_TIMEOUT: Millis = 5 * 60_000;
 const MIN_RESPONSE_TIMEOUT: Millis = 1_000;
 const MAX_RESPONSE_TIMEOUT: Millis = super::DAY;
 
-/// Each field is `None` unless `temps.toml` sets it.
+/// Each field is `None` unless `temps.toml` or a default of the environment sets it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(default)]
 pub struct RequestLimits {

@@ -139,6 +139,8 @@ settings! {
     ArchiveAssets "assets.archive" ASSETS_FORMAT Flag assets.archive "Whether content-hashed files are still served after their release is replaced.";
     KeepAssets "assets.keep" ASSETS_FORMAT Duration [1, MAX_RETENTION] assets.keep "How long content-hashed files are served after their release is replaced.";
     StartInterval "health.start_interval" TIMINGS_FORMAT Duration [1, UNLIMITED] health.start_interval "Interval between the checks of a starting instance whose release has already been healthy.";
+    OverlapDrains "deploy.overlap_drains" FORMAT_0_16 Flag deploy.overlap_drains "Whether a rollout goes on while replaced instances are still draining, if memory allows.";
+    OnWorkerErrors "rollback.on_worker_errors" FORMAT_0_16 Flag rollback.on_worker_errors "Whether a jump in the error lines of a worker causes a rollback, and not only a warning.";
 }
 
 impl Setting {

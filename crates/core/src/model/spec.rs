@@ -269,6 +269,9 @@ pub struct DeployRules {
     pub max_surge: u32,
     /// How many of the desired instances may be out of service at the same time.
     pub max_unavailable: u32,
+    /// Whether instances that are slow to drain are left out of `max_surge`, if memory allows.
+    #[serde(default, skip_serializing_if = "super::is_default")]
+    pub overlap_drains: bool,
     /// Maximum time that in-flight requests get to finish after their instance is removed from routing.
     pub drain_timeout: Millis,
     /// Time between the stop signal and `SIGKILL`.
@@ -285,6 +288,7 @@ impl Default for DeployRules {
             sticky: None,
             max_surge: 1,
             max_unavailable: 0,
+            overlap_drains: false,
             drain_timeout: 30_000,
             stop_grace: 10_000,
             deadline: 600_000,
@@ -356,6 +360,9 @@ pub struct RollbackRules {
     /// Tolerated rate of 404 responses on paths that the previous release served, in parts per million.
     #[serde(skip_serializing_if = "is_default_not_found_limit")]
     pub not_found_limit: u64,
+    /// Whether a jump in a worker's error lines causes a rollback, and not only a warning.
+    #[serde(default, skip_serializing_if = "super::is_default")]
+    pub on_worker_errors: bool,
 }
 
 const DEFAULT_NOT_FOUND_LIMIT: u64 = 250_000;
@@ -377,6 +384,7 @@ impl Default for RollbackRules {
             min_requests: 20,
             warm: false,
             not_found_limit: DEFAULT_NOT_FOUND_LIMIT,
+            on_worker_errors: false,
         }
     }
 }

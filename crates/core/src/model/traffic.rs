@@ -221,6 +221,17 @@ impl ReleaseCounts {
         Ratio { count: self.failed(), total: self.requests }
     }
 
+    /// Returns the number of requests that waited in vain. A stalled request is unanswered too once its client leaves.
+    pub(crate) fn unanswered_or_stalled(&self) -> u64 {
+        self.unanswered.max(self.stalled)
+    }
+
+    pub(crate) fn ratio_with_unanswered(&self) -> Ratio {
+        let (mut failures, count) = (self.failure_ratio(), self.unanswered_or_stalled());
+        failures.add(Ratio { count, total: count });
+        failures
+    }
+
     /// Returns the increase since `before`.
     #[must_use]
     pub fn since(&self, before: Option<&Self>) -> Self {

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use super::deployment::Cause;
+use super::cause::Cause;
 use super::deployment_traffic::DeploymentTraffic;
 use super::evidence::Evidence;
 use super::id::{Millis, NodeId, ReleaseId};

@@ -443,6 +443,11 @@ pub fn stop_grace_period(spec: &Spec, process: &ProcessSpec) -> Millis {
     if process.http { stop_grace } else { stop_grace.max(drain_timeout(spec, process)) }
 }
 
+pub(crate) fn instance_grace_period(state: &ClusterState, instance: &Instance) -> Option<Millis> {
+    let release = state.releases.get(&instance.release)?;
+    Some(stop_grace_period(&release.spec, &instance_spec(release, instance)?))
+}
+
 /// Returns how long a process may take to finish in-flight work after it is removed from routing.
 #[must_use]
 pub fn drain_timeout(spec: &Spec, process: &ProcessSpec) -> Millis {

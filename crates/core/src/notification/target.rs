@@ -10,6 +10,8 @@ pub(super) fn describe(state: &ClusterState, event: &TargetEvent, notification: 
     }
     if let TargetEvent::Blocked { lines } = event {
         details.extend(lines.iter().skip(1).cloned());
+    } else if let TargetEvent::WorkerErrors { .. } = event {
+        details.push(format!("Next: temps logs --level error -p {project} -e {environment}"));
     } else if let TargetEvent::TargetChanged { from, to, .. } = event {
         let releases = state.releases.get(from).zip(state.releases.get(to));
         let names = releases.map(|(from, to)| changed_names(from, to)).filter(|names| !names.is_empty());

@@ -10,12 +10,14 @@ mod early_start;
 mod evict;
 mod goal;
 mod jobs;
+mod overlap;
 mod placement;
 mod prepare;
 mod previews;
 mod probation;
 mod reason;
 mod rebalance;
+mod receipt;
 mod rollback;
 mod starts;
 mod steps;
@@ -310,13 +312,14 @@ fn revert(
         !state.instances_in(environment.id).any(|i| i.release == deployment.to && i.occupies_node());
     let has_failed_too = environment.probation.as_ref().is_some_and(|probation| probation.cause.is_some());
     let phase = match is_complete || is_gone && deployment.progress.is_empty() {
-        true if !plan.check_due(now, rollback::receipt_complete_at(state, deployment)) => return,
         true => takeover::phase_after_revert(deployment),
         false if is_gone && has_failed_too => Phase::Failed,
         false if plan.check_due(now, rollback::deadline(state, deployment).unwrap_or(now)) => Phase::Failed,
         false => return,
     };
-    plan.actions.push(Action::End { deployment: deployment.id, phase });
+    if receipt::collect(state, deployment, now, plan) {
+        plan.actions.push(Action::End { deployment: deployment.id, phase });
+    }
 }
 
 /// Returns the goal's instances that every live edge routes to.

@@ -1,7 +1,7 @@
 //! Plans the phases before the first step: building and replicating the image, and running the
 //! release command. Users see no change during these phases.
 
-use super::{Plan, builders, placement, rollback};
+use super::{Plan, builders, placement, receipt, rollback};
 use crate::command::Action;
 use crate::model::{
     Cause, ClusterState, Deployment, Environment, Instance, Millis, Node, NodeId, NodeStatus, Phase, Release,
@@ -125,12 +125,16 @@ pub(super) fn plan_schema_contraction(
         }
         return;
     }
-    if release.spec.release.is_none() {
-        plan.actions.push(Action::End { deployment: deployment.id, phase: Phase::Succeeded });
+    let action = if release.spec.release.is_none() {
+        Some(Action::End { deployment: deployment.id, phase: Phase::Succeeded })
     } else if let Some(cause) = rollback::release_command_failure(state, deployment, release, now) {
-        plan.actions.push(Action::Fail { deployment: deployment.id, cause });
+        Some(Action::Fail { deployment: deployment.id, cause })
     } else {
         plan.check_due(now, deadline);
-        plan.actions.extend(plan_release_command(state, environment, deployment, release));
+        plan_release_command(state, environment, deployment, release)
+    };
+    let would_succeed = matches!(action, Some(Action::End { .. } | Action::Proceed { .. }));
+    if !would_succeed || receipt::collect(state, deployment, now, plan) {
+        plan.actions.extend(action);
     }
 }

@@ -7,7 +7,7 @@ use crate::model::{
     Cause, ClusterState, Deployment, DesiredState, Exit, Instance, Millis, NodeId, NodeStatus, ObservedState,
     Phase, RELEASE_PROCESS, Release, Source,
 };
-use crate::nodes::assignment::{instance_spec, stop_grace_period};
+use crate::nodes::assignment::instance_grace_period;
 use crate::nodes::{outage, reach};
 use crate::rollout::analysis::{Analysis, has_control_group};
 use crate::rollout::strategy::limits;
@@ -15,8 +15,6 @@ use crate::routing::acknowledged::is_served_by_all_edges;
 
 /// The time for a node to report an instance's exit. If it has failed, it is declared lost within this time.
 const EXIT_REPORT_MARGIN: Millis = 30_000;
-/// Nodes report their counts every second, and a busy one takes longer.
-const TRAFFIC_REPORT_LAG: Millis = 3_000;
 
 /// Returns the cause for rolling back the deployment, or `None` if it may continue.
 pub(super) fn rollback_cause(state: &ClusterState, deployment: &Deployment, now: Millis) -> Option<Cause> {
@@ -48,6 +46,12 @@ pub(super) fn rollback_cause(state: &ClusterState, deployment: &Deployment, now:
     let breach = Analysis::of_deployment(deployment, &release.spec.rollback).breach(now);
     if breach.is_some() && !is_excused {
         return breach;
+    }
+    // A person who rolls back has chosen the release. Without a baseline, the previous one may be no better.
+    let jump =
+        deployment.error_jump.as_deref().filter(|jump| jump.previous.is_some() && !deployment.is_rollback());
+    if let Some(jump) = jump.filter(|_| release.spec.rollback.on_worker_errors) {
+        return Some(Cause::WorkerErrors { jump: jump.clone() });
     }
     let is_overdue = || deadline(state, deployment).is_some_and(|deadline| now >= deadline);
     if deployment.phase == Phase::Stepping && is_overdue() && !can_proceed(state, deployment, release) {
@@ -145,14 +149,13 @@ pub(super) fn deadline(state: &ClusterState, deployment: &Deployment) -> Option<
         state.environments.get(&i.environment).is_some_and(|e| e.failures_of(i.release, &i.process).is_some())
     };
     let instance_deadline = |i: &Instance| {
-        let release = state.releases.get(&i.release)?;
-        let spec = &release.spec;
+        let spec = &state.releases.get(&i.release)?.spec;
         match i.desired {
             DesiredState::Run if i.deployment == Some(deployment.id) && !i.was_ready && !is_retry(i) => {
                 Some(i.created_at.saturating_add(spec.deploy.deadline))
             }
             DesiredState::Drain | DesiredState::Stop => {
-                let grace = stop_grace_period(spec, &instance_spec(release, i).filter(|_| !i.is_one_off())?);
+                let grace = instance_grace_period(state, i).filter(|_| !i.is_one_off())?;
                 Some(i.drain_deadline?.saturating_add(grace).saturating_add(EXIT_REPORT_MARGIN))
             }
             DesiredState::Run | DesiredState::Gone => None,
@@ -164,13 +167,6 @@ pub(super) fn deadline(state: &ClusterState, deployment: &Deployment) -> Option<
         .filter_map(instance_deadline)
         .max();
     deployment.deadline.map(|deadline| deadline.max(latest_deadline.unwrap_or_default()))
-}
-
-/// Returns when every edge has reported the last failures of a release that was rolled back for its requests.
-pub(super) fn receipt_complete_at(state: &ClusterState, deployment: &Deployment) -> Millis {
-    let has_failed_requests = matches!(deployment.cause.as_deref(), Some(Cause::Traffic { .. }));
-    let last_stop = new_instances(state, deployment).filter_map(|i| i.stopped_at).max();
-    last_stop.filter(|_| has_failed_requests).map_or(0, |at| at.saturating_add(TRAFFIC_REPORT_LAG))
 }
 
 /// Whether all started instances of the new release are serving, and the next instance is free to start.

@@ -3,10 +3,10 @@
 use super::evict::{self, should_evict};
 use super::goal::{Goal, LOST_NODE_STOP_MARGIN};
 use super::waits::processes::StartBlocker;
-use super::{Plan, placement, reason};
+use super::{Plan, overlap, placement, reason};
 use crate::command::Action;
 use crate::model::{ClusterState, DesiredState, Instance, Millis, ObservedState, Reason, ReleaseId};
-use crate::nodes::assignment::{instance_spec, stop_grace_period};
+use crate::nodes::assignment::instance_grace_period;
 
 /// How long an instance that has used up its start period may still become healthy before another is tried. The time
 /// doubles with each failure, so a slow start succeeds in the end.
@@ -25,8 +25,20 @@ pub(super) fn start_missing_instances(
         return None;
     }
     let lost_instances = possibly_running(state, goal, now, plan);
-    let mut budget =
-        start_budget(state, goal, present_instances, active_instances).saturating_sub(lost_instances.len());
+    let budget_with = |present: &[&Instance]| {
+        start_budget(state, goal, present, active_instances).saturating_sub(lost_instances.len())
+    };
+    let leavers = overlap::slow_leavers(state, goal, present_instances, now, plan);
+    let mut budget = budget_with(present_instances);
+    let mut extra_budget = 0;
+    if !leavers.is_empty() {
+        let others: Vec<_> = present_instances
+            .iter()
+            .copied()
+            .filter(|i| leavers.iter().all(|leaver| leaver.id != i.id))
+            .collect();
+        extra_budget = budget_with(&others).saturating_sub(budget);
+    }
     let mut blocker = None;
     for (release, count) in missing_counts(state, goal, active_instances) {
         let Some(release) = release.filter(|_| count > 0) else { continue };
@@ -40,11 +52,14 @@ pub(super) fn start_missing_instances(
                 blocker = Some(StartBlocker::NoNode(release));
                 break;
             };
-            if budget == 0 {
+            if budget > 0 {
+                budget -= 1;
+            } else if extra_budget > 0 && overlap::fits(state, goal, (release, node), &leavers, plan) {
+                extra_budget -= 1;
+            } else {
                 let lost = lost_instances.first().map(|until| StartBlocker::LostInstance(*until));
                 return lost.or_else(|| give_up_attempt(goal, present_instances, now, plan));
             }
-            budget -= 1;
             let slot = placement::free_slot(state, goal, release, plan);
             plan.actions.push(Action::Start {
                 environment: goal.environment.id,
@@ -165,8 +180,7 @@ fn possibly_running(
         .filter(|i| i.lost && i.desired != DesiredState::Gone && i.observed < ObservedState::Exited)
         .map(|i| {
             // The instance may have a longer grace period than its replacement.
-            let release = state.releases.get(&i.release);
-            let grace = release.and_then(|r| Some(stop_grace_period(&r.spec, &instance_spec(r, i)?)));
+            let grace = instance_grace_period(state, i);
             let stop_delay = stop_delay.max(grace.unwrap_or(0).saturating_add(LOST_NODE_STOP_MARGIN));
             (!crate::volumes::has_mounts(state, i))
                 .then(|| i.lost_at.unwrap_or(now).saturating_add(stop_delay))

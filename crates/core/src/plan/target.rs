@@ -203,6 +203,7 @@ pub(super) fn verdict_for(state: &ClusterState, release: &Release, cause: &Cause
     Some(match cause {
         Cause::Traffic { finding } if finding.verdict == Verdict::Slow => failing(MINOR),
         Cause::Traffic { finding } => failing(finding.new.rate().min(MILLION)),
+        Cause::WorkerErrors { .. } => failing(MINOR),
         Cause::CrashLoop { .. } => {
             let processes = release.spec.processes.keys().filter(|name| is_essential(release, name));
             let instances = processes.flat_map(|name| state.instances_of(release.environment, name));

@@ -183,6 +183,7 @@ fn describe_action(action: &Action) -> Option<String> {
         | Action::Advance { .. }
         | Action::Hold { .. }
         | Action::Watch { .. }
+        | Action::RequestFinalReports { .. }
         | Action::ReportDegraded { .. }
         | Action::Database { .. }
         | Action::ReportOverdue { .. }

@@ -1,7 +1,7 @@
 //! Ends the watch period of a deployment whose release has not failed.
 
 use super::probation::CHECK_INTERVAL;
-use super::{Plan, prepare, target};
+use super::{Plan, prepare, receipt, target};
 use crate::command::Action;
 use crate::databases::failover;
 use crate::model::{Cause, ClusterState, Deployment, Environment, Millis, Phase, ReleaseVerdict};
@@ -26,6 +26,7 @@ pub(super) fn plan_end(
     }
     if !plan.check_due(now, deployment.watch_until.unwrap_or(now))
         || awaits_verdict(state, deployment, deployment.watch_until, now)
+        || !deployment.contracts_schema && !receipt::collect(state, deployment, now, plan)
     {
         return false;
     }

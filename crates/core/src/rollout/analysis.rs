@@ -83,14 +83,11 @@ impl Baseline {
     }
 
     fn unanswered(&self, counts: &ReleaseCounts) -> u64 {
-        // A stalled request is unanswered too once its client leaves.
-        if self.expects_prompt_responses { counts.unanswered.max(counts.stalled) } else { 0 }
+        if self.expects_prompt_responses { counts.unanswered_or_stalled() } else { 0 }
     }
 
     fn failures(&self, counts: &ReleaseCounts) -> Ratio {
-        let (mut failures, unanswered) = (counts.failure_ratio(), self.unanswered(counts));
-        failures.add(Ratio { count: unanswered, total: unanswered });
-        failures
+        if self.expects_prompt_responses { counts.ratio_with_unanswered() } else { counts.failure_ratio() }
     }
 
     fn slow_ratio(&self) -> Ratio {
@@ -183,10 +180,11 @@ impl<'a> Analysis<'a> {
 
     /// Whether the release fails too much to pass, even if that is no breach.
     pub(crate) fn is_doubtful(self, now: Millis) -> bool {
-        let failures = Baseline::new(self).failures(&self.traffic.release_counts(self.release));
+        let baseline = Baseline::new(self);
+        let failures = baseline.failures(&self.traffic.release_counts(self.release));
         let fails_too_often = failures.total >= self.rules.min_requests
             && failures.rate() > MAX_PASSING_RATE.max(self.rules.error_rate_floor);
-        self.scored(now).is_suspect() || fails_too_often && !self.is_probation
+        self.scored(&baseline, now).is_suspect() || fails_too_often && !self.is_probation
     }
 
     /// Whether enough requests have succeeded to show that the release works now.
@@ -195,8 +193,10 @@ impl<'a> Analysis<'a> {
         total.saturating_sub(count) >= self.rules.min_requests && !self.is_doubtful(now)
     }
 
-    fn scored(self, now: Millis) -> Evidence {
-        self.evidence_with(&TrafficStats::default(), now)
+    fn scored(self, baseline: &Baseline, now: Millis) -> Evidence {
+        let mut evidence = self.evidence.clone();
+        evidence.update_scores(now, baseline.limits(self.rules));
+        evidence
     }
 
     /// Returns the evidence with one node's request counts since its last report.
@@ -216,9 +216,7 @@ impl<'a> Analysis<'a> {
                 slow_responses.add(ratio_slower_than(&counts.latency, bucket));
             }
         }
-        let limits = baseline.limits(self.rules);
-        let mut evidence = self.evidence.clone();
-        evidence.update_scores(now, limits);
+        let mut evidence = self.scored(&baseline, now);
         let new_404s = delta.releases.get(&self.release).map_or(0, |counts| counts.regressed);
         if failures != RatioPair::default() || slow_responses != RatioPair::default() || new_404s > 0 {
             evidence.record(now, failures, slow_responses, new_404s);
@@ -230,7 +228,7 @@ impl<'a> Analysis<'a> {
     pub(crate) fn evaluate(self, now: Millis) -> Finding {
         let rules = self.rules;
         let baseline = Baseline::new(self);
-        let evidence = self.scored(now);
+        let evidence = self.scored(&baseline, now);
         let counts = self.traffic.release_counts(self.release);
         let base_finding = Finding {
             verdict: Verdict::WithinLimit,

@@ -1,23 +1,72 @@
 //! What a deployment's summary must say besides its request counts.
 
-use crate::model::{ClusterState, Deployment, Phase};
+use crate::model::{Cause, ClusterState, DAY, Deployment, Environment, Phase, Release};
 
 /// Returns the deployment's incidents, and what could not be checked, as sentences without final periods.
 #[must_use]
 pub fn caveats(state: &ClusterState, deployment: &Deployment) -> Vec<String> {
     let mut caveats: Vec<_> = deployment.incidents.describe().collect();
-    let release = state.releases.get(&deployment.to).filter(|_| deployment.phase == Phase::Succeeded);
-    let Some(release) = release else { return caveats };
-    let (requests, needed) =
-        (deployment.traffic.release_counts(release.id).requests, release.spec.rollback.min_requests);
-    for (name, process) in &release.spec.processes {
-        if process.http && requests < needed {
-            caveats.push(format!(
-                "Not checked: the responses of {name}, which got {requests} of the {needed} requests needed"
-            ));
-        } else if !process.http && process.check.is_none() {
-            caveats.push(format!("Not checked: whether {name} does its work, because it has no `check`"));
-        }
+    caveats.extend(release_command_caveat(deployment));
+    if !deployment.uncounted_nodes.is_empty() {
+        let names: Vec<_> = deployment.uncounted_nodes.iter().map(|id| state.node_name(*id)).collect();
+        caveats.push(format!(
+            "Not counted: some requests to {}, from which reports are missing",
+            names.join(", ")
+        ));
+    }
+    if let Some(release) = state.releases.get(&deployment.to).filter(|_| deployment.phase == Phase::Succeeded)
+    {
+        caveats.extend(unchecked_processes(deployment, release));
     }
     caveats
+}
+
+/// Returns a warning for the status if, within the last day, the workers of the running release began with many errors.
+#[must_use]
+pub fn worker_warning(state: &ClusterState, environment: &Environment) -> Option<String> {
+    let deployment = state.deployments_of(environment.id).find(|d| d.phase.is_active() || d.took_effect())?;
+    let is_relevant = deployment
+        .ended_at
+        .is_none_or(|at| environment.current == Some(deployment.to) && state.clock < at.saturating_add(DAY));
+    let jump = deployment.error_jump.as_ref().filter(|_| is_relevant)?;
+    Some(format!("Since deployment {}, {}. See temps logs --level error.", deployment.id, jump.describe()))
+}
+
+fn unchecked_processes(deployment: &Deployment, release: &Release) -> impl Iterator<Item = String> {
+    let (requests, needed) =
+        (deployment.traffic.release_counts(release.id).requests, release.spec.rollback.min_requests);
+    release.spec.processes.iter().filter_map(move |(name, process)| match process.http {
+        true if requests < needed => Some(format!(
+            "Not checked: the responses of {name}, which got {requests} of the {needed} requests needed"
+        )),
+        false if process.check.is_none() => {
+            Some(format!("Not checked: whether {name} does its work, because it has no `check`"))
+        }
+        true | false => None,
+    })
+}
+
+/// Says what a release command may have done to the previous release, which shares its database.
+fn release_command_caveat(deployment: &Deployment) -> Option<String> {
+    deployment.command_instance.filter(|_| deployment.phase.is_terminal() && !deployment.contracts_schema)?;
+    let previous = deployment.from?;
+    let [during, before] =
+        [deployment.traffic.release_counts(previous), deployment.traffic.baseline_counts(previous)]
+            .map(|counts| counts.ratio_with_unanswered());
+    let harm = (during.rate() > before.rate().saturating_mul(2)).then(|| {
+        format!("{previous} failed {} of {} requests during the deployment", during.count, during.total)
+    });
+    if deployment.took_effect() {
+        return harm.map(|harm| format!("The release command may be the reason why {harm}"));
+    }
+    let is_unfinished =
+        matches!(deployment.cause.as_deref(), Some(Cause::ReleaseCommand { .. } | Cause::Cancelled { .. }))
+            && deployment.progress.is_empty();
+    let effect = match is_unfinished {
+        true => {
+            "What the release command has changed is not undone, and a statement of it may still run in the database"
+        }
+        false => "The release command has run and was not undone",
+    };
+    Some(harm.map_or_else(|| effect.to_owned(), |harm| format!("{effect}; {harm}")))
 }

@@ -30,12 +30,17 @@ pub fn lagging_nodes(state: &ClusterState) -> BTreeSet<NodeId> {
 }
 
 /// Returns the routing table index that all edges must reach to complete every pending instance addition,
-/// instance removal and ACME challenge.
+/// instance removal, receipt and ACME challenge.
 pub(crate) fn awaited_index(state: &ClusterState) -> Option<Index> {
     let awaited_groups = InstanceGroup::AwaitingTable(0)..=InstanceGroup::AwaitingTable(Index::MAX);
     let newest_index = match state.instances.last_group(&awaited_groups) {
         Some(InstanceGroup::AwaitingTable(index)) => Some(index),
         Some(_) | None => None,
     };
-    newest_index.into_iter().chain(state.tls.challenges().map(|(_, challenge)| challenge.index)).max()
+    let receipts = state.active_deployments().filter_map(|d| Some(d.final_reports?.index));
+    newest_index
+        .into_iter()
+        .chain(receipts)
+        .chain(state.tls.challenges().map(|(_, challenge)| challenge.index))
+        .max()
 }

@@ -369,4 +369,7 @@ pub struct EdgeReport {
     /// Local instances that have waiting requests and have sent no response for a while.
     #[serde(rename = "stalled", default)]
     pub stalled_instances: BTreeSet<InstanceId>,
+    /// Local instances that work through a backlog: their latest responses were successful, but late.
+    #[serde(rename = "busy", default)]
+    pub busy_instances: BTreeSet<InstanceId>,
 }

@@ -5,7 +5,7 @@ use super::table::CloseSchedule;
 use crate::model::{
     ClusterState, Deployment, DesiredState, Environment, Instance, Millis, Phase, ReleaseId, Strategy,
 };
-use crate::nodes::assignment::drain_timeout;
+use crate::nodes::assignment::{drain_timeout, instance_spec};
 use crate::rollout::strategy;
 
 /// Part of the drain timeout that is reserved for the closing handshake.
@@ -16,10 +16,9 @@ const CLOSE_HANDSHAKE_MARGIN: Millis = 3_000;
 /// A draining instance counts towards `max_surge`, so a rollout replaces instances in rounds. The drain
 /// timeout is divided among the rounds, so that no round waits for the full timeout.
 pub(crate) fn close_schedule(state: &ClusterState, instance: &Instance) -> Option<CloseSchedule> {
-    let spec =
-        &state.releases.get(&instance.release).filter(|_| instance.desired == DesiredState::Drain)?.spec;
-    let timeout =
-        instance.raised_drain_timeout.unwrap_or(drain_timeout(spec, spec.processes.get(&instance.process)?));
+    let release =
+        state.releases.get(&instance.release).filter(|_| instance.desired == DesiredState::Drain)?;
+    let timeout = drain_timeout(&release.spec, &instance_spec(release, instance)?);
     let deployment = state.active_deployment(instance.environment).filter(|d| d.phase == Phase::Stepping);
     let batch_count = deployment
         .and_then(|deployment| rollout_batch_count(state, deployment, &instance.process))

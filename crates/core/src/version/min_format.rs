@@ -65,6 +65,7 @@ fn for_action(action: &Action) -> u16 {
         }
         Action::Revert { cause, .. } | Action::Fail { cause, .. } => for_cause(cause),
         Action::Judge { .. } | Action::Retarget { .. } | Action::RecordWait { .. } => FORMAT_0_16,
+        Action::RequestFinalReports { .. } => FORMAT_0_16,
         Action::StartJob { .. } => JOBS_FORMAT,
         Action::Database { step, .. } => match step {
             DatabaseStep::EndSession(_)
@@ -129,6 +130,7 @@ fn for_reason(reason: &Reason) -> u16 {
 
 fn for_cause(cause: &Cause) -> u16 {
     match cause {
+        Cause::WorkerErrors { .. } => FORMAT_0_16,
         Cause::Unserved { .. } => MACHINES_FORMAT,
         Cause::Exited { .. }
         | Cause::Unhealthy { .. }
@@ -146,7 +148,7 @@ fn for_observation(observation: &Observation) -> u16 {
     match observation {
         Observation::Facts(facts) => for_facts(facts),
         Observation::Storing { .. } => TIMINGS_FORMAT,
-        Observation::FailingRequests { .. } => FORMAT_0_16,
+        Observation::FailingRequests { .. } | Observation::ErrorLines { .. } => FORMAT_0_16,
         Observation::Hung { .. } => MACHINES_FORMAT,
         Observation::Built { image, .. } => {
             max_required_format([(image.architecture().is_some(), NETWORK_FORMAT)])
@@ -193,7 +195,7 @@ fn for_topic(topic: Topic) -> u16 {
         | Topic::QuorumRestored
         | Topic::AddressFailed => MACHINES_FORMAT,
         Topic::JobFailed | Topic::JobMissed => JOBS_FORMAT,
-        Topic::Blocked | Topic::Unblocked => FORMAT_0_16,
+        Topic::Blocked | Topic::Unblocked | Topic::WorkerErrors => FORMAT_0_16,
         Topic::VolumeFailed => VOLUMES_FORMAT,
         Topic::DatabaseFailover | Topic::DatabaseDegraded | Topic::DatabaseRecovered => DATABASES_FORMAT,
         Topic::PreviewRemoved => REFS_FORMAT,

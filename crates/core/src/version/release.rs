@@ -91,6 +91,7 @@ impl Feature {
             canary: _,
             sticky: _,
             max_surge: _,
+            overlap_drains: _,
             max_unavailable: _,
             drain_timeout: _,
             stop_grace: _,
@@ -105,6 +106,7 @@ impl Feature {
             latency_floor: _,
             min_requests: _,
             warm: _,
+            on_worker_errors: _,
             not_found_limit: _,
         } = rollback;
         let AssetRules { archive: _, keep: _, directories: _ } = assets;

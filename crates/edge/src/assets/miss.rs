@@ -15,7 +15,7 @@ use tokio::time::Instant;
 
 use crate::assets::archive::Archive;
 use crate::assets::body::FileBody;
-use crate::assets::recent::ServedRequest;
+use crate::assets::recent::{Pace, ServedRequest};
 use crate::client::attempts::{Attempts, UpstreamResponse};
 use crate::counters::CounterHandle;
 use crate::routing::access::Requester;
@@ -66,12 +66,12 @@ pub(crate) fn record_served(
     counters: &CounterHandle,
     host: &str,
     call: &Call,
-    upstream: &UpstreamResponse,
+    (upstream, pace): (&UpstreamResponse, Pace),
 ) {
     if matches!(upstream.response.status(), StatusCode::OK | StatusCode::NOT_MODIFIED)
         && let Some(visit) = to_visit(worker, host, call, upstream)
     {
-        counters.recent_urls().record_served(visit);
+        counters.recent_urls().record_served(visit, pace);
     }
 }
 

@@ -32,6 +32,8 @@ const MAX_DISTINCT_KEYS: usize = 4_096;
 const WANTS_HTML: u8 = 1;
 const IS_SUBRESOURCE: u8 = 2;
 const HAS_CREDENTIALS: u8 = 4;
+/// Stored beside those flags.
+const WAS_SLOW: u8 = 0x80;
 
 /// Stored instead of a client hash once a release has served more than one client.
 const MULTIPLE_CLIENTS: u64 = 0xffff_ffff;
@@ -45,6 +47,13 @@ pub(crate) struct ServedRequest<'a> {
     pub(crate) headers: &'a HeaderMap,
     pub(crate) release: ReleaseId,
     pub(crate) minute: u16,
+}
+
+/// Whether a response took a [long time](crate::patience::LONG_WAIT).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Pace {
+    Prompt,
+    Slow,
 }
 
 /// The recently served URLs of one environment at this edge.
@@ -65,6 +74,7 @@ struct UrlEntry {
     /// 24 bits of the URL's hash.
     url_hash: [u8; 3],
     request_class: u8,
+    pace: Pace,
     release: u16,
     minute: u16,
 }
@@ -82,12 +92,13 @@ struct RegressionCounts {
 impl RecentUrls {
     /// Records a successful GET. Writes at most once a minute per URL to avoid cache-line contention between
     /// workers.
-    pub(crate) fn record_served(&self, visit: ServedRequest<'_>) {
-        let (slot, url_hash) = self.slot(visit);
+    pub(crate) fn record_served(&self, visit: ServedRequest<'_>, pace: Pace) {
+        let (slot, url_hash) = self.slot(visit.host, visit.target);
         let stored_entry = UrlEntry::unpack(slot.load(Ordering::Relaxed));
         let entry = UrlEntry {
             url_hash,
             request_class: 0,
+            pace,
             release: release_tag(visit.release),
             minute: visit.minute,
         };
@@ -119,9 +130,16 @@ impl RecentUrls {
         }
     }
 
+    /// Returns the pace of a URL's last successful response, if that is still known.
+    pub(crate) fn pace(&self, host: &str, target: &str) -> Option<Pace> {
+        let (slot, url_hash) = self.slot(host, target);
+        let entry = UrlEntry::unpack(slot.load(Ordering::Relaxed));
+        (entry.url_hash == url_hash).then_some(entry.pace)
+    }
+
     /// Records a 404 response. Returns whether another release recently served an equivalent request.
     pub(crate) fn record_not_found(&self, visit: ServedRequest<'_>) -> bool {
-        let (slot, url_hash) = self.slot(visit);
+        let (slot, url_hash) = self.slot(visit.host, visit.target);
         let stored_entry = UrlEntry::unpack(slot.load(Ordering::Relaxed));
         let class = request_class(visit.headers);
         // A URL that was served to an anonymous visitor should also be served to a signed-in one.
@@ -171,9 +189,9 @@ impl RecentUrls {
         self.lock().iter().map(|(release, counts)| (*release, counts.total)).filter(|(_, n)| *n > 0).collect()
     }
 
-    fn slot(&self, visit: ServedRequest<'_>) -> (&AtomicU64, [u8; 3]) {
+    fn slot(&self, host: &str, target: &str) -> (&AtomicU64, [u8; 3]) {
         let slots = self.slots.get_or_init(|| (0..SLOT_COUNT).map(|_| AtomicU64::new(0)).collect());
-        let [a, b, c, .., high, low] = self.hasher.hash_one((visit.host, visit.target)).to_be_bytes();
+        let [a, b, c, .., high, low] = self.hasher.hash_one((host, target)).to_be_bytes();
         // Set a bit so that no URL hash is all zeros, which marks an empty slot.
         (&slots[usize::from(u16::from_be_bytes([high, low])) % SLOT_COUNT], [a | 1, b, c])
     }
@@ -196,14 +214,16 @@ impl UrlEntry {
     fn pack(self) -> u64 {
         let ([a, b, c], [d, e], [f, g]) =
             (self.url_hash, self.release.to_be_bytes(), self.minute.to_be_bytes());
-        u64::from_be_bytes([a, b, c, self.request_class, d, e, f, g])
+        let flags = self.request_class | if self.pace == Pace::Slow { WAS_SLOW } else { 0 };
+        u64::from_be_bytes([a, b, c, flags, d, e, f, g])
     }
 
     fn unpack(packed: u64) -> Self {
-        let [a, b, c, request_class, d, e, f, g] = packed.to_be_bytes();
+        let [a, b, c, flags, d, e, f, g] = packed.to_be_bytes();
         Self {
             url_hash: [a, b, c],
-            request_class,
+            request_class: flags & !WAS_SLOW,
+            pace: if flags & WAS_SLOW == 0 { Pace::Prompt } else { Pace::Slow },
             release: u16::from_be_bytes([d, e]),
             minute: u16::from_be_bytes([f, g]),
         }

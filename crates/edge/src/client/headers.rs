@@ -44,6 +44,16 @@ pub(crate) struct RequestOptions {
 /// Sanitizes a client's request headers for the application. Does not add the forwarding headers.
 pub(crate) fn sanitize_request(headers: &mut HeaderMap, client: &Client) -> RequestOptions {
     let mut options = RequestOptions::default();
+    let is_removed = |name: &str| {
+        is_hop_by_hop(name)
+            || is_reserved(name)
+            || (client.trusted_proxies.is_none() && is_forwarding_header(name))
+    };
+    // One pass over the names is cheaper than the lookups below.
+    if !headers.keys().any(|name| name == header::EXPECT || is_removed(name.as_str())) {
+        merge_cookies(headers);
+        return options;
+    }
     let mut accepts_trailers = false;
     if headers.contains_key(header::UPGRADE) && connection_has_token(headers, "upgrade") {
         let protocol = headers.get(header::UPGRADE).cloned();
@@ -57,11 +67,7 @@ pub(crate) fn sanitize_request(headers: &mut HeaderMap, client: &Client) -> Requ
         options.expects_continue = expect.as_bytes().eq_ignore_ascii_case(b"100-continue");
     }
     remove_connection_headers(headers);
-    remove_matching(headers, |name| {
-        is_hop_by_hop(name)
-            || is_reserved(name)
-            || (client.trusted_proxies.is_none() && is_forwarding_header(name))
-    });
+    remove_matching(headers, is_removed);
     merge_cookies(headers);
     if accepts_trailers {
         headers.insert(header::TE, HeaderValue::from_static("trailers"));

@@ -1,19 +1,22 @@
 //! Request hedging: a retryable request that is stuck at an unresponsive peer or a hung instance is also sent
 //! elsewhere. The first response wins.
 //!
-//! The first attempt stays open, because the peer or instance may only be slow. No hedging budget is needed:
-//! new requests avoid stuck targets, so only requests already in flight are sent twice.
+//! The first attempt stays open, because the peer or instance may only be slow. A request that may itself have blocked
+//! its instance is never hedged, and the others have a [budget](super::hedge_limits).
 
 use std::future::pending;
 use std::rc::Rc;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use temps_core::model::NodeId;
 use tokio::time::sleep;
 
 use super::attempts::{Attempts, UpstreamResponse};
+use super::hedge_limits::Suspect;
 use super::local_reply::peer_fault;
+use crate::assets::recent::Pace;
+use crate::counters::EnvironmentMeter;
 use crate::routing::access::Requester;
 use crate::routing::pick::{Exclusions, Selector};
 use crate::routing::reach::Liveness;
@@ -92,26 +95,30 @@ impl Hedge<'_> {
     /// response.
     async fn try_other_target(&self, first_target: FirstTarget<'_>, call: &Call) -> Option<UpstreamResponse> {
         let (host, path) = self.route;
-        let mut attempts = Attempts::default();
-        attempts.tried_targets = self.wait_until_stalled(first_target, call).await;
         let hedged_call = call.duplicate()?;
+        let meter = self.worker.with_route(host, path, |route| Arc::clone(&route.meter))?;
+        let mut attempts = Attempts::default();
+        attempts.tried_targets = self.wait_until_stalled(first_target, call, &meter).await;
+        let mut is_paid = false;
         while attempts.failure.is_none() {
-            let upstream = match self.worker.choose(
-                host,
-                path,
-                (&hedged_call, self.requester),
-                &mut attempts.tried_targets,
-            ) {
-                RouteDecision::Local(_, lease) => {
+            // The attempt at a dead machine costs the application nothing.
+            let is_free =
+                first_target.is_some_and(|(peer, _)| peer.reachability.is_at_least(Liveness::Silent));
+            is_paid = is_paid || is_free || meter.hedge_limits.try_spend(Instant::now());
+            let decision = is_paid.then(|| {
+                self.worker.choose(host, path, (&hedged_call, self.requester), &mut attempts.tried_targets)
+            });
+            let upstream = match decision {
+                Some(RouteDecision::Local(_, lease)) => {
                     attempts.try_instance(self.worker, lease, &hedged_call).await
                 }
-                RouteDecision::Remote(_, forward) if !forward.link.peer.should_avoid() => {
+                Some(RouteDecision::Remote(_, forward)) if !forward.link.peer.should_avoid() => {
                     attempts.try_peer(self.worker, forward, &hedged_call).await
                 }
                 unusable_decision => {
                     drop(unusable_decision);
                     sleep(hedge_delay(first_target)).await;
-                    attempts.tried_targets = self.wait_until_stalled(first_target, call).await;
+                    attempts.tried_targets = self.wait_until_stalled(first_target, call, &meter).await;
                     None
                 }
             };
@@ -124,16 +131,21 @@ impl Hedge<'_> {
 
     /// Waits until the first attempt is stuck and returns the targets to exclude. The routing table already
     /// excludes hung instances.
-    async fn wait_until_stalled(&self, first_target: FirstTarget<'_>, call: &Call) -> Exclusions {
+    async fn wait_until_stalled(
+        &self,
+        first_target: FirstTarget<'_>,
+        call: &Call,
+        meter: &EnvironmentMeter,
+    ) -> Exclusions {
         let Some((peer, selector)) = first_target else {
-            self.wait_for_hung_instance(self.worker.node()).await;
+            self.wait_for_hung_instance(self.worker.node().unwrap_or_default(), call, meter).await;
             return Exclusions::default();
         };
         // With session affinity, another instance lacks the client's session, so wait longer before hedging.
         let threshold = if call.client.is_some() { Liveness::Silent } else { Liveness::Suspect };
         let hung_instance = async {
             sleep(HUNG_NODE_HEDGE_DELAY).await;
-            self.wait_for_hung_instance(Some(peer.node)).await;
+            self.wait_for_hung_instance(peer.node, call, meter).await;
         };
         tokio::select! {
             () = peer.reachability.wait_for(threshold) => Exclusions { peers: vec![(peer.node, selector), (peer.node, Selector::Any)], ..Exclusions::default() },
@@ -141,17 +153,28 @@ impl Hedge<'_> {
         }
     }
 
-    async fn wait_for_hung_instance(&self, node: Option<NodeId>) {
+    /// Waits until the node has a hung instance, and this request is unlikely to be what blocks it.
+    async fn wait_for_hung_instance(&self, node: NodeId, call: &Call, meter: &EnvironmentMeter) {
         let (host, path) = self.route;
+        let pace = || meter.recent_urls.pace(host, call.path());
+        let first_pace = pace();
+        let suspect = first_pace.is_none().then(|| meter.hedge_limits.add_suspect(node, call.path()));
+        let is_harmless = || {
+            pace().or(first_pace).map_or_else(
+                || !suspect.as_ref().is_none_or(Suspect::is_likely_cause),
+                |pace| pace == Pace::Prompt,
+            )
+        };
         loop {
             let table_change = self.worker.table_changed.notified();
-            if node
-                .and_then(|node| self.worker.with_route(host, path, |route| route.hung_nodes.contains(&node)))
-                == Some(true)
-            {
+            if self.worker.with_route(host, path, |route| route.hung_nodes.contains(&node)) != Some(true) {
+                table_change.await;
+            } else if is_harmless() {
                 return;
+            } else {
+                // Another visitor may yet show that the URL is prompt.
+                sleep(HUNG_NODE_HEDGE_DELAY).await;
             }
-            table_change.await;
         }
     }
 }

@@ -15,6 +15,7 @@ pub(crate) mod half_close;
 pub(crate) mod headers;
 pub(crate) mod health;
 pub(crate) mod hedge;
+pub(crate) mod hedge_limits;
 pub(crate) mod listeners;
 pub(crate) mod local_reply;
 pub(crate) mod log_entry;

@@ -8,6 +8,7 @@ use http::{Response, Version};
 
 use super::connections::{TICK, TickClock};
 use super::local_reply::peer_fault;
+use crate::assets::recent::Pace;
 use crate::counters::{CounterHandle, Fault};
 use crate::patience::LONG_WAIT;
 use crate::upstream::upload::Upload;
@@ -49,11 +50,19 @@ impl<'a> PendingRequest<'a> {
             self.fail(fault);
         }
         let counters = self.counters.take()?;
-        if self.clock.now() != self.started_at && self.waited() >= LONG_WAIT {
+        if self.pace() == Pace::Slow {
             counters.patience().record_slow_success(self.path, self.waited());
         }
         counters.record_response();
         Some(counters)
+    }
+
+    pub(crate) fn pace(&self) -> Pace {
+        if self.clock.now() != self.started_at && self.waited() >= LONG_WAIT {
+            Pace::Slow
+        } else {
+            Pace::Prompt
+        }
     }
 
     fn waited(&self) -> Duration {
@@ -70,6 +79,28 @@ impl Drop for PendingRequest<'_> {
             }
             Some(counters) => counters.record_cancelled(),
             None => {}
+        }
+    }
+}
+
+/// A request whose body is being buffered. Unless it is completed, it counts as cancelled.
+pub(crate) struct PendingUpload(Option<Rc<CounterHandle>>);
+
+impl PendingUpload {
+    pub(crate) fn new(counters: Rc<CounterHandle>) -> Self {
+        Self(Some(counters))
+    }
+
+    pub(crate) fn complete(mut self) {
+        self.0 = None;
+    }
+}
+
+impl Drop for PendingUpload {
+    fn drop(&mut self) {
+        if let Some(counters) = &self.0 {
+            counters.record_accepted();
+            counters.record_cancelled();
         }
     }
 }

@@ -15,10 +15,11 @@ use http::{Request, Response, Uri, Version};
 use super::attempts::{Attempts, UpstreamResponse};
 use super::half_close::WatchedBody;
 use super::local_reply::LocalReply;
-use super::outcome::PendingRequest;
+use super::outcome::{PendingRequest, PendingUpload};
 use super::response_rules::ResponseRules;
 use super::upload_buffer;
 use crate::assets::miss::{self, AssetMiss, Recovery};
+use crate::assets::recent::Pace;
 use crate::assets::response;
 use crate::client::body::ResponseBody;
 use crate::client::compression::OutgoingBody;
@@ -32,7 +33,7 @@ use crate::client::unread_body::{discard, discard_request};
 use crate::client::{admission, compression, health, maintenance, tls, webhooks};
 use crate::counters::Fault;
 use crate::http1::body::Incoming;
-use crate::routing::access::Requester;
+use crate::routing::access::{self, Requester};
 use crate::routing::affinity::Session;
 use crate::routing::pick::Exclusions;
 use crate::routing::table::Route;
@@ -135,12 +136,15 @@ async fn respond(
     let mut options = sanitize_request(&mut headers, client);
     insert_forwarding_headers(&mut headers, client, &host.header, &context.id);
     let (hostname, path) = (host.name(), parts.uri.path());
-    let buffers_uploads = |route: &Route| {
-        route.maintenance.is_none() && route.options.as_ref().is_some_and(|o| o.buffer_uploads)
+    let begin_buffering = |route: &Route| {
+        let is_enabled = route.maintenance.is_none()
+            && route.options.as_ref().is_some_and(|o| o.buffer_uploads)
+            && access::authorize(route, requester, &headers).is_ok();
+        is_enabled.then(|| PendingUpload::new(worker.counters_for(route)))
     };
     if upload_buffer::is_suitable(&incoming)
-        && worker.with_route(hostname, path, buffers_uploads) == Some(true)
         && !is_grpc(&headers)
+        && let Some(pending) = worker.with_route(hostname, path, begin_buffering).flatten()
     {
         let read = upload_buffer::read(incoming, &worker.shared.upload_space, worker.limits.body_timeout);
         incoming = match Box::pin(read).await {
@@ -149,6 +153,7 @@ async fn respond(
                 return context.reply(&LocalReply::Refused(refusal), host.display_name(), active_request);
             }
         };
+        pending.complete();
         options.expects_continue = false;
     }
     let apply_route = |route: &Route| {
@@ -261,7 +266,16 @@ async fn respond(
                     }
                 };
             }
-            Some(counters) => miss::record_served(worker, counters, hostname, &call, &upstream),
+            Some(counters) => {
+                // The wait for a failed attempt says nothing about the URL.
+                let pace = match pending.pace() {
+                    Pace::Slow if call.retries() > 0 => {
+                        counters.recent_urls().pace(hostname, call.path()).unwrap_or(Pace::Slow)
+                    }
+                    pace => pace,
+                };
+                miss::record_served(worker, counters, hostname, &call, (&upstream, pace));
+            }
             None => {}
         }
         if let Some(record) = &context.record {

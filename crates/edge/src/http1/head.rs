@@ -73,8 +73,7 @@ pub(super) fn parse_request(buffer: &mut Bytes) -> ParseResult<RequestHead> {
         let uri = Uri::from_maybe_shared(buffer.slice_ref(raw_request.path?.as_bytes())).ok()?;
         (raw_request.version? == 1 && method != Method::CONNECT).then_some(())?;
         let headers = header_map(buffer, raw_request.headers, EXTRA_REQUEST_HEADERS)?;
-        let is_unsupported =
-            [UPGRADE, EXPECT, TRANSFER_ENCODING].iter().any(|name| headers.contains_key(name));
+        let is_unsupported = headers.keys().any(|name| matches!(*name, UPGRADE | EXPECT | TRANSFER_ENCODING));
         (!is_unsupported).then_some(())?;
         let body_length = request_body_length(&headers)?;
         let closes_connection = connection_has_token(&headers, "close");

@@ -19,6 +19,8 @@ const MAX_SHARED_COPY_BYTES: usize = 1024;
 const MAX_COPY_BYTES: usize = 16 * 1024;
 const SHARED_BLOCK_BYTES: usize = 4096;
 
+/// Most heads fit into this, so a new buffer need not grow step by step.
+const MIN_WRITE_BUFFER_BYTES: usize = 1024;
 /// Write buffers that have grown larger than this are not reused.
 const MAX_REUSED_BUFFER_BYTES: usize = 64 * 1024;
 
@@ -69,9 +71,11 @@ fn copy_to_shared_block(bytes: &[u8]) -> Bytes {
     })
 }
 
-/// Takes the worker's spare write buffer, which is empty.
+/// Takes the worker's spare write buffer, which is empty, or a new one if that is in use.
 pub(crate) fn take_write_buffer() -> Vec<u8> {
-    WRITE_BUFFER.take()
+    let mut buffer = WRITE_BUFFER.take();
+    buffer.reserve(MIN_WRITE_BUFFER_BYTES);
+    buffer
 }
 
 /// Stores a write buffer for reuse.

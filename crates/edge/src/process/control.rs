@@ -332,6 +332,7 @@ impl Control {
             unreachable_peers,
             suspect_peers,
             stalled_instances: self.compiler.stalled_instances(),
+            busy_instances: self.compiler.busy_instances(),
         };
         let previous_report = self.previous_edge.as_ref().map(|previous_report| &previous_report.report);
         server.reports.send_replace(merge_reports(local_report, previous_report));

@@ -110,6 +110,7 @@ pub(crate) fn report_delta(report: &EdgeReport, previous: &EdgeReport) -> EdgeRe
         unreachable_peers,
         suspect_peers,
         stalled_instances,
+        busy_instances: report.busy_instances.clone(),
         ..*report
     }
 }

@@ -166,6 +166,14 @@ impl Compiler {
         stalled
     }
 
+    pub(crate) fn busy_instances(&self) -> BTreeSet<InstanceId> {
+        let (now, instances) = (self.uptime.now(), self.instances.values().map(|tracked| &tracked.instance));
+        instances
+            .filter(|instance| instance.stall_detector.is_busy(now))
+            .map(|instance| instance.id)
+            .collect()
+    }
+
     /// Returns the in-flight counts by release, for all tracked instances.
     pub(crate) fn in_flight_by_release(&self) -> BTreeMap<EnvironmentId, BTreeMap<ReleaseId, u64>> {
         let mut counts = BTreeMap::<_, BTreeMap<_, u64>>::new();

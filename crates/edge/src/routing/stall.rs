@@ -10,6 +10,11 @@ use crate::counters::{ReleaseMeter, ShardedCounter};
 
 /// An instance counts as stalled once requests have waited this many milliseconds without any response.
 const STALL_THRESHOLD_MS: u64 = 600;
+/// A response that took this long has probably waited behind others.
+pub(crate) const LATE_RESPONSE: Duration = Duration::from_millis(500);
+/// An instance counts as busy for this many milliseconds after a series of late successes.
+const BUSY_PERIOD_MS: u64 = 5_000;
+const MIN_LATE_SERIES: u64 = 2;
 
 /// Counts an instance's pending requests and received response heads.
 #[derive(Debug)]
@@ -23,6 +28,10 @@ pub(crate) struct StallDetector {
     /// The most pending requests since the silence became excessive. Only further ones count as stalled.
     peak_backlog: AtomicU64,
     excused_until: AtomicU64,
+    /// The late successes since the last sample, and since the last sample in which other responses prevailed.
+    new_late_successes: AtomicU64,
+    late_series: AtomicU64,
+    busy_until: AtomicU64,
 }
 
 impl StallDetector {
@@ -36,6 +45,9 @@ impl StallDetector {
             pending_since: AtomicU64::new(u64::MAX),
             peak_backlog: AtomicU64::new(0),
             excused_until: AtomicU64::new(0),
+            new_late_successes: AtomicU64::new(0),
+            late_series: AtomicU64::new(0),
+            busy_until: AtomicU64::new(0),
         }
     }
 
@@ -45,6 +57,26 @@ impl StallDetector {
 
     pub(crate) fn record_response(&self, worker: usize) {
         self.response_count.add(worker, 1);
+    }
+
+    pub(crate) fn record_late_success(&self) {
+        self.new_late_successes.fetch_add(1, Ordering::Relaxed);
+    }
+
+    /// Whether the instance works through a backlog, as of the last sample. One that responds promptly has none.
+    pub(crate) fn is_busy(&self, now: u64) -> bool {
+        now < self.busy_until.load(Ordering::Relaxed)
+            && self.late_series.load(Ordering::Relaxed) >= MIN_LATE_SERIES
+    }
+
+    fn sample_lateness(&self, new_responses: u64, now: u64) {
+        let late_count = self.new_late_successes.swap(0, Ordering::Relaxed);
+        if late_count * 2 < new_responses {
+            self.late_series.store(0, Ordering::Relaxed);
+        } else if late_count > 0 {
+            self.late_series.fetch_add(late_count, Ordering::Relaxed);
+            self.busy_until.store(now + BUSY_PERIOD_MS, Ordering::Relaxed);
+        }
     }
 
     /// Records that a request is no longer pending, whatever its outcome.
@@ -79,9 +111,9 @@ impl StallDetector {
     /// Samples the counters and returns whether the instance is stalled. `now` is in milliseconds.
     pub(crate) fn is_stalled(&self, now: u64) -> bool {
         let response_count = self.response_count.sum();
-        let has_responded =
-            self.last_response_count.swap(response_count, Ordering::Relaxed) != response_count;
-        let pending_since = match (self.pending_requests.sum(), has_responded) {
+        let new_responses = response_count - self.last_response_count.swap(response_count, Ordering::Relaxed);
+        self.sample_lateness(new_responses, now);
+        let pending_since = match (self.pending_requests.sum(), new_responses > 0) {
             (0, _) => u64::MAX,
             (_, true) => now,
             (_, false) => self.pending_since.load(Ordering::Relaxed).min(now),
@@ -94,6 +126,20 @@ impl StallDetector {
 #[cfg(test)]
 mod tests {
     use super::StallDetector;
+
+    #[test]
+    fn is_busy_only_while_late_successes_keep_coming() {
+        let detector = StallDetector::new(1);
+        let respond = |now, late_count, other_count| {
+            (0..late_count).for_each(|_| detector.record_late_success());
+            (0..late_count + other_count).for_each(|_| detector.record_response(0));
+            detector.is_stalled(now);
+            detector.is_busy(now)
+        };
+        assert!(!respond(0, 1, 0) && respond(1_000, 1, 0) && respond(4_000, 0, 0));
+        assert!(!respond(7_000, 0, 0), "it has stopped responding");
+        assert!(!respond(8_000, 2, 9), "it has long polls, but no backlog");
+    }
 
     #[test]
     fn stalls_only_while_requests_are_pending_without_responses() {

@@ -91,7 +91,8 @@ pub(crate) fn is_secure(headers: &HeaderMap, client: &Client) -> bool {
 
 /// Returns the port of the requested URL.
 fn requested_port(host: &HeaderValue, scheme: &str) -> HeaderValue {
-    let port = host.to_str().ok().and_then(|host| host.rsplit_once(':')).map(|(_, port)| port);
+    let colon = host.as_bytes().iter().rposition(|byte| *byte == b':');
+    let port = colon.and_then(|colon| host.to_str().ok()?.get(colon + 1..));
     let port = port.filter(|port| is_port(port)).and_then(|port| HeaderValue::from_str(port).ok());
     port.unwrap_or_else(|| HeaderValue::from_static(if scheme == "https" { "443" } else { "80" }))
 }

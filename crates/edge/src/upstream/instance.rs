@@ -20,6 +20,7 @@ use crate::http1::body::Incoming;
 use crate::http1::exchange::SendError;
 use crate::patience::LONG_WAIT;
 use crate::routing::outlier::Failure;
+use crate::routing::stall::LATE_RESPONSE;
 use crate::upstream::call::Call;
 use crate::upstream::event_stream::{is_event_stream, is_subscription};
 use crate::upstream::limiter::Limiter;
@@ -76,8 +77,11 @@ impl Lease {
         let (status, waited) = (response.status(), self.waited(call));
         if status.is_success() && outcome::is_error(response) {
             self.record_call_error(response.headers(), call.client_address());
-        } else if waited >= LONG_WAIT && status < StatusCode::BAD_REQUEST {
-            self.meter().patience.record_slow_success(call.path_only(), waited);
+        } else if waited >= LATE_RESPONSE && status < StatusCode::BAD_REQUEST {
+            self.pool.instance.stall_detector.record_late_success();
+            if waited >= LONG_WAIT {
+                self.meter().patience.record_slow_success(call.path_only(), waited);
+            }
         }
         self.is_recorded.set(true);
         self.pool.instance.stall_detector.record_response(self.pool.worker);

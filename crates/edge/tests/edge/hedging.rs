@@ -77,11 +77,11 @@ async fn start_two_edges() -> (Edge, Edge) {
 
 /// Sends a GET and a POST, and waits until both have reached `app`.
 async fn send_get_and_post(edge: &Edge, app: &App) -> (JoinHandle<Response>, JoinHandle<Response>) {
-    let address = edge.http;
+    let (address, earlier_count) = (edge.http, app.request_count());
     let get_task = tokio::spawn(get(address, HOST, "/"));
     let post_task =
         tokio::spawn(async move { Client::connect(address).await.post(HOST, "/", "order").await });
-    wait_until("both requests arrive", || app.request_count() == 2).await;
+    wait_until("both requests arrive", || app.request_count() == earlier_count + 2).await;
     (get_task, post_task)
 }
 
@@ -148,19 +148,15 @@ async fn hedged_get_to_hung_instance_returns_first_response() {
             (gated_app("hung").await, gated_app("other").await);
         edge1.apply_table(1, table(vec![choice(1, 1, 1)], vec![target(1, 1, &hung_app)], &[&edge2])).await;
         edge2.apply_table(1, table(vec![choice(1, 1, 1)], vec![], &[&edge1])).await;
-        let (get_task, post_task) =
-            send_get_and_post(if entry_node == 1 { &edge1 } else { &edge2 }, &hung_app).await;
+        let entry = if entry_node == 1 { &edge1 } else { &edge2 };
+        // The page is known to be prompt, so it is not what blocks the instance.
+        unblock_hung.send_replace(true);
+        assert_eq!(get(entry.http, HOST, "/").await.text(), "hung");
+        unblock_hung.send_replace(false);
+        let (get_task, post_task) = send_get_and_post(entry, &hung_app).await;
         wait_until("the stall is reported", || !edge1.report().stalled_instances.is_empty()).await;
         assert_eq!(other_app.request_count(), 0, "a slow response alone should not trigger hedging");
-        let mut draining_target = target(1, 1, &hung_app);
-        draining_target.draining = true;
-        for (edge, local_target, peer) in
-            [(&edge2, target(2, 1, &other_app), &edge1), (&edge1, draining_target, &edge2)]
-        {
-            let mut table = table(vec![choice(1, 2, 1)], vec![local_target], &[peer]);
-            route_mut(&mut table).hung_nodes.insert(NodeId(1));
-            edge.apply_table(2, table).await;
-        }
+        bypass_node_1([&edge1, &edge2], &hung_app, &other_app).await;
         wait_until("the hedged request arrives", || other_app.request_count() == 1).await;
         if winner == "hung" { &unblock_hung } else { &unblock_other }.send_replace(true);
         assert_eq!(get_task.await.unwrap().text(), winner);
@@ -168,8 +164,40 @@ async fn hedged_get_to_hung_instance_returns_first_response() {
         assert_eq!(post_task.await.unwrap().text(), "hung");
         assert_eq!(
             (hung_app.request_count(), other_app.request_count()),
-            (2, 1),
+            (3, 1),
             "only the GET should be sent twice"
         );
+    }
+}
+
+async fn bypass_node_1([edge1, edge2]: [&Edge; 2], hung_app: &App, other_app: &App) {
+    let mut draining_target = target(1, 1, hung_app);
+    draining_target.draining = true;
+    for (edge, local_target, peer) in
+        [(edge2, target(2, 1, other_app), edge1), (edge1, draining_target, edge2)]
+    {
+        let mut table = table(vec![choice(1, 2, 1)], vec![local_target], &[peer]);
+        route_mut(&mut table).hung_nodes.insert(NodeId(1));
+        edge.apply_table(2, table).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn hedges_only_the_requests_behind_the_one_that_blocks_an_instance() {
+    for entry_node in [1, 2] {
+        let (edge1, edge2) = start_two_edges().await;
+        let ((hung_app, unblock), other_app) = (gated_app("hung").await, App::start("other").await);
+        edge1.apply_table(1, table(vec![choice(1, 1, 1)], vec![target(1, 1, &hung_app)], &[&edge2])).await;
+        edge2.apply_table(1, table(vec![choice(1, 1, 1)], vec![], &[&edge1])).await;
+        let entry = if entry_node == 1 { edge1.http } else { edge2.http };
+        let report = tokio::spawn(get(entry, HOST, "/report"));
+        wait_until("the stall is reported", || !edge1.report().stalled_instances.is_empty()).await;
+        let [reload, page] = ["/report", "/"].map(|path| tokio::spawn(get(entry, HOST, path)));
+        wait_until("all requests arrive", || hung_app.request_count() == 3).await;
+        bypass_node_1([&edge1, &edge2], &hung_app, &other_app).await;
+        assert_eq!(page.await.unwrap().text(), "other");
+        unblock.send_replace(true);
+        assert_eq!([report.await.unwrap().text(), reload.await.unwrap().text()], ["hung"; 2]);
+        assert_eq!(other_app.request_count(), 1);
     }
 }

@@ -1,6 +1,6 @@
 //! What detection knows about a project: its files and its `temps.toml`.
 
-use temps_core::model::Health;
+use temps_core::model::{Health, ProcessSpec};
 
 use super::Tree;
 use crate::file::{BuildSteps, Builder, Language, ProjectFile};
@@ -41,10 +41,14 @@ impl<'a> DetectInput<'a> {
 
     /// Returns whether `temps.toml` leaves the health check of the image's own command to Temps.
     pub(super) fn has_default_health_check(self) -> bool {
-        let spec = &self.file.spec;
-        let runs_image_command =
-            spec.processes.values().any(|process| process.http && process.command.is_empty());
-        runs_image_command && !self.file.sets_health_path && spec.health.expect == Health::default().expect
+        self.served_by_image_command().is_some()
+            && !self.file.sets_health_path
+            && self.file.spec.health.expect == Health::default().expect
+    }
+
+    /// Returns the HTTP process, if it runs the image's own command.
+    pub(super) fn served_by_image_command(self) -> Option<&'a ProcessSpec> {
+        self.file.spec.processes.values().find(|process| process.http && process.command.is_empty())
     }
 
     /// Returns the port that `temps.toml` gives to the HTTP process.

@@ -82,6 +82,8 @@ pub struct DetectedProject {
     pub dockerfile: String,
     /// The health check path to use if `temps.toml` sets none.
     pub health_path: Option<String>,
+    /// The concurrency limit of the generated start command, if it has a fixed number of threads.
+    pub concurrency: Option<u32>,
     /// Patterns excluded from the bundle, unless `.dockerignore` re-includes them.
     pub excludes: Vec<String>,
     /// Warnings for the user.
@@ -123,7 +125,7 @@ pub(crate) fn detect(input: DetectInput<'_>) -> Result<DetectedProject, ProjectE
     };
     let Recipe { summary, dockerfile, excludes } = detect_project(input, &mut report)?;
     let excludes = DOTENV_FILES.map(str::to_owned).into_iter().chain(excludes).collect();
-    let Report { mut decisions, mut notes, legacy_warning, health_path } = report;
+    let Report { mut decisions, mut notes, legacy_warning, health_path, concurrency } = report;
     let health_path = health_path.filter(|_| input.has_default_health_check()).map(|(path, reason)| {
         decisions.push(Decision { subject: "health check", value: path.clone(), reason });
         path
@@ -138,6 +140,7 @@ pub(crate) fn detect(input: DetectInput<'_>) -> Result<DetectedProject, ProjectE
         decisions,
         dockerfile,
         health_path,
+        concurrency,
         excludes,
         notes,
         legacy_warning,

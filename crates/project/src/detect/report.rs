@@ -19,6 +19,7 @@ pub(super) struct Report {
     pub(super) legacy_warning: Option<String>,
     /// A proposed health check path, and the reason for it.
     pub(super) health_path: Option<(String, String)>,
+    pub(super) concurrency: Option<u32>,
 }
 
 impl Report {

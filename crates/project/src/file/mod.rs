@@ -82,6 +82,21 @@ pub struct ProjectFile {
     /// Whether the environment has the [defaults of version 0.7](temps_core::legacy_defaults). The cluster
     /// decides this, not the file.
     pub legacy_defaults: bool,
+    /// Whether the file explicitly sets `[deploy] overlap_drains`.
+    pub sets_overlap_drains: bool,
+    /// Whether [`ProjectFile::apply_overload_defaults`] was called.
+    pub overload_defaults: bool,
+}
+
+impl ProjectFile {
+    /// Applies the defaults of environments that were created with version 0.16 or later.
+    pub fn apply_overload_defaults(&mut self) {
+        self.overload_defaults = true;
+        self.spec.deploy.overlap_drains |= !self.sets_overlap_drains;
+        for process in self.spec.processes.values_mut().filter(|process| process.http) {
+            process.requests.buffer_uploads.get_or_insert(true);
+        }
+    }
 }
 
 impl Default for ProjectFile {

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use temps_core::model::{NetworkRules, Placement, Redacted, RouteRules, Spec, Variables};
+use temps_core::model::{NetworkRules, Placement, Redacted, RouteRules, Setting, Spec, Variables};
 use temps_core::names::is_secret_name;
 use temps_core::routing::links;
 use toml::Spanned;
@@ -64,8 +64,7 @@ pub(super) fn resolve(
         }
     }
     if problems.0.is_empty() {
-        let sets_health_path =
-            document.get("health").is_some_and(|health| health.get_ref().get("path").is_some());
+        let sets = |setting| settings::find_setting(document, setting).is_some();
         Ok(ProjectFile {
             project,
             build,
@@ -74,7 +73,9 @@ pub(super) fn resolve(
             preview,
             files,
             sets_affinity,
-            sets_health_path,
+            sets_health_path: sets(Setting::HealthPath),
+            sets_overlap_drains: sets(Setting::OverlapDrains),
+            overload_defaults: false,
             legacy_defaults: false,
         })
     } else {

@@ -27,7 +27,10 @@ pub(super) fn apply_settings(document: &DeTable<'_>, spec: &mut Spec, problems: 
     check_deadline(document, spec, problems);
 }
 
-fn find_setting<'a>(document: &'a DeTable<'_>, setting: Setting) -> Option<&'a Spanned<DeValue<'a>>> {
+pub(super) fn find_setting<'a>(
+    document: &'a DeTable<'_>,
+    setting: Setting,
+) -> Option<&'a Spanned<DeValue<'a>>> {
     let (section, key) = setting.section_and_name();
     document.get(section)?.get_ref().as_table()?.get(key)
 }

@@ -130,6 +130,7 @@ fn view_round_trips_with_values_redacted() {
     let reparsed_file = parse_ok(&rendered_toml, "production");
     file.project = Some("my-app".to_owned());
     file.sets_health_path = true;
+    file.sets_overlap_drains = true;
     file.spec.variables.insert("KEY".to_owned(), Redacted("***".to_owned()));
     assert_eq!(reparsed_file, file);
 }

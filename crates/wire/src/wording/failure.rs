@@ -171,6 +171,11 @@ fn describe_serving_release(detail: &DeploymentDetail, deployment: &Deployment, 
                 "no instance was replaced"
             }
         };
+        if stage == Stage::Releasing && deployment.platform_errors.max(deployment.app_errors) > Some(0) {
+            return format!(
+                "r{previous_release} is still live, but requests have failed; {impact}; see temps status"
+            );
+        }
         return format!("r{previous_release} is serving{location} as before; {impact}");
     }
     match (Phase::from_name(&deployment.phase), serving_ids.is_empty()) {

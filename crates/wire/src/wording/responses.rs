@@ -62,11 +62,20 @@ pub fn total_failed(traffic: &HistoryTraffic) -> u64 {
     .fold(0, |sum, n| sum.saturating_add(*n))
 }
 
-/// Continues a list of failures with those that have occurred of the two kinds.
+/// Lists failed requests by kind. The last two kinds are left out unless they have occurred.
 #[must_use]
-pub fn describe_unanswered(unanswered: u64, overloaded: u64) -> String {
-    let kinds = [(unanswered, "unanswered"), (overloaded, "over the concurrency limit")];
-    kinds.iter().filter(|(count, _)| *count > 0).map(|(count, kind)| format!(", {count} {kind}")).collect()
+pub fn describe_failures(
+    [app_errors, reset, refused, cut, shed, unanswered, overloaded]: [u64; 7],
+) -> String {
+    let rare_kinds = [(unanswered, "unanswered"), (overloaded, "over the concurrency limit")];
+    let rest: String = rare_kinds
+        .iter()
+        .filter(|(count, _)| *count > 0)
+        .map(|(count, kind)| format!(", {count} {kind}"))
+        .collect();
+    format!(
+        "{app_errors} 5xx from the application, {reset} reset by the application, {refused} refused, {cut} cut off, {shed} with no instance available{rest}"
+    )
 }
 
 /// Describes where an environment's domain was configured.

@@ -20,8 +20,7 @@ pub(super) struct LivenessTracker(Mutex<BTreeMap<InstanceId, (String, Process)>>
 impl LivenessTracker {
     /// Records a container that the engine has just reported as running.
     pub(super) fn track(&self, container: &Container) {
-        let process = container.pid_and_address().and_then(|(pid, _)| container_process(&container.id, pid));
-        if let Some((instance, process)) = container.instance.zip(process) {
+        if let Some((instance, process)) = container.instance.zip(init_process(container)) {
             lock(&self.0).insert(instance, (container.incarnation(), process));
         }
     }
@@ -39,6 +38,11 @@ impl LivenessTracker {
     pub(super) fn forget(&self, instance: InstanceId) {
         lock(&self.0).remove(&instance);
     }
+}
+
+/// Returns the container's init process, if this server can see it.
+pub(super) fn init_process(container: &Container) -> Option<Process> {
+    container_process(&container.id, container.pid_and_address()?.0)
 }
 
 /// Returns the process with this PID if it belongs to the container. The check is needed because the engine's

@@ -11,7 +11,7 @@ use nix::sys::signal::Signal;
 
 use super::container::Container;
 use super::engine::{Engine, EngineError, SLOW_TIMEOUT};
-use super::liveness::container_process;
+use super::liveness::init_process;
 use crate::host::proc::Process;
 use crate::runtime::stop_signal::{ProcessInfo, ProcessTree};
 
@@ -30,8 +30,7 @@ pub(super) struct ContainerProcesses<'a> {
 
 impl<'a> ContainerProcesses<'a> {
     pub(super) fn new(engine: &'a Engine, container: &'a Container) -> Self {
-        let init = container.pid_and_address().and_then(|(pid, _)| container_process(&container.id, pid));
-        Self { engine, id: &container.id, init }
+        Self { engine, id: &container.id, init: init_process(container) }
     }
 
     /// Returns what a script prints.

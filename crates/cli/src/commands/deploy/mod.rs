@@ -123,14 +123,18 @@ impl DeployJob {
 
     /// Applies the defaults that depend on the environment. Without a client, it counts as a new one.
     async fn apply_defaults(&mut self, client: Option<&Client>) -> Result<(), Failure> {
-        if let Some(client) = client {
-            let is_preview = self.file.spec.preview.is_some();
-            let target =
-                DefaultsTarget { project: &self.project, environment: &self.environment, is_preview };
-            self.file.legacy_defaults = legacy_defaults::apply_to(client, target).await?;
+        let is_preview = self.file.spec.preview.is_some();
+        let target = DefaultsTarget { project: &self.project, environment: &self.environment, is_preview };
+        let defaults = match client {
+            Some(client) => Some(legacy_defaults::fetch(client, target).await?),
+            None => None,
+        };
+        self.file.legacy_defaults = defaults.is_some_and(|defaults| defaults.legacy);
+        if defaults.is_none_or(|defaults| defaults.overload) {
+            self.file.apply_overload_defaults();
         }
         if self.image.is_none() {
-            frameworks::choose_health_path(&self.directory, &mut self.file);
+            frameworks::apply_detected_settings(&self.directory, &mut self.file);
         }
         Ok(())
     }
@@ -260,7 +264,11 @@ async fn prepare_source(
     job: &mut DeployJob,
 ) -> Result<Source, Failure> {
     let source = match &job.image {
-        Some(reference) => image::resolve(console, client, reference).await?,
+        Some(reference) => {
+            let source = image::resolve(console, client, reference).await?;
+            job.apply_defaults(Some(client)).await?;
+            source
+        }
         None => {
             // Without a quorum, each read waits for a leader before it is answered.
             let ((), runtimes) =

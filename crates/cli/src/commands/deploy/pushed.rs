@@ -148,7 +148,7 @@ impl Deployer {
     pub async fn has_legacy_defaults(&self, project: &str, target: &DeployTarget) -> Result<bool, Failure> {
         let target =
             Target { project, environment: &target.environment, is_preview: target.preview.is_some() };
-        legacy_defaults::apply_to(&self.0.client()?, target).await
+        Ok(legacy_defaults::fetch(&self.0.client()?, target).await?.legacy)
     }
 
     /// Removes the preview of a deleted ref, if it has one.

@@ -85,7 +85,7 @@ pub(super) async fn pack(
 /// If a Dockerfile was generated, prints a summary of the detected project and any warnings.
 fn report_generated_dockerfile(console: &mut Console, build_plan: &BuildPlan) {
     let BuildPlan::Image {
-        generated: Some(DetectedProject { summary, notes, legacy_warning, health_path, .. }),
+        generated: Some(DetectedProject { summary, notes, legacy_warning, health_path, concurrency, .. }),
         ..
     } = build_plan
     else {
@@ -96,6 +96,11 @@ fn report_generated_dockerfile(console: &mut Console, build_plan: &BuildPlan) {
         console
             .screen
             .note(&format!("Health checks request {}; to change that, set `path` in [health]", escape(path)));
+    }
+    if let Some(count) = concurrency {
+        console.screen.note(&format!(
+            "Each instance gets {count} requests at a time; to change that, set `concurrency` of its process"
+        ));
     }
     for note in notes.iter().chain(legacy_warning) {
         console.screen.warn(&escape(note));

@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 use temps_core::model::format_percent;
 use temps_core::text;
 use temps_wire::proto::{DeploymentMetrics, GetMetricsRequest, MetricsReceipt, ReleaseMetrics};
-use temps_wire::wording::responses::{describe_unanswered, failed_share};
+use temps_wire::wording::responses::{describe_failures, failed_share};
 use temps_wire::wording::timings::format_stages;
 
 use crate::commands::Console;
@@ -162,8 +162,8 @@ fn render_receipt(r: &MetricsReceipt) -> Vec<String> {
         lines.push(format!("  r{} on {}: {}", served.release, escape(&served.node), served.requests));
     }
     lines.push(format!(
-        "  failed: {} 5xx from the application, {} reset by the application, {} refused, {} cut off, {} with no instance available{}",
-        r.app_errors, r.reset, r.refused, r.cut, r.shed, describe_unanswered(r.unanswered, r.overloaded)
+        "  failed: {}",
+        describe_failures([r.app_errors, r.reset, r.refused, r.cut, r.shed, r.unanswered, r.overloaded])
     ));
     lines.push(format!("  caused by the platform: {}", r.platform_caused));
     lines.push(format!(

@@ -169,6 +169,7 @@ fn target_row(event: &TargetEvent) -> Row<'_> {
         | TargetEvent::LinksKept { .. }
         | TargetEvent::AlreadyLive { .. } => (FORMAT_0_16, None, Other),
         TargetEvent::ProcessRecovered { .. } => (FORMAT_0_16, Some(Topic::AppRecovered), Other),
+        TargetEvent::WorkerErrors { .. } => (FORMAT_0_16, Some(Topic::WorkerErrors), Other),
         TargetEvent::Blocked { .. } => (FORMAT_0_16, Some(Topic::Blocked), Other),
         TargetEvent::Unblocked { .. } => (FORMAT_0_16, Some(Topic::Unblocked), Other),
     }

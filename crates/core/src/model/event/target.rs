@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::model::{Cause, NodeId, ReleaseId, TargetChange};
+use crate::model::{Cause, ErrorJump, NodeId, ReleaseId, TargetChange};
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case", tag = "kind")]
@@ -35,6 +35,9 @@ pub enum TargetEvent {
     /// One process serves again while another is still down.
     ProcessRecovered {
         process: String,
+    },
+    WorkerErrors {
+        jump: ErrorJump,
     },
     /// A wait has become a problem. The planner words the lines.
     Blocked {
@@ -71,6 +74,7 @@ impl TargetEvent {
                 "Nothing is replaced: {release} was still live, and only the unfinished deployment is cancelled. To leave {release}, roll back again"
             ),
             Self::ProcessRecovered { process } => format!("Process {process} is serving again"),
+            Self::WorkerErrors { jump } => format!("Warning: {}", jump.describe()),
             Self::Blocked { lines } => lines.first().cloned().unwrap_or_default(),
             Self::Unblocked { subject } => format!("No longer blocked: {subject}"),
         }

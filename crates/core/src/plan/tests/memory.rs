@@ -1,7 +1,7 @@
 //! Tests for memory-aware placement.
 
 use super::prepare::build_source;
-use super::{Cluster, web_spec};
+use super::{Cluster, bundle, web_spec, with_first_release};
 use crate::command::Command;
 use crate::model::{Memory, PreviewRules, Spec};
 use crate::nodes::capacity::memory_warnings;
@@ -90,4 +90,27 @@ fn preview_memory_does_not_block_production() {
     cluster.deploy_runnable('a', web_with_memory(1, 4));
     cluster.advance(0);
     assert_eq!(cluster.serving_nodes(), [1, 1]);
+}
+
+#[test]
+fn slow_drains_overlap_if_memory_allows() {
+    for (is_enabled, low, expected) in
+        [(true, false, [4, 5, 6]), (true, true, [2, 3, 4]), (false, false, [2, 3, 4])]
+    {
+        let (mut cluster, mut spec) = (with_first_release(), web_spec(3));
+        for node in 1..=3 {
+            cluster.update_facts(node, |facts| facts.memory = Some(Memory { total: GIB, low }));
+        }
+        spec.deploy.overlap_drains = is_enabled;
+        cluster.deploy_with(bundle('b'), spec);
+        for _ in 0..3 {
+            cluster.plan();
+            cluster.report_ready(cluster.state.last_ids.instance);
+            cluster.plan();
+            cluster.ack_routing_tables();
+            cluster.plan();
+            cluster.now += 2_000;
+        }
+        assert_eq!(cluster.serving_ids(), expected);
+    }
 }

@@ -3,9 +3,10 @@
 use super::{Cluster, bundle, web_spec, with_first_release};
 use crate::command::Observation;
 use crate::model::{
-    BaselineTraffic, DeploymentId, EnvironmentId, EventKind, NodeId, ObservedState, Phase, ReleaseCounts,
-    ReleaseId, Spec, TrafficStats,
+    BaselineTraffic, DeploymentId, EnvironmentId, EventKind, NodeId, ObservedState, Phase, REPORT_TIMEOUT,
+    ReleaseCounts, ReleaseId, Spec, Traffic, TrafficStats,
 };
+use crate::rollout::caveats::caveats;
 
 const SECOND_DEPLOY: DeploymentId = DeploymentId(2);
 const OLD_RELEASE: ReleaseId = ReleaseId(1);
@@ -92,6 +93,8 @@ fn verdict_event_includes_request_counts() {
         cluster.report_traffic(counts(1_000, 0), new_counts);
         cluster.now += 120_000;
         cluster.plan();
+        cluster.ack_routing_tables();
+        cluster.plan();
         assert_eq!(cluster.phase_of(SECOND_DEPLOY), Phase::Succeeded);
         assert_eq!(cluster.verdict_lines(), [line]);
     }
@@ -127,6 +130,8 @@ fn rollback_to_warm_release_is_immediate() {
     assert_eq!(cluster.traffic_shares(), [(1, 0), (2, 100)], "the warm instances get no traffic");
     let mut healthy_cluster =
         Cluster { state: cluster.state.clone(), now: cluster.now + 120_000, seq: cluster.seq };
+    assert_eq!(healthy_cluster.plan(), [""; 0]);
+    healthy_cluster.ack_routing_tables();
     assert_eq!(healthy_cluster.plan(), ["succeeded", "drain i3", "drain i2", "drain i1"]);
 
     for second in 1..=9 {
@@ -139,4 +144,29 @@ fn rollback_to_warm_release_is_immediate() {
     }
     assert_eq!(cluster.serving_ids(), [1, 2, 3]);
     assert_eq!(cluster.traffic_shares(), [(1, 100)]);
+}
+
+#[test]
+fn receipt_has_the_last_failures_and_names_a_silent_node() {
+    let mut cluster = with_first_release();
+    cluster.deploy_with_baseline(web_spec(3), 1_000);
+    cluster.replace_all_instances();
+    cluster.now += 120_000;
+    assert_eq!(cluster.plan(), [""; 0]);
+    let stats = TrafficStats {
+        traffic: Traffic { requests: 90, cut: 2, ..Traffic::default() },
+        releases: [(NEW_RELEASE, counts(88, 0))].into(),
+    };
+    cluster.observe(NodeId(1), Observation::Traffic { environment: EnvironmentId(1), stats });
+    for node in [1, 2] {
+        cluster.observe(NodeId(node), Observation::Applied { index: cluster.state.index });
+    }
+    assert_eq!(cluster.plan(), [""; 0]);
+    cluster.now += REPORT_TIMEOUT;
+    assert_eq!(cluster.plan(), ["succeeded"]);
+    assert!(cluster.state.events.values().any(|event| event.kind.describe().contains("2 errors")));
+    assert_eq!(
+        caveats(&cluster.state, &cluster.state.deployments[&SECOND_DEPLOY]),
+        ["Not counted: some requests to n3, from which reports are missing"]
+    );
 }

@@ -3,8 +3,8 @@
 use super::{Cluster, bundle, web_spec};
 use crate::command::{Command, Observation};
 use crate::model::{
-    DesiredState, Exit, InstanceId, NodeFacts, NodeId, ObservedState, Order, Placement, ProcessSpec, Spec,
-    Strategy,
+    DeploymentId, DesiredState, ErrorLines, Exit, InstanceId, NodeFacts, NodeId, ObservedState, Order,
+    Placement, ProcessSpec, Spec, Strategy,
 };
 use crate::rollout::dry_run::simulate;
 
@@ -209,4 +209,28 @@ fn worker_with_replace_first_is_replaced_before_the_web_process_starts() {
     cluster.advance(200_000);
     assert_eq!(cluster.serving_ids(), [3, 4]);
     assert_eq!(cluster.state.instances[&InstanceId(3)].process, "worker");
+}
+
+#[test]
+fn jump_in_error_lines_warns_and_rolls_back_only_if_asked() {
+    // The lines of the old worker in five minutes, and those of the new one in ten seconds.
+    for (old_count, new_count, is_asked, warns) in
+        [(0, 30, false, true), (3, 30, true, true), (0, 9, true, false), (600, 30, true, false)]
+    {
+        let mut spec = worker_spec(false);
+        spec.processes.get_mut("worker").unwrap().order = Order::StartFirst;
+        spec.rollback.on_worker_errors = is_asked;
+        let mut cluster = Cluster::with_deployment(spec.clone());
+        cluster.deploy_runnable('b', spec);
+        cluster.plan();
+        for (id, count, duration) in [(1, old_count, 300_000), (2, new_count, 10_000)] {
+            let (instance, lines) = (InstanceId(id), ErrorLines { count, duration });
+            let node = cluster.state.instances[&instance].node;
+            cluster.observe(node, Observation::ErrorLines { deployment: DeploymentId(2), instance, lines });
+        }
+        let has_warning =
+            cluster.state.events.values().any(|e| e.kind.describe().contains("30 error lines in 10"));
+        let is_rolled_back = cluster.plan().contains(&"revert".to_owned());
+        assert_eq!((has_warning, is_rolled_back), (warns, warns && is_asked), "{old_count} and {new_count}");
+    }
 }

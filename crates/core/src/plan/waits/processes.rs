@@ -5,7 +5,7 @@ use crate::model::{
     ClusterState, DesiredState, Environment, Instance, Millis, ObservedState, Release, ReleaseId,
     ReleaseVerdict, WaitSubject,
 };
-use crate::nodes::assignment::{instance_spec, stop_grace_period};
+use crate::nodes::assignment::instance_grace_period;
 use crate::nodes::eligibility::{Purpose, Unfit, Workload};
 use crate::nodes::outage;
 use crate::plan::Plan;
@@ -103,8 +103,7 @@ pub(super) fn for_exit(state: &ClusterState, subject: WaitSubject, instance: &In
         let expiry = (instance.drain_deadline, "its remaining requests are aborted");
         return wait(subject, format!("{name} to finish its requests"), expiry, way_out);
     }
-    let release = state.releases.get(&instance.release);
-    let grace = release.and_then(|r| Some(stop_grace_period(&r.spec, &instance_spec(r, instance)?)));
+    let grace = instance_grace_period(state, instance);
     let deadline = instance.stopped_at.zip(grace).map(|(at, grace)| at.saturating_add(grace));
     wait(subject, format!("{name} to exit"), (deadline, "it is killed after its grace period"), way_out)
 }

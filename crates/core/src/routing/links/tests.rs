@@ -19,6 +19,7 @@ fn deploy(state: &mut ClusterState, n: u64, name: &str, spec: Spec) {
         preview_password_epoch: 0,
         pushed_refs: Default::default(),
         legacy_defaults: None,
+        created_in_format: None,
     };
     state.projects.insert(project.id, project);
     let environment = Environment {
@@ -45,6 +46,7 @@ fn deploy(state: &mut ClusterState, n: u64, name: &str, spec: Spec) {
         archives: BTreeMap::new(),
         volumes_lost: None,
         legacy_defaults: None,
+        created_in_format: None,
     };
     state.environments.insert(environment.id, environment);
     let release = Release {

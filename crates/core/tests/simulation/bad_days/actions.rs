@@ -133,6 +133,7 @@ fn push(day: &mut Day) {
         *[(1, 0), (1, 0), (2, 1), (0, 1)].choose(rng).unwrap();
     let strategy_index = *[0, 0, 0, 1, 2, 2, 3].choose(rng).unwrap();
     set_strategy(rng, &mut spec, strategy_index);
+    spec.deploy.overlap_drains = spec.deploy.max_surge == 1;
     spec.rollback.warm = rng.random_bool(0.1);
     spec.release = rng.random_bool(0.4).then(migration);
     spec.schema = schema_version.map(|min| {

@@ -8,8 +8,8 @@ use temps_core::command::{
     SettingsChange, TaskRequest, VolumeCommand,
 };
 use temps_core::model::{
-    AddressMethod, Cause, ChannelId, DeploymentId, Endpoint, EnvironmentId, EventId, Exit, Grant, InstanceId,
-    LatencyHistogram, Memory, NodeFacts, NodeId, ObservedState, Phase, Ratio, Receiver, Redacted,
+    AddressMethod, Cause, ChannelId, DeploymentId, Endpoint, EnvironmentId, ErrorLines, EventId, Exit, Grant,
+    InstanceId, LatencyHistogram, Memory, NodeFacts, NodeId, ObservedState, Phase, Ratio, Receiver, Redacted,
     ReleaseCounts, ReleaseId, ReleaseVerdict, Role, SessionId, Setting, Settings, Strategy, TargetChange,
     TaskStage, TokenId, Traffic, TrafficStats, UserId, Value, VolumeId, WaitRecord, WaitSubject,
 };
@@ -249,6 +249,7 @@ fn random_action(rng: &mut StdRng) -> Action {
         4 => Action::Admit { instance },
         5 => Action::Drain { instance, reason: None },
         6 => Action::Stop { instance, reason: None },
+        7 if rng.random() => Action::RequestFinalReports { deployment },
         7 => Action::Watch { deployment },
         8 => Action::Revert { deployment, cause: Cause::Cancelled { actor: "eve".to_owned() } },
         _ => Action::End { deployment, phase: [Phase::Failed, Phase::Stepping][rng.random_range(0..2)] },
@@ -262,6 +263,11 @@ fn random_observation(rng: &mut StdRng) -> Observation {
             let failures = rng.random_bool(0.5).then(|| Ratio { count: rng.random(), total: rng.random() });
             Observation::FailingRequests { environment: EnvironmentId(rng.random_range(0..3)), failures }
         }
+        6 if rng.random() => Observation::ErrorLines {
+            deployment: DeploymentId(random_number(rng)),
+            instance,
+            lines: ErrorLines { count: rng.random(), duration: rng.random() },
+        },
         6 => Observation::Hung { instance, hung: rng.random() },
         7 => Observation::Facts(NodeFacts {
             unreachable_peers: [NodeId(random_number(rng)), NodeId(random_number(rng))].into(),

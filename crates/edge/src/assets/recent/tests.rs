@@ -1,7 +1,7 @@
 use http::{HeaderMap, HeaderName};
 use temps_core::model::ReleaseId;
 
-use super::{RecentUrls, ServedRequest};
+use super::{Pace, RecentUrls, ServedRequest};
 
 const OLD: ReleaseId = ReleaseId(1);
 const NEW: ReleaseId = ReleaseId(2);
@@ -22,15 +22,16 @@ fn total_regressions(recent: &RecentUrls) -> u64 {
 fn not_found_is_a_regression_only_if_another_release_served_the_url_recently() {
     let (recent, no_headers) = (RecentUrls::default(), HeaderMap::new());
     let (old, new) = (visit(OLD, "/a", &no_headers), visit(NEW, "/a", &no_headers));
-    recent.record_served(ServedRequest { minute: u16::MAX, ..old });
+    recent.record_served(ServedRequest { minute: u16::MAX, ..old }, Pace::Prompt);
     assert!(recent.record_not_found(ServedRequest { minute: 3, ..new }), "the minute counter wraps");
     assert!(!recent.record_not_found(ServedRequest { minute: 20, ..new }), "the URL was served too long ago");
     assert!(!recent.record_not_found(visit(NEW, "/.env", &no_headers)), "the URL was never served");
-    (0..20_000).for_each(|n| recent.record_served(visit(NEW, &format!("/up?{n}"), &no_headers)));
+    (0..20_000)
+        .for_each(|n| recent.record_served(visit(NEW, &format!("/up?{n}"), &no_headers), Pace::Prompt));
     assert!(recent.record_not_found(new), "the entry must survive a flood of other URLs");
     assert!(!recent.record_not_found(old) && !recent.record_not_found(new), "deleted before the deployment");
-    recent.record_served(old);
-    recent.record_served(new);
+    recent.record_served(old, Pace::Prompt);
+    recent.record_served(new, Pace::Prompt);
     assert!(!recent.record_not_found(new), "deleted after the deployment");
 }
 
@@ -44,7 +45,7 @@ fn not_found_for_a_different_request_class_is_not_a_regression() {
         (vec![], vec![("sec-fetch-dest", "script")], false),
     ] {
         let recent_urls = RecentUrls::default();
-        recent_urls.record_served(visit(OLD, "/a", &headers(&served_headers)));
+        recent_urls.record_served(visit(OLD, "/a", &headers(&served_headers)), Pace::Prompt);
         assert_eq!(
             recent_urls.record_not_found(visit(NEW, "/a", &headers(&not_found_headers))),
             is_regression,
@@ -61,7 +62,7 @@ fn one_removed_page_does_not_count_against_a_release_that_serves_others() {
     };
     record_404s("/sale", 1);
     assert_eq!(total_regressions(&recent), 1, "the release has served nothing yet");
-    recent.record_served(visit(NEW, "/a", &no_headers));
+    recent.record_served(visit(NEW, "/a", &no_headers), Pace::Prompt);
     (0..100).for_each(|n| record_404s(&format!("/sale?page={n}"), 2));
     assert_eq!(total_regressions(&recent), 1);
     record_404s("/b", 30);
@@ -73,7 +74,7 @@ fn one_removed_page_does_not_count_against_a_release_that_serves_others() {
 fn one_client_cannot_make_a_release_that_serves_others_look_broken() {
     let recent_urls = RecentUrls::default();
     let client = |n: u8| headers(&[("x-real-ip", &format!("192.0.2.{n}"))]);
-    recent_urls.record_served(visit(NEW, "/a", &client(0)));
+    recent_urls.record_served(visit(NEW, "/a", &client(0)), Pace::Prompt);
     (0..1_000).for_each(|_| recent_urls.count_regression(visit(NEW, "/", &client(1))));
     assert_eq!(total_regressions(&recent_urls), 5);
     (2..102).for_each(|n| recent_urls.count_regression(visit(NEW, "/", &client(n))));

@@ -15,6 +15,10 @@ const SERVERS: [(&str, &str, &[&str]); 2] = [
     ("gunicorn", "gunicorn", &["gunicorn"]),
     ("uvicorn", "'uvicorn[standard]'", &["uvicorn", "fastapi[standard]", "fastapi[all]", "python-fasthtml"]),
 ];
+/// It keeps idle connections longer than the edge does, so it closes none while a request is on its way.
+const THREADED_GUNICORN: &str = "gunicorn --bind 0.0.0.0:$PORT --threads 8 --keep-alive 30";
+/// One waiting request for each thread keeps them all busy.
+const THREADED_GUNICORN_CONCURRENCY: u32 = 16;
 
 #[derive(Debug, Default)]
 pub(super) struct Start<'a> {
@@ -71,6 +75,11 @@ pub(super) fn choose<'a>(project: &Project<'a>, report: &mut Report) -> Result<S
             (None, None) => None,
         };
         if let Some((command, reason)) = inferred {
+            if let Some(process) =
+                project.input.served_by_image_command().filter(|_| command.starts_with(THREADED_GUNICORN))
+            {
+                report.concurrency = process.requests.concurrency.or(Some(THREADED_GUNICORN_CONCURRENCY));
+            }
             let preparation =
                 procfile_line.zip(development_server).map_or("", |(line, end)| line[..end].trim_end());
             // The inferred command names its own directory.
@@ -162,6 +171,8 @@ fn command(project: &Project<'_>, framework: &Framework, application: &Applicati
 /// Returns the command that serves `target`, which is imported from `directory` unless that is empty.
 pub(super) fn server_command(project: &Project<'_>, is_asgi: bool, directory: &str, target: &str) -> String {
     let has = |name| project.packages.is_listed(name);
+    let configures_gunicorn = project.tree.has_file("gunicorn.conf.py")
+        || project.input.file.spec.variables.contains_key("GUNICORN_CMD_ARGS");
     let (server, option) = match is_asgi {
         true if has("daphne") && !has("uvicorn") && directory.is_empty() && !target.starts_with('-') => {
             ("daphne --bind 0.0.0.0 --port $PORT --proxy-headers", "")
@@ -169,6 +180,10 @@ pub(super) fn server_command(project: &Project<'_>, is_asgi: bool, directory: &s
         // Unlike the program, the module keeps the project's root on the import path.
         true if !directory.is_empty() => ("python -m uvicorn --host 0.0.0.0 --port $PORT", "--app-dir"),
         true => ("uvicorn --host 0.0.0.0 --port $PORT", "--app-dir"),
+        // Options on the command line would override the project's own.
+        false if project.input.file.overload_defaults && !configures_gunicorn => {
+            (THREADED_GUNICORN, "--pythonpath")
+        }
         false => ("gunicorn --bind 0.0.0.0:$PORT", "--pythonpath"),
     };
     if directory.is_empty() {

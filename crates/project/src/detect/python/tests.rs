@@ -2,6 +2,7 @@
 
 use super::installer::REPRODUCIBLE_BYTECODE;
 use crate::detect::tests::{decision, detect_error, detect_from_files, dockerfile_body};
+use crate::detect::{DetectInput, Tree, detect};
 
 type Files<'a> = &'a [(&'a str, &'a str)];
 
@@ -160,5 +161,26 @@ fn refuses_what_cannot_work() {
     ];
     for (files, expected) in cases {
         assert!(detect_error(files).to_string().contains(expected), "{files:?}");
+    }
+}
+
+#[test]
+fn generated_gunicorn_gets_threads_and_a_limit_in_new_environments() {
+    for (extra_file, limit) in [
+        (("README", ""), Some(16)),
+        (("temps.toml", "[processes.web]\nconcurrency = 1"), Some(1)),
+        (("gunicorn.conf.py", "workers = 9"), None),
+        (("Procfile", "web: gunicorn app:app"), None),
+    ] {
+        let files = [("requirements.txt", "flask"), FLASK, extra_file];
+        let tree = Tree::from_files(&files);
+        let mut file = crate::file::parse(tree.text("temps.toml"), "production").unwrap();
+        file.apply_overload_defaults();
+        let detected = detect(DetectInput { tree: &tree, file: &file }).unwrap();
+        assert_eq!(
+            (detected.concurrency, detected.dockerfile.contains("--threads 8")),
+            (limit, limit.is_some())
+        );
+        assert_eq!(detect_from_files(&files).concurrency, None, "an older environment");
     }
 }

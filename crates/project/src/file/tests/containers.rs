@@ -273,6 +273,7 @@ fn container_settings_round_trip() {
     let rendered_toml = toml::to_string(&FileView::new("my-app", &file)).unwrap();
     file.project = Some("my-app".to_owned());
     file.sets_health_path = true;
+    file.sets_overlap_drains = true;
     assert_eq!(parse_ok(&rendered_toml, "production"), file, "{rendered_toml}");
 }
 

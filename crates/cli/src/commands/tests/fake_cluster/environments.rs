@@ -19,7 +19,10 @@ impl FakeNode {
     }
 
     pub(super) fn get_defaults(&self, request: Request<GetDefaultsRequest>) -> Reply<GetDefaultsResponse> {
-        Ok(Response::new(GetDefaultsResponse { legacy: self.authorize(&request)?.legacy_defaults }))
+        Ok(Response::new(GetDefaultsResponse {
+            overload: false,
+            legacy: self.authorize(&request)?.legacy_defaults,
+        }))
     }
 
     pub(super) fn get_usage(&self, request: Request<GetUsageRequest>) -> Reply<UsageHistory> {

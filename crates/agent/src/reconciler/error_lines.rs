@@ -1,0 +1,108 @@
+//! Counts the error lines of this node's workers while their environment is being deployed. The cluster compares them.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+
+use futures_util::{StreamExt, TryStreamExt};
+use temps_core::command::Observation;
+use temps_core::model::{DeploymentId, ERROR_LINE_WINDOW, ErrorLines, InstanceId, Millis};
+use temps_core::text::log_level::LogLevel;
+use temps_core::version::FORMAT_0_16;
+
+use super::outbox::{Fact, FactKey};
+use super::{Event, Reconciler};
+use crate::logs::Until;
+use crate::runtime::Runtime;
+
+const COUNT_INTERVAL: Duration = Duration::from_secs(5);
+/// Bounds the work for a talkative worker, whose count then covers a shorter time.
+const MAX_LINES: usize = 2_000;
+
+#[derive(Debug, Default)]
+pub(super) struct ErrorCounts(BTreeMap<InstanceId, WorkerCount>);
+
+#[derive(Debug)]
+struct WorkerCount {
+    deployment: DeploymentId,
+    due_at: Instant,
+    lines: Option<ErrorLines>,
+}
+
+impl ErrorCounts {
+    pub(super) fn on_counted(&mut self, id: InstanceId, lines: ErrorLines) {
+        // A report in which only the time has passed is not worth a log entry.
+        if let Some(count) =
+            self.0.get_mut(&id).filter(|count| count.lines.is_none_or(|old| old.count != lines.count))
+        {
+            count.lines = Some(lines);
+        }
+    }
+
+    pub(super) fn facts(&self) -> impl Iterator<Item = Fact> {
+        self.0.iter().filter_map(|(id, count)| {
+            Some(Fact {
+                key: FactKey::ErrorLines(*id),
+                observation: Observation::ErrorLines {
+                    deployment: count.deployment,
+                    instance: *id,
+                    lines: count.lines?,
+                },
+                min_interval: Duration::ZERO,
+                resend_after: None,
+            })
+        })
+    }
+}
+
+impl Reconciler {
+    pub(super) fn count_error_lines(&mut self, now: Instant) {
+        let (state, mut known) = (self.ledger.state(), std::mem::take(&mut self.error_counts.0));
+        if self.assignment.log_format < FORMAT_0_16 || self.assignment.monitored_releases.is_empty() {
+            return;
+        }
+        let workers = self
+            .assignment
+            .instances
+            .iter()
+            .filter(|(_, task)| !task.process.http && !task.run_once && !task.is_database);
+        for (&id, task) in workers {
+            let deployment =
+                state.active_deployment(task.instance.environment).filter(|d| d.error_jump.is_none());
+            let Some(deployment) = deployment.map(|d| d.id) else { continue };
+            let count = known.remove(&id).filter(|count| count.deployment == deployment);
+            let mut count = count.unwrap_or(WorkerCount { deployment, due_at: now, lines: None });
+            if now >= count.due_at
+                && self.local_instances.get(&id).is_some_and(|local| local.running().is_some())
+            {
+                count.due_at = now + COUNT_INTERVAL;
+                let age = self.ledger.now().saturating_sub(task.instance.created_at);
+                let (runtime, event_tx) = (Arc::clone(&self.runtime), self.event_tx.clone());
+                self.tasks.spawn(async move {
+                    if let Ok(lines) = tokio::time::timeout(COUNT_INTERVAL, read(&*runtime, id, age)).await {
+                        let _ = event_tx.send(Event::ErrorLinesCounted(id, lines));
+                    }
+                });
+            }
+            self.error_counts.0.insert(id, count);
+        }
+    }
+}
+
+async fn read(runtime: &dyn Runtime, id: InstanceId, instance_age: Millis) -> ErrorLines {
+    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+    let now = Millis::try_from(now.as_millis()).unwrap_or(Millis::MAX);
+    let mut lines = runtime.logs(id, MAX_LINES, Until::Now).take(MAX_LINES);
+    let (mut line_count, mut count, mut oldest_age) = (0, 0, 0);
+    while let Ok(Some(line)) = lines.try_next().await {
+        let age = now.saturating_sub(line.at);
+        (line_count, oldest_age) = (line_count + 1, oldest_age.max(age));
+        // The indented lines of a stack trace belong to the error above them.
+        let is_indented = line.bytes.first().is_some_and(u8::is_ascii_whitespace);
+        count += u64::from(
+            age <= ERROR_LINE_WINDOW && !is_indented && LogLevel::detect(&line.bytes) == LogLevel::Error,
+        );
+    }
+    let covered_time = if line_count == MAX_LINES { oldest_age } else { instance_age };
+    ErrorLines { count, duration: covered_time.min(ERROR_LINE_WINDOW) }
+}

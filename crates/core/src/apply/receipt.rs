@@ -1,0 +1,25 @@
+//! Records whether a deployment's receipt has the counts of every edge.
+
+use super::ApplyContext;
+use crate::model::{DeploymentId, NodeStatus, ReportRequest};
+use crate::version::FORMAT_0_16;
+
+impl ApplyContext<'_> {
+    pub(super) fn request_final_reports(&mut self, id: DeploymentId) {
+        if let Some(deployment) = self.state.deployments.get_mut(&id).filter(|d| d.phase.is_active()) {
+            deployment.final_reports = Some(ReportRequest { index: self.index, at: self.state.clock });
+        }
+    }
+
+    /// Records the nodes whose last counts are missing. An edge keeps serving while its server is down.
+    pub(super) fn close_receipt(&mut self, id: DeploymentId) -> Option<()> {
+        let deployment = self.state.deployments.get_mut(&id).filter(|_| self.version >= FORMAT_0_16)?;
+        let index = deployment.final_reports.take().map_or(0, |request| request.index);
+        let silent_nodes =
+            self.state.nodes.values().filter(|n| n.status == NodeStatus::Lost || n.applied_index < index);
+        if deployment.traffic.has_reports() {
+            deployment.uncounted_nodes.extend(silent_nodes.map(|node| node.id));
+        }
+        Some(())
+    }
+}

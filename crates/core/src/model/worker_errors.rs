@@ -1,0 +1,62 @@
+//! The error lines in the logs of workers, which are all that Temps sees of failing jobs.
+
+use serde::{Deserialize, Serialize};
+
+use super::id::{InstanceId, Millis};
+use crate::text;
+
+/// How far back a node counts.
+pub const ERROR_LINE_WINDOW: Millis = 5 * 60_000;
+/// Fewer lines are no jump, whatever came before.
+const MIN_LINES: u64 = 10;
+/// Keeps the rate of a single burst finite.
+const MIN_DURATION: Millis = 1_000;
+
+/// The error lines that one instance has logged in the latest `duration`.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ErrorLines {
+    pub count: u64,
+    pub duration: Millis,
+}
+
+impl ErrorLines {
+    /// Returns the number of lines in a whole [`ERROR_LINE_WINDOW`] at this rate.
+    pub(crate) fn rate(self) -> u64 {
+        self.count.saturating_mul(ERROR_LINE_WINDOW) / self.duration.max(MIN_DURATION)
+    }
+
+    /// A short burst has a high rate, so the count itself must be higher too.
+    pub(crate) fn is_jump_from(self, usual: Self, factor: u32) -> bool {
+        self.count >= MIN_LINES.saturating_add(usual.count)
+            && self.rate() > usual.rate().saturating_mul(factor.into())
+    }
+}
+
+/// A worker of a new release that logs far more errors than those of the previous release.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ErrorJump {
+    pub process: String,
+    pub instance: InstanceId,
+    pub lines: ErrorLines,
+    /// The instance of the previous release that had the highest rate. `None` if none was running.
+    pub previous: Option<ErrorLines>,
+}
+
+impl ErrorJump {
+    /// Returns a sentence that starts in lower case and has no final period.
+    #[must_use]
+    pub fn describe(&self) -> String {
+        let time = |lines: ErrorLines| text::duration(lines.duration.max(MIN_DURATION) / 1_000 * 1_000);
+        let before = match self.previous {
+            None => String::new(),
+            Some(ErrorLines { count: 0, .. }) => ", against none before the deployment".to_owned(),
+            Some(lines) => format!(", against {} in {} before the deployment", lines.count, time(lines)),
+        };
+        let Self { process, instance, lines, .. } = self;
+        format!(
+            "the jobs of {process} may be failing: {instance} logged {} error lines in {}{before}",
+            lines.count,
+            time(*lines)
+        )
+    }
+}

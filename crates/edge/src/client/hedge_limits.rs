@@ -1,0 +1,108 @@
+//! Keeps hedging from making an overload worse, or from blocking a healthy instance.
+
+use std::collections::BTreeMap;
+use std::hash::BuildHasher;
+use std::sync::Mutex;
+use std::time::{Duration, Instant};
+
+use foldhash::fast::FixedState;
+use temps_core::model::NodeId;
+
+use crate::patience::lock;
+
+/// In two periods in a row, this many requests may be hedged, and one in five besides.
+const MIN_HEDGES: u64 = 50;
+const REQUESTS_PER_HEDGE: u64 = 5;
+const PERIOD: Duration = Duration::from_secs(30);
+
+/// The limits of one environment at this edge.
+#[derive(Debug, Default)]
+pub(crate) struct HedgeLimits {
+    budget: Mutex<Budget>,
+    /// The hashes of the URLs of unknown pace that wait at each node, in order of arrival.
+    waiting_urls: Mutex<BTreeMap<(NodeId, u64), u64>>,
+}
+
+#[derive(Debug, Default)]
+struct Budget {
+    period_started_at: Option<Instant>,
+    total_requests: u64,
+    /// The counts of the previous period and of this one.
+    requests: [u64; 2],
+    hedges: [u64; 2],
+}
+
+/// A request that may be the reason why its instance responds to nothing.
+pub(crate) struct Suspect<'a> {
+    limits: &'a HedgeLimits,
+    key: (NodeId, u64),
+}
+
+impl HedgeLimits {
+    /// Takes the total number of requests, as each report reads it.
+    pub(crate) fn observe_requests(&self, total: u64, now: Instant) {
+        let mut budget = lock(&self.budget);
+        budget.advance(now);
+        budget.requests[1] += total.saturating_sub(budget.total_requests);
+        budget.total_requests = total;
+    }
+
+    /// Counts a hedged request, unless the budget is used up.
+    pub(crate) fn try_spend(&self, now: Instant) -> bool {
+        let mut budget = lock(&self.budget);
+        budget.advance(now);
+        let [requests, hedges] =
+            [budget.requests, budget.hedges].map(|[previous, current]| previous + current);
+        let is_allowed = hedges < MIN_HEDGES + requests / REQUESTS_PER_HEDGE;
+        budget.hedges[1] += u64::from(is_allowed);
+        is_allowed
+    }
+
+    pub(crate) fn add_suspect(&self, node: NodeId, url: &str) -> Suspect<'_> {
+        let mut waiting_urls = lock(&self.waiting_urls);
+        let newest = waiting_urls.range((node, 0)..=(node, u64::MAX)).next_back();
+        let key = (node, newest.map_or(0, |((_, position), _)| position + 1));
+        waiting_urls.insert(key, FixedState::default().hash_one(url));
+        Suspect { limits: self, key }
+    }
+}
+
+impl Budget {
+    fn advance(&mut self, now: Instant) {
+        let age = now.saturating_duration_since(*self.period_started_at.get_or_insert(now));
+        if age >= PERIOD {
+            let shift = |[_, current]: [u64; 2]| [if age < 2 * PERIOD { current } else { 0 }, 0];
+            (self.requests, self.hedges, self.period_started_at) =
+                (shift(self.requests), shift(self.hedges), Some(now));
+        }
+    }
+}
+
+impl Suspect<'_> {
+    /// Whether this request has waited longest at its node, or asks for the same URL as the one that has.
+    pub(crate) fn is_likely_cause(&self) -> bool {
+        let waiting_urls = lock(&self.limits.waiting_urls);
+        waiting_urls.range((self.key.0, 0)..).next().map(|(_, url)| url) == waiting_urls.get(&self.key)
+    }
+}
+
+impl Drop for Suspect<'_> {
+    fn drop(&mut self) {
+        lock(&self.limits.waiting_urls).remove(&self.key);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Instant;
+
+    use super::{HedgeLimits, PERIOD};
+
+    #[test]
+    fn budget_follows_the_recent_requests() {
+        let (limits, start) = (HedgeLimits::default(), Instant::now());
+        let spend_all = |periods| (0..1_000).filter(|_| limits.try_spend(start + periods * PERIOD)).count();
+        limits.observe_requests(1_000, start);
+        assert_eq!([spend_all(0), spend_all(1), spend_all(2)], [250, 0, 50]);
+    }
+}
