@@ -3,6 +3,7 @@
 pub mod chrome;
 pub mod cli;
 pub mod dashboard;
+pub(crate) mod failures;
 pub mod http_client;
 pub mod linearizability;
 pub mod registers;

@@ -141,6 +141,7 @@ impl Cluster {
         let target_for = |i: &usize| Target {
             name: self.nodes[*i].name.clone(),
             address: self.nodes[*i].config.edge_addr,
+            cli: Some(self.cli_at(nodes)),
         };
         nodes.iter().map(target_for).collect()
     }

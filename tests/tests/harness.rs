@@ -33,7 +33,7 @@ impl SampleApp {
     }
 
     fn targets(&self) -> Vec<Target> {
-        vec![Target { name: "direct".to_owned(), address: self.address }]
+        vec![Target { name: "direct".to_owned(), address: self.address, cli: None }]
     }
 }
 
@@ -91,7 +91,7 @@ fn load_detects_app_errors_and_timeouts() -> Result {
     let silent_listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
     let app = SampleApp::start(&[("ERROR_FRACTION", "50")])?;
     let mut targets = app.targets();
-    targets.push(Target { name: "silent".to_owned(), address: silent_listener.local_addr()? });
+    targets.push(Target { name: "silent".to_owned(), address: silent_listener.local_addr()?, cli: None });
     let load = Load::start(targets, RequestMix::new("h", vec![(RequestKind::NewConnection, 20.0)]));
     await_completed_requests(&load, 20)?;
     let report = load.stop()?;

@@ -46,7 +46,6 @@ async def uploads(cluster: SingleNode) -> str:
     settings = f"""
         [processes.web]
         command = "{GUNICORN}"
-        buffer_uploads = true
     """
     await project.deploy("v1", settings + SHORT_WATCH)
 

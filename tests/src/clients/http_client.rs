@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::io::{self, Write};
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
 use http::{Method, Request, StatusCode, header};
@@ -21,10 +21,13 @@ use tokio::net::TcpStream;
 use tokio::runtime::{Builder, Runtime};
 use tokio_rustls::TlsConnector;
 
+use super::failures;
 use crate::check;
 use crate::error::{Context, Result, TestError};
 
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(15);
+/// A stream that is not being read may be cut unseen. No test keeps one open for longer than this.
+const MAX_STREAM_TIME: Duration = Duration::from_secs(120);
 
 /// An HTTP client with a single connection. It never reconnects.
 #[derive(Debug)]
@@ -142,6 +145,7 @@ impl HttpClient {
             .block_on(async { tokio::time::timeout(self.timeout, sender.send_request(request)).await });
         let (head, body) = result.context(path)?.context(path)?.into_parts();
         check!(head.status == StatusCode::OK, "{path} returned {}", head.status);
+        failures::record(SystemTime::now()..SystemTime::now() + MAX_STREAM_TIME);
         Ok(ResponseStream { client: self, body })
     }
 
@@ -161,7 +165,7 @@ impl HttpClient {
             request = request.header(*name, *value);
         }
         let request = request.body(Full::new(Bytes::from(body.to_owned())))?;
-        let sender = &mut self.sender;
+        let (sender, sent_at) = (&mut self.sender, SystemTime::now());
         let result = self.runtime.block_on(async {
             tokio::time::timeout(self.timeout, async {
                 sender.ready().await?;
@@ -170,6 +174,9 @@ impl HttpClient {
             })
             .await
         });
+        if !matches!(&result, Ok(Ok((head, _))) if !head.status.is_server_error()) {
+            failures::record(sent_at..SystemTime::now());
+        }
         let (head, body) = result.context(path)?.context(path)?;
         let header_text =
             |value: &header::HeaderValue| String::from_utf8_lossy(value.as_bytes()).into_owned();
@@ -231,10 +238,15 @@ pub fn get(edge: SocketAddr, host: &str, path: &str) -> Result<HttpResponse> {
 #[must_use]
 pub fn gets_page(edge: SocketAddr, host: &str, path: &str, patience: Duration) -> bool {
     let request = format!("GET {path} HTTP/1.1\r\nHost: {host}\r\nConnection: close\r\n\r\n");
+    let sent_at = SystemTime::now();
     let response = std::net::TcpStream::connect(edge).and_then(|mut stream| {
         stream.set_read_timeout(Some(patience))?;
         stream.write_all(request.as_bytes())?;
         io::read_to_string(stream)
     });
-    response.is_ok_and(|text| text.starts_with("HTTP/1.1 200"))
+    let has_page = response.is_ok_and(|text| text.starts_with("HTTP/1.1 200"));
+    if !has_page {
+        failures::record(sent_at..SystemTime::now());
+    }
+    has_page
 }

@@ -5,6 +5,7 @@
 //! not come from the application, or a wrong or truncated body. A 5xx response from the application itself is
 //! counted separately.
 
+mod audit;
 mod exchange;
 mod fault_window;
 mod kind;
@@ -18,7 +19,7 @@ use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::thread::JoinHandle;
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, SystemTime};
 
 use tokio_util::task::TaskTracker;
 
@@ -27,7 +28,10 @@ pub use self::report::{KindReport, Report};
 pub use fault_window::FaultTarget;
 pub use record::{Cause, Failure, RequestOutcome, RequestRecord};
 
+use self::audit::Audit;
 use self::exchange::ConnectionPool;
+use crate::clients::cli::Cli;
+use crate::clients::failures;
 use crate::error::{Result, TestError};
 use fault_window::FaultWindow;
 
@@ -40,6 +44,8 @@ pub struct Target {
     /// Name shown in reports.
     pub name: String,
     pub address: SocketAddr,
+    /// The CLI of the edge's cluster, whose reports are compared with the load's results. `None` for another server.
+    pub cli: Option<Cli>,
 }
 
 /// The requests to send, with a rate for each kind.
@@ -114,6 +120,7 @@ pub struct Load {
     records: Arc<Mutex<Vec<RequestRecord>>>,
     started: Instant,
     faults: Mutex<Vec<FaultWindow>>,
+    audit: Option<Audit>,
     thread: JoinHandle<std::io::Result<()>>,
 }
 
@@ -138,6 +145,7 @@ impl Load {
         let stop_flag = Arc::new(AtomicBool::new(false));
         let records = Arc::new(Mutex::new(Vec::new()));
         let started = Instant::now();
+        let audit = targets.iter().find_map(|target| Some(Audit::new(target.cli.clone()?, &mix.project)));
         let state = Arc::new(LoadState {
             host: mix.host,
             project: mix.project,
@@ -154,7 +162,7 @@ impl Load {
             runtime.block_on(generate_load(state, mix.rates));
             Ok(())
         });
-        Self { stop_flag, records, started, faults: Mutex::default(), thread }
+        Self { stop_flag, records, started, faults: Mutex::default(), audit, thread }
     }
 
     /// Returns the number of requests completed so far.
@@ -198,7 +206,7 @@ impl Load {
     /// Stops sending, waits for all in-flight requests and returns the report.
     ///
     /// # Errors
-    /// Fails if the load generator itself failed.
+    /// Fails if Temps reports something else than the clients saw, or if the load generator itself failed.
     pub fn stop(mut self) -> Result<Report> {
         let faults = std::mem::take(&mut self.faults);
         let faults = faults.into_inner().unwrap_or_else(PoisonError::into_inner);
@@ -208,11 +216,16 @@ impl Load {
     /// Like [`Load::stop`], but returns the record of every request.
     ///
     /// # Errors
-    /// Fails if the load generator itself failed.
+    /// Fails if Temps reports something else than the clients saw, or if the load generator itself failed.
     pub fn stop_with_records(self) -> Result<Vec<RequestRecord>> {
+        let records = || self.records.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let alarm = self.audit.iter().try_for_each(|audit| audit.await_alarm(self.started, records));
         self.stop_flag.store(true, Ordering::SeqCst);
         self.thread.join().map_err(|_| TestError::new("the load generator thread panicked"))??;
-        Ok(std::mem::take(&mut *self.records.lock().unwrap_or_else(PoisonError::into_inner)))
+        alarm?;
+        let records = records();
+        self.audit.iter().try_for_each(|audit| audit.compare(&records))?;
+        Ok(records)
     }
 }
 
@@ -260,6 +273,9 @@ async fn send_and_record(state: Arc<LoadState>, kind: RequestKind, due_at: Insta
         Ok(Err(failure)) => RequestOutcome::Failed(failure),
         Err(_) => RequestOutcome::Failed(Failure::new(Cause::Timeout, "timed out waiting for a response")),
     };
+    if !matches!(&outcome, RequestOutcome::Responded(response) if !response.is_error) {
+        failures::record(SystemTime::now() - due_at.elapsed()..SystemTime::now());
+    }
     let record = RequestRecord {
         number,
         kind,

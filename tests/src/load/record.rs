@@ -1,7 +1,8 @@
 //! The record of one request.
 
 use std::fmt;
-use std::time::Duration;
+use std::ops::Range;
+use std::time::{Duration, SystemTime};
 
 use serde::Serialize;
 
@@ -79,6 +80,11 @@ impl Failure {
 }
 
 impl RequestRecord {
+    /// Returns the time from the start of the request to its end.
+    pub(super) fn span(&self, load_started_at: SystemTime) -> Range<SystemTime> {
+        load_started_at + self.sent_at..load_started_at + self.scheduled_at + self.latency
+    }
+
     /// Returns the failure, or `None` if the application responded.
     #[must_use]
     pub fn failure(&self) -> Option<&Failure> {

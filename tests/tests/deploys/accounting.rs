@@ -4,11 +4,11 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use temps_tests::app::App;
-use temps_tests::clients::http_client::gets_page;
+use temps_tests::clients::http_client::{HttpClient, gets_page};
 use temps_tests::cluster::backend::Backend;
 use temps_tests::cluster::{Cluster, DEPLOY_TIMEOUT};
 use temps_tests::error::Result;
-use temps_tests::load::{Load, RequestKind, RequestMix};
+use temps_tests::load::{Load, RequestKind, RequestMix, Target};
 use temps_tests::services::webhook::WebhookReceiver;
 use temps_tests::{check, check_eq, wait};
 
@@ -72,4 +72,40 @@ pub(crate) fn lasting_errors_are_reported_after_the_watch_period(backend: Backen
     wait::until("the problem to end", Duration::from_secs(45), || cli.text(&["status", "--check"]).is_ok())?;
     load.stop()?;
     cluster.close()
+}
+
+/// The last instance cuts a stream off just before the deployment ends, and another node's edge counts that.
+pub(crate) fn receipt_has_the_last_failure(cluster: &mut Cluster) -> Result {
+    let app = |version| {
+        let app = App::named("last-failure", version)?.set("processes.web.instances", 1)?;
+        app.set("deploy.drain_timeout", "1s")?.set("rollback.watch", "0s")
+    };
+    cluster.deploy_ok(&app("v1")?)?;
+    let open_stream =
+        |edge: &Target| HttpClient::connect(edge.address, "last-failure.localhost")?.get_stream("/sse");
+    let _streams = cluster.edges().iter().map(open_stream).collect::<Result<Vec<_>>>()?;
+    let load = Load::start(cluster.edges(), RequestMix::short_requests("last-failure.localhost"));
+    let timeline = cluster.deploy_ok(&app("v2")?)?.timeline();
+    check!(load.stop()?.has_no_failures() && timeline.contains(" 3 errors"), "{timeline}");
+    Ok(())
+}
+
+pub(crate) fn summary_says_that_a_release_command_is_not_undone(cluster: &mut Cluster) -> Result {
+    let app = |version| {
+        App::named("not-undone", version)?
+            .set("processes.web.instances", 1)?
+            .set("release.command", "./hello migrate")
+    };
+    cluster.deploy_ok(&app("v1")?)?;
+    for (app, warning) in [
+        (
+            app("v2")?.env("MIGRATE_MS", "60000")?.set("release.timeout", "1s")?,
+            "may still run in the database",
+        ),
+        (app("v3")?.set("processes.web.command", "exit 1")?, "has run and was not undone"),
+    ] {
+        let (output, _) = cluster.deploy(&app)?;
+        check!(output.code == 3 && output.json()?["caveats"].to_string().contains(warning), "{output:?}");
+    }
+    Ok(())
 }

@@ -102,6 +102,17 @@ const SHARED: &[Case<Shared>] = &[
     ),
     (Processes, "browser_logs_in_once_and_keeps_authorization_header", passwords::browser_logs_in_once),
     (Processes, "baseline_error_rate_causes_no_rollback", analysis::tolerates_baseline_error_rate),
+    (Processes, "receipt_has_the_last_failure", accounting::receipt_has_the_last_failure),
+    (
+        Processes,
+        "summary_says_that_a_release_command_is_not_undone",
+        accounting::summary_says_that_a_release_command_is_not_undone,
+    ),
+    (
+        Processes,
+        "worker_errors_are_reported_and_rolled_back",
+        workers::worker_errors_are_reported_and_rolled_back,
+    ),
     (Both, "the_later_of_two_deployments_wins", order::later_deployment_wins),
 ];
 

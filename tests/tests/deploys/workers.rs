@@ -4,8 +4,9 @@ use std::fs;
 use std::path::Path;
 
 use temps_tests::app::App;
-use temps_tests::cluster::Cluster;
+use temps_tests::cluster::{Cluster, DEPLOY_TIMEOUT};
 use temps_tests::error::Result;
+use temps_tests::services::webhook::WebhookReceiver;
 use temps_tests::{check, check_eq};
 
 pub(crate) fn worker_finishes_its_job_behind_any_shell(cluster: &mut Cluster) -> Result {
@@ -50,4 +51,24 @@ pub(crate) fn killed_worker_is_reported_and_a_raised_timeout_applies_at_once(
     let timeline = cluster.deploy_ok(&app("v3", "1000", "30s")?)?.timeline();
     check!(timeline.contains("Zero errors."), "{timeline}");
     Ok(())
+}
+
+pub(crate) fn worker_errors_are_reported_and_rolled_back(cluster: &mut Cluster) -> Result {
+    let app = |level: &str| {
+        let app = App::named("failing-jobs", "v1")?.without_key("processes");
+        app.set("processes.worker.command", format!("while sleep 0.2; do echo '{level} job'; done"))
+    };
+    let receiver = WebhookReceiver::subscribe(cluster)?;
+    cluster.deploy_ok(&app("INFO")?)?;
+    let (_, deployment) = cluster
+        .deploy(&app("ERROR")?.set("rollback.watch", "1m")?.set("rollback.on_worker_errors", true)?)?;
+    let timeline = deployment.timeline();
+    check!(
+        deployment.phase == "rolled_back"
+            && deployment.reason.contains("error lines")
+            && !timeline.contains("Zero errors"),
+        "{timeline}"
+    );
+    receiver.await_notification("worker_errors", "the jobs of worker may be failing", DEPLOY_TIMEOUT)?;
+    cluster.cli().text(&["stop", "-p", "failing-jobs", "--yes"]).map(drop)
 }

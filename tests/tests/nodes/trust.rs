@@ -13,7 +13,7 @@ use temps_tests::cluster::Cluster;
 use temps_tests::cluster::backend::Backend;
 use temps_tests::cluster::node::{self, Node, NodeHost};
 use temps_tests::error::{Context, Result};
-use temps_tests::load::{Load, RequestMix};
+use temps_tests::load::{Load, RequestMix, Target};
 use temps_tests::{check, check_eq, paths, wait};
 
 /// A node lease that is short enough for tests, but more than twice as long as an election.
@@ -34,7 +34,8 @@ pub(crate) fn rotates_ca_under_load(backend: Backend) -> Result {
     let endpoint = cluster.nodes[0].config.listen_addr.to_string();
     user_cli.text(&["login", &endpoint, "--token", &token_cli.token])?;
 
-    let load = Load::start(cluster.edges(), RequestMix::all_kinds("hello.localhost"));
+    let edges = cluster.edges().into_iter().map(|edge| Target { cli: Some(user_cli.clone()), ..edge });
+    let load = Load::start(edges.collect(), RequestMix::all_kinds("hello.localhost"));
     user_cli.text(&["cluster", "rotate-ca"])?;
     let output = token_cli.run(&["status"])?;
     check!(output.code == 0 && output.stderr.contains("TEMPS_TOKEN"), "{output:#?}");

@@ -34,7 +34,11 @@ impl TrialLoad {
             Load::start(targets, RequestMix::new(&format!("{project}.localhost"), rates.to_vec()))
         };
         let edges = || site.cluster.edges_of(edges);
-        let virtual_ip_target = Target { name: "the virtual IP".to_owned(), address: site.virtual_ip };
+        let virtual_ip_target = Target {
+            name: "the virtual IP".to_owned(),
+            address: site.virtual_ip,
+            cli: Some(site.cluster.cli()),
+        };
         Self {
             started: Instant::now(),
             replicated_load: start_load(
