@@ -19,21 +19,45 @@ pub(crate) fn close_schedule(state: &ClusterState, instance: &Instance) -> Optio
     let release =
         state.releases.get(&instance.release).filter(|_| instance.desired == DesiredState::Drain)?;
     let timeout = drain_timeout(&release.spec, &instance_spec(release, instance)?);
-    let deployment = state.active_deployment(instance.environment).filter(|d| d.phase == Phase::Stepping);
-    let batch_count = deployment
-        .and_then(|deployment| rollout_batch_count(state, deployment, &instance.process))
-        .unwrap_or(1);
     let deadline = timeout - CLOSE_HANDSHAKE_MARGIN.min(timeout / 4);
-    Some(CloseSchedule { close_period: deadline / u64::from(batch_count.max(1)), deadline })
+    let close_period = state
+        .active_deployment(instance.environment)
+        .filter(|d| d.phase == Phase::Stepping)
+        .and_then(|deployment| period_of_round(state, deployment, instance, deadline))
+        .unwrap_or(deadline);
+    Some(CloseSchedule { close_period, deadline })
 }
 
-fn rollout_batch_count(state: &ClusterState, deployment: &Deployment, process: &str) -> Option<u32> {
-    let spec = &state.releases.get(&deployment.to)?.spec;
-    let limits = strategy::limits(spec, process);
+/// Returns the part of `deadline` that the instance's round gets, or `None` if all instances leave at once.
+///
+/// A round that overlaps earlier ones gets their parts too. Otherwise overlapping rounds would multiply the rate at
+/// which clients reconnect.
+fn period_of_round(
+    state: &ClusterState,
+    deployment: &Deployment,
+    instance: &Instance,
+    deadline: Millis,
+) -> Option<Millis> {
+    let (spec, process) = (&state.releases.get(&deployment.to)?.spec, &instance.process);
     let steps = &deployment.progress.get(process)?.steps;
+    if spec.deploy.strategy == Strategy::BlueGreen && steps.iter().any(|step| step.weight.is_some()) {
+        return None;
+    }
+    let limits = strategy::limits(spec, process);
+    let round_size = u64::from(limits.surge.saturating_add(limits.unavailable).max(1));
     let desired_count = state.desired_count(state.environments.get(&deployment.environment)?, spec, process);
-    let all_at_once = spec.deploy.strategy == Strategy::BlueGreen && steps.iter().any(|s| s.weight.is_some());
-    (!all_at_once).then(|| desired_count.div_ceil(limits.surge.saturating_add(limits.unavailable).max(1)))
+    let round_count = u64::from(desired_count).div_ceil(round_size).max(1);
+    let overlapping_rounds = if spec.deploy.overlap_drains {
+        let drains_earlier = |other: &&Instance| {
+            other.process == *process
+                && other.desired == DesiredState::Drain
+                && other.withdrawn <= instance.withdrawn
+        };
+        (state.instances_in(instance.environment).filter(drains_earlier).count() as u64).div_ceil(round_size)
+    } else {
+        1
+    };
+    Some(deadline / round_count * overlapping_rounds.clamp(1, round_count))
 }
 
 /// Returns the release being rolled out. `None` while the deployment is paused or its current step has a

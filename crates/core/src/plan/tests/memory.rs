@@ -6,6 +6,7 @@ use crate::command::Command;
 use crate::model::{Memory, PreviewRules, Spec};
 use crate::nodes::capacity::memory_warnings;
 use crate::previews::adapt_spec;
+use crate::routing::websockets::close_schedule;
 
 const GIB: u64 = 1 << 30;
 
@@ -112,5 +113,10 @@ fn slow_drains_overlap_if_memory_allows() {
             cluster.now += 2_000;
         }
         assert_eq!(cluster.serving_ids(), expected);
+        // Drains that overlap must not make clients reconnect at a higher rate.
+        let instances = cluster.state.instances.values();
+        let schedules = instances.filter_map(|instance| close_schedule(&cluster.state, instance));
+        let periods: Vec<_> = schedules.map(|schedule| schedule.close_period).collect();
+        assert_eq!(periods, [9_000, 18_000, 27_000][..if is_enabled && !low { 3 } else { 1 }]);
     }
 }
