@@ -35,6 +35,8 @@ pub(crate) struct Patience {
     /// The longest successful wait on each slow path. An environment shares this with its releases.
     slow_paths: Arc<RecentValues<Duration>>,
     slow_successes: AtomicU64,
+    /// Failures that the counters have taken for successes.
+    false_successes: AtomicU64,
     /// The number of prompt successes, and when it last rose.
     prompt_successes: Mutex<(u64, Option<Instant>)>,
     counts_by_client: RecentValues<u32>,
@@ -52,9 +54,16 @@ impl Patience {
         self.slow_paths.update(path_key(path), |longest| longest.max(waited));
     }
 
+    /// Records a failure that is no error in the counters. It must not pass for evidence that others are served.
+    pub(crate) fn record_false_success(&self) {
+        self.false_successes.fetch_add(1, Ordering::SeqCst);
+    }
+
     /// Takes the total number of successes, as each report reads it.
     pub(crate) fn observe_successes(&self, total: u64) {
-        let count = total.saturating_sub(self.slow_successes.load(Ordering::SeqCst));
+        let count = total.saturating_sub(
+            self.slow_successes.load(Ordering::SeqCst) + self.false_successes.load(Ordering::SeqCst),
+        );
         let mut known = lock(&self.prompt_successes);
         if count > known.0 {
             *known = (count, Some(Instant::now()));
@@ -156,5 +165,13 @@ mod tests {
         assert_eq!(count("192.0.2.1"), 20);
         patience.observe_successes(1);
         assert_eq!((count("192.0.2.1"), count("192.0.2.2")), (5, 5));
+    }
+
+    #[test]
+    fn failures_that_were_not_counted_do_not_protect_a_release() {
+        let patience = Patience::default();
+        (0..3).for_each(|_| patience.record_false_success());
+        patience.observe_successes(3);
+        assert!((0..20).all(|_| patience.may_count("192.0.2.1".parse().ok())));
     }
 }

@@ -5,12 +5,13 @@
 
 use std::pin::Pin;
 use std::rc::Rc;
-use std::task::{Context, Poll, ready};
+use std::task::{Context, Poll, Waker, ready};
 
 use bytes::Bytes;
 use http_body::{Body, Frame, SizeHint};
 use tracing::debug;
 
+use super::body_watch::BodyWatch;
 use super::deferred_error::DeferredError;
 use crate::assets::body::FileBody;
 use crate::client::connections::ActiveRequest;
@@ -37,6 +38,8 @@ pub(crate) struct ResponseBody {
     events: Option<Box<EventStream>>,
 }
 
+type PolledFrame = Poll<Option<Result<Frame<Bytes>, BodyError>>>;
+
 /// Default HTTP/2 frame size. Larger chunks span several frames.
 const HTTP2_FRAME_BYTES: usize = 16 * 1024;
 
@@ -57,16 +60,17 @@ pub(crate) struct ResponseGuard {
     /// `None` if another edge counts the request, or if it has failed already.
     pub(crate) counters: Option<Rc<CounterHandle>>,
     pub(crate) active_request: Option<ActiveRequest>,
+    pub(super) watch: Option<Box<BodyWatch>>,
 }
 
 impl ResponseGuard {
     fn without_upstream(active_request: Option<ActiveRequest>) -> Self {
-        Self { connection: None, upload: None, lease: None, counters: None, active_request }
+        Self { connection: None, upload: None, lease: None, counters: None, active_request, watch: None }
     }
 
     /// Releases the resources after a complete response.
     fn complete(self) {
-        let ResponseGuard { connection, upload, lease, counters: _, mut active_request } = self;
+        let ResponseGuard { connection, upload, lease, mut active_request, .. } = self;
         if let Some(request) = &mut active_request {
             request.mark_completed();
         }
@@ -82,8 +86,31 @@ impl ResponseGuard {
     }
 
     fn record_call_error(&self, trailers: &http::HeaderMap) {
-        self.lease.iter().for_each(|lease| lease.record_call_error(trailers, None));
+        let client = self.watch.as_ref().and_then(|watch| watch.client);
+        self.lease.iter().for_each(|lease| lease.record_call_error(trailers, client));
         self.counters.iter().for_each(|counters| counters.record_fault(Fault::Application));
+    }
+
+    /// Polls the application's body, and records whom the response waits for.
+    fn poll_upstream(&mut self, incoming: &mut Incoming, cx: &mut Context<'_>) -> PolledFrame {
+        let polled = Pin::new(incoming).poll_frame(cx);
+        if let Some(watch) = &mut self.watch {
+            watch.set_silent(polled.is_pending());
+            self.lease.iter().for_each(|lease| lease.set_awaits_instance(polled.is_pending()));
+        }
+        polled
+    }
+
+    /// Records that the client has left, if the application had long owed it the rest of the body.
+    #[cold]
+    fn record_if_hung(&mut self, incoming: &mut Incoming) {
+        // A client that stops reading also stops the polls, so the application may have sent more since the last one.
+        let _ = self.poll_upstream(incoming, &mut Context::from_waker(Waker::noop()));
+        let has_whole_request = self.upload.as_ref().is_none_or(|upload| upload.is_complete());
+        if let Some(watch) = self.watch.as_ref().filter(|watch| watch.is_overdue() && has_whole_request) {
+            self.lease.iter().for_each(|lease| lease.record_hung_body(watch.client));
+            self.counters.iter().for_each(|counters| counters.record_fault(Fault::Unanswered));
+        }
     }
 
     /// Records an interrupted response and returns its cause.
@@ -206,10 +233,7 @@ impl Body for ResponseBody {
     type Data = Bytes;
     type Error = BodyError;
 
-    fn poll_frame(
-        mut self: Pin<&mut Self>,
-        cx: &mut Context<'_>,
-    ) -> Poll<Option<Result<Frame<Bytes>, BodyError>>> {
+    fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> PolledFrame {
         let this = &mut *self;
         if let Some(last_byte) = this.last_byte.take() {
             return Poll::Ready(Some(Ok(Frame::data(last_byte))));
@@ -233,7 +257,10 @@ impl Body for ResponseBody {
                 this.count_bytes(&chunk);
                 Poll::Ready(Some(Ok(Frame::data(chunk))))
             }
-            BodyKind::Stream(incoming) => match ready!(Pin::new(&mut *incoming).poll_frame(cx)) {
+            BodyKind::Stream(incoming) => match ready!(match &mut this.guard {
+                Some(guard) => guard.poll_upstream(incoming, cx),
+                None => Pin::new(&mut *incoming).poll_frame(cx),
+            }) {
                 Some(Ok(mut frame)) => {
                     if let Some(trailers) = frame.trailers_mut() {
                         sanitize_trailers(trailers);
@@ -298,7 +325,12 @@ impl Drop for ResponseBody {
         }
         match self.guard.take() {
             Some(guard) if is_complete => guard.complete(),
-            Some(guard) => guard.abandon(),
+            Some(mut guard) => {
+                if let BodyKind::Stream(incoming) = &mut self.kind {
+                    guard.record_if_hung(incoming);
+                }
+                guard.abandon();
+            }
             None => {}
         }
     }

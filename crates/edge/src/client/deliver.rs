@@ -6,6 +6,7 @@ use http::header::{CONNECTION, CONTENT_LENGTH, HeaderMap, HeaderValue, UPGRADE};
 use http::{Response, StatusCode, Version};
 
 use crate::client::body::{ResponseBody, ResponseGuard};
+use crate::client::body_watch::BodyWatch;
 use crate::client::connections::ActiveRequest;
 use crate::client::headers::{contains_token, sanitize_response};
 use crate::client::log_entry::LogRecord;
@@ -73,6 +74,7 @@ pub(crate) fn deliver_response(
     }
     let events = lease.as_ref().and_then(|lease| EventStream::of(&call, &response, lease));
     let guard = ResponseGuard {
+        watch: BodyWatch::of(&call, &response),
         connection,
         upload: call.upload,
         lease,

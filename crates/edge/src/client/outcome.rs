@@ -11,22 +11,30 @@ use super::local_reply::peer_fault;
 use crate::assets::recent::Pace;
 use crate::counters::{CounterHandle, Fault};
 use crate::patience::LONG_WAIT;
+use crate::upstream::call::Call;
+use crate::upstream::event_stream::is_subscription;
 use crate::upstream::upload::Upload;
 
 const GRPC_STATUS: HeaderName = HeaderName::from_static("grpc-status");
+const GRPC_MESSAGE: HeaderName = HeaderName::from_static("grpc-message");
+/// How the gRPC libraries describe a request that they cannot decode. Their status for that is INTERNAL.
+const DECODING_ERRORS: [&str; 3] = ["unmarshal", "deserializ", "protobuf"];
 
 /// A request without an outcome. If it is dropped, for whatever reason, it counts as unanswered or as cancelled.
 pub(crate) struct PendingRequest<'a> {
     counters: Option<Rc<CounterHandle>>,
     path: &'a str,
+    /// Some event streams send their head only with their first event.
+    is_subscription: bool,
     upload: Option<&'a Upload>,
     clock: &'a TickClock,
     started_at: u32,
 }
 
 impl<'a> PendingRequest<'a> {
-    pub(crate) fn new(clock: &'a TickClock, path: &'a str, upload: Option<&'a Upload>) -> Self {
-        Self { counters: None, path, upload, clock, started_at: clock.now() }
+    pub(crate) fn new(clock: &'a TickClock, call: &Call, path: &'a str, upload: Option<&'a Upload>) -> Self {
+        let is_subscription = is_subscription(call);
+        Self { counters: None, path, is_subscription, upload, clock, started_at: clock.now() }
     }
 
     /// Counts the request for the first environment that it is routed to.
@@ -74,7 +82,9 @@ impl<'a> PendingRequest<'a> {
 impl Drop for PendingRequest<'_> {
     fn drop(&mut self) {
         match &self.counters {
-            Some(counters) if counters.patience().is_exceeded(self.path, self.waited()) => {
+            Some(counters)
+                if !self.is_subscription && counters.patience().is_exceeded(self.path, self.waited()) =>
+            {
                 counters.record_failure(Fault::Unanswered);
             }
             Some(counters) => counters.record_cancelled(),
@@ -119,7 +129,15 @@ pub(crate) fn has_grpc_error(headers: &HeaderMap) -> bool {
         .is_some_and(|status| matches!(status.as_bytes(), b"2" | b"4" | b"12" | b"13" | b"14" | b"15"))
 }
 
-/// Whether a gRPC call failed in a way that any caller can bring about: a short deadline, or an unknown method.
+/// Whether a gRPC call failed in a way that any caller can bring about: a short deadline, an unknown method, or a
+/// malformed message.
 pub(crate) fn is_provokable(headers: &HeaderMap) -> bool {
-    headers.get(GRPC_STATUS).is_some_and(|status| status == "4" || status == "12")
+    let is_malformed = || {
+        let message = headers.get(GRPC_MESSAGE).and_then(|message| message.to_str().ok());
+        let message = message.unwrap_or_default().to_ascii_lowercase();
+        DECODING_ERRORS.iter().any(|word| message.contains(word))
+    };
+    headers
+        .get(GRPC_STATUS)
+        .is_some_and(|status| status == "4" || status == "12" || status == "13" && is_malformed())
 }

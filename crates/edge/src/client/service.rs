@@ -38,7 +38,7 @@ use crate::routing::affinity::Session;
 use crate::routing::pick::Exclusions;
 use crate::routing::table::Route;
 use crate::upstream::call::Call;
-use crate::upstream::forwarded_headers::insert_forwarding_headers;
+use crate::upstream::forwarded_headers::{insert_forwarding_headers, real_ip};
 use crate::worker::{RouteDecision, Worker};
 
 /// Handles one client request.
@@ -146,7 +146,9 @@ async fn respond(
         && !is_grpc(&headers)
         && let Some(pending) = worker.with_route(hostname, path, begin_buffering).flatten()
     {
-        let read = upload_buffer::read(incoming, &worker.shared.upload_space, worker.limits.body_timeout);
+        let sender = real_ip(&headers).unwrap_or(client.ip);
+        let read =
+            upload_buffer::read(incoming, &worker.shared.upload_space, sender, worker.limits.body_timeout);
         incoming = match Box::pin(read).await {
             Ok(body) => body,
             Err(refusal) => {
@@ -154,7 +156,7 @@ async fn respond(
             }
         };
         pending.complete();
-        options.expects_continue = false;
+        options.expects_continue &= !matches!(incoming, Incoming::Buffered(_));
     }
     let apply_route = |route: &Route| {
         let withheld_from = route.access.withhold_password(requester, &mut headers);
@@ -179,7 +181,7 @@ async fn respond(
     let mut attempts = Attempts::default();
     let hedge = Hedge { worker, requester, route: (hostname, path) };
     let upload = call.upload.clone();
-    let mut pending = PendingRequest::new(&worker.ticks, path, upload.as_deref());
+    let mut pending = PendingRequest::new(&worker.ticks, &call, path, upload.as_deref());
     let local_response = loop {
         let upstream = match worker.choose(hostname, path, (&call, requester), &mut attempts.tried_targets) {
             RouteDecision::Denied(denial) => {

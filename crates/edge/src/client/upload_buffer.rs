@@ -4,10 +4,10 @@
 
 use std::fs::File;
 use std::io::{self, Write};
+use std::net::IpAddr;
 use std::path::PathBuf;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -15,6 +15,7 @@ use bytes::{Bytes, BytesMut};
 use http_body::{Body, Frame, SizeHint};
 
 use super::requested_host::Refusal;
+use super::upload_budget::{Budget, Reservation};
 use crate::assets::body::FileBody;
 use crate::http1::body::Incoming;
 use crate::upstream::upload::{BodyError, next_frame};
@@ -22,21 +23,25 @@ use crate::upstream::upload::{BodyError, next_frame};
 /// A request's data goes to disk whenever this much has gathered in memory.
 const MAX_MEMORY_BYTES: usize = 64 * 1024;
 const MAX_BODY_BYTES: u64 = 256 << 20;
-/// The limit for all requests of an edge together.
+/// The limits for all requests of an edge together.
+const MAX_TOTAL_MEMORY_BYTES: u64 = 128 << 20;
 const MAX_DISK_BYTES: u64 = 1 << 30;
 /// Uploads must not take the space that the log and the images need.
 const MIN_FREE_BYTES: u64 = 2 << 30;
 
-/// The disk space for the uploads of all workers. Their files have no names, so a crash leaves none behind.
+/// The memory and disk space for the uploads of all workers. Their files have no names, so a crash leaves none behind.
 #[derive(Debug)]
 pub(crate) struct UploadSpace {
     directory: PathBuf,
-    used_bytes: AtomicU64,
+    memory: Arc<Budget>,
+    disk: Arc<Budget>,
 }
 
 impl UploadSpace {
     pub(crate) fn new(directory: PathBuf) -> Self {
-        Self { directory, used_bytes: AtomicU64::new(0) }
+        let [memory, disk] =
+            [MAX_TOTAL_MEMORY_BYTES, MAX_DISK_BYTES].map(|limit| Arc::new(Budget::new(limit)));
+        Self { directory, memory, disk }
     }
 }
 
@@ -47,6 +52,7 @@ pub(crate) struct BufferedBody {
     recent: Bytes,
     trailers: Option<Frame<Bytes>>,
     rest: Option<Incoming>,
+    _memory: Reservation,
     _file: SpoolFile,
 }
 
@@ -59,9 +65,15 @@ pub(super) fn is_suitable(body: &Incoming) -> bool {
 pub(super) async fn read(
     body: Incoming,
     space: &Arc<UploadSpace>,
+    client: IpAddr,
     timeout: Duration,
 ) -> Result<Incoming, Refusal> {
-    let mut file = SpoolFile { space: Arc::clone(space), file: None, length: 0, reserved_bytes: 0 };
+    let mut memory = Reservation::new(&space.memory, client);
+    if !memory.try_grow(body.size_hint().lower().min(MAX_MEMORY_BYTES as u64)) {
+        return Ok(body);
+    }
+    let reservation = Reservation::new(&space.disk, client);
+    let mut file = SpoolFile { space: Arc::clone(space), file: None, length: 0, reservation };
     let (mut rest, mut trailers, mut recent) = (Some(body), None, BytesMut::new());
     while let Some(body) = &mut rest {
         let frame =
@@ -86,6 +98,7 @@ pub(super) async fn read(
         recent: recent.freeze(),
         trailers,
         rest,
+        _memory: memory,
         _file: file,
     })))
 }
@@ -122,17 +135,18 @@ struct SpoolFile {
     space: Arc<UploadSpace>,
     file: Option<Arc<File>>,
     length: u64,
-    reserved_bytes: u64,
+    reservation: Reservation,
 }
 
 impl SpoolFile {
     async fn append(&mut self, data: Bytes) -> io::Result<()> {
         let (size, space, file) = (data.len() as u64, Arc::clone(&self.space), self.file.clone());
-        self.reserved_bytes += size;
-        let used_bytes = space.used_bytes.fetch_add(size, Ordering::Relaxed) + size;
+        if !self.reservation.try_grow(size) {
+            return Err(io::ErrorKind::QuotaExceeded.into());
+        }
         let write = move || -> io::Result<_> {
             let disk = rustix::fs::statvfs(&space.directory)?;
-            if used_bytes > MAX_DISK_BYTES || disk.f_bavail.saturating_mul(disk.f_frsize) < MIN_FREE_BYTES {
+            if disk.f_bavail.saturating_mul(disk.f_frsize) < MIN_FREE_BYTES {
                 return Err(io::ErrorKind::StorageFull.into());
             }
             let file = file.map_or_else(|| tempfile::tempfile_in(&space.directory).map(Arc::new), Ok)?;
@@ -142,11 +156,5 @@ impl SpoolFile {
         self.file = Some(tokio::task::spawn_blocking(write).await??);
         self.length += size;
         Ok(())
-    }
-}
-
-impl Drop for SpoolFile {
-    fn drop(&mut self) {
-        self.space.used_bytes.fetch_sub(self.reserved_bytes, Ordering::Relaxed);
     }
 }

@@ -28,6 +28,18 @@ impl From<hyper::body::Incoming> for Incoming {
     }
 }
 
+impl Incoming {
+    /// Whether the rest of the body is known to be in memory already.
+    pub(crate) fn has_arrived(&self) -> bool {
+        match self {
+            Self::FastPath(BodyReader { decoder: Decoder::Exact(remaining), conn: Some(conn) }) => {
+                conn.with_buffer(|buffer| buffer.len() as u64 >= *remaining)
+            }
+            _ => self.is_end_stream(),
+        }
+    }
+}
+
 impl Body for Incoming {
     type Data = Bytes;
     type Error = BodyError;

@@ -23,7 +23,7 @@ use crate::http1::body::Incoming;
 use crate::routing::access::PASSED_RULES;
 use crate::routing::affinity;
 use crate::routing::pick::Selector;
-use crate::upstream::forwarded_headers::REAL_IP;
+use crate::upstream::forwarded_headers::real_ip;
 use crate::upstream::upload::{ContinueGate, RequestBody, Upload};
 use crate::worker::Forward;
 
@@ -125,7 +125,7 @@ impl Call {
     }
 
     pub(crate) fn client_address(&self) -> Option<IpAddr> {
-        self.headers.get(REAL_IP)?.to_str().ok()?.parse().ok()
+        real_ip(&self.headers)
     }
 
     pub(crate) fn mark_replayed(&self) {

@@ -89,6 +89,11 @@ pub(crate) fn is_secure(headers: &HeaderMap, client: &Client) -> bool {
     client.cert.is_some() || client.trusted_proxies.is_some() && forwarded_https()
 }
 
+/// Returns the client's address from headers that this edge or a peer has completed.
+pub(crate) fn real_ip(headers: &HeaderMap) -> Option<IpAddr> {
+    headers.get(REAL_IP)?.to_str().ok()?.parse().ok()
+}
+
 /// Returns the port of the requested URL.
 fn requested_port(host: &HeaderValue, scheme: &str) -> HeaderValue {
     let colon = host.as_bytes().iter().rposition(|byte| *byte == b':');

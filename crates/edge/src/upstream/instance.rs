@@ -1,6 +1,6 @@
 //! Sends requests to local instances.
 
-use std::cell::Cell;
+use std::cell::{Cell, OnceCell};
 use std::convert::Infallible;
 use std::fmt;
 use std::net::IpAddr;
@@ -11,7 +11,6 @@ use http::header::{CONTENT_TYPE, HeaderMap};
 use http::{Response, StatusCode};
 use temps_core::model::ReleaseId;
 use temps_core::routing::table::Protocol;
-use tokio::sync::OwnedSemaphorePermit;
 use tracing::{debug, info};
 
 use crate::client::outcome;
@@ -23,7 +22,7 @@ use crate::routing::outlier::Failure;
 use crate::routing::stall::LATE_RESPONSE;
 use crate::upstream::call::Call;
 use crate::upstream::event_stream::{is_event_stream, is_subscription};
-use crate::upstream::limiter::Limiter;
+use crate::upstream::limiter::{HeldSlot, Limiter};
 use crate::upstream::multiplex::{self, Stream};
 use crate::upstream::pool::{INSTANCE_EXITED, Pool, UpstreamConnection};
 
@@ -43,8 +42,8 @@ pub(crate) struct Lease {
     is_recorded: Cell<bool>,
     /// The request's stream, if it uses a multiplexed connection.
     stream: Cell<Option<Stream>>,
-    /// The slot under the concurrency limit, if there is one.
-    slot: Cell<Option<OwnedSemaphorePermit>>,
+    /// The slot under the concurrency limit, while the instance is still sending the body.
+    slot: OnceCell<Rc<HeldSlot>>,
 }
 
 impl Lease {
@@ -58,7 +57,7 @@ impl Lease {
             started_at: Instant::now(),
             is_recorded: Cell::new(false),
             stream: Cell::new(None),
-            slot: Cell::new(None),
+            slot: OnceCell::new(),
         }
     }
 
@@ -94,6 +93,21 @@ impl Lease {
     pub(crate) fn record_call_error(&self, fields: &HeaderMap, client: Option<IpAddr>) {
         if !outcome::is_provokable(fields) || self.meter().patience.may_count(client) {
             self.meter().record_call_error(self.pool.worker);
+        } else {
+            self.meter().patience.record_false_success();
+        }
+    }
+
+    /// Records whether the body waits for the instance, and not for the client.
+    pub(crate) fn set_awaits_instance(&self, awaits_instance: bool) {
+        self.slot.get().inspect(|slot| slot.awaits_instance.set(awaits_instance));
+    }
+
+    /// Records that the client has left after a long wait for the rest of the body.
+    pub(crate) fn record_hung_body(&self, client: Option<IpAddr>) {
+        self.meter().patience.record_false_success();
+        if self.meter().patience.may_count(client) {
+            self.meter().record_unanswered(self.pool.worker);
         }
     }
 
@@ -259,9 +273,9 @@ async fn send_within_limits(
     tokio::select! {
         biased;
         result = send_now(lease, call, retries) => {
-            // WebSockets and event streams never end, so they would use up the slots.
-            let is_endless = matches!(&result, SendResult::Response(response, _) if is_endless(response));
-            lease.slot.set(Some(slot).filter(|_| !is_endless));
+            if matches!(&result, SendResult::Response(response, _) if keeps_slot(response)) {
+                lease.slot.get_or_init(|| HeldSlot::spawn(slot));
+            }
             result
         }
         never = excuse_slow_upload(lease, call), if call.upload.is_some() => match never {},
@@ -283,9 +297,12 @@ async fn excuse_slow_upload(lease: &Lease, call: &Call) -> Infallible {
     }
 }
 
-fn is_endless(response: &Response<Incoming>) -> bool {
-    response.status() == StatusCode::SWITCHING_PROTOCOLS
-        || response.headers().get(CONTENT_TYPE).is_some_and(is_event_stream)
+/// Whether the instance still works on the response. WebSockets and event streams never end, so they would use up the
+/// slots.
+fn keeps_slot(response: &Response<Incoming>) -> bool {
+    response.status() != StatusCode::SWITCHING_PROTOCOLS
+        && !response.body().has_arrived()
+        && !response.headers().get(CONTENT_TYPE).is_some_and(is_event_stream)
 }
 
 /// Sends a request to an instance. If a pooled connection fails and the request is replayable, retries once

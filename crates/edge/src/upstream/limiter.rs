@@ -3,7 +3,9 @@
 //! Every request to an instance passes through the edge of its node, so the limit is exact. A request whose client
 //! leaves is dropped with its task, which takes it out of the queue.
 
+use std::cell::{Cell, RefCell};
 use std::future::pending;
+use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -16,6 +18,9 @@ use super::call::Call;
 
 /// The most requests that wait for one instance.
 const MAX_QUEUED: u64 = 1_024;
+/// A response loses its slot once this many samples have found it waiting for its client.
+const MAX_CLIENT_WAITS: u32 = 4;
+const SAMPLE_INTERVAL: Duration = Duration::from_millis(250);
 
 #[derive(Debug)]
 pub(crate) struct Limiter {
@@ -56,6 +61,30 @@ impl Limiter {
             sleep(limit - waited).await;
             waited = call.time_since_sent(started_at.elapsed());
         }
+    }
+}
+
+/// The slot of a response that is being sent. Clients that read slowly, or not at all, must not use up the slots.
+#[derive(Debug)]
+pub(super) struct HeldSlot {
+    permit: RefCell<Option<OwnedSemaphorePermit>>,
+    pub(super) awaits_instance: Cell<bool>,
+}
+
+impl HeldSlot {
+    /// Holds the slot until the result is dropped, or until the client has held up the response for about a second.
+    pub(super) fn spawn(permit: OwnedSemaphorePermit) -> Rc<Self> {
+        let slot = Rc::new(Self { permit: RefCell::new(Some(permit)), awaits_instance: Cell::new(false) });
+        let weak_slot = Rc::downgrade(&slot);
+        tokio::task::spawn_local(async move {
+            let mut client_waits = 0;
+            while client_waits < MAX_CLIENT_WAITS {
+                sleep(SAMPLE_INTERVAL).await;
+                client_waits += u32::from(!weak_slot.upgrade()?.awaits_instance.get());
+            }
+            weak_slot.upgrade()?.permit.take().map(drop)
+        });
+        slot
     }
 }
 

@@ -56,6 +56,12 @@ async fn handle_call(request: Request<RecvStream>, mut respond: SendResponse<Byt
             let mut body = respond.send_response(response_builder().body(()).unwrap(), false).unwrap();
             body.send_trailers(status_trailers("14")).unwrap();
         }
+        "/malformed" => {
+            let mut trailers = status_trailers("13");
+            trailers.insert("grpc-message", HeaderValue::from_static("Exception deserializing request!"));
+            let mut body = respond.send_response(response_builder().body(()).unwrap(), false).unwrap();
+            body.send_trailers(trailers).unwrap();
+        }
         "/stream" => {
             let mut body = respond.send_response(response_builder().body(()).unwrap(), false).unwrap();
             for n in 0..3 {
@@ -235,4 +241,19 @@ async fn server_errors_count_in_headers_and_in_trailers() {
         .await;
     }
     wait_until("they count against the release", || edges[0].release_counts(1).errors == 4).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn malformed_calls_of_one_client_count_five_times_against_a_release_that_serves() {
+    let app = grpc_app(&Log::default()).await;
+    let [edge, _] = start_edge_pair(&app).await;
+    for (path, count, total) in [("/unary", 1, 1), ("/malformed", 20, 21)] {
+        for _ in 0..count {
+            let (response, _) = connect(edge.http).await.send_request(grpc_request(path), true).unwrap();
+            read_body_text(response.await.unwrap().body_mut()).await;
+        }
+        wait_until("the calls are counted", || edge.release_counts(1).requests == total).await;
+    }
+    wait_until("the receipt has all failures", || edge.traffic().errors() == 20).await;
+    assert_eq!(edge.release_counts(1).errors, 5);
 }

@@ -65,3 +65,42 @@ async fn abandoned_long_poll_is_harmless() {
     .await;
     assert_eq!((ingress.traffic().errors(), app_edge.release_counts(1).unanswered), (0, 0));
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn page_that_hangs_after_its_head_is_a_failure_but_a_quiet_stream_is_not() {
+    let app = App::with_script("half", |mut conn| async move {
+        let framing = match conn.read_head().await.unwrap().path.as_str() {
+            "/page" => "Content-Type: text/html\r\nTransfer-Encoding: chunked\r\n\r\n1\r\n<\r\n",
+            "/file" => "Content-Length: 9\r\n\r\nhalf",
+            _ => "Content-Type: application/json\r\nTransfer-Encoding: chunked\r\n\r\n1\r\n[\r\n",
+        };
+        conn.send(&format!("HTTP/1.1 200 OK\r\n{framing}")).await;
+        conn.fill_buffer().await;
+    });
+    let app = app.await;
+    let edges = Edge::start_pair(target(1, 1, &app)).await;
+    let visits = [("/page", 6_000), ("/file", 6_000), ("/page", 500), ("/watch", 6_000)];
+    let visits = edges.iter().flat_map(|edge| visits.map(|visit| (edge, visit)));
+    futures_util::future::join_all(visits.map(async |(edge, (path, millis))| {
+        let mut client = Client::connect(edge.http).await;
+        client.send(format!("GET {path} HTTP/1.1\r\nHost: {HOST}\r\n\r\n")).await;
+        assert_eq!(client.read_head().await.unwrap().status, 200);
+        assert!(tokio::time::timeout(Duration::from_millis(millis), client.read_to_end()).await.is_err());
+    }))
+    .await;
+    wait_until("all clients have left", || app.open_connections() == 0).await;
+    wait_until("both edges and the release count the hangs", || {
+        edges.iter().all(|edge| (edge.traffic().requests, edge.traffic().errors()) == (4, 2))
+            && edges[0].release_counts(1).unanswered == 4
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn event_stream_without_a_first_event_is_harmless() {
+    let app = App::start("app").await;
+    let [edge, _] = Edge::start_pair(target(1, 1, &app)).await;
+    give_up(&edge, "GET /slow?60000", "Accept: text/event-stream\r\n", 5_000).await;
+    wait_until("it is counted as cancelled", || edge.traffic().cancelled == 1).await;
+    assert_eq!(edge.traffic().errors(), 0);
+}

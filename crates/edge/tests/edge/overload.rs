@@ -57,6 +57,30 @@ async fn request_that_waits_too_long_gets_503_and_never_runs() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn response_keeps_its_slot_while_the_instance_works_but_not_for_a_client_that_stops_reading() {
+    let app = App::with_script("files", |mut conn| async move {
+        while let Some(head) = conn.read_head().await {
+            if head.path == "/" {
+                conn.respond("200 OK", "page").await;
+                continue;
+            }
+            conn.send("HTTP/1.1 200 OK\r\nContent-Length: 1000000000\r\n\r\n").await;
+            let chunk = "x".repeat(64 * 1024);
+            while head.path == "/large" && conn.send(&chunk).await.is_some() {}
+        }
+    });
+    let app = app.await;
+    let edges = Edge::start_pair(one_at_a_time(&app, 4_000)).await;
+    for edge in &edges {
+        for (path, status) in [("/large", 200), ("/working", 503)] {
+            let mut client = begin(edge, path).await;
+            client.read_head().await.unwrap();
+            assert_eq!(get(edge.http, HOST, "/").await.status, status, "beside {path}");
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn response_timeout_gives_504_but_spares_a_slow_upload() {
     let app = App::start("app").await;
     let limits = RequestLimits { response_timeout: Some(1_000), ..RequestLimits::default() };

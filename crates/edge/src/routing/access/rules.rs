@@ -17,7 +17,7 @@ use tracing::warn;
 
 use crate::client::connections::Client;
 use crate::client::network::Network;
-use crate::upstream::forwarded_headers::{REAL_IP, client_address};
+use crate::upstream::forwarded_headers::{client_address, real_ip};
 
 /// Names of the cookie that is set once a browser has sent the password, so that the application can use the
 /// `Authorization` header itself. The second is followed by the environment's ID, because environments can
@@ -158,7 +158,7 @@ impl<'a> Requester<'a> {
         *self.address.get_or_init(|| match self.client {
             Some(client) => Some(client_address(headers, client)),
             // The edge that accepted the request has set this header.
-            None => headers.get(REAL_IP)?.to_str().ok()?.parse().ok(),
+            None => real_ip(headers),
         })
     }
 

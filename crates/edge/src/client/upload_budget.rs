@@ -1,0 +1,91 @@
+//! Limits the bytes that buffered uploads hold, for all clients together and for each one.
+
+use std::net::IpAddr;
+use std::sync::{Arc, Mutex};
+
+use foldhash::HashMap;
+use temps_core::routing::clients::client_key;
+
+use crate::patience::lock;
+
+/// One client address may use this fraction of a budget, so that it cannot take the buffering away from the others.
+const CLIENT_SHARE: u64 = 4;
+
+#[derive(Debug)]
+pub(super) struct Budget {
+    limit: u64,
+    usage: Mutex<Usage>,
+}
+
+#[derive(Debug, Default)]
+struct Usage {
+    total: u64,
+    by_client: HashMap<IpAddr, u64>,
+}
+
+/// One request's part of a budget, which it returns when it is dropped.
+#[derive(Debug)]
+pub(super) struct Reservation {
+    budget: Arc<Budget>,
+    client: IpAddr,
+    bytes: u64,
+}
+
+impl Budget {
+    pub(super) fn new(limit: u64) -> Self {
+        Self { limit, usage: Mutex::default() }
+    }
+}
+
+impl Reservation {
+    pub(super) fn new(budget: &Arc<Budget>, client: IpAddr) -> Self {
+        Self { budget: Arc::clone(budget), client: client_key(client), bytes: 0 }
+    }
+
+    /// Adds `bytes`, unless that exceeds the budget or the client's share of it.
+    pub(super) fn try_grow(&mut self, bytes: u64) -> bool {
+        let mut usage = lock(&self.budget.usage);
+        let client_bytes = usage.by_client.get(&self.client).unwrap_or(&0) + bytes;
+        let fits =
+            usage.total + bytes <= self.budget.limit && client_bytes <= self.budget.limit / CLIENT_SHARE;
+        if fits {
+            usage.total += bytes;
+            usage.by_client.insert(self.client, client_bytes);
+            self.bytes += bytes;
+        }
+        fits
+    }
+}
+
+impl Drop for Reservation {
+    fn drop(&mut self) {
+        let mut usage = lock(&self.budget.usage);
+        usage.total -= self.bytes;
+        let remaining_bytes = usage.by_client.remove(&self.client).unwrap_or(0) - self.bytes;
+        if remaining_bytes > 0 {
+            usage.by_client.insert(self.client, remaining_bytes);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use super::{Budget, Reservation};
+
+    #[test]
+    fn one_client_gets_a_quarter_and_all_get_no_more_than_the_limit() {
+        let budget = Arc::new(Budget::new(400));
+        let reserve = |client: u8, bytes| {
+            let mut reservation = Reservation::new(&budget, [192, 0, 2, client].into());
+            reservation.try_grow(bytes).then_some(reservation)
+        };
+        let first = reserve(1, 100).unwrap();
+        assert!(reserve(1, 1).is_none());
+        let _others = [2, 3, 4].map(|client| reserve(client, 100).unwrap());
+        assert!(reserve(5, 1).is_none());
+        drop(first);
+        assert!(reserve(1, 100).is_some());
+    }
+}
