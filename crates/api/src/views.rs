@@ -165,7 +165,7 @@ impl<'a> ViewBuilder<'a> {
                 .flat_map(|r| outage::availability_warnings(self.state, e, r))
                 .chain(temps_core::volumes::warnings(self.state, e))
                 .chain(temps_core::legacy_defaults::warnings(self.state, e))
-                .chain(temps_core::rollout::caveats::worker_warning(self.state, e))
+                .chain(temps_core::rollout::caveats::warnings(self.state, e))
                 .collect(),
         }
     }

@@ -68,7 +68,7 @@ impl Reconciler {
             .filter(|(_, task)| !task.process.http && !task.run_once && !task.is_database);
         for (&id, task) in workers {
             let deployment =
-                state.active_deployment(task.instance.environment).filter(|d| d.error_jump.is_none());
+                state.active_deployment(task.instance.environment).filter(|d| d.watches_error_lines());
             let Some(deployment) = deployment.map(|d| d.id) else { continue };
             let count = known.remove(&id).filter(|count| count.deployment == deployment);
             let mut count = count.unwrap_or(WorkerCount { deployment, due_at: now, lines: None });
@@ -79,7 +79,9 @@ impl Reconciler {
                 let age = self.ledger.now().saturating_sub(task.instance.created_at);
                 let (runtime, event_tx) = (Arc::clone(&self.runtime), self.event_tx.clone());
                 self.tasks.spawn(async move {
-                    if let Ok(lines) = tokio::time::timeout(COUNT_INTERVAL, read(&*runtime, id, age)).await {
+                    if let Ok(Some(lines)) =
+                        tokio::time::timeout(COUNT_INTERVAL, read(&*runtime, id, age)).await
+                    {
                         let _ = event_tx.send(Event::ErrorLinesCounted(id, lines));
                     }
                 });
@@ -89,12 +91,15 @@ impl Reconciler {
     }
 }
 
-async fn read(runtime: &dyn Runtime, id: InstanceId, instance_age: Millis) -> ErrorLines {
+/// Returns `None` if the log cannot be read, because a count of zero would pass for a clean baseline.
+async fn read(runtime: &dyn Runtime, id: InstanceId, instance_age: Millis) -> Option<ErrorLines> {
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     let now = Millis::try_from(now.as_millis()).unwrap_or(Millis::MAX);
     let mut lines = runtime.logs(id, MAX_LINES, Until::Now).take(MAX_LINES);
     let (mut line_count, mut count, mut oldest_age) = (0, 0, 0);
-    while let Ok(Some(line)) = lines.try_next().await {
+    while let Some(line) = lines.try_next().await.ok()? {
+        // The log of a local process is read without ever yielding.
+        tokio::task::coop::consume_budget().await;
         let age = now.saturating_sub(line.at);
         (line_count, oldest_age) = (line_count + 1, oldest_age.max(age));
         // The indented lines of a stack trace belong to the error above them.
@@ -104,5 +109,5 @@ async fn read(runtime: &dyn Runtime, id: InstanceId, instance_age: Millis) -> Er
         );
     }
     let covered_time = if line_count == MAX_LINES { oldest_age } else { instance_age };
-    ErrorLines { count, duration: covered_time.min(ERROR_LINE_WINDOW) }
+    Some(ErrorLines { count, duration: covered_time.min(ERROR_LINE_WINDOW) })
 }

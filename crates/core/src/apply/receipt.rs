@@ -20,6 +20,7 @@ impl ApplyContext<'_> {
         if deployment.traffic.has_reports() {
             deployment.uncounted_nodes.extend(silent_nodes.map(|node| node.id));
         }
+        deployment.incidents.lacks_counts = !deployment.uncounted_nodes.is_empty();
         Some(())
     }
 }

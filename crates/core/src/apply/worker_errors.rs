@@ -16,7 +16,7 @@ impl ApplyContext<'_> {
         let worker = self.state.instances.get(&instance).filter(|i| i.node == node)?;
         let (environment, process) = (worker.environment, worker.process.clone());
         let deployment =
-            self.state.active_deployment(environment).filter(|d| d.id == id && d.error_jump.is_none())?;
+            self.state.active_deployment(environment).filter(|d| d.id == id && d.watches_error_lines())?;
         let previous = deployment.usual_error_lines.get(&process).copied();
         let is_new = worker.release == deployment.to && worker.deployment == Some(id);
         // What a failover has caused stays in the counted part of the log, so it becomes the baseline.
@@ -34,6 +34,9 @@ impl ApplyContext<'_> {
             return None;
         }
         let jump = ErrorJump { process, instance, lines, previous };
+        if deployment.error_jump.is_some() && !jump.is_conclusive() {
+            return None;
+        }
         let deployment = self.state.deployments.get_mut(&id)?;
         deployment.incidents.had_worker_errors = true;
         deployment.error_jump = Some(Box::new(jump.clone()));

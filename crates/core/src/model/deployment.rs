@@ -206,7 +206,7 @@ pub struct Deployment {
     /// The baseline of each worker process, until the deployment ends.
     #[serde(default, skip_serializing_if = "super::is_default")]
     pub usual_error_lines: SmallMap<String, ErrorLines>,
-    /// The first worker that has exceeded its baseline.
+    /// The first worker that has exceeded its baseline, or the first that has done so conclusively.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub error_jump: Option<Box<ErrorJump>>,
 }
@@ -222,6 +222,12 @@ impl Deployment {
     #[must_use]
     pub fn is_rollback(&self) -> bool {
         matches!(self.kind, DeploymentKind::Rollback { .. })
+    }
+
+    /// Returns whether the error lines of workers can still change the deployment.
+    #[must_use]
+    pub fn watches_error_lines(&self) -> bool {
+        self.error_jump.as_ref().is_none_or(|jump| !jump.is_conclusive())
     }
 
     /// Returns whether a release command has begun to remove parts of the schema, which no rollback can undo.

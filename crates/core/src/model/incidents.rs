@@ -11,6 +11,8 @@ pub struct Incidents {
     pub killed_workers: u32,
     /// Whether a new worker logged far more errors than its predecessors.
     pub had_worker_errors: bool,
+    /// Whether the counts of some node are incomplete.
+    pub lacks_counts: bool,
 }
 
 impl Incidents {
@@ -26,6 +28,10 @@ impl Incidents {
         let errors = self.had_worker_errors.then(|| {
             "A worker logged many more error lines than before; see temps logs --level error".to_owned()
         });
-        outage.into_iter().chain(workers.map(|workers| format!("{workers} killed, {advice}"))).chain(errors)
+        let workers = workers.map(|workers| format!("{workers} killed, {advice}"));
+        let gaps = self
+            .lacks_counts
+            .then(|| "Some requests were not counted, because a node's reports are missing".to_owned());
+        [outage, workers, errors, gaps].into_iter().flatten()
     }
 }

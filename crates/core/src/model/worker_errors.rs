@@ -9,6 +9,8 @@ use crate::text;
 pub const ERROR_LINE_WINDOW: Millis = 5 * 60_000;
 /// Fewer lines are no jump, whatever came before.
 const MIN_LINES: u64 = 10;
+/// At the new rate, the old worker must have been expected to log this many lines in the time that its count covers.
+const MIN_EXPECTED_LINES: u64 = 3;
 /// Keeps the rate of a single burst finite.
 const MIN_DURATION: Millis = 1_000;
 
@@ -43,6 +45,14 @@ pub struct ErrorJump {
 }
 
 impl ErrorJump {
+    /// Whether the previous release was observed for long enough to show that it did better.
+    #[must_use]
+    pub fn is_conclusive(&self) -> bool {
+        self.previous.is_some_and(|previous| {
+            self.lines.rate().saturating_mul(previous.duration) / ERROR_LINE_WINDOW >= MIN_EXPECTED_LINES
+        })
+    }
+
     /// Returns a sentence that starts in lower case and has no final period.
     #[must_use]
     pub fn describe(&self) -> String {

@@ -49,7 +49,7 @@ pub(super) fn rollback_cause(state: &ClusterState, deployment: &Deployment, now:
     }
     // A person who rolls back has chosen the release. Without a baseline, the previous one may be no better.
     let jump =
-        deployment.error_jump.as_deref().filter(|jump| jump.previous.is_some() && !deployment.is_rollback());
+        deployment.error_jump.as_deref().filter(|jump| jump.is_conclusive() && !deployment.is_rollback());
     if let Some(jump) = jump.filter(|_| release.spec.rollback.on_worker_errors) {
         return Some(Cause::WorkerErrors { jump: jump.clone() });
     }

@@ -1,11 +1,12 @@
 //! What a deployment's summary must say besides its request counts.
 
-use crate::model::{Cause, ClusterState, DAY, Deployment, Environment, Phase, Release};
+use crate::model::{Cause, ClusterState, DAY, Deployment, Environment, Incidents, Phase, Release};
 
 /// Returns the deployment's incidents, and what could not be checked, as sentences without final periods.
 #[must_use]
 pub fn caveats(state: &ClusterState, deployment: &Deployment) -> Vec<String> {
-    let mut caveats: Vec<_> = deployment.incidents.describe().collect();
+    // The missing counts get a more precise sentence below.
+    let mut caveats: Vec<_> = Incidents { lacks_counts: false, ..deployment.incidents }.describe().collect();
     caveats.extend(release_command_caveat(deployment));
     if !deployment.uncounted_nodes.is_empty() {
         let names: Vec<_> = deployment.uncounted_nodes.iter().map(|id| state.node_name(*id)).collect();
@@ -21,15 +22,32 @@ pub fn caveats(state: &ClusterState, deployment: &Deployment) -> Vec<String> {
     caveats
 }
 
-/// Returns a warning for the status if, within the last day, the workers of the running release began with many errors.
+/// Returns the warnings for the status that the deployment of the running release has left.
 #[must_use]
-pub fn worker_warning(state: &ClusterState, environment: &Environment) -> Option<String> {
-    let deployment = state.deployments_of(environment.id).find(|d| d.phase.is_active() || d.took_effect())?;
-    let is_relevant = deployment
-        .ended_at
-        .is_none_or(|at| environment.current == Some(deployment.to) && state.clock < at.saturating_add(DAY));
-    let jump = deployment.error_jump.as_ref().filter(|_| is_relevant)?;
+pub fn warnings(state: &ClusterState, environment: &Environment) -> Vec<String> {
+    let deployment = state
+        .deployments_of(environment.id)
+        .find(|d| d.phase.is_active() || d.took_effect())
+        .filter(|d| d.phase.is_active() || environment.current == Some(d.to));
+    let Some(deployment) = deployment else { return Vec::new() };
+    worker_warning(state, deployment).into_iter().chain(migration_warning(deployment)).collect()
+}
+
+/// Warns for a day if the workers began with many errors.
+fn worker_warning(state: &ClusterState, deployment: &Deployment) -> Option<String> {
+    let is_recent = deployment.ended_at.is_none_or(|at| state.clock < at.saturating_add(DAY));
+    let jump = deployment.error_jump.as_ref().filter(|_| is_recent)?;
     Some(format!("Since deployment {}, {}. See temps logs --level error.", deployment.id, jump.describe()))
+}
+
+/// Warns if a release command that ran after the rollout did not succeed.
+fn migration_warning(deployment: &Deployment) -> Option<String> {
+    (deployment.phase == Phase::Failed && deployment.is_irreversible()).then(|| {
+        format!(
+            "The release command of deployment {} did not succeed, so its migration may be incomplete, and a rollback may be refused. To run it again: temps restart",
+            deployment.id
+        )
+    })
 }
 
 fn unchecked_processes(deployment: &Deployment, release: &Release) -> impl Iterator<Item = String> {

@@ -210,15 +210,16 @@ fn describe_end(phase: Phase, errors: Option<u64>, incidents: Incidents) -> Stri
         | Phase::Watching
         | Phase::Reverting => "Deployment ended.",
     };
-    let incidents: String = incidents.describe().map(|sentence| format!(" {sentence}.")).collect();
+    let sentences: String = incidents.describe().map(|sentence| format!(" {sentence}.")).collect();
     let errors = match errors {
         None => String::new(),
-        Some(0) if phase == Phase::Failed || !incidents.is_empty() => " No requests failed.".to_owned(),
+        Some(0) if incidents.lacks_counts => " No failed requests were reported.".to_owned(),
+        Some(0) if phase == Phase::Failed || !sentences.is_empty() => " No requests failed.".to_owned(),
         Some(0) => " Zero errors.".to_owned(),
         Some(1) => " 1 error.".to_owned(),
         Some(n) => format!(" {n} errors."),
     };
-    format!("{summary}{errors}{incidents}")
+    format!("{summary}{errors}{sentences}")
 }
 
 /// Formats a number of days, such as `in 3 days`.

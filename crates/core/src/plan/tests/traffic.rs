@@ -164,7 +164,8 @@ fn receipt_has_the_last_failures_and_names_a_silent_node() {
     assert_eq!(cluster.plan(), [""; 0]);
     cluster.now += REPORT_TIMEOUT;
     assert_eq!(cluster.plan(), ["succeeded"]);
-    assert!(cluster.state.events.values().any(|event| event.kind.describe().contains("2 errors")));
+    let mut lines = cluster.state.events.values().map(|event| event.kind.describe());
+    assert!(lines.any(|line| line.contains("2 errors") && line.contains("Some requests were not counted")));
     assert_eq!(
         caveats(&cluster.state, &cluster.state.deployments[&SECOND_DEPLOY]),
         ["Not counted: some requests to n3, from which reports are missing"]

@@ -211,26 +211,54 @@ fn worker_with_replace_first_is_replaced_before_the_web_process_starts() {
     assert_eq!(cluster.state.instances[&InstanceId(3)].process, "worker");
 }
 
+/// Starts to replace a worker. Its old instance is i1, and its new one i2.
+fn replacing_worker(on_worker_errors: bool) -> Cluster {
+    let mut spec = worker_spec(false);
+    spec.processes.get_mut("worker").unwrap().order = Order::StartFirst;
+    spec.rollback.on_worker_errors = on_worker_errors;
+    let mut cluster = Cluster::with_deployment(spec.clone());
+    cluster.deploy_runnable('b', spec);
+    cluster.plan();
+    cluster
+}
+
+fn report_error_lines(cluster: &mut Cluster, instance: u64, count: u64, seconds: u64) {
+    let (instance, lines) = (InstanceId(instance), ErrorLines { count, duration: seconds * 1_000 });
+    let node = cluster.state.instances[&instance].node;
+    cluster.observe(node, Observation::ErrorLines { deployment: DeploymentId(2), instance, lines });
+}
+
+fn jump_warnings(cluster: &Cluster) -> usize {
+    cluster
+        .state
+        .events
+        .values()
+        .filter(|event| event.kind.describe().starts_with("Warning: the jobs"))
+        .count()
+}
+
 #[test]
 fn jump_in_error_lines_warns_and_rolls_back_only_if_asked() {
     // The lines of the old worker in five minutes, and those of the new one in ten seconds.
     for (old_count, new_count, is_asked, warns) in
         [(0, 30, false, true), (3, 30, true, true), (0, 9, true, false), (600, 30, true, false)]
     {
-        let mut spec = worker_spec(false);
-        spec.processes.get_mut("worker").unwrap().order = Order::StartFirst;
-        spec.rollback.on_worker_errors = is_asked;
-        let mut cluster = Cluster::with_deployment(spec.clone());
-        cluster.deploy_runnable('b', spec);
-        cluster.plan();
-        for (id, count, duration) in [(1, old_count, 300_000), (2, new_count, 10_000)] {
-            let (instance, lines) = (InstanceId(id), ErrorLines { count, duration });
-            let node = cluster.state.instances[&instance].node;
-            cluster.observe(node, Observation::ErrorLines { deployment: DeploymentId(2), instance, lines });
-        }
-        let has_warning =
-            cluster.state.events.values().any(|e| e.kind.describe().contains("30 error lines in 10"));
+        let mut cluster = replacing_worker(is_asked);
+        report_error_lines(&mut cluster, 1, old_count, 300);
+        report_error_lines(&mut cluster, 2, new_count, 10);
         let is_rolled_back = cluster.plan().contains(&"revert".to_owned());
-        assert_eq!((has_warning, is_rolled_back), (warns, warns && is_asked), "{old_count} and {new_count}");
+        let expected = (usize::from(warns), warns && is_asked);
+        assert_eq!((jump_warnings(&cluster), is_rolled_back), expected, "{old_count} and {new_count}");
     }
+}
+
+#[test]
+fn jump_from_a_short_baseline_only_warns_and_hides_no_clear_one() {
+    let mut cluster = replacing_worker(true);
+    report_error_lines(&mut cluster, 1, 0, 5);
+    report_error_lines(&mut cluster, 2, 10, 100);
+    report_error_lines(&mut cluster, 2, 11, 105);
+    assert_eq!((jump_warnings(&cluster), cluster.plan().contains(&"revert".to_owned())), (1, false));
+    report_error_lines(&mut cluster, 2, 200, 110);
+    assert!(cluster.plan().contains(&"revert".to_owned()));
 }

@@ -2,6 +2,7 @@
 
 use temps_core::command::{Command, JobCommand, JobOperation, Reboot};
 use temps_core::model::{Instance, NodeId, Phase, ReleaseId, Schema, Topic};
+use temps_core::rollout::caveats;
 use temps_core::waits::WayOut;
 
 use super::actions::{JOB, add_job, add_worker, application};
@@ -54,6 +55,8 @@ fn last_migration_is_stopped_by_its_timeout_or_by_an_operator() {
         assert!(delay < if is_cancelled { 3_000 } else { 25_000 });
         assert_eq!(day.phase(deployment), Phase::Failed);
         assert_eq!(day.roll_back(), None, "the schema of r1 may be half removed");
+        let warnings = caveats::warnings(day.state(), day.environment().unwrap());
+        assert!(warnings[0].contains("its migration may be incomplete"), "{warnings:?}");
         day.assert_ends_with(2);
     }
 }
