@@ -51,6 +51,12 @@ impl Patience {
     #[cold]
     pub(crate) fn record_slow_success(&self, path: &str, waited: Duration) {
         self.slow_successes.fetch_add(1, Ordering::SeqCst);
+        self.record_slow_path(path, waited);
+    }
+
+    /// Records that a response on this path went on after a wait of [`LONG_WAIT`] or more.
+    #[cold]
+    pub(crate) fn record_slow_path(&self, path: &str, waited: Duration) {
         self.slow_paths.update(path_key(path), |longest| longest.max(waited));
     }
 

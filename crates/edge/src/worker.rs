@@ -38,7 +38,7 @@ use crate::process::config::Limits;
 use crate::routing::table::{
     CompiledTable, Instance, Peer, PendingForwards, Route, TableUpdate, Uptime, Withdrawal,
 };
-use crate::upstream::instance::Lease;
+use crate::upstream::lease::Lease;
 use crate::upstream::peer_client::{self, PeerLink};
 use crate::upstream::peer_tls::PeerTls;
 use crate::upstream::pool::Pool;

@@ -11,7 +11,7 @@ impl ApplyContext<'_> {
         }
     }
 
-    /// Records the nodes whose last counts are missing. An edge keeps serving while its server is down.
+    /// Records what the error count does not show. An edge keeps serving while its server is down and cannot report.
     pub(super) fn close_receipt(&mut self, id: DeploymentId) -> Option<()> {
         let deployment = self.state.deployments.get_mut(&id).filter(|_| self.version >= FORMAT_0_16)?;
         let index = deployment.final_reports.take().map_or(0, |request| request.index);
@@ -21,6 +21,10 @@ impl ApplyContext<'_> {
             deployment.uncounted_nodes.extend(silent_nodes.map(|node| node.id));
         }
         deployment.incidents.lacks_counts = !deployment.uncounted_nodes.is_empty();
+        let counts = deployment.traffic.release_counts(deployment.to);
+        let min_requests = self.state.releases.get(&deployment.to)?.spec.rollback.min_requests;
+        deployment.incidents.was_abandoned =
+            counts.aborted >= min_requests && counts.aborted > counts.requests;
         Some(())
     }
 }

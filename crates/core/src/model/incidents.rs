@@ -13,12 +13,14 @@ pub struct Incidents {
     pub had_worker_errors: bool,
     /// Whether the counts of some node are incomplete.
     pub lacks_counts: bool,
+    /// Whether most visitors of the new release left without a response, however soon.
+    pub was_abandoned: bool,
 }
 
 impl Incidents {
     /// Returns a sentence for each kind of incident, without a final period.
     pub fn describe(self) -> impl Iterator<Item = String> {
-        let outage = self.had_outage.then(|| "A process was down during the deployment".to_owned());
+        let outage = self.had_outage.then(|| "A process was down or hung during the deployment".to_owned());
         let workers = match self.killed_workers {
             0 => None,
             1 => Some("1 worker was".to_owned()),
@@ -26,12 +28,15 @@ impl Incidents {
         };
         let advice = "so jobs may be lost or run twice; raise `drain_timeout` if they need more time";
         let errors = self.had_worker_errors.then(|| {
-            "A worker logged many more error lines than before; see temps logs --level error".to_owned()
+            "A worker logged many more error lines than before; see its logs with --level error".to_owned()
         });
         let workers = workers.map(|workers| format!("{workers} killed, {advice}"));
         let gaps = self
             .lacks_counts
             .then(|| "Some requests were not counted, because a node's reports are missing".to_owned());
-        [outage, workers, errors, gaps].into_iter().flatten()
+        let departures = self
+            .was_abandoned
+            .then(|| "Most visitors of the new release left before it responded".to_owned());
+        [outage, departures, workers, errors, gaps].into_iter().flatten()
     }
 }

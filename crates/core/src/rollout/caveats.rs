@@ -17,7 +17,7 @@ pub fn caveats(state: &ClusterState, deployment: &Deployment) -> Vec<String> {
     }
     if let Some(release) = state.releases.get(&deployment.to).filter(|_| deployment.phase == Phase::Succeeded)
     {
-        caveats.extend(unchecked_processes(deployment, release));
+        caveats.extend(unchecked_processes(deployment, release).chain(excused_requests(deployment)));
     }
     caveats
 }
@@ -37,7 +37,7 @@ pub fn warnings(state: &ClusterState, environment: &Environment) -> Vec<String> 
 fn worker_warning(state: &ClusterState, deployment: &Deployment) -> Option<String> {
     let is_recent = deployment.ended_at.is_none_or(|at| state.clock < at.saturating_add(DAY));
     let jump = deployment.error_jump.as_ref().filter(|_| is_recent)?;
-    Some(format!("Since deployment {}, {}. See temps logs --level error.", deployment.id, jump.describe()))
+    Some(format!("Since deployment {}, {}. See its logs with --level error.", deployment.id, jump.describe()))
 }
 
 /// Warns if a release command that ran after the rollout did not succeed.
@@ -50,12 +50,24 @@ fn migration_warning(deployment: &Deployment) -> Option<String> {
     })
 }
 
+/// Explains why a release has passed although visitors waited in vain.
+fn excused_requests(deployment: &Deployment) -> Option<String> {
+    let total = deployment.traffic.total();
+    let counted: u64 = total.releases.values().map(|counts| counts.unanswered).sum();
+    let count = total.traffic.unanswered.saturating_sub(counted);
+    (count > counted).then(|| {
+        format!(
+            "Not held against the release: {count} of the unanswered requests, because one client address counts only a few times"
+        )
+    })
+}
+
 fn unchecked_processes(deployment: &Deployment, release: &Release) -> impl Iterator<Item = String> {
     let (requests, needed) =
         (deployment.traffic.release_counts(release.id).requests, release.spec.rollback.min_requests);
     release.spec.processes.iter().filter_map(move |(name, process)| match process.http {
         true if requests < needed => Some(format!(
-            "Not checked: the responses of {name}, which got {requests} of the {needed} requests needed"
+            "Not checked: the responses of {name}, which answered {requests} of the {needed} requests needed"
         )),
         false if process.check.is_none() => {
             Some(format!("Not checked: whether {name} does its work, because it has no `check`"))

@@ -1,29 +1,27 @@
-//! The response body sent to a client, and the cleanup when it ends.
+//! The response body sent to a client.
 //!
 //! A request counts as in flight until the instance's response is complete. The upstream connection is then
 //! reused, unless the response was interrupted or the client disconnected.
 
 use std::pin::Pin;
 use std::rc::Rc;
-use std::task::{Context, Poll, Waker, ready};
+use std::task::{Context, Poll, ready};
 
 use bytes::Bytes;
 use http_body::{Body, Frame, SizeHint};
 use tracing::debug;
 
-use super::body_watch::BodyWatch;
 use super::deferred_error::DeferredError;
+use super::response_guard::{PolledFrame, ResponseGuard};
 use crate::assets::body::FileBody;
 use crate::client::connections::ActiveRequest;
 use crate::client::headers::sanitize_trailers;
 use crate::client::log_entry::LogRecord;
 use crate::client::outcome::has_grpc_error;
-use crate::counters::{CounterHandle, Fault};
+use crate::counters::Fault;
 use crate::http1::body::Incoming;
 use crate::upstream::event_stream::EventStream;
-use crate::upstream::instance::Lease;
 use crate::upstream::peer_client;
-use crate::upstream::pool::UpstreamConnection;
 use crate::upstream::upload::{BodyError, Upload};
 
 #[derive(Debug)]
@@ -38,8 +36,6 @@ pub(crate) struct ResponseBody {
     events: Option<Box<EventStream>>,
 }
 
-type PolledFrame = Poll<Option<Result<Frame<Bytes>, BodyError>>>;
-
 /// Default HTTP/2 frame size. Larger chunks span several frames.
 const HTTP2_FRAME_BYTES: usize = 16 * 1024;
 
@@ -48,93 +44,6 @@ enum BodyKind {
     Text(Bytes),
     Stream(Incoming),
     File(Box<FileBody>),
-}
-
-/// Resources that are held until a response ends.
-#[derive(Debug)]
-pub(crate) struct ResponseGuard {
-    pub(crate) connection: Option<UpstreamConnection>,
-    pub(crate) upload: Option<Rc<Upload>>,
-    /// Keeps the request counted as in flight until the guard is dropped.
-    pub(crate) lease: Option<Lease>,
-    /// `None` if another edge counts the request, or if it has failed already.
-    pub(crate) counters: Option<Rc<CounterHandle>>,
-    pub(crate) active_request: Option<ActiveRequest>,
-    pub(super) watch: Option<Box<BodyWatch>>,
-}
-
-impl ResponseGuard {
-    fn without_upstream(active_request: Option<ActiveRequest>) -> Self {
-        Self { connection: None, upload: None, lease: None, counters: None, active_request, watch: None }
-    }
-
-    /// Releases the resources after a complete response.
-    fn complete(self) {
-        let ResponseGuard { connection, upload, lease, mut active_request, .. } = self;
-        if let Some(request) = &mut active_request {
-            request.mark_completed();
-        }
-        match upload {
-            Some(upload) if !upload.is_complete() => upload.discard(active_request),
-            Some(_) | None => {
-                if let Some(connection) = connection {
-                    connection.release();
-                }
-            }
-        }
-        drop(lease);
-    }
-
-    fn record_call_error(&self, trailers: &http::HeaderMap) {
-        let client = self.watch.as_ref().and_then(|watch| watch.client);
-        self.lease.iter().for_each(|lease| lease.record_call_error(trailers, client));
-        self.counters.iter().for_each(|counters| counters.record_fault(Fault::Application));
-    }
-
-    /// Polls the application's body, and records whom the response waits for.
-    fn poll_upstream(&mut self, incoming: &mut Incoming, cx: &mut Context<'_>) -> PolledFrame {
-        let polled = Pin::new(incoming).poll_frame(cx);
-        if let Some(watch) = &mut self.watch {
-            watch.set_silent(polled.is_pending());
-            self.lease.iter().for_each(|lease| lease.set_awaits_instance(polled.is_pending()));
-        }
-        polled
-    }
-
-    /// Records that the client has left, if the application had long owed it the rest of the body.
-    #[cold]
-    fn record_if_hung(&mut self, incoming: &mut Incoming) {
-        // A client that stops reading also stops the polls, so the application may have sent more since the last one.
-        let _ = self.poll_upstream(incoming, &mut Context::from_waker(Waker::noop()));
-        let has_whole_request = self.upload.as_ref().is_none_or(|upload| upload.is_complete());
-        if let Some(watch) = self.watch.as_ref().filter(|watch| watch.is_overdue() && has_whole_request) {
-            self.lease.iter().for_each(|lease| lease.record_hung_body(watch.client));
-            self.counters.iter().for_each(|counters| counters.record_fault(Fault::Unanswered));
-        }
-    }
-
-    /// Records an interrupted response and returns its cause.
-    fn fail(self, error: &BodyError) -> Fault {
-        let is_client_fault = self.upload.as_ref().is_some_and(|upload| upload.has_failed());
-        let fault = match &self.lease {
-            Some(lease) if !is_client_fault => lease.record_reset(),
-            Some(_) => Fault::Reset,
-            None => peer_client::classify_fault(&**error),
-        };
-        if let (Some(counters), false) = (&self.counters, is_client_fault) {
-            counters.record_fault(fault);
-        }
-        self.abandon();
-        fault
-    }
-
-    /// Discards the exchange without reusing its connection, after a client disconnect or an interrupted
-    /// response.
-    fn abandon(self) {
-        if let Some(upload) = &self.upload {
-            drop(upload.cancel());
-        }
-    }
 }
 
 impl ResponseBody {
@@ -158,6 +67,7 @@ impl ResponseBody {
 
     /// Drops the content. The request stays in progress until the empty body is sent.
     pub(crate) fn clear(&mut self) {
+        self.guard.iter_mut().for_each(ResponseGuard::count);
         let active_request = self.guard.as_mut().and_then(|guard| guard.active_request.take());
         *self = Self::text(Bytes::new(), active_request);
     }
@@ -264,7 +174,7 @@ impl Body for ResponseBody {
                 Some(Ok(mut frame)) => {
                     if let Some(trailers) = frame.trailers_mut() {
                         sanitize_trailers(trailers);
-                        if let Some(guard) = this.guard.as_ref().filter(|_| has_grpc_error(trailers)) {
+                        if let Some(guard) = this.guard.as_mut().filter(|_| has_grpc_error(trailers)) {
                             guard.record_call_error(trailers);
                         }
                     }
@@ -327,7 +237,7 @@ impl Drop for ResponseBody {
             Some(guard) if is_complete => guard.complete(),
             Some(mut guard) => {
                 if let BodyKind::Stream(incoming) = &mut self.kind {
-                    guard.record_if_hung(incoming);
+                    guard.record_departure(incoming);
                 }
                 guard.abandon();
             }

@@ -5,16 +5,17 @@ use std::rc::Rc;
 use http::header::{CONNECTION, CONTENT_LENGTH, HeaderMap, HeaderValue, UPGRADE};
 use http::{Response, StatusCode, Version};
 
-use crate::client::body::{ResponseBody, ResponseGuard};
+use crate::client::body::ResponseBody;
 use crate::client::body_watch::BodyWatch;
 use crate::client::connections::ActiveRequest;
 use crate::client::headers::{contains_token, sanitize_response};
 use crate::client::log_entry::LogRecord;
-use crate::counters::CounterHandle;
+use crate::client::outcome::PendingBody;
+use crate::client::response_guard::ResponseGuard;
 use crate::http1::body::Incoming;
 use crate::upstream::call::Call;
 use crate::upstream::event_stream::EventStream;
-use crate::upstream::instance::Lease;
+use crate::upstream::lease::Lease;
 use crate::upstream::pool::UpstreamConnection;
 use crate::upstream::tunnel;
 use crate::worker::Worker;
@@ -25,7 +26,7 @@ pub(crate) struct Delivery {
     pub(crate) response: Response<Incoming>,
     pub(crate) connection: Option<UpstreamConnection>,
     pub(crate) lease: Option<Lease>,
-    pub(crate) counters: Option<Rc<CounterHandle>>,
+    pub(crate) counters: Option<PendingBody>,
     /// The access log record. After a protocol upgrade, it lives as long as the tunnel.
     pub(crate) record: Option<Rc<LogRecord>>,
     pub(crate) active_request: ActiveRequest,

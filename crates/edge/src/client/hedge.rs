@@ -22,7 +22,7 @@ use crate::routing::pick::{Exclusions, Selector};
 use crate::routing::reach::Liveness;
 use crate::routing::table::Peer;
 use crate::upstream::call::Call;
-use crate::upstream::instance::Lease;
+use crate::upstream::lease::Lease;
 use crate::worker::{Forward, RouteDecision, Worker};
 
 /// Delay before hedging is considered, so that fast responses incur no overhead. Also the interval between

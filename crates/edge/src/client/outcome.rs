@@ -6,11 +6,13 @@ use std::time::Duration;
 use http::header::{HeaderMap, HeaderName};
 use http::{Response, Version};
 
+use super::body_watch::{BodyWatch, is_unfinished};
 use super::connections::{TICK, TickClock};
 use super::local_reply::peer_fault;
 use crate::assets::recent::Pace;
 use crate::counters::{CounterHandle, Fault};
-use crate::patience::LONG_WAIT;
+use crate::http1::body::Incoming;
+use crate::patience::{LONG_WAIT, Patience};
 use crate::upstream::call::Call;
 use crate::upstream::event_stream::is_subscription;
 use crate::upstream::upload::Upload;
@@ -51,8 +53,8 @@ impl<'a> PendingRequest<'a> {
         }
     }
 
-    /// Counts a response by its head. If that is a success, returns the counters for a failure of its body.
-    pub(crate) fn respond<B>(&mut self, response: &Response<B>) -> Option<Rc<CounterHandle>> {
+    /// Takes a response's head. Unless that is a failure, returns what counts the outcome of its body.
+    pub(crate) fn respond(&mut self, response: &Response<Incoming>) -> Option<PendingBody> {
         let error = is_error(response).then(|| peer_fault(response.headers()).unwrap_or(Fault::Application));
         if let Some(fault) = error {
             self.fail(fault);
@@ -61,8 +63,11 @@ impl<'a> PendingRequest<'a> {
         if self.pace() == Pace::Slow {
             counters.patience().record_slow_success(self.path, self.waited());
         }
-        counters.record_response();
-        Some(counters)
+        let mut body = PendingBody { counters, is_counted: false };
+        if !is_unfinished(response) {
+            body.count();
+        }
+        Some(body)
     }
 
     pub(crate) fn pace(&self) -> Pace {
@@ -89,6 +94,46 @@ impl Drop for PendingRequest<'_> {
             }
             Some(counters) => counters.record_cancelled(),
             None => {}
+        }
+    }
+}
+
+/// A response with a successful head. An [unfinished](is_unfinished) one counts as cancelled unless it gets another outcome.
+#[derive(Debug)]
+pub(crate) struct PendingBody {
+    counters: Rc<CounterHandle>,
+    is_counted: bool,
+}
+
+impl PendingBody {
+    pub(crate) fn patience(&self) -> &Patience {
+        self.counters.patience()
+    }
+
+    /// Counts the request, if that has not happened yet. Without a fault, it is a success.
+    pub(crate) fn count(&mut self) {
+        if !std::mem::replace(&mut self.is_counted, true) {
+            self.counters.record_response();
+        }
+    }
+
+    pub(crate) fn fail(&mut self, fault: Fault) {
+        self.counters.record_fault(fault);
+        self.count();
+    }
+
+    /// Records that the client has left in the middle of the body.
+    pub(crate) fn abandon(&mut self, watch: &BodyWatch) {
+        if !self.is_counted && watch.is_overdue(self.patience()) {
+            self.fail(Fault::Unanswered);
+        }
+    }
+}
+
+impl Drop for PendingBody {
+    fn drop(&mut self) {
+        if !self.is_counted {
+            self.counters.record_cancelled();
         }
     }
 }

@@ -149,6 +149,10 @@ impl Call {
         matches!(self.method, Method::GET | Method::HEAD) && self.upload.is_none() && self.upgrade.is_none()
     }
 
+    pub(crate) fn target(&self) -> &Uri {
+        &self.path
+    }
+
     /// Returns the path without the query.
     pub(crate) fn path_only(&self) -> &str {
         self.path.path()

@@ -11,7 +11,7 @@ use http::{Method, Response, StatusCode};
 use http_body::Body;
 
 use super::call::Call;
-use super::instance::Lease;
+use super::lease::Lease;
 use crate::http1::body::Incoming;
 
 /// Whether a request looks like that of an `EventSource`. Other clients may take the end of a stream for its completion.

@@ -1,219 +1,23 @@
 //! Sends requests to local instances.
 
-use std::cell::{Cell, OnceCell};
 use std::convert::Infallible;
-use std::fmt;
-use std::net::IpAddr;
 use std::rc::Rc;
-use std::time::{Duration, Instant};
 
-use http::header::{CONTENT_TYPE, HeaderMap};
+use http::header::CONTENT_TYPE;
 use http::{Response, StatusCode};
-use temps_core::model::ReleaseId;
 use temps_core::routing::table::Protocol;
 use tracing::{debug, info};
 
-use crate::client::outcome;
-use crate::counters::{Fault, ReleaseMeter, ShardedCounter};
+use crate::counters::{Fault, ShardedCounter};
 use crate::http1::body::Incoming;
 use crate::http1::exchange::SendError;
 use crate::patience::LONG_WAIT;
-use crate::routing::outlier::Failure;
-use crate::routing::stall::LATE_RESPONSE;
 use crate::upstream::call::Call;
 use crate::upstream::event_stream::{is_event_stream, is_subscription};
-use crate::upstream::limiter::{HeldSlot, Limiter};
-use crate::upstream::multiplex::{self, Stream};
+use crate::upstream::lease::Lease;
+use crate::upstream::limiter::Limiter;
+use crate::upstream::multiplex;
 use crate::upstream::pool::{INSTANCE_EXITED, Pool, UpstreamConnection};
-
-/// If the instance closes an idle connection just as a request is sent, the failure shows up within this
-/// time, even on a busy machine.
-const CLOSE_RACE_WINDOW: Duration = Duration::from_millis(100);
-
-/// Counts a request as in flight at an instance until dropped.
-pub(crate) struct Lease {
-    pub(crate) pool: Rc<Pool>,
-    /// Number of other serving instances, across all nodes, when this one was picked.
-    other_instances: u64,
-    started_at: Instant,
-    /// Whether the response head is still pending.
-    awaiting_head: Cell<bool>,
-    /// Whether the request's outcome has been recorded.
-    is_recorded: Cell<bool>,
-    /// The request's stream, if it uses a multiplexed connection.
-    stream: Cell<Option<Stream>>,
-    /// The slot under the concurrency limit, while the instance is still sending the body.
-    slot: OnceCell<Rc<HeldSlot>>,
-}
-
-impl Lease {
-    pub(crate) fn new(pool: Rc<Pool>, other_instances: u64) -> Self {
-        pool.instance.in_flight.add(pool.worker, 1);
-        pool.instance.stall_detector.record_request(pool.worker);
-        Self {
-            pool,
-            other_instances,
-            awaiting_head: Cell::new(true),
-            started_at: Instant::now(),
-            is_recorded: Cell::new(false),
-            stream: Cell::new(None),
-            slot: OnceCell::new(),
-        }
-    }
-
-    /// Holds the response's HTTP/2 stream for as long as the lease lives.
-    pub(crate) fn attach_stream(&self, stream: Stream) {
-        self.stream.set(Some(stream));
-    }
-
-    /// Returns whether the request asks for an upgrade that an HTTP/2-only instance cannot perform.
-    pub(crate) fn is_unsupported_upgrade(&self, call: &Call) -> bool {
-        call.upgrade.is_some() && self.pool.instance.protocol == Protocol::Http2
-    }
-
-    /// Records the arrival of the response head.
-    pub(crate) fn record_response(&self, call: &Call, response: &Response<Incoming>) {
-        let (status, waited) = (response.status(), self.waited(call));
-        if status.is_success() && outcome::is_error(response) {
-            self.record_call_error(response.headers(), call.client_address());
-        } else if waited >= LATE_RESPONSE && status < StatusCode::BAD_REQUEST {
-            self.pool.instance.stall_detector.record_late_success();
-            if waited >= LONG_WAIT {
-                self.meter().patience.record_slow_success(call.path_only(), waited);
-            }
-        }
-        self.is_recorded.set(true);
-        self.pool.instance.stall_detector.record_response(self.pool.worker);
-        self.end_head_wait();
-        self.meter().record_response(self.pool.worker, status, waited);
-        self.pool.instance.record_status(status);
-    }
-
-    /// Records the gRPC error in a response's headers or trailers.
-    pub(crate) fn record_call_error(&self, fields: &HeaderMap, client: Option<IpAddr>) {
-        if !outcome::is_provokable(fields) || self.meter().patience.may_count(client) {
-            self.meter().record_call_error(self.pool.worker);
-        } else {
-            self.meter().patience.record_false_success();
-        }
-    }
-
-    /// Records whether the body waits for the instance, and not for the client.
-    pub(crate) fn set_awaits_instance(&self, awaits_instance: bool) {
-        self.slot.get().inspect(|slot| slot.awaits_instance.set(awaits_instance));
-    }
-
-    /// Records that the client has left after a long wait for the rest of the body.
-    pub(crate) fn record_hung_body(&self, client: Option<IpAddr>) {
-        self.meter().patience.record_false_success();
-        if self.meter().patience.may_count(client) {
-            self.meter().record_unanswered(self.pool.worker);
-        }
-    }
-
-    /// Records that nobody waits for the response any longer.
-    #[cold]
-    fn record_abandoned(&self, call: &Call, is_overdue: impl FnOnce(Duration) -> bool) {
-        let waited = self.waited(call);
-        self.is_recorded.set(true);
-        self.meter().record_aborted(self.pool.worker, waited);
-        if is_overdue(waited) && self.meter().patience.may_count(call.client_address()) {
-            self.meter().record_unanswered(self.pool.worker);
-        }
-    }
-
-    /// Returns for how long the instance has owed a response. A slow upload is not its fault.
-    fn waited(&self, call: &Call) -> Duration {
-        call.time_since_sent(self.started_at.elapsed())
-    }
-
-    /// Records that the instance refused the connection.
-    pub(crate) fn record_refused(&self) {
-        self.is_recorded.set(true);
-        self.meter().record_refused(self.pool.worker);
-    }
-
-    /// Records that the connection failed before the response. The failure does not count against the
-    /// instance if the instance was removed from routing or the client aborted first.
-    pub(crate) fn record_no_response(&self, call: &Call) -> Fault {
-        if call.client_error().is_some() {
-            self.record_abandoned(call, |_| false);
-            return Fault::Reset;
-        }
-        self.is_recorded.set(true);
-        if self.is_withdrawn() {
-            return Fault::Interrupted;
-        }
-        self.meter().record_no_response(self.pool.worker);
-        self.pool.instance.record_failure(Failure::Connection);
-        Fault::Reset
-    }
-
-    /// Records a failure that the client does not see because the request is retried. A quick failure on a
-    /// long-idle connection is not counted, because the instance may have been closing that connection.
-    pub(crate) fn record_retried_failure(&self, was_idle: bool) {
-        if !was_idle || self.started_at.elapsed() >= CLOSE_RACE_WINDOW {
-            self.meter().record_no_response(self.pool.worker);
-        }
-    }
-
-    /// Returns whether a retry could crash the last serving instance, because the failed request may have
-    /// crashed this one.
-    ///
-    /// A dropped request alone does not indicate a crash: the instance may be stopping, or may be closing
-    /// connections while still accepting new ones. But if the instance has unexpectedly stopped listening,
-    /// the request may be the cause, and a retry is not worth the risk.
-    pub(crate) async fn may_crash_last_instance(&self, fault: Fault) -> bool {
-        fault == Fault::Reset && self.other_instances == 1 && self.pool.has_stopped_listening().await
-    }
-
-    /// If the instance is being stopped, returns its release, whose other instances may be stopping too.
-    pub(crate) fn stopping_release(&self) -> Option<ReleaseId> {
-        (self.is_withdrawn() && !self.pool.has_exited()).then_some(self.pool.instance.release)
-    }
-
-    /// Records that the connection failed in the middle of the response.
-    pub(crate) fn record_reset(&self) -> Fault {
-        if self.is_withdrawn() {
-            return Fault::Interrupted;
-        }
-        self.meter().record_reset(self.pool.worker);
-        Fault::Reset
-    }
-
-    fn end_head_wait(&self) {
-        if self.awaiting_head.replace(false) {
-            self.pool.instance.stall_detector.finish_request(self.pool.worker);
-        }
-    }
-
-    fn meter(&self) -> &ReleaseMeter {
-        &self.pool.instance.meter
-    }
-
-    pub(crate) fn is_withdrawn(&self) -> bool {
-        self.pool.is_withdrawn()
-    }
-}
-
-impl fmt::Debug for Lease {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Lease").field("instance", &self.pool.instance.id).finish_non_exhaustive()
-    }
-}
-
-impl Drop for Lease {
-    fn drop(&mut self) {
-        self.end_head_wait();
-        if !self.is_recorded.get() {
-            self.meter().record_aborted(self.pool.worker, self.started_at.elapsed());
-        }
-        let remaining_requests = self.pool.instance.in_flight.decrement(self.pool.worker);
-        if remaining_requests == 0 && self.is_withdrawn() && self.pool.instance.in_flight.sum() == 0 {
-            self.pool.instance.wakeup.notify_one();
-        }
-    }
-}
 
 /// The result of sending a request upstream.
 #[derive(Debug)]
@@ -236,7 +40,7 @@ impl Drop for AbandonGuard<'_> {
         let Self(lease, call) = *self;
         // Some event streams send their head only with their first event.
         lease.record_abandoned(call, |waited| {
-            !is_subscription(call) && lease.meter().patience.is_exceeded(call.path_only(), waited)
+            !is_subscription(call) && lease.patience().is_exceeded(call.path_only(), waited)
         });
     }
 }
@@ -257,24 +61,15 @@ async fn send_within_limits(
     retries: &ShardedCounter,
     limiter: &Limiter,
 ) -> SendResult {
-    let instance = &lease.pool.instance;
     let Some(slot) = limiter.acquire().await else {
-        // A burst says nothing about a release, as long as its queue moves.
-        lease.is_recorded.set(true);
-        if instance
-            .meter
-            .patience
-            .is_silence_excessive(instance.stall_detector.silence(instance.uptime.now()))
-        {
-            instance.meter.record_stalled(1);
-        }
+        lease.record_overloaded();
         return SendResult::OverLimit(Fault::Overloaded);
     };
     tokio::select! {
         biased;
         result = send_now(lease, call, retries) => {
             if matches!(&result, SendResult::Response(response, _) if keeps_slot(response)) {
-                lease.slot.get_or_init(|| HeldSlot::spawn(slot));
+                lease.hold_slot(slot);
             }
             result
         }

@@ -5,6 +5,7 @@ pub(crate) mod event_stream;
 pub(crate) mod forwarded_headers;
 pub(crate) mod instance;
 pub(crate) mod last_read;
+pub(crate) mod lease;
 pub(crate) mod limiter;
 pub(crate) mod multiplex;
 pub(crate) mod observed;

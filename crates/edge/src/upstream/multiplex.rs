@@ -17,7 +17,8 @@ use super::preface::{Preface, PrefaceSniffer};
 use crate::client::connections::TickClock;
 use crate::counters::ShardedCounter;
 use crate::upstream::call::Call;
-use crate::upstream::instance::{Lease, SendResult, describe_error, failure_reason};
+use crate::upstream::instance::{SendResult, describe_error, failure_reason};
+use crate::upstream::lease::Lease;
 use crate::upstream::peer_client::{CONNECTION_WINDOW, is_refused};
 use crate::upstream::pool::{
     Abortable, ConnectionTask, IDLE_TIMEOUT, INSTANCE_EXITED, NON_REPLAYABLE_MAX_IDLE, Pool,

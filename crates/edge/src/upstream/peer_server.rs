@@ -41,7 +41,8 @@ use crate::routing::access::{ForwardedAccess, PASSED_RULES, Requester};
 use crate::routing::affinity;
 use crate::routing::pick::{Exclusions, Selector};
 use crate::upstream::call::Call;
-use crate::upstream::instance::{self, Lease, SendResult};
+use crate::upstream::instance::{self, SendResult};
+use crate::upstream::lease::Lease;
 use crate::upstream::peer_client::TLS_BUFFER_BYTES;
 use crate::worker::Worker;
 

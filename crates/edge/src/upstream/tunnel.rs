@@ -13,7 +13,7 @@ use tracing::debug;
 
 use super::observed::{IoObserver, ObservedIo};
 use crate::client::log_entry::LogRecord;
-use crate::upstream::instance::Lease;
+use crate::upstream::lease::Lease;
 use crate::upstream::pool::UpstreamConnection;
 use crate::upstream::websocket::{CloseInjector, CloseProgress, CloseState};
 use crate::worker::Worker;

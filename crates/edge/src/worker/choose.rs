@@ -18,7 +18,7 @@ use crate::routing::sticky::Preference;
 use crate::routing::table::{CompiledTable, Route};
 use crate::upstream::call::Call;
 use crate::upstream::event_stream::is_subscription;
-use crate::upstream::instance::Lease;
+use crate::upstream::lease::Lease;
 
 /// The outcome of routing a request.
 #[derive(Debug)]

@@ -90,8 +90,9 @@ async fn page_that_hangs_after_its_head_is_a_failure_but_a_quiet_stream_is_not()
     .await;
     wait_until("all clients have left", || app.open_connections() == 0).await;
     wait_until("both edges and the release count the hangs", || {
-        edges.iter().all(|edge| (edge.traffic().requests, edge.traffic().errors()) == (4, 2))
-            && edges[0].release_counts(1).unanswered == 4
+        edges.iter().all(|edge| {
+            (edge.traffic().requests, edge.traffic().errors(), edge.traffic().cancelled) == (3, 2, 1)
+        }) && (edges[0].release_counts(1).requests, edges[0].release_counts(1).unanswered) == (2, 4)
     })
     .await;
 }

@@ -171,7 +171,7 @@ fn render_receipt(r: &MetricsReceipt) -> Vec<String> {
         r.assets_recovered, r.assets_missed
     ));
     lines.push(format!("  404 responses for pages that the previous release served: {}", r.pages_missed));
-    lines.push(format!("  WebSockets closed: {}", r.sockets_closed));
+    lines.push(format!("  event streams and WebSockets closed: {}", r.sockets_closed));
     lines
 }
 
@@ -244,7 +244,7 @@ Receipt: 290 requests
   caused by the platform: 0
   assets: 9 served from other releases, 2 not found
   404 responses for pages that the previous release served: 3
-  WebSockets closed: 4"
+  event streams and WebSockets closed: 4"
         );
     }
 

@@ -316,7 +316,7 @@ fn rollback_notification_has_reason_and_outlives_pruned_deployment() {
         Instance: i1 (web, r2) on n1\n\
         Exit: exit code 3\n\
         Check: connection refused\n\
-        A process was down during the deployment\n\
+        A process was down or hung during the deployment\n\
         Next: temps deployments timeline 2, temps logs -p shop -e production"
     );
     let (_, id) = cluster.oldest_pending("bad news");

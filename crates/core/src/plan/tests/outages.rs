@@ -134,5 +134,7 @@ fn deployment_with_an_outage_does_not_end_with_zero_errors() {
     cluster.mark_node_lost(cluster.routed_nodes()[0]);
     cluster.advance(200_000);
     let mut lines = cluster.state.events.values().map(|event| event.kind.describe());
-    assert!(lines.any(|line| line == "Deployment complete. A process was down during the deployment."));
+    assert!(
+        lines.any(|line| line == "Deployment complete. A process was down or hung during the deployment.")
+    );
 }

@@ -171,3 +171,17 @@ fn receipt_has_the_last_failures_and_names_a_silent_node() {
         ["Not counted: some requests to n3, from which reports are missing"]
     );
 }
+
+#[test]
+fn release_whose_visitors_all_leave_early_does_not_get_zero_errors() {
+    let mut cluster = with_first_release();
+    cluster.deploy_with_baseline(web_spec(3), 1_000);
+    cluster.replace_all_instances();
+    cluster.report_traffic(counts(1_000, 0), ReleaseCounts { aborted: 99, ..ReleaseCounts::default() });
+    cluster.now += 120_000;
+    cluster.plan();
+    cluster.ack_routing_tables();
+    assert_eq!(cluster.plan(), ["succeeded"]);
+    let last_line = cluster.state.events.values().next_back().unwrap().kind.describe();
+    assert!(last_line.contains("left before it responded") && !last_line.contains("Zero"), "{last_line}");
+}

@@ -47,7 +47,10 @@ pub(super) fn find(
         format_percent(failures.rate()),
         last_change.unwrap_or_default()
     );
-    let expiry = (None, "a release that has passed is not rolled back automatically");
+    let expiry = match state.active_deployment(environment.id) {
+        Some(_) => (None, "the deployment is rolled back if its analysis blames the new release"),
+        None => (None, "a release that has passed is not rolled back automatically"),
+    };
     let found =
         wait(WaitSubject::Requests(environment.id), blocker, expiry, WayOut::ShowLogs(environment.id));
     Some(Wait { is_problem: true, ..found })

@@ -1,0 +1,123 @@
+//! Holds the resources of a response while its body is sent, and records how that ends.
+
+use std::pin::Pin;
+use std::rc::Rc;
+use std::task::{Context, Poll, Waker};
+
+use bytes::Bytes;
+use http_body::{Body, Frame};
+
+use super::body_watch::BodyWatch;
+use super::connections::ActiveRequest;
+use super::outcome::PendingBody;
+use crate::counters::Fault;
+use crate::http1::body::Incoming;
+use crate::patience::LONG_WAIT;
+use crate::upstream::lease::Lease;
+use crate::upstream::peer_client;
+use crate::upstream::pool::UpstreamConnection;
+use crate::upstream::upload::{BodyError, Upload};
+
+pub(super) type PolledFrame = Poll<Option<Result<Frame<Bytes>, BodyError>>>;
+
+#[derive(Debug)]
+pub(crate) struct ResponseGuard {
+    pub(super) connection: Option<UpstreamConnection>,
+    pub(super) upload: Option<Rc<Upload>>,
+    /// Keeps the request counted as in flight until the guard is dropped.
+    pub(super) lease: Option<Lease>,
+    /// `None` if another edge counts the request, or if it has failed already.
+    pub(super) counters: Option<PendingBody>,
+    pub(super) active_request: Option<ActiveRequest>,
+    pub(super) watch: Option<Box<BodyWatch>>,
+}
+
+impl ResponseGuard {
+    pub(super) fn without_upstream(active_request: Option<ActiveRequest>) -> Self {
+        Self { connection: None, upload: None, lease: None, counters: None, active_request, watch: None }
+    }
+
+    /// Polls the application's body, and records whom the response waits for.
+    pub(super) fn poll_upstream(&mut self, incoming: &mut Incoming, cx: &mut Context<'_>) -> PolledFrame {
+        let polled = Pin::new(incoming).poll_frame(cx);
+        let Some(watch) = &mut self.watch else { return polled };
+        let pause = watch.set_silent(polled.is_pending());
+        self.lease.iter().for_each(|lease| lease.set_awaits_instance(polled.is_pending()));
+        if pause >= LONG_WAIT && !matches!(polled, Poll::Ready(Some(Err(_)))) {
+            let of_edge = self.counters.as_ref().map(PendingBody::patience);
+            for patience in of_edge.into_iter().chain(self.lease.as_ref().map(Lease::patience)) {
+                patience.record_slow_path(watch.path(), pause);
+            }
+        }
+        polled
+    }
+
+    /// Counts the request as answered, unless its head has counted already.
+    pub(super) fn count(&mut self) {
+        self.lease.iter().for_each(Lease::record_body_end);
+        self.counters.iter_mut().for_each(PendingBody::count);
+    }
+
+    /// Releases the resources after a complete response.
+    pub(super) fn complete(mut self) {
+        self.count();
+        let ResponseGuard { connection, upload, lease, mut active_request, .. } = self;
+        if let Some(request) = &mut active_request {
+            request.mark_completed();
+        }
+        match upload {
+            Some(upload) if !upload.is_complete() => upload.discard(active_request),
+            Some(_) | None => {
+                if let Some(connection) = connection {
+                    connection.release();
+                }
+            }
+        }
+        drop(lease);
+    }
+
+    pub(super) fn record_call_error(&mut self, trailers: &http::HeaderMap) {
+        let client = self.watch.as_ref().and_then(|watch| watch.client);
+        self.lease.iter().for_each(|lease| lease.record_call_error(trailers, client));
+        self.counters.iter_mut().for_each(|counters| counters.fail(Fault::Application));
+    }
+
+    /// Records that the client's side has stopped reading before the end of the stream.
+    #[cold]
+    pub(super) fn record_departure(&mut self, incoming: &mut Incoming) {
+        // An HTTP/2 stream can end some time after its last byte.
+        if incoming.size_hint().exact() == Some(0) {
+            return self.count();
+        }
+        // A client that stops reading also stops the polls, so the application may have sent more since the last one.
+        let _ = self.poll_upstream(incoming, &mut Context::from_waker(Waker::noop()));
+        let has_whole_request = self.upload.as_ref().is_none_or(|upload| upload.is_complete());
+        if let Some(watch) = self.watch.as_deref().filter(|_| has_whole_request) {
+            self.lease.iter().for_each(|lease| lease.record_abandoned_body(watch));
+            self.counters.iter_mut().for_each(|counters| counters.abandon(watch));
+        }
+    }
+
+    /// Records an interrupted response and returns its cause.
+    pub(super) fn fail(mut self, error: &BodyError) -> Fault {
+        let is_client_fault = self.upload.as_ref().is_some_and(|upload| upload.has_failed());
+        let fault = match &self.lease {
+            Some(lease) if !is_client_fault => lease.record_reset(),
+            Some(_) => Fault::Reset,
+            None => peer_client::classify_fault(&**error),
+        };
+        if let (Some(counters), false) = (&mut self.counters, is_client_fault) {
+            counters.fail(fault);
+        }
+        self.abandon();
+        fault
+    }
+
+    /// Discards the exchange without reusing its connection, after a client disconnect or an interrupted
+    /// response.
+    pub(super) fn abandon(self) {
+        if let Some(upload) = &self.upload {
+            drop(upload.cancel());
+        }
+    }
+}
