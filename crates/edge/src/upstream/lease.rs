@@ -217,6 +217,7 @@ impl Lease {
 
     /// Records that the connection failed in the middle of the response.
     pub(crate) fn record_reset(&self) -> Fault {
+        self.is_recorded.set(true);
         if self.is_withdrawn() {
             return Fault::Interrupted;
         }

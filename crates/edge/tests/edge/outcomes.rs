@@ -81,13 +81,14 @@ async fn page_that_hangs_after_its_head_is_a_failure_but_a_quiet_stream_is_not()
     let edges = Edge::start_pair(target(1, 1, &app)).await;
     let visits = [("/page", 6_000), ("/file", 6_000), ("/page", 500), ("/watch", 6_000)];
     let visits = edges.iter().flat_map(|edge| visits.map(|visit| (edge, visit)));
-    futures_util::future::join_all(visits.map(async |(edge, (path, millis))| {
+    let visitors = futures_util::future::join_all(visits.map(async |(edge, (path, millis))| {
         let mut client = Client::connect(edge.http).await;
         client.send(format!("GET {path} HTTP/1.1\r\nHost: {HOST}\r\n\r\n")).await;
         assert_eq!(client.read_head().await.unwrap().status, 200);
         assert!(tokio::time::timeout(Duration::from_millis(millis), client.read_to_end()).await.is_err());
-    }))
-    .await;
+    }));
+    let is_stalled = || !edges[0].report().stalled_instances.is_empty();
+    tokio::join!(visitors, wait_until("the heads do not hide that the instance has stalled", is_stalled));
     wait_until("all clients have left", || app.open_connections() == 0).await;
     wait_until("both edges and the release count the hangs", || {
         edges.iter().all(|edge| {
