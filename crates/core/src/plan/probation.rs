@@ -54,6 +54,11 @@ pub(super) fn plan_probation(
                 || !release.verdict.is_bad() && now >= probation.until.saturating_add(MAX_DOUBT_TIME));
         let next = match release.verdict {
             _ if !is_complete(state, environment, release) => None,
+            ReleaseVerdict::Good | ReleaseVerdict::Unproven
+                if is_restore_failing(state, environment, release) =>
+            {
+                None
+            }
             ReleaseVerdict::Good => (has_proof || has_ended).then_some(ReleaseVerdict::Good),
             ReleaseVerdict::Unproven => has_ended.then_some(ReleaseVerdict::Good),
             ReleaseVerdict::CannotStart => Some(ReleaseVerdict::Unproven),
@@ -65,7 +70,7 @@ pub(super) fn plan_probation(
     let tie_break = if probation.may_return { TieBreak::Return } else { TieBreak::Stay };
     let alternatives = target::alternatives(state, environment, release);
     let is_news = probation.cause.is_none() || differs(verdict, release.verdict);
-    let retry = next_retry(state, environment).filter(|(_, at)| !is_news && now >= *at);
+    let retry = next_retry(state, environment, now).filter(|(_, at)| !is_news && now >= *at);
     let change = target::better_target(state, verdict, &alternatives, tie_break)
         .or(retry.map(|(id, _)| (id, TargetChange::Retry)));
     let judgement = (is_news || change.is_some()).then(|| judge(release.id, verdict, Some(cause.clone())));
@@ -103,19 +108,27 @@ pub(super) fn watched_release<'a>(
 ///
 /// Two releases that fail at the same time say nothing about which of them works once the common cause has ended. But
 /// an attempt can fail requests, so it is made only while there is little to lose, and only if it can be undone.
-pub(super) fn next_retry(state: &ClusterState, environment: &Environment) -> Option<(ReleaseId, Millis)> {
+pub(super) fn next_retry(
+    state: &ClusterState,
+    environment: &Environment,
+    now: Millis,
+) -> Option<(ReleaseId, Millis)> {
     let (probation, release) = watched_release(state, environment)?;
-    let is_useless = release.verdict >= ReleaseVerdict::Failing { severity: target::MAJOR };
-    if !is_useless
+    let is_useless = |verdict| verdict >= ReleaseVerdict::Failing { severity: target::MAJOR };
+    if !is_useless(release.verdict)
         || !state.can_start(release.id) && target::routed_instances(state, release).next().is_some()
         || state.open_deployments_of(environment.id).next().is_some()
     {
         return None;
     }
-    // A rejected release that had to stop for the attempt could not come back.
+    // A rejected release that had to stop for the attempt could not come back. That matters while it serves visitors.
+    let is_worth_keeping = release.verdict == ReleaseVerdict::Rejected
+        && target::routed_instances(state, release).next().is_some()
+        && !failure(state, environment, (probation, release), now)
+            .and_then(|cause| target::verdict_for(state, release, &cause))
+            .is_some_and(is_useless);
     let stops_first = |r: &Release| r.spec.processes.keys().any(|p| limits(&r.spec, p).allow_zero);
-    let is_safe =
-        |r: &Release| release.verdict != ReleaseVerdict::Rejected || !stops_first(r) && !stops_first(release);
+    let is_safe = |r: &Release| !is_worth_keeping || !stops_first(r) && !stops_first(release);
     let mut alternatives = target::alternatives(state, environment, release);
     alternatives.retain(|r| r.verdict != ReleaseVerdict::Rejected && is_safe(r));
     let next = alternatives.first()?;
@@ -182,4 +195,10 @@ fn is_complete(state: &ClusterState, environment: &Environment, release: &Releas
     let mut others = state.instances_in(environment.id).filter(|i| i.release != release.id);
     wanted_processes(environment, release).all(|process| is_serving(state, release, process))
         && (is_rolling_out || !others.any(Instance::is_serving))
+}
+
+/// Whether a rollback to the release fails to start the missing instances. Its alternatives may still be needed then.
+fn is_restore_failing(state: &ClusterState, environment: &Environment, release: &Release) -> bool {
+    state.active_deployment(environment.id).is_some_and(|d| d.phase == Phase::Reverting)
+        && environment.failures.iter().any(|f| f.release == release.id && !f.failed_starts.is_empty())
 }

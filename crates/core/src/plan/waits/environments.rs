@@ -50,7 +50,7 @@ fn for_release(state: &ClusterState, environment: &Environment, now: Millis) -> 
             format!("{id} has failed, and has not shown yet that it works again")
         }
     };
-    let (deadline, outcome) = match probation::next_retry(state, environment) {
+    let (deadline, outcome) = match probation::next_retry(state, environment, now) {
         Some((other, at)) => (Some(at.max(now)), format!("{other} is tried again")),
         None => (None, format!("{id} stays until it recovers or you deploy another release")),
     };

@@ -304,3 +304,33 @@ fn release_that_failed_only_in_an_outage_is_found_among_many_bad_ones() {
     }
     day.assert_ends_with(2);
 }
+
+#[test]
+fn rejected_release_that_stops_first_is_given_up_only_if_it_fails() {
+    for (behaviour, expected) in [(Behaviour::FailsAllRequests, 1), (Behaviour::Good, 2)] {
+        let mut day = Day::with(application(2));
+        day.spec.deploy.strategy = Strategy::Recreate;
+        day.deploy_until(behaviour, Phase::Watching);
+        day.change_behaviour(ReleaseId(1), Behaviour::NeverHealthy);
+        let rollback = day.roll_back().unwrap();
+        day.run_until(|day| day.phase(rollback).is_terminal());
+        day.change_behaviour(ReleaseId(1), Behaviour::Good);
+        day.run_for(400_000);
+        let serving: Vec<_> = day.instances().filter(|i| i.is_serving()).map(|i| i.release).collect();
+        assert_eq!(serving, [ReleaseId(expected); 2], "{}", day.timeline());
+    }
+}
+
+#[test]
+fn release_that_serves_but_cannot_start_keeps_its_alternatives_during_a_rollback() {
+    let mut spec = application(3);
+    (spec.deploy.max_surge, spec.deploy.max_unavailable) = (0, 1);
+    let mut day = Day::with(spec);
+    day.breaking_deployments.push(DeploymentId(2));
+    let second = day.deploy_until(Behaviour::NeverHealthy, Phase::Reverting);
+    day.run_for(20_000);
+    day.change_behaviour(ReleaseId(2), Behaviour::Good);
+    assert_eq!(day.phase(second), Phase::Reverting);
+    day.change_behaviour(ReleaseId(1), Behaviour::NeverHealthy);
+    day.assert_ends_with(2);
+}
