@@ -139,9 +139,11 @@ fn write_disruption_metrics(writer: &mut MetricsWriter, state: &ClusterState, ed
     ];
     let release_counters: [Counter<ReleaseCounts>; 2] = [
         ("temps_client_errors_total", "4xx responses from instances on this node.", |c| c.client_errors),
-        ("temps_websockets_closed_total", "WebSockets closed because their instance was draining.", |c| {
-            c.sockets_closed
-        }),
+        (
+            "temps_websockets_closed_total",
+            "WebSockets and event streams closed because their instance was draining.",
+            |c| c.sockets_closed,
+        ),
     ];
     let environments: Vec<_> =
         edge.traffic.iter().filter_map(|(id, m)| Some((project_and_environment(state, *id)?, m))).collect();

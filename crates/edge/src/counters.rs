@@ -2,6 +2,7 @@
 //!
 //! A single shared counter would bounce its cache line between cores on every request.
 
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
@@ -12,6 +13,7 @@ use crate::assets::recent::{RecentUrls, ServedRequest};
 use crate::client::hedge_limits::HedgeLimits;
 use crate::patience::Patience;
 use crate::process::activity::ChangeMarker;
+use crate::suspect::Suspect;
 
 /// A counter on its own cache line.
 #[repr(align(64))]
@@ -182,7 +184,7 @@ impl CounterHandle {
         self.meter.activity.increment(&self.counts().cancelled);
     }
 
-    /// Records the head of a successful response.
+    /// Counts a request as ended. Without a fault, it is a success.
     pub(crate) fn record_response(&self) {
         self.meter.activity.increment(&self.counts().requests);
     }
@@ -213,7 +215,7 @@ impl CounterHandle {
     pub(crate) fn record_failure(&self, fault: Fault) {
         // In this order, a report never takes the request for a success.
         self.record_fault(fault);
-        self.meter.activity.increment(&self.counts().requests);
+        self.record_response();
     }
 
     /// Records a fault, such as an interrupted response, without incrementing the request count.
@@ -245,6 +247,9 @@ struct ReleaseCounts {
     stalled: AtomicU64,
     client_errors: AtomicU64,
     sockets_closed: AtomicU64,
+    excused_errors: AtomicU64,
+    excused_unanswered: AtomicU64,
+    excused_slow: AtomicU64,
     latencies: [AtomicU64; LATENCY_BUCKETS.len() + 1],
 }
 
@@ -253,12 +258,42 @@ struct ReleaseCounts {
 pub(crate) struct ReleaseMeter {
     shards: Box<[ReleaseCounts]>,
     pub(crate) patience: Patience,
+    failing_client: Suspect,
+    slow_client: Suspect,
     activity: Arc<ChangeMarker>,
 }
 
 impl ReleaseMeter {
     pub(crate) fn new(worker_count: usize, activity: Arc<ChangeMarker>, patience: Patience) -> Self {
-        Self { shards: (0..worker_count).map(|_| ReleaseCounts::default()).collect(), activity, patience }
+        Self {
+            shards: (0..worker_count).map(|_| ReleaseCounts::default()).collect(),
+            activity,
+            patience,
+            failing_client: Suspect::default(),
+            slow_client: Suspect::default(),
+        }
+    }
+
+    /// Records who got an error, which is excused if that client alone keeps getting them.
+    pub(crate) fn attribute_error(&self, worker: usize, client: Option<IpAddr>) {
+        if self.failing_client.record_failure(client) {
+            self.activity.increment(&self.shards[worker].excused_errors);
+        }
+    }
+
+    /// Like [`attribute_error`](Self::attribute_error), for a long wait.
+    pub(crate) fn attribute_delay(&self, worker: usize, client: Option<IpAddr>) {
+        if self.slow_client.record_failure(client) {
+            self.activity.increment(&self.shards[worker].excused_slow);
+        }
+    }
+
+    /// Records who got a successful response.
+    pub(crate) fn attribute_success(&self, is_prompt: bool, client: impl Fn() -> Option<IpAddr>) {
+        self.failing_client.record_success(&client);
+        if is_prompt {
+            self.slow_client.record_success(client);
+        }
     }
 
     /// Records a response head and its latency.
@@ -278,7 +313,10 @@ impl ReleaseMeter {
         self.activity.increment(&self.shards[worker].errors);
     }
 
-    pub(crate) fn record_unanswered(&self, worker: usize) {
+    pub(crate) fn record_unanswered(&self, worker: usize, client: Option<IpAddr>) {
+        if !self.patience.may_count(client) {
+            self.activity.increment(&self.shards[worker].excused_unanswered);
+        }
         self.activity.increment(&self.shards[worker].unanswered);
     }
 
@@ -328,6 +366,9 @@ impl ReleaseMeter {
             sum.aborted += load(&shard.aborted);
             sum.client_errors += load(&shard.client_errors);
             sum.sockets_closed += load(&shard.sockets_closed);
+            sum.excused.errors += load(&shard.excused_errors);
+            sum.excused.unanswered += load(&shard.excused_unanswered);
+            sum.excused.slow += load(&shard.excused_slow);
             sum.requests += load(&shard.requests);
             for (bucket, n) in (0_u8..).zip(shard.latencies.iter().map(load)).filter(|(_, n)| *n > 0) {
                 *sum.latency.0.or_default(bucket) += n;

@@ -20,6 +20,7 @@ mod names;
 mod patience;
 mod process;
 mod routing;
+mod suspect;
 mod upstream;
 pub(crate) mod worker;
 

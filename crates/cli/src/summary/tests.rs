@@ -234,7 +234,7 @@ fn summary_reports_missed_assets_and_closed_sockets() {
     let text =
         render(&DeploymentDetail { deployment: Some(degraded_deployment), ..DeploymentDetail::default() });
     let expected = "50 requests during the deployment, 0 failed, 2 assets missed, \
-                    1 page missed (now 404; existed in the previous release), 3 WebSockets closed.";
+                    1 page missed (now 404; existed in the previous release), 3 WebSocket or event streams closed.";
     assert!(text.ends_with(expected), "{text}");
 }
 

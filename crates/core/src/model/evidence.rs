@@ -40,6 +40,12 @@ pub struct Ratio {
 }
 
 impl Ratio {
+    /// Leaves out up to `count` of the counted cases.
+    pub(crate) fn without(self, count: u64) -> Self {
+        let count = count.min(self.count);
+        Self { count: self.count - count, total: self.total.saturating_sub(count) }
+    }
+
     pub fn add(&mut self, other: Self) {
         self.count = self.count.saturating_add(other.count);
         self.total = self.total.saturating_add(other.total);

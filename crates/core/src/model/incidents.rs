@@ -20,6 +20,14 @@ pub struct Incidents {
 impl Incidents {
     /// Returns a sentence for each kind of incident, without a final period.
     pub fn describe(self) -> impl Iterator<Item = String> {
+        let gaps = self
+            .lacks_counts
+            .then(|| "Some requests were not counted, because a node's reports are missing".to_owned());
+        self.describe_faults().chain(gaps)
+    }
+
+    /// Like [`describe`](Self::describe), but says nothing about missing counts.
+    pub(crate) fn describe_faults(self) -> impl Iterator<Item = String> {
         let outage = self.had_outage.then(|| "A process was down or hung during the deployment".to_owned());
         let workers = match self.killed_workers {
             0 => None,
@@ -31,12 +39,9 @@ impl Incidents {
             "A worker logged many more error lines than before; see its logs with --level error".to_owned()
         });
         let workers = workers.map(|workers| format!("{workers} killed, {advice}"));
-        let gaps = self
-            .lacks_counts
-            .then(|| "Some requests were not counted, because a node's reports are missing".to_owned());
         let departures = self
             .was_abandoned
             .then(|| "Most visitors of the new release left before it responded".to_owned());
-        [outage, departures, workers, errors, gaps].into_iter().flatten()
+        [outage, departures, workers, errors].into_iter().flatten()
     }
 }

@@ -119,7 +119,8 @@ pub use spec::{
 pub use timings::{StageDurations, Timings};
 pub use tls::{Acme, AcmeDns, Certificate, CertificateOrigin, Challenge, Order as CertificateOrder, Tls};
 pub use traffic::{
-    BaselineTraffic, LATENCY_BUCKETS, LatencyHistogram, ReleaseCounts, Traffic, TrafficStats, latency_bucket,
+    BaselineTraffic, Excused, LATENCY_BUCKETS, LatencyHistogram, ReleaseCounts, Traffic, TrafficStats,
+    latency_bucket,
 };
 pub use users::{
     Grant, MAX_SESSION_LIFETIME, OneTimeCode, SESSION_COOKIE, SESSION_IDLE_TIMEOUT, Session, User, Users,

@@ -204,26 +204,51 @@ pub struct ReleaseCounts {
     /// that accepted the client's connection, regardless of which node responded.
     #[serde(skip_serializing_if = "is_zero")]
     pub regressed: u64,
-    /// WebSockets that the edge closed because their instance was draining.
+    /// WebSockets and event streams that the edge closed because their instance was draining.
     #[serde(skip_serializing_if = "is_zero")]
     pub sockets_closed: u64,
+    /// The part of these counts that the analysis leaves out.
+    #[serde(skip_serializing_if = "Excused::is_empty")]
+    pub excused: Excused,
+}
+
+/// Requests that are not held against a release, because they came from one client while it served others.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Excused {
+    pub errors: u64,
+    pub unanswered: u64,
+    pub slow: u64,
+}
+
+impl Excused {
+    fn is_empty(&self) -> bool {
+        *self == Self::default()
+    }
 }
 
 impl ReleaseCounts {
-    /// Returns the number of failures attributed to the release.
+    /// Returns the number of requests that failed at the release's instances.
     #[must_use]
     pub fn failed(&self) -> u64 {
         self.errors.saturating_add(self.refused).saturating_add(self.reset)
     }
 
+    /// Returns the share of failures that is held against the release.
     #[must_use]
     pub fn failure_ratio(&self) -> Ratio {
-        Ratio { count: self.failed(), total: self.requests }
+        Ratio { count: self.failed(), total: self.requests }.without(self.excused.errors)
+    }
+
+    /// Returns the share of responses above a latency bucket that is held against the release.
+    pub(crate) fn ratio_slower_than(&self, bucket: u8) -> Ratio {
+        Ratio { count: self.latency.count_above(bucket), total: self.latency.count() }
+            .without(self.excused.slow)
     }
 
     /// Returns the number of requests that waited in vain. A stalled request is unanswered too once its client leaves.
     pub(crate) fn unanswered_or_stalled(&self) -> u64 {
-        self.unanswered.max(self.stalled)
+        self.unanswered.saturating_sub(self.excused.unanswered).max(self.stalled)
     }
 
     pub(crate) fn ratio_with_unanswered(&self) -> Ratio {
@@ -261,6 +286,11 @@ impl ReleaseCounts {
             client_errors: op(self.client_errors, other.client_errors),
             regressed: op(self.regressed, other.regressed),
             sockets_closed: op(self.sockets_closed, other.sockets_closed),
+            excused: Excused {
+                errors: op(self.excused.errors, other.excused.errors),
+                unanswered: op(self.excused.unanswered, other.excused.unanswered),
+                slow: op(self.excused.slow, other.excused.slow),
+            },
         }
     }
 }
@@ -308,8 +338,12 @@ impl TrafficStats {
                 (old.reset.saturating_add(old.unanswered), old.shed.saturating_add(old.overloaded));
             self.traffic =
                 Traffic { reset, shed, unanswered: 0, overloaded: 0, accepted: 0, cancelled: 0, ..old };
-            let downgrade =
-                |counts: &ReleaseCounts| ReleaseCounts { unanswered: 0, stalled: 0, ..counts.clone() };
+            let downgrade = |counts: &ReleaseCounts| ReleaseCounts {
+                unanswered: 0,
+                stalled: 0,
+                excused: Excused::default(),
+                ..counts.clone()
+            };
             self.releases = self.releases.iter().map(|(id, counts)| (*id, downgrade(counts))).collect();
         }
         if format < crate::version::ASSETS_FORMAT {

@@ -15,8 +15,8 @@
 
 use crate::model::{
     AllowedRates, Cause, ClusterState, Deployment, DeploymentTraffic, Evidence, Finding, LATENCY_BUCKETS,
-    LatencyHistogram, MILLION, Millis, Phase, Probation, Ratio, RatioPair, Release, ReleaseCounts, ReleaseId,
-    RollbackRules, Score, TrafficStats, Verdict, latency_bucket,
+    MILLION, Millis, Phase, Probation, Ratio, RatioPair, Release, ReleaseCounts, ReleaseId, RollbackRules,
+    Score, TrafficStats, Verdict, latency_bucket,
 };
 
 /// Pseudo-counts (a statistical prior) that are added to the previous release's counts.
@@ -91,7 +91,7 @@ impl Baseline {
     }
 
     fn slow_ratio(&self) -> Ratio {
-        self.slow_bucket.map_or_else(Ratio::default, |bucket| ratio_slower_than(&self.counts.latency, bucket))
+        self.slow_bucket.map_or_else(Ratio::default, |bucket| self.counts.ratio_slower_than(bucket))
     }
 
     /// Maximum failure rate, in parts per million.
@@ -124,10 +124,6 @@ fn with_prior(mut share: Ratio) -> Ratio {
 /// Returns the rate halfway between `rate` and 100%.
 fn halfway_to_max(rate: u64) -> u64 {
     rate.midpoint(MILLION)
-}
-
-fn ratio_slower_than(latencies: &LatencyHistogram, bucket: u8) -> Ratio {
-    Ratio { count: latencies.count_above(bucket), total: latencies.count() }
 }
 
 /// Adds one node's request counts since its last report to the deployment's traffic analysis.
@@ -213,7 +209,7 @@ impl<'a> Analysis<'a> {
             };
             failures.add(baseline.failures(counts));
             if let Some(bucket) = baseline.slow_bucket {
-                slow_responses.add(ratio_slower_than(&counts.latency, bucket));
+                slow_responses.add(counts.ratio_slower_than(bucket));
             }
         }
         let mut evidence = self.scored(&baseline, now);
@@ -238,7 +234,11 @@ impl<'a> Analysis<'a> {
             limit: baseline.max_failure_rate(rules),
             min_requests: rules.min_requests,
             slow_threshold: None,
-            failures_by_kind: [counts.errors, counts.refused, counts.reset],
+            failures_by_kind: [
+                counts.errors.saturating_sub(counts.excused.errors),
+                counts.refused,
+                counts.reset,
+            ],
             unanswered: baseline.unanswered(&counts),
             p95: [counts.latency.quantile(950), baseline.counts.latency.quantile(950)],
         };

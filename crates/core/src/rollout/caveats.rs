@@ -1,12 +1,11 @@
 //! What a deployment's summary must say besides its request counts.
 
-use crate::model::{Cause, ClusterState, DAY, Deployment, Environment, Incidents, Phase, Release};
+use crate::model::{Cause, ClusterState, DAY, Deployment, Environment, Excused, Phase, Release};
 
 /// Returns the deployment's incidents, and what could not be checked, as sentences without final periods.
 #[must_use]
 pub fn caveats(state: &ClusterState, deployment: &Deployment) -> Vec<String> {
-    // The missing counts get a more precise sentence below.
-    let mut caveats: Vec<_> = Incidents { lacks_counts: false, ..deployment.incidents }.describe().collect();
+    let mut caveats: Vec<_> = deployment.incidents.describe_faults().collect();
     caveats.extend(release_command_caveat(deployment));
     if !deployment.uncounted_nodes.is_empty() {
         let names: Vec<_> = deployment.uncounted_nodes.iter().map(|id| state.node_name(*id)).collect();
@@ -50,14 +49,17 @@ fn migration_warning(deployment: &Deployment) -> Option<String> {
     })
 }
 
-/// Explains why a release has passed although visitors waited in vain.
+/// Explains why a release has passed although requests failed or were slow.
 fn excused_requests(deployment: &Deployment) -> Option<String> {
-    let total = deployment.traffic.total();
-    let counted: u64 = total.releases.values().map(|counts| counts.unanswered).sum();
-    let count = total.traffic.unanswered.saturating_sub(counted);
-    (count > counted).then(|| {
+    let Excused { errors, unanswered, slow } = deployment.traffic.release_counts(deployment.to).excused;
+    // An unanswered request is also a slow one.
+    let kinds = [(errors, "failed"), (unanswered, "unanswered"), (slow.saturating_sub(unanswered), "slow")];
+    let counts: Vec<_> =
+        kinds.iter().filter(|(count, _)| *count > 0).map(|(count, kind)| format!("{count} {kind}")).collect();
+    (!counts.is_empty()).then(|| {
         format!(
-            "Not held against the release: {count} of the unanswered requests, because one client address counts only a few times"
+            "Not held against the release, because one client address caused them while others were served: {} requests",
+            counts.join(" and ")
         )
     })
 }

@@ -177,7 +177,7 @@ pub fn format_traffic(requests: u64, failed: u64, app_errors: u64, disruptions: 
     for (count, noun, outcome) in [
         (disruptions.assets_missed, "asset", "missed"),
         (disruptions.pages_missed, "page", "missed (now 404; existed in the previous release)"),
-        (disruptions.sockets_closed, "WebSocket", "closed"),
+        (disruptions.sockets_closed, "WebSocket or event stream", "closed"),
     ] {
         if count > 0 {
             let plural_suffix = if count == 1 { "" } else { "s" };

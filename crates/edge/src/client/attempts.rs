@@ -5,6 +5,7 @@ use std::rc::Rc;
 use http::Response;
 use temps_core::model::{InstanceId, NodeId, ReleaseId};
 
+use super::body_watch::Remainder;
 use super::local_reply::{LocalReply, peer_fault};
 use super::outcome::PendingRequest;
 use crate::client::body::ResponseBody;
@@ -28,6 +29,7 @@ use crate::worker::{Forward, Worker};
 /// An application's response and where it came from.
 pub(crate) struct UpstreamResponse {
     pub(crate) response: Response<Incoming>,
+    pub(crate) remainder: Remainder,
     pub(crate) connection: Option<UpstreamConnection>,
     pub(crate) lease: Option<Lease>,
     /// The peer node that forwarded the response. `None` for a local instance.
@@ -104,10 +106,11 @@ impl Attempts {
         let uid = lease.pool.instance.uid;
         match instance::send(&lease, call, &worker.shared.retries).await {
             SendResult::Response(response, connection) => {
-                lease.record_response(call, &response);
+                let remainder = lease.record_response(call, &response);
                 let release = Some(lease.pool.instance.release);
                 return Some(UpstreamResponse {
                     response,
+                    remainder,
                     connection,
                     lease: Some(lease),
                     node: None,
@@ -160,7 +163,15 @@ impl Attempts {
                     Selector::Release(release) => Some(release),
                     Selector::Any => None,
                 };
-                return Some(UpstreamResponse { response, connection, lease: None, node, release });
+                let remainder = Remainder::of(&response);
+                return Some(UpstreamResponse {
+                    response,
+                    remainder,
+                    connection,
+                    lease: None,
+                    node,
+                    release,
+                });
             }
             PeerReply::Attempted(SendResult::OverLimit(fault)) => return self.give_up(fault),
             PeerReply::NoInstance => {}

@@ -90,6 +90,25 @@ impl ResponseBody {
         }
     }
 
+    /// Prepares one of the application's frames for the client.
+    fn pass_on(&mut self, mut frame: Frame<Bytes>, is_last: bool) -> Frame<Bytes> {
+        if let Some(trailers) = frame.trailers_mut() {
+            sanitize_trailers(trailers);
+            if let Some(guard) = self.guard.as_mut().filter(|_| has_grpc_error(trailers)) {
+                guard.record_call_error(trailers);
+            }
+        }
+        if let Some(data) = frame.data_mut() {
+            self.events.iter_mut().for_each(|events| events.pass(data));
+            self.count_bytes(data);
+        }
+        if is_last {
+            self.finish();
+            return frame;
+        }
+        self.split_last_byte(frame)
+    }
+
     /// On HTTP/2, holds back the last byte of a large chunk. hyper polls the body again as soon as the client
     /// accepts a chunk's first byte. With the last byte sent separately, the next chunk or error follows only
     /// after the client has accepted the rest.
@@ -167,39 +186,26 @@ impl Body for ResponseBody {
                 this.count_bytes(&chunk);
                 Poll::Ready(Some(Ok(Frame::data(chunk))))
             }
-            BodyKind::Stream(incoming) => match ready!(match &mut this.guard {
-                Some(guard) => guard.poll_upstream(incoming, cx),
-                None => Pin::new(&mut *incoming).poll_frame(cx),
-            }) {
-                Some(Ok(mut frame)) => {
-                    if let Some(trailers) = frame.trailers_mut() {
-                        sanitize_trailers(trailers);
-                        if let Some(guard) = this.guard.as_mut().filter(|_| has_grpc_error(trailers)) {
-                            guard.record_call_error(trailers);
-                        }
+            BodyKind::Stream(incoming) => {
+                let polled = match &mut this.guard {
+                    Some(guard) => guard.poll_upstream(incoming, cx),
+                    None => Pin::new(&mut *incoming).poll_frame(cx),
+                };
+                match ready!(polled) {
+                    Some(Ok(frame)) => {
+                        let is_last = frame.is_trailers() || incoming.is_end_stream();
+                        Poll::Ready(Some(Ok(this.pass_on(frame, is_last))))
                     }
-                    if let Some((events, data)) = this.events.as_mut().zip(frame.data_mut()) {
-                        events.pass(data);
+                    Some(Err(error)) => {
+                        this.on_error(error);
+                        self.poll_frame(cx)
                     }
-                    let is_last = frame.is_trailers() || incoming.is_end_stream();
-                    if let Some(data) = frame.data_ref() {
-                        this.count_bytes(data);
-                    }
-                    if is_last {
+                    None => {
                         this.finish();
-                        return Poll::Ready(Some(Ok(frame)));
+                        Poll::Ready(None)
                     }
-                    Poll::Ready(Some(Ok(this.split_last_byte(frame))))
                 }
-                Some(Err(error)) => {
-                    this.on_error(error);
-                    self.poll_frame(cx)
-                }
-                None => {
-                    this.finish();
-                    Poll::Ready(None)
-                }
-            },
+            }
         }
     }
 

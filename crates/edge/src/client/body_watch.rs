@@ -9,35 +9,45 @@ use http_body::Body;
 
 use crate::http1::body::Incoming;
 use crate::patience::Patience;
-use crate::upstream::call::Call;
 
-/// Whether a response is a success only once the rest of its body arrives: it is a page, or has a length. Any other may
-/// be a stream or a long poll, which is meant to pause.
-pub(crate) fn is_unfinished(response: &Response<Incoming>) -> bool {
-    let is_page =
-        || response.headers().get(CONTENT_TYPE).is_some_and(|t| t.as_bytes().starts_with(b"text/html"));
-    !response.body().has_arrived()
-        && response.status().is_success()
-        && (response.body().size_hint().exact().is_some() || is_page())
+/// What is left of a response when its head arrives.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Remainder {
+    Nothing,
+    /// The rest of a page, or of a body with a length. The response is a success only once that arrives.
+    Required,
+    /// Any other body. It may be a stream or a long poll, which is meant to pause.
+    Open,
+}
+
+impl Remainder {
+    pub(crate) fn of(response: &Response<Incoming>) -> Self {
+        let is_page =
+            || response.headers().get(CONTENT_TYPE).is_some_and(|t| t.as_bytes().starts_with(b"text/html"));
+        if response.body().has_arrived() {
+            Self::Nothing
+        } else if response.status().is_success()
+            && (response.body().size_hint().exact().is_some() || is_page())
+        {
+            Self::Required
+        } else {
+            Self::Open
+        }
+    }
 }
 
 /// Follows a body that has not arrived with its head.
 #[derive(Debug)]
 pub(crate) struct BodyWatch {
+    /// Known only at the instance's edge, which attributes failures to clients.
     pub(crate) client: Option<IpAddr>,
     target: Uri,
     silent_since: Option<Instant>,
 }
 
 impl BodyWatch {
-    pub(super) fn of(call: &Call, response: &Response<Incoming>) -> Option<Box<Self>> {
-        (!response.body().has_arrived()).then(|| {
-            Box::new(Self {
-                client: call.client_address(),
-                target: call.target().clone(),
-                silent_since: None,
-            })
-        })
+    pub(super) fn new(target: Uri, client: Option<IpAddr>) -> Box<Self> {
+        Box::new(Self { client, target, silent_since: None })
     }
 
     pub(crate) fn path(&self) -> &str {

@@ -6,7 +6,7 @@ use http::header::{CONNECTION, CONTENT_LENGTH, HeaderMap, HeaderValue, UPGRADE};
 use http::{Response, StatusCode, Version};
 
 use crate::client::body::ResponseBody;
-use crate::client::body_watch::BodyWatch;
+use crate::client::body_watch::{BodyWatch, Remainder};
 use crate::client::connections::ActiveRequest;
 use crate::client::headers::{contains_token, sanitize_response};
 use crate::client::log_entry::LogRecord;
@@ -24,6 +24,7 @@ use crate::worker::Worker;
 #[derive(Debug)]
 pub(crate) struct Delivery {
     pub(crate) response: Response<Incoming>,
+    pub(crate) remainder: Remainder,
     pub(crate) connection: Option<UpstreamConnection>,
     pub(crate) lease: Option<Lease>,
     pub(crate) counters: Option<PendingBody>,
@@ -39,7 +40,7 @@ pub(crate) fn deliver_response(
     call: Call,
     delivery: Delivery,
 ) -> Result<Response<ResponseBody>, ActiveRequest> {
-    let Delivery { mut response, connection, lease, counters, record, active_request } = delivery;
+    let Delivery { mut response, remainder, connection, lease, counters, record, active_request } = delivery;
     *response.version_mut() = Version::HTTP_11;
     if let Some(upload) = &call.upload {
         upload.clear_read_timeout();
@@ -74,8 +75,10 @@ pub(crate) fn deliver_response(
         response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
     }
     let events = lease.as_ref().and_then(|lease| EventStream::of(&call, &response, lease));
+    let watch = (remainder != Remainder::Nothing)
+        .then(|| BodyWatch::new(call.target().clone(), lease.as_ref().and_then(|_| call.client_address())));
     let guard = ResponseGuard {
-        watch: BodyWatch::of(&call, &response),
+        watch,
         connection,
         upload: call.upload,
         lease,

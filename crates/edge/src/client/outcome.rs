@@ -6,7 +6,7 @@ use std::time::Duration;
 use http::header::{HeaderMap, HeaderName};
 use http::{Response, Version};
 
-use super::body_watch::{BodyWatch, is_unfinished};
+use super::body_watch::{BodyWatch, Remainder};
 use super::connections::{TICK, TickClock};
 use super::local_reply::peer_fault;
 use crate::assets::recent::Pace;
@@ -54,7 +54,11 @@ impl<'a> PendingRequest<'a> {
     }
 
     /// Takes a response's head. Unless that is a failure, returns what counts the outcome of its body.
-    pub(crate) fn respond(&mut self, response: &Response<Incoming>) -> Option<PendingBody> {
+    pub(crate) fn respond(
+        &mut self,
+        response: &Response<Incoming>,
+        remainder: Remainder,
+    ) -> Option<PendingBody> {
         let error = is_error(response).then(|| peer_fault(response.headers()).unwrap_or(Fault::Application));
         if let Some(fault) = error {
             self.fail(fault);
@@ -64,7 +68,7 @@ impl<'a> PendingRequest<'a> {
             counters.patience().record_slow_success(self.path, self.waited());
         }
         let mut body = PendingBody { counters, is_counted: false };
-        if !is_unfinished(response) {
+        if remainder != Remainder::Required {
             body.count();
         }
         Some(body)
@@ -98,7 +102,8 @@ impl Drop for PendingRequest<'_> {
     }
 }
 
-/// A response with a successful head. An [unfinished](is_unfinished) one counts as cancelled unless it gets another outcome.
+/// A response with a successful head. If [more is required](Remainder::Required), it counts as cancelled unless it gets
+/// another outcome.
 #[derive(Debug)]
 pub(crate) struct PendingBody {
     counters: Rc<CounterHandle>,

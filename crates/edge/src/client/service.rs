@@ -255,7 +255,7 @@ async fn respond(
             }
             continue;
         };
-        let counters = pending.respond(&upstream.response);
+        let counters = pending.respond(&upstream.response, upstream.remainder);
         let instance = session.and_then(|_| upstream.instance(worker));
         match &attempts.counters {
             Some(counters) if miss::is_file_missing(&call, &upstream.response) => {
@@ -284,9 +284,9 @@ async fn respond(
             attempts.log_to(&call, record);
             upstream.log_to(worker, record);
         }
-        let UpstreamResponse { response, connection, lease, .. } = upstream;
+        let UpstreamResponse { response, remainder, connection, lease, .. } = upstream;
         let record = context.record.clone();
-        let delivery = Delivery { response, connection, lease, counters, record, active_request };
+        let delivery = Delivery { response, remainder, connection, lease, counters, record, active_request };
         let cookie_params = session.map(|session| (session, call.is_plain_read()));
         break match deliver_response(worker, call, delivery) {
             Ok(mut response) => {

@@ -14,6 +14,7 @@ use tokio::net::UnixStream;
 use tracing::debug;
 
 use crate::client::body::ResponseBody;
+use crate::client::body_watch::Remainder;
 use crate::client::connections::{ActiveRequest, Client};
 use crate::client::deliver::{Delivery, deliver_response};
 use crate::client::headers::sanitize_request;
@@ -70,8 +71,15 @@ pub(super) async fn forward(
     let result = match result.unwrap_or_else(|elapsed| Err(elapsed.into())) {
         Ok((response, connection)) => {
             let connection = Some(connection);
-            let delivery =
-                Delivery { response, connection, lease: None, counters: None, record: None, active_request };
+            let delivery = Delivery {
+                remainder: Remainder::of(&response),
+                response,
+                connection,
+                lease: None,
+                counters: None,
+                record: None,
+                active_request,
+            };
             deliver_response(worker, call, delivery)
         }
         Err(error) => {

@@ -68,7 +68,7 @@ async fn send_within_limits(
     tokio::select! {
         biased;
         result = send_now(lease, call, retries) => {
-            if matches!(&result, SendResult::Response(response, _) if keeps_slot(response)) {
+            if limiter.limits_concurrency && matches!(&result, SendResult::Response(response, _) if keeps_slot(response)) {
                 lease.hold_slot(slot);
             }
             result

@@ -12,7 +12,7 @@ use temps_core::model::ReleaseId;
 use temps_core::routing::table::Protocol;
 use tokio::sync::OwnedSemaphorePermit;
 
-use crate::client::body_watch::{BodyWatch, is_unfinished};
+use crate::client::body_watch::{BodyWatch, Remainder};
 use crate::client::outcome;
 use crate::counters::{Fault, ReleaseMeter};
 use crate::http1::body::Incoming;
@@ -36,7 +36,7 @@ pub(crate) struct Lease {
     started_at: Instant,
     /// Whether the request waits for the instance: for the head, or for more of an unfinished body.
     is_waiting: Cell<bool>,
-    /// The latency of the head, while the response is [unfinished](is_unfinished).
+    /// The latency of the head, while [more is required](Remainder::Required).
     unfinished_head: Cell<Option<Duration>>,
     /// Whether the request's outcome has been recorded.
     is_recorded: Cell<bool>,
@@ -86,22 +86,36 @@ impl Lease {
     }
 
     /// Records the arrival of the response head.
-    pub(crate) fn record_response(&self, call: &Call, response: &Response<Incoming>) {
+    pub(crate) fn record_response(&self, call: &Call, response: &Response<Incoming>) -> Remainder {
         let (status, waited) = (response.status(), self.waited(call));
-        if status.is_success() && outcome::is_error(response) {
+        if waited >= LATE_RESPONSE {
+            self.meter().attribute_delay(self.pool.worker, call.client_address());
+        }
+        if status.is_server_error() {
+            self.meter().attribute_error(self.pool.worker, call.client_address());
+        } else if status.is_success() && outcome::is_error(response) {
             self.record_call_error(response.headers(), call.client_address());
-        } else if waited >= LATE_RESPONSE && status < StatusCode::BAD_REQUEST {
-            self.pool.instance.stall_detector.record_late_success();
-            if waited >= LONG_WAIT {
-                self.patience().record_slow_success(call.path_only(), waited);
-            }
+        } else if status < StatusCode::BAD_REQUEST {
+            self.record_successful_head(call, waited);
         }
         self.end_wait();
         self.pool.instance.record_status(status);
-        if is_unfinished(response) {
+        let remainder = Remainder::of(response);
+        if remainder == Remainder::Required {
             self.unfinished_head.set(Some(waited));
         } else {
             self.count_response(status, waited);
+        }
+        remainder
+    }
+
+    fn record_successful_head(&self, call: &Call, waited: Duration) {
+        self.meter().attribute_success(waited < LATE_RESPONSE, || call.client_address());
+        if waited >= LATE_RESPONSE {
+            self.pool.instance.stall_detector.record_late_success();
+        }
+        if waited >= LONG_WAIT {
+            self.patience().record_slow_success(call.path_only(), waited);
         }
     }
 
@@ -114,6 +128,7 @@ impl Lease {
     /// Records the gRPC error in a response's headers or trailers.
     pub(crate) fn record_call_error(&self, fields: &HeaderMap, client: Option<IpAddr>) {
         if !outcome::is_provokable(fields) || self.patience().may_count(client) {
+            self.meter().attribute_error(self.pool.worker, client);
             self.meter().record_call_error(self.pool.worker);
         } else {
             self.patience().record_false_success();
@@ -144,9 +159,8 @@ impl Lease {
 
     /// Records that the client has left in the middle of the body.
     pub(crate) fn record_abandoned_body(&self, watch: &BodyWatch) {
-        let is_unanswered = self.unfinished_head.get().is_some() && watch.is_overdue(self.patience());
-        if is_unanswered && self.patience().may_count(watch.client) {
-            self.meter().record_unanswered(self.pool.worker);
+        if self.unfinished_head.get().is_some() && watch.is_overdue(self.patience()) {
+            self.meter().record_unanswered(self.pool.worker, watch.client);
         }
     }
 
@@ -159,9 +173,12 @@ impl Lease {
     pub(super) fn record_abandoned(&self, call: &Call, is_overdue: impl FnOnce(Duration) -> bool) {
         let waited = self.waited(call);
         self.is_recorded.set(true);
+        if waited >= LATE_RESPONSE {
+            self.meter().attribute_delay(self.pool.worker, call.client_address());
+        }
         self.meter().record_aborted(self.pool.worker, waited);
-        if is_overdue(waited) && self.patience().may_count(call.client_address()) {
-            self.meter().record_unanswered(self.pool.worker);
+        if is_overdue(waited) {
+            self.meter().record_unanswered(self.pool.worker, call.client_address());
         }
     }
 

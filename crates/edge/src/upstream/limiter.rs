@@ -25,6 +25,7 @@ const SAMPLE_INTERVAL: Duration = Duration::from_millis(250);
 #[derive(Debug)]
 pub(crate) struct Limiter {
     slots: Arc<Semaphore>,
+    pub(super) limits_concurrency: bool,
     queued: AtomicU64,
     queue_timeout: Duration,
     response_timeout: Option<Duration>,
@@ -37,6 +38,7 @@ impl Limiter {
             slots: Arc::new(Semaphore::new(
                 limits.concurrency.map_or(Semaphore::MAX_PERMITS, |n| n as usize),
             )),
+            limits_concurrency: limits.concurrency.is_some(),
             queued: AtomicU64::new(0),
             queue_timeout: Duration::from_millis(limits.max_queue_time()),
             response_timeout: limits.response_timeout.map(Duration::from_millis),

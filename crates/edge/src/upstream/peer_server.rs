@@ -173,10 +173,11 @@ async fn handle_request(
         exclusions.instances.push(lease.pool.instance.uid);
         match instance::send(&lease, &call, &worker.shared.retries).await {
             SendResult::Response(response, connection) => {
-                lease.record_response(&call, &response);
+                let remainder = lease.record_response(&call, &response);
                 let report = is_logged.then(|| answered_by_value(&lease, &call));
                 let delivery = Delivery {
                     response,
+                    remainder,
                     connection,
                     lease: Some(lease),
                     counters: None,

@@ -3,8 +3,8 @@
 use super::{Cluster, bundle, web_spec, with_first_release};
 use crate::command::Observation;
 use crate::model::{
-    BaselineTraffic, DeploymentId, EnvironmentId, EventKind, NodeId, ObservedState, Phase, REPORT_TIMEOUT,
-    ReleaseCounts, ReleaseId, Spec, Traffic, TrafficStats,
+    BaselineTraffic, DeploymentId, EnvironmentId, EventKind, Excused, NodeId, ObservedState, Phase,
+    REPORT_TIMEOUT, ReleaseCounts, ReleaseId, Spec, Traffic, TrafficStats,
 };
 use crate::rollout::caveats::caveats;
 
@@ -184,4 +184,19 @@ fn release_whose_visitors_all_leave_early_does_not_get_zero_errors() {
     assert_eq!(cluster.plan(), ["succeeded"]);
     let last_line = cluster.state.events.values().next_back().unwrap().kind.describe();
     assert!(last_line.contains("left before it responded") && !last_line.contains("Zero"), "{last_line}");
+}
+
+#[test]
+fn summary_names_the_failures_that_were_excused() {
+    let mut cluster = with_first_release();
+    cluster.deploy_with_baseline(web_spec(3), 1_000);
+    cluster.replace_all_instances();
+    let excused = Excused { errors: 400, unanswered: 0, slow: 7 };
+    cluster.report_traffic(counts(1_000, 0), ReleaseCounts { excused, ..counts(1_000, 405) });
+    cluster.now += 120_000;
+    cluster.plan();
+    cluster.ack_routing_tables();
+    assert_eq!(cluster.plan(), ["succeeded"]);
+    let caveats = caveats(&cluster.state, &cluster.state.deployments[&SECOND_DEPLOY]);
+    assert!(caveats[0].ends_with("while others were served: 400 failed and 7 slow requests"), "{caveats:?}");
 }

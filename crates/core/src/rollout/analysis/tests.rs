@@ -4,8 +4,9 @@ use std::collections::BTreeMap;
 
 use super::{Analysis, record};
 use crate::model::{
-    BaselineTraffic, Deployment, DeploymentId, DeploymentKind, EnvironmentId, Finding, LatencyHistogram,
-    Millis, NodeId, Phase, ReleaseCounts, ReleaseId, RollbackRules, TrafficStats, Verdict, latency_bucket,
+    BaselineTraffic, Deployment, DeploymentId, DeploymentKind, EnvironmentId, Excused, Finding,
+    LatencyHistogram, Millis, NodeId, Phase, ReleaseCounts, ReleaseId, RollbackRules, TrafficStats, Verdict,
+    latency_bucket,
 };
 
 const OLD: ReleaseId = ReleaseId(1);
@@ -302,5 +303,25 @@ fn unanswered_requests_are_failures_unless_the_application_usually_takes_long() 
         assert!(sim.finding().describe().contains("got no response"), "{}", sim.finding().describe());
         let mut long_polls = Scenario::with_baseline(counts(28, 0, 25_000));
         assert_eq!(long_polls.run_for(60, &hanging, &ReleaseCounts::default()), None);
+    }
+}
+
+#[test]
+fn excused_requests_cause_no_rollback_and_hide_no_others() {
+    let none = Excused::default();
+    for (failing, excused) in [
+        (counts(20, 20, 5), Excused { errors: 20, ..none }),
+        (counts(20, 0, 3_000), Excused { slow: 20, ..none }),
+        (
+            ReleaseCounts { aborted: 20, unanswered: 20, ..ReleaseCounts::default() },
+            Excused { unanswered: 20, ..none },
+        ),
+    ] {
+        let mut sim = Scenario::with_baseline(counts(1_000, 0, 5));
+        let mut second = ReleaseCounts { excused, ..failing.clone() };
+        second.add(&counts(2, 0, 5));
+        assert_eq!(sim.run_for(60, &second, &ReleaseCounts::default()), None, "{excused:?}");
+        second.add(&failing);
+        assert!(sim.run_for(15, &second, &ReleaseCounts::default()).is_some(), "{excused:?}");
     }
 }

@@ -1,0 +1,113 @@
+//! Notices when one client causes nearly all the failures of a release that serves others.
+//!
+//! A proxy also sends many requests from one address, but it gets most of the successes as well.
+
+use std::net::IpAddr;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Mutex, PoisonError};
+use std::time::{Duration, Instant};
+
+use temps_core::routing::clients::client_key;
+
+/// Up to this lead, a client's failures count like any others.
+const TOLERATED_LEAD: u8 = 5;
+/// From this lead on, successes are looked at.
+const WATCHED_LEAD: u8 = 3;
+/// Limits how long the past outweighs the present, in requests.
+const MAX_WEIGHT: u8 = 20;
+/// A client is forgotten this long after its last failure.
+const RETENTION: Duration = Duration::from_secs(30);
+
+/// The client with the most recent failures of one kind, at one release.
+#[derive(Debug, Default)]
+pub(crate) struct Suspect {
+    is_watched: AtomicBool,
+    record: Mutex<Option<Record>>,
+}
+
+#[derive(Debug)]
+struct Record {
+    client: Option<IpAddr>,
+    /// The client's failures, less two for each failure of another client.
+    lead: u8,
+    /// The successes of other clients, less their failures and less this client's successes.
+    others_served: i16,
+    failed_at: Instant,
+}
+
+impl Record {
+    fn weigh(&mut self, change: i16) {
+        self.others_served = (self.others_served + change).clamp(-i16::from(MAX_WEIGHT), MAX_WEIGHT.into());
+    }
+}
+
+impl Suspect {
+    /// Records a failure. Returns true if it should not be held against the release.
+    #[cold]
+    pub(crate) fn record_failure(&self, client: Option<IpAddr>) -> bool {
+        let (client, now) = (client.map(client_key), Instant::now());
+        let mut slot = self.record.lock().unwrap_or_else(PoisonError::into_inner);
+        slot.take_if(|record| record.lead == 0 || now.duration_since(record.failed_at) >= RETENTION);
+        let record = slot.get_or_insert(Record { client, lead: 0, others_served: 0, failed_at: now });
+        if record.client == client {
+            (record.lead, record.failed_at) = ((record.lead + 1).min(MAX_WEIGHT), now);
+        } else {
+            record.lead = record.lead.saturating_sub(2);
+            record.weigh(-1);
+        }
+        self.is_watched.store(record.lead >= WATCHED_LEAD, Ordering::Relaxed);
+        record.client == client && record.lead > TOLERATED_LEAD && record.others_served > 0
+    }
+
+    /// Records a success. This costs one load unless a client keeps failing.
+    pub(crate) fn record_success(&self, client: impl FnOnce() -> Option<IpAddr>) {
+        if self.is_watched.load(Ordering::Relaxed) {
+            self.weigh_success(client());
+        }
+    }
+
+    #[cold]
+    fn weigh_success(&self, client: Option<IpAddr>) {
+        // A sample is enough, so no worker waits for another.
+        let Ok(mut slot) = self.record.try_lock() else { return };
+        match slot.as_mut().filter(|record| record.failed_at.elapsed() < RETENTION) {
+            Some(record) => record.weigh(if record.client == client.map(client_key) { -1 } else { 1 }),
+            None => self.is_watched.store(false, Ordering::Relaxed),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Repeats a pattern 100 times, and returns how many failures count. A letter is a client, and a capital one fails.
+    fn counted(pattern: &str) -> usize {
+        let suspect = Suspect::default();
+        let counts = |letter: &u8| {
+            let client = Some(IpAddr::from([192, 0, 2, letter.to_ascii_lowercase()]));
+            if letter.is_ascii_uppercase() {
+                return !suspect.record_failure(client);
+            }
+            suspect.record_success(|| client);
+            false
+        };
+        pattern.repeat(100).bytes().filter(counts).count()
+    }
+
+    #[test]
+    fn one_client_counts_a_few_times_while_others_are_served() {
+        assert_eq!(counted("AAAAAb"), 5);
+        assert_eq!(counted("Aabc"), 5);
+        assert_eq!(counted("AAAAAAAAAAbcbcB"), 10 + 100);
+    }
+
+    #[test]
+    fn failures_behind_proxies_and_of_several_clients_all_count() {
+        for (pattern, failures) in
+            [("A", 100), ("Aaab", 100), ("AaBbCc", 300), ("ABccc", 200), ("AAAAAB", 600)]
+        {
+            assert_eq!(counted(pattern), failures, "{pattern}");
+        }
+    }
+}
