@@ -10,12 +10,12 @@ use std::time::{Duration, Instant};
 use temps_core::routing::clients::client_key;
 
 /// Up to this lead, a client's failures count like any others.
-const TOLERATED_LEAD: u8 = 5;
-/// From this lead on, successes are looked at.
-const WATCHED_LEAD: u8 = 3;
+const TOLERATED_LEAD: u8 = 2;
+/// How many other clients must be served. One or two may be monitors that bypass a proxy.
+const MIN_WITNESSES: usize = 3;
 /// Limits how long the past outweighs the present, in requests.
 const MAX_WEIGHT: u8 = 20;
-/// A client is forgotten this long after its last failure.
+/// A client is forgotten this long after its last failure or success.
 const RETENTION: Duration = Duration::from_secs(30);
 
 /// The client with the most recent failures of one kind, at one release.
@@ -33,9 +33,28 @@ struct Record {
     /// The successes of other clients, less their failures and less this client's successes.
     others_served: i16,
     failed_at: Instant,
+    /// The other clients that were served last, and when; the oldest first.
+    witnesses: Vec<(Option<IpAddr>, Instant)>,
 }
 
 impl Record {
+    fn is_excused(&self) -> bool {
+        let recent_witnesses = self.witnesses.iter().filter(|(_, at)| at.elapsed() < RETENTION);
+        self.lead > TOLERATED_LEAD && self.others_served > 0 && recent_witnesses.count() >= MIN_WITNESSES
+    }
+
+    fn add_success(&mut self, client: Option<IpAddr>) {
+        if client == self.client {
+            return self.weigh(-1);
+        }
+        self.weigh(1);
+        self.witnesses.retain(|(witness, _)| *witness != client);
+        self.witnesses.push((client, Instant::now()));
+        if self.witnesses.len() > MIN_WITNESSES {
+            self.witnesses.remove(0);
+        }
+    }
+
     fn weigh(&mut self, change: i16) {
         self.others_served = (self.others_served + change).clamp(-i16::from(MAX_WEIGHT), MAX_WEIGHT.into());
     }
@@ -48,15 +67,21 @@ impl Suspect {
         let (client, now) = (client.map(client_key), Instant::now());
         let mut slot = self.record.lock().unwrap_or_else(PoisonError::into_inner);
         slot.take_if(|record| record.lead == 0 || now.duration_since(record.failed_at) >= RETENTION);
-        let record = slot.get_or_insert(Record { client, lead: 0, others_served: 0, failed_at: now });
+        let record = slot.get_or_insert(Record {
+            client,
+            lead: 0,
+            others_served: 0,
+            failed_at: now,
+            witnesses: Vec::new(),
+        });
         if record.client == client {
             (record.lead, record.failed_at) = ((record.lead + 1).min(MAX_WEIGHT), now);
         } else {
             record.lead = record.lead.saturating_sub(2);
             record.weigh(-1);
         }
-        self.is_watched.store(record.lead >= WATCHED_LEAD, Ordering::Relaxed);
-        record.client == client && record.lead > TOLERATED_LEAD && record.others_served > 0
+        self.is_watched.store(record.lead >= TOLERATED_LEAD, Ordering::Relaxed);
+        record.client == client && record.is_excused()
     }
 
     /// Records a success. This costs one load unless a client keeps failing.
@@ -71,7 +96,7 @@ impl Suspect {
         // A sample is enough, so no worker waits for another.
         let Ok(mut slot) = self.record.try_lock() else { return };
         match slot.as_mut().filter(|record| record.failed_at.elapsed() < RETENTION) {
-            Some(record) => record.weigh(if record.client == client.map(client_key) { -1 } else { 1 }),
+            Some(record) => record.add_success(client.map(client_key)),
             None => self.is_watched.store(false, Ordering::Relaxed),
         }
     }
@@ -97,15 +122,15 @@ mod tests {
 
     #[test]
     fn one_client_counts_a_few_times_while_others_are_served() {
-        assert_eq!(counted("AAAAAb"), 5);
-        assert_eq!(counted("Aabc"), 5);
-        assert_eq!(counted("AAAAAAAAAAbcbcB"), 10 + 100);
+        assert_eq!(counted("AAAAAbcd"), 5);
+        assert_eq!(counted("Aabcd"), 2);
+        assert_eq!(counted("AAAAAAAAAAbcdB"), 10 + 100);
     }
 
     #[test]
     fn failures_behind_proxies_and_of_several_clients_all_count() {
         for (pattern, failures) in
-            [("A", 100), ("Aaab", 100), ("AaBbCc", 300), ("ABccc", 200), ("AAAAAB", 600)]
+            [("A", 100), ("Aaaaabcd", 100), ("AAAbc", 300), ("AaBbCc", 300), ("ABcde", 200), ("AAAAAB", 600)]
         {
             assert_eq!(counted(pattern), failures, "{pattern}");
         }

@@ -8,7 +8,7 @@ use crate::command::Action;
 use crate::databases::failover;
 use crate::model::{
     Cause, ClusterState, Environment, Instance, MILLION, Millis, ObservedState, Phase, Probation,
-    ProcessFailures, Release, ReleaseId, ReleaseVerdict, TargetChange,
+    ProcessFailures, Release, ReleaseId, ReleaseVerdict, TargetChange, WaitSubject,
 };
 use crate::rollout::analysis::Analysis;
 use crate::rollout::strategy::limits;
@@ -21,6 +21,8 @@ const MAX_DOUBT_TIME: Millis = 60_000;
 const CRASH_FREE_TIME: Millis = 60_000;
 /// The pause before a further attempt with a release that has failed.
 const RETRY_PAUSE: Millis = 5 * 60_000;
+/// With their backoff, this many crashes take minutes.
+const LASTING_CRASHES: u32 = 15;
 /// How many attempts follow once each alternative has had one. The pause doubles before each.
 const MAX_REPEATS: u32 = 3;
 /// The interval of checks that depend on time alone, such as the end of a failover.
@@ -55,7 +57,7 @@ pub(super) fn plan_probation(
         let next = match release.verdict {
             _ if !is_complete(state, environment, release) => None,
             ReleaseVerdict::Good | ReleaseVerdict::Unproven
-                if is_restore_failing(state, environment, release) =>
+                if is_being_restored(state, environment, release) =>
             {
                 None
             }
@@ -123,10 +125,10 @@ pub(super) fn next_retry(
     }
     // A rejected release that had to stop for the attempt could not come back. That matters while it serves visitors.
     let is_worth_keeping = release.verdict == ReleaseVerdict::Rejected
-        && target::routed_instances(state, release).next().is_some()
-        && !failure(state, environment, (probation, release), now)
-            .and_then(|cause| target::verdict_for(state, release, &cause))
-            .is_some_and(is_useless);
+        && !failure(state, environment, (probation, release), now).is_some_and(|cause| {
+            target::verdict_for(state, release, &cause).is_some_and(is_useless)
+                && has_lasted(state, release, &cause, now)
+        });
     let stops_first = |r: &Release| r.spec.processes.keys().any(|p| limits(&r.spec, p).allow_zero);
     let is_safe = |r: &Release| !is_worth_keeping || !stops_first(r) && !stops_first(release);
     let mut alternatives = target::alternatives(state, environment, release);
@@ -134,6 +136,19 @@ pub(super) fn next_retry(
     let next = alternatives.first()?;
     let repeats = probation.retries.saturating_add(1).saturating_sub(u32::try_from(alternatives.len()).ok()?);
     (repeats <= MAX_REPEATS).then(|| (next.id, probation.since.saturating_add(RETRY_PAUSE << repeats)))
+}
+
+/// Whether a failure has outlasted a reboot, a repair or a short outage of a dependency.
+fn has_lasted(state: &ClusterState, release: &Release, cause: &Cause, now: Millis) -> bool {
+    if let Cause::Traffic { finding } = cause {
+        return finding.window >= Some(RETRY_PAUSE);
+    }
+    let has_waited = |process: &String| {
+        let record = state.waits.get(&WaitSubject::Process(release.environment, process.clone()));
+        record.is_some_and(|record| now >= record.since.saturating_add(RETRY_PAUSE))
+    };
+    matches!(cause, Cause::CrashLoop { crashes, .. } if *crashes >= LASTING_CRASHES)
+        || release.spec.processes.keys().filter(|name| target::is_essential(release, name)).any(has_waited)
 }
 
 /// Returns how the release fails now. Single instances that fail are left to the repair.
@@ -197,8 +212,13 @@ fn is_complete(state: &ClusterState, environment: &Environment, release: &Releas
         && (is_rolling_out || !others.any(Instance::is_serving))
 }
 
-/// Whether a rollback to the release fails to start the missing instances. Its alternatives may still be needed then.
-fn is_restore_failing(state: &ClusterState, environment: &Environment, release: &Release) -> bool {
+/// Whether a rollback to the release still lacks instances. If they cannot start, its alternatives are needed.
+fn is_being_restored(state: &ClusterState, environment: &Environment, release: &Release) -> bool {
+    let lacks_instances = |process: &str| {
+        let instances = state.instances_of(environment.id, process);
+        instances.filter(|i| i.release == release.id && i.is_serving()).count()
+            < environment.instance_count(&release.spec, process) as usize
+    };
     state.active_deployment(environment.id).is_some_and(|d| d.phase == Phase::Reverting)
-        && environment.failures.iter().any(|f| f.release == release.id && !f.failed_starts.is_empty())
+        && wanted_processes(environment, release).any(lacks_instances)
 }

@@ -14,9 +14,9 @@
 //! floor.
 
 use crate::model::{
-    AllowedRates, Cause, ClusterState, Deployment, DeploymentTraffic, Evidence, Finding, LATENCY_BUCKETS,
-    MILLION, Millis, Phase, Probation, Ratio, RatioPair, Release, ReleaseCounts, ReleaseId, RollbackRules,
-    Score, TrafficStats, Verdict, latency_bucket,
+    AllowedRates, Cause, ClusterState, Deployment, DeploymentTraffic, Evidence, Excused, Finding,
+    LATENCY_BUCKETS, MILLION, Millis, Phase, Probation, Ratio, RatioPair, Release, ReleaseCounts, ReleaseId,
+    RollbackRules, Score, TrafficStats, Verdict, latency_bucket,
 };
 
 /// Pseudo-counts (a statistical prior) that are added to the previous release's counts.
@@ -68,6 +68,8 @@ impl Baseline {
                 counts.add(&traffic.release_counts(previous));
             }
         }
+        // What the previous release has suffered from one client, the new one may suffer too.
+        counts.excused = Excused::default();
         let median = counts.latency.quantile(500).filter(|_| counts.latency.count() >= rules.min_requests);
         let threshold = median
             .map(|median| median.saturating_mul(rules.error_rate_factor.into()).max(rules.latency_floor));
@@ -200,13 +202,14 @@ impl<'a> Analysis<'a> {
         let baseline = Baseline::new(self);
         let (mut failures, mut slow_responses) = (RatioPair::default(), RatioPair::default());
         for (id, counts) in &delta.releases {
-            let (failures, slow_responses) = if *id == self.release {
-                (&mut failures.new, &mut slow_responses.new)
+            let (failures, slow_responses, excused) = if *id == self.release {
+                (&mut failures.new, &mut slow_responses.new, counts.excused)
             } else if Some(*id) == self.previous && !self.is_probation {
-                (&mut failures.old, &mut slow_responses.old)
+                (&mut failures.old, &mut slow_responses.old, Excused::default())
             } else {
                 continue;
             };
+            let counts = &ReleaseCounts { excused, ..counts.clone() };
             failures.add(baseline.failures(counts));
             if let Some(bucket) = baseline.slow_bucket {
                 slow_responses.add(counts.ratio_slower_than(bucket));

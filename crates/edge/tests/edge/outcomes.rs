@@ -108,7 +108,7 @@ async fn event_stream_without_a_first_event_is_harmless() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn errors_and_delays_of_one_client_are_excused_once_another_is_served() {
+async fn errors_and_delays_of_one_client_are_excused_once_others_are_served() {
     let app = App::start("app").await;
     let [app_edge, ingress] = Edge::start_pair(target(1, 1, &app)).await;
     let visit = async |address, path, count| {
@@ -119,10 +119,12 @@ async fn errors_and_delays_of_one_client_are_excused_once_another_is_served() {
     for _ in 0..2 {
         visit("127.0.0.2", "/fail", 10).await;
         visit("127.0.0.4", "/slow?1500", 10).await;
-        visit("127.0.0.3", "/", 5).await;
+        for visitor in ["127.0.0.3", "127.0.0.5", "127.0.0.6"] {
+            visit(visitor, "/", 1).await;
+        }
     }
     visit("127.0.0.3", "/fail", 1).await;
-    wait_until("all are counted", || app_edge.release_counts(1).requests == 51).await;
+    wait_until("all are counted", || app_edge.release_counts(1).requests == 47).await;
     let counts = app_edge.release_counts(1);
     assert_eq!((counts.errors, counts.excused.errors), (21, 10));
     assert!(counts.excused.slow >= 10, "{counts:?}");

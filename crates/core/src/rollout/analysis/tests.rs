@@ -325,3 +325,10 @@ fn excused_requests_cause_no_rollback_and_hide_no_others() {
         assert!(sim.run_for(15, &second, &ReleaseCounts::default()).is_some(), "{excused:?}");
     }
 }
+
+#[test]
+fn errors_that_were_excused_for_the_previous_release_raise_the_limit() {
+    let excused = Excused { errors: 400, ..Excused::default() };
+    let mut sim = Scenario::with_baseline(ReleaseCounts { excused, ..counts(1_000, 400, 5) });
+    assert_eq!(sim.run_for(60, &counts(10, 4, 5), &ReleaseCounts::default()), None);
+}

@@ -322,6 +322,19 @@ fn rejected_release_that_stops_first_is_given_up_only_if_it_fails() {
 }
 
 #[test]
+fn rejected_release_that_stops_first_outlasts_a_short_outage() {
+    let mut day = Day::with(application(1));
+    day.spec.deploy.strategy = Strategy::Recreate;
+    day.deploy_until(Behaviour::ConnectsAtStart, Phase::Watching);
+    day.change_behaviour(ReleaseId(1), Behaviour::NeverHealthy);
+    day.roll_back().unwrap();
+    day.run_for(600_000);
+    day.begin_outage(30_000);
+    day.run_for(200_000);
+    assert!(day.instances().any(|i| i.release == ReleaseId(2) && i.is_serving()), "{}", day.timeline());
+}
+
+#[test]
 fn release_that_serves_but_cannot_start_keeps_its_alternatives_during_a_rollback() {
     let mut spec = application(3);
     (spec.deploy.max_surge, spec.deploy.max_unavailable) = (0, 1);
