@@ -16,7 +16,7 @@ OLD_TABS = 20
 VISITORS = 3
 STEADY_VISITS = 10
 # Rounds of a deployment and a rollback that a slow machine may add to reach MIN_VISITS.
-MAX_EXTRA_ROUNDS = 10
+MAX_EXTRA_ROUNDS = 20
 # What is clicked, and the element that must appear.
 EFFECTS = {"#lazy": "#loaded", "#order": "#ordered", "#go": "#about"}
 
