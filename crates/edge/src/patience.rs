@@ -23,8 +23,10 @@ const MIN_SILENCE: Duration = Duration::from_secs(15);
 const MAX_SILENCE: Duration = Duration::from_secs(65);
 /// A release counts as serving others for this long after a prompt response.
 const SERVING_PERIOD: Duration = Duration::from_secs(30);
-/// How often one client address counts against a release that serves others.
-const MAX_COUNTS_PER_CLIENT: u32 = 5;
+/// How much more often than all others together one client address counts against a release that serves.
+const MAX_LEAD: u64 = 5;
+/// One visitor may have an IPv4 and an IPv6 address.
+const MAX_ADDRESSES_OF_CLIENT: usize = 2;
 /// How long, and how many, paths and clients are remembered.
 const RETENTION: Duration = Duration::from_secs(15 * 60);
 const MAX_ENTRIES: usize = 256;
@@ -39,7 +41,7 @@ pub(crate) struct Patience {
     false_successes: AtomicU64,
     /// The number of prompt successes, and when it last rose.
     prompt_successes: Mutex<(u64, Option<Instant>)>,
-    counts_by_client: RecentValues<u32>,
+    counts_by_client: RecentValues<u64>,
 }
 
 impl Patience {
@@ -87,11 +89,15 @@ impl Patience {
 
     /// Whether to count a failure that a client can cause at will, so that one visitor cannot force a rollback.
     pub(crate) fn may_count(&self, client: Option<IpAddr>) -> bool {
-        let count = || {
-            self.counts_by_client
-                .update(FixedState::default().hash_one(client.map(client_key)), |n| n.saturating_add(1))
-        };
-        !self.has_served_within(SERVING_PERIOD) || count().is_some_and(|n| n <= MAX_COUNTS_PER_CLIENT)
+        if !self.has_served_within(SERVING_PERIOD) {
+            return true;
+        }
+        let key = FixedState::default().hash_one(client.map(client_key));
+        let Some(own) = self.counts_by_client.update(key, |n| n.saturating_add(1)) else { return true };
+        let counts = lock(&self.counts_by_client.0);
+        let total: u64 = counts.values().map(|(count, _)| count).sum();
+        let of_others = if counts.len() > MAX_ADDRESSES_OF_CLIENT { total.saturating_sub(own) } else { 0 };
+        own <= MAX_LEAD + of_others
     }
 
     /// Whether an instance has responded to nothing for longer than any slow path explains.
@@ -171,6 +177,16 @@ mod tests {
         assert_eq!(count("192.0.2.1"), 20);
         patience.observe_successes(1);
         assert_eq!((count("192.0.2.1"), count("192.0.2.2")), (5, 5));
+    }
+
+    #[test]
+    fn failures_that_clients_share_all_count() {
+        for client_count in [3, 4, 1_000] {
+            let patience = Patience::default();
+            patience.observe_successes(1);
+            let client = |n: u32| Some((n % client_count).to_be_bytes().into());
+            assert!((0..2_000).all(|n| patience.may_count(client(n))), "{client_count} clients");
+        }
     }
 
     #[test]

@@ -58,7 +58,7 @@ fn excused_requests(deployment: &Deployment) -> Option<String> {
         kinds.iter().filter(|(count, _)| *count > 0).map(|(count, kind)| format!("{count} {kind}")).collect();
     (!counts.is_empty()).then(|| {
         format!(
-            "Not held against the release, because one client address caused them while others were served: {} requests",
+            "Not held against the release, because one client address caused them while other requests succeeded: {} requests",
             counts.join(" and ")
         )
     })
