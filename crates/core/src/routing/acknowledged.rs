@@ -37,10 +37,13 @@ pub(crate) fn awaited_index(state: &ClusterState) -> Option<Index> {
         Some(InstanceGroup::AwaitingTable(index)) => Some(index),
         Some(_) | None => None,
     };
-    let receipts = state.active_deployments().filter_map(|d| Some(d.final_reports?.index));
     newest_index
         .into_iter()
-        .chain(receipts)
+        .chain(newest_report_request(state))
         .chain(state.tls.challenges().map(|(_, challenge)| challenge.index))
         .max()
+}
+
+pub(super) fn newest_report_request(state: &ClusterState) -> Option<Index> {
+    state.active_deployments().filter_map(|d| Some(d.final_reports?.index)).max()
 }

@@ -43,10 +43,14 @@ pub struct Table {
     /// nodes.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub out_of_service: bool,
+    /// The index of the newest request for a deployment's last counts. A change makes the edge itself acknowledge the
+    /// table, which it does with its current counts.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub report_request: Option<Index>,
 }
 
 impl Table {
-    /// Whether two tables route identically, ignoring `index` and `version`.
+    /// Whether two tables are the same to an edge, ignoring `index` and `version`.
     #[must_use]
     pub fn is_equivalent(&self, other: &Self) -> bool {
         let Self {
@@ -60,10 +64,11 @@ impl Table {
             names,
             services,
             out_of_service,
+            report_request,
         } = self;
         (node, peers_complete, routes, peers)
             == (&other.node, &other.peers_complete, &other.routes, &other.peers)
-            && *out_of_service == other.out_of_service
+            && (*out_of_service, *report_request) == (other.out_of_service, other.report_request)
             && (challenges, names, services) == (&other.challenges, &other.names, &other.services)
     }
 }

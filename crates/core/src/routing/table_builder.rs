@@ -5,6 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::acknowledged::newest_report_request;
 use super::links;
 use super::routes::{HostContext, environment_routes};
 use super::table::{ByEnvironment, Challenge, InternalHostname, Peer, Route, Service, Table};
@@ -148,6 +149,7 @@ impl TableBuilder {
                 .nodes
                 .get(&self.node)
                 .is_some_and(|node| reach::is_out_of_service(state, node)),
+            report_request: newest_report_request(state),
         }
     }
 }

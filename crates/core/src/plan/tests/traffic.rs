@@ -7,6 +7,7 @@ use crate::model::{
     REPORT_TIMEOUT, ReleaseCounts, ReleaseId, Spec, Traffic, TrafficStats,
 };
 use crate::rollout::caveats::caveats;
+use crate::routing::table_builder::routes;
 
 const SECOND_DEPLOY: DeploymentId = DeploymentId(2);
 const OLD_RELEASE: ReleaseId = ReleaseId(1);
@@ -152,7 +153,9 @@ fn receipt_has_the_last_failures_and_names_a_silent_node() {
     cluster.deploy_with_baseline(web_spec(3), 1_000);
     cluster.replace_all_instances();
     cluster.now += 120_000;
+    let table = routes(&cluster.state, NodeId(1));
     assert_eq!(cluster.plan(), [""; 0]);
+    assert!(!table.is_equivalent(&routes(&cluster.state, NodeId(1))), "the edge itself must answer");
     let stats = TrafficStats {
         traffic: Traffic { requests: 90, cut: 2, ..Traffic::default() },
         releases: [(NEW_RELEASE, counts(88, 0))].into(),
@@ -198,5 +201,8 @@ fn summary_names_the_failures_that_were_excused() {
     cluster.ack_routing_tables();
     assert_eq!(cluster.plan(), ["succeeded"]);
     let caveats = caveats(&cluster.state, &cluster.state.deployments[&SECOND_DEPLOY]);
-    assert!(caveats[0].ends_with("while others were served: 400 failed and 7 slow requests"), "{caveats:?}");
+    assert!(
+        caveats[0].ends_with("while other requests succeeded: 400 failed and 7 slow requests"),
+        "{caveats:?}"
+    );
 }
