@@ -126,6 +126,7 @@ impl DockerBuilder {
                 let _build_guard = self.images.protect_untagged_images().await;
                 let image_id =
                     self.build_with_timeout(task, context, (dockerfile, options), *timeout, log).await?;
+                self.images.sync_engine_disks().await;
                 log.write_status(&format!("built {image_id}"));
                 self.export_image(&image_id, task, on_built, log).await
             }

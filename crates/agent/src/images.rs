@@ -24,6 +24,7 @@ mod registry;
 mod reuse;
 mod save;
 mod tags;
+mod unsynced;
 mod watchdog;
 
 use std::io;
@@ -45,6 +46,7 @@ pub(crate) use watchdog::{classify_error, is_unavailable, long_timeout_client, w
 use self::logins::RegistryLogins;
 use self::method::LargeChanges;
 use self::pulled::PulledImages;
+use self::unsynced::UnsyncedImports;
 use crate::runtime::StartError;
 use crate::runtime::docker::{Engine, ImageSource};
 use crate::store::{InsufficientSpace, Store, check_space};
@@ -66,6 +68,7 @@ pub struct ImageManager {
     /// removed, and no layer is patched.
     ledger: Option<Arc<dyn Ledger>>,
     pulled_images: PulledImages,
+    unsynced_imports: UnsyncedImports,
     large_changes: LargeChanges,
     /// Held while an image is pushed in the background.
     warm_up_lock: Arc<tokio::sync::Mutex<()>>,
@@ -108,6 +111,7 @@ impl ImageManager {
             key: NodeKey::open(&data_dir.join("engine-key.json"))?,
             ledger: None,
             pulled_images: PulledImages::open(data_dir.join("pulled-images.json"))?,
+            unsynced_imports: UnsyncedImports::open(data_dir.join("unsynced-imports.json"))?,
             large_changes: LargeChanges::default(),
             warm_up_lock: Arc::default(),
             import_lock: tokio::sync::Mutex::default(),

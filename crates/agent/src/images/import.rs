@@ -1,5 +1,6 @@
 //! Imports images from the store into the engine.
 
+use std::collections::BTreeSet;
 use std::io::{self, BufWriter};
 use std::sync::Arc;
 
@@ -42,13 +43,15 @@ impl ImageManager {
             let missing_error = || StartError::Unavailable("the image is not stored yet".to_owned());
             return image.map(|_| id.clone()).ok_or_else(missing_error);
         }
-        if let Some(engine_image_id) = self.find_and_tag(artifact, id).await? {
+        let digest = &artifact.digest;
+        if let Some(engine_image_id) = self.find_synced(artifact, id).await? {
             return Ok(engine_image_id);
         }
         let _import_guard = self.import_lock.lock().await;
-        if let Some(engine_image_id) = self.find_and_tag(artifact, id).await? {
+        if let Some(engine_image_id) = self.find_synced(artifact, id).await? {
             return Ok(engine_image_id);
         }
+        let was_interrupted = !self.remove_interrupted_imports().await?.is_empty();
         // Free up space by removing unused images first.
         if let Err(error) = self.prune_images(&self.store.list_with_partial()).await {
             tracing::warn!(%error, "failed to remove old images");
@@ -64,8 +67,39 @@ impl ImageManager {
                 "the artifact contains the image {actual_id} instead of {id}"
             )));
         }
-        let mut reuse = self.plan_reuse(&image, &patch_bases()).await.map_err(start_error)?;
-        for _ in 0..MAX_ATTEMPTS {
+        let reuse = self.plan_reuse(&image, &patch_bases()).await.map_err(start_error)?;
+        self.unsynced_imports.begin(digest)?;
+        let result = self.load_and_tag(&image, (artifact, id), reuse, was_interrupted).await;
+        if result.is_ok() || !was_interrupted {
+            self.sync_engine_disks().await;
+            self.unsynced_imports.end(digest)?;
+        }
+        result
+    }
+
+    /// Removes the images that a power loss may have damaged, so that no import reuses their layers. Returns their
+    /// digests.
+    async fn remove_interrupted_imports(&self) -> Result<BTreeSet<String>, StartError> {
+        let digests = self.unsynced_imports.interrupted();
+        for digest in &digests {
+            self.untag(&self.tag_for(digest)).await.map_err(start_error)?;
+            if !self.store.list_with_partial().contains(digest) {
+                self.unsynced_imports.end(digest)?;
+            }
+        }
+        Ok(digests)
+    }
+
+    async fn load_and_tag(
+        &self,
+        image: &Arc<PinnedImage>,
+        (artifact, id): (&Artifact, &str),
+        mut reuse: Reuse,
+        was_interrupted: bool,
+    ) -> Result<String, StartError> {
+        // An engine keeps the layers of an unfinished import, and reuses them. It deletes them only with an image.
+        let discarded_attempts = u32::from(was_interrupted);
+        for attempt in 0..MAX_ATTEMPTS + discarded_attempts {
             tracing::info!(
                 image = id,
                 digest = artifact.digest,
@@ -74,7 +108,7 @@ impl ImageManager {
                 "importing image into the engine"
             );
             let is_partial = reuse.count > 0;
-            match self.load(Arc::clone(&image), &artifact.digest, std::mem::take(&mut reuse)).await {
+            match self.load(Arc::clone(image), &artifact.digest, std::mem::take(&mut reuse)).await {
                 Err(reason @ (StartError::Failed(_) | StartError::Io(_))) if is_partial => {
                     tracing::warn!(image = id, %reason, "failed to import only the new layers");
                     self.untag(&self.tag_for(&artifact.digest)).await.map_err(start_error)?;
@@ -82,7 +116,9 @@ impl ImageManager {
                 }
                 result => result?,
             }
-            if let Some(engine_image_id) = self.find_and_tag(artifact, id).await? {
+            if attempt < discarded_attempts {
+                self.untag(&self.tag_for(&artifact.digest)).await.map_err(start_error)?;
+            } else if let Some(engine_image_id) = self.find_and_tag(artifact, id).await? {
                 return Ok(engine_image_id);
             }
         }
@@ -109,13 +145,25 @@ impl ImageManager {
         })
     }
 
+    async fn find_synced(&self, artifact: &Artifact, id: &str) -> Result<Option<String>, StartError> {
+        let is_unsynced = || self.unsynced_imports.contains(&artifact.digest);
+        if is_unsynced() {
+            return Ok(None);
+        }
+        Ok(self.find_and_tag(artifact, id).await?.filter(|_| !is_unsynced()))
+    }
+
     /// Looks up the image in the engine and adds this node's tag to it. Returns the engine's image ID, or
     /// `None` if the image is absent.
     async fn find_and_tag(&self, artifact: &Artifact, id: &str) -> Result<Option<String>, StartError> {
         let tag = self.tag_for(&artifact.digest);
-        let Some(image) = self.inspect(id).await.map_err(start_error)? else {
+        let Some(image) = self.inspect_or_discard(id, &tag).await.map_err(start_error)? else {
             // A patched image has another ID, as has any image in containerd, so look for the tag that it was loaded with.
-            return Ok(self.inspect(&tag).await.map_err(start_error)?.and_then(|image| image.id));
+            return Ok(self
+                .inspect_or_discard(&tag, &tag)
+                .await
+                .map_err(start_error)?
+                .and_then(|image| image.id));
         };
         if !image.repo_tags.unwrap_or_default().contains(&tag) {
             match self.tag(id, &artifact.digest).await {

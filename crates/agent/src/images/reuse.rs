@@ -88,7 +88,8 @@ impl ImageManager {
     /// Returns the first of the stored images whose layers the engine can reuse.
     async fn first_loaded(&self, digests: &[String]) -> Result<Option<LoadedImage>, EngineError> {
         for digest in digests {
-            let Some(details) = self.inspect(&self.tag_for(digest)).await? else { continue };
+            let tag = self.tag_for(digest);
+            let Some(details) = self.inspect_or_discard(&tag, &tag).await? else { continue };
             let Ok(Some(stored)) = self.pin_image(digest).await else { continue };
             let Some(blobs) = &stored.blob_image else { continue };
             let engine_layers = if archive::inspected_layers(&details)

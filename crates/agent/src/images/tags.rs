@@ -46,6 +46,22 @@ impl ImageManager {
         }
     }
 
+    /// Inspects an image that has this node's `tag`. If the engine cannot read it, removes the tag and returns `None`, so
+    /// that the image is imported again.
+    pub(super) async fn inspect_or_discard(
+        &self,
+        name: &str,
+        tag: &str,
+    ) -> Result<Option<ImageInspect>, EngineError> {
+        match self.inspect(name).await {
+            Err(EngineError::Refused(reason)) => {
+                tracing::warn!(tag, reason, "removing an image that the engine cannot read");
+                self.untag(tag).await.map(|()| None)
+            }
+            result => result,
+        }
+    }
+
     /// Applies this node's tag for the artifact `digest` to the image `id`.
     pub(super) async fn tag(&self, id: &str, digest: &str) -> Result<(), EngineError> {
         self.add_name(id, &self.repository, &self.short_tag(digest)).await

@@ -6,5 +6,6 @@ mod context;
 mod find;
 mod nextjs;
 mod patch;
+mod power_loss;
 mod support;
 mod transfer;

@@ -141,6 +141,14 @@ impl Fixture {
         }
     }
 
+    /// Opens a new image manager, as a server would that had died while it imported `image`.
+    pub(crate) fn reopen_during_import(&self, image: &Artifact) -> ImageManager {
+        let (dir, engine) = (self.dir.path(), Arc::new(Engine::new(engine_socket())));
+        std::fs::write(dir.join("unsynced-imports.json"), format!("[\"{}\"]", image.digest))
+            .expect("written");
+        ImageManager::open(engine, self.store.clone(), dir, &self.cluster, NodeId(1)).expect("opened")
+    }
+
     /// Opens a new builder, as a restarted server would.
     pub(crate) fn reopen_builder(&self) -> DockerBuilder {
         let engine = Arc::new(Engine::new(engine_socket()));
