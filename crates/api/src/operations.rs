@@ -181,6 +181,7 @@ operations! {
     add_backup_place: AddBackupPlaceRequest => BackupPlaceChanged, Admin, |_| Cluster, "adding a backup destination", backup_destinations::add;
     remove_backup_place: RemoveBackupPlaceRequest => BackupPlaceChanged, Admin, |_| Cluster, "removing a backup destination", backup_destinations::remove;
     run_backup: RunBackupRequest => BackupPlaceChanged, Admin, |_| Cluster, "saving a backup", backup_destinations::run;
+    protect_data: ProtectDataRequest => BackupPlaceChanged, Admin, |_| Cluster, "choosing the default backup destination", backup_destinations::protect;
     list_backup_places: ListBackupPlacesRequest => ListBackupPlacesResponse, Viewer, |_| Cluster, "reading", backup_destinations::list;
     // CA certificates are public. The private keys are never returned.
     show_ca: ShowCaRequest => ShowCaResponse, Viewer, |_| Anywhere, "reading", cluster::show_ca;

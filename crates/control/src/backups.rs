@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use jiff::Timestamp;
+use temps_core::backups;
 use temps_core::command::{BackupCommand, Command};
 use temps_core::model::{BackupTarget, ClusterState, Millis, SavedBackup};
 use temps_ledger::{Ledger, Proposal, wall_clock};
@@ -42,8 +43,10 @@ impl BackupSaver {
 
     async fn save_due_backups(&self) {
         let (state, now) = (self.ledger.state(), self.ledger.now());
-        for (name, destination) in
-            state.backup_destinations.iter().filter(|(_, destination)| destination.due_at <= now)
+        for (name, destination) in state
+            .backup_destinations
+            .iter()
+            .filter(|(_, destination)| backups::is_due(&state, destination, now, wall_clock()))
         {
             let save_future = tokio::time::timeout(SAVE_TIMEOUT, self.save(&destination.target));
             let outcome = save_future.await.unwrap_or_else(|_| Err("the backup timed out".to_owned()));
@@ -67,7 +70,9 @@ impl BackupSaver {
         // Wait for a read barrier, so that the backup includes every write acknowledged so far.
         self.ledger.barrier().await.map_err(|error| error.to_string())?;
         let taken_at = wall_clock();
-        let content = encode_backup(&self.encoder, self.ledger.state()).await?;
+        let state = self.ledger.state();
+        let contents = backups::contents(&state).map(Box::new);
+        let content = encode_backup(&self.encoder, state).await?;
         let (file, bytes) = (file_name(taken_at), content.len() as u64);
         match target {
             BackupTarget::Directory { path } => {
@@ -75,7 +80,7 @@ impl BackupSaver {
             }
             BackupTarget::Bucket { .. } => bucket::save(target, &file, content).await?,
         }
-        Ok(SavedBackup { file, bytes, taken_at })
+        Ok(SavedBackup { file, bytes, taken_at, contents })
     }
 }
 

@@ -76,7 +76,11 @@ fn next_task(
         let source = volumes::schedule(state, set).filter(|_| set.current().next().is_some())?;
         let is_due = match &set.backup_failures {
             Some(series) if now >= series.retry_at => true,
-            None if volumes::is_backup_urgent(state, set) => true,
+            None if volumes::is_backup_urgent(state, set)
+                || volumes::is_first_backup_due(state, set, now) =>
+            {
+                true
+            }
             _ => {
                 set.handled_until > wall_now.saturating_add(MAX_CLOCK_SKEW)
                     || due_times.due_schedule(set.id, &source, set.handled_until, wall_now).is_some()

@@ -8,6 +8,7 @@ pub mod access;
 pub mod apply;
 pub mod assets;
 pub mod audit;
+pub mod backups;
 mod changes;
 pub mod command;
 pub mod containers;

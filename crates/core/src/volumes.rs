@@ -6,7 +6,7 @@ use crate::model::{
     BackupPlace, BackupRules, ClusterState, CronSchedule, Environment, EnvironmentId, Instance, Millis, Node,
     NodeId, NodeStatus, Phase, TaskFailure, TaskKind, TaskStage, Volume, VolumeBackup, VolumeSet, VolumeTask,
 };
-use crate::text;
+use crate::{backups, text};
 
 /// How long a request waits at the edge while its application's volumes have a task.
 pub const MAX_REQUEST_WAIT: Millis = 90_000;
@@ -14,6 +14,8 @@ pub const MAX_REQUEST_WAIT: Millis = 90_000;
 /// docs/volumes.md.
 const MIN_MOVE_PAUSE: Millis = 6_000;
 const MOVE_BYTES_PER_MS: u64 = 30_000;
+/// Leaves time to fill a new volume before its first backup.
+const FIRST_BACKUP_DELAY: Millis = 15 * 60_000;
 
 #[must_use]
 pub fn task(state: &ClusterState, environment: EnvironmentId) -> Option<&VolumeTask> {
@@ -77,6 +79,9 @@ pub fn rules(state: &ClusterState, set: &VolumeSet) -> BackupRules {
     let spec = state.environments.get(&set.id).and_then(|e| state.live_release(e)).map(|r| &r.spec);
     let default_rules = || BackupRules { enabled: !set.is_adopted, ..BackupRules::default() };
     let mut rules = spec.and_then(|spec| spec.backup.clone()).unwrap_or_else(default_rules);
+    if rules.to.is_none() && backups::is_application(state, set) {
+        rules.to = backups::default_destination(state).cloned();
+    }
     rules.enabled &= !set.preview && spec.is_some_and(|spec| !spec.volumes.is_empty());
     rules
 }
@@ -96,8 +101,7 @@ pub fn schedule(state: &ClusterState, set: &VolumeSet) -> Option<CronSchedule> {
 /// or is leaving. A user can decline it by cancelling.
 #[must_use]
 pub fn is_backup_urgent(state: &ClusterState, set: &VolumeSet) -> bool {
-    let was_cancelled = set.history.first().is_some_and(|task| task.failure == Some(TaskFailure::Cancelled));
-    let Some(node) = node_of(state, set).filter(|_| !was_cancelled) else { return false };
+    let Some(node) = node_of(state, set).filter(|_| !was_cancelled(set)) else { return false };
     let last_task = set.history.iter().find(|task| task.kind == TaskKind::Backup && task.failure.is_none());
     let newest = set.backups.first();
     if last_task.is_some_and(|task| task.snapshot.as_ref() != newest.map(|backup| &backup.snapshot)) {
@@ -106,6 +110,23 @@ pub fn is_backup_urgent(state: &ClusterState, set: &VolumeSet) -> bool {
     let Some(VolumeBackup { place: BackupPlace::Node(holder), .. }) = newest else { return false };
     let is_unsafe = *holder == node || state.nodes.get(holder).is_none_or(is_evacuated);
     is_unsafe && prepare::backup_node(state, set, node) != *holder
+}
+
+/// Whether the volumes should not wait for their schedule, because the place for their backups has none yet.
+#[must_use]
+pub fn is_first_backup_due(state: &ClusterState, set: &VolumeSet, now: Millis) -> bool {
+    let release = state.environments.get(&set.id).and_then(|e| state.live_release(e));
+    let has_backup = match rules(state, set).to {
+        Some(name) => set.backups.iter().any(|backup| backups::is_stored_in(state, backup, &name)),
+        None => !set.backups.is_empty(),
+    };
+    !has_backup
+        && !was_cancelled(set)
+        && release.is_some_and(|release| now >= release.created_at.saturating_add(FIRST_BACKUP_DELAY))
+}
+
+fn was_cancelled(set: &VolumeSet) -> bool {
+    set.history.first().is_some_and(|task| task.failure == Some(TaskFailure::Cancelled))
 }
 
 /// Whether a backup should not pause the application yet, because that would count against a new release.

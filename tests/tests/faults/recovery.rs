@@ -124,6 +124,9 @@ pub(crate) fn restores_from_backup(backend: Backend) -> Result {
     // The token and variables from before the backup are restored; later changes are not.
     let projects = cli.text(&["projects", "list"])?;
     check!(projects.contains("hello") && !projects.contains("later"), "{projects}");
+    let mut new_admin = cluster.cli_at(&[3]);
+    new_admin.token = std::fs::read_to_string(cluster.nodes[3].dir().join("admin-token"))?;
+    check!(new_admin.text(&["tokens", "list"])?.contains("recovery-"), "no new admin token");
     let variables = cli.text(&["env", "list", "-p", "hello", "--show"])?;
     check!(variables.contains(SECRET), "{variables}");
     let bundle = cluster.write_app(&App::quick("v2")?)?;

@@ -13,7 +13,7 @@ use temps_tests::error::Result;
 use temps_tests::services::webhook::WebhookReceiver;
 use temps_tests::{check, check_eq, faults, parallel, wait};
 
-use crate::volume_backups::{add_tls_bucket, create_recovery_key};
+use crate::volume_backups::{add_tls_bucket, create_recovery_key, download_cluster_backup};
 
 fn now() -> String {
     jiff::Timestamp::now().to_string()
@@ -46,7 +46,8 @@ pub(crate) fn survive_the_cluster(_: Backend) -> Result {
     let key = create_recovery_key(&cluster)?;
     let (garage, proxy) = add_tls_bucket(&mut cluster)?;
     let receiver = WebhookReceiver::subscribe(&cluster)?;
-    run(&cluster, &format!("create {DATABASE} --backups-to offsite"))?;
+    cluster.cli().text(&["backups", "protect", "offsite"])?;
+    run(&cluster, &format!("create {DATABASE}"))?;
     await_database(&cluster.cli(), "the first restore test", |database| {
         !database["backups"]["tested_at"].is_null()
     })?;
@@ -54,8 +55,7 @@ pub(crate) fn survive_the_cluster(_: Backend) -> Result {
         databases::cli(&cluster).text(&["backups", "rm", "offsite"]),
         "keeps its backups in offsite",
     )?;
-    let cluster_backup = cluster.root().join("cluster.age").to_string_lossy().into_owned();
-    cluster.cli().text(&["backups", "save", &cluster_backup])?;
+    let cluster_backup = download_cluster_backup(&cluster, &garage, "database")?;
 
     let primary = Member::with_role(&cluster, "primary")?;
     faults::freeze(garage.pid())?;

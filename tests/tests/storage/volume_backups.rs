@@ -6,6 +6,7 @@ use std::process::Command;
 
 use jiff::{SignedDuration, Timestamp};
 use nix::sys::signal::Signal;
+use serde_json::Value;
 use temps_tests::cluster::Cluster;
 use temps_tests::cluster::backend::Backend;
 use temps_tests::cluster::deployment::{json_list, json_str};
@@ -53,17 +54,30 @@ fn add_destination(cluster: &Cluster, endpoint: &str) -> Result {
     cluster.cli().text(&[&["backups", "add", "offsite"][..], &store, &key].concat()).map(drop)
 }
 
-/// The cluster's backup is older than any backup of the volumes.
+/// Waits until the data of one kind is shown as off-site, and downloads the cluster's backup that was newest then.
+pub(crate) fn download_cluster_backup(cluster: &Cluster, garage: &Garage, kind: &str) -> Result<String> {
+    let mut view = Value::Null;
+    wait::until("the data to be off-site", TIMEOUT, || {
+        view = cluster.cli().json(&["backups"]).unwrap_or_default();
+        json_list(&view, "exposures")
+            .iter()
+            .any(|e| e["kind"] == kind && e["all_machines"]["extent"] == "recent")
+    })?;
+    let file = cluster.root().join("cluster.age");
+    garage.download(&format!("temps/{}", json_str(&view["places"][0]["last"], "file")), &file)?;
+    Ok(file.to_string_lossy().into_owned())
+}
+
+/// The cluster's backup is older than the last backup of the volumes.
 pub(crate) fn survive_the_cluster(_: Backend) -> Result {
     let mut cluster = stateful::start_cluster("15s")?;
     let key = create_recovery_key(&cluster)?;
     let garage = add_bucket(&cluster)?;
-    stateful::deploy(&cluster, &[("to", "offsite"), ("schedule", "* * * * *")])?;
-    let cluster_backup = cluster.root().join("cluster.age").to_string_lossy().into_owned();
-    cluster.cli().text(&["backups", "save", &cluster_backup])?;
+    cluster.cli().text(&["backups", "protect", "offsite"])?;
+    stateful::deploy(&cluster, &[("schedule", "* * * * *")])?;
     let data = Data::current(&cluster)?;
     data.add_uploads("first", 20_000_000)?;
-    wait::until("a scheduled backup", TIMEOUT, || !json_list(&show(&cluster), "backups").is_empty())?;
+    let cluster_backup = download_cluster_backup(&cluster, &garage, "volumes")?;
     let (checksums, rows) = (data.checksums()?, data.row_count()?);
     run_task_ok(&cluster, &["backup"])?;
     let volume =
@@ -96,7 +110,8 @@ pub(crate) fn survive_the_cluster(_: Backend) -> Result {
         cluster.cli().json(&["nodes", "list"]).is_ok_and(|nodes| nodes.to_string().contains("docker"))
     })?;
     run_task_ok(&cluster, &["restore"])?;
-    stateful::deploy(&cluster, &[("to", "offsite")])?;
+    // Nothing has changed, but the image is gone.
+    stateful::deploy(&cluster, &[("schedule", "* * * * *")])?;
     let restored = Data::current(&cluster)?;
     restored.check_continues(&by_hand)?;
     check!(restored.checksums()? == checksums, "the restored uploads differ");

@@ -6,10 +6,11 @@ use axum::response::{IntoResponse, Redirect};
 use temps_core::model::RecoveryKey;
 use temps_core::text::parse::duration;
 use temps_wire::proto::{
-    AddBackupPlaceRequest, BackupPlace, ListBackupPlacesRequest, ListRegistriesRequest, Registry,
-    RemoveBackupPlaceRequest, RemoveRegistryRequest, RotateCaRequest, RunBackupRequest, SaveBackupRequest,
-    SetRegistryRequest,
+    AddBackupPlaceRequest, BackupPlace, Exposure, ListBackupPlacesRequest, ListBackupPlacesResponse,
+    ListRegistriesRequest, ProtectDataRequest, Registry, RemoveBackupPlaceRequest, RemoveRegistryRequest,
+    RotateCaRequest, RunBackupRequest, SaveBackupRequest, SetRegistryRequest,
 };
+use temps_wire::wording::backups::describe_loss;
 use tonic::Status;
 
 use super::layout::Layout;
@@ -28,20 +29,21 @@ struct ClusterPage {
     /// The public key that encrypts backups, or `None` if none has been created yet.
     recovery_key: Option<RecoveryKey>,
     destinations: Vec<BackupPlace>,
+    exposures: Vec<Exposure>,
     registries: Vec<Registry>,
     is_rotating_ca: bool,
 }
 
 pub(super) async fn cluster_page(session: Session) -> PageResult {
     let (context, caller) = (&session.context, || session.caller.clone());
-    let destinations =
-        Operations::list_backup_places(context, caller(), ListBackupPlacesRequest {}).await?.places;
+    let ListBackupPlacesResponse { places: destinations, exposures } =
+        Operations::list_backup_places(context, caller(), ListBackupPlacesRequest {}).await?;
     let registries =
         Operations::list_registries(context, caller(), ListRegistriesRequest {}).await?.registries;
     let state = context.ledger.state();
     let (recovery_key, is_rotating_ca) = (state.recovery_key.clone(), state.authorities.next.is_some());
     let layout = Layout::new(&session, CLUSTER_PATH).await;
-    render(&ClusterPage { layout, recovery_key, destinations, registries, is_rotating_ca })
+    render(&ClusterPage { layout, recovery_key, destinations, exposures, registries, is_rotating_ca })
 }
 
 /// Adds or removes a backup destination, or starts a backup.
@@ -51,6 +53,7 @@ pub(super) async fn update_backups(State(context): State<ApiContext>, form: Post
     let (caller, name) = (session.caller, field("name"));
     match fields.get("act") {
         "run" => Operations::run_backup(&context, caller, RunBackupRequest { name }).await?,
+        "protect" => Operations::protect_data(&context, caller, ProtectDataRequest { name }).await?,
         "remove" => {
             Operations::remove_backup_place(&context, caller, RemoveBackupPlaceRequest { name }).await?
         }

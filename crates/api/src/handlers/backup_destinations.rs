@@ -1,10 +1,13 @@
 //! Handlers that manage the destinations of scheduled backups and report their status.
 
+use temps_core::backups::exposure;
 use temps_core::command::{BackupCommand, Command};
 use temps_core::model::{BackupDestination as StoredDestination, BackupTarget, Redacted};
+use temps_ledger::wall_clock;
 use temps_wire::proto::{
-    AddBackupPlaceRequest, BackupPlace, BackupPlaceChanged, ListBackupPlacesRequest,
-    ListBackupPlacesResponse, RemoveBackupPlaceRequest, RunBackupRequest, SavedBackup,
+    AddBackupPlaceRequest, BackupPlace, BackupPlaceChanged, Exposure, ListBackupPlacesRequest,
+    ListBackupPlacesResponse, Loss, ProtectDataRequest, RemoveBackupPlaceRequest, RunBackupRequest,
+    SavedBackup,
 };
 use tonic::Status;
 use url::Url;
@@ -81,6 +84,15 @@ pub(crate) async fn run(
     propose_change(context, &caller, BackupCommand::SaveNow { name: request.name }).await
 }
 
+pub(crate) async fn protect(
+    context: &ApiContext,
+    caller: Caller,
+    request: ProtectDataRequest,
+) -> ApiResult<BackupPlaceChanged> {
+    limits::check_text_length("the name", &request.name)?;
+    propose_change(context, &caller, BackupCommand::Protect { name: request.name }).await
+}
+
 async fn propose_change(
     context: &ApiContext,
     caller: &Caller,
@@ -98,7 +110,23 @@ pub(crate) async fn list(
     let state = context.read_best_effort().await.state;
     let destinations =
         state.backup_destinations.iter().map(|(name, destination)| destination_view(name, destination));
-    Ok(ListBackupPlacesResponse { places: destinations.collect() })
+    let exposures = exposure::all(&state).into_iter().map(|exposure| Exposure {
+        kind: exposure.kind.as_str().to_owned(),
+        subject: exposure.subject,
+        one_machine: Some(loss_view(exposure.one_machine)),
+        all_machines: Some(loss_view(exposure.all_machines)),
+        advice: exposure.advice.unwrap_or_default(),
+    });
+    Ok(ListBackupPlacesResponse { places: destinations.collect(), exposures: exposures.collect() })
+}
+
+fn loss_view(loss: exposure::Loss) -> Loss {
+    let (extent, age_ms) = match loss {
+        exposure::Loss::Nothing => ("nothing", None),
+        exposure::Loss::Since(at) => ("recent", Some(wall_clock().saturating_sub(at))),
+        exposure::Loss::Everything => ("everything", None),
+    };
+    Loss { extent: extent.to_owned(), age_ms }
 }
 
 fn destination_view(name: &str, destination: &StoredDestination) -> BackupPlace {
@@ -122,6 +150,7 @@ fn destination_view(name: &str, destination: &StoredDestination) -> BackupPlace 
             taken_ms: backup.taken_at,
         }),
         failure: failure.map(|failure| failure.reason.clone()).unwrap_or_default(),
+        is_default: destination.is_default,
         failing_since_ms: failure.map(|failure| failure.since).unwrap_or_default(),
     }
 }

@@ -4,6 +4,8 @@
 mod machines;
 mod names;
 
+use temps_core::backups;
+use temps_core::backups::exposure::{self, DataKind};
 use temps_core::model::ClusterState;
 use temps_core::nodes::{capacity, outage};
 use temps_wire::proto::{DiagnoseRequest, DiagnoseResponse, Diagnosis};
@@ -69,6 +71,7 @@ pub(crate) async fn diagnose(
         names::check_certificates(state),
         check_applications(state),
         check_waits(state, context.ledger.now()),
+        check_backups(state, context.ledger.now()),
         check_repositories(state, &caller),
         check_notifications(state),
     ];
@@ -139,6 +142,23 @@ fn check_waits(state: &ClusterState, now: u64) -> Vec<Diagnosis> {
         check.add_problem(text, advice);
     }
     check.findings
+}
+
+fn check_backups(state: &ClusterState, now: u64) -> Vec<Diagnosis> {
+    let mut check = CheckFindings::new("backups");
+    let of_volumes = state.environments.values().filter_map(|e| backups::volume_problem(state, e));
+    for (text, advice) in backups::cluster_problems(state, now).chain(of_volumes) {
+        check.add_problem(text, advice);
+    }
+    // No command protects images.
+    for exposure in exposure::all(state).into_iter().filter(|exposure| exposure.kind != DataKind::Images) {
+        if let Some(advice) = exposure.advice {
+            check.add_warning(format!("{} would be lost with all machines", exposure.subject), advice);
+        }
+    }
+    check.findings_or_ok(
+        "settings, volumes and databases have backups outside the cluster; `temps backups` shows their ages",
+    )
 }
 
 fn check_repositories(state: &ClusterState, caller: &Caller) -> Vec<Diagnosis> {

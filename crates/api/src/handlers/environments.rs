@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use temps_core::backups;
 use temps_core::command::Command;
 use temps_core::databases::DatabaseView;
 use temps_core::databases::routing::linked;
@@ -81,6 +82,9 @@ pub(crate) async fn status(
         );
     }
     let sentence = |(text, advice): (String, String)| format!("{text}. {advice}");
+    status
+        .problems
+        .extend(selected_envs.iter().filter_map(|e| backups::volume_problem(&state, e)).map(sentence));
     status.problems.extend(waits::environment_problems(&state, selected_envs.into_iter(), now).map(sentence));
     if caller.grant.global_role().is_some() {
         status.nodes = nodes::nodes_needing_attention(&state, context.ledger.leadership().borrow().leader);
@@ -88,6 +92,7 @@ pub(crate) async fn status(
             node.waiting = waits::of_node(&state, NodeId(node.id), now);
         }
         status.problems.extend(waits::node_problems(&state, now).map(sentence));
+        status.problems.extend(backups::cluster_problems(&state, now).map(sentence));
         status.problems.extend(addresses::problems(&state));
         status.warnings = [addresses::warnings(&state), capacity::memory_warnings(&state)].concat();
     }

@@ -1,6 +1,7 @@
 //! `temps backups`: saves, schedules and checks cluster backups.
 
 mod destinations;
+mod exposures;
 
 use std::path::{Path, PathBuf};
 
@@ -14,10 +15,16 @@ use temps_wire::proto::SaveBackupRequest;
 use super::Console;
 use crate::exit::{Code, Failure};
 use crate::screen::escape;
-use crate::settings::replace_private_file;
+use crate::settings::{ConfirmArgs, replace_private_file};
+
+#[derive(Clone, Debug, clap::Args)]
+pub struct BackupsArgs {
+    #[command(subcommand)]
+    command: Option<BackupsCommand>,
+}
 
 #[derive(Clone, Debug, clap::Subcommand)]
-pub enum BackupsCommand {
+enum BackupsCommand {
     /// Save a cluster backup to a file
     #[command(
         after_help = "A backup contains all projects, settings, secrets, users and certificates. Images, logs and volumes\n\
@@ -30,7 +37,18 @@ pub enum BackupsCommand {
     },
     /// Schedule backups to an S3 bucket or a directory
     Add(Box<destinations::AddArgs>),
-    /// List backup destinations and their status
+    /// Back up all volumes and databases to a destination, now and in future
+    #[command(
+        after_help = "Volumes and databases that name another destination keep it. The key of a bucket must be allowed to read,\n\
+        list, write and delete. Databases need a bucket with an https:// endpoint.\n\nExample:\n  temps backups protect offsite"
+    )]
+    Protect {
+        /// The destination name
+        name: String,
+        #[command(flatten)]
+        consent: ConfirmArgs,
+    },
+    /// List backup destinations, and what would be lost now (the default)
     #[command(visible_alias = "ls")]
     List,
     /// Save a backup to a destination now
@@ -57,10 +75,11 @@ pub enum BackupsCommand {
     },
 }
 
-pub(super) async fn run(console: &mut Console, command: BackupsCommand) -> Result<Code, Failure> {
-    match command {
+pub(super) async fn run(console: &mut Console, args: BackupsArgs) -> Result<Code, Failure> {
+    match args.command.unwrap_or(BackupsCommand::List) {
         BackupsCommand::Save { file } => save(console, &file).await,
         BackupsCommand::Add(args) => destinations::add(console, *args).await,
+        BackupsCommand::Protect { name, consent } => destinations::protect(console, name, consent).await,
         BackupsCommand::List => destinations::list(console).await,
         BackupsCommand::Run { name } => destinations::run(console, name).await,
         BackupsCommand::Rm { name } => destinations::remove(console, name).await,

@@ -158,8 +158,8 @@ pub enum Commands {
     #[command(subcommand)]
     Cluster(cluster::ClusterCommand),
     /// Save, schedule and check cluster backups
-    #[command(subcommand, visible_alias = "backup")]
-    Backups(backups::BackupsCommand),
+    #[command(visible_alias = "backup")]
+    Backups(backups::BackupsArgs),
     /// Create, list and revoke API tokens
     #[command(subcommand, visible_alias = "token")]
     Tokens(tokens::TokensCommand),

@@ -1,5 +1,6 @@
 //! Stores backups in a directory, such as a mounted network share.
 
+use std::collections::BTreeSet;
 use std::fs;
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
@@ -12,7 +13,7 @@ pub(super) const FILE_SUFFIX: &str = ".age";
 /// Number of backups to retain in a user-configured directory.
 pub(super) const MAX_BACKUPS: usize = 30;
 
-/// Saves a backup file, then deletes all but the newest `max_backups` files.
+/// Saves a backup file, then deletes all but the newest `max_backups` files and the last one of as many days.
 pub(super) async fn save(
     directory: PathBuf,
     file: String,
@@ -32,8 +33,12 @@ fn write_and_prune(directory: &Path, file: &str, content: &[u8], max_backups: us
     temp_file.write_all(content)?;
     temp_file.as_file().sync_all()?;
     temp_file.persist(directory.join(file))?;
-    for old_file in list_backups(directory)?.iter().rev().skip(max_backups) {
-        fs::remove_file(directory.join(old_file))?;
+    let (names, mut days) = (list_backups(directory)?, BTreeSet::new());
+    for (position, name) in names.iter().rev().enumerate() {
+        let is_daily = days.len() < max_backups && days.insert(name.split('T').next());
+        if position >= max_backups && !is_daily {
+            fs::remove_file(directory.join(name))?;
+        }
     }
     Ok(())
 }

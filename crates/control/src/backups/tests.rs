@@ -98,6 +98,16 @@ async fn prunes_old_backups_and_ignores_other_files() {
     let remaining_files = file_names(dir.path());
     assert_eq!((remaining_files.len(), remaining_files[0].as_str()), (MAX_BACKUPS + 1, "holiday.age"));
     assert_eq!(remaining_files[1], "temps-2025-12-24T080000Z.age");
+    for minute in 1..=2 * MAX_BACKUPS as u64 {
+        let name = file_name(1_766_304_000_000 + (MAX_BACKUPS as u64 + 2) * 86_400_000 + minute * 60_000);
+        save(dir.path().to_owned(), name, "x".into(), MAX_BACKUPS).await.unwrap();
+    }
+    let files = file_names(dir.path());
+    assert_eq!(
+        (files.len(), &files[1]),
+        (2 * MAX_BACKUPS, &remaining_files[1]),
+        "a busy day displaces no other"
+    );
 }
 
 #[tokio::test]

@@ -144,6 +144,7 @@ fn describe_command(state: &ClusterState, command: &Command) -> Option<AuditActi
         Command::Backups(BackupCommand::RemoveDestination { name }) => {
             cluster_action("backup place remove", name.clone())
         }
+        Command::Backups(BackupCommand::Protect { name }) => cluster_action("backup protect", name.clone()),
         Command::Backups(BackupCommand::SaveNow { name }) => cluster_action("backup save", name.clone()),
         Command::SetRegistry(RegistryChange { host, login }) => {
             cluster_action(if login.is_some() { "registry set" } else { "registry remove" }, host.clone())

@@ -4,6 +4,7 @@ use super::{ApplyContext, ApplyResult, done, invalid, not_found, unchanged, vali
 use crate::command::{BackupCommand, Rejection};
 use crate::model::{BackupDestination, BackupFailure, BackupTarget, DAY, EventKind, Millis, SavedBackup};
 use crate::text;
+use crate::version::FORMAT_0_16;
 
 const MINUTE: Millis = 60 * 1_000;
 const MIN_INTERVAL: Millis = 5 * MINUTE;
@@ -30,6 +31,7 @@ impl ApplyContext<'_> {
                 destination.due_at = destination.due_at.min(now);
                 done()
             }
+            BackupCommand::Protect { name } => self.protect(name),
             BackupCommand::Attempted { name, outcome } => self.record_backup_attempt(name, outcome.as_ref()),
         }
     }
@@ -57,11 +59,43 @@ impl ApplyContext<'_> {
         {
             return unchanged();
         }
+        let is_default = existing.is_some_and(|destination| destination.is_default);
+        let located_at = match existing.filter(|destination| destination.target.has_same_location(target)) {
+            Some(destination) => destination.located_at,
+            None => (self.version >= FORMAT_0_16).then_some(self.wall_time),
+        };
         let (target, created_by, due_at) = (target.clone(), self.actor.to_owned(), self.state.clock);
-        let destination =
-            BackupDestination { target, interval, created_by, due_at, last: None, failure: None };
+        let destination = BackupDestination {
+            target,
+            interval,
+            created_by,
+            due_at,
+            last: None,
+            failure: None,
+            is_default,
+            located_at,
+        };
         self.state.backup_destinations.insert(name.to_owned(), destination);
         done()
+    }
+
+    fn protect(&mut self, name: &str) -> ApplyResult {
+        let destination =
+            self.state.backup_destinations.get(name).ok_or_else(|| unknown_destination(name))?;
+        if destination.last.is_none() || destination.failure.is_some() {
+            let reason =
+                destination.failure.as_ref().map_or("none is finished yet", |failure| &failure.reason);
+            return Err(Rejection::Conflict {
+                reason: format!(
+                    "{name} must first take a backup of the cluster ({reason}); see `temps backups`"
+                ),
+            });
+        }
+        let was_default = destination.is_default;
+        for (other, destination) in &mut self.state.backup_destinations {
+            destination.is_default = other == name;
+        }
+        if self.move_database_backups(name) || !was_default { done() } else { unchanged() }
     }
 
     fn record_backup_attempt(&mut self, name: &str, outcome: Result<&SavedBackup, &String>) -> ApplyResult {

@@ -152,14 +152,20 @@ impl ApplyContext<'_> {
     }
 
     /// The recovered state may be older than the last failover, so it cannot tell which copies have every write.
-    pub(super) fn distrust_databases(&mut self) {
+    ///
+    /// A backup may even be older than a database's data. Creating that database again would overwrite its repository.
+    pub(super) fn distrust_databases(&mut self, is_from_backup: bool) {
         for id in self.state.databases.keys().copied().collect::<Vec<_>>() {
             for copy in self.view(id).copy_ids().collect::<Vec<_>>() {
                 self.end_session(id, copy);
             }
             let database = self.database_mut(id);
             database.switch = None;
-            if database.copies.len() > 1 {
+            let is_uncreated = is_from_backup && database.last_primary.is_none();
+            if is_uncreated {
+                database.last_primary = Some(CopyId::FIRST);
+            }
+            if database.copies.len() > 1 || is_uncreated {
                 database.promotable.clear();
             }
         }

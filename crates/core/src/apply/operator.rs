@@ -217,6 +217,7 @@ impl ApplyContext<'_> {
                     .deployments_of(environment.id)
                     .find(is_current)
                     .filter(|d| is_idle && !must_start && !self.state.verdict(d.to).is_bad())
+                    .filter(|d| self.version < FORMAT_0_16 || !self.state.has_lost_artifact(d.to))
             })?;
         let release = self.state.releases.get(&deployment.to)?;
         release.has_config(source, spec, inputs).then_some(deployment.id)

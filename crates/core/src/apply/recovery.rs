@@ -24,9 +24,10 @@ pub struct Recovery {
     pub wall_time: Millis,
     /// See [`Era::signature`].
     pub signature: String,
-    /// Hash of the admin token created for a trial recovery; `None` for a real recovery. A trial never
-    /// contacts the abandoned nodes and shuts down afterwards.
-    pub trial_token_hash: Option<String>,
+    /// Hash of a new admin token, because the old ones may be lost with the machines.
+    pub token_hash: Option<String>,
+    /// A trial never contacts the abandoned nodes, and shuts down afterwards.
+    pub is_trial: bool,
 }
 
 #[must_use]
@@ -80,11 +81,14 @@ pub fn recover(state: &mut ClusterState, recovery: &Recovery) {
     change.start_drain_timers();
     change.prune_repositories();
     change.restart_schedules();
-    change.distrust_databases();
-    if let Some(hash) = &recovery.trial_token_hash {
-        let (name, hash) = (format!("trial-{index}"), hash.clone());
+    change.distrust_databases(recovery.new_node.is_some());
+    if let Some(hash) = &recovery.token_hash {
+        let purpose = if recovery.is_trial { "trial" } else { "recovery" };
+        let (name, hash) = (format!("{purpose}-{index}"), hash.clone());
         let result = change.create_token(&NewToken { name, hash, grant: Role::Admin.into(), ttl: None });
         debug_assert!(result.is_ok(), "{result:?}");
+    }
+    if recovery.is_trial {
         change.pause_all_jobs();
         state.era.former_nodes.clear();
     }

@@ -21,6 +21,8 @@ pub enum BackupCommand {
     RemoveDestination { name: String },
     /// Saves a backup to a destination as soon as possible.
     SaveNow { name: String },
+    /// Makes a destination the default, and moves there the backups of databases that are in the cluster.
+    Protect { name: String },
     /// Records the result of the leader's backup attempt.
     #[serde(rename = "tried")]
     Attempted { name: String, outcome: Result<SavedBackup, String> },

@@ -198,6 +198,7 @@ fn backup_row(command: &BackupCommand) -> Row<'_> {
         BackupCommand::RemoveDestination { name } => {
             (SECRETS_FORMAT, Valid, ByKey, Guard::Destination { name, target: None })
         }
+        BackupCommand::Protect { .. } => (FORMAT_0_16, Stale, ByKey, Unguarded),
         BackupCommand::SaveNow { .. } | BackupCommand::Attempted { .. } => {
             (SECRETS_FORMAT, Valid, ByKey, Unguarded)
         }

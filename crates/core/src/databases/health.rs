@@ -5,7 +5,7 @@ use super::copies::available_nodes;
 use crate::model::{
     CopyId, CopyStatus, DatabasePart, DatabaseProblem, Millis, Phase, SwitchStage, Switchover,
 };
-use crate::text;
+use crate::{backups, text, version};
 
 /// How long a new copy may take to get the image and begin cloning.
 const FIRST_START_TIMEOUT: Millis = 15 * 60_000;
@@ -181,6 +181,15 @@ impl DatabaseView<'_> {
         if settings.destination.is_none() {
             risks.push(format!(
                 "has its backups on one machine of the cluster only. Add a bucket with `temps backups add`, then run `temps databases update {name} --backups-to NAME`"
+            ));
+        }
+        if let Some(destination) = &settings.destination
+            && version::current(self.state) >= version::FORMAT_0_16
+            && self.store.backups.oldest.is_some()
+            && !backups::opens_database(self.state, self.database)
+        {
+            risks.push(format!(
+                "cannot be restored from {destination} yet, because no backup of the cluster there has its key. See `temps backups`"
             ));
         }
         if settings.copies == 1 && available_nodes(self.state).count() >= 3 {

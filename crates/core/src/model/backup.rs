@@ -1,8 +1,10 @@
 //! Destinations and status of scheduled backups.
 
+use std::collections::BTreeMap;
+
 use serde::{Deserialize, Serialize};
 
-use super::id::Millis;
+use super::id::{EnvironmentId, Index, Millis, ProjectId};
 use super::redacted::Redacted;
 
 /// A storage location outside the cluster.
@@ -28,6 +30,19 @@ pub enum BackupTarget {
     },
 }
 
+impl BackupTarget {
+    /// Whether two targets differ at most in how they are accessed.
+    pub(crate) fn has_same_location(&self, other: &Self) -> bool {
+        match (self, other) {
+            (
+                Self::Bucket { endpoint, bucket, prefix, .. },
+                Self::Bucket { endpoint: other_endpoint, bucket: other_bucket, prefix: other_prefix, .. },
+            ) => (endpoint, bucket, prefix) == (other_endpoint, other_bucket, other_prefix),
+            _ => self == other,
+        }
+    }
+}
+
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SavedBackup {
     pub file: String,
@@ -35,6 +50,22 @@ pub struct SavedBackup {
     /// Time of the backup, in Unix milliseconds.
     #[serde(rename = "wall")]
     pub taken_at: Millis,
+    /// `None` if the backup was saved in an older log format.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub contents: Option<Box<BackupContents>>,
+}
+
+/// What a cluster's backup gives access to. Other backups are useless without one that has their keys and places.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct BackupContents {
+    /// The last log entry in the backup.
+    pub index: Index,
+    /// The public key that encrypts the backup.
+    pub recipient: String,
+    /// The destination of each database that has one.
+    pub databases: BTreeMap<ProjectId, String>,
+    /// The destination from which each environment's volumes would be restored.
+    pub volumes: BTreeMap<EnvironmentId, String>,
 }
 
 /// A series of consecutive backup failures.
@@ -67,4 +98,10 @@ pub struct BackupDestination {
     pub last: Option<SavedBackup>,
     /// Failures since the last successful backup.
     pub failure: Option<BackupFailure>,
+    /// Whether volumes and new databases use this destination unless they name one.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_default: bool,
+    /// Since when the name has meant this location, in Unix milliseconds. Earlier backups may be elsewhere.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub located_at: Option<Millis>,
 }

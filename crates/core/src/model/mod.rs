@@ -53,7 +53,7 @@ pub use archive::{Archive, ArchiveContent, AssetRules, StoredArchive};
 pub use artifact::{Artifact, ArtifactKind, RuntimeKind, Source};
 pub use audit::{ActorKind, AuditEntry, AuditLog, AuditOutcome};
 pub use authority::{Authorities, Authority};
-pub use backup::{BackupDestination, BackupFailure, BackupTarget, SavedBackup};
+pub use backup::{BackupContents, BackupDestination, BackupFailure, BackupTarget, SavedBackup};
 pub use cause::Cause;
 pub use cluster::{
     ClusterState, Environment, EnvironmentGroup, EnvironmentStatus, JoinToken, LegacyDefaults, Project,

@@ -274,6 +274,18 @@ impl ClusterState {
                 .is_some_and(|r| crate::rollout::schema::is_compatible(environment, r))
     }
 
+    /// Returns whether no remaining node stores the release's artifact or has run it, as after a recovery.
+    #[must_use]
+    pub fn has_lost_artifact(&self, id: ReleaseId) -> bool {
+        let Some((release, artifact)) = self.releases.get(&id).and_then(|r| Some((r, r.artifact.as_ref()?)))
+        else {
+            return false;
+        };
+        let mut instances = self.instances_in(release.environment);
+        self.nodes.values().all(|node| !node.artifacts.contains(&artifact.digest))
+            && !instances.any(|i| i.release == id && i.was_ready && self.nodes.contains_key(&i.node))
+    }
+
     /// Returns whether the release's artifact is stored on a node that is up.
     #[must_use]
     pub fn can_start(&self, release: ReleaseId) -> bool {

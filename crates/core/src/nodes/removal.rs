@@ -3,8 +3,10 @@
 use super::assignment::{instance_spec, stop_grace_period};
 use super::drain::{display_name, releases_only_on};
 use crate::command::Rejection;
+use crate::databases::DatabaseView;
 use crate::model::{
-    BackupPlace, ClusterState, Instance, Millis, Node, NodeId, NodeStatus, ObservedState, Phase, VolumeSet,
+    BackupPlace, ClusterState, DatabasePart, Instance, Millis, Node, NodeId, NodeStatus, ObservedState,
+    Phase, VolumeSet,
 };
 use crate::plan::LOST_NODE_STOP_MARGIN;
 use crate::volumes;
@@ -50,6 +52,18 @@ pub fn check(state: &ClusterState, id: NodeId, force: bool) -> Result<(), Reject
     if let Some(view) = databases_here.find(|view| !view.survives_without(id)) {
         return conflict_error(format!(
             "{name} may have writes of the database {} that no other copy has; bring the node back, or use --force",
+            view.database.name
+        ));
+    }
+    let has_repository_here = |view: &DatabaseView<'_>| {
+        view.database.settings.destination.is_none()
+            && view.environment(DatabasePart::Backups).is_some_and(|e| e.volume_node == Some(id))
+    };
+    if let Some(view) =
+        databases::all(state).find(has_repository_here).filter(|_| node.status == NodeStatus::Lost)
+    {
+        return conflict_error(format!(
+            "{name} has the backups of the database {}. Bring the node back, or use --force: earlier moments can then no longer be restored, but the database keeps running, and new backups begin",
             view.database.name
         ));
     }

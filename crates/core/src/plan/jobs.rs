@@ -16,6 +16,7 @@ pub enum JobWait {
     /// The deployment must not run two releases at once.
     Recreation,
     Volumes,
+    Artifact,
     Node,
 }
 
@@ -27,6 +28,7 @@ impl JobWait {
             Self::ReleaseCommand => "a release command is running",
             Self::Recreation => "a deployment is recreating the application",
             Self::Volumes => "the volumes are being moved or restored",
+            Self::Artifact => "no node has the release's image or code; deploy the application again",
             Self::Node => "no node can run the release",
         }
     }
@@ -100,6 +102,9 @@ pub fn place_job<'a>(
     }
     let release =
         state.live_release(environment).filter(|r| r.spec.jobs.contains_key(name)).ok_or(JobWait::Node)?;
+    if state.has_lost_artifact(release.id) {
+        return Err(JobWait::Artifact);
+    }
     let node = placement::pick_job_node(state, environment, release, name).ok_or(JobWait::Node)?;
     Ok((release, node))
 }

@@ -10,6 +10,7 @@ use crate::routing::table::Route;
 use crate::routing::table_builder::routes;
 
 mod addresses;
+mod backups;
 mod databases;
 mod drains;
 mod early_start;
@@ -36,6 +37,18 @@ pub(crate) struct Cluster {
     seq: u64,
 }
 
+fn new_node(n: u64) -> NewNode {
+    NewNode {
+        name: format!("n{n}"),
+        control_addr: String::new(),
+        edge_peer: format!("10.0.0.{n}:7401"),
+        edge_http: String::new(),
+        version: String::new(),
+        fingerprint: format!("f{n}"),
+        token_hash: (n > 1).then(|| "j".to_owned()),
+    }
+}
+
 impl Cluster {
     /// Returns the first route in the first node's routing table.
     fn route(&self) -> Route {
@@ -51,15 +64,7 @@ impl Cluster {
         cluster.write(Command::Init { domain: "localhost".to_owned(), token_hash: "aa".to_owned() });
         cluster.write(Command::CreateJoinToken { hash: "j".to_owned(), ttl: 9_000, uses: 2 });
         for n in 1..=3 {
-            cluster.write(Command::AddNode(NewNode {
-                name: format!("n{n}"),
-                control_addr: String::new(),
-                edge_peer: format!("10.0.0.{n}:7401"),
-                edge_http: String::new(),
-                version: String::new(),
-                fingerprint: format!("f{n}"),
-                token_hash: (n > 1).then(|| "j".to_owned()),
-            }));
+            cluster.write(Command::AddNode(new_node(n)));
         }
         cluster
     }

@@ -10,7 +10,7 @@ use super::{
     MACHINES_FORMAT, NETWORK_FORMAT, PREVIEWS_FORMAT, REFS_FORMAT, SECRETS_FORMAT, TIMINGS_FORMAT,
     VOLUMES_FORMAT, newest_feature,
 };
-use crate::command::{Action, Command, DatabaseStep, Observation, RepositoryCommand};
+use crate::command::{Action, BackupCommand, Command, DatabaseStep, Observation, RepositoryCommand};
 use crate::model::{Cause, NodeFacts, Reason, Topic, TrafficStats};
 
 pub(super) fn for_command(command: &Command) -> u16 {
@@ -44,6 +44,11 @@ fn for_contents(command: &Command) -> u16 {
         }
         Command::SetSecrets(change) if change.set.values().any(|secret| secret.value.is_binary()) => {
             REFS_FORMAT
+        }
+        Command::Backups(BackupCommand::Attempted { outcome: Ok(backup), .. })
+            if backup.contents.is_some() =>
+        {
+            FORMAT_0_16
         }
         _ => FIRST_FORMAT,
     }

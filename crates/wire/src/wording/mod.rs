@@ -1,6 +1,7 @@
 //! User-facing text shared by the CLI and the dashboard.
 
 pub mod address;
+pub mod backups;
 pub mod commit;
 pub mod databases;
 pub mod failure;

@@ -1,30 +1,36 @@
 //! Manages the external destinations of scheduled backups.
 
 use std::path::PathBuf;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use serde_json::json;
 use temps_core::text;
 use temps_wire::client::Api;
 use temps_wire::proto::{
-    AddBackupPlaceRequest, BackupPlace, ListBackupPlacesRequest, RemoveBackupPlaceRequest, RunBackupRequest,
+    AddBackupPlaceRequest, BackupPlace, ListBackupPlacesRequest, ListBackupPlacesResponse,
+    ProtectDataRequest, RemoveBackupPlaceRequest, RunBackupRequest,
 };
 
+use super::exposures;
 use crate::commands::secrets::read_secret;
 use crate::commands::{Console, parse_duration};
 use crate::exit::{Code, Failure};
 use crate::json::{self, time};
 use crate::screen::{Table, escape};
+use crate::settings::ConfirmArgs;
 use crate::timeline;
+
+const FIRST_BACKUP_TIMEOUT: Duration = Duration::from_secs(60);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 #[derive(Clone, Debug, clap::Args)]
 #[command(
     after_help = "The first backup is saved immediately. Files are named by timestamp, such as temps-2026-03-01T021500Z.age.\n\
-    A directory keeps the 30 newest backups. Nothing is deleted from a bucket (use its lifecycle rules), so a\nwrite-only access key is enough.\n\n\
+    A directory keeps the 30 newest backups and 30 daily ones. Nothing is deleted from a bucket (use its lifecycle\nrules), so a write-only access key is enough.\n\n\
     Examples:\n  temps backups add offsite --to s3://my-bucket/temps --region eu-central-1 --access-key ID --secret-key-file key.txt\n  \
     temps backups add nas --to /mnt/backups --every 6h"
 )]
-pub struct AddArgs {
+pub(super) struct AddArgs {
     /// A name for the destination
     name: String,
     /// s3://BUCKET/PREFIX, or a directory that is mounted on every machine
@@ -71,27 +77,77 @@ pub(super) async fn add(console: &mut Console, args: AddArgs) -> Result<Code, Fa
         console
             .screen
             .print(&format!("A backup will be saved to {destination} now, and then every {interval}."))?;
-        console.screen.note("Check the backup status with  temps backups list");
+        console.screen.note(&format!(
+            "For volumes and databases too, run  temps backups protect {}",
+            escape(&request.name)
+        ));
     }
     Ok(Code::Success)
 }
 
-pub(super) async fn list(console: &mut Console) -> Result<Code, Failure> {
+pub(super) async fn protect(
+    console: &mut Console,
+    name: String,
+    consent: ConfirmArgs,
+) -> Result<Code, Failure> {
+    // The destination may have been added a moment ago.
+    let is_untried =
+        |place: &BackupPlace| place.name == name && place.last.is_none() && place.failure.is_empty();
+    let (mut view, deadline) = (fetch(console).await?, Instant::now() + FIRST_BACKUP_TIMEOUT);
+    while view.places.iter().any(is_untried) && Instant::now() < deadline {
+        tokio::time::sleep(POLL_INTERVAL).await;
+        view = fetch(console).await?;
+    }
+    if view.exposures.iter().any(|e| e.kind == "database" && !e.advice.is_empty()) {
+        let question = format!(
+            "Back up everything to {}? Databases with backups in the cluster can then no longer be restored to an earlier moment.",
+            escape(&name)
+        );
+        let mode = console.settings.confirm_mode(consent);
+        console.screen.confirm(&question, mode)?;
+    }
+    let request = ProtectDataRequest { name };
+    console.client()?.send(&request, Api::protect_data).await?;
+    let code = print_result(
+        console,
+        &request.name,
+        "is_default",
+        "Volumes and databases are now backed up by default to",
+    )?;
+    if !console.screen.is_json() {
+        let exposures = fetch(console).await?.exposures;
+        exposures::print(console, &exposures)?;
+    }
+    Ok(code)
+}
+
+async fn fetch(console: &mut Console) -> Result<ListBackupPlacesResponse, Failure> {
     let call = |mut api: Api| async move { api.list_backup_places(ListBackupPlacesRequest {}).await };
-    let destinations = console.client()?.call(call).await?.places;
+    Ok(console.client()?.call(call).await?)
+}
+
+pub(super) async fn list(console: &mut Console) -> Result<Code, Failure> {
+    let ListBackupPlacesResponse { places, exposures } = fetch(console).await?;
     if console.screen.is_json() {
+        let places: Vec<_> = places.iter().map(to_json).collect();
         console
             .screen
-            .print_json(&json!({ "places": destinations.iter().map(to_json).collect::<Vec<_>>() }))?;
+            .print_json(&json!({ "places": places, "exposures": exposures::to_json(&exposures) }))?;
         return Ok(Code::Success);
     }
-    if destinations.is_empty() {
+    if places.is_empty() {
         console.screen.print("No backups are scheduled.")?;
         console.screen.note("Add a destination with  temps backups add NAME --to s3://BUCKET/PREFIX");
-        return Ok(Code::Success);
+    } else {
+        print_destinations(console, &places)?;
     }
+    exposures::print(console, &exposures)?;
+    Ok(Code::Success)
+}
+
+fn print_destinations(console: &mut Console, destinations: &[BackupPlace]) -> Result<(), Failure> {
     let mut table = Table::new(["NAME", "TO", "EVERY", "LAST", "STATE"]);
-    for dest in &destinations {
+    for dest in destinations {
         let zone = &console.screen.options.zone;
         let last_backup = dest.last.as_ref().map_or_else(
             || "none yet".to_owned(),
@@ -100,7 +156,7 @@ pub(super) async fn list(console: &mut Console) -> Result<Code, Failure> {
             },
         );
         let state = if dest.failure.is_empty() {
-            "ok".to_owned()
+            if dest.is_default { "ok, the default" } else { "ok" }.to_owned()
         } else {
             format!(
                 "failing since {}: {}",
@@ -117,7 +173,7 @@ pub(super) async fn list(console: &mut Console) -> Result<Code, Failure> {
         ]);
     }
     console.screen.print(&table.render())?;
-    Ok(Code::Success)
+    Ok(())
 }
 
 fn to_json(dest: &BackupPlace) -> serde_json::Value {
@@ -128,6 +184,7 @@ fn to_json(dest: &BackupPlace) -> serde_json::Value {
         "endpoint": json::text_or_null(&dest.endpoint),
         "every_ms": dest.every_ms,
         "by": dest.by,
+        "is_default": dest.is_default,
         "last": last_backup.map(|backup| json!({
             "file": backup.file, "bytes": backup.bytes, "taken_at": time(Some(backup.taken_ms)),
         })),

@@ -12,7 +12,7 @@ use crate::model::{
     DeploymentKind, EnvironmentId, Millis, OverriddenValues, ProjectId, Release, ReleaseId, ReleaseVerdict,
     RepositoryStatus, RuntimeKind, Source, Variables,
 };
-use crate::text;
+use crate::{backups, text};
 
 const DEFAULT_MEMORY: u64 = 1 << 30;
 /// Patroni, pgBackRest and their supervisor take about 100 MB of it.
@@ -96,6 +96,16 @@ impl ApplyContext<'_> {
         source.map_or_else(done, |source| self.deploy_image(id, source, None))
     }
 
+    /// Sends the backups of databases that keep them in the cluster to a destination. Returns whether any has changed.
+    pub(in crate::apply) fn move_database_backups(&mut self, destination: &str) -> bool {
+        let changes =
+            DatabaseChanges { destination: Some(destination.to_owned()), ..DatabaseChanges::default() };
+        let is_exposed = |d: &&Database| d.settings.destination.is_none() && backups::is_permanent(d);
+        let ids: Vec<_> = self.state.databases.values().filter(is_exposed).map(|d| d.id).collect();
+        // A database that cannot change now stays in the list of what would be lost.
+        ids.into_iter().filter(|id| self.update_database(*id, &changes, None).is_ok()).count() > 0
+    }
+
     fn deploy_image(&mut self, id: ProjectId, source: Source, artifact: Option<Artifact>) -> ApplyResult {
         let database = &self.state.databases[&id];
         let (environment, spec) = (database.image, spec::image_spec(&database.settings));
@@ -142,8 +152,11 @@ impl ApplyContext<'_> {
         if let Some(settings) = origin.map(|view| &view.database.settings) {
             return DatabaseSettings { copies: copies.min(settings.copies), ..settings.clone() };
         }
+        let destination = backups::default_destination(self.state)
+            .filter(|name| check_bucket(name, &self.state.backup_destinations[*name].target).is_ok());
         DatabaseSettings {
             copies,
+            destination: destination.cloned(),
             memory: DEFAULT_MEMORY,
             keep_days: DEFAULT_KEEP_DAYS,
             ..DatabaseSettings::default()

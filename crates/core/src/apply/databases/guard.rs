@@ -22,9 +22,9 @@ impl ApplyContext<'_> {
     fn check_keeps_destination(&self, name: &str, target: Option<&BackupTarget>) -> Result<(), Rejection> {
         let user = self.state.databases.values().find(|d| d.settings.destination.as_deref() == Some(name));
         let Some(user) = user.map(|database| &database.name) else { return Ok(()) };
-        let old = self.state.backup_destinations.get(name).and_then(|old| bucket_location(&old.target));
+        let old = self.state.backup_destinations.get(name);
         match target {
-            Some(target) if old == bucket_location(target) => Ok(()),
+            Some(target) if old.is_some_and(|old| old.target.has_same_location(target)) => Ok(()),
             Some(_) => Err(conflict(format!(
                 "a database keeps its backups in {name}, so only its keys can change; add the new location under another name"
             ))),
@@ -42,9 +42,4 @@ impl ApplyContext<'_> {
             None => Ok(()),
         }
     }
-}
-
-fn bucket_location(target: &BackupTarget) -> Option<[&String; 3]> {
-    let BackupTarget::Bucket { endpoint, bucket, prefix, .. } = target else { return None };
-    Some([endpoint, bucket, prefix])
 }

@@ -3,16 +3,17 @@
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 
-use super::{Cluster, web_spec};
+use super::{Cluster, new_node, web_spec};
 use crate::apply::{Recovery, recover};
 use crate::command::{
-    Command, DatabaseChanges, DatabaseRequest, NewDatabase, NewLink, Reboot, StoreWrite, VolumeCommand,
+    Command, DatabaseChanges, DatabaseRequest, NewDatabase, NewLink, NewNode, Observation, Reboot,
+    StoreWrite, VolumeCommand,
 };
 use crate::databases::{self, DatabaseView};
 use crate::invariants;
 use crate::model::{
     Artifact, CopyId, DatabaseLink, DatabasePart, DatabaseProblem, DiskSpace, EnvironmentId, Exit, Instance,
-    NodeId, PartReport, Redacted, RepositoryStatus, SwitchStage,
+    NodeFacts, NodeId, PartReport, Redacted, RepositoryStatus, RuntimeKind, SwitchStage,
 };
 use crate::nodes::drain::may_power_off;
 use crate::routing::table_builder::{TableBuilder, routes};
@@ -31,7 +32,7 @@ fn copy(number: u64) -> DatabasePart {
 
 impl Cluster {
     /// Copy 1 on n1 is the primary, and copy 2 its synchronous standby. The application uses the pool.
-    fn with_database() -> Self {
+    pub(super) fn with_database() -> Self {
         let mut cluster = Self::with_containers();
         let link = DatabaseLink { variable: "DATABASE_URL".to_owned(), is_pooled: true };
         cluster.write(request(DatabaseRequest::Create(Box::new(NewDatabase {
@@ -53,11 +54,11 @@ impl Cluster {
         cluster
     }
 
-    fn database(&self) -> DatabaseView<'_> {
+    pub(super) fn database(&self) -> DatabaseView<'_> {
         databases::find(&self.state, "db").unwrap()
     }
 
-    fn store(&mut self, part: DatabasePart, write: StoreWrite) -> bool {
+    pub(super) fn store(&mut self, part: DatabasePart, write: StoreWrite) -> bool {
         let Some(instance) = self.database().instance(part).map(|i| i.id) else { return false };
         self.try_write(Command::DatabaseStore { instance, write }).is_ok()
     }
@@ -259,6 +260,28 @@ fn recovered_cluster_needs_a_promotion() {
     assert!(cluster.put(2, "members/copy-2", r#"{"state":"running"}"#) && !cluster.put(2, "leader", ""));
     cluster.write(request(DatabaseRequest::Promote { copy: CopyId(2) }));
     assert!(cluster.put(2, "leader", ""));
+}
+
+#[test]
+fn restored_cluster_does_not_create_a_database_again() {
+    let mut cluster = Cluster::with_containers();
+    let (secret, context) = (Redacted("secret".to_owned()), Artifact::bundle("c".repeat(64), 1));
+    cluster.write(request(DatabaseRequest::Create(Box::new(NewDatabase {
+        secret,
+        context,
+        ..NewDatabase::default()
+    }))));
+    let new_node = NewNode { token_hash: None, ..new_node(4) };
+    let abandoned_nodes = cluster.state.nodes.keys().copied().collect();
+    recover(
+        &mut cluster.state,
+        &Recovery { abandoned_nodes, new_node: Some(new_node), ..Recovery::default() },
+    );
+    let facts = NodeFacts { runtime: Some(RuntimeKind::Docker), ..NodeFacts::default() };
+    cluster.observe(NodeId(4), Observation::Facts(facts));
+    cluster.plan();
+    assert!(cluster.database().database.copies.is_empty());
+    assert!(cluster.database().explain(DatabaseProblem::NoPrimary).contains("temps databases restore db"));
 }
 
 #[test]

@@ -259,13 +259,13 @@ fn resume_repairs_a_schedule_after_a_clock_was_ahead() {
 
 #[test]
 fn recovery_repeats_no_run_and_a_trial_starts_none() {
-    for trial_token_hash in [None, Some("a".repeat(64))] {
+    for is_trial in [false, true] {
         let mut cluster = with_job();
         cluster.start_run();
         cluster.pass_due_time();
-        let (is_trial, wall_time) = (trial_token_hash.is_some(), cluster.now + 600 * MINUTE);
+        let wall_time = cluster.now + 600 * MINUTE;
         let recovery =
-            Recovery { abandoned_nodes: vec![NodeId(1)], wall_time, trial_token_hash, ..Recovery::default() };
+            Recovery { abandoned_nodes: vec![NodeId(1)], wall_time, is_trial, ..Recovery::default() };
         recover(&mut cluster.state, &recovery);
         assert_eq!(cluster.run_states(), ["unknown", "cancelled"]);
         assert_eq!((cluster.job().handled_until, cluster.job().schedule.is_none()), (wall_time, is_trial));

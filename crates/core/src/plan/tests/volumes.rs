@@ -23,13 +23,13 @@ fn remove(volume: u64) -> Command {
 }
 
 impl Cluster {
-    fn with_volume() -> Self {
+    pub(super) fn with_volume() -> Self {
         let mut cluster = Self::with_deployment(database_spec());
         cluster.report_volumes(&["data"]);
         cluster
     }
 
-    fn volume_set(&self) -> &VolumeSet {
+    pub(super) fn volume_set(&self) -> &VolumeSet {
         &self.state.volumes[&ENVIRONMENT]
     }
 
@@ -79,7 +79,7 @@ impl Cluster {
         panic!("the task is stuck in {:?}", self.stage());
     }
 
-    fn back_up(&mut self) {
+    pub(super) fn back_up(&mut self) {
         self.write(request(TaskRequest::Backup));
         self.work_until(None);
     }

@@ -45,21 +45,23 @@ pub(crate) fn restore(config: &Config, new_node: NewNode, options: &RestoreOptio
         elapsed: now.saturating_sub(created_at),
         wall_time: now,
         signature: key.sign(&Era::message_to_sign(state.era.number + 1, now)),
-        trial_token_hash: trial.then(|| token.hash()),
+        token_hash: Some(token.hash()),
+        is_trial: *trial,
     };
     recover(&mut state, &recovery);
     rename_old_log(&config.data_dir)?;
     if *trial {
         files::replace(&trial_file(&config.data_dir), b"")?;
-        files::replace(&admin_token_file(&config.data_dir), token.reveal().as_bytes())?;
     }
+    let token_file = admin_token_file(&config.data_dir);
+    files::replace(&token_file, token.reveal().as_bytes())?;
     temps_raft::force_new_cluster(
         &config.data_dir,
         (id, &StoreKey::derive(&identity.key_pem)),
         &config.advertise_addr,
         &state,
     )?;
-    info!(node = %id, backup = %backup.display(), projects = state.projects.len(), "restored a cluster from a backup");
+    info!(node = %id, backup = %backup.display(), projects = state.projects.len(), admin_token = %token_file.display(), "restored a cluster from a backup");
     warn_missing_artifacts(&state, id);
     Ok(identity)
 }
@@ -174,7 +176,7 @@ fn resolve_lost_nodes(state: &ClusterState, local_id: NodeId, names: &[String]) 
 /// Warns about environments that must be redeployed because no remaining node stores their artifact.
 fn warn_missing_artifacts(state: &ClusterState, node: NodeId) {
     let stored_digests = state.nodes.get(&node).map(|node| &node.artifacts);
-    for environment in state.environments.values() {
+    for environment in state.environments.values().filter(|e| !state.databases.contains_key(&e.project)) {
         let artifact = state.release(environment.current).and_then(|release| release.artifact.as_ref());
         let is_stored = |digest: &String| stored_digests.is_some_and(|stored| stored.contains(digest));
         if artifact.is_some_and(|artifact| !is_stored(&artifact.digest)) {

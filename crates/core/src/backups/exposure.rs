@@ -1,0 +1,191 @@
+//! What would be lost now with one machine, or with all of them.
+
+use super::{default_destination, is_application, is_permanent, is_stored_in, opens_database, opens_volumes};
+use crate::databases::{self, DatabaseView};
+use crate::model::{BackupPlace, ClusterState, DatabasePart, Millis, VolumeBackup, VolumeSet};
+use crate::nodes::drain::releases_only_on;
+use crate::{version, volumes};
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Loss {
+    Nothing,
+    /// What was written after this wall-clock time.
+    Since(Millis),
+    Everything,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum DataKind {
+    Settings,
+    Images,
+    Volumes,
+    Database,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Exposure {
+    pub kind: DataKind,
+    pub subject: String,
+    /// With the machine whose loss would be worst.
+    pub one_machine: Loss,
+    pub all_machines: Loss,
+    /// What to do while all of it would be lost with the machines.
+    pub advice: Option<String>,
+}
+
+impl DataKind {
+    #[must_use]
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Settings => "settings",
+            Self::Images => "images",
+            Self::Volumes => "volumes",
+            Self::Database => "database",
+        }
+    }
+}
+
+/// Lists everything that is meant to last. Previews and their databases are not.
+#[must_use]
+pub fn all(state: &ClusterState) -> Vec<Exposure> {
+    let sets =
+        state.volumes.values().filter(|set| is_application(state, set) && set.current().next().is_some());
+    let databases = databases::all(state).filter(|view| is_permanent(view.database));
+    let mut exposures: Vec<_> = [of_settings(state), of_images(state)]
+        .into_iter()
+        .chain(sets.map(|set| of_volumes(state, set)))
+        .chain(databases.map(of_database))
+        .collect();
+    for exposure in &mut exposures {
+        if state.nodes.len() == 1 {
+            exposure.one_machine = exposure.all_machines;
+        }
+        exposure.advice.take_if(|_| exposure.all_machines != Loss::Everything);
+    }
+    exposures
+}
+
+fn loss_after(saved_at: Option<Millis>) -> Loss {
+    saved_at.map_or(Loss::Everything, Loss::Since)
+}
+
+fn of_settings(state: &ClusterState) -> Exposure {
+    let key = state.recovery_key.as_ref();
+    let backups = state.backup_destinations.values().filter_map(|destination| destination.last.as_ref());
+    let readable = backups.filter(|backup| {
+        key.is_some_and(|key| {
+            backup
+                .contents
+                .as_ref()
+                .map_or(backup.taken_at >= key.set_at, |saved| saved.recipient == key.recipient)
+        })
+    });
+    let advice = match state.backup_destinations.keys().next() {
+        Some(name) => awaited_cluster_backup(state, name),
+        None => first_steps(state),
+    };
+    Exposure {
+        kind: DataKind::Settings,
+        subject: "projects, secrets, domains and people".to_owned(),
+        one_machine: Loss::Nothing,
+        all_machines: loss_after(readable.map(|backup| backup.taken_at).max()),
+        advice: Some(advice),
+    }
+}
+
+fn of_images(state: &ClusterState) -> Exposure {
+    let has_single_copy = state.nodes.keys().any(|node| !releases_only_on(state, *node).is_empty());
+    Exposure {
+        kind: DataKind::Images,
+        subject: "images and uploaded code".to_owned(),
+        one_machine: if has_single_copy { Loss::Everything } else { Loss::Nothing },
+        all_machines: Loss::Everything,
+        advice: Some("keep the source of each application, because a recovery deploys it again".to_owned()),
+    }
+}
+
+fn of_volumes(state: &ClusterState, set: &VolumeSet) -> Exposure {
+    let own_place = volumes::node_of(state, set).map(BackupPlace::Node);
+    let is_usable = |backup: &&VolumeBackup| {
+        let is_stored = match &backup.place {
+            BackupPlace::Node(node) => volumes::is_up(state, *node),
+            BackupPlace::Destination(name) => is_stored_in(state, backup, name),
+        };
+        let mut used_volumes = set.current().filter(|volume| volumes::is_in_use(state, set, volume));
+        is_stored && used_volumes.all(|volume| backup.snapshot.volumes.contains(&volume.name))
+    };
+    let complete = || set.backups.iter().filter(is_usable);
+    let elsewhere = complete().find(|backup| Some(&backup.place) != own_place.as_ref());
+    let offsite = complete().find(
+        |backup| matches!(&backup.place, BackupPlace::Destination(name) if opens_volumes(state, set, name)),
+    );
+    let (rules, flags) = (volumes::rules(state, set), format!("-p {} -e {}", set.project, set.environment));
+    let advice = match rules.to {
+        None => protection_advice(state),
+        Some(name) if complete().any(|backup| backup.place == BackupPlace::Destination(name.clone())) => {
+            awaited_cluster_backup(state, &name)
+        }
+        Some(_) if rules.enabled => {
+            format!("wait for the next backup, or run `temps volumes backup {flags}`")
+        }
+        Some(_) => {
+            format!("set `enabled = true` under [backup] and deploy, or run `temps volumes backup {flags}`")
+        }
+    };
+    Exposure {
+        kind: DataKind::Volumes,
+        subject: format!("the volumes of {} ({})", set.project, set.environment),
+        one_machine: loss_after(elsewhere.map(|backup| backup.snapshot.taken_at)),
+        all_machines: loss_after(offsite.map(|backup| backup.snapshot.taken_at)),
+        advice: Some(advice),
+    }
+}
+
+fn of_database(view: DatabaseView<'_>) -> Exposure {
+    let (state, database, name) = (view.state, view.database, &view.database.name);
+    let archived_until = view
+        .store
+        .restorable_span()
+        .map(|(_, until)| until)
+        .filter(|_| !view.is_outdated(DatabasePart::Backups));
+    let repository_node = view.environment(DatabasePart::Backups).and_then(|e| e.volume_node);
+    let primary_node = database.last_primary.and_then(|id| database.copies.get(&id)).map(|copy| copy.node);
+    let is_archived_elsewhere = database.settings.destination.is_some()
+        || repository_node != primary_node && repository_node.is_some_and(|node| volumes::is_up(state, node));
+    let one_machine = match database.primary().and(database.synchronous_standby()) {
+        Some(_) => Loss::Nothing,
+        None => loss_after(archived_until.filter(|_| is_archived_elsewhere)),
+    };
+    let advice = match &database.settings.destination {
+        Some(destination) if archived_until.is_some() => awaited_cluster_backup(state, destination),
+        Some(_) => format!("wait for its first backup; see `temps databases show {name}`"),
+        None if default_destination(state).is_none() => protection_advice(state),
+        None => format!(
+            "run `temps databases update {name} --backups-to NAME` with a bucket that has an https:// endpoint"
+        ),
+    };
+    Exposure {
+        kind: DataKind::Database,
+        subject: format!("the database {name}"),
+        one_machine,
+        all_machines: loss_after(archived_until.filter(|_| opens_database(state, database))),
+        advice: Some(advice),
+    }
+}
+
+fn first_steps(state: &ClusterState) -> String {
+    let key = if state.recovery_key.is_none() { "`temps cluster recovery-key`, " } else { "" };
+    format!("run {key}`temps backups add` and `temps backups protect`")
+}
+
+fn protection_advice(state: &ClusterState) -> String {
+    let name = state.backup_destinations.keys().next();
+    name.map_or_else(|| first_steps(state), |name| format!("run `temps backups protect {name}`"))
+}
+
+fn awaited_cluster_backup(state: &ClusterState, destination: &str) -> String {
+    if version::current(state) < version::FORMAT_0_16 {
+        return "run `temps cluster upgrade`, so that Temps records which keys its backups have".to_owned();
+    }
+    format!("wait for the cluster's backup to {destination}, or run `temps backups run {destination}`")
+}

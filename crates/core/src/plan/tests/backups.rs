@@ -1,0 +1,140 @@
+//! What would be lost with the machines, and when the cluster saves a backup.
+
+use super::{Cluster, with_first_release};
+use crate::backups::exposure::{self, DataKind, Loss};
+use crate::command::{BackupCommand, Command, StoreWrite};
+use crate::model::{
+    BackupTarget, CopyId, DAY, DatabasePart, NodeId, Redacted, RepositoryStatus, SavedBackup,
+    WalArchiveStatus,
+};
+use crate::{backups, volumes};
+
+const MINUTE: u64 = 60_000;
+
+fn recovery_key(letter: &str) -> Command {
+    Command::SetRecoveryKey { recipient: format!("age1{}", letter.repeat(58)), verifier: "0".repeat(64) }
+}
+
+impl Cluster {
+    fn add_bucket(&mut self, prefix: &str) {
+        self.try_write(recovery_key("q")).unwrap();
+        let target = BackupTarget::Bucket {
+            endpoint: "https://s3.test".to_owned(),
+            bucket: "backups".to_owned(),
+            prefix: prefix.to_owned(),
+            region: "garage".to_owned(),
+            access_key: "id".to_owned(),
+            secret_key: Redacted("secret".to_owned()),
+        };
+        let name = "offsite".to_owned();
+        self.write(Command::Backups(BackupCommand::AddDestination { name, target, interval: DAY }));
+        self.save_cluster_backup();
+    }
+
+    fn protect(&mut self) {
+        self.write(Command::Backups(BackupCommand::Protect { name: "offsite".to_owned() }));
+    }
+
+    fn is_cluster_backup_due(&self) -> bool {
+        backups::is_due(&self.state, &self.state.backup_destinations["offsite"], self.now, self.now)
+    }
+
+    fn save_cluster_backup(&mut self) {
+        assert!(self.is_cluster_backup_due());
+        let contents = backups::contents(&self.state).map(Box::new);
+        let outcome =
+            Ok(SavedBackup { file: "temps.age".to_owned(), bytes: 1, taken_at: self.now, contents });
+        self.write(Command::Backups(BackupCommand::Attempted { name: "offsite".to_owned(), outcome }));
+        self.now += 2_000;
+        assert!(!self.is_cluster_backup_due());
+    }
+
+    fn losses(&self, kind: DataKind) -> [Loss; 2] {
+        let exposure = exposure::all(&self.state).into_iter().find(|e| e.kind == kind).unwrap();
+        assert_eq!(exposure.advice.is_some(), exposure.all_machines == Loss::Everything);
+        [exposure.one_machine, exposure.all_machines]
+    }
+}
+
+#[test]
+fn volumes_are_off_site_once_the_bucket_has_them_and_the_way_to_them() {
+    let mut cluster = Cluster::with_volume();
+    let is_due = |c: &Cluster, delay| volumes::is_first_backup_due(&c.state, c.volume_set(), c.now + delay);
+    assert_eq!(cluster.losses(DataKind::Volumes), [Loss::Everything; 2]);
+    assert!(!is_due(&cluster, 0) && is_due(&cluster, 15 * MINUTE));
+    cluster.back_up();
+    assert!(matches!(cluster.losses(DataKind::Volumes), [Loss::Since(_), Loss::Everything]));
+    assert!(!is_due(&cluster, 15 * MINUTE));
+
+    cluster.add_bucket("temps");
+    cluster.protect();
+    assert!(is_due(&cluster, 15 * MINUTE));
+    cluster.back_up();
+    assert_eq!(cluster.losses(DataKind::Volumes)[1], Loss::Everything);
+    cluster.save_cluster_backup();
+    assert_eq!(
+        cluster.losses(DataKind::Volumes)[1],
+        Loss::Since(cluster.volume_set().backups[0].snapshot.taken_at)
+    );
+
+    cluster.write(recovery_key("z"));
+    for kind in [DataKind::Settings, DataKind::Volumes] {
+        assert_eq!(cluster.losses(kind)[1], Loss::Everything);
+    }
+    cluster.save_cluster_backup();
+    assert!(matches!(cluster.losses(DataKind::Volumes), [Loss::Since(_), Loss::Since(_)]));
+
+    cluster.add_bucket("elsewhere");
+    assert_eq!(cluster.losses(DataKind::Volumes)[1], Loss::Everything);
+    assert!(is_due(&cluster, 15 * MINUTE));
+}
+
+#[test]
+fn database_is_off_site_only_once_the_bucket_has_its_key() {
+    let mut cluster = Cluster::with_database();
+    cluster.add_bucket("temps");
+    assert_eq!(cluster.losses(DataKind::Database), [Loss::Nothing, Loss::Everything]);
+    cluster.protect();
+    cluster.advance(121_000);
+    let repository = RepositoryStatus { oldest: Some(1), ..RepositoryStatus::default() };
+    assert!(cluster.store(DatabasePart::Backups, StoreWrite::Backups(repository)));
+    let archive = WalArchiveStatus { marker: 2, until: 3, ..WalArchiveStatus::default() };
+    assert!(cluster.store(DatabasePart::Copy(CopyId::FIRST), StoreWrite::Archive(archive)));
+    assert_eq!(cluster.losses(DataKind::Database)[1], Loss::Everything);
+    assert!(cluster.database().risks()[0].contains("no backup of the cluster there has its key"));
+    cluster.save_cluster_backup();
+    assert_eq!(cluster.losses(DataKind::Database)[1], Loss::Since(3));
+    assert!(cluster.database().risks().is_empty());
+}
+
+#[test]
+fn other_changes_are_saved_within_five_minutes_and_failures_are_problems() {
+    let mut cluster = with_first_release();
+    cluster.add_bucket("temps");
+    cluster.now += 60 * MINUTE;
+    cluster.write(Command::CreateProject { name: "blog".to_owned() });
+    assert!(!cluster.is_cluster_backup_due());
+    cluster.now += 5 * MINUTE;
+    cluster.save_cluster_backup();
+
+    let problems =
+        |c: &Cluster, delay| backups::cluster_problems(&c.state, c.now + delay).collect::<Vec<_>>();
+    assert!(problems(&cluster, DAY).is_empty());
+    assert!(problems(&cluster, DAY + 60 * MINUTE)[0].0.ends_with("are 1h overdue"));
+    let outcome = Err("it answered 403".to_owned());
+    cluster.write(Command::Backups(BackupCommand::Attempted { name: "offsite".to_owned(), outcome }));
+    assert_eq!(problems(&cluster, 0)[0].0, "the cluster's backups to offsite fail: it answered 403");
+    assert!(
+        cluster.try_write(Command::Backups(BackupCommand::Protect { name: "offsite".to_owned() })).is_err()
+    );
+}
+
+#[test]
+fn removal_of_a_lost_node_with_the_backups_of_a_database_says_what_force_does() {
+    let mut cluster = Cluster::with_database();
+    let NodeId(node) = cluster.database().environment(DatabasePart::Backups).unwrap().volume_node.unwrap();
+    cluster.mark_node_lost(node);
+    cluster.now += 10 * MINUTE;
+    let refusal = cluster.try_write(Command::RemoveNode { node: NodeId(node), force: false }).unwrap_err();
+    assert!(refusal.to_string().contains("the database keeps running"), "{refusal}");
+}

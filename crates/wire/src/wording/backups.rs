@@ -1,0 +1,14 @@
+//! Describes what would be lost with machines.
+
+use temps_core::text;
+
+use crate::proto::Loss;
+
+/// Returns `nothing`, `everything`, or an age such as `the last 5h`, which is rounded up.
+#[must_use]
+pub fn describe_loss(loss: Option<&Loss>) -> String {
+    let Some(loss) = loss else { return "unknown".to_owned() };
+    let Some(age) = loss.age_ms else { return loss.extent.clone() };
+    let unit = [3_600_000, 60_000].into_iter().find(|unit| age >= 2 * unit).unwrap_or(1_000);
+    format!("the last {}", text::duration(age.div_ceil(unit).max(1).saturating_mul(unit)))
+}
