@@ -24,6 +24,7 @@ mod registry;
 mod reuse;
 mod save;
 mod tags;
+mod tool_archive;
 mod unsynced;
 mod watchdog;
 

@@ -27,6 +27,7 @@ pub(crate) mod notifications;
 pub(crate) mod previews;
 pub(crate) mod providers;
 pub(crate) mod pushes;
+mod recovery;
 mod remaining_volumes;
 pub(crate) mod repositories;
 pub(crate) mod secrets;

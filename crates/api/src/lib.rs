@@ -26,6 +26,7 @@ pub use crate::auth::uploads::UploadRecords;
 pub use crate::http::edge_socket::serve_webhooks;
 pub use auth::push_tokens::{PushTokenGuard, PushTokens};
 pub use context::ApiContext;
+pub use handlers::backup_destinations::parse_backup_target;
 pub use routes::routes;
 
 #[cfg(test)]

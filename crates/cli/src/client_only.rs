@@ -29,6 +29,8 @@ enum TopCommand {
     Dev(IgnoredArgs),
     /// Run a cluster node (needs the full program for Linux)
     Server(IgnoredArgs),
+    /// Bring a lost cluster back on this machine (needs the full program for Linux)
+    Recover(IgnoredArgs),
     /// Hold a node's virtual IPs (needs the full program for Linux)
     AddressHelper(IgnoredArgs),
     #[command(flatten)]
@@ -55,7 +57,10 @@ fn run() -> ExitCode {
     let Arguments { globals, subcommand } = parse_args(&command_line()).unwrap_or_else(|error| error.exit());
     match subcommand {
         TopCommand::Cli(command) => block_on(crate::run(*command, globals, Arguments::command())),
-        TopCommand::Dev(_) | TopCommand::Server(_) | TopCommand::AddressHelper(_) => {
+        TopCommand::Dev(_)
+        | TopCommand::Server(_)
+        | TopCommand::Recover(_)
+        | TopCommand::AddressHelper(_) => {
             let message = "this is the client-only program, which cannot run a cluster node";
             report(&full_program_help().lines().fold(Failure::new(Code::Usage, message), Failure::help))
         }

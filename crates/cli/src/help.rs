@@ -15,7 +15,7 @@ pub const COMMAND_GROUPS: [(&str, &[&str]); 8] = [
         &["scale", "restart", "stop", "start", "maintenance", "run", "exec", "jobs", "volumes", "databases"],
     ),
     ("Monitor", &["status", "logs", "metrics", "doctor", "notifications"]),
-    ("Run a cluster", &["server", "nodes", "cluster", "backups", "address-helper"]),
+    ("Run a cluster", &["server", "nodes", "cluster", "backups", "recover", "address-helper"]),
     ("Control access", &["tokens", "people", "audit"]),
     ("Set up the CLI", &["context", "whoami", "logout", "config", "completions", "man"]),
 ];

@@ -18,7 +18,10 @@ mod waits;
 mod watch;
 
 pub use client_only::client_main;
-pub use commands::{Commands, Deployer, PastDeployment, PushedCommit, SubmittedDeployment, WaitUntil, run};
+pub use commands::{
+    Commands, Deployer, PastDeployment, PushedCommit, RecoverArgs, RecoveryRequest, SubmittedDeployment,
+    WaitUntil, recover, run,
+};
 pub use exit::{Code, Failure};
 pub use help::COMMAND_GROUPS;
 pub use program::{block_on, command_line, parse_args};

@@ -3,7 +3,6 @@
 //! The next due time is part of the replicated state, so a new leader continues the schedule. If a leader
 //! fails before recording a saved backup, the backup is repeated.
 
-mod bucket;
 mod daily;
 mod directory;
 
@@ -19,6 +18,7 @@ use temps_ledger::{Ledger, Proposal, wall_clock};
 use tracing::{info, warn};
 
 use crate::duty::Duty;
+use crate::objects::ObjectStore;
 pub use daily::DailyBackups;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -43,11 +43,7 @@ impl BackupSaver {
 
     async fn save_due_backups(&self) {
         let (state, now) = (self.ledger.state(), self.ledger.now());
-        for (name, destination) in state
-            .backup_destinations
-            .iter()
-            .filter(|(_, destination)| backups::is_due(&state, destination, now, wall_clock()))
-        {
+        for (name, destination) in backups::due(&state, now, wall_clock()) {
             let save_future = tokio::time::timeout(SAVE_TIMEOUT, self.save(&destination.target));
             let outcome = save_future.await.unwrap_or_else(|_| Err("the backup timed out".to_owned()));
             match &outcome {
@@ -56,8 +52,7 @@ impl BackupSaver {
                 }
                 Err(error) => warn!(destination = name, error, "backup failed"),
             }
-            let outcome = outcome
-                .map_err(|error| error.chars().filter(|c| !c.is_control()).take(MAX_REASON_CHARS).collect());
+            let outcome = outcome.map_err(|error| failure_reason(&error));
             let command = Command::Backups(BackupCommand::Attempted { name: name.clone(), outcome });
             let proposal = Proposal { key: None, actor: "planner".to_owned(), command };
             if let Err(error) = self.ledger.propose(proposal).await {
@@ -74,13 +69,15 @@ impl BackupSaver {
         let contents = backups::contents(&state).map(Box::new);
         let content = encode_backup(&self.encoder, state).await?;
         let (file, bytes) = (file_name(taken_at), content.len() as u64);
+        let objects = ObjectStore(target.clone());
         match target {
             BackupTarget::Directory { path } => {
                 directory::save(path.into(), file.clone(), content, directory::MAX_BACKUPS).await?;
             }
-            BackupTarget::Bucket { .. } => bucket::save(target, &file, content).await?,
+            BackupTarget::Bucket { .. } => objects.put(&file, content).await?,
         }
-        Ok(SavedBackup { file, bytes, taken_at, contents })
+        let is_write_only = contents.is_some() && objects.list(&file).await.is_err();
+        Ok(SavedBackup { file, bytes, taken_at, contents, is_write_only })
     }
 }
 
@@ -93,6 +90,23 @@ impl Duty for BackupSaver {
         self.save_due_backups().await;
         POLL_INTERVAL
     }
+}
+
+/// Lists the file names of the scheduled backups in a destination, oldest first.
+///
+/// # Errors
+/// Fails if the destination is unavailable or refuses.
+pub async fn list_backups(objects: &ObjectStore) -> Result<Vec<String>, String> {
+    let mut names = directory::backup_names(objects.list(directory::FILE_PREFIX).await?);
+    // A name such as temps-backup.age says nothing about the file's age.
+    names.retain(|name| name.get(directory::FILE_PREFIX.len()..).is_some_and(|time| time.starts_with('2')));
+    Ok(names)
+}
+
+/// Shortens a destination's error message for the log.
+#[must_use]
+pub fn failure_reason(error: &str) -> String {
+    error.chars().filter(|c| !c.is_control()).take(MAX_REASON_CHARS).collect()
 }
 
 /// Encodes a backup on a blocking thread, because encoding is slow for a large cluster.

@@ -19,6 +19,7 @@ mod lease;
 #[cfg(test)]
 mod mock;
 mod notify;
+mod objects;
 mod provider;
 mod public_addresses;
 mod repositories;
@@ -29,12 +30,13 @@ mod scheduler;
 mod testing;
 mod volumes;
 
-pub use backups::{BackupEncoder, BackupSaver, DailyBackups};
+pub use backups::{BackupEncoder, BackupSaver, DailyBackups, failure_reason, list_backups};
 pub use certificates::CertificateManager;
 pub use download::{Download, DownloadRequest, public_addresses};
 pub use duty::Duty;
 pub use jobs::JobTimer;
 pub use notify::{Notifier, QuorumAlarm};
+pub use objects::{ObjectStore, StoredObject};
 pub use public_addresses::AddressMover;
 pub use repositories::{GitClient, Origin, PendingCommit, RemoteRefs, RepositoryWatcher, Verdict};
 pub use scheduler::Scheduler;

@@ -64,6 +64,12 @@ impl RepositoryWatcher {
         self.polls.retain(|id, poll| state.repositories.get(id).is_some_and(|r| r.secret == poll.connection));
         for (id, repository) in &state.repositories {
             let Some(project) = state.projects.get(id) else { continue };
+            if state
+                .environments_of(*id)
+                .any(|environment| temps_core::recovery::awaits_data(&state, environment))
+            {
+                continue;
+            }
             let requests = repository.poll_requests;
             let is_due =
                 |last: &Poll| last.started_at.elapsed() >= POLL_INTERVAL || last.requests != requests;

@@ -1,19 +1,27 @@
 //! When the cluster's backups are due, and what they give access to.
 
 pub mod exposure;
+pub mod images;
 
+use std::cell::LazyCell;
+
+use crate::databases::DatabaseView;
 use crate::model::{
-    AuditOutcome, BackupContents, BackupDestination, BackupPlace, ClusterState, Database, Environment,
-    Millis, VolumeBackup, VolumeSet,
+    AuditOutcome, BackupContents, BackupDestination, BackupPlace, ClusterState, CronSchedule, DAY, Database,
+    Environment, Millis, VolumeBackup, VolumeSet,
 };
-use crate::{databases, text, version, volumes};
+use crate::{databases, recovery, text, version, volumes};
 
 /// How long a change waits for others to share its backup.
 const CHANGE_DELAY: Millis = 5 * 60_000;
+/// Deployments in quick succession share a backup.
+const RELEASE_SPACING: Millis = 20_000;
 /// The names of backups differ by the second.
 const MIN_SPACING: Millis = 2_000;
 /// This is longer than an attempt may take.
 const OVERDUE_AFTER: Millis = 30 * 60_000;
+/// The volumes of one node take turns.
+const VOLUMES_OVERDUE_AFTER: Millis = 3 * 60 * 60_000;
 
 #[must_use]
 pub fn default_destination(state: &ClusterState) -> Option<&String> {
@@ -26,11 +34,17 @@ pub fn contents(state: &ClusterState) -> Option<BackupContents> {
     let key = state.recovery_key.as_ref().filter(|_| version::current(state) >= version::FORMAT_0_16)?;
     let databases = state.databases.values().filter_map(|d| Some((d.id, d.settings.destination.clone()?)));
     let volumes = state.volumes.values().filter_map(|set| Some((set.id, restore_source(state, set)?)));
+    let restorable = databases::all(state).filter(|view| {
+        view.database.settings.destination.is_some() && view.store.restorable_span().is_some()
+    });
+    let environments = state.environments.values().filter(|e| !images::destinations_of(state, e).is_empty());
     Some(BackupContents {
         index: state.index,
         recipient: key.recipient.clone(),
         databases: databases.collect(),
         volumes: volumes.collect(),
+        repositories: restorable.map(|view| (view.database.id, view.database.repository)).collect(),
+        releases: environments.filter_map(|e| Some((e.id, state.live_release(e)?.id))).collect(),
     })
 }
 
@@ -43,23 +57,45 @@ fn restore_source(state: &ClusterState, set: &VolumeSet) -> Option<String> {
     known.next().or_else(|| volumes::rules(state, set).to).filter(|_| is_application(state, set))
 }
 
-/// Whether a destination needs a backup: on its schedule, at once if it lacks a key or a place, and a few minutes after
-/// any other change that someone has made.
+/// Whether a destination has more than backups of the cluster.
 #[must_use]
-pub fn is_due(state: &ClusterState, destination: &BackupDestination, now: Millis, wall_now: Millis) -> bool {
-    if destination.due_at <= now {
-        return true;
-    }
-    let last = destination.last.as_ref().filter(|last| last.taken_at.abs_diff(wall_now) >= MIN_SPACING);
-    let Some((last, needed)) = last.filter(|_| destination.failure.is_none()).zip(contents(state)) else {
-        return false;
+pub fn has_data(state: &ClusterState, destination: &str) -> bool {
+    state.backup_destinations.get(destination).is_some_and(|d| d.is_default || !d.images.saved.is_empty())
+        || state.databases.values().any(|d| d.settings.destination.as_deref() == Some(destination))
+        || state.volumes.values().any(|set| restore_source(state, set).as_deref() == Some(destination))
+}
+
+/// Returns the destinations that need a backup: on their schedule, at once if they lack a key, a place or a release, and
+/// a few minutes after any other change that someone has made.
+#[must_use]
+pub fn due(state: &ClusterState, now: Millis, wall_now: Millis) -> Vec<(&String, &BackupDestination)> {
+    let needed = LazyCell::new(|| contents(state));
+    let is_due = |(_, destination): &(&String, &BackupDestination)| {
+        destination.due_at <= now
+            || destination.failure.is_none()
+                && needed.as_ref().is_some_and(|needed| is_outdated(state, destination, needed, wall_now))
     };
-    let Some(saved) = last.contents.as_deref() else { return true };
-    let mut changes =
-        state.audit.entries.range(|index| *index <= saved.index, |_| false).map(|(_, entry)| entry);
+    state.backup_destinations.iter().filter(|_| !recovery::is_rehearsal(state)).filter(is_due).collect()
+}
+
+fn is_outdated(
+    state: &ClusterState,
+    destination: &BackupDestination,
+    needed: &BackupContents,
+    wall_now: Millis,
+) -> bool {
+    let Some(last) = &destination.last else { return false };
+    let age = last.taken_at.abs_diff(wall_now);
+    let Some(saved) = last.contents.as_deref() else { return age >= MIN_SPACING };
+    let BackupContents { index, recipient, databases, volumes, repositories, releases } = saved;
+    let lacks_access = (recipient, databases, volumes, repositories)
+        != (&needed.recipient, &needed.databases, &needed.volumes, &needed.repositories);
+    let lacks_release = *releases != needed.releases && !destination.images.saved.is_empty();
+    let mut changes = state.audit.entries.range(|other| other <= index, |_| false).map(|(_, entry)| entry);
     let first_change = changes.find(|entry| entry.outcome == AuditOutcome::Done);
-    *saved != BackupContents { index: saved.index, ..needed }
-        || first_change.is_some_and(|entry| wall_now >= entry.wall_time.saturating_add(CHANGE_DELAY))
+    let lacks_change =
+        first_change.is_some_and(|entry| wall_now >= entry.wall_time.saturating_add(CHANGE_DELAY));
+    (lacks_access || lacks_change) && age >= MIN_SPACING || lacks_release && age >= RELEASE_SPACING
 }
 
 /// Returns the contents of a destination's last backup, if the current recovery key opens it.
@@ -71,8 +107,24 @@ fn saved_contents<'a>(state: &'a ClusterState, destination: &str) -> Option<&'a 
 /// Whether a database's destination and the recovery key are enough to read its backups.
 pub(crate) fn opens_database(state: &ClusterState, database: &Database) -> bool {
     database.settings.destination.as_ref().is_some_and(|name| {
-        saved_contents(state, name).is_some_and(|saved| saved.databases.get(&database.id) == Some(name))
+        saved_contents(state, name).is_some_and(|saved| {
+            saved.databases.get(&database.id) == Some(name)
+                && saved.repositories.get(&database.id) == Some(&database.repository)
+        })
     })
+}
+
+/// Returns the destination of a database while the leader is sending its key or its image there.
+#[must_use]
+pub fn pending_destination<'a>(state: &ClusterState, database: &'a Database) -> Option<&'a String> {
+    let (name, image) = (database.settings.destination.as_ref()?, state.environments.get(&database.image)?);
+    let destination = state.backup_destinations.get(name)?;
+    let is_working = version::current(state) >= version::FORMAT_0_16
+        && destination.failure.is_none()
+        && destination.images.failure.is_none()
+        && image.current.is_some_and(|release| state.can_start(release));
+    (is_working && !(opens_database(state, database) && images::are_saved_in(state, image, name)))
+        .then_some(name)
 }
 
 /// Whether a destination and the recovery key are enough to restore the volumes from there.
@@ -100,16 +152,13 @@ pub(crate) fn is_permanent(database: &Database) -> bool {
     !database.is_removed && database.serves_previews != Some(true)
 }
 
-/// Returns each destination's failing or overdue backup of the cluster, with advice.
+/// Returns each destination's failing or overdue backup of the cluster or its images, with advice.
 pub fn cluster_problems(state: &ClusterState, now: Millis) -> impl Iterator<Item = (String, String)> {
-    state.backup_destinations.iter().filter_map(move |(name, destination)| {
-        let delay = now.saturating_sub(destination.due_at);
-        let problem = match &destination.failure {
+    let destinations = state.backup_destinations.iter().filter(|_| !recovery::is_rehearsal(state));
+    destinations.filter_map(move |(name, destination)| {
+        let problem = match destination.failure.as_ref().or(destination.images.failure.as_ref()) {
             Some(failure) => format!("fail: {}", failure.reason),
-            None if delay >= OVERDUE_AFTER => {
-                format!("are {} overdue", text::duration(delay / 60_000 * 60_000))
-            }
-            None => return None,
+            None => describe_delay(destination.due_at, now, OVERDUE_AFTER)?,
         };
         Some((
             format!("the cluster's backups to {name} {problem}"),
@@ -118,16 +167,45 @@ pub fn cluster_problems(state: &ClusterState, now: Millis) -> impl Iterator<Item
     })
 }
 
-/// Returns the problem of an environment whose volumes' backups have failed more than once, with advice.
+/// Returns the problem of an environment whose volumes' backups have failed more than once or are overdue, with advice.
+/// `next_time` returns a schedule's first wall-clock time after the given one.
 #[must_use]
-pub fn volume_problem(state: &ClusterState, environment: &Environment) -> Option<(String, String)> {
+pub fn volume_problem(
+    state: &ClusterState,
+    environment: &Environment,
+    wall_now: Millis,
+    next_time: impl Fn(&CronSchedule, Millis) -> Option<Millis>,
+) -> Option<(String, String)> {
     let set = state.volumes.get(&environment.id)?;
-    let failures =
-        set.backup_failures.as_ref().filter(|f| f.count > 1 && volumes::rules(state, set).enabled)?;
-    let (project, name, reason) =
-        (&set.project, &set.environment, failures.last.describe(&|id| state.node_name(id)));
+    let schedule = volumes::schedule(state, set)?;
+    let problem = match set.backup_failures.as_ref().filter(|failures| failures.count > 1) {
+        Some(failures) => format!("fail: {}", failures.last.describe(&|id| state.node_name(id))),
+        None => {
+            // A task has its own time limit.
+            set.current().next().filter(|_| set.task.is_none())?;
+            let saved_at = set.backups.first().map_or(set.handled_until, |backup| backup.snapshot.taken_at);
+            describe_delay(next_time(&schedule, saved_at)?, wall_now, VOLUMES_OVERDUE_AFTER)?
+        }
+    };
+    let (project, name) = (&set.project, &set.environment);
     Some((
-        format!("the backups of the volumes of {project} ({name}) fail: {reason}"),
+        format!("the backups of the volumes of {project} ({name}) {problem}"),
         format!("For details: temps volumes show -p {project} -e {name}"),
     ))
+}
+
+/// Returns the problem of a database whose daily backup neither succeeds nor fails, with advice.
+#[must_use]
+pub fn database_problem(view: DatabaseView<'_>, wall_now: Millis) -> Option<(String, String)> {
+    let (name, is_expected) = (&view.database.name, view.is_archiving() && view.backup_failure().is_none());
+    let due_at = view.store.backups.newest.filter(|_| is_expected)?.saturating_add(DAY);
+    Some((
+        format!("the backups of the database {name} {}", describe_delay(due_at, wall_now, DAY)?),
+        format!("For details: temps logs -p {name} -e backups"),
+    ))
+}
+
+fn describe_delay(due_at: Millis, now: Millis, tolerance: Millis) -> Option<String> {
+    let delay = now.saturating_sub(due_at);
+    (delay >= tolerance).then(|| format!("are {} overdue", text::duration(delay / 60_000 * 60_000)))
 }

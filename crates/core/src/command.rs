@@ -34,7 +34,7 @@ pub use access::{Access, NewCode, NewToken};
 pub use action::Action;
 pub use addresses::AddressCommand;
 pub use authority::CaRotation;
-pub use backups::BackupCommand;
+pub use backups::{BackupCommand, ImageReport};
 pub use certificates::AcmeUpdate;
 pub use databases::{DatabaseChanges, DatabaseRequest, DatabaseStep, NewDatabase, NewLink, StoreWrite};
 pub use jobs::{JobCommand, JobOperation};

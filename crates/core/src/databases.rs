@@ -11,7 +11,7 @@ use sha2::{Digest, Sha256};
 
 use crate::model::{
     ClusterState, Database, DatabasePart, DatabaseStore, Environment, EnvironmentId, EnvironmentStatus,
-    Instance, NodeId, ObservedState, PartReport, Redacted,
+    FormerRepository, Instance, NodeId, ObservedState, PartReport, Redacted,
 };
 
 /// The directory with the socket of the node's server, in the data directory and in a database's containers.
@@ -137,6 +137,14 @@ impl<'a> DatabaseView<'a> {
     #[must_use]
     pub fn report(self, part: DatabasePart) -> Option<&'a PartReport> {
         self.store.reports.get(&part.to_string())
+    }
+
+    /// Returns the former repository of a recovered database, until its new one has a restorable moment.
+    pub(crate) fn unreplaced_repository(self) -> Option<&'a FormerRepository> {
+        let origin = self.database.origin.as_ref().filter(|origin| origin.id == self.database.id)?;
+        self.database
+            .former_repository(origin.former_repository)
+            .filter(|_| self.store.restorable_span().is_none())
     }
 
     /// Whether a primary is extending the restorable span.

@@ -23,6 +23,7 @@ pub mod notification;
 pub mod plan;
 pub mod previews;
 pub mod pushed_refs;
+pub mod recovery;
 pub mod rollout;
 pub mod routing;
 mod state_hash;

@@ -6,7 +6,7 @@ use crate::model::{
     BackupPlace, BackupRules, ClusterState, CronSchedule, Environment, EnvironmentId, Instance, Millis, Node,
     NodeId, NodeStatus, Phase, TaskFailure, TaskKind, TaskStage, Volume, VolumeBackup, VolumeSet, VolumeTask,
 };
-use crate::{backups, text};
+use crate::{backups, recovery, text};
 
 /// How long a request waits at the edge while its application's volumes have a task.
 pub const MAX_REQUEST_WAIT: Millis = 90_000;
@@ -82,7 +82,8 @@ pub fn rules(state: &ClusterState, set: &VolumeSet) -> BackupRules {
     if rules.to.is_none() && backups::is_application(state, set) {
         rules.to = backups::default_destination(state).cloned();
     }
-    rules.enabled &= !set.preview && spec.is_some_and(|spec| !spec.volumes.is_empty());
+    rules.enabled &=
+        !set.preview && !recovery::is_rehearsal(state) && spec.is_some_and(|spec| !spec.volumes.is_empty());
     rules
 }
 
@@ -115,14 +116,17 @@ pub fn is_backup_urgent(state: &ClusterState, set: &VolumeSet) -> bool {
 /// Whether the volumes should not wait for their schedule, because the place for their backups has none yet.
 #[must_use]
 pub fn is_first_backup_due(state: &ClusterState, set: &VolumeSet, now: Millis) -> bool {
-    let release = state.environments.get(&set.id).and_then(|e| state.live_release(e));
+    // Further deployments do not postpone the backup.
+    let deployed = state.deployments_of(set.id).filter(|d| d.took_effect() || d.phase == Phase::Watching);
+    let mut releases =
+        deployed.filter_map(|d| state.releases.get(&d.to)).filter(|r| !r.spec.volumes.is_empty());
     let has_backup = match rules(state, set).to {
         Some(name) => set.backups.iter().any(|backup| backups::is_stored_in(state, backup, &name)),
         None => !set.backups.is_empty(),
     };
     !has_backup
         && !was_cancelled(set)
-        && release.is_some_and(|release| now >= release.created_at.saturating_add(FIRST_BACKUP_DELAY))
+        && releases.any(|release| now >= release.created_at.saturating_add(FIRST_BACKUP_DELAY))
 }
 
 fn was_cancelled(set: &VolumeSet) -> bool {

@@ -15,7 +15,8 @@ use temps_core::command::StoreWrite;
 use temps_core::databases::DatabaseView;
 use temps_core::databases::routing::copy_ports;
 use temps_core::model::{
-    BackupTarget, CopyId, CopyStatus, Database, DatabasePart, InstanceId, Millis, SwitchStage,
+    BackupTarget, CopyId, CopyStatus, Database, DatabasePart, FormerRepository, InstanceId, Millis,
+    SwitchStage,
 };
 
 use crate::server::{Container, DatabaseServer, HttpResult, unavailable};
@@ -71,12 +72,13 @@ fn for_copy(view: DatabaseView<'_>, copy: CopyId, instance: InstanceId) -> Value
     let creates_data = copy == CopyId::FIRST && database.last_primary.is_none();
     let origin = database.pending_origin().filter(|_| creates_data).map(|origin| {
         let source = state.databases.get(&origin.id).map(|source| DatabaseView::new(state, source));
+        let former = source.and_then(|source| source.database.former_repository(origin.former_repository));
         json!({
             "target": origin.target,
-            "repository": source.map(repository),
-            "abandoned": source.map(|source| &source.database.abandoned_timelines),
-            "archive": source.map(|source| &source.store.archive),
-            "is_archiving": source.is_some_and(DatabaseView::is_archiving),
+            "repository": source.map(|source| repository(source, former)),
+            "abandoned": source.map(|s| former.map_or(&s.database.abandoned_timelines, |f| &f.abandoned_timelines)),
+            "archive": source.map(|source| former.map_or(&source.store.archive, |former| &former.archive)),
+            "is_archiving": former.is_none() && source.is_some_and(DatabaseView::is_archiving),
         })
     });
     json!({
@@ -120,7 +122,7 @@ fn for_pool(database: &Database) -> Value {
 
 fn for_backups(view: DatabaseView<'_>) -> Value {
     json!({
-        "repository": repository(view),
+        "repository": repository(view, None),
         "keep_days": view.database.settings.keep_days,
         "has_primary": view.database.primary().is_some(),
         "request": view.database.backup_request,
@@ -130,10 +132,11 @@ fn for_backups(view: DatabaseView<'_>) -> Value {
     })
 }
 
-fn repository(view: DatabaseView<'_>) -> Value {
+/// Describes a former repository of the database, or else its current one.
+fn repository(view: DatabaseView<'_>, former: Option<&FormerRepository>) -> Value {
     let database = view.database;
-    let destination =
-        database.settings.destination.as_ref().and_then(|name| view.state.backup_destinations.get(name));
+    let name = former.map(|former| &former.destination).or(database.settings.destination.as_ref());
+    let destination = name.and_then(|name| view.state.backup_destinations.get(name));
     let bucket = destination.and_then(|destination| {
         let BackupTarget::Bucket { endpoint, bucket, prefix, region, access_key, secret_key } =
             &destination.target
@@ -142,6 +145,10 @@ fn repository(view: DatabaseView<'_>) -> Value {
         };
         // The suffix keeps a later database, or one of another cluster, with the same name apart.
         let path = format!("{prefix}/databases/{}.{}", database.name, &database.derive("repository")[..12]);
+        let path = match former.map_or(database.repository, |former| former.id) {
+            0 => path,
+            id => format!("{path}.{id}"),
+        };
         Some(json!({
             "endpoint": endpoint,
             "name": bucket,

@@ -80,13 +80,7 @@ impl Seal {
     /// # Errors
     /// [`SealError`] if the system's random number generator fails.
     pub fn seal(&self, purpose: &'static str, secret: &str) -> Result<Redacted, SealError> {
-        let seal_error = |_| SealError { purpose };
-        let key = RandomizedNonceKey::new(&AES_256_GCM, &self.key).map_err(seal_error)?;
-        let mut bytes = secret.as_bytes().to_vec();
-        let nonce =
-            key.seal_in_place_append_tag(Aad::from(purpose.as_bytes()), &mut bytes).map_err(seal_error)?;
-        let mut ciphertext = nonce.as_ref().to_vec();
-        ciphertext.extend(bytes);
+        let ciphertext = self.seal_bytes(purpose, secret.into()).ok_or(SealError { purpose })?;
         Ok(Redacted(format!("{FORMAT_PREFIX}{}", STANDARD.encode(ciphertext))))
     }
 
@@ -97,14 +91,24 @@ impl Seal {
     pub fn open(&self, purpose: &'static str, ciphertext: &Redacted) -> Result<String, SealError> {
         let seal_error = || SealError { purpose };
         let text = ciphertext.0.strip_prefix(FORMAT_PREFIX).ok_or_else(seal_error)?;
-        let mut bytes = STANDARD.decode(text).map_err(|_| seal_error())?;
-        let key = RandomizedNonceKey::new(&AES_256_GCM, &self.key).map_err(|_| seal_error())?;
-        let nonce = bytes.get(..NONCE_LEN).and_then(|n| Nonce::try_assume_unique_for_key(n).ok());
-        let nonce = nonce.ok_or_else(seal_error)?;
-        let secret = key
-            .open_in_place(nonce, Aad::from(purpose.as_bytes()), &mut bytes[NONCE_LEN..])
-            .map_err(|_| seal_error())?;
-        String::from_utf8(secret.to_vec()).map_err(|_| seal_error())
+        let bytes = STANDARD.decode(text).map_err(|_| seal_error())?;
+        String::from_utf8(self.open_bytes(purpose, bytes).ok_or_else(seal_error)?).map_err(|_| seal_error())
+    }
+
+    /// Returns a random nonce, the ciphertext and its tag, or `None` if the system's random number generator fails.
+    #[must_use]
+    pub fn seal_bytes(&self, purpose: &str, mut bytes: Vec<u8>) -> Option<Vec<u8>> {
+        let key = RandomizedNonceKey::new(&AES_256_GCM, &self.key).ok()?;
+        let (nonce, tag) = key.seal_in_place_separate_tag(Aad::from(purpose.as_bytes()), &mut bytes).ok()?;
+        Some([&nonce.as_ref()[..], &bytes, tag.as_ref()].concat())
+    }
+
+    /// Returns `None` unless [`Seal::seal_bytes`] of this cluster has returned `bytes` for this purpose.
+    #[must_use]
+    pub fn open_bytes(&self, purpose: &str, mut bytes: Vec<u8>) -> Option<Vec<u8>> {
+        let key = RandomizedNonceKey::new(&AES_256_GCM, &self.key).ok()?;
+        let nonce = Nonce::try_assume_unique_for_key(bytes.get(..NONCE_LEN)?).ok()?;
+        Some(key.open_in_place(nonce, Aad::from(purpose.as_bytes()), &mut bytes[NONCE_LEN..]).ok()?.to_vec())
     }
 }
 

@@ -38,6 +38,7 @@ enum TopCommand {
     Dev(dev::DevArguments),
     /// Run a cluster node.
     Server(server::ServerArguments),
+    Recover(temps_cli::RecoverArgs),
     /// Run a node's proxy; started by the node's server.
     #[command(hide = true)]
     Edge(server::edge::EdgeArguments),
@@ -91,6 +92,9 @@ fn main() -> ExitCode {
         TopCommand::Server(arguments) => server::main(arguments),
         TopCommand::AddressHelper { config, data_dir } => run_address_helper(config.as_deref(), data_dir),
         TopCommand::Dev(arguments) => dev::main(&arguments),
+        TopCommand::Recover(arguments) => {
+            return block_on(temps_cli::recover(arguments, globals, server::recover::start_node));
+        }
         TopCommand::Receive => return block_on(temps_git::hook::run()),
         TopCommand::Cli(cli_command) => {
             return block_on(temps_cli::run(cli_command, globals, Arguments::command()));

@@ -9,7 +9,7 @@ use tokio::time::timeout;
 
 use crate::restic::{Access, Listed, REPAIRED_TAG, Restic, VERIFIED_TAG};
 use crate::stages::Stage;
-use crate::{Result, engine_error, passes};
+use crate::{Result, engine_error, image, passes};
 
 /// How long the pause waits for a deployment to finish.
 const MAX_DEPLOYMENT_WAIT: Duration = Duration::from_secs(15 * 60);
@@ -55,6 +55,7 @@ pub(crate) async fn run(stage: &Stage<'_>) -> Result<Vec<Snapshot>> {
     {
         check(&restic).await?;
     }
+    image::save(stage).await;
     Ok(backups.into_iter().map(|listed| listed.snapshot).collect())
 }
 

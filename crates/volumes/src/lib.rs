@@ -5,6 +5,7 @@
 
 mod backup;
 mod housekeeping;
+mod image;
 mod location;
 mod passes;
 mod relay;
@@ -18,6 +19,7 @@ use std::sync::Arc;
 
 use temps_agent::images::ImageManager;
 use temps_agent::runtime::docker::DockerRuntime;
+use temps_identity::seal::Seal;
 use temps_ledger::Ledger;
 use temps_wire::peers::Peers;
 
@@ -30,8 +32,7 @@ pub struct VolumeNode {
     pub ledger: Arc<dyn Ledger>,
     pub peers: Peers,
     pub data_dir: PathBuf,
-    /// The password of all repositories.
-    pub password: String,
+    pub seal: Seal,
     /// `None` on a node without containers, which only stores backups.
     pub engine: Option<VolumeEngine>,
 }

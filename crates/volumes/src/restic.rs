@@ -16,7 +16,7 @@ use temps_core::volumes;
 use crate::location::{self, Location};
 use crate::relay::{Relay, SOCKET_NAME, Upstream};
 use crate::stages::Stage;
-use crate::{Result, engine_error};
+use crate::{Result, engine_error, image};
 
 /// The directory that contains the volumes, in the container and in snapshots.
 pub(crate) const VOLUMES_DIR: &str = "/volumes";
@@ -78,10 +78,7 @@ impl Restic {
         access: Access,
     ) -> Result<Self> {
         let Stage { node, engine, state, set, task } = *stage;
-        let image = engine.images.ensure_tool_image(&engine.restic_image).await.map_err(|error| {
-            let name = state.node_name(node.ledger.node());
-            format!("{name} lacks restic's image: {error}. Load it there, or set `restic_image` under [docker] in server.toml")
-        })?;
+        let image = image::ensure(stage).await?;
         let own = (node.ledger.node(), &*node.data_dir, engine.runtime.cluster());
         let (shared_dir, place) =
             (node.data_dir.join("restic").join(set.id.to_string()), volumes::place_name(state, &task.place));
@@ -109,7 +106,7 @@ impl Restic {
             })?,
         };
         variables.extend([
-            format!("RESTIC_PASSWORD={}", node.password),
+            format!("RESTIC_PASSWORD={}", node.seal.volume_password()),
             "RESTIC_CACHE_DIR=/tmp/cache".to_owned(),
             format!("GOGC={GC_PERCENT}"),
         ]);

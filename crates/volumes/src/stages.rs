@@ -135,9 +135,8 @@ impl Stage<'_> {
             (TaskStage::LoadingChanges, Some(first)) => {
                 passes::load_changes(restic, &first, &snapshot).await?
             }
-            // After a restart of this node, no file is trusted.
-            (TaskStage::LoadingChanges, None) => passes::load(restic, &snapshot, &["--delete"]).await?,
-            _ => passes::load(restic, &snapshot, &[]).await?,
+            // After a restart of this node, no file is trusted. A rehearsed recovery may have left some, too.
+            _ => passes::load(restic, &snapshot, &["--delete"]).await?,
         }
         restic.loaded = Some(snapshot.clone());
         restic.sync().await.map(|()| snapshot)

@@ -1,6 +1,7 @@
 //! A test node: its configuration, its server process, and the edge and instances that the server starts.
 
 mod power;
+mod recover;
 
 use std::fs::{self, File, OpenOptions};
 use std::net::{Ipv4Addr, SocketAddr, TcpListener};
@@ -214,6 +215,10 @@ lease = "{lease}"
 
     /// Builds the `temps server` command for this node, with its output redirected to the log.
     pub fn command(&self, extra_args: &[&str]) -> Result<Command> {
+        self.subcommand("server", extra_args)
+    }
+
+    fn subcommand(&self, name: &str, extra_args: &[&str]) -> Result<Command> {
         let log: File = OpenOptions::new().create(true).append(true).open(self.log_path())?;
         let mut command = match &self.host {
             NodeHost::Loopback => Command::new(&self.binary),
@@ -221,7 +226,7 @@ lease = "{lease}"
             NodeHost::Machine(machine) => machine.command(&self.binary),
         };
         command
-            .args(["server", "--config"])
+            .args([name, "--config"])
             .arg(self.config_path())
             .args(extra_args)
             .env_remove("TEMPS_ENDPOINTS")
@@ -282,7 +287,7 @@ lease = "{lease}"
             child.kill()?;
             child.wait()?;
         }
-        Ok(())
+        self.kill_recovered_server()
     }
 
     /// Starts the server again after it was killed.

@@ -185,7 +185,14 @@ impl Cluster {
         })
     }
 
-    fn join(&mut self, i: usize) -> Result {
+    /// Replaces the admin token with the one that a recovery has written on a node.
+    pub fn use_recovered_token(&mut self, node: usize) -> Result {
+        self.token = self.nodes[node].admin_token()?;
+        Ok(())
+    }
+
+    /// Starts the node at index `i`, and waits until it has joined the first.
+    pub fn join(&mut self, i: usize) -> Result {
         let token = self.join_token()?;
         let seed_address = self.nodes[0].config.listen_addr.to_string();
         self.nodes[i].launch(&["--join", &seed_address, "--token", &token])?;

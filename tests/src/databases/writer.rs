@@ -112,8 +112,14 @@ impl Writer {
 
     /// Checks that the application can read every row that it has confirmed, and returns their number.
     pub fn check_nothing_is_lost(&self, cluster: &Cluster) -> Result<usize> {
+        self.check_rows_before(cluster, Instant::now())
+    }
+
+    /// Like [`Self::check_nothing_is_lost`], for the rows that were confirmed before `time`.
+    pub fn check_rows_before(&self, cluster: &Cluster, time: Instant) -> Result<usize> {
+        let is_confirmed = |record: &&Record| record.failure.is_none() && record.ended <= time;
         let confirmed: BTreeSet<_> =
-            self.read(|records| records.iter().filter(|r| r.failure.is_none()).map(|r| r.number).collect());
+            self.read(|records| records.iter().filter(is_confirmed).map(|r| r.number).collect());
         let edges = cluster
             .edges()
             .into_iter()

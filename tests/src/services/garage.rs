@@ -100,6 +100,15 @@ api_bind_addr = "{api}"
         capture_stdout(command, "curl").map(drop)
     }
 
+    /// Counts the requests so far that could have changed the bucket.
+    pub fn count_writes(&self) -> Result<usize> {
+        let log = fs::read_to_string(self.config_path.with_file_name("log"))?;
+        Ok(["PUT", "POST", "DELETE"]
+            .iter()
+            .map(|method| log.matches(&format!(" {method} /{BUCKET}")).count())
+            .sum())
+    }
+
     fn run(&self, arguments: &[&str]) -> Result<String> {
         let mut command = Command::new(&self.program);
         command.arg("-c").arg(&self.config_path).args(arguments);

@@ -10,6 +10,7 @@ mod linearizability;
 mod lost;
 mod machines;
 mod quorum;
+mod recover_command;
 mod recovery;
 mod upgrade;
 mod versions;
@@ -44,6 +45,16 @@ const STANDALONE: &[Case<Standalone>] = &[
     (Processes, "client_works_with_released_clusters", versions::old_clusters_work),
     (Processes, "recovers_cluster_from_single_surviving_node", recovery::recovers_from_single_survivor),
     (Processes, "a_cluster_is_restored_from_a_backup", recovery::restores_from_backup),
+    (
+        Processes,
+        "one_command_recovers_a_cluster_but_never_a_living_one",
+        recover_command::recovers_from_a_directory,
+    ),
+    (
+        Processes,
+        "one_command_recovers_the_backups_of_released_versions",
+        recover_command::reads_released_backups,
+    ),
     (Processes, "clock_skew_does_not_affect_deadlines", clocks::deadlines_ignore_clock_skew),
     (Processes, "full_disk_on_one_node_does_not_block_cluster", disk_full::survives_full_disk),
     (Processes, "public_addresses_follow_serving_nodes", machines::addresses_follow_serving_nodes),

@@ -26,6 +26,9 @@ pub(crate) fn uploads_to_bucket(cluster: &mut Cluster) -> Result {
             let destination = cli.json(&["backups", "list"]).ok()?["places"][0].take();
             (!destination["last"].is_null() || !destination["failure"].is_null()).then_some(destination)
         })?;
+        let refusal = cli.run(&["backups", "protect", name, "-y"])?;
+        let reason = if secret == SECRET_KEY { "a key that may read, list" } else { "AccessDenied" };
+        check!(refusal.code == 6 && refusal.stderr.contains(reason), "{refusal:?}");
         cli.text(&["backups", "rm", name]).map(|_| destination)
     };
 

@@ -4,6 +4,7 @@
 
 mod database_backups;
 mod databases;
+mod recovery;
 mod upgrade;
 mod volume_backups;
 mod volume_moves;
@@ -51,6 +52,8 @@ const STANDALONE: &[(&str, Standalone)] = &[
         "postgres_restores_imports_and_keeps_previews_and_strangers_out",
         database_backups::restore_import_and_keep_others_out,
     ),
+    ("one_command_recovers_databases_volumes_and_applications", recovery::brings_everything_back),
+    ("one_command_recovers_the_data_of_0_15", recovery::reads_the_bucket_of_0_15),
     ("cluster_of_0_15_keeps_its_data_through_the_upgrade", upgrade::keeps_data_of_0_15),
     (
         "volumes_refuse_unsafe_tasks_and_keep_owners_and_holes",

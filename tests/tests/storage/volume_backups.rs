@@ -158,8 +158,8 @@ pub(crate) fn report_faults_and_lose_nothing(_: Backend) -> Result {
         await_notification(text)
     };
     create_recovery_key(&cluster)?;
-    // Temps leaves 512 MiB free.
-    disk.mount("size=570m")?;
+    // Temps leaves 512 MiB free. The rest is enough for the images and the first uploads, but never for the second.
+    disk.mount("size=620m")?;
     cluster.cli().text(&["backups", "add", "nas", "--to", &disk.0.to_string_lossy()])?;
     stateful::deploy(&cluster, &[("to", "nas")])?;
     let data = Data::current(&cluster)?;
@@ -167,7 +167,7 @@ pub(crate) fn report_faults_and_lose_nothing(_: Backend) -> Result {
     let (first_checksums, first_rows) = (data.checksums()?, data.row_count()?);
     let first_backup = json_str(&run_task_ok(&cluster, &["backup"])?, "backup");
 
-    flip_bit_in_largest_file(&disk.0)?;
+    flip_bit_in_largest_file(&disk.0.join("volumes"))?;
     expect_failure("the backups are damaged")?;
     run_task_ok(&cluster, &["backup"])?;
 

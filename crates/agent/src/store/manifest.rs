@@ -71,6 +71,16 @@ pub(super) struct ImageParts {
     pub(super) blobs: BTreeSet<String>,
 }
 
+/// Returns the digest and the stored size of each chunk of an image.
+///
+/// # Errors
+/// Fails if `manifest` is invalid.
+pub fn list_chunks(manifest: &[u8]) -> io::Result<Vec<(String, u64)>> {
+    let manifest =
+        Manifest::parse(manifest)?.map_err(|reason| io::Error::new(io::ErrorKind::InvalidData, reason))?;
+    Ok(manifest.chunks().into_iter().map(|chunk| (chunk.digest.to_string(), chunk.bytes)).collect())
+}
+
 /// Returns the name of the entry for the layer or configuration with this SHA-256.
 pub(crate) fn blob_name(digest: &str) -> String {
     format!("{BLOBS_DIR}{digest}")

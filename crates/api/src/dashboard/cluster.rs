@@ -7,8 +7,8 @@ use temps_core::model::RecoveryKey;
 use temps_core::text::parse::duration;
 use temps_wire::proto::{
     AddBackupPlaceRequest, BackupPlace, Exposure, ListBackupPlacesRequest, ListBackupPlacesResponse,
-    ListRegistriesRequest, ProtectDataRequest, Registry, RemoveBackupPlaceRequest, RemoveRegistryRequest,
-    RotateCaRequest, RunBackupRequest, SaveBackupRequest, SetRegistryRequest,
+    ListRegistriesRequest, ProtectDataRequest, RecoveryReport, Registry, RemoveBackupPlaceRequest,
+    RemoveRegistryRequest, RotateCaRequest, RunBackupRequest, SaveBackupRequest, SetRegistryRequest,
 };
 use temps_wire::wording::backups::describe_loss;
 use tonic::Status;
@@ -30,20 +30,29 @@ struct ClusterPage {
     recovery_key: Option<RecoveryKey>,
     destinations: Vec<BackupPlace>,
     exposures: Vec<Exposure>,
+    recovery: Option<RecoveryReport>,
     registries: Vec<Registry>,
     is_rotating_ca: bool,
 }
 
 pub(super) async fn cluster_page(session: Session) -> PageResult {
     let (context, caller) = (&session.context, || session.caller.clone());
-    let ListBackupPlacesResponse { places: destinations, exposures } =
+    let ListBackupPlacesResponse { places: destinations, exposures, recovery } =
         Operations::list_backup_places(context, caller(), ListBackupPlacesRequest {}).await?;
     let registries =
         Operations::list_registries(context, caller(), ListRegistriesRequest {}).await?.registries;
     let state = context.ledger.state();
     let (recovery_key, is_rotating_ca) = (state.recovery_key.clone(), state.authorities.next.is_some());
     let layout = Layout::new(&session, CLUSTER_PATH).await;
-    render(&ClusterPage { layout, recovery_key, destinations, exposures, registries, is_rotating_ca })
+    render(&ClusterPage {
+        layout,
+        recovery_key,
+        destinations,
+        exposures,
+        recovery,
+        registries,
+        is_rotating_ca,
+    })
 }
 
 /// Adds or removes a backup destination, or starts a backup.

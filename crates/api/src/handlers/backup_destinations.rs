@@ -1,9 +1,14 @@
 //! Handlers that manage the destinations of scheduled backups and report their status.
 
-use temps_core::backups::exposure;
+use temps_core::backups::{self, exposure};
 use temps_core::command::{BackupCommand, Command};
-use temps_core::model::{BackupDestination as StoredDestination, BackupTarget, Redacted};
+use temps_core::databases;
+use temps_core::model::{
+    BackupDestination as StoredDestination, BackupTarget, ClusterState, CronSchedule, DatabasePart,
+    Environment, Redacted,
+};
 use temps_ledger::wall_clock;
+use temps_schedule::Schedule;
 use temps_wire::proto::{
     AddBackupPlaceRequest, BackupPlace, BackupPlaceChanged, Exposure, ListBackupPlacesRequest,
     ListBackupPlacesResponse, Loss, ProtectDataRequest, RemoveBackupPlaceRequest, RunBackupRequest,
@@ -26,14 +31,20 @@ pub(crate) async fn add(
     caller: Caller,
     request: AddBackupPlaceRequest,
 ) -> ApiResult<BackupPlaceChanged> {
-    let AddBackupPlaceRequest { name, to: location, every_ms: interval_ms, .. } = &request;
-    limits::check_text_length("the name", name)?;
-    let (name, interval) = (name.clone(), *interval_ms);
-    let target = match location.strip_prefix(S3_SCHEME) {
-        Some(bucket_path) => parse_bucket_target(bucket_path, &request)?,
-        None => BackupTarget::Directory { path: location.clone() },
-    };
+    limits::check_text_length("the name", &request.name)?;
+    let (target, name, interval) = (parse_backup_target(&request)?, request.name, request.every_ms);
     propose_change(context, &caller, BackupCommand::AddDestination { name, target, interval }).await
+}
+
+/// Returns the location and the keys that a request names.
+///
+/// # Errors
+/// Fails if a bucket has no keys or an invalid endpoint.
+pub fn parse_backup_target(request: &AddBackupPlaceRequest) -> Result<BackupTarget, Status> {
+    match request.to.strip_prefix(S3_SCHEME) {
+        Some(bucket_path) => parse_bucket_target(bucket_path, request),
+        None => Ok(BackupTarget::Directory { path: request.to.clone() }),
+    }
 }
 
 fn parse_bucket_target(address: &str, request: &AddBackupPlaceRequest) -> ApiResult<BackupTarget> {
@@ -52,9 +63,7 @@ fn parse_bucket_target(address: &str, request: &AddBackupPlaceRequest) -> ApiRes
         ));
     }
     if access_key.is_empty() || secret_key.is_empty() {
-        return Err(Status::invalid_argument(
-            "a bucket needs an access key and a secret key; write-only access is enough",
-        ));
+        return Err(Status::invalid_argument("a bucket needs an access key and a secret key"));
     }
     Ok(BackupTarget::Bucket {
         endpoint,
@@ -117,10 +126,26 @@ pub(crate) async fn list(
         all_machines: Some(loss_view(exposure.all_machines)),
         advice: exposure.advice.unwrap_or_default(),
     });
-    Ok(ListBackupPlacesResponse { places: destinations.collect(), exposures: exposures.collect() })
+    let recovery = super::recovery::report(&state, context.ledger.now());
+    Ok(ListBackupPlacesResponse { places: destinations.collect(), exposures: exposures.collect(), recovery })
 }
 
-fn loss_view(loss: exposure::Loss) -> Loss {
+/// Returns the failing and overdue backups of these environments' data, with advice.
+pub(super) fn data_problems<'a>(
+    state: &ClusterState,
+    environments: impl Iterator<Item = &'a Environment>,
+) -> Vec<(String, String)> {
+    let next_time = |schedule: &CronSchedule, after| {
+        Schedule::parse(&schedule.expression, &schedule.timezone).ok()?.times_after(after).next()
+    };
+    let problems = environments.filter_map(|environment| match databases::part_of(state, environment.id) {
+        Some((view, DatabasePart::Backups)) => backups::database_problem(view, wall_clock()),
+        _ => backups::volume_problem(state, environment, wall_clock(), next_time),
+    });
+    problems.collect()
+}
+
+pub(super) fn loss_view(loss: exposure::Loss) -> Loss {
     let (extent, age_ms) = match loss {
         exposure::Loss::Nothing => ("nothing", None),
         exposure::Loss::Since(at) => ("recent", Some(wall_clock().saturating_sub(at))),
@@ -130,17 +155,14 @@ fn loss_view(loss: exposure::Loss) -> Loss {
 }
 
 fn destination_view(name: &str, destination: &StoredDestination) -> BackupPlace {
-    let (location, endpoint) = match &destination.target {
-        BackupTarget::Directory { path } => (path.clone(), String::new()),
-        BackupTarget::Bucket { endpoint, bucket, prefix, .. } => {
-            let separator = if prefix.is_empty() { "" } else { "/" };
-            (format!("{S3_SCHEME}{bucket}{separator}{prefix}"), endpoint.clone())
-        }
+    let endpoint = match &destination.target {
+        BackupTarget::Directory { .. } => String::new(),
+        BackupTarget::Bucket { endpoint, .. } => endpoint.clone(),
     };
-    let failure = destination.failure.as_ref();
+    let failure = destination.failure.as_ref().or(destination.images.failure.as_ref());
     BackupPlace {
         name: name.to_owned(),
-        to: location,
+        to: destination.target.to_string(),
         endpoint,
         every_ms: destination.interval,
         by: destination.created_by.clone(),

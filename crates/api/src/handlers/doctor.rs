@@ -5,12 +5,14 @@ mod machines;
 mod names;
 
 use temps_core::backups;
-use temps_core::backups::exposure::{self, DataKind};
+use temps_core::backups::exposure::{self, Loss};
 use temps_core::model::ClusterState;
 use temps_core::nodes::{capacity, outage};
 use temps_wire::proto::{DiagnoseRequest, DiagnoseResponse, Diagnosis};
+use temps_wire::wording::backups::describe_loss;
 
 use super::addresses;
+use super::backup_destinations::{data_problems, loss_view};
 use crate::auth::caller::Caller;
 use crate::context::ApiContext;
 use crate::result::ApiResult;
@@ -128,8 +130,9 @@ fn check_applications(state: &ClusterState) -> Vec<Diagnosis> {
         for problem in super::databases::describe_problems(view, state.clock) {
             check.add_problem(problem, "");
         }
-        for risk in super::databases::describe_risks(view) {
-            check.add_warning(risk, "");
+        // The check of the backups names the other risks.
+        if let Some(risk) = view.availability_risk() {
+            check.add_warning(format!("the database {} {risk}", view.database.name), "");
         }
     }
     check.findings_or_ok("no application is down")
@@ -146,19 +149,32 @@ fn check_waits(state: &ClusterState, now: u64) -> Vec<Diagnosis> {
 
 fn check_backups(state: &ClusterState, now: u64) -> Vec<Diagnosis> {
     let mut check = CheckFindings::new("backups");
-    let of_volumes = state.environments.values().filter_map(|e| backups::volume_problem(state, e));
-    for (text, advice) in backups::cluster_problems(state, now).chain(of_volumes) {
+    for problem in super::recovery::problems(state, now, |_| true) {
+        check.add_problem(problem, "");
+    }
+    if let Some(warning) = super::recovery::rehearsal_warning(state) {
+        check.add_warning(warning, "");
+        return check.findings;
+    }
+    let of_data = data_problems(state, state.environments.values());
+    for (text, advice) in backups::cluster_problems(state, now).chain(of_data) {
         check.add_problem(text, advice);
     }
-    // No command protects images.
-    for exposure in exposure::all(state).into_iter().filter(|exposure| exposure.kind != DataKind::Images) {
-        if let Some(advice) = exposure.advice {
-            check.add_warning(format!("{} would be lost with all machines", exposure.subject), advice);
+    let exposures = exposure::all(state);
+    for exposure in &exposures {
+        if let Some(advice) = &exposure.advice {
+            let machines =
+                if exposure.one_machine == Loss::Everything { "one machine" } else { "all machines" };
+            check.add_warning(format!("{} would be lost with {machines}", exposure.subject), advice);
         }
     }
-    check.findings_or_ok(
-        "settings, volumes and databases have backups outside the cluster; `temps backups` shows their ages",
-    )
+    for exposure in exposures.iter().filter(|exposure| exposure.advice.is_none()) {
+        let [one, all] =
+            [exposure.one_machine, exposure.all_machines].map(|loss| describe_loss(Some(&loss_view(loss))));
+        let text = format!("{}: {one} would be lost with one machine, and {all} with all", exposure.subject);
+        check.add("ok", text, String::new());
+    }
+    check.findings
 }
 
 fn check_repositories(state: &ClusterState, caller: &Caller) -> Vec<Diagnosis> {

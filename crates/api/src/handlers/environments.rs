@@ -84,7 +84,9 @@ pub(crate) async fn status(
     let sentence = |(text, advice): (String, String)| format!("{text}. {advice}");
     status
         .problems
-        .extend(selected_envs.iter().filter_map(|e| backups::volume_problem(&state, e)).map(sentence));
+        .extend(super::recovery::problems(&state, now, |id| selected_envs.iter().any(|e| e.id == id)));
+    let of_backups = super::backup_destinations::data_problems(&state, selected_envs.iter().copied());
+    status.problems.extend(of_backups.into_iter().map(sentence));
     status.problems.extend(waits::environment_problems(&state, selected_envs.into_iter(), now).map(sentence));
     if caller.grant.global_role().is_some() {
         status.nodes = nodes::nodes_needing_attention(&state, context.ledger.leadership().borrow().leader);
@@ -96,6 +98,7 @@ pub(crate) async fn status(
         status.problems.extend(addresses::problems(&state));
         status.warnings = [addresses::warnings(&state), capacity::memory_warnings(&state)].concat();
     }
+    status.warnings.extend(super::recovery::rehearsal_warning(&state));
     for view in used_databases.into_values() {
         status.problems.extend(super::databases::describe_problems(view, context.ledger.now()));
         status.warnings.extend(super::databases::describe_risks(view));

@@ -2,6 +2,8 @@
 
 mod destinations;
 mod exposures;
+mod recover;
+mod recovery;
 
 use std::path::{Path, PathBuf};
 
@@ -12,6 +14,7 @@ use temps_project::text_file;
 use temps_wire::backup::Backup;
 use temps_wire::proto::SaveBackupRequest;
 
+pub use self::recover::{RecoverArgs, RecoveryRequest, recover};
 use super::Console;
 use crate::exit::{Code, Failure};
 use crate::screen::escape;
@@ -37,7 +40,7 @@ enum BackupsCommand {
     },
     /// Schedule backups to an S3 bucket or a directory
     Add(Box<destinations::AddArgs>),
-    /// Back up all volumes and databases to a destination, now and in future
+    /// Back up all volumes, databases and images to a destination, now and in future
     #[command(
         after_help = "Volumes and databases that name another destination keep it. The key of a bucket must be allowed to read,\n\
         list, write and delete. Databases need a bucket with an https:// endpoint.\n\nExample:\n  temps backups protect offsite"

@@ -66,6 +66,7 @@ use crate::exit::{Code, Failure};
 use crate::screen::{OutputFormat, OutputOptions, Screen, Tone};
 use crate::settings::{EnvVars, GlobalArgs, Settings, Target};
 
+pub use backups::{RecoverArgs, RecoveryRequest, recover};
 pub use deploy::{Deployer, PastDeployment, PushedCommit, SubmittedDeployment, WaitUntil};
 
 /// The top-level client commands.
@@ -192,9 +193,16 @@ pub enum Commands {
 /// Runs `command` and returns its exit code. `root` is the complete clap definition, including the binary's
 /// own subcommands; completions and man pages are generated from it.
 pub async fn run(command: Commands, globals: GlobalArgs, root: clap::Command) -> ExitCode {
+    with_console(globals, async |console| console.execute(command, root).await).await
+}
+
+async fn with_console(
+    globals: GlobalArgs,
+    work: impl AsyncFnOnce(&mut Console) -> Result<Code, Failure>,
+) -> ExitCode {
     let (mut screen, result) = match open_console(globals) {
         Ok(mut console) => {
-            let result = console.execute(command, root).await;
+            let result = work(&mut console).await;
             (console.screen, result)
         }
         Err(failure) => (Screen::from_stdio(OutputOptions::default()), Err(failure)),

@@ -2,10 +2,12 @@
 
 use std::collections::BTreeSet;
 use std::fs;
-use std::io::{self, Write};
+use std::io;
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
+
+use crate::objects::{self, StoredObject};
 
 /// Prefix and suffix of backup file names. Other files are never touched.
 pub(super) const FILE_PREFIX: &str = "temps-";
@@ -27,12 +29,8 @@ pub(super) async fn save(
     task.await.map_err(|e| e.to_string())?
 }
 
-/// Does not create the directory: if a network share is not mounted, backups would fill the local disk.
 fn write_and_prune(directory: &Path, file: &str, content: &[u8], max_backups: usize) -> io::Result<()> {
-    let mut temp_file = tempfile::Builder::new().prefix(".temps-").tempfile_in(directory)?;
-    temp_file.write_all(content)?;
-    temp_file.as_file().sync_all()?;
-    temp_file.persist(directory.join(file))?;
+    objects::directory::put(directory, file, content)?;
     let (names, mut days) = (list_backups(directory)?, BTreeSet::new());
     for (position, name) in names.iter().rev().enumerate() {
         let is_daily = days.len() < max_backups && days.insert(name.split('T').next());
@@ -45,9 +43,13 @@ fn write_and_prune(directory: &Path, file: &str, content: &[u8], max_backups: us
 
 /// Lists the backup file names in `directory`, oldest first.
 pub(super) fn list_backups(directory: &Path) -> io::Result<Vec<String>> {
-    let names = fs::read_dir(directory)?.filter_map(|entry| entry.ok()?.file_name().into_string().ok());
-    let mut backups: Vec<_> =
-        names.filter(|name| name.starts_with(FILE_PREFIX) && name.ends_with(FILE_SUFFIX)).collect();
-    backups.sort_unstable();
-    Ok(backups)
+    objects::directory::list(directory, FILE_PREFIX).map(backup_names)
+}
+
+/// Returns the backups among the objects that begin with [`FILE_PREFIX`], oldest first.
+pub(super) fn backup_names(objects: Vec<StoredObject>) -> Vec<String> {
+    let mut names: Vec<_> =
+        objects.into_iter().map(|object| object.name).filter(|name| name.ends_with(FILE_SUFFIX)).collect();
+    names.sort_unstable();
+    names
 }

@@ -137,7 +137,7 @@ fn describe_command(state: &ClusterState, command: &Command) -> Option<AuditActi
         Command::RotateCa(CaRotation::Finish) => {
             cluster_action("certificate authority rotate", "finish".to_owned())
         }
-        Command::Backups(BackupCommand::Attempted { .. }) => return None,
+        Command::Backups(BackupCommand::Attempted { .. } | BackupCommand::Images { .. }) => return None,
         Command::Backups(BackupCommand::AddDestination { name, .. }) => {
             cluster_action("backup place add", name.clone())
         }

@@ -1,10 +1,16 @@
 //! Scheduled backups: their destinations, when the next backup is due, and the result of the last attempt.
 
+use std::sync::Arc;
+
 use super::{ApplyContext, ApplyResult, done, invalid, not_found, unchanged, validate};
-use crate::command::{BackupCommand, Rejection};
-use crate::model::{BackupDestination, BackupFailure, BackupTarget, DAY, EventKind, Millis, SavedBackup};
-use crate::text;
+use crate::backups::images;
+use crate::command::{BackupCommand, ImageReport, Rejection};
+use crate::model::{
+    BackupDestination, BackupFailure, BackupTarget, DAY, EventKind, Millis, OffsiteImages, SavedBackup,
+    SavedImage,
+};
 use crate::version::FORMAT_0_16;
+use crate::{recovery, text};
 
 const MINUTE: Millis = 60 * 1_000;
 const MIN_INTERVAL: Millis = 5 * MINUTE;
@@ -16,6 +22,7 @@ const MAX_FIELD_BYTES: usize = 1_024;
 
 impl ApplyContext<'_> {
     pub(super) fn apply_backups(&mut self, request: &BackupCommand) -> ApplyResult {
+        recovery::check_may_back_up(self.state).map_err(|reason| Rejection::Conflict { reason })?;
         match request {
             BackupCommand::AddDestination { name, target, interval } => {
                 self.add_destination(name, target, *interval)
@@ -33,6 +40,9 @@ impl ApplyContext<'_> {
             }
             BackupCommand::Protect { name } => self.protect(name),
             BackupCommand::Attempted { name, outcome } => self.record_backup_attempt(name, outcome.as_ref()),
+            BackupCommand::Images { name, located_at, report } => {
+                self.record_images(name, *located_at, report)
+            }
         }
     }
 
@@ -60,10 +70,11 @@ impl ApplyContext<'_> {
             return unchanged();
         }
         let is_default = existing.is_some_and(|destination| destination.is_default);
-        let located_at = match existing.filter(|destination| destination.target.has_same_location(target)) {
-            Some(destination) => destination.located_at,
-            None => (self.version >= FORMAT_0_16).then_some(self.wall_time),
-        };
+        let (located_at, images) =
+            match existing.filter(|destination| destination.target.has_same_location(target)) {
+                Some(destination) => (destination.located_at, destination.images.clone()),
+                None => ((self.version >= FORMAT_0_16).then_some(self.wall_time), OffsiteImages::default()),
+            };
         let (target, created_by, due_at) = (target.clone(), self.actor.to_owned(), self.state.clock);
         let destination = BackupDestination {
             target,
@@ -74,6 +85,7 @@ impl ApplyContext<'_> {
             failure: None,
             is_default,
             located_at,
+            images,
         };
         self.state.backup_destinations.insert(name.to_owned(), destination);
         done()
@@ -88,6 +100,13 @@ impl ApplyContext<'_> {
             return Err(Rejection::Conflict {
                 reason: format!(
                     "{name} must first take a backup of the cluster ({reason}); see `temps backups`"
+                ),
+            });
+        }
+        if destination.last.as_ref().is_some_and(|backup| backup.is_write_only) {
+            return Err(Rejection::Conflict {
+                reason: format!(
+                    "{name} takes backups of the cluster, but could not be listed. Volumes, databases and images need a key that may read, list, write and delete: repeat `temps backups add` with such a key, or extend its permissions and run `temps backups run {name}`"
                 ),
             });
         }
@@ -112,17 +131,45 @@ impl ApplyContext<'_> {
             Err(reason) => reason.clone(),
         };
         destination.due_at = now + destination.interval.min(RETRY_DELAY);
-        let previous_failure = destination.failure.as_ref();
-        let recently_notified = previous_failure.is_some_and(|failure| now < failure.notified_at + DAY);
-        let since = previous_failure.map_or(wall, |failure| failure.since);
-        let notified_at =
-            previous_failure.filter(|_| recently_notified).map_or(now, |failure| failure.notified_at);
-        destination.failure = Some(BackupFailure { reason: reason.clone(), since, notified_at });
-        if !recently_notified {
+        if record_failure(&mut destination.failure, &reason, (now, wall)) {
             self.emit(None, None, EventKind::BackupFailed { destination: name.to_owned(), reason });
         }
         done()
     }
+
+    fn record_images(&mut self, name: &str, located_at: Option<Millis>, report: &ImageReport) -> ApplyResult {
+        let destination = self.state.backup_destinations.get(name).filter(|d| d.located_at == located_at);
+        let mut record = destination.ok_or_else(|| unknown_destination(name))?.images.clone();
+        let saved = Arc::make_mut(&mut record.saved);
+        if matches!(report, ImageReport::Finished { .. }) {
+            images::expire(self.state, name, saved);
+        }
+        match report {
+            ImageReport::Saved(artifact) => {
+                let image = SavedImage { artifact: artifact.clone(), unneeded_since: None };
+                saved.insert(artifact.digest.clone(), image);
+            }
+            ImageReport::Damaged(digest) => _ = saved.remove(digest),
+            ImageReport::Finished { failure: None } => record.failure = None,
+            ImageReport::Finished { failure: Some(reason) } => {
+                if record_failure(&mut record.failure, reason, (self.state.clock, self.wall_time)) {
+                    let reason = reason.clone();
+                    self.emit(None, None, EventKind::BackupFailed { destination: name.to_owned(), reason });
+                }
+            }
+        }
+        self.state.backup_destinations.entry(name.to_owned()).and_modify(|d| d.images = record);
+        done()
+    }
+}
+
+/// Begins or continues a series of failures. Returns whether to report it, which happens once a day.
+fn record_failure(series: &mut Option<BackupFailure>, reason: &str, (now, wall): (Millis, Millis)) -> bool {
+    let since = series.as_ref().map_or(wall, |failure| failure.since);
+    let notified_at = series.as_ref().map(|failure| failure.notified_at).filter(|at| now < at + DAY);
+    *series =
+        Some(BackupFailure { reason: reason.to_owned(), since, notified_at: notified_at.unwrap_or(now) });
+    notified_at.is_none()
 }
 
 fn unknown_destination(name: &str) -> Rejection {

@@ -3,6 +3,7 @@
 mod create;
 mod guard;
 mod links;
+mod recovery;
 mod steps;
 mod store;
 
@@ -143,32 +144,11 @@ impl ApplyContext<'_> {
             .state
             .databases
             .values()
-            .find(|other| other.pending_origin().is_some_and(|origin| origin.id == id));
+            .find(|other| other.id != id && other.pending_origin().is_some_and(|origin| origin.id == id));
         restore.map_or(Ok(()), |Database { name, .. }| {
             Err(conflict(format!(
                 "{name} is being restored from this database's backups; wait for it, or remove it"
             )))
         })
-    }
-
-    /// The recovered state may be older than the last failover, so it cannot tell which copies have every write.
-    ///
-    /// A backup may even be older than a database's data. Creating that database again would overwrite its repository.
-    pub(super) fn distrust_databases(&mut self, is_from_backup: bool) {
-        for id in self.state.databases.keys().copied().collect::<Vec<_>>() {
-            for copy in self.view(id).copy_ids().collect::<Vec<_>>() {
-                self.end_session(id, copy);
-            }
-            let database = self.database_mut(id);
-            database.switch = None;
-            let is_uncreated = is_from_backup && database.last_primary.is_none();
-            if is_uncreated {
-                database.last_primary = Some(CopyId::FIRST);
-            }
-            if database.copies.len() > 1 || is_uncreated {
-                database.promotable.clear();
-            }
-        }
-        self.state.databases.clear_changes();
     }
 }

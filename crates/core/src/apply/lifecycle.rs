@@ -39,7 +39,7 @@ impl ApplyContext<'_> {
         let env = self.require_environment(project, environment)?;
         let id = env.id;
         if env.status == EnvironmentStatus::Stopped {
-            return unchanged();
+            return if self.keep_stopped_after_recovery(id) { done() } else { unchanged() };
         }
         self.check_no_release_command(id)?;
         self.end_deployments(id);
@@ -226,7 +226,7 @@ impl ApplyContext<'_> {
 
     /// Ends the environment's unfinished deployments. A deployment in the `Watching` phase is marked as
     /// succeeded; all others are cancelled.
-    fn end_deployments(&mut self, id: EnvironmentId) {
+    pub(super) fn end_deployments(&mut self, id: EnvironmentId) {
         let open_deployments = self.state.open_deployments_of(id);
         let open_deployments: Vec<_> = open_deployments.map(|d: &Deployment| (d.id, d.phase)).collect();
         for (deployment, phase) in open_deployments {

@@ -50,7 +50,7 @@ use crate::version;
 
 pub use jobs::MAX_CLOCK_SKEW;
 pub(crate) use pushed_refs::has_pending_config;
-pub use recovery::{Recovery, next_node_id, recover};
+pub use recovery::{DataRecovery, Recovery, next_node_id, recover};
 pub use secrets::check_registry_login;
 pub(crate) use secrets::{has_stale_build_secrets, retires_inherited_secret};
 
@@ -105,6 +105,7 @@ pub fn apply(state: &mut ClusterState, index: Index, entry: &Entry) -> Receipt {
     let outcome = change.run(&entry.command).unwrap_or_else(Outcome::Rejected);
     if matches!(outcome, Outcome::Done(_)) {
         change.update_volumes();
+        change.advance_recovery();
         change.update_jobs();
         change.update_drained_flags();
         change.track_outages();

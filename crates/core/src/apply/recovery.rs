@@ -4,6 +4,11 @@
 //! Recovery is not a log entry, because no quorum exists to commit it. The state is modified offline, and
 //! nodes that join later receive it as a snapshot.
 
+mod begin;
+mod progress;
+
+use std::collections::BTreeSet;
+
 use super::{ApplyContext, ApplyResult, done, invalid, unchanged};
 use crate::command::{LOG_FORMAT, NewNode, NewToken};
 use crate::model::{ClusterState, Era, Index, Millis, NodeId, RecoveryKey, Role};
@@ -28,6 +33,19 @@ pub struct Recovery {
     pub token_hash: Option<String>,
     /// A trial never contacts the abandoned nodes, and shuts down afterwards.
     pub is_trial: bool,
+    /// Set if the cluster also restores its databases and volumes, and then starts its applications.
+    pub data: Option<DataRecovery>,
+}
+
+#[derive(Clone, Debug, Default)]
+pub struct DataRecovery {
+    /// The file name of the cluster's backup.
+    pub backup: String,
+    /// When that backup was made, in Unix milliseconds.
+    pub taken_at: Millis,
+    /// The digests of the images that the new node has downloaded.
+    pub images: BTreeSet<String>,
+    pub is_rehearsal: bool,
 }
 
 #[must_use]
@@ -69,6 +87,9 @@ pub fn recover(state: &mut ClusterState, recovery: &Recovery) {
     if adopts_volumes {
         change.adopt_volumes();
     }
+    if let Some(data) = &recovery.data {
+        change.hold_applications(data);
+    }
     for node in &recovery.abandoned_nodes {
         change.delete_node(*node);
     }
@@ -82,13 +103,16 @@ pub fn recover(state: &mut ClusterState, recovery: &Recovery) {
     change.prune_repositories();
     change.restart_schedules();
     change.distrust_databases(recovery.new_node.is_some());
+    if let Some(data) = &recovery.data {
+        change.begin_restores(data);
+    }
     if let Some(hash) = &recovery.token_hash {
         let purpose = if recovery.is_trial { "trial" } else { "recovery" };
         let (name, hash) = (format!("{purpose}-{index}"), hash.clone());
         let result = change.create_token(&NewToken { name, hash, grant: Role::Admin.into(), ttl: None });
         debug_assert!(result.is_ok(), "{result:?}");
     }
-    if recovery.is_trial {
+    if recovery.is_trial || crate::recovery::is_rehearsal(change.state) {
         change.pause_all_jobs();
         state.era.former_nodes.clear();
     }

@@ -1,9 +1,12 @@
 //! What would be lost now with one machine, or with all of them.
 
-use super::{default_destination, is_application, is_permanent, is_stored_in, opens_database, opens_volumes};
+use super::{
+    default_destination, images, is_application, is_permanent, is_stored_in, opens_database, opens_volumes,
+    saved_contents,
+};
 use crate::databases::{self, DatabaseView};
-use crate::model::{BackupPlace, ClusterState, DatabasePart, Millis, VolumeBackup, VolumeSet};
-use crate::nodes::drain::releases_only_on;
+use crate::model::{BackupPlace, ClusterState, DatabasePart, Environment, Millis, VolumeBackup, VolumeSet};
+use crate::nodes::drain::{display_name, releases_only_on};
 use crate::{version, volumes};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -51,8 +54,9 @@ pub fn all(state: &ClusterState) -> Vec<Exposure> {
     let sets =
         state.volumes.values().filter(|set| is_application(state, set) && set.current().next().is_some());
     let databases = databases::all(state).filter(|view| is_permanent(view.database));
-    let mut exposures: Vec<_> = [of_settings(state), of_images(state)]
+    let mut exposures: Vec<_> = [of_settings(state)]
         .into_iter()
+        .chain(of_images(state))
         .chain(sets.map(|set| of_volumes(state, set)))
         .chain(databases.map(of_database))
         .collect();
@@ -70,15 +74,10 @@ fn loss_after(saved_at: Option<Millis>) -> Loss {
 }
 
 fn of_settings(state: &ClusterState) -> Exposure {
-    let key = state.recovery_key.as_ref();
-    let backups = state.backup_destinations.values().filter_map(|destination| destination.last.as_ref());
-    let readable = backups.filter(|backup| {
-        key.is_some_and(|key| {
-            backup
-                .contents
-                .as_ref()
-                .map_or(backup.taken_at >= key.set_at, |saved| saved.recipient == key.recipient)
-        })
+    let readable = state.backup_destinations.iter().filter_map(|(name, destination)| {
+        let (backup, key) = (destination.last.as_ref()?, state.recovery_key.as_ref()?);
+        let is_from_older_format = backup.contents.is_none() && backup.taken_at >= key.set_at;
+        (is_from_older_format || saved_contents(state, name).is_some()).then_some(backup)
     });
     let advice = match state.backup_destinations.keys().next() {
         Some(name) => awaited_cluster_backup(state, name),
@@ -93,15 +92,39 @@ fn of_settings(state: &ClusterState) -> Exposure {
     }
 }
 
-fn of_images(state: &ClusterState) -> Exposure {
-    let has_single_copy = state.nodes.keys().any(|node| !releases_only_on(state, *node).is_empty());
-    Exposure {
+/// Returns one row for all images. Once some are off-site, each environment whose images are not has its own.
+fn of_images(state: &ClusterState) -> Vec<Exposure> {
+    let single_copies = state.nodes.keys().flat_map(|node| releases_only_on(state, *node));
+    let endangered: Vec<_> =
+        single_copies.filter_map(|id| Some(state.releases.get(&id)?.environment)).collect();
+    let loss = |is_lost| if is_lost { Loss::Everything } else { Loss::Nothing };
+    let row = |subject: String, environments: &[&Environment], advice: Option<String>| Exposure {
         kind: DataKind::Images,
-        subject: "images and uploaded code".to_owned(),
-        one_machine: if has_single_copy { Loss::Everything } else { Loss::Nothing },
-        all_machines: Loss::Everything,
-        advice: Some("keep the source of each application, because a recovery deploys it again".to_owned()),
+        subject,
+        one_machine: loss(environments.iter().any(|e| endangered.contains(&e.id))),
+        all_machines: loss(advice.is_some()),
+        advice,
+    };
+    let advice = |environment: &Environment| match images::destinations_of(state, environment).first() {
+        _ if state.live_release(environment).is_some_and(|release| state.has_lost_artifact(release.id)) => {
+            "deploy again, because no node has the image".to_owned()
+        }
+        Some(name) => format!("wait for the upload to {name}"),
+        None => protection_advice(state),
+    };
+    let (saved, unsaved): (Vec<_>, Vec<_>) = (state.environments.values())
+        .filter(|e| images::is_recoverable(state, e) && state.live_release(e).is_some())
+        .partition(|e| state.backup_destinations.keys().any(|name| images::are_saved_in(state, e, name)));
+    if saved.is_empty() || unsaved.is_empty() {
+        let advice = unsaved.first().map(|e| advice(e));
+        return vec![row("images and uploaded code".to_owned(), &[saved, unsaved].concat(), advice)];
     }
+    let subject = |environment: &Environment| match state.databases.get(&environment.project) {
+        Some(database) => format!("the image of the database {}", database.name),
+        None => format!("the newest images of {}", display_name(state, Some(environment))),
+    };
+    let rows = unsaved.into_iter().map(|e| row(subject(e), &[e], Some(advice(e))));
+    rows.chain([row("other images and uploaded code".to_owned(), &saved, None)]).collect()
 }
 
 fn of_volumes(state: &ClusterState, set: &VolumeSet) -> Exposure {
@@ -156,6 +179,8 @@ fn of_database(view: DatabaseView<'_>) -> Exposure {
         Some(_) => Loss::Nothing,
         None => loss_after(archived_until.filter(|_| is_archived_elsewhere)),
     };
+    let recovered_to =
+        || Some(view.unreplaced_repository()?.archive.until).max(database.origin.as_ref()?.target);
     let advice = match &database.settings.destination {
         Some(destination) if archived_until.is_some() => awaited_cluster_backup(state, destination),
         Some(_) => format!("wait for its first backup; see `temps databases show {name}`"),
@@ -168,7 +193,9 @@ fn of_database(view: DatabaseView<'_>) -> Exposure {
         kind: DataKind::Database,
         subject: format!("the database {name}"),
         one_machine,
-        all_machines: loss_after(archived_until.filter(|_| opens_database(state, database))),
+        all_machines: loss_after(
+            archived_until.filter(|_| opens_database(state, database)).or_else(recovered_to),
+        ),
         advice: Some(advice),
     }
 }

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::model::{BackupTarget, Millis, SavedBackup};
+use crate::model::{Artifact, BackupTarget, Millis, SavedBackup};
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -26,4 +26,23 @@ pub enum BackupCommand {
     /// Records the result of the leader's backup attempt.
     #[serde(rename = "tried")]
     Attempted { name: String, outcome: Result<SavedBackup, String> },
+    /// Records what the leader has done with the images in a destination.
+    Images {
+        name: String,
+        /// The command has no effect if the name means another location by now.
+        located_at: Option<Millis>,
+        report: ImageReport,
+    },
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum ImageReport {
+    Saved(Artifact),
+    /// The destination lacks a part of the image with this digest.
+    Damaged(String),
+    /// The leader has tried to save all images. This also drops the records of images that have expired.
+    Finished {
+        failure: Option<String>,
+    },
 }

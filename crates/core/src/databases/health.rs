@@ -175,7 +175,7 @@ impl DatabaseView<'_> {
     pub fn risks(self) -> Vec<String> {
         let (settings, name) = (&self.database.settings, &self.database.name);
         let mut risks = Vec::new();
-        if self.database.serves_previews == Some(true) {
+        if self.database.serves_previews == Some(true) || crate::recovery::is_rehearsal(self.state) {
             return risks;
         }
         if settings.destination.is_none() {
@@ -185,17 +185,23 @@ impl DatabaseView<'_> {
         }
         if let Some(destination) = &settings.destination
             && version::current(self.state) >= version::FORMAT_0_16
-            && self.store.backups.oldest.is_some()
+            && self.store.restorable_span().is_some()
             && !backups::opens_database(self.state, self.database)
         {
             risks.push(format!(
                 "cannot be restored from {destination} yet, because no backup of the cluster there has its key. See `temps backups`"
             ));
         }
-        if settings.copies == 1 && available_nodes(self.state).count() >= 3 {
-            risks.push(format!("has a single copy, and is down if its machine fails. Use `temps databases update {name} --copies 3`"));
-        }
+        risks.extend(self.availability_risk());
         risks
+    }
+
+    #[must_use]
+    pub fn availability_risk(self) -> Option<String> {
+        let (database, name) = (self.database, &self.database.name);
+        (database.serves_previews != Some(true) && database.settings.copies == 1 && available_nodes(self.state).count() >= 3).then(|| {
+            format!("has a single copy, and is down if its machine fails. Use `temps databases update {name} --copies 3`")
+        })
     }
 }
 

@@ -1,10 +1,13 @@
 //! Destinations and status of scheduled backups.
 
 use std::collections::BTreeMap;
+use std::fmt;
+use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use super::id::{EnvironmentId, Index, Millis, ProjectId};
+use super::artifact::Artifact;
+use super::id::{EnvironmentId, Index, Millis, ProjectId, ReleaseId};
 use super::redacted::Redacted;
 
 /// A storage location outside the cluster.
@@ -32,7 +35,8 @@ pub enum BackupTarget {
 
 impl BackupTarget {
     /// Whether two targets differ at most in how they are accessed.
-    pub(crate) fn has_same_location(&self, other: &Self) -> bool {
+    #[must_use]
+    pub fn has_same_location(&self, other: &Self) -> bool {
         match (self, other) {
             (
                 Self::Bucket { endpoint, bucket, prefix, .. },
@@ -43,7 +47,18 @@ impl BackupTarget {
     }
 }
 
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+/// Writes the location as users give it, without the endpoint and the keys.
+impl fmt::Display for BackupTarget {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Directory { path } => f.write_str(path),
+            Self::Bucket { bucket, prefix, .. } if prefix.is_empty() => write!(f, "s3://{bucket}"),
+            Self::Bucket { bucket, prefix, .. } => write!(f, "s3://{bucket}/{prefix}"),
+        }
+    }
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SavedBackup {
     pub file: String,
     pub bytes: u64,
@@ -53,6 +68,9 @@ pub struct SavedBackup {
     /// `None` if the backup was saved in an older log format.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub contents: Option<Box<BackupContents>>,
+    /// Whether the destination could not be listed afterwards. Set only together with `contents`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_write_only: bool,
 }
 
 /// What a cluster's backup gives access to. Other backups are useless without one that has their keys and places.
@@ -66,6 +84,28 @@ pub struct BackupContents {
     pub databases: BTreeMap<ProjectId, String>,
     /// The destination from which each environment's volumes would be restored.
     pub volumes: BTreeMap<EnvironmentId, String>,
+    /// The [`super::Database::repository`] of each database that has a restorable moment in its destination.
+    #[serde(default)]
+    pub repositories: BTreeMap<ProjectId, Millis>,
+    /// The live release of each environment whose images are sent to a destination.
+    #[serde(default)]
+    pub releases: BTreeMap<EnvironmentId, ReleaseId>,
+}
+
+/// The images and bundles in a destination.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct OffsiteImages {
+    /// By digest.
+    pub saved: Arc<BTreeMap<String, SavedImage>>,
+    /// Set while images cannot be saved.
+    pub failure: Option<BackupFailure>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SavedImage {
+    pub artifact: Artifact,
+    /// Since when a recovery would not need the image, on the cluster clock.
+    pub unneeded_since: Option<Millis>,
 }
 
 /// A series of consecutive backup failures.
@@ -104,4 +144,6 @@ pub struct BackupDestination {
     /// Since when the name has meant this location, in Unix milliseconds. Earlier backups may be elsewhere.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub located_at: Option<Millis>,
+    #[serde(default, skip_serializing_if = "super::is_default")]
+    pub images: OffsiteImages,
 }

@@ -25,7 +25,7 @@ use super::preview::Preview;
 use super::public_address::PublicAddress;
 use super::pushed_refs::PushedRefs;
 use super::records::{MAX_GROUPS, Record, Records};
-use super::recovery::{Era, RecoveryKey};
+use super::recovery::{Era, RecoveryKey, RecoveryRecord};
 use super::repository::Repository;
 use super::secret::{RegistryLogin, Secret};
 use super::settings::{OverriddenValues, Settings};
@@ -321,6 +321,8 @@ pub struct ClusterState {
     /// The cluster's generation, which advances with each recovery.
     #[serde(default, skip_serializing_if = "Era::is_first")]
     pub era: Era,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub last_recovery: Option<Arc<RecoveryRecord>>,
     /// Receipts of the most recent requests by idempotency key. The number of retained keys is bounded.
     #[serde(rename = "answered")]
     pub receipts: SharedMap<String, Receipt>,

@@ -5,6 +5,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
+use super::database_store::WalArchiveStatus;
 use super::id::{CopyId, EnvironmentId, Index, InstanceId, Millis, NodeId, ProjectId};
 use super::records::{MAX_GROUPS, Record};
 use super::redacted::Redacted;
@@ -45,6 +46,24 @@ pub struct Database {
     /// Whether a problem has been reported since the database was last free of problems.
     pub is_degraded: bool,
     pub is_removed: bool,
+    /// Identifies the repository in the bucket: 0, or the wall-clock time of the recovery that began it.
+    #[serde(default, skip_serializing_if = "super::is_default")]
+    pub repository: Millis,
+    /// Oldest first.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub former_repositories: Vec<FormerRepository>,
+}
+
+/// The repository from which a recovery has restored a database. Nothing writes to it again, so a recovery can be
+/// rehearsed and repeated.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FormerRepository {
+    /// See [`Database::repository`].
+    pub id: Millis,
+    pub destination: String,
+    /// As far as the cluster's backup knew it.
+    pub archive: WalArchiveStatus,
+    pub abandoned_timelines: Vec<(Millis, u32)>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -132,13 +151,16 @@ pub struct DatabaseLink {
     pub is_pooled: bool,
 }
 
-/// The database from whose backups another one is restored.
+/// The database from whose backups another one is restored. A recovered database is its own origin.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DatabaseOrigin {
     pub id: ProjectId,
     pub name: String,
     /// Wall-clock time. `None` for the last moment in the repository, until the restore has found it.
     pub target: Option<Millis>,
+    /// The ID of one of the origin's former repositories, or `None` for its current one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub former_repository: Option<Millis>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -184,6 +206,11 @@ impl Database {
     #[must_use]
     pub fn synchronous_standby(&self) -> Option<CopyId> {
         self.promotable.iter().copied().find(|id| self.status_of(*id) == CopyStatus::Streaming)
+    }
+
+    #[must_use]
+    pub fn former_repository(&self, id: Option<Millis>) -> Option<&FormerRepository> {
+        self.former_repositories.iter().find(|repository| Some(repository.id) == id)
     }
 
     /// Returns the origin while the restore is unfinished.

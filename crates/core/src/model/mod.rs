@@ -53,7 +53,9 @@ pub use archive::{Archive, ArchiveContent, AssetRules, StoredArchive};
 pub use artifact::{Artifact, ArtifactKind, RuntimeKind, Source};
 pub use audit::{ActorKind, AuditEntry, AuditLog, AuditOutcome};
 pub use authority::{Authorities, Authority};
-pub use backup::{BackupContents, BackupDestination, BackupFailure, BackupTarget, SavedBackup};
+pub use backup::{
+    BackupContents, BackupDestination, BackupFailure, BackupTarget, OffsiteImages, SavedBackup, SavedImage,
+};
 pub use cause::Cause;
 pub use cluster::{
     ClusterState, Environment, EnvironmentGroup, EnvironmentStatus, JoinToken, LegacyDefaults, Project,
@@ -63,7 +65,7 @@ pub use commit::{Commit, short_hash};
 pub use container::{BuildOptions, ContainerOptions, DEFAULT_CAPABILITIES, InjectedFiles, SAFE_CAPABILITIES};
 pub use database::{
     CopySession, CopyStatus, Database, DatabaseCopy, DatabaseLink, DatabaseOrigin, DatabasePart,
-    DatabaseProblem, DatabaseSettings, OpenProblem, SwitchStage, Switchover,
+    DatabaseProblem, DatabaseSettings, FormerRepository, OpenProblem, SwitchStage, Switchover,
 };
 pub use database_store::{
     DatabaseStore, DiskSpace, PartReport, RepositoryStatus, StoredKey, WalArchiveStatus,
@@ -101,7 +103,7 @@ pub use public_address::{AddressMethod, Provider, PublicAddress};
 pub use pushed_refs::{CloneKind, PushedRef, PushedRefs};
 pub use reason::{Decision, InstanceDecisions, Reason};
 pub use records::{Record, Records};
-pub use recovery::{Era, RecoveryKey};
+pub use recovery::{Era, RecoveredApplication, RecoveredVolumes, RecoveryKey, RecoveryRecord, RecoveryStage};
 pub use redacted::Redacted;
 pub use repository::{CommitOutcome, Forge, ProcessedCommit, PullRequest, Repository, RepositorySecret};
 pub use request_limits::RequestLimits;

@@ -1,10 +1,10 @@
 //! The cluster's recovery key and its recovery history.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-use super::id::{Millis, NodeId};
+use super::id::{DeploymentId, EnvironmentId, Index, Millis, NodeId, ProjectId};
 
 /// The public half of the recovery key. Decrypting backups requires the private half, which the cluster never
 /// stores.
@@ -38,6 +38,59 @@ pub struct Era {
     /// Abandoned nodes, with the `host:port` of their gRPC endpoints.
     #[serde(rename = "former")]
     pub former_nodes: BTreeMap<NodeId, String>,
+}
+
+/// The progress of the last `temps recover`, which brings back the data and the applications of a lost cluster.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RecoveryRecord {
+    /// The file name of the cluster's backup.
+    pub backup: String,
+    /// When that backup was made, in Unix milliseconds.
+    pub taken_at: Millis,
+    /// The log index at which the recovery began.
+    pub index: Index,
+    /// A rehearsal never writes to a destination, because the real cluster still uses it.
+    pub is_rehearsal: bool,
+    pub applications: BTreeMap<EnvironmentId, RecoveredApplication>,
+    pub databases: BTreeSet<ProjectId>,
+    /// The deployments that were not live yet in the backup.
+    pub cancelled_deployments: BTreeSet<DeploymentId>,
+    pub lost_previews: usize,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RecoveredApplication {
+    pub stage: RecoveryStage,
+    /// `None` if the application has no volumes.
+    pub volumes: Option<RecoveredVolumes>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum RecoveryStage {
+    /// The application is stopped until everything that it needs is back.
+    Held,
+    Starting,
+    Started,
+    /// A person has stopped the application, before the loss or since.
+    Stopped,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum RecoveredVolumes {
+    Pending,
+    /// From a backup of this wall-clock time.
+    Restored(Millis),
+    /// A person has accepted empty volumes.
+    GivenUp,
+}
+
+impl RecoveredApplication {
+    pub(crate) fn is_finished(self) -> bool {
+        matches!(self.stage, RecoveryStage::Started | RecoveryStage::Stopped)
+            && self.volumes != Some(RecoveredVolumes::Pending)
+    }
 }
 
 impl Era {

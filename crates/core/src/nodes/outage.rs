@@ -3,6 +3,7 @@
 use super::drain::{Departure, obstacle};
 use super::reach;
 use crate::model::{ClusterState, DesiredState, Environment, Instance, NodeStatus, ObservedState, Release};
+use crate::routing::acknowledged::is_served_by_all_edges;
 
 /// Single-instance processes trigger a warning only in this environment.
 pub(crate) const PRODUCTION: &str = "production";
@@ -11,6 +12,13 @@ pub(crate) const PRODUCTION: &str = "production";
 #[must_use]
 pub fn is_available(state: &ClusterState, instance: &Instance) -> bool {
     instance.is_serving() && !instance.hung && !reach::is_on_unreachable_node(state, instance)
+}
+
+/// Whether every edge routes to instances of all processes.
+pub(crate) fn is_serving(state: &ClusterState, environment: &Environment) -> bool {
+    let is_served = |i: &Instance| i.admitted.is_some_and(|index| is_served_by_all_edges(state, index));
+    missing_process(state, environment).is_none()
+        && state.instances_in(environment.id).filter(|i| i.is_serving()).all(is_served)
 }
 
 /// Returns a process that should be running but has no available instance, preferring the HTTP process.

@@ -23,6 +23,7 @@ mod prepare;
 mod previews;
 mod reach;
 mod reasons;
+mod recovery;
 mod schema;
 mod strategies;
 mod takeover;

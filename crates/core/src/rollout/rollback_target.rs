@@ -6,19 +6,26 @@ use crate::model::{ClusterState, Deployment, DeploymentId, DeploymentKind, Envir
 /// no older one is retained.
 #[must_use]
 pub fn next_older_target(state: &ClusterState, environment: &Environment) -> Option<DeploymentId> {
+    older_deployments(state, environment).find(|d| state.is_rollback_target(environment, d)).map(|d| d.id)
+}
+
+/// Returns the deployments of other releases that predate the first deployment of the current one, newest first.
+pub(crate) fn older_deployments<'a>(
+    state: &'a ClusterState,
+    environment: &Environment,
+) -> impl Iterator<Item = &'a Deployment> + use<'a> {
     let watched = watched_rollback(state, environment);
-    let current_release = state.release(watched.map(|d| d.to).or(environment.current))?;
-    let mut first_deployment = watched.or_else(|| state.deployment_of(current_release));
+    let current_release = state.release(watched.map(|d| d.to).or(environment.current));
+    let mut first_deployment = watched.or_else(|| state.deployment_of(current_release?));
     // If the deployment is a rollback, follow it back to the deployment that it restored.
     while let Some(Deployment { kind: DeploymentKind::Rollback { target }, id, .. }) = first_deployment {
         first_deployment = state.deployments.get(target).filter(|earlier| earlier.id < *id);
     }
-    let first_id = first_deployment?.id;
-    let has_other_release = |id: &DeploymentId| {
-        let release = state.deployments.get(id).and_then(|d| state.releases.get(&d.to));
-        release.is_some_and(|release| !release.is_equivalent(current_release))
-    };
-    state.rollback_targets(environment).filter(|id| *id < first_id).find(has_other_release)
+    state.deployments_of(environment.id).filter(move |deployment| {
+        let releases = state.releases.get(&deployment.to).zip(current_release);
+        first_deployment.is_some_and(|first| deployment.id < first.id)
+            && releases.is_some_and(|(release, current)| !release.is_equivalent(current))
+    })
 }
 
 /// Whether a rollback without a target goes to [`next_older_target`]. Otherwise it undoes the unfinished deployment, or

@@ -10,7 +10,7 @@ use crate::model::{
 };
 use crate::nodes::eligibility::{Purpose, Workload};
 use crate::nodes::{capacity, outage};
-use crate::text;
+use crate::{recovery, text};
 
 /// Free space that a task leaves on a node, in bytes.
 pub const DISK_RESERVE: u64 = 512 << 20;
@@ -34,6 +34,7 @@ pub fn prepare(state: &ClusterState, set: &VolumeSet, request: &TaskRequest) -> 
     match request {
         TaskRequest::Backup if set.preview => Err("previews have no backups".to_owned()),
         TaskRequest::Backup => {
+            recovery::check_may_back_up(state)?;
             let node = source(state, set)?;
             if set.current().next().is_none() {
                 return Err("there is no volume yet; try again once the application has started".to_owned());
@@ -111,7 +112,7 @@ pub(super) fn backup_node(state: &ClusterState, set: &VolumeSet, own_node: NodeI
 }
 
 /// Returns the place of a backup, and the backup if the state knows it.
-fn find_backup<'a>(
+pub(crate) fn find_backup<'a>(
     state: &ClusterState,
     set: &'a VolumeSet,
     id: Option<&str>,

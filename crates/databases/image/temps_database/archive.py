@@ -1,6 +1,6 @@
 """Tracks, on the primary, up to which moment the database can be restored.
 
-A recovery stops only at a commit after its target. So the primary commits a marker each minute in which anything else
+A recovery stops only at a commit after its target. So the primary commits a marker at regular intervals if anything else
 was committed, and ends the WAL segment. An idle database writes nothing.
 """
 
@@ -14,7 +14,8 @@ from .node import Json, Node
 from .postgres import DATA, query_row, superuser
 from .processes import VOLUME, now_ms
 
-INTERVAL_MS = 60_000
+# This leaves 20 s to archive a marker before the previous one is a minute old.
+INTERVAL_MS = 40_000
 # Archiving counts as failing when one file has waited for this long.
 PATIENCE_SECONDS = 90
 STATUS_DIR = DATA / "pg_wal/archive_status"

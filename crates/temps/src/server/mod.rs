@@ -9,6 +9,7 @@ mod node;
 mod preflight;
 mod publish;
 mod ready;
+pub(crate) mod recover;
 mod runtime;
 mod socket_activation;
 mod tasks;

@@ -19,6 +19,7 @@ use temps_identity::resolver::SniCertificates;
 use temps_identity::seal::Seal;
 use temps_identity::{ClusterCa, NodeIdentity};
 use temps_ledger::{Ledger, wall_clock};
+use temps_offsite::{ImageSaver, ImageSources};
 use temps_raft::{GrpcTransport, OpenOptions, RaftLedger, SnapshotSettings, StoreKey};
 use temps_volumes::VolumeNode;
 use temps_wire::backup::Backup;
@@ -102,13 +103,18 @@ impl Node {
         let components =
             runtime::open(&self.config, &self.identity, &self.runtime, &store, Arc::clone(&ledger)).await?;
         let runtime = Arc::clone(&components.runtime);
+        let image_sources = ImageSources {
+            ledger: Arc::clone(&ledger),
+            store: Arc::clone(&store),
+            peers: Arc::new(PeerFetcher::new(Arc::clone(&ledger), self.peers.clone())),
+        };
         let agent = Agent::new(AgentOptions {
             ledger: Arc::clone(&ledger),
             data_dir: self.config.data_dir.clone(),
             runtime: components.runtime,
             builder: components.builder,
             store: Arc::clone(&store),
-            fetch: Arc::new(PeerFetcher::new(Arc::clone(&ledger), self.peers.clone())),
+            fetch: Arc::clone(&image_sources.peers),
             edge: link.reports(),
             boot: self.boot,
             labels: self.config.labels.clone(),
@@ -146,7 +152,7 @@ impl Node {
             ledger: Arc::clone(&ledger),
             peers: self.peers.clone(),
             data_dir: self.config.data_dir.clone(),
-            password: Seal::from_identity(&self.identity).volume_password(),
+            seal: Seal::from_identity(&self.identity),
             engine: components.volume_engine,
         });
         let peer_routes = self.ledger.routes().merge(temps_volumes::peer_routes(Arc::clone(&volume_node)));
@@ -203,7 +209,7 @@ impl Node {
             tasks.spawn(|shutdown| temps_volumes::run(volume_node, shutdown));
             let databases = DatabaseServer::new(ledger, temps_volumes::root_certificates);
             tasks.spawn_endless(databases.run(self.config.data_dir.clone()));
-            self.spawn_controllers(&mut tasks, seal, reports, fetcher)?;
+            self.spawn_controllers(&mut tasks, seal, reports, fetcher, image_sources)?;
         }
         Ok(tasks)
     }
@@ -216,6 +222,7 @@ impl Node {
         seal: Seal,
         edge: watch::Receiver<EdgeReport>,
         fetcher: Arc<GitFetcher>,
+        image_sources: ImageSources,
     ) -> Result<()> {
         let ledger = || -> Arc<dyn Ledger> { Arc::new(self.ledger.clone()) };
         let Config { data_dir, lease, .. } = &self.config;
@@ -238,6 +245,7 @@ impl Node {
         tasks.spawn(|shutdown| CertificateManager::new(ledger(), seal.clone()).run(shutdown));
         tasks.spawn(|shutdown| RepositoryWatcher::new(ledger(), seal.clone(), fetcher).run(shutdown));
         tasks.spawn(|shutdown| AddressMover::new(ledger(), seal.clone(), edge).run(shutdown));
+        tasks.spawn(|shutdown| ImageSaver::new(image_sources, seal.clone()).run(shutdown));
         tasks.spawn(|shutdown| Notifier::new(ledger(), seal, cluster_id).run(shutdown));
         tasks.spawn(|shutdown| JobTimer::new(ledger()).run(shutdown));
         tasks.spawn(|shutdown| VolumeTimer::new(ledger()).run(shutdown));

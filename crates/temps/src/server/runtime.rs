@@ -50,10 +50,10 @@ pub(super) struct RuntimeComponents {
 }
 
 pub(crate) struct SelectedRuntime {
-    kind: RuntimeKind,
+    pub(super) kind: RuntimeKind,
     /// The runtime that the node used before this start, if any.
     previous_kind: Option<RuntimeKind>,
-    engine: Arc<Engine>,
+    pub(super) engine: Arc<Engine>,
 }
 
 /// Selects the runtime. Called before joining a cluster, so that only a node with a usable runtime joins.
@@ -251,7 +251,7 @@ async fn warn_about_limitation(engine: Arc<Engine>) {
 }
 
 /// Returns the 12 hex digits that distinguish this cluster's containers from those of other clusters.
-fn cluster_id(identity: &NodeIdentity) -> Result<String> {
+pub(super) fn cluster_id(identity: &NodeIdentity) -> Result<String> {
     let fingerprint = identity.ca_fingerprint()?;
     Ok(hex::encode(&fingerprint.0[..6]))
 }

@@ -4,7 +4,7 @@
 //! from a rejected request. The API version is renegotiated after each outage, because the engine may have
 //! been replaced.
 
-use std::collections::VecDeque;
+use std::collections::{HashMap, VecDeque};
 use std::future::Future;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -14,9 +14,10 @@ use std::time::{Duration, SystemTime};
 use bollard::Docker;
 use bollard::errors::Error as BollardError;
 use bollard::models::SystemInfo;
-use bollard::query_parameters::RemoveContainerOptionsBuilder;
+use bollard::query_parameters::{ListContainersOptionsBuilder, RemoveContainerOptionsBuilder};
 
 use super::api_version;
+use super::container::CLUSTER_LABEL;
 pub(super) use crate::mutex::lock;
 
 /// Timeout for calls that the engine serves from memory.
@@ -167,6 +168,19 @@ impl Engine {
             Err(EngineError::NotFound(_) | EngineError::Conflict(_)) => Ok(()),
             result => result,
         }
+    }
+
+    /// Returns the label of a cluster's containers, if the engine has any.
+    ///
+    /// # Errors
+    /// Fails if the engine is unavailable.
+    pub async fn find_cluster_label(&self, cluster: &str) -> Result<Option<String>, EngineError> {
+        let label = format!("{CLUSTER_LABEL}={cluster}");
+        let filters = HashMap::from([("label", vec![label.as_str()])]);
+        let options = ListContainersOptionsBuilder::new().all(true).filters(&filters).build();
+        let request =
+            self.call(SLOW_TIMEOUT, |docker| async move { docker.list_containers(Some(options)).await });
+        Ok((!request.await?.is_empty()).then_some(label))
     }
 
     /// Records the start of an outage and drops the client, so that the API version is renegotiated.

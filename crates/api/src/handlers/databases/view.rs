@@ -118,7 +118,8 @@ fn activity(view: DatabaseView<'_>) -> Option<String> {
     } else if view.store.restorable_span().is_none() {
         "making the first backup"
     } else {
-        return None;
+        let destination = temps_core::backups::pending_destination(view.state, database)?;
+        return Some(format!("saving its key and its image in {destination}"));
     };
     Some(text.to_owned())
 }

@@ -11,7 +11,7 @@ use temps_wire::proto::{
     ProtectDataRequest, RemoveBackupPlaceRequest, RunBackupRequest,
 };
 
-use super::exposures;
+use super::{exposures, recovery};
 use crate::commands::secrets::read_secret;
 use crate::commands::{Console, parse_duration};
 use crate::exit::{Code, Failure};
@@ -26,7 +26,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 #[derive(Clone, Debug, clap::Args)]
 #[command(
     after_help = "The first backup is saved immediately. Files are named by timestamp, such as temps-2026-03-01T021500Z.age.\n\
-    A directory keeps the 30 newest backups and 30 daily ones. Nothing is deleted from a bucket (use its lifecycle\nrules), so a write-only access key is enough.\n\n\
+    A directory keeps the 30 newest backups and 30 daily ones. Nothing is deleted from a bucket (use its lifecycle\nrules), so a write-only access key is enough, unless you also run `temps backups protect`.\n\n\
     Examples:\n  temps backups add offsite --to s3://my-bucket/temps --region eu-central-1 --access-key ID --secret-key-file key.txt\n  \
     temps backups add nas --to /mnt/backups --every 6h"
 )]
@@ -39,6 +39,13 @@ pub(super) struct AddArgs {
     /// Interval between backups
     #[arg(long, default_value = "24h", value_name = "DURATION", value_parser = parse_duration)]
     every: Duration,
+    #[command(flatten)]
+    bucket: BucketArgs,
+}
+
+// The flags that say how to reach a bucket. A doc comment would replace the help text of the command.
+#[derive(Clone, Debug, clap::Args)]
+pub(super) struct BucketArgs {
     /// S3 endpoint URL, for providers other than AWS
     #[arg(long, value_name = "URL")]
     s3_endpoint: Option<String>,
@@ -53,19 +60,33 @@ pub(super) struct AddArgs {
     secret_key_file: Option<PathBuf>,
 }
 
+impl BucketArgs {
+    /// Returns a request with only the location and the keys.
+    pub(super) fn into_request(
+        self,
+        console: &mut Console,
+        to: String,
+    ) -> Result<AddBackupPlaceRequest, Failure> {
+        let secret_key = match &self.secret_key_file {
+            Some(file) => read_secret(console, Some(file))?.trim().to_owned(),
+            None => String::new(),
+        };
+        Ok(AddBackupPlaceRequest {
+            to,
+            endpoint: self.s3_endpoint.unwrap_or_default(),
+            region: self.region.unwrap_or_default(),
+            access_key: self.access_key.unwrap_or_default(),
+            secret_key,
+            ..AddBackupPlaceRequest::default()
+        })
+    }
+}
+
 pub(super) async fn add(console: &mut Console, args: AddArgs) -> Result<Code, Failure> {
-    let secret_key = match &args.secret_key_file {
-        Some(file) => read_secret(console, Some(file))?.trim().to_owned(),
-        None => String::new(),
-    };
     let request = AddBackupPlaceRequest {
         name: args.name,
-        to: args.to,
         every_ms: u64::try_from(args.every.as_millis()).map_err(Failure::usage)?,
-        endpoint: args.s3_endpoint.unwrap_or_default(),
-        region: args.region.unwrap_or_default(),
-        access_key: args.access_key.unwrap_or_default(),
-        secret_key,
+        ..args.bucket.into_request(console, args.to)?
     };
     console.client()?.send(&request, Api::add_backup_place).await?;
     if console.screen.is_json() {
@@ -78,7 +99,7 @@ pub(super) async fn add(console: &mut Console, args: AddArgs) -> Result<Code, Fa
             .screen
             .print(&format!("A backup will be saved to {destination} now, and then every {interval}."))?;
         console.screen.note(&format!(
-            "For volumes and databases too, run  temps backups protect {}",
+            "For volumes, databases and images too, run  temps backups protect {}",
             escape(&request.name)
         ));
     }
@@ -112,7 +133,7 @@ pub(super) async fn protect(
         console,
         &request.name,
         "is_default",
-        "Volumes and databases are now backed up by default to",
+        "Volumes, databases and images are now backed up by default to",
     )?;
     if !console.screen.is_json() {
         let exposures = fetch(console).await?.exposures;
@@ -127,13 +148,22 @@ async fn fetch(console: &mut Console) -> Result<ListBackupPlacesResponse, Failur
 }
 
 pub(super) async fn list(console: &mut Console) -> Result<Code, Failure> {
-    let ListBackupPlacesResponse { places, exposures } = fetch(console).await?;
+    let ListBackupPlacesResponse { places, exposures, recovery } = fetch(console).await?;
     if console.screen.is_json() {
         let places: Vec<_> = places.iter().map(to_json).collect();
+        let (exposures, recovery) =
+            (exposures::to_json(&exposures), recovery.as_ref().map(recovery::to_json));
         console
             .screen
-            .print_json(&json!({ "places": places, "exposures": exposures::to_json(&exposures) }))?;
+            .print_json(&json!({ "places": places, "exposures": exposures, "recovery": recovery }))?;
         return Ok(Code::Success);
+    }
+    if let Some(report) = recovery.filter(|report| report.is_rehearsal || !recovery::is_complete(report)) {
+        recovery::print(console, &report)?;
+        if report.is_rehearsal {
+            return Ok(Code::Success);
+        }
+        console.screen.print("")?;
     }
     if places.is_empty() {
         console.screen.print("No backups are scheduled.")?;

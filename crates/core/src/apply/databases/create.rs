@@ -9,10 +9,10 @@ use crate::databases::copies::available_nodes;
 use crate::databases::{DatabaseView, IMAGE_ENVIRONMENT, IN_CLUSTER, spec};
 use crate::model::{
     Artifact, BackupTarget, CopyId, Database, DatabaseOrigin, DatabasePart, DatabaseSettings, DatabaseStore,
-    DeploymentKind, EnvironmentId, Millis, OverriddenValues, ProjectId, Release, ReleaseId, ReleaseVerdict,
-    RepositoryStatus, RuntimeKind, Source, Variables,
+    DeploymentKind, EnvironmentId, FormerRepository, Millis, OverriddenValues, ProjectId, Release, ReleaseId,
+    ReleaseVerdict, RepositoryStatus, RuntimeKind, Source, Variables,
 };
-use crate::{backups, text};
+use crate::{backups, recovery, text};
 
 const DEFAULT_MEMORY: u64 = 1 << 30;
 /// Patroni, pgBackRest and their supervisor take about 100 MB of it.
@@ -89,6 +89,10 @@ impl ApplyContext<'_> {
             self.require_primary(id)?;
             self.check_no_restore_from(id)?;
             self.store_mut(id).backups = RepositoryStatus::default();
+            // From now on, an empty repository does not mean that the former one has the newest data.
+            if let Some(origin) = &mut self.database_mut(id).origin {
+                origin.former_repository = None;
+            }
         }
         let database = self.database_mut(id);
         database.is_strict = settings.copies > 1 && (database.is_strict || database.promotable.len() > 1);
@@ -153,6 +157,7 @@ impl ApplyContext<'_> {
             return DatabaseSettings { copies: copies.min(settings.copies), ..settings.clone() };
         }
         let destination = backups::default_destination(self.state)
+            .filter(|_| !recovery::is_rehearsal(self.state))
             .filter(|name| check_bucket(name, &self.state.backup_destinations[*name].target).is_ok());
         DatabaseSettings {
             copies,
@@ -172,6 +177,7 @@ impl ApplyContext<'_> {
             None => old.destination.clone(),
             Some(name) => match self.state.backup_destinations.get(name) {
                 Some(destination) => {
+                    recovery::check_may_back_up(self.state).map_err(conflict)?;
                     check_bucket(name, &destination.target).map(|()| Some(name.to_owned()))?
                 }
                 None if name == IN_CLUSTER => None,
@@ -235,7 +241,22 @@ impl ApplyContext<'_> {
         target: Option<Millis>,
     ) -> Result<DatabaseOrigin, Rejection> {
         let (database, store, name) = (view.database, view.store, &view.database.name);
+        let origin = DatabaseOrigin { id: database.id, name: name.clone(), target, former_repository: None };
         let is_live = database.primary().is_some();
+        let former = match target {
+            Some(target) if target >= database.repository => None,
+            Some(target) => database.former_repositories.iter().rfind(|former| former.id <= target),
+            None => view.unreplaced_repository().filter(|_| !is_live),
+        };
+        if let Some(FormerRepository { id, destination, .. }) = former {
+            let found = self.state.backup_destinations.get(destination).ok_or_else(|| {
+                conflict(format!(
+                    "the backups of {name} from before its recovery are in {destination}; add that destination again with `temps backups add`"
+                ))
+            })?;
+            check_bucket(destination, &found.target)?;
+            return Ok(DatabaseOrigin { former_repository: Some(*id), ..origin });
+        }
         if database.settings.destination.is_none() && view.instance(DatabasePart::Backups).is_none() {
             return Err(conflict(format!(
                 "the backups of {name} are in the cluster, and their repository is not running; see `temps databases show {name}`"
@@ -256,7 +277,7 @@ impl ApplyContext<'_> {
             )));
         }
         let now = view.is_archiving().then_some(self.wall_time.max(store.backups.oldest.unwrap_or_default()));
-        Ok(DatabaseOrigin { id: database.id, name: name.clone(), target: target.or(now) })
+        Ok(DatabaseOrigin { target: target.or(now), ..origin })
     }
 }
 

@@ -8,12 +8,11 @@ use std::collections::BTreeSet;
 use super::super::{ApplyContext, ApplyResult, done, unchanged};
 use crate::command::{Outcome, Rejection, Resource, TaskRequest};
 use crate::model::{
-    BackupPlace, ClusterState, DAY, Deletion, DesiredState, Environment, EnvironmentId, EnvironmentStatus,
-    EventKind, FailureSeries, FinishedTask, Index, Instance, Millis, Node, NodeId, ObservedState, Snapshot,
-    TaskFailure, TaskKind, TaskStage, Volume, VolumeBackup, VolumeSet, VolumeTask,
+    BackupPlace, DAY, Deletion, DesiredState, EnvironmentId, EnvironmentStatus, EventKind, FailureSeries,
+    FinishedTask, Index, Instance, Millis, Node, NodeId, ObservedState, Snapshot, TaskFailure, TaskKind,
+    TaskStage, Volume, VolumeBackup, VolumeSet, VolumeTask,
 };
-use crate::nodes::outage;
-use crate::routing::acknowledged::is_served_by_all_edges;
+use crate::nodes::outage::is_serving;
 use crate::volumes::{self, prepare};
 
 const HISTORY_LENGTH: usize = 10;
@@ -74,7 +73,7 @@ impl ApplyContext<'_> {
         done()
     }
 
-    fn begin_task(
+    pub(in crate::apply) fn begin_task(
         &mut self,
         id: EnvironmentId,
         request: &TaskRequest,
@@ -337,13 +336,6 @@ impl ApplyContext<'_> {
     fn task_mut(&mut self, id: EnvironmentId) -> Option<&mut VolumeTask> {
         self.state.volumes.get_mut(&id)?.task.as_mut()
     }
-}
-
-/// Whether every edge routes to instances of all processes.
-fn is_serving(state: &ClusterState, environment: &Environment) -> bool {
-    let is_served = |i: &Instance| i.admitted.is_some_and(|index| is_served_by_all_edges(state, index));
-    outage::missing_process(state, environment).is_none()
-        && state.instances_in(environment.id).filter(|i| i.is_serving()).all(is_served)
 }
 
 /// Schedules the retry of a failed task. Returns whether to report the failure: a repeated one is reported daily.

@@ -1,8 +1,9 @@
 //! What would be lost with the machines, and when the cluster saves a backup.
 
-use super::{Cluster, with_first_release};
+use super::{Cluster, web_spec, with_first_release};
 use crate::backups::exposure::{self, DataKind, Loss};
-use crate::command::{BackupCommand, Command, StoreWrite};
+use crate::backups::images;
+use crate::command::{BackupCommand, Command, ImageReport, StoreWrite};
 use crate::model::{
     BackupTarget, CopyId, DAY, DatabasePart, NodeId, Redacted, RepositoryStatus, SavedBackup,
     WalArchiveStatus,
@@ -16,7 +17,7 @@ fn recovery_key(letter: &str) -> Command {
 }
 
 impl Cluster {
-    fn add_bucket(&mut self, prefix: &str) {
+    pub(super) fn add_bucket(&mut self, prefix: &str) {
         self.try_write(recovery_key("q")).unwrap();
         let target = BackupTarget::Bucket {
             endpoint: "https://s3.test".to_owned(),
@@ -31,22 +32,48 @@ impl Cluster {
         self.save_cluster_backup();
     }
 
-    fn protect(&mut self) {
+    pub(super) fn protect(&mut self) {
         self.write(Command::Backups(BackupCommand::Protect { name: "offsite".to_owned() }));
     }
 
     fn is_cluster_backup_due(&self) -> bool {
-        backups::is_due(&self.state, &self.state.backup_destinations["offsite"], self.now, self.now)
+        !backups::due(&self.state, self.now, self.now).is_empty()
     }
 
-    fn save_cluster_backup(&mut self) {
+    pub(super) fn save_cluster_backup(&mut self) {
         assert!(self.is_cluster_backup_due());
         let contents = backups::contents(&self.state).map(Box::new);
-        let outcome =
-            Ok(SavedBackup { file: "temps.age".to_owned(), bytes: 1, taken_at: self.now, contents });
+        let outcome = Ok(SavedBackup {
+            file: "temps.age".to_owned(),
+            bytes: 1,
+            taken_at: self.now,
+            contents,
+            is_write_only: false,
+        });
         self.write(Command::Backups(BackupCommand::Attempted { name: "offsite".to_owned(), outcome }));
         self.now += 2_000;
         assert!(!self.is_cluster_backup_due());
+    }
+
+    pub(super) fn back_up_database(&mut self) {
+        let repository = RepositoryStatus { oldest: Some(1), newest: Some(1), ..RepositoryStatus::default() };
+        assert!(self.store(DatabasePart::Backups, StoreWrite::Backups(repository)));
+        let archive = WalArchiveStatus { marker: 2, until: 3, ..WalArchiveStatus::default() };
+        assert!(self.store(DatabasePart::Copy(CopyId::FIRST), StoreWrite::Archive(archive)));
+    }
+
+    fn report_images(&mut self, report: ImageReport) {
+        let (name, located_at) = ("offsite".to_owned(), self.state.backup_destinations["offsite"].located_at);
+        self.write(Command::Backups(BackupCommand::Images { name, located_at, report }));
+    }
+
+    /// Returns the first letter of each saved image's digest.
+    fn save_images(&mut self) -> String {
+        for artifact in images::needed(&self.state, "offsite").into_iter().cloned().collect::<Vec<_>>() {
+            self.report_images(ImageReport::Saved(artifact));
+        }
+        self.report_images(ImageReport::Finished { failure: None });
+        self.state.backup_destinations["offsite"].images.saved.keys().map(|digest| &digest[..1]).collect()
     }
 
     fn losses(&self, kind: DataKind) -> [Loss; 2] {
@@ -96,10 +123,7 @@ fn database_is_off_site_only_once_the_bucket_has_its_key() {
     assert_eq!(cluster.losses(DataKind::Database), [Loss::Nothing, Loss::Everything]);
     cluster.protect();
     cluster.advance(121_000);
-    let repository = RepositoryStatus { oldest: Some(1), ..RepositoryStatus::default() };
-    assert!(cluster.store(DatabasePart::Backups, StoreWrite::Backups(repository)));
-    let archive = WalArchiveStatus { marker: 2, until: 3, ..WalArchiveStatus::default() };
-    assert!(cluster.store(DatabasePart::Copy(CopyId::FIRST), StoreWrite::Archive(archive)));
+    cluster.back_up_database();
     assert_eq!(cluster.losses(DataKind::Database)[1], Loss::Everything);
     assert!(cluster.database().risks()[0].contains("no backup of the cluster there has its key"));
     cluster.save_cluster_backup();
@@ -137,4 +161,48 @@ fn removal_of_a_lost_node_with_the_backups_of_a_database_says_what_force_does() 
     cluster.now += 10 * MINUTE;
     let refusal = cluster.try_write(Command::RemoveNode { node: NodeId(node), force: false }).unwrap_err();
     assert!(refusal.to_string().contains("the database keeps running"), "{refusal}");
+}
+
+#[test]
+fn images_are_off_site_with_the_backup_that_names_them_and_expire_a_week_after_their_use() {
+    let mut cluster = Cluster::with_deployment(web_spec(1));
+    cluster.add_bucket("temps");
+    assert_eq!(cluster.save_images(), "", "the key of this bucket may be write-only");
+    cluster.protect();
+    for (digest, saved) in [('b', "ab"), ('c', "abc")] {
+        cluster.deploy_runnable(digest, web_spec(1));
+        cluster.advance(121_000);
+        assert_eq!(cluster.save_images(), saved);
+        assert_eq!(cluster.losses(DataKind::Images)[1], Loss::Everything);
+        cluster.save_cluster_backup();
+        assert_eq!(cluster.losses(DataKind::Images), [Loss::Nothing; 2]);
+    }
+    cluster.report_images(ImageReport::Damaged("b".repeat(64)));
+    assert_eq!(cluster.losses(DataKind::Images)[1], Loss::Everything);
+    cluster.report_images(ImageReport::Finished { failure: Some("it is full".to_owned()) });
+    assert!(
+        backups::cluster_problems(&cluster.state, cluster.now).any(|(text, _)| text.ends_with("it is full"))
+    );
+    cluster.now += images::RETENTION;
+    assert_eq!(cluster.save_images(), "bc");
+}
+
+#[test]
+fn backups_of_data_that_neither_succeed_nor_fail_become_overdue() {
+    let mut cluster = Cluster::with_volume();
+    cluster.back_up();
+    let environment = &cluster.state.environments[&cluster.volume_set().id];
+    let problem = |delay| {
+        backups::volume_problem(&cluster.state, environment, cluster.now + delay, |_, at| Some(at + DAY))
+    };
+    assert_eq!(problem(DAY + 60 * MINUTE), None);
+    assert_eq!(
+        problem(DAY + 240 * MINUTE).unwrap().0,
+        "the backups of the volumes of shop (production) are 4h overdue"
+    );
+
+    let mut cluster = Cluster::with_database();
+    cluster.back_up_database();
+    assert_eq!(backups::database_problem(cluster.database(), DAY + 60 * MINUTE), None);
+    assert!(backups::database_problem(cluster.database(), 3 * DAY).unwrap().0.ends_with("overdue"));
 }

@@ -18,7 +18,7 @@ use crate::model::{
 use crate::nodes::drain::may_power_off;
 use crate::routing::table_builder::{TableBuilder, routes};
 
-const PRIMARY: &str = r#"{"state":"running","role":"primary","xlog_location":100}"#;
+pub(super) const PRIMARY: &str = r#"{"state":"running","role":"primary","xlog_location":100}"#;
 const STREAMING: &str =
     r#"{"state":"running","role":"replica","replication_state":"streaming","xlog_location":100}"#;
 
@@ -63,7 +63,7 @@ impl Cluster {
         self.try_write(Command::DatabaseStore { instance, write }).is_ok()
     }
 
-    fn put(&mut self, number: u64, key: &str, value: &str) -> bool {
+    pub(super) fn put(&mut self, number: u64, key: &str, value: &str) -> bool {
         self.store(copy(number), StoreWrite::CreateSession);
         let session = self.database().database.copies[&CopyId(number)].session.map(|session| session.id);
         let acquire = session.filter(|_| key == "leader" || key.starts_with("members/"));

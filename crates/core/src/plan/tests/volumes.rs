@@ -49,7 +49,7 @@ impl Cluster {
         }));
     }
 
-    fn finish_stage(&mut self, failure: Option<&str>) {
+    pub(super) fn finish_stage(&mut self, failure: Option<&str>) {
         let task = self.volume_set().task.as_ref().unwrap();
         let snapshot = Snapshot {
             id: task.id.to_string(),

@@ -111,7 +111,7 @@ pub(crate) async fn load_or_create_identity(config: &Config, start_mode: &StartM
     let identity = match start_mode {
         StartMode::Bootstrap => NodeIdentity::bootstrap(&config.domain, FIRST_NODE)?,
         StartMode::Join { endpoint, token } => join(config, &dir, endpoint, token).await?,
-        StartMode::Restore(options) => recovery::restore(config, new_node(config), options)?,
+        StartMode::Restore(options) => recovery::restore(config, options)?,
         StartMode::Existing => return Err(NoClusterError(NOT_CONFIGURED_HELP.to_owned()).into()),
     };
     identity.save(&dir)?;
@@ -223,7 +223,7 @@ pub(crate) async fn bootstrap_cluster(node: &Node, start_mode: &StartMode) -> Re
 }
 
 /// Builds the node record for a cluster's first node, leaving the key fingerprint empty.
-fn new_node(config: &Config) -> NewNode {
+pub(super) fn new_node(config: &Config) -> NewNode {
     NewNode {
         name: config.name.clone(),
         control_addr: config.advertise_addr.clone(),

@@ -5,10 +5,10 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use anyhow::{Context, Result, bail, ensure};
+use anyhow::{Context, Result, bail};
 use temps_core::apply::{Recovery, next_node_id, recover};
 use temps_core::command::NewNode;
-use temps_core::model::{ClusterState, Era, NodeId};
+use temps_core::model::{ClusterState, Era, Node, NodeId};
 use temps_identity::recovery::RecoverySecret;
 use temps_identity::token::ApiToken;
 use temps_identity::{NodeIdentity, authority, generate_csr};
@@ -21,6 +21,7 @@ use temps_wire::proto::ReadIndexRequest;
 use tonic::Code;
 use tracing::{info, warn};
 
+use super::enrollment::new_node;
 use crate::config::Config;
 use crate::server::{RestoreOptions, admin_token_file, files};
 
@@ -29,41 +30,56 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Restores a backup with this machine as the first node, and returns the node's identity. The identity is
 /// saved only later, by the caller, so an interrupted restore starts over.
-pub(crate) fn restore(config: &Config, new_node: NewNode, options: &RestoreOptions) -> Result<NodeIdentity> {
-    let RestoreOptions { backup, trial, .. } = options;
-    let (Backup { created_at, ca, mut state, .. }, key) = read_backup(options)?;
+pub(crate) fn restore(config: &Config, options: &RestoreOptions) -> Result<NodeIdentity> {
+    let (backup, key) = read_backup(options)?;
+    let (identity, recovery) =
+        (new_identity(&backup)?, Recovery { is_trial: options.trial, ..Recovery::default() });
+    let state = install_backup(config, &identity, (backup, &key), recovery)?;
+    let token_file = admin_token_file(&config.data_dir);
+    info!(node = %identity.node, backup = %options.backup.display(), projects = state.projects.len(), admin_token = %token_file.display(), "restored a cluster from a backup");
+    warn_missing_artifacts(&state);
+    Ok(identity)
+}
 
-    let id = next_node_id(&state);
+/// Creates the identity of a restored cluster's first node.
+pub(crate) fn new_identity(Backup { ca, state, .. }: &Backup) -> Result<NodeIdentity> {
     let (csr, key_pem) = generate_csr()?;
-    let certificate = ca.sign_node(&csr, id)?;
-    let identity = NodeIdentity::from_join_response(certificate, key_pem, ca.cert_pem, ca.key_pem)?;
+    let certificate = ca.sign_node(&csr, next_node_id(state))?;
+    Ok(NodeIdentity::from_join_response(certificate, key_pem, ca.cert_pem.clone(), ca.key_pem.clone())?)
+}
+
+/// Writes the log and the admin token of a cluster whose only node is this one. `recovery` says only which kind of
+/// recovery this is.
+pub(crate) fn install_backup(
+    config: &Config,
+    identity: &NodeIdentity,
+    (Backup { created_at, mut state, .. }, key): (Backup, &RecoverySecret),
+    recovery: Recovery,
+) -> Result<ClusterState> {
     let now = wall_clock();
-    let token = ApiToken::random(authority::newest_fingerprint(&identity, &state.authorities)?);
+    let token = ApiToken::random(authority::newest_fingerprint(identity, &state.authorities)?);
     let recovery = Recovery {
         abandoned_nodes: state.nodes.keys().copied().collect(),
-        new_node: Some(NewNode { fingerprint: identity.fingerprint()?, ..new_node }),
+        new_node: Some(NewNode { fingerprint: identity.fingerprint()?, ..new_node(config) }),
         elapsed: now.saturating_sub(created_at),
         wall_time: now,
         signature: key.sign(&Era::message_to_sign(state.era.number + 1, now)),
         token_hash: Some(token.hash()),
-        is_trial: *trial,
+        ..recovery
     };
     recover(&mut state, &recovery);
     rename_old_log(&config.data_dir)?;
-    if *trial {
+    if recovery.is_trial {
         files::replace(&trial_file(&config.data_dir), b"")?;
     }
-    let token_file = admin_token_file(&config.data_dir);
-    files::replace(&token_file, token.reveal().as_bytes())?;
+    files::replace(&admin_token_file(&config.data_dir), token.reveal().as_bytes())?;
     temps_raft::force_new_cluster(
         &config.data_dir,
-        (id, &StoreKey::derive(&identity.key_pem)),
+        (identity.node, &StoreKey::derive(&identity.key_pem)),
         &config.advertise_addr,
         &state,
     )?;
-    info!(node = %id, backup = %backup.display(), projects = state.projects.len(), admin_token = %token_file.display(), "restored a cluster from a backup");
-    warn_missing_artifacts(&state, id);
-    Ok(identity)
+    Ok(state)
 }
 
 /// Returns the decrypted backup and its key.
@@ -117,20 +133,8 @@ pub(crate) async fn recover_without_nodes(
         info!("the nodes listed in --without were already removed");
         return Ok(());
     }
-    let peers = Peers::new(identity);
-    peers.update_keys(&state);
-    for node in lost_nodes.iter().filter_map(|id| state.nodes.get(id)) {
-        let mut peer = peers.consensus_client(node.id, &node.control_addr, false);
-        let response = tokio::time::timeout(PROBE_TIMEOUT, peer.read_index(ReadIndexRequest {})).await;
-        let is_alive = match response {
-            Ok(Ok(_)) => true,
-            Ok(Err(status)) => {
-                !matches!(status.code(), Code::Unavailable | Code::Unknown | Code::DeadlineExceeded)
-            }
-            Err(_) => false,
-        };
-        ensure!(
-            !is_alive,
+    if let Some(node) = find_responding(identity, &state).await {
+        bail!(
             "node {} is still responding at {}, so it is not lost; to recover without that node anyway, stop its server first",
             node.name,
             node.control_addr
@@ -146,8 +150,28 @@ pub(crate) async fn recover_without_nodes(
         last_event_ms,
         "continuing as the only node; any changes committed after this node's last event are discarded"
     );
-    warn_missing_artifacts(&state, local_id);
+    warn_missing_artifacts(&state);
     Ok(())
+}
+
+/// Returns another node of the cluster whose server still responds.
+pub(crate) async fn find_responding<'a>(
+    identity: &NodeIdentity,
+    state: &'a ClusterState,
+) -> Option<&'a Node> {
+    let peers = Peers::new(identity);
+    peers.update_keys(state);
+    let probe = async |node: &'a Node| {
+        let mut peer = peers.consensus_client(node.id, &node.control_addr, false);
+        let response =
+            tokio::time::timeout(PROBE_TIMEOUT, peer.read_index(ReadIndexRequest {})).await.ok()?;
+        let is_silent = response.is_err_and(|status| {
+            matches!(status.code(), Code::Unavailable | Code::Unknown | Code::DeadlineExceeded)
+        });
+        (!is_silent).then_some(node)
+    };
+    let others = state.nodes.values().filter(|node| node.id != identity.node);
+    futures_util::future::join_all(others.map(probe)).await.into_iter().flatten().next()
 }
 
 /// Resolves `names` to node IDs, skipping nodes that are already removed. `names` must list every node except
@@ -174,12 +198,9 @@ fn resolve_lost_nodes(state: &ClusterState, local_id: NodeId, names: &[String]) 
 }
 
 /// Warns about environments that must be redeployed because no remaining node stores their artifact.
-fn warn_missing_artifacts(state: &ClusterState, node: NodeId) {
-    let stored_digests = state.nodes.get(&node).map(|node| &node.artifacts);
+fn warn_missing_artifacts(state: &ClusterState) {
     for environment in state.environments.values().filter(|e| !state.databases.contains_key(&e.project)) {
-        let artifact = state.release(environment.current).and_then(|release| release.artifact.as_ref());
-        let is_stored = |digest: &String| stored_digests.is_some_and(|stored| stored.contains(digest));
-        if artifact.is_some_and(|artifact| !is_stored(&artifact.digest)) {
+        if environment.current.is_some_and(|release| state.has_lost_artifact(release)) {
             let project = state.project_of_environment(environment.id).unwrap_or_default();
             warn!(
                 project,

@@ -77,6 +77,6 @@ impl FakeNode {
             failing_since_ms: if n == 0 { 0 } else { TIMESTAMP_MS },
             ..BackupPlace::default()
         });
-        Ok(Response::new(ListBackupPlacesResponse { places: destinations.collect(), exposures: Vec::new() }))
+        Ok(Response::new(ListBackupPlacesResponse { places: destinations.collect(), ..Default::default() }))
     }
 }

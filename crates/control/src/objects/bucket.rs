@@ -1,4 +1,4 @@
-//! Uploads backups to an S3-compatible bucket. Never reads or deletes objects.
+//! The objects of a destination that is an S3-compatible bucket.
 
 use std::time::Duration;
 
@@ -6,10 +6,13 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use http::{HeaderMap, HeaderName, HeaderValue, Method};
-use rusty_s3::actions::{PutObject, S3Action};
+use jiff::Timestamp;
+use rusty_s3::actions::{ListObjectsV2, PutObject, S3Action};
 use rusty_s3::{Bucket, Credentials, UrlStyle};
 use temps_core::model::BackupTarget;
 
+use super::StoredObject;
+use crate::download::{Download, DownloadRequest};
 use crate::duty::run_blocking;
 use crate::request::{self, OutboundRequest};
 use crate::resolve::SystemResolver;
@@ -18,33 +21,108 @@ use crate::resolve::SystemResolver;
 const SIGNATURE_TTL: Duration = Duration::from_secs(15 * 60);
 /// The store verifies the upload against this header. AWS requires it in buckets with Object Lock retention.
 const CONTENT_MD5: &str = "content-md5";
+/// A page lists 1,000 objects, whose keys have at most 1,024 bytes.
+const MAX_PAGE_BYTES: usize = 8 << 20;
+/// Enough for about 5 TB of images.
+const MAX_PAGES: usize = 10_000;
+const MAX_ERROR_BYTES: usize = 64 << 10;
 
-pub(super) async fn save(target: &BackupTarget, file: &str, content: Bytes) -> Result<(), String> {
+pub(super) async fn put(target: &BackupTarget, file: &str, content: Bytes) -> Result<(), String> {
     let checksum = run_blocking({
         let content = content.clone();
         move || checksum(&content)
     });
     let (url, headers) = presign(target, file, &checksum.await)?;
-    let upload_request = OutboundRequest {
-        method: Method::PUT,
+    send(Method::PUT, &url, headers, content).await
+}
+
+pub(super) async fn get(
+    target: &BackupTarget,
+    file: &str,
+    max_bytes: usize,
+) -> Result<Option<Vec<u8>>, String> {
+    let (bucket, credentials, key) = locate(target, file)?;
+    match download(&bucket.get_object(Some(&credentials), &key).sign(SIGNATURE_TTL), max_bytes).await {
+        Err(error) if error.starts_with("NoSuchKey") => Ok(None),
+        result => result.map(Some),
+    }
+}
+
+pub(super) async fn list(target: &BackupTarget, prefix: &str) -> Result<Vec<StoredObject>, String> {
+    let (bucket, credentials, prefix) = locate(target, prefix)?;
+    let (mut objects, mut token) = (Vec::new(), None::<String>);
+    for _ in 0..MAX_PAGES {
+        let mut listing = ListObjectsV2::new(&bucket, Some(&credentials));
+        listing.with_prefix(&prefix);
+        listing.with_delimiter("/");
+        if let Some(token) = token {
+            listing.with_continuation_token(token);
+        }
+        let page = download(&listing.sign(SIGNATURE_TTL), MAX_PAGE_BYTES).await?;
+        let page = ListObjectsV2::parse_response(&String::from_utf8_lossy(&page)).map_err(|error| {
+            format!("the response is not a list of objects ({error}); check the endpoint")
+        })?;
+        objects.extend(page.contents.into_iter().map(|object| {
+            let time = object.last_modified.and_then(|time| time.parse::<Timestamp>().ok());
+            StoredObject {
+                name: object.key.rsplit('/').next().unwrap_or_default().to_owned(),
+                modified_at: time.and_then(|time| time.as_millisecond().try_into().ok()),
+            }
+        }));
+        token = page.next_continuation_token;
+        if token.is_none() {
+            return Ok(objects);
+        }
+    }
+    Err(format!("the list of objects has more than {MAX_PAGES} pages"))
+}
+
+pub(super) async fn delete(target: &BackupTarget, file: &str) -> Result<(), String> {
+    let (bucket, credentials, key) = locate(target, file)?;
+    let url = bucket.delete_object(Some(&credentials), &key).sign(SIGNATURE_TTL);
+    send(Method::DELETE, url.as_str(), HeaderMap::new(), Bytes::new()).await
+}
+
+async fn download(url: &url::Url, max_bytes: usize) -> Result<Vec<u8>, String> {
+    let request = DownloadRequest { url, headers: &[], body: None, root_cert: None, allow_private: true };
+    let (mut response, mut body) = (Download::start(request).await?, Vec::new());
+    let max_bytes = if response.status == 200 { max_bytes } else { MAX_ERROR_BYTES };
+    while body.len() <= max_bytes
+        && let Some(chunk) = response.next_chunk().await?
+    {
+        body.extend_from_slice(&chunk);
+    }
+    match response.status {
+        200 if body.len() > max_bytes => Err(format!("the response is larger than {max_bytes} bytes")),
+        200 => Ok(body),
+        status => {
+            let text: String = String::from_utf8_lossy(&body).chars().filter(|c| !c.is_control()).collect();
+            Err(summarize_error(&format!("the server returned {status}: {text}")))
+        }
+    }
+}
+
+async fn send(method: Method, url: &str, headers: HeaderMap, body: Bytes) -> Result<(), String> {
+    let outbound = OutboundRequest {
+        method,
         content_type: "application/octet-stream",
-        url: &url,
+        url,
         root_cert: None,
         // An admin configured this endpoint, and it is often on the local network.
         allow_private: true,
         resolver: &SystemResolver,
         headers,
-        body: content,
+        body,
     };
-    request::send(upload_request).await.map_err(|e| summarize_error(&e.reason))
+    request::send(outbound).await.map_err(|e| summarize_error(&e.reason))
 }
 
 fn checksum(content: &[u8]) -> String {
     STANDARD.encode(md5::compute(content).0)
 }
 
-/// Returns the URL for an upload, and the headers that its signature covers.
-fn presign(target: &BackupTarget, file: &str, checksum: &str) -> Result<(String, HeaderMap), String> {
+/// Returns the bucket, its credentials, and the whole key of `file`.
+fn locate(target: &BackupTarget, file: &str) -> Result<(Bucket, Credentials, String), String> {
     let BackupTarget::Bucket { endpoint, bucket, prefix, region, access_key, secret_key } = target else {
         return Err("the destination is not a bucket".to_owned());
     };
@@ -59,6 +137,12 @@ fn presign(target: &BackupTarget, file: &str, checksum: &str) -> Result<(String,
         Bucket::new(endpoint, url_style, bucket.clone(), region.clone()).map_err(|e| e.to_string())?;
     let credentials = Credentials::new(access_key.as_str(), secret_key.0.as_str());
     let object_key = if prefix.is_empty() { file.to_owned() } else { format!("{prefix}/{file}") };
+    Ok((bucket, credentials, object_key))
+}
+
+/// Returns the URL for an upload, and the headers that its signature covers.
+fn presign(target: &BackupTarget, file: &str, checksum: &str) -> Result<(String, HeaderMap), String> {
+    let (bucket, credentials, object_key) = locate(target, file)?;
     let mut upload = PutObject::new(&bucket, Some(&credentials), &object_key);
     upload.headers_mut().insert(CONTENT_MD5, checksum);
     let checksum = HeaderValue::from_str(checksum).map_err(|e| e.to_string())?;

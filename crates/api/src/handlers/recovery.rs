@@ -1,0 +1,64 @@
+//! Reports how far the recovery of a lost cluster is.
+
+use temps_core::model::{ClusterState, EnvironmentId, Millis};
+use temps_core::recovery::report::{self, Item, Progress};
+use temps_wire::proto::{RecoveryItem, RecoveryReport};
+
+use crate::views;
+
+pub(super) fn report(state: &ClusterState, now: Millis) -> Option<RecoveryReport> {
+    let record = state.last_recovery.as_ref()?;
+    let settings = RecoveryItem {
+        kind: "settings".to_owned(),
+        subject: "projects, secrets, domains and people".to_owned(),
+        ..progress_view(Progress::Restored(Some(record.taken_at)))
+    };
+    let items = report::items(state, now).into_iter().map(|Item { kind, environment, subject, progress }| {
+        let (project, environment) =
+            views::project_and_environment(state, state.environments.get(&environment));
+        RecoveryItem {
+            kind: kind.as_str().to_owned(),
+            subject,
+            project,
+            environment,
+            ..progress_view(progress)
+        }
+    });
+    Some(RecoveryReport {
+        backup: record.backup.clone(),
+        is_rehearsal: record.is_rehearsal,
+        items: [settings].into_iter().chain(items).collect(),
+        other_losses: report::other_losses(record),
+    })
+}
+
+fn progress_view(progress: Progress) -> RecoveryItem {
+    let is_retriable = matches!(progress, Progress::Retriable(_));
+    let (state, detail, restored_to_ms) = match progress {
+        Progress::Working(text) => ("working", text, None),
+        Progress::Blocked(text) | Progress::Retriable(text) => ("blocked", text, None),
+        Progress::Restored(time) => ("done", "restored".to_owned(), time),
+        Progress::Done(text) => ("done", text.to_owned(), None),
+    };
+    RecoveryItem { state: state.to_owned(), detail, restored_to_ms, is_retriable, ..RecoveryItem::default() }
+}
+
+/// Returns a sentence for everything in the selected environments that is not back yet.
+pub(super) fn problems(
+    state: &ClusterState,
+    now: Millis,
+    is_selected: impl Fn(EnvironmentId) -> bool,
+) -> Vec<String> {
+    let describe = |item: Item| {
+        let text = item.progress.pending_text().filter(|_| is_selected(item.environment))?;
+        Some(format!("the recovery of {} is not finished: {text}", item.subject))
+    };
+    report::items(state, now).into_iter().filter_map(describe).collect()
+}
+
+pub(super) fn rehearsal_warning(state: &ClusterState) -> Option<String> {
+    temps_core::recovery::is_rehearsal(state).then(|| {
+        "this cluster is the rehearsal of a recovery, and makes no backups; discard it when you are done"
+            .to_owned()
+    })
+}

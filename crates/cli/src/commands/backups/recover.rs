@@ -1,0 +1,148 @@
+//! `temps recover`: the full program makes this machine the first node, and this follows the cluster's work from there.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
+use std::process::ExitCode;
+use std::time::{Duration, Instant};
+
+use temps_identity::recovery::RecoverySecret;
+use temps_wire::client::{Api, Client, ClientError};
+use temps_wire::proto::{
+    AddBackupPlaceRequest, ListBackupPlacesRequest, RecoveryItem, RecoveryReport, RestoreVolumesRequest,
+    UpdateDatabaseRequest,
+};
+
+use super::destinations::BucketArgs;
+use super::{read_recovery_key, recovery};
+use crate::commands::{Console, with_console};
+use crate::exit::{Code, Failure};
+use crate::screen::escape;
+use crate::settings::GlobalArgs;
+use crate::watch::wait_for_interrupt;
+
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+/// How long everything that is left must be blocked before the command ends. A new node cannot run anything in its first
+/// seconds, and an instance that has failed is started again.
+const BLOCKED_PATIENCE: Duration = Duration::from_secs(20);
+const REPEAT_ADVICE: &str = "to continue, repeat this command";
+
+/// Bring a lost cluster back on this machine, from its backups
+#[derive(Clone, Debug, clap::Args)]
+#[command(
+    after_help = "Run this on a new machine with Docker and with `advertise` in its server.toml. It finds the newest backup, starts the\n\
+    node, restores databases and volumes, starts the applications, and reports what was lost. If it is interrupted, repeat it.\n\n\
+    Examples:\n  sudo temps recover --from s3://my-bucket/temps --region eu-central-1 --access-key ID --secret-key-file key.txt \\\n      \
+    --key-file recovery.key\n  sudo temps recover --from /mnt/backups --key-file recovery.key --rehearse"
+)]
+pub struct RecoverArgs {
+    /// s3://BUCKET/PREFIX or a directory, as it was given to `temps backups add`
+    #[arg(long, value_name = "DESTINATION")]
+    from: String,
+    #[command(flatten)]
+    bucket: BucketArgs,
+    /// File containing the recovery key
+    #[arg(long, value_name = "FILE")]
+    key_file: PathBuf,
+    /// File name of the cluster's backup in the destination; defaults to the newest
+    #[arg(long, value_name = "NAME")]
+    backup: Option<String>,
+    /// Practise beside the real cluster: write to no destination, take no address, run no job or worker, and notify nobody
+    #[arg(long)]
+    rehearse: bool,
+    /// The node's configuration file; defaults to /etc/temps/server.toml
+    #[arg(long, value_name = "FILE")]
+    config: Option<PathBuf>,
+}
+
+pub struct RecoveryRequest {
+    /// Has only the location and the keys.
+    pub source: AddBackupPlaceRequest,
+    pub key: RecoverySecret,
+    pub backup: Option<String>,
+    pub is_rehearsal: bool,
+    pub config: Option<PathBuf>,
+}
+
+/// Runs the command. `start_node` gets a function that prints its progress, and returns an admin's client of the node.
+pub async fn recover(
+    args: RecoverArgs,
+    globals: GlobalArgs,
+    start_node: impl AsyncFnOnce(RecoveryRequest, &mut dyn FnMut(&str)) -> Result<Client, Failure>,
+) -> ExitCode {
+    with_console(globals, async |console| {
+        let request = RecoveryRequest {
+            key: read_recovery_key(&args.key_file)?,
+            source: args.bucket.into_request(console, args.from)?,
+            backup: args.backup,
+            is_rehearsal: args.rehearse,
+            config: args.config,
+        };
+        let work = async {
+            let client = start_node(request, &mut |line| console.screen.note(&escape(line))).await?;
+            let report = follow(console, &client).await.map_err(|failure| failure.help(REPEAT_ADVICE))?;
+            conclude(console, &report)
+        };
+        tokio::select! {
+            () = wait_for_interrupt() => Err(Failure::new(Code::Interrupted, "interrupted").help(REPEAT_ADVICE)),
+            result = work => result,
+        }
+    })
+    .await
+}
+
+/// Returns when everything is back, or when the rest needs a person.
+async fn follow(console: &mut Console, client: &Client) -> Result<RecoveryReport, Failure> {
+    let (mut printed, mut retried, mut working_at) = (BTreeMap::new(), BTreeSet::new(), Instant::now());
+    loop {
+        let report = client.send(&ListBackupPlacesRequest {}, Api::list_backup_places).await?.recovery;
+        let report = report.ok_or_else(|| Failure::other("the node reports no recovery"))?;
+        for item in report.items.iter().filter(|item| item.state != "blocked") {
+            if printed.insert(item.subject.clone(), item.detail.clone()).as_ref() != Some(&item.detail) {
+                console.screen.note(&escape(&format!("{}: {}", item.subject, item.detail)));
+            }
+        }
+        for item in report.items.iter().filter(|item| item.is_retriable) {
+            if !retried.contains(&item.subject) && retry(client, item).await.is_ok() {
+                retried.insert(item.subject.clone());
+                working_at = Instant::now();
+            }
+        }
+        if report.items.iter().any(|item| item.state == "working") {
+            working_at = Instant::now();
+        }
+        if recovery::is_complete(&report) || working_at.elapsed() >= BLOCKED_PATIENCE {
+            return Ok(report);
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+}
+
+async fn retry(client: &Client, item: &RecoveryItem) -> Result<(), ClientError> {
+    let (project, environment) = (item.project.clone(), item.environment.clone());
+    if item.kind == "database" {
+        let request = UpdateDatabaseRequest { database: project, options: None, rebuild: true };
+        return client.send(&request, Api::update_database).await.map(drop);
+    }
+    let request = RestoreVolumesRequest { project, environment, ..RestoreVolumesRequest::default() };
+    client.send(&request, Api::restore_volumes).await.map(drop)
+}
+
+fn conclude(console: &mut Console, report: &RecoveryReport) -> Result<Code, Failure> {
+    console.screen.note("");
+    if console.screen.is_json() {
+        console.screen.print_json(&recovery::to_json(report))?;
+    } else {
+        recovery::print(console, report)?;
+    }
+    console.screen.note("");
+    if !recovery::is_complete(report) {
+        return Err(Failure::other("not everything is back")
+            .help("the cluster continues when the obstacles are gone; repeat this command to follow it"));
+    }
+    console.screen.note(if report.is_rehearsal {
+        "The rehearsal succeeded. This machine now has a copy of your data and secrets, so erase it when you are done."
+    } else {
+        "The cluster is back. Let the other machines join, and then run  temps doctor"
+    });
+    Ok(Code::Success)
+}

@@ -1,0 +1,55 @@
+//! The files of a destination that is a directory, such as a mounted network share. All functions block.
+
+use std::fs::{self, File};
+use std::io::{self, ErrorKind, Write};
+use std::path::Path;
+use std::time::UNIX_EPOCH;
+
+use super::StoredObject;
+
+/// Does not create `root`: if a network share is not mounted, backups would fill the local disk.
+pub(crate) fn put(root: &Path, key: &str, content: &[u8]) -> io::Result<()> {
+    let path = root.join(key);
+    let dir = path.parent().unwrap_or(root);
+    fs::metadata(root)?;
+    fs::create_dir_all(dir)?;
+    let mut temp_file = tempfile::Builder::new().prefix(".temps-").tempfile_in(dir)?;
+    temp_file.write_all(content)?;
+    temp_file.as_file().sync_all()?;
+    temp_file.persist(&path)?;
+    // Some network file systems cannot sync a directory, and have no need to.
+    let _ = File::open(dir).and_then(|dir| dir.sync_all());
+    Ok(())
+}
+
+pub(super) fn get(path: &Path, max_bytes: usize) -> io::Result<Option<Vec<u8>>> {
+    match fs::metadata(path) {
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
+        Ok(metadata) if metadata.len() > max_bytes as u64 => {
+            Err(io::Error::other(format!("{} is larger than {max_bytes} bytes", path.display())))
+        }
+        _ => fs::read(path).map(Some),
+    }
+}
+
+pub(crate) fn list(root: &Path, prefix: &str) -> io::Result<Vec<StoredObject>> {
+    let (dir, start) = prefix.rsplit_once('/').unwrap_or(("", prefix));
+    let entries = match fs::read_dir(root.join(dir)) {
+        Err(error) if error.kind() == ErrorKind::NotFound && root.is_dir() => return Ok(Vec::new()),
+        result => result?,
+    };
+    let mut objects = Vec::new();
+    for entry in entries {
+        let entry = entry?;
+        let Some(name) = entry.file_name().into_string().ok().filter(|name| name.starts_with(start)) else {
+            continue;
+        };
+        let Some(metadata) = entry.metadata().ok().filter(|metadata| !metadata.is_dir()) else { continue };
+        let since_epoch = metadata.modified().ok().and_then(|time| time.duration_since(UNIX_EPOCH).ok());
+        objects.push(StoredObject {
+            name,
+            modified_at: since_epoch.and_then(|time| time.as_millis().try_into().ok()),
+        });
+    }
+    Ok(objects)
+}

@@ -1,0 +1,70 @@
+//! What becomes of databases when their cluster is recovered.
+
+use crate::apply::ApplyContext;
+use crate::model::{CopyId, Database, DatabaseOrigin, DatabaseStore, FormerRepository, ProjectId};
+use crate::recovery;
+
+impl ApplyContext<'_> {
+    /// The recovered state may be older than the last failover, so it cannot tell which copies have every write.
+    ///
+    /// A backup may even be older than a database's data. Creating that database again would overwrite its repository.
+    pub(in crate::apply) fn distrust_databases(&mut self, is_from_backup: bool) {
+        for id in self.state.databases.keys().copied().collect::<Vec<_>>() {
+            for copy in self.view(id).copy_ids().collect::<Vec<_>>() {
+                self.end_session(id, copy);
+            }
+            let database = self.database_mut(id);
+            database.switch = None;
+            let is_uncreated = is_from_backup && database.last_primary.is_none();
+            if is_uncreated {
+                database.last_primary = Some(CopyId::FIRST);
+            }
+            if database.copies.len() > 1 || is_uncreated {
+                database.promotable.clear();
+            }
+        }
+        self.state.databases.clear_changes();
+    }
+
+    /// Makes a database that has lost all its copies create its data again from its bucket. It keeps its name, its
+    /// passwords and its links, and begins a new repository.
+    pub(in crate::apply) fn restore_database_in_place(&mut self, id: ProjectId) {
+        let view = self.view(id);
+        let mut old = view.database.clone();
+        let Some(destination) = old.settings.destination.clone() else { return };
+        if view.unreplaced_repository().is_none() {
+            let (archive, abandoned_timelines) = (view.store.archive.clone(), old.abandoned_timelines);
+            old.former_repositories.push(FormerRepository {
+                id: old.repository,
+                destination,
+                archive,
+                abandoned_timelines,
+            });
+        }
+        if recovery::is_rehearsal(self.state) {
+            (old.settings.destination, old.settings.copies) = (None, 1);
+        }
+        let parts = self.state.environments_of(id).map(|e| e.id).filter(|part| *part != old.image);
+        for part in parts.collect::<Vec<_>>() {
+            self.discard_environment(part);
+        }
+        let former_repository = old.former_repositories.last().map(|repository| repository.id);
+        *self.store_mut(id) = DatabaseStore::default();
+        // It is not strict, so it accepts writes on one machine. That changes with its first standby.
+        *self.database_mut(id) = Database {
+            id,
+            origin: Some(DatabaseOrigin { id, name: old.name.clone(), target: None, former_repository }),
+            name: old.name,
+            secret: old.secret,
+            settings: old.settings,
+            image: old.image,
+            promotable: [CopyId::FIRST].into(),
+            links: old.links,
+            serves_previews: old.serves_previews,
+            repository: self.wall_time.max(old.repository + 1),
+            former_repositories: old.former_repositories,
+            ..Database::default()
+        };
+        self.state.databases.clear_changes();
+    }
+}

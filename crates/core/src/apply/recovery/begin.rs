@@ -1,0 +1,113 @@
+//! Prepares the state of a backup for the recovery of its data and its applications.
+
+use std::sync::Arc;
+
+use super::DataRecovery;
+use crate::apply::ApplyContext;
+use crate::model::{
+    EnvironmentId, EnvironmentStatus, EventKind, Phase, RecoveredApplication, RecoveredVolumes,
+    RecoveryRecord, RecoveryStage, Spec,
+};
+use crate::recovery;
+
+impl ApplyContext<'_> {
+    /// Stops all applications, and records which of them must start again. Runs before the lost nodes are removed.
+    pub(super) fn hold_applications(&mut self, data: &DataRecovery) {
+        if data.is_rehearsal {
+            self.cut_outside_connections();
+        }
+        let mut record = RecoveryRecord {
+            backup: data.backup.clone(),
+            taken_at: data.taken_at,
+            index: self.index,
+            is_rehearsal: data.is_rehearsal,
+            databases: self.state.databases.values().filter(|d| !d.is_removed).map(|d| d.id).collect(),
+            lost_previews: self.previews().len(),
+            ..RecoveryRecord::default()
+        };
+        for id in self.state.environments.keys().copied().collect::<Vec<_>>() {
+            let unfinished = self.state.open_deployments_of(id).filter(|d| d.phase < Phase::Watching);
+            record.cancelled_deployments.extend(unfinished.map(|d| d.id));
+            self.end_deployments(id);
+            record.applications.extend(self.hold_application(id).map(|application| (id, application)));
+        }
+        self.state.last_recovery = Some(Arc::new(record));
+    }
+
+    fn hold_application(&mut self, id: EnvironmentId) -> Option<RecoveredApplication> {
+        let environment = self.state.environments.get(&id).filter(|e| {
+            !self.state.databases.contains_key(&e.project)
+                && !matches!(e.status, EnvironmentStatus::Removing { .. })
+        })?;
+        let has_volumes = !self.state.release(environment.current)?.spec.volumes.is_empty()
+            && environment.volume_node.or(environment.volumes_lost).is_some();
+        let (is_preview, was_active) = (environment.preview.is_some(), environment.status.is_active());
+        // Otherwise the restore of the volumes would start the application before its database is back.
+        let awaited_volumes =
+            self.state.volumes.get_mut(&id).is_some_and(|set| std::mem::take(&mut set.is_stopped_by_loss));
+        let should_run = was_active || awaited_volumes || recovery::is_held(self.state, id);
+        let environment = self.state.environments.get_mut(&id)?;
+        (environment.status, environment.failing_edges) = (EnvironmentStatus::Stopped, Default::default());
+        if was_active {
+            self.emit(None, Some(id), EventKind::Stopped { actor: self.actor.to_owned() });
+        }
+        (!is_preview).then_some(RecoveredApplication {
+            stage: if should_run { RecoveryStage::Held } else { RecoveryStage::Stopped },
+            volumes: has_volumes.then_some(RecoveredVolumes::Pending),
+        })
+    }
+
+    /// Runs once the new node is the only one.
+    pub(super) fn begin_restores(&mut self, data: &DataRecovery) {
+        self.state.nodes.update_where(|_| true, |node| node.artifacts = Arc::new(data.images.clone()));
+        // An environment's number is in the names of its volumes. The lost cluster or a rehearsal may have used the next
+        // numbers, and have left volumes on a machine that joins this cluster.
+        self.state.last_ids.environment = self.state.last_ids.environment.max(self.wall_time / 1_000);
+        for id in self.state.databases.values().filter(|d| !d.is_removed).map(|d| d.id).collect::<Vec<_>>() {
+            self.restore_database_in_place(id);
+        }
+        if data.is_rehearsal {
+            self.stop_workers();
+            // The expiry of a preview would run its cleanup command.
+            self.previews().into_iter().for_each(|id| self.discard_environment(id));
+        }
+    }
+
+    /// Removes what would let a rehearsal act in the name of the real cluster.
+    fn cut_outside_connections(&mut self) {
+        let state = &mut *self.state;
+        state.addresses.clear();
+        state.repositories.clear();
+        state.notifications.channels.clear();
+        state.notifications.queue.clear();
+        state.tls.acme = None;
+        state.tls.orders.clear();
+    }
+
+    /// A worker would repeat the work that it finds in the restored data, such as sending mail.
+    fn stop_workers(&mut self) {
+        for id in self.state.environments.keys().copied().collect::<Vec<_>>() {
+            let release = self.state.release(self.state.environments[&id].current);
+            // A link can lead to a process that declares no port, such as that of a Redis image.
+            let is_server = |spec: &Spec| !spec.network.allow.is_empty() && spec.processes.len() == 1;
+            let processes =
+                release.filter(|r| !is_server(&r.spec)).into_iter().flat_map(|r| &r.spec.processes);
+            let workers = processes.filter(|(_, process)| !process.http && process.port.is_none());
+            let scale: Vec<_> = workers.map(|(name, _)| (name.clone(), 0)).collect();
+            if let Some(environment) = self.state.environments.get_mut(&id) {
+                environment.scale.extend(scale);
+            }
+        }
+    }
+
+    fn previews(&self) -> Vec<EnvironmentId> {
+        self.state.environments.values().filter(|e| e.preview.is_some()).map(|e| e.id).collect()
+    }
+
+    /// Deletes an environment whose instances and volumes were lost with their nodes.
+    pub(in crate::apply) fn discard_environment(&mut self, id: EnvironmentId) {
+        self.set_status(id, EnvironmentStatus::Removing { with_project: false });
+        self.delete_environment(id);
+        self.state.volumes.remove(&id);
+    }
+}

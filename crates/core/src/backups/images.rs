@@ -1,0 +1,110 @@
+//! Which images each destination must have, so that a recovery needs no source, registry or build. The bundles of local
+//! processes count as images.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::{default_destination, restore_source, saved_contents};
+use crate::model::{
+    Artifact, ClusterState, DAY, Environment, EnvironmentStatus, Millis, Phase, Release, SavedImage,
+};
+use crate::rollout::rollback_target::older_deployments;
+use crate::{recovery, version};
+
+/// How long an image stays after its last use, for a recovery from an earlier backup.
+pub const RETENTION: Millis = 7 * DAY;
+
+/// Returns the destinations of an environment's images: the default one, and those that have its data.
+pub(crate) fn destinations_of(state: &ClusterState, environment: &Environment) -> BTreeSet<String> {
+    if !is_recoverable(state, environment) || version::current(state) < version::FORMAT_0_16 {
+        return BTreeSet::new();
+    }
+    let databases = state
+        .databases
+        .values()
+        .filter(|d| d.image == environment.id || d.links.contains_key(&environment.id));
+    let of_databases = databases.filter_map(|database| database.settings.destination.clone());
+    let of_volumes = state.volumes.get(&environment.id).and_then(|set| restore_source(state, set));
+    of_databases.chain(of_volumes).chain(default_destination(state).cloned()).collect()
+}
+
+/// Whether a recovery needs an environment's images. The parts of a database all use the image of one environment.
+pub(crate) fn is_recoverable(state: &ClusterState, environment: &Environment) -> bool {
+    environment.preview.is_none()
+        && !matches!(environment.status, EnvironmentStatus::Removing { .. })
+        && state.databases.get(&environment.project).is_none_or(|database| database.image == environment.id)
+}
+
+/// Returns the live release, followed by the one to which a rollback would lead.
+fn releases_of<'a>(
+    state: &'a ClusterState,
+    environment: &'a Environment,
+) -> impl Iterator<Item = &'a Release> {
+    let live = state.live_release(environment);
+    let replaced = environment.current.filter(|id| Some(*id) != live.map(|release| release.id));
+    let older = || older_deployments(state, environment).find(|d| d.took_effect()).map(|d| d.to);
+    let previous =
+        replaced.or_else(|| older().filter(|id| state.retained_releases_of(environment.id).contains(id)));
+    live.into_iter().chain(state.release(previous))
+}
+
+/// Returns the images that a recovery looks for, those of live releases first.
+#[must_use]
+pub fn for_recovery(state: &ClusterState) -> Vec<&Artifact> {
+    in_order(state, state.environments.values().filter(|e| is_recoverable(state, e)))
+}
+
+/// Returns the images that a destination must have, the most important first. That includes releases that are being
+/// rolled out, so that most are saved by the time that they are live.
+#[must_use]
+pub fn needed<'a>(state: &'a ClusterState, destination: &str) -> Vec<&'a Artifact> {
+    if recovery::is_rehearsal(state) {
+        return Vec::new();
+    }
+    let is_included = |environment: &&Environment| destinations_of(state, environment).contains(destination);
+    let mut artifacts = in_order(state, state.environments.values().filter(is_included));
+    for deployment in
+        state.active_deployments().filter(|d| matches!(d.phase, Phase::Releasing | Phase::Stepping))
+    {
+        let environment = state.environments.get(&deployment.environment).filter(is_included);
+        let artifact = environment.and_then(|_| state.releases.get(&deployment.to)?.artifact.as_ref());
+        artifacts.extend(artifact.filter(|artifact| !artifacts.contains(artifact)));
+    }
+    artifacts
+}
+
+fn in_order<'a>(
+    state: &'a ClusterState,
+    environments: impl Iterator<Item = &'a Environment>,
+) -> Vec<&'a Artifact> {
+    let mut releases: Vec<_> = environments.flat_map(|e| releases_of(state, e).enumerate()).collect();
+    releases.sort_by_key(|(position, _)| *position);
+    let mut digests = BTreeSet::new();
+    let artifacts = releases.into_iter().filter_map(|(_, release)| release.artifact.as_ref());
+    artifacts.filter(|artifact| digests.insert(&artifact.digest)).collect()
+}
+
+/// Whether a destination and the recovery key are enough to run an environment's live release, and to roll it back.
+pub(crate) fn are_saved_in(state: &ClusterState, environment: &Environment, destination: &str) -> bool {
+    let Some(contents) = saved_contents(state, destination) else { return false };
+    let (saved, live) =
+        (&state.backup_destinations[destination].images.saved, state.live_release(environment));
+    // An earlier release that no node has cannot be lost any more.
+    let mut releases =
+        releases_of(state, environment).enumerate().filter(|(n, r)| *n == 0 || state.can_start(r.id));
+    contents.releases.get(&environment.id) == live.map(|release| &release.id)
+        && releases
+            .all(|(_, release)| release.artifact.as_ref().is_some_and(|a| saved.contains_key(&a.digest)))
+}
+
+/// Drops the images that have not been needed for [`RETENTION`].
+pub(crate) fn expire(state: &ClusterState, destination: &str, saved: &mut BTreeMap<String, SavedImage>) {
+    let digests: BTreeSet<_> =
+        needed(state, destination).into_iter().map(|artifact| &artifact.digest).collect();
+    // The newest backup of the cluster may be old, and need any of them.
+    let is_failing = state.backup_destinations.get(destination).is_some_and(|d| d.failure.is_some());
+    saved.retain(|digest, image| {
+        let is_needed = is_failing || digests.contains(digest);
+        image.unneeded_since = (!is_needed).then(|| image.unneeded_since.unwrap_or(state.clock));
+        image.unneeded_since.is_none_or(|since| state.clock < since.saturating_add(RETENTION))
+    });
+}

@@ -1,0 +1,166 @@
+//! The order in which a recovered cluster brings things back, and what it reports.
+
+use super::databases::PRIMARY;
+use super::prepare::build_source;
+use super::{Cluster, new_node, web_spec};
+use crate::apply::{DataRecovery, Recovery, next_node_id, recover};
+use crate::backups::{self, images};
+use crate::command::{AddressCommand, Command, Lifecycle, NewNode};
+use crate::invariants;
+use crate::model::{AddressMethod, DAY, RuntimeKind};
+use crate::recovery::report::{self, Progress};
+
+const RUNNING: Progress = Progress::Done("running");
+
+impl Cluster {
+    fn protected(mut self) -> Self {
+        self.add_bucket("temps");
+        self.protect();
+        self.advance(121_000);
+        self
+    }
+
+    /// Recovers the present state on one new machine, which has all images.
+    fn recover_with(&mut self, data: DataRecovery) {
+        let (images, node) = (images::for_recovery(&self.state), next_node_id(&self.state).0);
+        let recovery = Recovery {
+            abandoned_nodes: self.state.nodes.keys().copied().collect(),
+            new_node: Some(NewNode { token_hash: None, ..new_node(node) }),
+            wall_time: self.now,
+            data: Some(DataRecovery {
+                images: images.iter().map(|image| image.digest.clone()).collect(),
+                ..data
+            }),
+            ..Recovery::default()
+        };
+        recover(&mut self.state, &recovery);
+        self.update_facts(node, |facts| facts.runtime = Some(RuntimeKind::Docker));
+        invariants::check(&self.state).unwrap();
+    }
+
+    fn lose_all_machines(&mut self) {
+        self.recover_with(DataRecovery::default());
+        self.advance(2_000);
+    }
+
+    fn progress(&self) -> Vec<Progress> {
+        report::items(&self.state, self.now).into_iter().map(|item| item.progress).collect()
+    }
+
+    fn finish_database_restore(&mut self) {
+        assert!(self.put(1, "leader", "") && self.put(1, "members/copy-1", PRIMARY));
+        self.advance(2_000);
+    }
+}
+
+fn working(text: &str) -> Progress {
+    Progress::Working(text.to_owned())
+}
+
+#[test]
+fn database_keeps_its_url_and_is_recovered_from_its_newest_repository_with_data() {
+    let mut cluster = Cluster::with_database().protected();
+    cluster.back_up_database();
+    let url = cluster.database().database.url(5432);
+    let source = |c: &Cluster| c.database().database.pending_origin().unwrap().former_repository.unwrap();
+    // The second loss hits the recovery itself, and the third comes before the new repository has a backup.
+    for losses in [2, 1] {
+        (0..losses).for_each(|_| cluster.lose_all_machines());
+        assert_eq!(
+            cluster.progress(),
+            [working("restoring its data"), working("waiting for the database db")]
+        );
+        assert_eq!(source(&cluster), 0);
+        cluster.finish_database_restore();
+        assert_eq!(cluster.progress()[1], RUNNING);
+    }
+    let database = cluster.database().database.clone();
+    assert!(database.url(5432) == url && database.repository > 0 && !database.is_strict);
+    cluster.back_up_database();
+    cluster.lose_all_machines();
+    assert_eq!(source(&cluster), database.repository);
+}
+
+#[test]
+fn nothing_starts_on_data_that_was_lost_with_the_machines() {
+    for mut cluster in [Cluster::with_database(), Cluster::with_volume()] {
+        cluster.lose_all_machines();
+        assert!(
+            matches!(cluster.progress()[..], [Progress::Blocked(_), Progress::Blocked(_)]),
+            "{:?}",
+            cluster.progress()
+        );
+        assert!(cluster.serving_ids().is_empty());
+        let (project, environment) = ("shop".to_owned(), "production".to_owned());
+        cluster.write(Command::Lifecycle(Lifecycle::StartEmpty { project, environment }));
+        cluster.advance(2_000);
+        assert_eq!(cluster.progress()[1], RUNNING);
+    }
+}
+
+#[test]
+fn volumes_are_restored_also_for_an_application_that_stays_stopped() {
+    let mut cluster = Cluster::with_volume().protected();
+    cluster.back_up();
+    cluster.lose_all_machines();
+    cluster.finish_stage(Some("the bucket does not respond"));
+    assert!(matches!(cluster.progress()[..], [Progress::Retriable(_), Progress::Blocked(_)]));
+    for outcome in [RUNNING, Progress::Done("left stopped")] {
+        cluster.lose_all_machines();
+        if outcome != RUNNING {
+            let (project, environment) = ("shop".to_owned(), "production".to_owned());
+            cluster.write(Command::Lifecycle(Lifecycle::Stop { project, environment }));
+        }
+        let taken_at = cluster.now;
+        cluster.finish_stage(None);
+        cluster.advance(2_000);
+        assert_eq!(cluster.serving_ids().is_empty(), outcome != RUNNING);
+        assert_eq!(cluster.progress(), [Progress::Restored(Some(taken_at)), outcome]);
+    }
+}
+
+#[test]
+fn applications_start_after_the_targets_of_their_links_unless_those_link_back() {
+    let mut cluster = Cluster::with_containers();
+    for (project, target, digest) in [
+        ("api", None, 'a'),
+        ("auth", Some("api"), 'b'),
+        ("api", Some("auth"), 'c'),
+        ("site", Some("api"), 'd'),
+    ] {
+        let mut spec = web_spec(1);
+        spec.network.allow = ["api", "auth", "site"].map(str::to_owned).into();
+        spec.network.links.extend(target.map(|name| (name.to_owned(), name.to_owned())));
+        let (project, environment, source) =
+            (project.to_owned(), "production".to_owned(), build_source(digest));
+        cluster.write(Command::Deploy {
+            project,
+            environment,
+            source,
+            spec,
+            supersede: false,
+            upload_time: None,
+        });
+        cluster.build_everywhere(digest);
+        cluster.advance(121_000);
+    }
+    cluster.recover_with(DataRecovery::default());
+    assert_eq!(
+        cluster.progress(),
+        [working("starting"), working("starting"), working("waiting for api (production)")]
+    );
+    cluster.advance(2_000);
+    assert_eq!(cluster.progress(), [RUNNING; 3]);
+}
+
+#[test]
+fn rehearsal_takes_nothing_from_the_real_cluster() {
+    let mut cluster = Cluster::with_database().protected();
+    let (address, method) = ("192.0.2.10".to_owned(), AddressMethod::Virtual { interface: None });
+    cluster.write(Command::Addresses(AddressCommand::Add { address, method }));
+    cluster.recover_with(DataRecovery { is_rehearsal: true, ..DataRecovery::default() });
+    let (state, later) = (&cluster.state, cluster.now + 2 * DAY);
+    assert!(state.addresses.is_empty() && state.era.former_nodes.is_empty());
+    assert!(backups::due(state, later, later).is_empty() && images::needed(state, "offsite").is_empty());
+    assert_eq!(cluster.database().database.settings.destination, None);
+}

@@ -1,0 +1,97 @@
+//! What an application needs before a recovered cluster starts it. See docs/design/recovery.md.
+
+pub mod report;
+
+use std::collections::BTreeSet;
+
+use crate::command::TaskRequest;
+use crate::databases::routing::linked;
+use crate::model::{
+    ClusterState, Environment, EnvironmentId, FinishedTask, ProjectId, RecoveryStage, TaskKind, VolumeSet,
+};
+use crate::nodes::outage;
+use crate::routing::links;
+
+pub(crate) const ACTOR: &str = "recovery";
+pub(crate) const RESTORE: TaskRequest = TaskRequest::Restore { backup: None, node: None };
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Need {
+    Image,
+    Volumes,
+    Database(ProjectId),
+    /// The target of a link.
+    Application(EnvironmentId),
+}
+
+#[must_use]
+pub fn is_rehearsal(state: &ClusterState) -> bool {
+    state.last_recovery.as_ref().is_some_and(|record| record.is_rehearsal)
+}
+
+pub(crate) fn check_may_back_up(state: &ClusterState) -> Result<(), String> {
+    if is_rehearsal(state) {
+        return Err("this cluster is the rehearsal of a recovery, so it only reads the backups of the real cluster; run the command there".to_owned());
+    }
+    Ok(())
+}
+
+/// Whether the recovery keeps an environment stopped until it has what it needs.
+#[must_use]
+pub fn is_held(state: &ClusterState, id: EnvironmentId) -> bool {
+    stage_of(state, id) == Some(RecoveryStage::Held)
+}
+
+/// Whether a deployment would start an environment before the recovery has brought back its data.
+#[must_use]
+pub fn awaits_data(state: &ClusterState, environment: &Environment) -> bool {
+    is_held(state, environment.id) && unmet_needs(state, environment).iter().any(|need| *need != Need::Image)
+}
+
+fn stage_of(state: &ClusterState, id: EnvironmentId) -> Option<RecoveryStage> {
+    Some(state.last_recovery.as_ref()?.applications.get(&id)?.stage)
+}
+
+pub(crate) fn unmet_needs(state: &ClusterState, environment: &Environment) -> Vec<Need> {
+    let Some(release) = state.release(environment.current) else { return vec![Need::Image] };
+    let lacks_volumes = environment.volumes_lost.is_some() && !release.spec.volumes.is_empty();
+    let databases = linked(state, environment).filter(|database| database.primary().is_none());
+    // Applications that link to each other start together.
+    let applications =
+        awaited_targets(state, environment).filter(|target| !leads_to(state, target, environment.id));
+    ((!state.can_start(release.id)).then_some(Need::Image).into_iter())
+        .chain(lacks_volumes.then_some(Need::Volumes))
+        .chain(databases.map(|database| Need::Database(database.id)))
+        .chain(applications.map(|target| Need::Application(target.id)))
+        .collect()
+}
+
+/// Returns the applications that an environment links to, and that the recovery has not brought back yet.
+fn awaited_targets<'a>(
+    state: &'a ClusterState,
+    environment: &'a Environment,
+) -> impl Iterator<Item = &'a Environment> {
+    let specs = state.release(environment.current).map(|release| &*release.spec).into_iter();
+    let targets = specs.flat_map(move |spec| {
+        spec.network.links.keys().filter_map(move |name| links::resolve(state, environment, spec, name).ok())
+    });
+    targets.map(|target| target.environment).filter(|target| match stage_of(state, target.id) {
+        Some(RecoveryStage::Held) => true,
+        Some(RecoveryStage::Starting) => !outage::is_serving(state, target),
+        Some(RecoveryStage::Started | RecoveryStage::Stopped) | None => false,
+    })
+}
+
+fn leads_to(state: &ClusterState, from: &Environment, to: EnvironmentId) -> bool {
+    let (mut reached, mut pending) = (BTreeSet::from([from.id]), vec![from]);
+    while let Some(environment) = pending.pop().filter(|_| !reached.contains(&to)) {
+        pending.extend(awaited_targets(state, environment).filter(|target| reached.insert(target.id)));
+    }
+    reached.contains(&to)
+}
+
+/// Returns the last restore of the volumes that has ended since the recovery began.
+pub(crate) fn last_restore<'a>(state: &ClusterState, set: &'a VolumeSet) -> Option<&'a FinishedTask> {
+    let first_index = state.last_recovery.as_ref()?.index;
+    set.history.iter().find(|task| task.kind == TaskKind::Restore && task.id > first_index)
+}

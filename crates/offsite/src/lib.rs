@@ -1,0 +1,13 @@
+//! Encrypted copies of images in the backup destinations, so that a recovery needs no source, registry or build.
+//!
+//! The cluster state says which images a destination must have. See docs/design/recovery.md.
+
+mod files;
+mod pass;
+mod saver;
+#[cfg(test)]
+mod tests;
+pub mod tool_image;
+
+pub use files::{EncryptedFiles, is_lost};
+pub use saver::{ImageSaver, ImageSources};

@@ -1,0 +1,258 @@
+//! The leader's duty to keep the images of each destination complete. It is their only writer, so a deletion never races
+//! with an upload.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use rand::seq::SliceRandom;
+use temps_agent::store::{ByteStream, Fetch, Store};
+use temps_control::{Duty, failure_reason};
+use temps_core::backups::images;
+use temps_core::command::{BackupCommand, Command, ImageReport};
+use temps_core::model::{
+    Artifact, BackupDestination, BackupTarget, ClusterState, Millis, NodeId, OffsiteImages,
+};
+use temps_identity::seal::Seal;
+use temps_ledger::{Ledger, Proposal, wall_clock};
+use tokio::time::{Instant, sleep, timeout};
+use tokio_util::task::AbortOnDropHandle;
+use tracing::{info, warn};
+
+use crate::files::EncryptedFiles;
+use crate::pass::Pass;
+
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// Interval between the passes that also check the saved images and delete unused chunks.
+const CHECK_INTERVAL: Duration = Duration::from_secs(24 * 60 * 60);
+/// The delay of the first retry. It doubles with each failure.
+const RETRY_DELAY: Duration = Duration::from_secs(10);
+const MAX_RETRY_DELAY: Duration = Duration::from_secs(10 * 60);
+const PEER_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// Where the leader reads images.
+#[derive(Clone)]
+pub struct ImageSources {
+    pub ledger: Arc<dyn Ledger>,
+    pub store: Arc<Store>,
+    pub peers: Arc<dyn Fetch>,
+}
+
+pub struct ImageSaver {
+    sources: ImageSources,
+    seal: Seal,
+    /// A task for each destination, so that a slow one delays no other.
+    tasks: BTreeMap<String, (Location, AbortOnDropHandle<()>)>,
+}
+
+/// A destination's target, and since when its name has meant that location.
+type Location = (BackupTarget, Option<Millis>);
+
+struct DestinationTask {
+    sources: ImageSources,
+    files: EncryptedFiles,
+    name: String,
+    located_at: Option<Millis>,
+}
+
+impl ImageSources {
+    /// Reads one file of an image from this node or another.
+    pub(crate) async fn read(&self, image: &Artifact, digest: &str) -> io::Result<ByteStream> {
+        if let Ok(content) = self.store.read(digest, 0).await {
+            return Ok(content);
+        }
+        let mut nodes = holders(&self.ledger.state(), image);
+        nodes.retain(|node| *node != self.ledger.node());
+        nodes.shuffle(&mut rand::rng());
+        timeout(PEER_TIMEOUT, self.peers.fetch(&nodes, digest, 0)).await?
+    }
+}
+
+fn holders(state: &ClusterState, image: &Artifact) -> Vec<NodeId> {
+    state.up_nodes().filter(|node| node.artifacts.contains(&image.digest)).map(|node| node.id).collect()
+}
+
+impl ImageSaver {
+    #[must_use]
+    pub fn new(sources: ImageSources, seal: Seal) -> Self {
+        Self { sources, seal, tasks: BTreeMap::new() }
+    }
+}
+
+impl Duty for ImageSaver {
+    fn ledger(&self) -> &dyn Ledger {
+        &*self.sources.ledger
+    }
+
+    async fn tick(&mut self) -> Duration {
+        let state = self.ledger().state();
+        let location = |destination: &BackupDestination| (destination.target.clone(), destination.located_at);
+        self.tasks.retain(|name, (known, _)| {
+            state.backup_destinations.get(name).map(location).as_ref() == Some(known)
+        });
+        for (name, destination) in &state.backup_destinations {
+            if self.tasks.contains_key(name) || temps_core::recovery::is_rehearsal(&state) {
+                continue;
+            }
+            let task = DestinationTask {
+                sources: self.sources.clone(),
+                files: EncryptedFiles::images(&destination.target, &self.seal),
+                name: name.clone(),
+                located_at: destination.located_at,
+            };
+            self.tasks.insert(
+                name.clone(),
+                (location(destination), AbortOnDropHandle::new(tokio::spawn(task.run()))),
+            );
+        }
+        POLL_INTERVAL
+    }
+
+    fn reset(&mut self) {
+        self.tasks.clear();
+    }
+}
+
+impl DestinationTask {
+    async fn run(self) {
+        let (mut check_at, mut retry_delay) = (Instant::now(), RETRY_DELAY);
+        loop {
+            sleep(POLL_INTERVAL).await;
+            let record = self.record();
+            let is_check_due = !record.saved.is_empty() && Instant::now() >= check_at;
+            if !is_check_due && record.failure.is_none() && self.next_missing(&BTreeSet::new()).is_none() {
+                continue;
+            }
+            let result = if is_check_due { self.check_and_upload().await } else { self.upload().await };
+            let Err(error) = result else {
+                retry_delay = RETRY_DELAY;
+                check_at = if is_check_due { Instant::now() + CHECK_INTERVAL } else { check_at };
+                continue;
+            };
+            warn!(destination = self.name, %error, "failed to save images");
+            // One failure is no news: the restart of a node is enough to cause it.
+            if retry_delay > RETRY_DELAY {
+                let failure = Some(failure_reason(&format!("images cannot be saved: {error}")));
+                let _ = self.report(ImageReport::Finished { failure }).await;
+            }
+            let _ = timeout(retry_delay, self.await_cluster_backup()).await;
+            retry_delay = (retry_delay * 2).min(MAX_RETRY_DELAY);
+        }
+    }
+
+    async fn upload(&self) -> io::Result<()> {
+        if self.next_missing(&BTreeSet::new()).is_some() {
+            self.upload_missing(&mut self.begin_pass().await?).await?;
+        }
+        self.report(ImageReport::Finished { failure: None }).await
+    }
+
+    async fn check_and_upload(&self) -> io::Result<()> {
+        let mut pass = self.begin_pass().await?;
+        for (digest, image) in self.record().saved.iter() {
+            if !pass.is_complete(&image.artifact).await? {
+                warn!(destination = self.name, digest, "a saved image is incomplete");
+                self.report(ImageReport::Damaged(digest.clone())).await?;
+            }
+        }
+        // Deleting does not wait for the uploads to succeed, because they may need its space.
+        let result = match self.upload_missing(&mut pass).await {
+            Ok(()) => self.report(ImageReport::Finished { failure: None }).await,
+            failure => failure,
+        };
+        if let Err(error) = self.delete_unused(&pass).await {
+            warn!(destination = self.name, %error, "failed to delete unused chunks of images");
+        }
+        result
+    }
+
+    async fn begin_pass(&self) -> io::Result<Pass> {
+        self.confirm_leadership().await?;
+        let begin = async {
+            if !self.record().saved.is_empty() {
+                self.files.check_mounted().await?;
+            }
+            Pass::begin(self.files.clone()).await
+        };
+        timeout(MAX_RETRY_DELAY, begin).await?
+    }
+
+    /// An image that cannot be read keeps no other from being saved.
+    async fn upload_missing(&self, pass: &mut Pass) -> io::Result<()> {
+        let (mut tried, mut result) = (BTreeSet::new(), Ok(()));
+        while let Some(artifact) = self.next_missing(&tried) {
+            tried.insert(artifact.digest.clone());
+            match pass.upload(&artifact, &self.sources).await {
+                Ok(bytes) => {
+                    info!(destination = self.name, digest = artifact.digest, bytes, "image saved");
+                    self.report(ImageReport::Saved(artifact)).await?;
+                }
+                Err(error) if error.kind() == io::ErrorKind::TimedOut => return Err(error),
+                Err(error) => result = result.and(Err(error)),
+            }
+        }
+        result
+    }
+
+    async fn delete_unused(&self, pass: &Pass) -> io::Result<()> {
+        let state = self.sources.ledger.state();
+        let Some(own) = self.destination(&state) else { return Ok(()) };
+        // Two names can mean one location.
+        let sharing =
+            state.backup_destinations.values().filter(|other| other.target.has_same_location(&own.target));
+        let unused = pass.unused_objects(sharing.flat_map(|other| other.images.saved.keys()), wall_clock());
+        for name in unused {
+            self.confirm_leadership().await?;
+            self.files.delete_object(&name).await?;
+        }
+        Ok(())
+    }
+
+    /// Returns the most important image that the destination lacks and that a node has.
+    fn next_missing(&self, excluded: &BTreeSet<String>) -> Option<Artifact> {
+        let state = self.sources.ledger.state();
+        let saved = &self.destination(&state)?.images.saved;
+        let is_missing = |artifact: &&Artifact| {
+            !saved.contains_key(&artifact.digest)
+                && !excluded.contains(&artifact.digest)
+                && !holders(&state, artifact).is_empty()
+        };
+        images::needed(&state, &self.name).into_iter().find(is_missing).cloned()
+    }
+
+    /// Returns when the destination has taken another backup, as after `temps backups run`.
+    async fn await_cluster_backup(&self) {
+        let last_backup = || Some(self.destination(&self.sources.ledger.state())?.last.as_ref()?.taken_at);
+        let known = last_backup();
+        while last_backup() == known {
+            sleep(POLL_INTERVAL).await;
+        }
+    }
+
+    fn destination<'a>(&self, state: &'a ClusterState) -> Option<&'a BackupDestination> {
+        state
+            .backup_destinations
+            .get(&self.name)
+            .filter(|destination| destination.located_at == self.located_at)
+    }
+
+    fn record(&self) -> OffsiteImages {
+        self.destination(&self.sources.ledger.state()).map(|d| d.images.clone()).unwrap_or_default()
+    }
+
+    async fn confirm_leadership(&self) -> io::Result<()> {
+        let ledger = &self.sources.ledger;
+        ledger.barrier().await.map_err(io::Error::other)?;
+        let is_leader = ledger.leadership().borrow().leader == Some(ledger.node());
+        if is_leader { Ok(()) } else { Err(io::Error::other("another node has become the leader")) }
+    }
+
+    async fn report(&self, report: ImageReport) -> io::Result<()> {
+        let (name, located_at) = (self.name.clone(), self.located_at);
+        let command = Command::Backups(BackupCommand::Images { name, located_at, report });
+        let receipt =
+            self.sources.ledger.propose(Proposal { key: None, actor: "planner".to_owned(), command }).await;
+        receipt.map_err(io::Error::other)?.result().map(drop).map_err(io::Error::other)
+    }
+}

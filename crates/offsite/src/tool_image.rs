@@ -1,0 +1,84 @@
+//! A copy of restic's image beside the backups of volumes, so that restoring them needs no registry.
+
+use std::collections::BTreeSet;
+use std::io;
+
+use serde::{Deserialize, Serialize};
+use temps_agent::images::ImageManager;
+use temps_core::model::BackupTarget;
+use temps_identity::seal::Seal;
+
+use crate::files::{EncryptedFiles, collect, is_lost, stream_of};
+
+/// Describes the newest copy for one CPU architecture.
+#[derive(Serialize, Deserialize)]
+struct Index {
+    reference: String,
+    id: String,
+    /// The file with the engine's archive. Its name is random, because two nodes may save the image at once.
+    archive: String,
+    bytes: u64,
+}
+
+/// Saves the image, unless the destination has it.
+///
+/// # Errors
+/// Fails if the engine or the destination does.
+pub async fn save(
+    images: &ImageManager,
+    reference: &str,
+    target: &BackupTarget,
+    seal: &Seal,
+) -> io::Result<()> {
+    let files = EncryptedFiles::tools(target, seal);
+    let listed: BTreeSet<_> = files.list_objects().await?.into_iter().map(|object| object.name).collect();
+    let previous = match read_index(&files).await {
+        Err(error) if is_lost(&error) => None,
+        index => Some(index?),
+    };
+    let old_objects: BTreeSet<_> =
+        previous.iter().flat_map(|index| files.object_names(&index.archive, index.bytes)).collect();
+    if previous.is_some_and(|index| index.reference == reference) && old_objects.is_subset(&listed) {
+        return Ok(());
+    }
+    let id = images.find(reference, false).await.map_err(io::Error::other)?.id;
+    let (archive, content) =
+        (hex::encode(rand::random::<[u8; 16]>()), images.save_tool_archive(reference).await);
+    let bytes = files.write(&archive, content.map_err(io::Error::other)?, None).await?;
+    let index = serde_json::to_vec(&Index { reference: reference.to_owned(), id, archive, bytes })?;
+    files.write(&index_name(), stream_of(index), None).await?;
+    for name in &old_objects & &listed {
+        files.delete_object(&name).await?;
+    }
+    Ok(())
+}
+
+/// Loads the saved image into the engine, and returns its ID.
+///
+/// # Errors
+/// Fails if the destination has no image for this machine, or if the engine or the destination fails.
+pub async fn load(images: &ImageManager, target: &BackupTarget, seal: &Seal) -> io::Result<String> {
+    let files = EncryptedFiles::tools(target, seal);
+    let index = read_index(&files).await?;
+    if let Ok(id) = find(images, &index).await {
+        return Ok(id);
+    }
+    images.load_tool_archive(files.read(&index.archive, 0)).await.map_err(io::Error::other)?;
+    find(images, &index).await
+}
+
+/// An archive keeps a tag, but not a reference by digest. The ID can differ between kinds of engines.
+async fn find(images: &ImageManager, index: &Index) -> io::Result<String> {
+    match images.find(&index.reference, false).await {
+        Ok(image) => Ok(image.id),
+        Err(_) => Ok(images.find(&index.id, false).await.map_err(io::Error::other)?.id),
+    }
+}
+
+async fn read_index(files: &EncryptedFiles) -> io::Result<Index> {
+    Ok(serde_json::from_slice(&collect(files.read(&index_name(), 0)).await?)?)
+}
+
+fn index_name() -> String {
+    format!("restic for {}", std::env::consts::ARCH)
+}

@@ -1,0 +1,170 @@
+//! Reads the cluster's backup and its images from a destination. Nothing here writes to one.
+
+use std::collections::BTreeSet;
+use std::mem::discriminant;
+
+use anyhow::{Context, Result, anyhow, bail, ensure};
+use temps_agent::store::{Store, StoreError};
+use temps_cli::RecoveryRequest;
+use temps_control::{ObjectStore, list_backups};
+use temps_core::backups::{self, images};
+use temps_core::model::{Artifact, BackupTarget, ClusterState};
+use temps_core::nodes::drain::display_name;
+use temps_core::{recovery, text};
+use temps_identity::NodeIdentity;
+use temps_identity::seal::Seal;
+use temps_ledger::wall_clock;
+use temps_offsite::{EncryptedFiles, is_lost};
+use temps_wire::backup::Backup;
+use temps_wire::proto::AddBackupPlaceRequest;
+
+use super::Report;
+use crate::config::Config;
+
+const MAX_BACKUP_BYTES: usize = 2 << 30;
+
+pub(super) struct Source(ObjectStore);
+
+impl Source {
+    pub(super) fn new(location: &AddBackupPlaceRequest) -> Result<Self> {
+        let mut target = temps_api::parse_backup_target(location).map_err(|status| {
+            anyhow!("{}; see --s3-endpoint, --access-key and --secret-key-file", status.message())
+        })?;
+        if let BackupTarget::Directory { path } = &mut target {
+            ensure!(
+                !path.contains("://"),
+                "--from takes s3://BUCKET/PREFIX or a directory; a URL belongs in --s3-endpoint"
+            );
+            let absolute: std::path::PathBuf = std::path::absolute(&*path)?.components().collect();
+            *path = absolute.to_string_lossy().into_owned();
+        }
+        Ok(Self(ObjectStore(target)))
+    }
+
+    pub(super) fn target(&self) -> &BackupTarget {
+        &self.0.0
+    }
+
+    /// Returns the requested or the newest backup, with its name. It never falls back to an older one by itself.
+    pub(super) async fn read_backup(
+        &self,
+        request: &RecoveryRequest,
+        report: Report<'_>,
+    ) -> Result<(String, Backup)> {
+        let target = self.target();
+        let names = list_backups(&self.0).await.map_err(|error| {
+            anyhow!("cannot list {target}: {error}. Check the location, and that you may list and read it")
+        })?;
+        let Some(name) = request.backup.as_ref().or(names.last()) else {
+            bail!(
+                "{target} has no backup with a name such as temps-2026-03-01T021500Z.age. Give --from exactly as it was given to `temps backups add`, or name a file with --backup"
+            );
+        };
+        let other =
+            names.iter().rfind(|other| *other < name).or(names.last().filter(|newest| *newest != name));
+        let advice = other
+            .map(|other| format!(". To use another backup, add for example --backup {other}"))
+            .unwrap_or_default();
+        let file = self
+            .0
+            .get(name, MAX_BACKUP_BYTES)
+            .await
+            .map_err(|error| anyhow!("cannot read {name}: {error}"))?;
+        let file = file.with_context(|| format!("{target} has no file {name}{advice}"))?;
+        let backup = Backup::read(&file, &request.key).map_err(|error| anyhow!("{name}: {error}{advice}"))?;
+        ensure!(
+            !recovery::is_rehearsal(&backup.state),
+            "{name} is the backup of a rehearsal, and not of the real cluster{advice}"
+        );
+        let age = wall_clock().saturating_sub(backup.created_at);
+        let unit = if age < 60 * 60_000 { 1_000 } else { 60_000 };
+        report(&format!(
+            "Found {name}, a backup of {} that is {} old",
+            backup.state.domain,
+            text::duration(age.div_ceil(unit).max(1) * unit)
+        ));
+        Ok((name.clone(), backup))
+    }
+
+    /// Makes the cluster use the given location and keys if its own no longer work, as after their revocation.
+    pub(super) async fn update_destination(
+        &self,
+        state: &mut ClusterState,
+        request: &RecoveryRequest,
+        report: Report<'_>,
+    ) {
+        let given = self.target();
+        let destinations =
+            state.backup_destinations.iter().map(|(name, destination)| (name, &destination.target));
+        let mut candidates: Vec<_> =
+            destinations.filter(|(_, target)| discriminant(*target) == discriminant(given)).collect();
+        let is_known = candidates.iter().any(|(_, target)| target.has_same_location(given));
+        candidates.retain(|(name, target)| {
+            backups::has_data(state, name) && (!is_known || target.has_same_location(given))
+        });
+        let [(name, stored)] = candidates[..] else { return };
+        // A rehearsal always takes the given keys, which may be read-only.
+        if stored == given || !(is_known && request.is_rehearsal) && has_backups(stored).await {
+            return;
+        }
+        report(&format!("The destination {name} now uses the location and the keys of this command"));
+        let name = name.clone();
+        state.backup_destinations.entry(name).and_modify(|destination| destination.target = given.clone());
+    }
+
+    /// Fills the node's store, and returns the digests in it. An image that is missing or damaged is left out.
+    pub(super) async fn download_images(
+        &self,
+        config: &Config,
+        identity: &NodeIdentity,
+        state: &ClusterState,
+        report: Report<'_>,
+    ) -> Result<BTreeSet<String>> {
+        let store = Store::open(temps_edge::EdgeConfig::artifacts_dir(&config.data_dir))?;
+        let mut targets = vec![self.target()];
+        for (name, destination) in &state.backup_destinations {
+            let target = &destination.target;
+            if backups::has_data(state, name)
+                && !target.has_same_location(self.target())
+                && has_backups(target).await
+            {
+                targets.push(target);
+            }
+        }
+        let (seal, artifacts) = (Seal::from_identity(identity), images::for_recovery(state));
+        for (position, artifact) in artifacts.iter().enumerate() {
+            let (owner, size) = (owner(state, artifact), text::bytes(artifact.size()));
+            report(&format!("Downloading image {} of {}: {owner}, {size}", position + 1, artifacts.len()));
+            let mut losses = Vec::new();
+            for target in &targets {
+                match store.fetch(artifact, &[identity.node], &EncryptedFiles::images(target, &seal)).await {
+                    Ok(()) => break,
+                    Err(StoreError::Io(error)) if is_lost(&error) => losses.push(error),
+                    Err(StoreError::DigestMismatch(_)) => losses.push(std::io::Error::other("it is damaged")),
+                    Err(error) => bail!(
+                        "cannot download the image from {target}: {error}. To continue, repeat this command"
+                    ),
+                }
+            }
+            if let Some(reason) = losses.first().filter(|_| !store.has(&artifact.digest)) {
+                report(&format!("  The backups do not have this image ({reason})"));
+            }
+        }
+        Ok(store.list())
+    }
+}
+
+async fn has_backups(target: &BackupTarget) -> bool {
+    list_backups(&ObjectStore(target.clone())).await.is_ok_and(|names| !names.is_empty())
+}
+
+fn owner(state: &ClusterState, artifact: &Artifact) -> String {
+    let releases = state.releases.values().filter(|release| release.artifact.as_ref() == Some(artifact));
+    let environment =
+        releases.filter_map(|r| state.environments.get(&r.environment)).find(|e| e.preview.is_none());
+    let database = environment.and_then(|environment| state.databases.get(&environment.project));
+    database.map_or_else(
+        || display_name(state, environment),
+        |database| format!("the database {}", database.name),
+    )
+}

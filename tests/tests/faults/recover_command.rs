@@ -1,0 +1,108 @@
+//! `temps recover` with local processes and a directory. The suite `storage` has databases, volumes and a bucket.
+
+use std::fs;
+use std::time::Duration;
+
+use temps_tests::app::App;
+use temps_tests::clients::cli::CliOutput;
+use temps_tests::clients::{dashboard, http_client};
+use temps_tests::cluster::Cluster;
+use temps_tests::cluster::backend::Backend;
+use temps_tests::cluster::deployment::json_list;
+use temps_tests::error::Result;
+use temps_tests::{check, check_eq, wait};
+
+const TIMEOUT: Duration = Duration::from_secs(120);
+
+fn check_output(output: &CliOutput, code: i32, text: &str) -> Result {
+    check!(
+        output.code == code && (output.stdout.contains(text) || output.stderr.contains(text)),
+        "{output:#?}"
+    );
+    Ok(())
+}
+
+fn check_version(cluster: &Cluster, node: usize, version: &str) -> Result {
+    let page = http_client::get(cluster.nodes[node].config.edge_addr, "hello.localhost", "/")?;
+    check!(page.status == 200 && page.text().contains(version), "expected {version}: {}", page.text());
+    Ok(())
+}
+
+pub(crate) fn recovers_from_a_directory(backend: Backend) -> Result {
+    let mut cluster = Cluster::start_with(backend, 1, "15s")?;
+    let [share, key] = ["nas", "recovery.key"].map(|name| cluster.root().join(name).display().to_string());
+    fs::create_dir(&share)?;
+    for version in ["v1", "v2"] {
+        cluster.deploy_ok(&App::quick(version)?)?;
+    }
+    cluster.cli().text(&["cluster", "recovery-key", "--file", &key])?;
+    cluster.cli().text(&["backups", "add", "nas", "--to", &share])?;
+    cluster.cli().text(&["backups", "protect", "nas"])?;
+    wait::until("the bundles to be off-site", TIMEOUT, || {
+        let view = cluster.cli().json(&["backups"]).unwrap_or_default();
+        json_list(&view, "exposures")
+            .iter()
+            .any(|e| e["kind"] == "images" && e["all_machines"]["extent"] == "nothing")
+    })?;
+    for name in ["n2", "n3"] {
+        cluster.nodes.push(cluster.new_node(name, "15s")?);
+    }
+    let (real, rehearsal) =
+        (["--from", &share, "--key-file", &key], ["--from", &share, "--key-file", &key, "--rehearse"]);
+
+    check_output(&cluster.nodes[0].recover(&real)?, 1, "already belongs to a cluster")?;
+    check_output(&cluster.nodes[1].recover(&real)?, 1, "the cluster is not lost: n1 responds")?;
+    check_output(&cluster.nodes[1].recover(&rehearsal)?, 0, "The rehearsal succeeded")?;
+    check_version(&cluster, 1, "v2")?;
+    check_output(&cluster.nodes[1].recover(&real)?, 1, "already has a rehearsal")?;
+    cluster.cli_at(&[0]).text(&["projects", "create", "still-in-charge"])?;
+    check!(
+        !cluster.nodes[0].dir().join("superseded").exists(),
+        "the rehearsal has replaced the real cluster"
+    );
+
+    cluster.nodes.drain(..2).try_for_each(|mut node| node.destroy())?;
+    let damaged = format!("{share}/temps-2999-01-01T000000Z.age");
+    fs::write(&damaged, "cut off")?;
+    check_output(&cluster.nodes[0].recover(&real)?, 1, "--backup temps-20")?;
+    fs::remove_file(damaged)?;
+    check_output(&cluster.nodes[0].recover(&real)?, 0, "changes after 20")?;
+    check_version(&cluster, 0, "v2")?;
+    cluster.use_recovered_token(0)?;
+    cluster.cli().text(&["deployments", "rollback", "-p", "hello", "-y"])?;
+    check_version(&cluster, 0, "v1")?;
+    cluster.cli().text(&["status", "--check"])?;
+
+    let chrome = dashboard::sign_in(&cluster, "ada", 0)?;
+    chrome.open(&dashboard::url_at(&cluster, 0, "/cluster"))?;
+    chrome.await_text("main", "Recovery from temps-20")?;
+    drop(chrome);
+    cluster.close()
+}
+
+/// These are rehearsals, because the recorded clusters have notification channels and destinations elsewhere.
+pub(crate) fn reads_released_backups(backend: Backend) -> Result {
+    let mut cluster = Cluster::start_with(backend, 1, "15s")?;
+    for (version, name) in [("0.7.0", "n4"), ("0.15.0", "n5")] {
+        cluster.nodes[0].destroy()?;
+        cluster.nodes[0] = cluster.new_node(name, "15s")?;
+        let dir = format!("{}/released/{version}", env!("CARGO_MANIFEST_DIR"));
+        let key = format!("{dir}/recovery.key");
+        let output = cluster.nodes[0].recover(&[
+            "--from",
+            &dir,
+            "--backup",
+            "backup.age",
+            "--key-file",
+            &key,
+            "--rehearse",
+        ])?;
+        check_output(&output, 1, "shop (production): its image is not in the backups")?;
+        cluster.use_recovered_token(0)?;
+        let recorded: serde_json::Value =
+            serde_json::from_slice(&fs::read(format!("{dir}/answers/variables.json"))?)?;
+        let variables = cluster.cli().json(&["env", "list", "-p", "shop", "--show"])?;
+        check_eq!(variables["variables"], recorded["variables"], "the variables of {version}");
+    }
+    cluster.close()
+}
