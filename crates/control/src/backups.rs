@@ -25,6 +25,7 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 const SAVE_TIMEOUT: Duration = Duration::from_secs(20 * 60);
 /// Maximum length of a recorded failure reason, in characters.
 const MAX_REASON_CHARS: usize = 300;
+const ERA_MARK: &str = "-recovery";
 
 /// Encodes the cluster state as the contents of a backup file, or returns an error message.
 pub type BackupEncoder = Arc<dyn Fn(&ClusterState) -> Result<Vec<u8>, String> + Send + Sync>;
@@ -67,8 +68,9 @@ impl BackupSaver {
         let taken_at = wall_clock();
         let state = self.ledger.state();
         let contents = backups::contents(&state).map(Box::new);
+        let file = with_era(file_name(taken_at), state.era.number);
         let content = encode_backup(&self.encoder, state).await?;
-        let (file, bytes) = (file_name(taken_at), content.len() as u64);
+        let bytes = content.len() as u64;
         let objects = ObjectStore(target.clone());
         match target {
             BackupTarget::Directory { path } => {
@@ -101,6 +103,22 @@ pub async fn list_backups(objects: &ObjectStore) -> Result<Vec<String>, String> 
     // A name such as temps-backup.age says nothing about the file's age.
     names.retain(|name| name.get(directory::FILE_PREFIX.len()..).is_some_and(|time| time.starts_with('2')));
     Ok(names)
+}
+
+/// Returns how often the cluster had been recovered when it saved the backup with this name.
+#[must_use]
+pub fn era_of_backup(name: &str) -> u32 {
+    let era = name.strip_suffix(directory::FILE_SUFFIX).and_then(|stem| stem.rsplit_once(ERA_MARK));
+    era.and_then(|(_, number)| number.parse().ok()).unwrap_or_default()
+}
+
+/// Replaced machines that come back may keep saving backups, which must not pass for those of the new cluster.
+fn with_era(name: String, era: u32) -> String {
+    if era == 0 {
+        name
+    } else {
+        name.replace(directory::FILE_SUFFIX, &format!("{ERA_MARK}{era}{}", directory::FILE_SUFFIX))
+    }
 }
 
 /// Shortens a destination's error message for the log.

@@ -30,7 +30,7 @@ mod scheduler;
 mod testing;
 mod volumes;
 
-pub use backups::{BackupEncoder, BackupSaver, DailyBackups, failure_reason, list_backups};
+pub use backups::{BackupEncoder, BackupSaver, DailyBackups, era_of_backup, failure_reason, list_backups};
 pub use certificates::CertificateManager;
 pub use download::{Download, DownloadRequest, public_addresses};
 pub use duty::Duty;

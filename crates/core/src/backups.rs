@@ -44,6 +44,7 @@ pub fn contents(state: &ClusterState) -> Option<BackupContents> {
         databases: databases.collect(),
         volumes: volumes.collect(),
         repositories: restorable.map(|view| (view.database.id, view.database.repository)).collect(),
+        pending_migrations: recovery::pending_migrations(state),
         releases: environments.filter_map(|e| Some((e.id, state.live_release(e)?.id))).collect(),
     })
 }
@@ -87,10 +88,12 @@ fn is_outdated(
     let Some(last) = &destination.last else { return false };
     let age = last.taken_at.abs_diff(wall_now);
     let Some(saved) = last.contents.as_deref() else { return age >= MIN_SPACING };
-    let BackupContents { index, recipient, databases, volumes, repositories, releases } = saved;
+    let BackupContents { index, recipient, databases, volumes, repositories, releases, pending_migrations } =
+        saved;
     let lacks_access = (recipient, databases, volumes, repositories)
         != (&needed.recipient, &needed.databases, &needed.volumes, &needed.repositories);
-    let lacks_release = *releases != needed.releases && !destination.images.saved.is_empty();
+    let lacks_release = (releases, pending_migrations) != (&needed.releases, &needed.pending_migrations)
+        && !destination.images.saved.is_empty();
     let mut changes = state.audit.entries.range(|other| other <= index, |_| false).map(|(_, entry)| entry);
     let first_change = changes.find(|entry| entry.outcome == AuditOutcome::Done);
     let lacks_change =

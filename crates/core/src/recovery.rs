@@ -6,8 +6,10 @@ use std::collections::BTreeSet;
 
 use crate::command::TaskRequest;
 use crate::databases::routing::linked;
+use crate::databases::{self, DatabaseView};
 use crate::model::{
-    ClusterState, Environment, EnvironmentId, FinishedTask, ProjectId, RecoveryStage, TaskKind, VolumeSet,
+    ClusterState, DeploymentId, Environment, EnvironmentId, FinishedTask, Phase, ProjectId, RecoveryStage,
+    TaskKind, VolumeSet,
 };
 use crate::nodes::outage;
 use crate::routing::links;
@@ -46,6 +48,41 @@ pub fn is_held(state: &ClusterState, id: EnvironmentId) -> bool {
 #[must_use]
 pub fn awaits_data(state: &ClusterState, environment: &Environment) -> bool {
     is_held(state, environment.id) && unmet_needs(state, environment).iter().any(|need| *need != Need::Image)
+}
+
+/// Returns a database whose newest data is in a repository that only the `later` of two backups leads to.
+#[must_use]
+pub fn database_with_newer_repository<'a>(
+    earlier: &ClusterState,
+    later: &'a ClusterState,
+) -> Option<&'a str> {
+    let newest_data = |view: DatabaseView<'_>| match view.unreplaced_repository() {
+        Some(former) => Some((former.destination.clone(), former.id)),
+        None => Some((view.database.settings.destination.clone()?, view.database.repository)),
+    };
+    let has_moved = |view: &DatabaseView<'_>| {
+        let has_data = view.store.restorable_span().is_some() || view.unreplaced_repository().is_some();
+        let old = earlier.databases.get(&view.database.id).map(|old| DatabaseView::new(earlier, old));
+        has_data
+            && newest_data(*view).is_some()
+            && old.is_some_and(|old| newest_data(old) != newest_data(*view))
+    };
+    databases::all(later).find(has_moved).map(|view| view.database.name.as_str())
+}
+
+/// Returns why an environment cannot be deployed yet.
+pub(crate) fn deployment_obstacle(state: &ClusterState, environment: &Environment) -> Option<String> {
+    let database = linked(state, environment).find(|database| database.primary().is_none());
+    let name = &database.filter(|_| is_held(state, environment.id))?.name;
+    Some(format!(
+        "the recovery has not brought back the database {name} yet; see `temps backups`, and deploy when it has. To do without the database, run `temps start` first"
+    ))
+}
+
+pub(crate) fn pending_migrations(state: &ClusterState) -> BTreeSet<DeploymentId> {
+    let watched =
+        state.active_deployments().filter(|d| d.phase == Phase::Watching && d.cancelled_by.is_none());
+    watched.filter(|d| d.contracts_schema).map(|d| d.id).collect()
 }
 
 fn stage_of(state: &ClusterState, id: EnvironmentId) -> Option<RecoveryStage> {

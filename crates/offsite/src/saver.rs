@@ -116,10 +116,13 @@ impl Duty for ImageSaver {
 
 impl DestinationTask {
     async fn run(self) {
-        let (mut check_at, mut retry_delay) = (Instant::now(), RETRY_DELAY);
+        let (mut check_at, mut check_request, mut retry_delay) = (Instant::now(), 0, RETRY_DELAY);
         loop {
             sleep(POLL_INTERVAL).await;
             let record = self.record();
+            if std::mem::replace(&mut check_request, record.check_request) != record.check_request {
+                check_at = Instant::now();
+            }
             let is_check_due = !record.saved.is_empty() && Instant::now() >= check_at;
             if !is_check_due && record.failure.is_none() && self.next_missing(&BTreeSet::new()).is_none() {
                 continue;
@@ -198,6 +201,13 @@ impl DestinationTask {
     async fn delete_unused(&self, pass: &Pass) -> io::Result<()> {
         let state = self.sources.ledger.state();
         let Some(own) = self.destination(&state) else { return Ok(()) };
+        // After a destination was removed and added again, it may have the last chunks of an image without a record.
+        let is_at_risk = |image: &&Artifact| {
+            !own.images.saved.contains_key(&image.digest) && holders(&state, image).is_empty()
+        };
+        if images::needed(&state, &self.name).iter().any(is_at_risk) {
+            return Ok(());
+        }
         // Two names can mean one location.
         let sharing =
             state.backup_destinations.values().filter(|other| other.target.has_same_location(&own.target));

@@ -65,7 +65,10 @@ pub(crate) fn recovers_from_a_directory(backend: Backend) -> Result {
     let damaged = format!("{share}/temps-2999-01-01T000000Z.age");
     fs::write(&damaged, "cut off")?;
     check_output(&cluster.nodes[0].recover(&real)?, 1, "--backup temps-20")?;
-    fs::remove_file(damaged)?;
+    let of_replacement = format!("{share}/temps-2001-01-01T000000Z-recovery1.age");
+    fs::rename(damaged, &of_replacement)?;
+    check_output(&cluster.nodes[0].recover(&real)?, 1, "from a cluster that a recovery had replaced")?;
+    fs::remove_file(of_replacement)?;
     check_output(&cluster.nodes[0].recover(&real)?, 0, "changes after 20")?;
     check_version(&cluster, 0, "v2")?;
     cluster.use_recovered_token(0)?;

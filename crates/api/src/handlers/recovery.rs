@@ -28,7 +28,7 @@ pub(super) fn report(state: &ClusterState, now: Millis) -> Option<RecoveryReport
         backup: record.backup.clone(),
         is_rehearsal: record.is_rehearsal,
         items: [settings].into_iter().chain(items).collect(),
-        other_losses: report::other_losses(record),
+        other_losses: report::other_losses(state, record),
     })
 }
 

@@ -79,7 +79,9 @@ impl ApplyContext<'_> {
         let volume_error = environment
             .filter(|_| !spec.volumes.is_empty())
             .and_then(|e| outage::lost_volumes_message(self.state, e));
-        if let Some(reason) = volume_error {
+        if let Some(reason) =
+            volume_error.or_else(|| crate::recovery::deployment_obstacle(self.state, environment?))
+        {
             return Err(Rejection::Conflict { reason });
         }
         self.check_memory(

@@ -36,6 +36,9 @@ impl ApplyContext<'_> {
                 let destination =
                     self.state.backup_destinations.get_mut(name).ok_or_else(|| unknown_destination(name))?;
                 destination.due_at = destination.due_at.min(now);
+                if !destination.images.saved.is_empty() {
+                    destination.images.check_request = self.index;
+                }
                 done()
             }
             BackupCommand::Protect { name } => self.protect(name),

@@ -69,6 +69,7 @@ pub fn recover(state: &mut ClusterState, recovery: &Recovery) {
         former_nodes,
     };
     let adopts_volumes = state.version < crate::version::VOLUMES_FORMAT;
+    let adopts_verdicts = !crate::version::has_verdicts(state);
     crate::legacy_defaults::mark_existing(state, LOG_FORMAT);
     state.version = LOG_FORMAT;
     state.index += RECOVERY_INDEX_GAP;
@@ -86,6 +87,9 @@ pub fn recover(state: &mut ClusterState, recovery: &Recovery) {
     };
     if adopts_volumes {
         change.adopt_volumes();
+    }
+    if adopts_verdicts {
+        change.adopt_verdicts();
     }
     if let Some(data) = &recovery.data {
         change.hold_applications(data);

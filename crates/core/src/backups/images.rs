@@ -24,6 +24,9 @@ pub(crate) fn destinations_of(state: &ClusterState, environment: &Environment) -
         .filter(|d| d.image == environment.id || d.links.contains_key(&environment.id));
     let of_databases = databases.filter_map(|database| database.settings.destination.clone());
     let of_volumes = state.volumes.get(&environment.id).and_then(|set| restore_source(state, set));
+    // Any deployer can name a destination in temps.toml, which must not make that destination fail.
+    let last_backup = |name: &String| state.backup_destinations.get(name)?.last.as_ref();
+    let of_volumes = of_volumes.filter(|name| last_backup(name).is_some_and(|backup| !backup.is_write_only));
     of_databases.chain(of_volumes).chain(default_destination(state).cloned()).collect()
 }
 
@@ -35,7 +38,7 @@ pub(crate) fn is_recoverable(state: &ClusterState, environment: &Environment) ->
 }
 
 /// Returns the live release, followed by the one to which a rollback would lead.
-fn releases_of<'a>(
+pub(crate) fn releases_of<'a>(
     state: &'a ClusterState,
     environment: &'a Environment,
 ) -> impl Iterator<Item = &'a Release> {

@@ -1,13 +1,13 @@
 //! Destinations and status of scheduled backups.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
 use super::artifact::Artifact;
-use super::id::{EnvironmentId, Index, Millis, ProjectId, ReleaseId};
+use super::id::{DeploymentId, EnvironmentId, Index, Millis, ProjectId, ReleaseId};
 use super::redacted::Redacted;
 
 /// A storage location outside the cluster.
@@ -90,6 +90,9 @@ pub struct BackupContents {
     /// The live release of each environment whose images are sent to a destination.
     #[serde(default)]
     pub releases: BTreeMap<EnvironmentId, ReleaseId>,
+    /// The deployments that are live, but whose release command is still to come.
+    #[serde(default)]
+    pub pending_migrations: BTreeSet<DeploymentId>,
 }
 
 /// The images and bundles in a destination.
@@ -97,6 +100,8 @@ pub struct BackupContents {
 pub struct OffsiteImages {
     /// By digest.
     pub saved: Arc<BTreeMap<String, SavedImage>>,
+    /// The log index of the last request to check the saved images.
+    pub check_request: Index,
     /// Set while images cannot be saved.
     pub failure: Option<BackupFailure>,
 }

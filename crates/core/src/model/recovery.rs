@@ -55,7 +55,12 @@ pub struct RecoveryRecord {
     pub databases: BTreeSet<ProjectId>,
     /// The deployments that were not live yet in the backup.
     pub cancelled_deployments: BTreeSet<DeploymentId>,
-    pub lost_previews: usize,
+    /// The deployments whose release command may or may not have run before the loss.
+    pub pending_migrations: BTreeSet<DeploymentId>,
+    /// The applications whose previous release has no image.
+    pub lost_rollbacks: BTreeSet<EnvironmentId>,
+    /// Includes the databases of previews that had their backups in the cluster.
+    pub has_lost_previews: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -96,18 +96,22 @@ pub fn items(state: &ClusterState, now: Millis) -> Vec<Item> {
 
 /// Returns sentences about what no recovery brings back.
 #[must_use]
-pub fn other_losses(record: &RecoveryRecord) -> Vec<String> {
+pub fn other_losses(state: &ClusterState, record: &RecoveryRecord) -> Vec<String> {
     let mut losses = vec!["Logs, metrics and the images of older releases are in no backup.".to_owned()];
-    if record.lost_previews > 0 {
-        losses.push(format!(
-            "Previews are in no backup; deploy them again. There were {}.",
-            record.lost_previews
-        ));
+    if record.has_lost_previews {
+        losses.push("Previews and their data are in no backup; create them again.".to_owned());
     }
     let cancelled = record.cancelled_deployments.iter();
     losses.extend(
         cancelled.map(|id| format!("Deployment {id} was not live yet in the backup, and was cancelled.")),
     );
+    losses.extend(record.pending_migrations.iter().map(|id| {
+        format!("The release command of deployment {id} may not have run; check that, and repeat it with `temps run`.")
+    }));
+    losses.extend(record.lost_rollbacks.iter().map(|id| {
+        let name = display_name(state, state.environments.get(id));
+        format!("The image of the previous release of {name} is not in the backups, so a rollback cannot return to it.")
+    }));
     losses
 }
 
@@ -120,6 +124,10 @@ fn of_database(view: DatabaseView<'_>, now: Millis) -> Progress {
             return Progress::Blocked(format!(
                 "its backups were lost with the machines. To give it up, run `temps databases unlink` and `temps databases rm {name}`"
             ));
+        }
+        let mut applications = state.last_recovery.iter().flat_map(|record| record.applications.values());
+        if database.primary().is_none() && applications.any(|application| !application.is_finished()) {
+            return Progress::Blocked(format!("it has no primary; see `temps databases show {name}`"));
         }
         return Progress::Restored(database.origin.as_ref().and_then(|origin| origin.target));
     }
@@ -136,7 +144,7 @@ fn of_database(view: DatabaseView<'_>, now: Millis) -> Progress {
         Some(environment) => {
             let failure = view.report(first_copy).and_then(|report| report.failure.as_ref());
             let failure =
-                failure.map(|reason| format!("{reason}. The restore is tried again at growing intervals"));
+                failure.map(|reason| format!("{reason}. The restore is tried again on the same machine, at least every 16 minutes. To give the database up, run `temps databases unlink` and `temps databases rm {name}`"));
             failure.or_else(|| start_problem(state, environment, now))
         }
         None => view.spare_node().is_none().then(|| "no node can run it; see `temps nodes list`".to_owned()),

@@ -28,6 +28,8 @@ REWIND_MARKER = VOLUME / "rewinding"
 # A Patroni that hangs for this long has lost its session, and cannot stop its PostgreSQL.
 HANG_SECONDS = 30
 SIZE_SECONDS = 30
+# Each attempt of a restore may download the whole database.
+MAX_RETRY_SECONDS = 16 * 60
 # Patroni logs these every second.
 ROUTINE_LINES = (b"INFO: no action.", b"INFO: Lock owner:")
 
@@ -91,18 +93,21 @@ class Member:
         delay = 60
         while True:
             try:
+                # The failure of an earlier attempt says nothing about this one.
+                with contextlib.suppress(*EXPECTED_ERRORS):
+                    self._node.report("part", self._report)
                 return self._create_data(self._node.instructions)
             except EXPECTED_ERRORS as error:
                 log(f"{error}\ntrying again in {delay} s")
                 self._node.report("part", self._report | {"failure": one_line(error)})
             time.sleep(delay)
-            delay *= 4
+            delay = min(4 * delay, MAX_RETRY_SECONDS)
 
     def _create_data(self, instructions: Json) -> None:
         """The data gets its final name only when it is complete, so an interrupted attempt begins again."""
-        directory = VOLUME / "incomplete"
+        directory, restored_to = VOLUME / "incomplete", None
         if instructions["origin"]:
-            self._report["restored_to"], stop_time, timeline = find_target(self._node)
+            restored_to, stop_time, timeline = find_target(self._node)
             server = restored_server(directory, stop_time, timeline)
         else:
             shutil.rmtree(directory, ignore_errors=True)
@@ -118,6 +123,10 @@ class Member:
             create_extensions(instructions["extensions"])
         pgbackrest.RESTORE_CONFIG.unlink(missing_ok=True)
         run("initdb", "--sync-only", directory)
+        # A container that starts later finds the data, but cannot tell which moment that is.
+        self._report["restored_to"] = restored_to
+        with contextlib.suppress(*EXPECTED_ERRORS):
+            self._node.report("part", self._report)
         directory.rename(DATA)
         run("sync", VOLUME)
 

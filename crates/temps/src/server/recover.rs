@@ -68,20 +68,23 @@ async fn restore(
     let (name, mut backup) = source.read_backup(request, report).await?;
     let identity = recovery::new_identity(&backup)?;
     check_engine(config, &identity, &backup.state).await?;
-    if !request.is_rehearsal
-        && let Some(node) = recovery::find_responding(&identity, &backup.state).await
-    {
-        bail!(
-            "the cluster is not lost: {} responds at {}, and has newer data than any backup. To practise, add --rehearse. To continue with that machine, use `temps server --without` there. To replace it anyway, shut it down first",
-            node.name,
-            node.control_addr
-        );
-    }
+    check_is_lost(&identity, &backup.state, request).await?;
     source.update_destination(&mut backup.state, request, report).await;
+    let targets = source.with_other_destinations(&backup.state, report).await;
+    for (later_name, later) in source::later_backups(&targets, &backup, &request.key).await {
+        check_is_lost(&recovery::new_identity(&later)?, &later.state, request).await?;
+        if let Some(database) =
+            temps_core::recovery::database_with_newer_repository(&backup.state, &later.state)
+        {
+            bail!(
+                "{name} would lose the newer data of the database {database}, whose backups have moved since. Use a later backup, such as {later_name}"
+            );
+        }
+    }
 
     let _user = launcher.act_as_server()?;
     let _lock = files::lock_data_dir(&config.data_dir)?;
-    let images = source.download_images(config, &identity, &backup.state, report).await?;
+    let images = source::download_images(&targets, config, &identity, &backup.state, report).await?;
     files::replace(&marker_file(config), format!("{}\n{name}", describe(request, source)).as_bytes())?;
     let data = DataRecovery {
         backup: name,
@@ -96,6 +99,23 @@ async fn restore(
         Recovery { data: Some(data), ..Recovery::default() },
     )?;
     Ok(identity.save(&files::identity_dir(&config.data_dir))?)
+}
+
+async fn check_is_lost(
+    identity: &NodeIdentity,
+    state: &ClusterState,
+    request: &RecoveryRequest,
+) -> Result<()> {
+    if !request.is_rehearsal
+        && let Some(node) = recovery::find_responding(identity, state).await
+    {
+        bail!(
+            "the cluster is not lost: {} responds at {}, and has newer data than any backup. To practise, add --rehearse. To continue with that machine, use `temps server --without` there. To replace it anyway, shut it down first",
+            node.name,
+            node.control_addr
+        );
+    }
+    Ok(())
 }
 
 /// A node chooses its runtime once, and adopts or removes the containers that have its cluster's label.

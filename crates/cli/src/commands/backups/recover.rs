@@ -46,7 +46,7 @@ pub struct RecoverArgs {
     /// File name of the cluster's backup in the destination; defaults to the newest
     #[arg(long, value_name = "NAME")]
     backup: Option<String>,
-    /// Practise beside the real cluster: write to no destination, take no address, run no job or worker, and notify nobody
+    /// Practise beside the real cluster: write to no destination, take no address, run no job, and notify nobody
     #[arg(long)]
     rehearse: bool,
     /// The node's configuration file; defaults to /etc/temps/server.toml

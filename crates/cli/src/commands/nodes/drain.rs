@@ -34,7 +34,10 @@ pub struct WaitArgs {
 pub(super) async fn drain(console: &mut Console, node: &Node, wait_args: WaitArgs) -> Result<Code, Failure> {
     let client = console.client()?;
     let request = DrainNodeRequest { node: node.id };
-    super::super::volumes::announce_moves(console, &node.name).await;
+    // Nothing can be copied from a lost node.
+    if node.status != "lost" {
+        super::super::volumes::announce_moves(console, &node.name).await;
+    }
     client.call(|mut api| async move { api.drain_node(request).await }).await?;
     let name = escape(&node.name);
     if wait_args.detach {

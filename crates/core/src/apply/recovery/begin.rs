@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use super::DataRecovery;
 use crate::apply::ApplyContext;
+use crate::backups::{self, images};
 use crate::model::{
     EnvironmentId, EnvironmentStatus, EventKind, Phase, RecoveredApplication, RecoveredVolumes,
     RecoveryRecord, RecoveryStage, Spec,
@@ -16,21 +17,35 @@ impl ApplyContext<'_> {
         if data.is_rehearsal {
             self.cut_outside_connections();
         }
+        let (databases, preview_databases): (Vec<_>, Vec<_>) = (self.state.databases.values())
+            .filter(|database| !database.is_removed)
+            .partition(|database| backups::is_permanent(database) || database.settings.destination.is_some());
         let mut record = RecoveryRecord {
             backup: data.backup.clone(),
             taken_at: data.taken_at,
             index: self.index,
             is_rehearsal: data.is_rehearsal,
-            databases: self.state.databases.values().filter(|d| !d.is_removed).map(|d| d.id).collect(),
-            lost_previews: self.previews().len(),
+            databases: databases.iter().map(|database| database.id).collect(),
+            pending_migrations: recovery::pending_migrations(self.state),
+            has_lost_previews: !self.previews().is_empty() || !preview_databases.is_empty(),
             ..RecoveryRecord::default()
         };
         for id in self.state.environments.keys().copied().collect::<Vec<_>>() {
             let unfinished = self.state.open_deployments_of(id).filter(|d| d.phase < Phase::Watching);
             record.cancelled_deployments.extend(unfinished.map(|d| d.id));
+            if let Some(cancelled) = self.state.active_deployment(id).filter(|d| d.cancelled_by.is_some()) {
+                self.end_deployment(cancelled.id, Phase::Cancelled);
+            }
             self.end_deployments(id);
             record.applications.extend(self.hold_application(id).map(|application| (id, application)));
         }
+        let lacks_previous_image = |id: &EnvironmentId| {
+            let previous = images::releases_of(self.state, &self.state.environments[id]).nth(1);
+            previous
+                .and_then(|release| release.artifact.as_ref())
+                .is_some_and(|a| !data.images.contains(&a.digest))
+        };
+        record.lost_rollbacks = record.applications.keys().copied().filter(lacks_previous_image).collect();
         self.state.last_recovery = Some(Arc::new(record));
     }
 

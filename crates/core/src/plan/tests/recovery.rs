@@ -8,6 +8,7 @@ use crate::backups::{self, images};
 use crate::command::{AddressCommand, Command, Lifecycle, NewNode};
 use crate::invariants;
 use crate::model::{AddressMethod, DAY, RuntimeKind};
+use crate::recovery::database_with_newer_repository;
 use crate::recovery::report::{self, Progress};
 
 const RUNNING: Progress = Progress::Done("running");
@@ -61,6 +62,7 @@ fn working(text: &str) -> Progress {
 fn database_keeps_its_url_and_is_recovered_from_its_newest_repository_with_data() {
     let mut cluster = Cluster::with_database().protected();
     cluster.back_up_database();
+    let first_backup = cluster.state.clone();
     let url = cluster.database().database.url(5432);
     let source = |c: &Cluster| c.database().database.pending_origin().unwrap().former_repository.unwrap();
     // The second loss hits the recovery itself, and the third comes before the new repository has a backup.
@@ -71,12 +73,25 @@ fn database_keeps_its_url_and_is_recovered_from_its_newest_repository_with_data(
             [working("restoring its data"), working("waiting for the database db")]
         );
         assert_eq!(source(&cluster), 0);
+        let (project, environment, source, spec) =
+            ("shop".to_owned(), "production".to_owned(), build_source('b'), web_spec(3));
+        let refusal = cluster.try_write(Command::Deploy {
+            project,
+            environment,
+            source,
+            spec,
+            supersede: false,
+            upload_time: None,
+        });
+        assert!(refusal.unwrap_err().to_string().contains("has not brought back the database db"));
         cluster.finish_database_restore();
         assert_eq!(cluster.progress()[1], RUNNING);
     }
     let database = cluster.database().database.clone();
     assert!(database.url(5432) == url && database.repository > 0 && !database.is_strict);
+    assert_eq!(database_with_newer_repository(&first_backup, &cluster.state), None);
     cluster.back_up_database();
+    assert_eq!(database_with_newer_repository(&first_backup, &cluster.state), Some("db"));
     cluster.lose_all_machines();
     assert_eq!(source(&cluster), database.repository);
 }

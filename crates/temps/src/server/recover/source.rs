@@ -2,16 +2,19 @@
 
 use std::collections::BTreeSet;
 use std::mem::discriminant;
+use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow, bail, ensure};
 use temps_agent::store::{Store, StoreError};
 use temps_cli::RecoveryRequest;
-use temps_control::{ObjectStore, list_backups};
+use temps_control::{ObjectStore, era_of_backup, list_backups};
+use temps_core::apply::MAX_CLOCK_SKEW;
 use temps_core::backups::{self, images};
-use temps_core::model::{Artifact, BackupTarget, ClusterState};
+use temps_core::model::{Artifact, BackupDestination, BackupTarget, ClusterState};
 use temps_core::nodes::drain::display_name;
 use temps_core::{recovery, text};
 use temps_identity::NodeIdentity;
+use temps_identity::recovery::RecoverySecret;
 use temps_identity::seal::Seal;
 use temps_ledger::wall_clock;
 use temps_offsite::{EncryptedFiles, is_lost};
@@ -60,6 +63,13 @@ impl Source {
                 "{target} has no backup with a name such as temps-2026-03-01T021500Z.age. Give --from exactly as it was given to `temps backups add`, or name a file with --backup"
             );
         };
+        let replacement =
+            names.iter().max_by_key(|other| era_of_backup(other)).filter(|other| *other != name);
+        if let Some(replacement) = replacement.filter(|_| request.backup.is_none()) {
+            bail!(
+                "the newest backup, {name}, is from a cluster that a recovery had replaced. The replacement's newest is {replacement}. Name the one of the cluster that served last with --backup"
+            );
+        }
         let other =
             names.iter().rfind(|other| *other < name).or(names.last().filter(|newest| *newest != name));
         let advice = other
@@ -75,6 +85,10 @@ impl Source {
         ensure!(
             !recovery::is_rehearsal(&backup.state),
             "{name} is the backup of a rehearsal, and not of the real cluster{advice}"
+        );
+        ensure!(
+            request.backup.is_some() || backup.created_at <= wall_clock() + MAX_CLOCK_SKEW,
+            "{name} is from the future, so it may not be the newest. Check this machine's clock, or accept the file with --backup {name}{advice}"
         );
         let age = wall_clock().saturating_sub(backup.created_at);
         let unit = if age < 60 * 60_000 { 1_000 } else { 60_000 };
@@ -104,7 +118,7 @@ impl Source {
         });
         let [(name, stored)] = candidates[..] else { return };
         // A rehearsal always takes the given keys, which may be read-only.
-        if stored == given || !(is_known && request.is_rehearsal) && has_backups(stored).await {
+        if stored == given || !(is_known && request.is_rehearsal) && find_newest(stored).await.is_ok() {
             return;
         }
         report(&format!("The destination {name} now uses the location and the keys of this command"));
@@ -112,50 +126,98 @@ impl Source {
         state.backup_destinations.entry(name).and_modify(|destination| destination.target = given.clone());
     }
 
-    /// Fills the node's store, and returns the digests in it. An image that is missing or damaged is left out.
-    pub(super) async fn download_images(
+    /// Returns this location, followed by the cluster's other destinations that have data and can be read.
+    pub(super) async fn with_other_destinations(
         &self,
-        config: &Config,
-        identity: &NodeIdentity,
         state: &ClusterState,
         report: Report<'_>,
-    ) -> Result<BTreeSet<String>> {
-        let store = Store::open(temps_edge::EdgeConfig::artifacts_dir(&config.data_dir))?;
-        let mut targets = vec![self.target()];
-        for (name, destination) in &state.backup_destinations {
-            let target = &destination.target;
-            if backups::has_data(state, name)
-                && !target.has_same_location(self.target())
-                && has_backups(target).await
-            {
-                targets.push(target);
-            }
-        }
-        let (seal, artifacts) = (Seal::from_identity(identity), images::for_recovery(state));
-        for (position, artifact) in artifacts.iter().enumerate() {
-            let (owner, size) = (owner(state, artifact), text::bytes(artifact.size()));
-            report(&format!("Downloading image {} of {}: {owner}, {size}", position + 1, artifacts.len()));
-            let mut losses = Vec::new();
-            for target in &targets {
-                match store.fetch(artifact, &[identity.node], &EncryptedFiles::images(target, &seal)).await {
-                    Ok(()) => break,
-                    Err(StoreError::Io(error)) if is_lost(&error) => losses.push(error),
-                    Err(StoreError::DigestMismatch(_)) => losses.push(std::io::Error::other("it is damaged")),
-                    Err(error) => bail!(
-                        "cannot download the image from {target}: {error}. To continue, repeat this command"
-                    ),
+    ) -> Vec<BackupTarget> {
+        let mut targets = vec![self.target().clone()];
+        for (name, BackupDestination { target, .. }) in &state.backup_destinations {
+            if backups::has_data(state, name) && !target.has_same_location(self.target()) {
+                match find_newest(target).await {
+                    Ok(_) => targets.push(target.clone()),
+                    Err(error) => {
+                        report(&format!("The destination {name} has data too, but cannot be read: {error}"))
+                    }
                 }
             }
-            if let Some(reason) = losses.first().filter(|_| !store.has(&artifact.digest)) {
-                report(&format!("  The backups do not have this image ({reason})"));
-            }
         }
-        Ok(store.list())
+        targets
     }
 }
 
-async fn has_backups(target: &BackupTarget) -> bool {
-    list_backups(&ObjectStore(target.clone())).await.is_ok_and(|names| !names.is_empty())
+/// Returns the newest backup of the same cluster in each location, if it is later than the chosen one.
+pub(super) async fn later_backups(
+    targets: &[BackupTarget],
+    chosen: &Backup,
+    key: &RecoverySecret,
+) -> Vec<(String, Backup)> {
+    let read_newest = async |target: &BackupTarget| {
+        let name = find_newest(target).await.ok()?;
+        let file = ObjectStore(target.clone()).get(&name, MAX_BACKUP_BYTES).await.ok()??;
+        Some((format!("{target}/{name}"), Backup::read(&file, key).ok()?))
+    };
+    let is_later = |(_, other): &(String, Backup)| {
+        other.ca == chosen.ca
+            && other.created_at > chosen.created_at
+            && other.state.era.number >= chosen.state.era.number
+    };
+    futures_util::future::join_all(targets.iter().map(read_newest))
+        .await
+        .into_iter()
+        .flatten()
+        .filter(is_later)
+        .collect()
+}
+
+/// Fills the node's store, and returns the digests in it. An image that is missing or damaged is left out.
+pub(super) async fn download_images(
+    targets: &[BackupTarget],
+    config: &Config,
+    identity: &NodeIdentity,
+    state: &ClusterState,
+    report: Report<'_>,
+) -> Result<BTreeSet<String>> {
+    let store = Store::open(temps_edge::EdgeConfig::artifacts_dir(&config.data_dir))?;
+    let (seal, artifacts) = (Seal::from_identity(identity), images::for_recovery(state));
+    for (position, artifact) in artifacts.iter().enumerate() {
+        let (owner, size) = (owner(state, artifact), text::bytes(artifact.size()));
+        report(&format!("Downloading image {} of {}: {owner}, {size}", position + 1, artifacts.len()));
+        let mut losses = Vec::new();
+        for target in targets {
+            match store.fetch(artifact, &[identity.node], &EncryptedFiles::images(target, &seal)).await {
+                Ok(()) => break,
+                Err(StoreError::Io(error)) if is_lost(&error) => losses.push(error),
+                Err(StoreError::DigestMismatch(_)) => losses.push(std::io::Error::other("it is damaged")),
+                Err(error) => bail!(
+                    "cannot download the image from {target}: {error}. To continue, repeat this command"
+                ),
+            }
+        }
+        if let Some(reason) = losses.first().filter(|_| !store.has(&artifact.digest)) {
+            report(&format!("  The backups do not have this image ({reason})"));
+            if reason.kind() == std::io::ErrorKind::InvalidData {
+                report(
+                    "  Delete that object, so that a cluster with the image sends it again after `temps backups run`",
+                );
+            }
+        }
+    }
+    Ok(store.list())
+}
+
+/// Returns the name of the newest backup. A single failed request does not make a destination count as gone.
+async fn find_newest(target: &BackupTarget) -> Result<String, String> {
+    let objects = ObjectStore(target.clone());
+    let mut names = list_backups(&objects).await;
+    for seconds in [1, 3] {
+        if names.is_err() {
+            tokio::time::sleep(Duration::from_secs(seconds)).await;
+            names = list_backups(&objects).await;
+        }
+    }
+    names?.pop().ok_or_else(|| format!("{target} has no backup"))
 }
 
 fn owner(state: &ClusterState, artifact: &Artifact) -> String {
