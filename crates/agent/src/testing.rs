@@ -36,6 +36,7 @@ pub(crate) fn instance_task(desired: DesiredState, observed: ObservedState) -> I
         volume_generation: 0,
         expected_volumes: Default::default(),
         removed_volumes: Default::default(),
+        disposable: Default::default(),
         is_database: false,
         variables: BTreeMap::new(),
         files: Default::default(),

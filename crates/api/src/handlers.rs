@@ -19,6 +19,7 @@ pub(crate) mod explain;
 pub(crate) mod history;
 pub(crate) mod images;
 pub(crate) mod jobs;
+pub(crate) mod kept_volumes;
 pub(crate) mod lifecycle;
 pub(crate) mod logs;
 pub(crate) mod metrics;

@@ -14,9 +14,9 @@ use crate::auth::scope::Scope::{Anywhere, Cluster, Deployment, Domain, Instance,
 use crate::context::{ApiContext, with_stale_header};
 use crate::handlers::{
     addresses, assets, audit, backup_destinations, backups, build_log, bundles, cluster, commands, databases,
-    deployments, doctor, domains, environments, explain, history, images, jobs, lifecycle, logs, metrics,
-    nodes, notifications, previews, pushes, repositories, secrets, settings, traffic, usage, users, volumes,
-    watch,
+    deployments, doctor, domains, environments, explain, history, images, jobs, kept_volumes, lifecycle,
+    logs, metrics, nodes, notifications, previews, pushes, repositories, secrets, settings, traffic, usage,
+    users, volumes, watch,
 };
 use crate::result::{ApiResult, ApiStream};
 
@@ -213,6 +213,7 @@ operations! {
     restore_volumes: RestoreVolumesRequest => VolumeTaskStarted, Admin, |r| Project(&r.project), "restoring volumes", volumes::restore;
     move_volumes: MoveVolumesRequest => VolumeTaskStarted, Admin, |r| Project(&r.project), "moving volumes", volumes::move_to;
     cancel_volume_task: VolumesRequest => VolumesChanged, Admin, |r| Project(&r.project), "cancelling the work on volumes", volumes::cancel;
+    adopt_volume: AdoptVolumeRequest => VolumeTaskStarted, Admin, |r| Project(&r.project), "adopting a volume", kept_volumes::adopt;
     remove_volume: RemoveVolumeRequest => VolumesChanged, Admin, |r| Project(&r.project), "removing a volume", volumes::remove;
     show_volume_key: ShowVolumeKeyRequest => VolumeKey, Admin, |_| Cluster, "showing the key of the volumes' backups", volumes::show_key;
     list_databases: ListDatabasesRequest => ListDatabasesResponse, Viewer, |_| Listing, "reading", databases::list;

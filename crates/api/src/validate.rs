@@ -45,6 +45,7 @@ pub(crate) fn decode_spec(encoded: &[u8]) -> ApiResult<Spec> {
     check_names("secret name", spec.secrets.iter())?;
     check_names("volume name", spec.volumes.keys())?;
     check_names("volume path", spec.volumes.values())?;
+    check_names("disposable path", spec.disposable.iter())?;
     check_names("label name", spec.placement.required_labels.keys())?;
     check_names("label value", spec.placement.required_labels.values())?;
     check_text_length("placement.spread", &spec.placement.topology_key)?;

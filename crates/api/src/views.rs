@@ -164,6 +164,7 @@ impl<'a> ViewBuilder<'a> {
                 .into_iter()
                 .flat_map(|r| outage::availability_warnings(self.state, e, r))
                 .chain(temps_core::volumes::warnings(self.state, e))
+                .chain(temps_core::container_data::warnings::of_environment(self.state, e))
                 .chain(temps_core::legacy_defaults::warnings(self.state, e))
                 .chain(temps_core::rollout::caveats::warnings(self.state, e))
                 .collect(),

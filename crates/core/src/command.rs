@@ -49,7 +49,7 @@ pub use receipt::{Outcome, Receipt, Rejection, Resource};
 pub use repositories::{NewRepository, RepositoryCommand};
 pub use secrets::{NewLogin, NewSecret, RegistryChange, SecretsChange};
 pub use settings::SettingsChange;
-pub use volumes::{TaskRequest, VolumeCommand};
+pub use volumes::{DataReport, TaskRequest, VolumeCommand};
 
 /// The newest log format that this binary supports. A node refuses any [`Entry`] in a newer format. See
 /// [`crate::version`].

@@ -36,6 +36,9 @@ pub fn check(state: &ClusterState) -> Result<(), String> {
             return Err(format!("{} runs while the last changes to its volumes are copied", instance.id));
         }
     }
+    if let Some(kept) = state.kept_volumes.values().find(|kept| !state.nodes.contains_key(&kept.node)) {
+        return Err(format!("{} is kept on a removed node", kept.id));
+    }
     for deployment in state.deployments.keys() {
         let instances = state.instances_created_by(*deployment);
         let command_count = instances.filter(|i| i.process == RELEASE_PROCESS).count();

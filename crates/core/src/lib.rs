@@ -11,6 +11,7 @@ pub mod audit;
 pub mod backups;
 mod changes;
 pub mod command;
+pub mod container_data;
 pub mod containers;
 pub mod databases;
 pub mod history;

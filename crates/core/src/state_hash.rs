@@ -130,6 +130,7 @@ fn strip_event_text(mut event: Event) -> Event {
         | EventKind::VolumeTaskFailed { .. }
         | EventKind::VolumesReplaced { .. }
         | EventKind::VolumeMissing { .. }
+        | EventKind::Data { .. }
         | EventKind::Database { .. }
         | EventKind::Target { .. }
         | EventKind::Ended { .. }

@@ -6,15 +6,15 @@ use std::io;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use temps_core::command::VolumeCommand;
-use temps_core::model::{ClusterState, Deletion, VolumeSet};
+use temps_core::command::{DataReport, VolumeCommand};
+use temps_core::model::{ClusterState, Deletion, Volume, VolumeSet};
 use temps_core::volumes;
 use tokio::fs;
 use tokio::sync::watch;
 use tokio::time::sleep;
 use tracing::{debug, warn};
 
-use crate::{VolumeEngine, VolumeNode, location};
+use crate::{VolumeEngine, VolumeNode, kept, location, scans};
 
 const INTERVAL: Duration = Duration::from_secs(2);
 const MIN_MEASURE_INTERVAL: Duration = Duration::from_secs(15);
@@ -23,8 +23,8 @@ const MAX_MEASURE_INTERVAL: Duration = Duration::from_secs(6 * 3_600);
 const MEASURE_TIME_RATIO: u32 = 200;
 
 /// Bytes by the engine's name of a volume.
-type Sizes = BTreeMap<String, u64>;
-type Result = std::result::Result<(), Box<dyn Error + Send + Sync>>;
+pub(crate) type Sizes = BTreeMap<String, u64>;
+pub(crate) type Result = std::result::Result<(), Box<dyn Error + Send + Sync>>;
 
 /// Never returns.
 pub(crate) async fn run(node: &VolumeNode) {
@@ -35,6 +35,14 @@ pub(crate) async fn run(node: &VolumeNode) {
             let (state, sizes) = (node.ledger.state(), sizes.borrow().clone());
             if let Err(error) = report_volumes(node, &state, &sizes).await {
                 debug!(%error, "failed to report the volumes");
+            }
+            if let Err(error) = report_old_volumes(node, &state).await {
+                debug!(%error, "failed to report the old volumes");
+            }
+            if let Some(engine) = &node.engine
+                && let Err(error) = kept::update(node, engine, &sizes).await
+            {
+                debug!(%error, "failed to update the kept volumes");
             }
             for set in state.volumes.values() {
                 if let Err(error) = delete_listed(node, set).await {
@@ -47,7 +55,15 @@ pub(crate) async fn run(node: &VolumeNode) {
         }
     };
     match &node.engine {
-        Some(engine) => _ = tokio::join!(tidy, measure(node, engine, size_sender), resume_leftovers(engine)),
+        Some(engine) => {
+            _ = tokio::join!(
+                tidy,
+                measure(node, engine, size_sender),
+                resume_leftovers(engine),
+                scans::report_image_volumes(node, engine),
+                scans::report_layers(node, engine)
+            )
+        }
         None => tidy.await,
     }
 }
@@ -64,6 +80,11 @@ async fn resume_leftovers(engine: &VolumeEngine) {
 async fn measure(node: &VolumeNode, engine: &VolumeEngine, sizes: watch::Sender<Sizes>) {
     let has_volumes = |state: &ClusterState| {
         state.volumes.values().any(|set| set.current().any(|volume| volume.node == node.ledger.node()))
+            || engine
+                .runtime
+                .kept_records()
+                .list()
+                .is_ok_and(|all| all.iter().any(|kept| kept.bytes.is_none() && !kept.is_missing))
     };
     loop {
         let (started_at, has_volumes) = (Instant::now(), has_volumes(&node.ledger.state()));
@@ -100,6 +121,29 @@ async fn report_volumes(node: &VolumeNode, state: &ClusterState, sizes: &Sizes) 
                 volumes,
             })
             .await?;
+        }
+    }
+    Ok(())
+}
+
+/// Checks the volumes that [`report_volumes`] leaves out: replaced ones, and those of removed environments.
+async fn report_old_volumes(node: &VolumeNode, state: &ClusterState) -> Result {
+    let is_old = |(set, volume): &(&VolumeSet, &Volume)| {
+        volume.node == node.ledger.node()
+            && (volume.generation != set.generation || !state.environments.contains_key(&set.id))
+    };
+    let old_volumes: Vec<_> = state
+        .volumes
+        .values()
+        .flat_map(|set| set.volumes.iter().map(move |volume| (set, volume)))
+        .filter(is_old)
+        .collect();
+    let Some(engine) = node.engine.as_ref().filter(|_| !old_volumes.is_empty()) else { return Ok(()) };
+    let list = engine.runtime.list_volumes().await?;
+    for (set, volume) in old_volumes {
+        let is_missing = !list.generation(set, volume.generation).contains_key(&volume.name);
+        if is_missing != volume.is_missing {
+            node.report(DataReport::Presence { environment: set.id, volume: volume.id, is_missing }).await?;
         }
     }
     Ok(())

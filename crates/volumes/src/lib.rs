@@ -3,14 +3,17 @@
 //! The cluster state says which stage of which task a node must work on. This crate decides nothing, and every stage can
 //! be repeated. See docs/design/volumes.md.
 
+mod adoption;
 mod backup;
 mod housekeeping;
 mod image;
+mod kept;
 mod location;
 mod passes;
 mod relay;
 mod repository;
 mod restic;
+mod scans;
 mod stages;
 mod worker;
 
@@ -19,6 +22,8 @@ use std::sync::Arc;
 
 use temps_agent::images::ImageManager;
 use temps_agent::runtime::docker::DockerRuntime;
+use temps_core::model::ClusterState;
+use temps_core::version;
 use temps_identity::seal::Seal;
 use temps_ledger::Ledger;
 use temps_wire::peers::Peers;
@@ -46,6 +51,11 @@ pub struct VolumeEngine {
 
 /// The error is a message for users, in the form `problem: details`.
 type Result<T = ()> = std::result::Result<T, String>;
+
+/// Whether the cluster's log format has [`temps_core::command::DataReport`].
+fn accepts_reports(state: &ClusterState) -> bool {
+    version::current(state) >= version::FORMAT_0_16
+}
 
 fn engine_error(error: impl std::fmt::Display) -> String {
     format!("the container engine failed: {error}")

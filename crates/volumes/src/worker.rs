@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use temps_core::command::{Command, VolumeCommand};
+use temps_core::command::{Command, DataReport, VolumeCommand};
 use temps_core::model::{ClusterState, EnvironmentId, Index, TaskStage};
 use temps_core::volumes;
 use temps_ledger::{LedgerError, Proposal};
@@ -14,7 +14,7 @@ use tokio_util::task::AbortOnDropHandle;
 use tracing::{info, warn};
 
 use crate::stages::Stage;
-use crate::{VolumeEngine, VolumeNode, housekeeping};
+use crate::{VolumeEngine, VolumeNode, adoption, housekeeping};
 
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 
@@ -84,7 +84,11 @@ async fn run_stages(node: &VolumeNode, engine: &VolumeEngine, environment: Envir
         let (kind, stage) = (task.kind.as_str(), task.stage);
         info!(project = set.project, environment = set.environment, kind, ?stage, "working on volumes");
         let work = async {
-            let result = Stage { node, engine, state: &state, set, task }.run(&mut session).await;
+            let current = Stage { node, engine, state: &state, set, task };
+            let result = match &task.adoption {
+                Some(adoption) => Box::pin(adoption::run_stage(current, adoption, &mut session)).await,
+                None => current.run(&mut session).await,
+            };
             if let Err(error) = &result {
                 warn!(
                     project = set.project,
@@ -130,6 +134,14 @@ impl VolumeNode {
                 return std::future::pending().await;
             }
         }
+    }
+
+    /// Does nothing while the cluster has an older log format.
+    pub(crate) async fn report(&self, report: DataReport) -> Result<(), LedgerError> {
+        if !crate::accepts_reports(&self.ledger.state()) {
+            return Ok(());
+        }
+        self.propose(VolumeCommand::Report { node: self.ledger.node(), report }).await
     }
 
     pub(crate) async fn propose(&self, command: VolumeCommand) -> Result<(), LedgerError> {

@@ -2,6 +2,7 @@
 //!
 //! Nothing runs if `TEMPS_GROUND=process`.
 
+mod container_data;
 mod database_backups;
 mod databases;
 mod recovery;
@@ -14,6 +15,12 @@ use std::process::ExitCode;
 use temps_tests::suite::{self, Standalone};
 
 const STANDALONE: &[(&str, Standalone)] = &[
+    ("unsaved_image_volume_is_named_kept_and_adopted", container_data::image_volume_is_adopted),
+    ("unsaved_database_and_uploads_are_reported_kept_and_adopted", container_data::layer_data_is_adopted),
+    (
+        "unsaved_data_of_0_15_of_commands_and_of_removed_projects_is_kept",
+        container_data::data_of_0_15_is_kept,
+    ),
     ("volumes_survive_a_drain_and_the_loss_of_their_machine", volume_moves::survive_drain_and_machine_loss),
     ("volumes_of_500_mb_are_drained_without_a_failed_request", volume_moves::large_drain_fails_no_request),
     (

@@ -30,6 +30,7 @@ mod start;
 mod state_dir;
 mod stop;
 mod subnet;
+mod unsaved;
 mod usage;
 mod volume_user;
 mod volumes;
@@ -70,6 +71,7 @@ use state_dir::{InstanceRecord, StateDir};
 pub use self::engine::{Engine, EngineError};
 pub use self::holders::HostNameConfig;
 pub use self::limitation::Limitation;
+pub use self::unsaved::KeptRecords;
 pub use self::volumes::{Pause, Tool, ToolOptions, ToolOutput, VolumeList, VolumeUsers};
 
 /// Keeps debug logging compiled out: below info level, bollard logs entire requests, including the values of
@@ -143,6 +145,9 @@ pub struct DockerRuntime {
     command_count: AtomicU64,
     secrets: SecretFiles,
     volumes: Volumes,
+    kept: KeptRecords,
+    /// The size of each instance's own layer when a scan last found no data in it.
+    clean_layer_sizes: std::sync::Mutex<BTreeMap<InstanceId, i64>>,
 }
 
 impl std::fmt::Debug for DockerRuntime {
@@ -157,6 +162,9 @@ impl DockerRuntime {
     /// # Errors
     /// Fails if the engine is unavailable or a volume is in use.
     pub async fn delete_volumes(&self) -> Result<(), EngineError> {
+        for record in self.kept.list().unwrap_or_default() {
+            self.delete_volume(&record.engine_name).await?;
+        }
         self.volumes.delete_all().await
     }
 
@@ -183,6 +191,8 @@ impl DockerRuntime {
         Ok(Self {
             watch: EventWatcher::start(Arc::clone(&options.engine), owner.clone()),
             volumes: Volumes::open(Arc::clone(&options.engine), owner.clone(), &options.data_dir)?,
+            kept: KeptRecords::open(options.data_dir.join("kept-volumes"))?,
+            clean_layer_sizes: Default::default(),
             liveness: LivenessTracker::default(),
             engine: options.engine,
             owner,

@@ -213,6 +213,7 @@ impl Fixture {
             volume_generation: 0,
             expected_volumes: Default::default(),
             removed_volumes: Default::default(),
+            disposable: Default::default(),
             is_database: false,
             variables: BTreeMap::new(),
             files: Default::default(),

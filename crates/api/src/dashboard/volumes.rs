@@ -3,8 +3,8 @@
 use askama::Template;
 use axum::extract::{Path, Query, State};
 use temps_wire::proto::{
-    EnvironmentStatus, EnvironmentVolumes, ListVolumesRequest, MoveVolumesRequest, RemoveVolumeRequest,
-    RestoreVolumesRequest, VolumesRequest,
+    AdoptVolumeRequest, EnvironmentStatus, EnvironmentVolumes, KeptVolume, ListVolumesRequest,
+    ListVolumesResponse, MoveVolumesRequest, RemoveVolumeRequest, RestoreVolumesRequest, VolumesRequest,
 };
 use temps_wire::wording::volumes as wording;
 use tonic::Status;
@@ -27,6 +27,9 @@ struct VolumesPage {
     notice: &'static str,
     /// Those of the environment, and of removed ones with the same name.
     sets: Vec<EnvironmentVolumes>,
+    kept: Vec<KeptVolume>,
+    /// The volumes that can get kept data.
+    mounted_names: Vec<String>,
     path: String,
 }
 
@@ -39,14 +42,22 @@ pub(super) async fn list_page(
         (Tabs::new(&project, &environment, "volumes"), format!("/projects/{project}/{environment}/volumes"));
     let (env, _) = load_environment(&session, &tabs).await?;
     let request = ListVolumesRequest { project, environment };
-    let sets =
-        Operations::list_volumes(&session.context, session.caller.clone(), request).await?.environments;
+    let ListVolumesResponse { environments: sets, kept } =
+        Operations::list_volumes(&session.context, session.caller.clone(), request).await?;
+    let mounted_names = sets
+        .iter()
+        .flat_map(|set| &set.volumes)
+        .filter(|v| v.state == "in_use")
+        .map(|v| v.name.clone())
+        .collect();
     render(&VolumesPage {
         layout: Layout::new(&session, "/").await,
         env,
         tabs,
         notice: outcome.notice(),
         sets,
+        kept,
+        mounted_names,
         path,
     })
 }
@@ -58,6 +69,8 @@ pub(super) async fn handle_action(
 ) -> PageResult {
     let (path, caller) = (format!("/projects/{project}/{environment}/volumes"), session.caller);
     let (node, backup) = (fields.get("node").to_owned(), fields.get("backup").to_owned());
+    let volume =
+        fields.get("volume").parse().map_err(|_| Status::invalid_argument("the volume's number is missing"));
     let no_change = match action.as_str() {
         "backup" => Operations::back_up_volumes(&context, caller, VolumesRequest { project, environment })
             .await
@@ -76,12 +89,13 @@ pub(super) async fn handle_action(
                 .await?
                 .no_change
         }
+        "adopt" => {
+            let request =
+                AdoptVolumeRequest { project, volume: volume?, name: fields.get("name").to_owned() };
+            Operations::adopt_volume(&context, caller, request).await.map(|_| false)?
+        }
         "remove" => {
-            let volume = fields
-                .get("volume")
-                .parse()
-                .map_err(|_| Status::invalid_argument("the volume's number is missing"))?;
-            Operations::remove_volume(&context, caller, RemoveVolumeRequest { project, volume })
+            Operations::remove_volume(&context, caller, RemoveVolumeRequest { project, volume: volume? })
                 .await?
                 .no_change
         }

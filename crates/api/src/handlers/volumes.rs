@@ -2,8 +2,8 @@
 
 use temps_core::command::{Command, Rejection, Resource, TaskRequest, VolumeCommand};
 use temps_core::model::{
-    ClusterState, FinishedTask, NodeId, Snapshot, TaskFailure, TaskKind, Volume, VolumeBackup, VolumeId,
-    VolumeSet, VolumeTask,
+    Adoption, ClusterState, FinishedTask, NodeId, Snapshot, TaskFailure, TaskKind, Volume, VolumeBackup,
+    VolumeId, VolumeSet, VolumeTask,
 };
 use temps_core::volumes;
 use temps_identity::seal::Seal;
@@ -30,24 +30,29 @@ pub(crate) async fn list(
     let state = context.read_best_effort().await.state;
     let project = &request.project;
     // The volumes of a removed project are still listed.
-    let exists =
-        state.project(project).is_some() || state.volumes.values().any(|set| set.project == *project);
+    let exists = state.project(project).is_some()
+        || state.volumes.values().any(|set| set.project == *project)
+        || state.kept_volumes.values().any(|kept| kept.data.project == *project);
     if !project.is_empty() && (!exists || !caller.can_view(project)) {
         return Err(Status::not_found(format!("there is no project {project:?}")));
     }
     let matches = |filter: &str, name: &str| filter.is_empty() || filter == name;
-    let is_selected = |set: &&VolumeSet| {
-        caller.can_view(&set.project)
-            && matches(&request.project, &set.project)
-            && matches(&request.environment, &set.environment)
+    let is_selected = |project: &str, environment: &str| {
+        caller.can_view(project)
+            && matches(&request.project, project)
+            && matches(&request.environment, environment)
     };
-    let mut environments: Vec<_> =
-        state.volumes.values().filter(is_selected).map(|set| set_view(&state, set)).collect();
+    let mut environments: Vec<_> = state
+        .volumes
+        .values()
+        .filter(|set| is_selected(&set.project, &set.environment))
+        .map(|set| set_view(&state, set))
+        .collect();
     environments.retain(|e| !e.removed || !e.volumes.is_empty());
     environments.sort_by(|a, b| {
         (&a.project, &a.environment, a.removed).cmp(&(&b.project, &b.environment, b.removed))
     });
-    Ok(ListVolumesResponse { environments })
+    Ok(ListVolumesResponse { environments, kept: super::kept_volumes::list(&state, is_selected) })
 }
 
 pub(crate) async fn back_up(
@@ -124,11 +129,15 @@ async fn begin(
     request: TaskRequest,
 ) -> ApiResult<VolumeTaskStarted> {
     limits::check_environment(&project, &environment)?;
-    match context
-        .propose(caller, Command::Volumes(VolumeCommand::Request { project, environment, request }))
-        .await?
-        .result()
-    {
+    propose_task(context, caller, VolumeCommand::Request { project, environment, request }).await
+}
+
+pub(super) async fn propose_task(
+    context: &ApiContext,
+    caller: &Caller,
+    command: VolumeCommand,
+) -> ApiResult<VolumeTaskStarted> {
+    match context.propose(caller, Command::Volumes(command)).await?.result() {
         Ok(Resource::VolumeTask(task)) => Ok(VolumeTaskStarted { task }),
         _ => Err(Status::internal("the cluster began no task")),
     }
@@ -172,8 +181,9 @@ fn set_view(state: &ClusterState, set: &VolumeSet) -> EnvironmentVolumes {
 }
 
 fn volume_view(state: &ClusterState, set: &VolumeSet, volume: &Volume) -> proto::Volume {
-    let volume_state = if volume.generation != set.generation {
-        "replaced"
+    let replaced = volume.generation != set.generation;
+    let volume_state = if replaced {
+        if volume.is_missing { "missing" } else { "replaced" }
     } else if !volumes::is_up(state, volume.node) {
         "lost"
     } else if volume.is_missing {
@@ -189,6 +199,7 @@ fn volume_view(state: &ClusterState, set: &VolumeSet, volume: &Volume) -> proto:
         node: state.node_name(volume.node),
         bytes: volume.bytes,
         state: volume_state.to_owned(),
+        replaced,
     }
 }
 
@@ -210,7 +221,7 @@ fn running_task_view(state: &ClusterState, set: &VolumeSet, task: &VolumeTask) -
         requested_by: task.requested_by.clone().unwrap_or_default(),
         started_ms: task.started_at,
         node: state.node_name(task.target),
-        ..kind_view(task.kind, task.snapshot.as_ref())
+        ..kind_view(task.kind, task.adoption.as_ref(), task.snapshot.as_ref())
     }
 }
 
@@ -228,15 +239,15 @@ fn finished_task_view(state: &ClusterState, task: &FinishedTask) -> proto::Volum
         started_ms: task.started_at,
         ended_ms: Some(task.ended_at),
         node: task.target.map(|node| state.node_name(node)).unwrap_or_default(),
-        ..kind_view(task.kind, task.snapshot.as_ref())
+        ..kind_view(task.kind, task.adoption.as_ref(), task.snapshot.as_ref())
     }
 }
 
 /// The snapshots of a move are no backups.
-fn kind_view(kind: TaskKind, snapshot: Option<&Snapshot>) -> proto::VolumeTask {
+fn kind_view(kind: TaskKind, adoption: Option<&Adoption>, snapshot: Option<&Snapshot>) -> proto::VolumeTask {
     let backup = snapshot.filter(|_| kind != TaskKind::Move);
     proto::VolumeTask {
-        kind: kind.as_str().to_owned(),
+        kind: adoption.map_or(kind.as_str(), |_| "adoption").to_owned(),
         backup: backup.map(|snapshot| snapshot.id.clone()).unwrap_or_default(),
         backup_ms: backup.map(|snapshot| snapshot.taken_at),
         ..proto::VolumeTask::default()

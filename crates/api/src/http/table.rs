@@ -103,6 +103,7 @@ table! {
     post "/projects/{project}/environments/{environment}/volumes/restore" restore_volumes body RestoreVolumesRequest => VolumeTaskStarted, "projects", "Restore a backup into new volumes";
     post "/projects/{project}/environments/{environment}/volumes/move" move_volumes body MoveVolumesRequest => VolumeTaskStarted, "projects", "Move the volumes to another node";
     post "/projects/{project}/environments/{environment}/volumes/cancel" cancel_volume_task body VolumesRequest => VolumesChanged, "projects", "Cancel the running backup, restore or move";
+    post "/projects/{project}/volumes/{volume}/adopt" adopt_volume body AdoptVolumeRequest => VolumeTaskStarted, "projects", "Fill a volume with the kept data of a removed container";
     delete "/projects/{project}/volumes/{volume}" remove_volume query RemoveVolumeRequest => VolumesChanged, "projects", "Delete a volume that is not in use";
 
     get "/databases" list_databases query ListDatabasesRequest => ListDatabasesResponse, "databases", "List the managed databases";

@@ -1,5 +1,6 @@
-//! `temps volumes`: lists, backs up, restores, moves and removes volumes.
+//! `temps volumes`: lists, backs up, restores, moves, adopts and removes volumes.
 
+mod kept;
 mod task;
 mod view;
 
@@ -10,8 +11,8 @@ use temps_core::text;
 use temps_core::version::VOLUMES_FORMAT;
 use temps_wire::client::{Api, Client};
 use temps_wire::proto::{
-    EnvironmentVolumes, ListVolumesRequest, MoveVolumesRequest, RemoveVolumeRequest, RestoreVolumesRequest,
-    ShowVolumeKeyRequest, VolumesRequest,
+    EnvironmentVolumes, ListVolumesRequest, ListVolumesResponse, MoveVolumesRequest, RemoveVolumeRequest,
+    RestoreVolumesRequest, ShowVolumeKeyRequest, VolumesRequest,
 };
 
 use super::{Console, versions};
@@ -58,6 +59,8 @@ pub enum VolumesCommand {
         #[command(flatten)]
         consent: ConfirmArgs,
     },
+    /// Restart an application with the data that was kept from a removed container; the current volumes are kept
+    Adopt(kept::AdoptArgs),
     /// Cancel the running backup, restore or move
     Cancel(Target),
     /// Permanently delete volumes that are not in use
@@ -92,13 +95,16 @@ pub(super) async fn run(console: &mut Console, command: VolumesCommand) -> Resul
     let client = console.client()?;
     match command {
         VolumesCommand::List { project, environment } => {
-            let sets = fetch(&client, &project.unwrap_or_default(), &environment.unwrap_or_default()).await?;
+            let ListVolumesResponse { environments: sets, kept } =
+                fetch_with_kept(&client, &project.unwrap_or_default(), &environment.unwrap_or_default())
+                    .await?;
             if console.screen.is_json() {
-                console.screen.print_json(
-                    &json!({ "environments": sets.iter().map(view::set_json).collect::<Vec<_>>() }),
-                )?;
+                let sets: Vec<_> = sets.iter().map(view::set_json).collect();
+                let kept: Vec<_> = kept.iter().map(kept::to_json).collect();
+                console.screen.print_json(&json!({ "environments": sets, "kept": kept }))?;
             } else {
-                console.screen.print(&view::volumes_table(&sets))?;
+                let kept = kept::section(&kept, &console.screen.options.zone);
+                console.screen.print(&(view::volumes_table(&sets) + &kept))?;
             }
         }
         VolumesCommand::Show(target) => {
@@ -113,7 +119,7 @@ pub(super) async fn run(console: &mut Console, command: VolumesCommand) -> Resul
         VolumesCommand::Backup(args) => {
             let set = task::fetch_when_idle(console, &args.target).await?;
             let started = client.send(&request_for(&set), Api::back_up_volumes).await?;
-            return task::follow(console, &set, started.task, &args).await;
+            return task::follow(console, &set, started.task, args.detach).await;
         }
         VolumesCommand::Restore { backup, to, task, consent } => {
             return restore(console, backup, to, &task, consent).await;
@@ -131,8 +137,9 @@ pub(super) async fn run(console: &mut Console, command: VolumesCommand) -> Resul
             let VolumesRequest { project, environment } = request_for(&set);
             let request = MoveVolumesRequest { project, environment, node: to.unwrap_or_default() };
             let started = client.send(&request, Api::move_volumes).await?;
-            return task::follow(console, &set, started.task, &task).await;
+            return task::follow(console, &set, started.task, task.detach).await;
         }
+        VolumesCommand::Adopt(args) => return kept::adopt(console, args).await,
         VolumesCommand::Cancel(target) => {
             let set = fetch_target(console, &target).await?;
             let no_change = client.send(&request_for(&set), Api::cancel_volume_task).await?.no_change;
@@ -170,7 +177,7 @@ pub(super) async fn announce_moves(console: &mut Console, node: &str) {
         .filter(|set| set.node == node && !set.move_pause.is_empty())
     {
         let size =
-            text::bytes(set.volumes.iter().filter(|v| v.state != "replaced").filter_map(|v| v.bytes).sum());
+            text::bytes(set.volumes.iter().filter(|v| !view::is_replaced(v)).filter_map(|v| v.bytes).sum());
         console.screen.note(&format!(
             "{} moves with its volumes ({size}): {}.",
             view::subject(set),
@@ -208,14 +215,19 @@ async fn restore(
         node: node.unwrap_or_default(),
     };
     let started = console.client()?.send(&request, Api::restore_volumes).await?;
-    task::follow(console, &set, started.task, args).await
+    task::follow(console, &set, started.task, args.detach).await
 }
 
 async fn remove(console: &mut Console, ids: &[u64], consent: ConfirmArgs) -> Result<(), Failure> {
     let client = console.client()?;
-    let sets = fetch(&client, "", "").await?;
+    let ListVolumesResponse { environments: sets, kept } = fetch_with_kept(&client, "", "").await?;
     let (mut requests, mut descriptions) = (Vec::new(), Vec::new());
     for id in ids.iter().collect::<BTreeSet<_>>() {
+        if let Some(kept) = kept.iter().find(|kept| kept.id == *id) {
+            requests.push(RemoveVolumeRequest { project: kept.project.clone(), volume: *id });
+            descriptions.push(kept::describe(kept));
+            continue;
+        }
         let found =
             sets.iter().find_map(|set| Some((set, set.volumes.iter().find(|volume| volume.id == *id)?)));
         let (set, volume) = found.ok_or_else(|| {
@@ -260,8 +272,16 @@ async fn fetch(
     project: &str,
     environment: &str,
 ) -> Result<Vec<EnvironmentVolumes>, Failure> {
+    Ok(fetch_with_kept(client, project, environment).await?.environments)
+}
+
+async fn fetch_with_kept(
+    client: &Client,
+    project: &str,
+    environment: &str,
+) -> Result<ListVolumesResponse, Failure> {
     let request = ListVolumesRequest { project: project.to_owned(), environment: environment.to_owned() };
-    Ok(client.send(&request, Api::list_volumes).await?.environments)
+    Ok(client.send(&request, Api::list_volumes).await?)
 }
 
 async fn fetch_target(console: &mut Console, target: &Target) -> Result<EnvironmentVolumes, Failure> {

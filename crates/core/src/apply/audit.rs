@@ -123,6 +123,7 @@ fn describe_command(state: &ClusterState, command: &Command) -> Option<AuditActi
             VolumeCommand::Due { .. }
             | VolumeCommand::Finished { .. }
             | VolumeCommand::Found { .. }
+            | VolumeCommand::Report { .. }
             | VolumeCommand::Deleted { .. },
         )
         | Command::Notify(_) => return None,
@@ -226,6 +227,9 @@ fn describe_command(state: &ClusterState, command: &Command) -> Option<AuditActi
         }
         Command::Volumes(VolumeCommand::Remove { project, volume }) => {
             project_action("volume remove", project, format!("{project}: {volume}"))
+        }
+        Command::Volumes(VolumeCommand::Adopt { project, volume, .. }) => {
+            project_action("volume adopt", project, format!("{project}: {volume}"))
         }
         Command::Volumes(VolumeCommand::ShowKey) => cluster_action("volume key show", String::new()),
         Command::Database { name, request } => {

@@ -287,6 +287,7 @@ impl ApplyContext<'_> {
             },
         };
         self.emit(Some(id), Some(environment), event);
+        self.warn_about_unsaved_data(id);
         id
     }
 

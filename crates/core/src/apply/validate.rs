@@ -271,6 +271,9 @@ fn check_optional_sections(spec: &Spec) -> Result<(), Rejection> {
             ));
         }
     }
+    for path in &spec.disposable {
+        crate::container_data::check_disposable(path).map_err(invalid)?;
+    }
     for (volume, path) in &spec.volumes {
         name("volume", volume)?;
         let is_valid_segment = |part: &str| !part.is_empty() && part != "." && part != "..";

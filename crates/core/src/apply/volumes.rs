@@ -1,5 +1,6 @@
 //! Keeps the records of volumes: creates them, records what nodes find, and deletes volumes on request.
 
+mod kept;
 mod tasks;
 
 use std::collections::BTreeMap;
@@ -23,6 +24,10 @@ impl ApplyContext<'_> {
                 let id = self.require_volumes(project, environment)?;
                 self.cancel_task(id)
             }
+            VolumeCommand::Adopt { project, volume, name } => {
+                self.adopt_kept(project, *volume, name.as_ref())
+            }
+            VolumeCommand::Report { node, report } => self.record_data(*node, report),
             VolumeCommand::Remove { project, volume } => self.remove_volume(project, *volume),
             VolumeCommand::ShowKey => done(),
             VolumeCommand::Due { environment, after, request, refusal } => {
@@ -130,6 +135,9 @@ impl ApplyContext<'_> {
     }
 
     fn remove_volume(&mut self, project: &str, id: VolumeId) -> ApplyResult {
+        if self.state.kept_volumes.get(&id).is_some_and(|kept| kept.data.project == project) {
+            return self.remove_kept(project, id);
+        }
         let (set, volume) = self
             .state
             .volumes
@@ -180,6 +188,7 @@ impl ApplyContext<'_> {
 
     /// Ends the tasks that need a removed node, and drops what it stored.
     pub(super) fn forget_volumes_on(&mut self, node: NodeId) {
+        self.state.kept_volumes.retain(|_, kept| kept.node != node);
         for id in self.state.volumes.keys().copied().collect::<Vec<_>>() {
             if self.task_nodes(id).contains(&node) {
                 self.end_task(id, Some(TaskFailure::NodeLost(node)));

@@ -233,6 +233,8 @@ fn volume_row(command: &VolumeCommand) -> Row<'_> {
             request: TaskRequest::Backup | TaskRequest::Restore { .. } | TaskRequest::Move { .. },
             ..
         } => (VOLUMES_FORMAT, Stale, ByKey, Application(project)),
+        VolumeCommand::Adopt { project, .. } => (FORMAT_0_16, Stale, ByKey, Application(project)),
+        VolumeCommand::Report { .. } => (FORMAT_0_16, Valid, Idempotent, Unguarded),
         VolumeCommand::Cancel { .. }
         | VolumeCommand::Remove { .. }
         | VolumeCommand::ShowKey

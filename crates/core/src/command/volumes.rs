@@ -4,7 +4,10 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use crate::model::{Deletion, EnvironmentId, Index, NodeId, Snapshot, TaskKind, TaskStage, VolumeId};
+use crate::model::{
+    Deletion, EnvironmentId, Index, InstanceId, KeptData, NodeId, Snapshot, TaskKind, TaskStage, UnsavedData,
+    VolumeId,
+};
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -54,6 +57,30 @@ pub enum VolumeCommand {
         node: NodeId,
         deletion: Deletion,
     },
+    /// A user's request to fill the volume `name`, or the one at the same path, from a kept volume.
+    Adopt {
+        project: String,
+        volume: VolumeId,
+        name: Option<String>,
+    },
+    Report {
+        node: NodeId,
+        report: DataReport,
+    },
+}
+
+/// What a node has found outside the current volumes.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum DataReport {
+    /// Further places with data in a running container.
+    Unsaved { instance: InstanceId, places: Vec<UnsavedData> },
+    /// A kept volume is new, or its record has changed.
+    Kept(Box<KeptData>),
+    /// The node has deleted a kept volume.
+    Dropped(VolumeId),
+    /// A replaced volume, or one of a removed environment, has disappeared or returned.
+    Presence { environment: EnvironmentId, volume: VolumeId, is_missing: bool },
 }
 
 /// Without a `node`, the cluster chooses one.

@@ -11,6 +11,7 @@ use super::artifact::{Artifact, Source};
 use super::audit::AuditLog;
 use super::authority::Authorities;
 use super::backup::BackupDestination;
+use super::container_data::KeptVolume;
 use super::database::Database;
 use super::database_store::DatabaseStore;
 use super::deployment::Deployment;
@@ -276,6 +277,9 @@ pub struct ClusterState {
     pub instances: Records<Instance>,
     #[serde(default, skip_serializing_if = "Records::is_empty")]
     pub volumes: Records<VolumeSet>,
+    /// The data that removed containers had outside their volumes.
+    #[serde(default, skip_serializing_if = "Records::is_empty")]
+    pub kept_volumes: Records<KeptVolume>,
     #[serde(default, skip_serializing_if = "Records::is_empty")]
     pub databases: Records<Database>,
     /// Has a record for each database.

@@ -1,5 +1,6 @@
 //! Events shown to users. Each event is one line of a timeline.
 
+mod data;
 mod database;
 mod describe;
 mod machine;
@@ -8,6 +9,7 @@ mod target;
 
 use serde::{Deserialize, Serialize};
 
+pub use self::data::DataEvent;
 pub use self::database::DatabaseEvent;
 pub use self::machine::MachineEvent;
 pub use self::properties::{EventProperties, EventSubject};
@@ -283,6 +285,9 @@ pub enum EventKind {
     VolumeMissing {
         volume: String,
         node: NodeId,
+    },
+    Data {
+        change: Box<DataEvent>,
     },
     Database {
         change: DatabaseEvent,

@@ -182,6 +182,9 @@ pub struct Instance {
     /// When the instance was told to stop, on the cluster clock.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub stopped_at: Option<Millis>,
+    /// Where its container has data outside `[volumes]`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub unsaved: Vec<super::UnsavedData>,
 }
 
 impl Instance {
@@ -227,6 +230,7 @@ impl Instance {
             rebalanced: false,
             excused: false,
             stopped_at: None,
+            unsaved: Vec::new(),
         }
     }
 

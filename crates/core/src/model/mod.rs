@@ -9,6 +9,7 @@ mod cause;
 mod cluster;
 mod commit;
 mod container;
+mod container_data;
 mod database;
 mod database_store;
 mod deployment;
@@ -63,6 +64,7 @@ pub use cluster::{
 };
 pub use commit::{Commit, short_hash};
 pub use container::{BuildOptions, ContainerOptions, DEFAULT_CAPABILITIES, InjectedFiles, SAFE_CAPABILITIES};
+pub use container_data::{Adoption, KeptData, KeptGroup, KeptStatus, KeptVolume, UnsavedData, UnsavedKind};
 pub use database::{
     CopySession, CopyStatus, Database, DatabaseCopy, DatabaseLink, DatabaseOrigin, DatabasePart,
     DatabaseProblem, DatabaseSettings, FormerRepository, OpenProblem, SwitchStage, Switchover,
@@ -73,8 +75,8 @@ pub use database_store::{
 pub use deployment::{Deployment, DeploymentGroup, DeploymentKind, Phase, Progress, Step};
 pub use deployment_traffic::{DeploymentTraffic, REPORT_TIMEOUT, ReportRequest};
 pub use event::{
-    DatabaseEvent, Event, EventGroup, EventId, EventKind, EventProperties, EventSubject, MachineEvent,
-    TargetEvent,
+    DataEvent, DatabaseEvent, Event, EventGroup, EventId, EventKind, EventProperties, EventSubject,
+    MachineEvent, TargetEvent,
 };
 pub use evidence::{AllowedRates, Evidence, MILLION, Ratio, RatioPair, Score, TrafficSample};
 pub use finding::{Finding, Verdict, format_percent};

@@ -50,6 +50,9 @@ pub struct Spec {
     /// Absolute mount paths, by volume name. All instances run on the node that has the volumes.
     #[serde(default)]
     pub volumes: BTreeMap<String, String>,
+    /// Paths in containers whose data is neither reported nor kept.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub disposable: BTreeSet<String>,
     /// Files injected into every container.
     #[serde(default, skip_serializing_if = "InjectedFiles::is_empty")]
     pub files: InjectedFiles,

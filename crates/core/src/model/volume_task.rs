@@ -2,6 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
+use super::container_data::Adoption;
 use super::id::{Index, Millis, NodeId};
 use super::volume::{BackupPlace, Snapshot};
 
@@ -59,6 +60,8 @@ pub struct VolumeTask {
     /// The snapshot to load. A restore without one takes the newest in the repository, which may be newer than the
     /// state of a restored cluster.
     pub snapshot: Option<Snapshot>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub adoption: Option<Adoption>,
 }
 
 impl VolumeTask {
@@ -82,6 +85,8 @@ pub struct FinishedTask {
     /// The snapshot that was saved or restored.
     pub snapshot: Option<Snapshot>,
     pub failure: Option<TaskFailure>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub adoption: Option<Adoption>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

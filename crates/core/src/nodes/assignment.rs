@@ -119,6 +119,8 @@ pub struct InstanceTask {
     pub expected_volumes: BTreeSet<String>,
     /// The volumes that a user has removed, and that must be deleted before they are created again.
     pub removed_volumes: BTreeSet<String>,
+    /// Paths whose data is not kept when the container is removed.
+    pub disposable: BTreeSet<String>,
     /// Environment variables, excluding `PORT`.
     pub variables: Variables,
     /// Secrets provided as files, by file name.
@@ -346,6 +348,11 @@ fn instance_task(state: &ClusterState, instance: &Instance) -> Option<InstanceTa
         artifact: instance_artifact(state, release, instance)?,
         run_once: instance.is_one_off(),
         volumes: release.spec.volumes.clone(),
+        // A managed database has nothing of value outside its volume.
+        disposable: match crate::databases::owner(state, environment.id) {
+            Some(_) => ["/".to_owned()].into(),
+            None => release.spec.disposable.clone(),
+        },
         volume_generation: volume_set.map_or(0, |set| set.generation),
         expected_volumes: volume_set
             .iter()

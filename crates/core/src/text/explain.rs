@@ -113,6 +113,7 @@ fn describe_event(
         | EventKind::Database { .. }
         | EventKind::Target { .. }
         | EventKind::VolumeMissing { .. }
+        | EventKind::Data { .. }
         | EventKind::Watching { .. }
         | EventKind::Reverting { .. }
         | EventKind::Ended { .. }

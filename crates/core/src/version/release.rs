@@ -72,6 +72,7 @@ impl Feature {
             deploy,
             schema,
             placement,
+            disposable,
             variables: _,
             volumes: _,
         } = spec;
@@ -119,6 +120,7 @@ impl Feature {
             (!files.is_empty(), PREVIEWS_FORMAT, "[files]"),
             (!network.is_none(), NETWORK_FORMAT, "[network]"),
             (!assets.is_default(), ASSETS_FORMAT, "[assets]"),
+            (!disposable.is_empty(), FORMAT_0_16, "[storage]"),
         ]);
         if let Some(PreviewRules {
             branch: _,

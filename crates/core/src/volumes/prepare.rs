@@ -5,8 +5,8 @@ use std::cmp::Reverse;
 use super::{is_available, is_evacuated, is_in_use, is_up, node_of, place_name, rules};
 use crate::command::TaskRequest;
 use crate::model::{
-    BackupPlace, ClusterState, EnvironmentStatus, InstanceGroup, Node, NodeId, Snapshot, TaskStage, Volume,
-    VolumeSet,
+    BackupPlace, ClusterState, EnvironmentStatus, InstanceGroup, KeptVolume, Node, NodeId, Snapshot,
+    TaskStage, Volume, VolumeSet,
 };
 use crate::nodes::eligibility::{Purpose, Workload};
 use crate::nodes::{capacity, outage};
@@ -64,6 +64,30 @@ pub fn prepare(state: &ClusterState, set: &VolumeSet, request: &TaskRequest) -> 
             Ok(PreparedTask { stage: TaskStage::Loading, target, place, snapshot })
         }
     }
+}
+
+/// Prepares a move to the node of a kept volume, which may be the node that has the volumes.
+pub(crate) fn prepare_adoption(
+    state: &ClusterState,
+    set: &VolumeSet,
+    kept: &KeptVolume,
+) -> Result<PreparedTask, String> {
+    source(state, set)?;
+    let bytes = set.bytes().saturating_mul(2).saturating_add(kept.data.bytes.unwrap_or(0));
+    if let Some(node) = state.nodes.get(&kept.node)
+        && let Some(reason) = unsuitability(state, set, node, bytes)
+    {
+        return Err(format!(
+            "the application must move to the node that has {}, but {} {reason}; resolve that, and try again",
+            kept.id, node.name
+        ));
+    }
+    Ok(PreparedTask {
+        stage: TaskStage::Saving,
+        target: kept.node,
+        place: BackupPlace::Node(kept.node),
+        snapshot: None,
+    })
 }
 
 /// Returns the node from which the volumes can be read.

@@ -1,7 +1,8 @@
-//! Reads `[volumes]` and `[placement]`: which volumes instances mount, and which nodes may run the instances.
+//! Reads `[volumes]`, `[storage]` and `[placement]`: which data instances keep, and which nodes may run them.
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use temps_core::container_data::check_disposable;
 use temps_core::model::Placement;
 use toml::Spanned;
 
@@ -24,6 +25,21 @@ pub(super) fn parse_volumes(raw: &raw::StringMap, problems: &mut Problems) -> BT
         volumes.insert(name.get_ref().clone(), mount_path);
     }
     volumes
+}
+
+pub(super) fn parse_disposable(raw: &raw::Storage, problems: &mut Problems) -> BTreeSet<String> {
+    let mut paths = BTreeSet::new();
+    for path in raw.disposable.iter().flatten() {
+        if let Err(reason) = check_disposable(path.get_ref()) {
+            problems.report_with_help(
+                path.span(),
+                reason,
+                "use a list such as `disposable = [\"/var/cache/app\"]`",
+            );
+        }
+        paths.insert(format!("/{}", path.get_ref().trim_matches('/')));
+    }
+    paths
 }
 
 /// Validates a volume's mount path and strips any trailing slash.

@@ -31,6 +31,7 @@ pub(super) struct RawFile {
     pub(super) placement: Placement,
     pub(super) network: Network,
     pub(super) volumes: StringMap,
+    pub(super) storage: Storage,
     pub(super) secrets: Secrets,
     pub(super) push: Push,
     pub(super) preview: Preview,
@@ -200,6 +201,12 @@ pub(super) struct Preview {
     pub(super) limit: OptionalNumber,
     pub(super) create: OptionalText,
     pub(super) delete: OptionalText,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(deny_unknown_fields, default)]
+pub(super) struct Storage {
+    pub(super) disposable: OptionalList,
 }
 
 #[derive(Debug, Default, Deserialize)]

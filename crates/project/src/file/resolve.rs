@@ -36,6 +36,7 @@ pub(super) fn resolve(
         release: build::parse_release_command(raw.release.as_ref(), &mut problems),
         schema: raw.schema.as_ref().and_then(|value| versions::parse_schema(value, &mut problems)),
         volumes: placement::parse_volumes(&raw.volumes, &mut problems),
+        disposable: placement::parse_disposable(&raw.storage, &mut problems),
         backup: raw.backup.as_ref().map(|section| backup::parse_rules(section, &mut problems)),
         placement: placement::merge(&Placement::default(), &raw.placement, &mut problems),
         network: parse_network(&raw.network),

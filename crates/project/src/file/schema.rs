@@ -67,6 +67,7 @@ static ROOT_KEYS: LazyLock<Vec<Key>> = LazyLock::new(|| {
         ),
         Key { name: "jobs", kind: ValueKind::NamedTables(JOB_KEYS) },
         Key { name: "volumes", kind: ValueKind::AnyKeys },
+        table_key("storage", const { &[value_key("disposable")] }),
         table_key("backup", BACKUP_KEYS),
         table_key("push", PUSH_KEYS),
         table_key("preview", PREVIEW_KEYS),

@@ -38,6 +38,8 @@ pub struct FileView<'a> {
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     volumes: &'a BTreeMap<String, String>,
     #[serde(skip_serializing_if = "Option::is_none")]
+    storage: Option<Storage<'a>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
     backup: Option<BackupView<'a>>,
     #[serde(skip_serializing_if = "Option::is_none")]
     push: Option<Push<'a>>,
@@ -200,6 +202,11 @@ struct Push<'a> {
 }
 
 #[derive(Debug, Serialize)]
+struct Storage<'a> {
+    disposable: &'a BTreeSet<String>,
+}
+
+#[derive(Debug, Serialize)]
 struct Secrets<'a> {
     required: &'a BTreeSet<String>,
 }
@@ -299,6 +306,7 @@ impl<'a> FileView<'a> {
             },
             network: &spec.network,
             volumes: &spec.volumes,
+            storage: (!spec.disposable.is_empty()).then_some(Storage { disposable: &spec.disposable }),
             backup: spec.backup.as_ref().map(BackupView::new),
             push: (*push != PushRules::default()).then_some(Push {
                 paths: &push.paths,

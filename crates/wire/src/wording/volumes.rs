@@ -2,11 +2,23 @@
 
 use temps_core::text;
 
-use crate::proto::{EnvironmentVolumes, Volume, VolumeBackup, VolumeTask};
+use crate::proto::{EnvironmentVolumes, KeptVolume, Volume, VolumeBackup, VolumeTask};
 
 #[must_use]
 pub fn size(volume: &Volume) -> String {
     volume.bytes.map_or_else(|| "-".to_owned(), text::bytes)
+}
+
+#[must_use]
+pub fn kept_size(kept: &KeptVolume) -> String {
+    kept.bytes.map_or_else(|| "-".to_owned(), text::bytes)
+}
+
+/// Describes the container that wrote the data, such as `web of r3, ran 5h`.
+#[must_use]
+pub fn origin(kept: &KeptVolume) -> String {
+    let process = if kept.process.is_empty() { "a job or command" } else { &kept.process };
+    format!("{process} of r{}, ran {}", kept.release, text::duration(kept.run_time_ms))
 }
 
 #[must_use]
@@ -25,6 +37,7 @@ pub fn details(task: &VolumeTask) -> String {
     match (task.state.as_str(), task.kind.as_str()) {
         ("succeeded", "backup") => format!("backup {}", task.backup),
         ("succeeded", "restore") => format!("backup {} on {}", task.backup, task.node),
+        ("succeeded", "adoption") => format!("on {}", task.node),
         ("succeeded", _) => format!("to {}", task.node),
         _ => task.detail.clone(),
     }

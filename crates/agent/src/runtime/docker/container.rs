@@ -1,6 +1,6 @@
 //! A container's ownership and state, as reported by the engine.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::net::IpAddr;
 use std::time::Duration;
 
@@ -31,6 +31,8 @@ pub(super) const PORT_LABEL: &str = "dev.temps.port";
 pub(super) const COMMAND_LABEL: &str = "dev.temps.command";
 /// Label for the grace period between the stop signal and SIGKILL, in milliseconds.
 pub(super) const STOP_GRACE_LABEL: &str = "dev.temps.stop-grace";
+/// The paths whose data is not kept, one on each line.
+pub(super) const DISPOSABLE_LABEL: &str = "dev.temps.disposable";
 
 const EARLY_EXIT_SECS: i64 = 10;
 
@@ -92,6 +94,9 @@ pub(super) struct Container {
     /// The instance that the container runs, or `None` if this node does not own the container.
     pub(super) instance: Option<InstanceId>,
     pub(super) labels: HashMap<String, String>,
+    pub(super) image: String,
+    /// The paths of all mounts, with the names of those that are volumes.
+    pub(super) mounts: BTreeMap<String, Option<String>>,
     pub(super) state: State,
     started_at: String,
     pub(super) finished_at: Option<Timestamp>,
@@ -146,6 +151,13 @@ impl Container {
             id: info.id.unwrap_or_default(),
             instance: owner.owned_instance(&info.name.unwrap_or_default(), &labels),
             labels,
+            image: info.image.unwrap_or_default(),
+            mounts: info
+                .mounts
+                .into_iter()
+                .flatten()
+                .filter_map(|mount| Some((mount.destination?, mount.name)))
+                .collect(),
             state: match (is_running, parse_time(&started_at)) {
                 (true, _) => State::Running,
                 (false, None) => State::Unstarted,
@@ -194,6 +206,13 @@ impl Container {
         let start = parse_time(&self.started_at).map(Timestamp::as_second);
         let runtime_secs = self.finished_at.zip(start).map(|(end, start)| end.as_second() - start);
         runtime_secs.is_some_and(|seconds| seconds < EARLY_EXIT_SECS)
+    }
+
+    pub(super) fn run_time(&self) -> Millis {
+        let end = self.finished_at.unwrap_or_else(Timestamp::now).as_millisecond();
+        parse_time(&self.started_at)
+            .and_then(|start| (end - start.as_millisecond()).try_into().ok())
+            .unwrap_or(0)
     }
 
     pub(super) fn label(&self, name: &str) -> &str {

@@ -12,8 +12,8 @@ use temps_core::model::{ContainerOptions, DEFAULT_CAPABILITIES, DEFAULT_PORT};
 
 use super::command_line::{has_shell_parent, to_argv};
 use super::container::{
-    DIGEST_LABEL, INSTANCE_LABEL, NODE_LABEL, PORT_LABEL, PROCESS_LABEL, RELEASE_LABEL, ResourceOwner,
-    STOP_GRACE_LABEL,
+    DIGEST_LABEL, DISPOSABLE_LABEL, INSTANCE_LABEL, NODE_LABEL, PORT_LABEL, PROCESS_LABEL, RELEASE_LABEL,
+    ResourceOwner, STOP_GRACE_LABEL,
 };
 use super::defaults::base_host_config;
 use super::entrypoint::{has_init, resolve_process};
@@ -156,6 +156,7 @@ fn container_labels(owner: &ResourceOwner, job: &InstanceJob, port: Option<u16>)
             (DIGEST_LABEL, task.artifact.digest.clone()),
             (PORT_LABEL, port.map(|port| port.to_string()).unwrap_or_default()),
             (STOP_GRACE_LABEL, task.stop_grace.to_string()),
+            (DISPOSABLE_LABEL, Vec::from_iter(task.disposable.clone()).join("\n")),
         ]
         .map(|(name, value)| (name.to_owned(), value)),
     );

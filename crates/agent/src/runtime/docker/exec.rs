@@ -136,7 +136,7 @@ async fn run_and_remove(
         // If stopping fails, the forced removal kills the container.
         let _ = stop_request.await;
     }
-    remove_container(engine, id).await;
+    remove_container(runtime, id).await;
     result.map(drop).map_err(describe_error)
 }
 
@@ -245,8 +245,12 @@ async fn exit_code(runtime: &DockerRuntime, id: &str) -> Option<i32> {
     None
 }
 
-async fn remove_container(engine: &Engine, id: &str) {
-    if let Err(error) = engine.discard_container(id).await {
+async fn remove_container(runtime: &DockerRuntime, id: &str) {
+    let result = match Container::find(&runtime.engine, &runtime.owner, id, SLOW_TIMEOUT).await {
+        Ok(Some(container)) => runtime.remove_keeping_data(&container).await,
+        other => other.map(drop),
+    };
+    if let Err(error @ (EngineError::Unavailable { .. } | EngineError::Refused(_))) = result {
         // The container is cleaned up after the next server start.
         tracing::warn!(container = id, %error, "failed to remove the container of a one-off command");
     }
@@ -259,7 +263,7 @@ pub(super) async fn remove_stale_containers(runtime: &DockerRuntime, containers:
         if let Some(id) =
             container.id.as_deref().filter(|_| run_id.is_some_and(|run_id| *run_id != runtime.run_id))
         {
-            remove_container(&runtime.engine, id).await;
+            remove_container(runtime, id).await;
         }
     }
 }

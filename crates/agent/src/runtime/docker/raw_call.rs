@@ -1,6 +1,8 @@
 //! Calls to the engine that bollard does not offer.
 
 use std::error::Error;
+use std::io;
+use std::time::Duration;
 
 use bytes::Bytes;
 use http_body_util::{BodyExt, Full, Limited};
@@ -13,6 +15,19 @@ use tokio::net::UnixStream;
 use super::engine::Engine;
 
 impl Engine {
+    pub(super) async fn get_json(
+        &self,
+        path: &str,
+        max_bytes: usize,
+        timeout: Duration,
+    ) -> io::Result<Value> {
+        let request = self.call_raw(Method::GET, path, String::new(), max_bytes);
+        match tokio::time::timeout(timeout, request).await?.map_err(io::Error::other)? {
+            (status, value) if status.is_success() => Ok(value),
+            (status, _) => Err(io::Error::other(format!("the container engine responded with {status}"))),
+        }
+    }
+
     /// Sends a request with a JSON body, which may be empty. Has no timeout.
     pub(crate) async fn call_raw(
         &self,

@@ -12,6 +12,7 @@ use std::path::{Path, PathBuf};
 use bollard::models::Mount;
 use temps_core::model::Variables;
 
+use super::container::Container;
 use super::defaults::read_only_mount;
 use crate::files;
 
@@ -35,6 +36,25 @@ impl SecretFiles {
         if secrets.is_empty() {
             return Ok(None);
         }
+        let directory = self.create_empty_dir(container)?;
+        for (name, value) in secrets {
+            let path = directory.join(name);
+            let mut file = OpenOptions::new().write(true).create_new(true).mode(0o444).open(&path)?;
+            file.write_all(&value.file_content())?;
+            file.set_permissions(fs::Permissions::from_mode(0o444))?;
+        }
+        Ok(Some(read_only_mount(&directory, MOUNT_POINT)))
+    }
+
+    /// The engine reads the files of a stopped container only if all its mounts exist, and a reboot deletes this one.
+    pub(super) fn restore_mount_source(&self, name: &str, container: &Container) -> io::Result<()> {
+        if container.mounts.contains_key(MOUNT_POINT) && !self.root.join(name).exists() {
+            self.create_empty_dir(name)?;
+        }
+        Ok(())
+    }
+
+    fn create_empty_dir(&self, container: &str) -> io::Result<PathBuf> {
         files::create_private_dir(&self.root)?;
         let metadata = fs::symlink_metadata(&self.root)?;
         // `/dev/shm` is world-writable, so another user may have created this path.
@@ -51,13 +71,7 @@ impl SecretFiles {
         files::remove_tree(&directory)?;
         fs::create_dir(&directory)?;
         fs::set_permissions(&directory, fs::Permissions::from_mode(0o755))?;
-        for (name, value) in secrets {
-            let path = directory.join(name);
-            let mut file = OpenOptions::new().write(true).create_new(true).mode(0o444).open(&path)?;
-            file.write_all(&value.file_content())?;
-            file.set_permissions(fs::Permissions::from_mode(0o444))?;
-        }
-        Ok(Some(read_only_mount(&directory, MOUNT_POINT)))
+        Ok(directory)
     }
 
     /// Removes a container's secret files. Succeeds if there are none.

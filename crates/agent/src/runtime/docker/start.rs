@@ -32,7 +32,7 @@ impl From<EngineError> for StartError {
 }
 
 enum AttemptOutcome {
-    Started(Container),
+    Started(Box<Container>),
     /// A conflict occurred or a required resource disappeared. Contains the error message.
     Retry(String),
 }
@@ -73,11 +73,11 @@ async fn try_start(
         }
         Some(container) => match container.state {
             State::Running if record.is_none_or(|r| r.matches_incarnation(&container.incarnation())) => {
-                return Ok(AttemptOutcome::Started(container));
+                return Ok(AttemptOutcome::Started(container.into()));
             }
             // An earlier start request succeeded, but its response never arrived. The exit watcher reports
             // the exit.
-            State::Exited if !has_started => return Ok(AttemptOutcome::Started(container)),
+            State::Exited if !has_started => return Ok(AttemptOutcome::Started(container.into())),
             State::Running | State::Exited => return Err(StartError::AlreadyExited),
             State::Unstarted if has_started => return Err(StartError::AlreadyExited),
             State::Unstarted => runtime.engine.discard_container(&container.id).await?,
@@ -143,7 +143,9 @@ async fn create_and_start(
         Err(error) => return retry_if_transient(error),
     }
     match Container::find(&runtime.engine, &runtime.owner, &id, QUICK_TIMEOUT).await? {
-        Some(container) if container.state != State::Unstarted => Ok(AttemptOutcome::Started(container)),
+        Some(container) if container.state != State::Unstarted => {
+            Ok(AttemptOutcome::Started(container.into()))
+        }
         _ => Ok(AttemptOutcome::Retry("the instance's container was removed during startup".to_owned())),
     }
 }

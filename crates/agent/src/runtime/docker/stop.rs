@@ -7,7 +7,7 @@
 use std::io;
 use std::time::Duration;
 
-use bollard::query_parameters::{KillContainerOptionsBuilder, RemoveContainerOptionsBuilder};
+use bollard::query_parameters::KillContainerOptionsBuilder;
 use temps_core::model::InstanceId;
 use tokio::time::{Instant, sleep};
 
@@ -16,6 +16,7 @@ use super::container::{Container, ENVIRONMENT_LABEL, PROJECT_LABEL, State};
 use super::engine::{EngineError, QUICK_TIMEOUT, SLOW_TIMEOUT};
 use super::processes::ContainerProcesses;
 use super::{container_log, network};
+use crate::mutex::lock;
 use crate::runtime::stop_signal::{ProcessTree, Recipients};
 
 /// Poll interval if no engine event arrives.
@@ -122,6 +123,7 @@ pub(super) async fn remove(runtime: &DockerRuntime, instance: InstanceId) -> io:
     let named_container = Container::find(&runtime.engine, &runtime.owner, &name, QUICK_TIMEOUT).await?;
     // Ignore a container that has the expected name but lacks the Temps labels.
     let Some(container) = named_container.filter(|c| c.instance == Some(instance)) else {
+        lock(&runtime.clean_layer_sizes).remove(&instance);
         return state_dir.remove();
     };
     if container.state == State::Running {
@@ -133,18 +135,16 @@ pub(super) async fn remove(runtime: &DockerRuntime, instance: InstanceId) -> io:
     }
     container_log::retain_log(runtime, instance, &container).await;
     let id = container.id.as_str();
-    runtime.watch.expect_events(id, &["destroy"]);
-    // Also remove anonymous volumes, which belong only to this container. Named volumes are kept.
-    let options = RemoveContainerOptionsBuilder::new().v(true).force(true).build();
-    let remove_request = runtime
-        .engine
-        .call(SLOW_TIMEOUT, |docker| async move { docker.remove_container(id, Some(options)).await });
-    match remove_request.await {
+    if let Err(error) = runtime.secrets.restore_mount_source(&name, &container) {
+        tracing::warn!(%instance, %error, "failed to recreate the directory of a container's secrets");
+    }
+    match runtime.remove_keeping_data(&container).await {
         Ok(()) | Err(EngineError::NotFound(_)) => {}
         // Removal is already in progress.
         Err(EngineError::Conflict(_)) => wait_until_removed(runtime, id).await?,
         Err(error) => return Err(error.into()),
     }
+    lock(&runtime.clean_layer_sizes).remove(&instance);
     runtime.secrets.remove(&name)?;
     state_dir.remove()?;
     network::remove_if_unused(runtime, (container.label(PROJECT_LABEL), container.label(ENVIRONMENT_LABEL)))

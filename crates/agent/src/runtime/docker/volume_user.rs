@@ -49,7 +49,7 @@ pub(super) async fn chown_new_volumes(
 }
 
 /// Downloads a container path as a tar archive, stopping once `max_bytes` have been read.
-async fn download(
+pub(super) async fn download(
     engine: &Engine,
     container: &str,
     path: &str,
@@ -95,7 +95,12 @@ fn find_uid(archive: &[u8], name: &str) -> Option<u64> {
     lines.find_map(|mut fields| (fields.next()? == name).then(|| fields.nth(1)?.parse().ok()).flatten())
 }
 
-async fn chown(engine: &Engine, container: &str, target: &str, uid: u64) -> Result<(), EngineError> {
+pub(super) async fn chown(
+    engine: &Engine,
+    container: &str,
+    target: &str,
+    uid: u64,
+) -> Result<(), EngineError> {
     let Some((parent, name)) = target.trim_end_matches('/').rsplit_once('/') else { return Ok(()) };
     let to_engine_error = |error: std::io::Error| EngineError::Refused(error.to_string());
     let archive = directory_archive(name, uid).map_err(to_engine_error)?;

@@ -6,7 +6,7 @@ use serde_json::json;
 use temps_wire::proto::{EnvironmentVolumes, VolumeTask};
 use temps_wire::wording::volumes as wording;
 
-use super::{Console, TaskArgs, fetch, fetch_target, view};
+use super::{Console, fetch, fetch_target, view};
 use crate::exit::{Code, Failure};
 use crate::screen::escape;
 use crate::settings::Target;
@@ -32,11 +32,11 @@ pub(super) async fn follow(
     console: &mut Console,
     set: &EnvironmentVolumes,
     id: u64,
-    args: &TaskArgs,
+    detach: bool,
 ) -> Result<Code, Failure> {
     let flags = escape(&format!("-p {} -e {}", set.project, set.environment));
     let hint = format!("The work continues. Follow it with  temps volumes show {flags}");
-    if args.detach {
+    if detach {
         if console.screen.is_json() {
             console.screen.print_json(
                 &json!({ "project": set.project, "environment": set.environment, "task": { "id": id } }),
@@ -65,6 +65,7 @@ pub(super) async fn follow(
             format!("Saved backup {} of {subject} and read it back, in {duration}.", escape(&task.backup))
         }
         ("succeeded", "restore") => format!("Restored {backup} of {subject} on {node}, in {duration}."),
+        ("succeeded", "adoption") => format!("Adopted the data for {subject} on {node}, in {duration}."),
         ("succeeded", _) => format!("Moved {subject} to {node}, in {duration}."),
         ("cancelled", kind) => {
             return Err(Failure::new(Code::Conflict, format!("the {} was cancelled", escape(kind))));

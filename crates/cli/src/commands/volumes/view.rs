@@ -18,6 +18,11 @@ pub(super) fn describe_backup(id: &str, taken_ms: u64, zone: &TimeZone) -> Strin
     format!("backup {} ({}, {} old)", escape(id), format_date(taken_ms, zone), age(taken_ms))
 }
 
+/// Servers before version 0.16 send only the state.
+pub(super) fn is_replaced(volume: &Volume) -> bool {
+    volume.replaced || volume.state == "replaced"
+}
+
 fn age(time_ms: u64) -> String {
     let millis = now_ms().saturating_sub(time_ms);
     let unit = if millis < 60_000 { 1_000 } else { 60_000 };
@@ -33,7 +38,7 @@ pub(super) fn volumes_table(sets: &[EnvironmentVolumes]) -> String {
         Table::new(["ID", "PROJECT", "ENVIRONMENT", "NAME", "NODE", "SIZE", "STATE", "LAST BACKUP"]);
     for (set, volume) in sets.iter().flat_map(|set| set.volumes.iter().map(move |volume| (set, volume))) {
         let last_backup = match set.backups.first() {
-            _ if volume.state == "replaced" => "-".to_owned(),
+            _ if is_replaced(volume) => "-".to_owned(),
             _ if set.database => "see `temps databases`".to_owned(),
             Some(backup) => format!("{} ago", age(backup.taken_ms)),
             None => "never".to_owned(),

@@ -8,9 +8,9 @@ use std::collections::BTreeSet;
 use super::super::{ApplyContext, ApplyResult, done, unchanged};
 use crate::command::{Outcome, Rejection, Resource, TaskRequest};
 use crate::model::{
-    BackupPlace, DAY, Deletion, DesiredState, EnvironmentId, EnvironmentStatus, EventKind, FailureSeries,
-    FinishedTask, Index, Instance, Millis, Node, NodeId, ObservedState, Snapshot, TaskFailure, TaskKind,
-    TaskStage, Volume, VolumeBackup, VolumeSet, VolumeTask,
+    Adoption, BackupPlace, DAY, Deletion, DesiredState, EnvironmentId, EnvironmentStatus, EventKind,
+    FailureSeries, FinishedTask, Index, Instance, KeptStatus, Millis, Node, NodeId, ObservedState, Snapshot,
+    TaskFailure, TaskKind, TaskStage, Volume, VolumeBackup, VolumeSet, VolumeTask,
 };
 use crate::nodes::outage::is_serving;
 use crate::volumes::{self, prepare};
@@ -31,19 +31,38 @@ pub(super) fn busy_error(task: &VolumeTask) -> Rejection {
 
 impl ApplyContext<'_> {
     pub(super) fn request_task(&mut self, id: EnvironmentId, request: &TaskRequest) -> ApplyResult {
-        let Some(set) = self.state.volumes.get(&id) else { return unchanged() };
+        self.check_can_begin(id, request.kind())?;
+        self.begin_task(id, request, Some(self.actor.to_owned()))
+            .map_err(|reason| Rejection::Conflict { reason })?;
+        Ok(Outcome::Done(Resource::VolumeTask(self.index)))
+    }
+
+    pub(super) fn request_adoption(
+        &mut self,
+        id: EnvironmentId,
+        task: prepare::PreparedTask,
+        adoption: Adoption,
+    ) -> ApplyResult {
+        self.check_can_begin(id, TaskKind::Move)?;
+        self.insert_task(id, TaskKind::Move, task, Some(self.actor.to_owned()));
+        if let Some(task) = self.task_mut(id) {
+            task.adoption = Some(adoption);
+        }
+        Ok(Outcome::Done(Resource::VolumeTask(self.index)))
+    }
+
+    fn check_can_begin(&self, id: EnvironmentId, kind: TaskKind) -> Result<(), Rejection> {
+        let Some(set) = self.state.volumes.get(&id) else { return Ok(()) };
         if let Some(task) = &set.task {
             return Err(busy_error(task));
         }
         let generations: BTreeSet<_> = set.volumes.iter().map(|volume| volume.generation).collect();
-        if *request != TaskRequest::Backup && generations.len() >= MAX_GENERATIONS {
+        if kind != TaskKind::Backup && generations.len() >= MAX_GENERATIONS {
             let reason =
                 format!("the volumes have {MAX_GENERATIONS} copies; delete old ones with `temps volumes rm`");
             return Err(Rejection::Conflict { reason });
         }
-        self.begin_task(id, request, Some(self.actor.to_owned()))
-            .map_err(|reason| Rejection::Conflict { reason })?;
-        Ok(Outcome::Done(Resource::VolumeTask(self.index)))
+        Ok(())
     }
 
     pub(super) fn begin_due_task(
@@ -67,6 +86,7 @@ impl ApplyContext<'_> {
             ended_at: self.wall_time,
             target: None,
             snapshot: None,
+            adoption: None,
             failure: Some(TaskFailure::Reported(reason.to_owned())),
         };
         self.record_finished(id, task);
@@ -80,18 +100,36 @@ impl ApplyContext<'_> {
         requested_by: Option<String>,
     ) -> Result<(), String> {
         let Some(set) = self.state.volumes.get(&id) else { return Ok(()) };
-        let prepare::PreparedTask { stage, target, place, snapshot } =
-            prepare::prepare(self.state, set, request)?;
-        let (kind, started_at) = (request.kind(), self.wall_time);
-        let task =
-            VolumeTask { id: self.index, kind, stage, requested_by, started_at, target, place, snapshot };
+        let task = prepare::prepare(self.state, set, request)?;
+        self.insert_task(id, request.kind(), task, requested_by);
+        Ok(())
+    }
+
+    fn insert_task(
+        &mut self,
+        id: EnvironmentId,
+        kind: TaskKind,
+        task: prepare::PreparedTask,
+        requested_by: Option<String>,
+    ) {
+        let prepare::PreparedTask { stage, target, place, snapshot } = task;
+        let task = VolumeTask {
+            id: self.index,
+            kind,
+            stage,
+            requested_by,
+            started_at: self.wall_time,
+            target,
+            place,
+            snapshot,
+            adoption: None,
+        };
         if let Some(set) = self.state.volumes.get_mut(&id) {
             if let (TaskKind::Backup, BackupPlace::Node(node)) = (kind, &task.place) {
                 set.deletions.remove(&(*node, Deletion::Backups));
             }
             set.task = Some(task);
         }
-        Ok(())
     }
 
     pub(super) fn cancel_task(&mut self, id: EnvironmentId) -> ApplyResult {
@@ -238,8 +276,12 @@ impl ApplyContext<'_> {
         let Some(mut set) = self.state.volumes.get(&id).cloned() else { return };
         let Some(task) = &mut set.task else { return };
         task.stage = TaskStage::Starting;
-        let (generation, node, names) =
+        let (generation, node, mut names) =
             (task.id, task.target, task.snapshot.iter().flat_map(|s| s.volumes.clone()).collect::<Vec<_>>());
+        if let Some(adoption) = &task.adoption {
+            names.push(adoption.name.clone());
+            self.set_kept_status(adoption.kept, KeptStatus::Adopted);
+        }
         // A lost volume that the backup lacks stays missing, and is not replaced by an empty one.
         let is_absent =
             |volume: &&Volume| !names.contains(&volume.name) && volumes::is_in_use(self.state, &set, volume);
@@ -302,11 +344,21 @@ impl ApplyContext<'_> {
         if task.kind != TaskKind::Backup && task.id != set.generation {
             set.deletions.insert((task.target, Deletion::Generation(task.id)));
         }
-        let VolumeTask { id: task_id, kind, requested_by, started_at, target, snapshot, .. } = task;
+        let VolumeTask { id: task_id, kind, requested_by, started_at, target, snapshot, adoption, .. } = task;
         let (ended_at, target) = (self.wall_time, Some(target));
         self.record_finished(
             id,
-            FinishedTask { id: task_id, kind, requested_by, started_at, ended_at, target, snapshot, failure },
+            FinishedTask {
+                id: task_id,
+                kind,
+                requested_by,
+                started_at,
+                ended_at,
+                target,
+                snapshot,
+                failure,
+                adoption,
+            },
         );
         self.prune_volume_set(id);
     }
@@ -344,6 +396,7 @@ fn update_failures(set: &mut VolumeSet, task: &FinishedTask, now: Millis) -> boo
     let series = match task.kind {
         TaskKind::Backup if is_cancelled => return false,
         TaskKind::Backup => &mut set.backup_failures,
+        TaskKind::Move if task.adoption.is_some() => return !is_cancelled,
         TaskKind::Move => &mut set.move_failures,
         TaskKind::Restore => return !is_cancelled,
     };

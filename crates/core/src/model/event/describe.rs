@@ -110,6 +110,7 @@ impl EventKind {
                 format!("Instance {instance} on {} ran out of memory", node_name(*node))
             }
             EventKind::Machine { change } => change.describe(node_name),
+            EventKind::Data { change } => change.describe(node_name),
             EventKind::Target { change } => change.describe(node_name),
             EventKind::JobProblem { job, problem } => format!("Job {job} {}", problem.describe()),
             EventKind::VolumeTaskFailed { task, failure } => {

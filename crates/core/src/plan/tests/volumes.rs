@@ -2,11 +2,14 @@
 
 use super::Cluster;
 use super::machines::database_spec;
-use crate::command::{Command, Lifecycle, TaskRequest, VolumeCommand};
-use crate::model::{BackupPlace, Deletion, EnvironmentId, NodeId, Snapshot, TaskStage, VolumeId, VolumeSet};
+use crate::command::{Command, DataReport, Lifecycle, TaskRequest, VolumeCommand};
+use crate::model::{
+    BackupPlace, Deletion, EnvironmentId, KeptData, KeptStatus, NodeId, Snapshot, TaskStage, VolumeId,
+    VolumeSet,
+};
 use crate::nodes::assignment::assignment;
 use crate::version::JOBS_FORMAT;
-use crate::{invariants, volumes};
+use crate::{container_data, invariants, volumes};
 
 const ENVIRONMENT: EnvironmentId = EnvironmentId(1);
 
@@ -263,4 +266,32 @@ fn an_older_backup_does_not_pass_for_the_newest() {
     assert_eq!(check(&cluster), Ok(()));
     cluster.mark_node_lost(3);
     assert!(check(&cluster).unwrap_err().starts_with("the newest backup is in node n3"));
+}
+
+#[test]
+fn container_data_is_adopted_only_by_its_project_and_survives_a_failed_adoption() {
+    let (mut cluster, volume) = (Cluster::with_volume(), VolumeId(2));
+    let data =
+        KeptData { environment_id: Some(ENVIRONMENT), ..container_data::tests::kept("shop", 1, 10, 10) };
+    cluster.write(Command::Volumes(VolumeCommand::Report {
+        node: NodeId(2),
+        report: DataReport::Kept(data.into()),
+    }));
+    let adopt = |project: &str| {
+        Command::Volumes(VolumeCommand::Adopt {
+            project: project.to_owned(),
+            volume,
+            name: Some("data".to_owned()),
+        })
+    };
+    assert!(cluster.rejection_message(adopt("blog")).contains("kept volume v2 in project"));
+    let foreign_removal = Command::Volumes(VolumeCommand::Remove { project: "blog".to_owned(), volume });
+    assert!(cluster.rejection_message(foreign_removal).contains("volume v2 in project"));
+
+    cluster.write(adopt("shop"));
+    assert!(cluster.rejection_message(remove(2)).contains("being adopted"));
+    cluster.work_until(Some(TaskStage::LoadingChanges));
+    cluster.finish_stage(Some("the disk is full"));
+    assert_eq!((cluster.volume_set().generation, &cluster.volume_set().move_failures), (0, &None));
+    assert_eq!(cluster.state.kept_volumes[&volume].status, KeptStatus::Kept);
 }

@@ -3,15 +3,16 @@
 use rand::Rng;
 use rand::rngs::StdRng;
 use temps_core::command::{
-    Access, Action, AddressCommand, Command, DeliveryAttempt, DeliveryFailure, JobCommand, JobOperation,
-    Lifecycle, NewChannel, NewCode, NotifyCommand, Observation, Reboot, RefChanges, RefTarget,
+    Access, Action, AddressCommand, Command, DataReport, DeliveryAttempt, DeliveryFailure, JobCommand,
+    JobOperation, Lifecycle, NewChannel, NewCode, NotifyCommand, Observation, Reboot, RefChanges, RefTarget,
     SettingsChange, TaskRequest, VolumeCommand,
 };
 use temps_core::model::{
     AddressMethod, Cause, ChannelId, DeploymentId, Endpoint, EnvironmentId, ErrorLines, EventId, Exit, Grant,
     InstanceId, LatencyHistogram, Memory, NodeFacts, NodeId, ObservedState, Phase, Ratio, Receiver, Redacted,
     ReleaseCounts, ReleaseId, ReleaseVerdict, Role, SessionId, Setting, Settings, Strategy, TargetChange,
-    TaskStage, TokenId, Traffic, TrafficStats, UserId, Value, VolumeId, WaitRecord, WaitSubject,
+    TaskStage, TokenId, Traffic, TrafficStats, UnsavedData, UnsavedKind, UserId, Value, VolumeId, WaitRecord,
+    WaitSubject,
 };
 
 fn random_number(rng: &mut StdRng) -> u64 {
@@ -109,7 +110,12 @@ fn random_volume_command(rng: &mut StdRng, project: String, environment: String)
     let (id, node) = (EnvironmentId(id), NodeId(number));
     match rng.random_range(0..6) {
         0 => VolumeCommand::Request { project, environment, request: TaskRequest::Move { node: Some(node) } },
+        1 if number % 2 == 0 => VolumeCommand::Adopt { project, volume: VolumeId(number), name: None },
         1 => VolumeCommand::Cancel { project, environment },
+        2 if id.0 % 2 == 1 => {
+            let places = vec![UnsavedData { path: project, kind: UnsavedKind::Uploads }];
+            VolumeCommand::Report { node, report: DataReport::Unsaved { instance: InstanceId(id.0), places } }
+        }
         2 => VolumeCommand::Remove { project, volume: VolumeId(number) },
         3 => {
             VolumeCommand::Due { environment: id, after: number, request: TaskRequest::Backup, refusal: None }

@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 use std::io;
 use std::time::Duration;
 
-use hyper::Method;
 use serde_json::Value;
 use temps_core::model::{EnvironmentId, Index, VolumeSet};
 
@@ -89,13 +88,7 @@ impl DockerRuntime {
     /// Fails if the engine is unavailable.
     pub async fn measure_volumes(&self) -> io::Result<BTreeMap<String, u64>> {
         // bollard knows only the newest form of the response.
-        let request =
-            self.engine.call_raw(Method::GET, "/system/df?type=volume", String::new(), MAX_USAGE_BYTES);
-        let (status, usage) =
-            tokio::time::timeout(MEASURE_TIMEOUT, request).await?.map_err(io::Error::other)?;
-        if !status.is_success() {
-            return Err(io::Error::other(format!("the container engine responded with {status}")));
-        }
+        let usage = self.engine.get_json("/system/df?type=volume", MAX_USAGE_BYTES, MEASURE_TIMEOUT).await?;
         let volumes = usage["VolumeUsage"]["Items"].as_array().or(usage["Volumes"].as_array());
         let size = |volume: &Value| {
             Some((volume["Name"].as_str()?.to_owned(), volume["UsageData"]["Size"].as_u64()?))

@@ -1,20 +1,24 @@
 //! A container that mounts an environment's volumes and runs commands on them.
 
 use std::collections::{BTreeMap, HashMap};
+use std::io;
 use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bollard::container::LogOutput;
 use bollard::exec::{StartExecOptions, StartExecResults};
 use bollard::models::{ContainerCreateBody, ExecConfig, HostConfig, Mount, MountType};
 use bollard::query_parameters::CreateContainerOptionsBuilder;
 use futures_util::StreamExt;
+use temps_core::container_data::layer::split;
 use temps_core::model::EnvironmentId;
+use temps_core::volumes::prepare::DISK_RESERVE;
 
 use super::super::container::{CLUSTER_LABEL, COMMAND_LABEL, NODE_LABEL};
 use super::super::defaults::base_host_config;
 use super::super::engine::{Engine, EngineError, QUICK_TIMEOUT, SLOW_TIMEOUT};
-use super::super::{DockerRuntime, check};
+use super::super::{DockerRuntime, check, unsaved};
 
 /// What root needs to read any file, and to restore its owner, mode and attributes.
 const CAPABILITIES: [&str; 6] = ["CHOWN", "DAC_OVERRIDE", "FOWNER", "FSETID", "MKNOD", "SETFCAP"];
@@ -22,6 +26,7 @@ const CAPABILITIES: [&str; 6] = ["CHOWN", "DAC_OVERRIDE", "FOWNER", "FSETID", "M
 const MAX_ERROR_BYTES: usize = 16 * 1024;
 /// In seconds. The container is normally removed long before.
 const LIFETIME: &str = "2592000";
+const COPY_TIMEOUT: Duration = Duration::from_secs(12 * 3_600);
 
 #[derive(Clone, Debug)]
 pub struct ToolOptions<'a> {
@@ -56,6 +61,35 @@ impl DockerRuntime {
         format!("temps-{}-{}-{environment}.tool", self.owner.cluster, self.owner.node)
     }
 
+    pub(in super::super) fn tool_labels(&self) -> HashMap<String, String> {
+        // The next server removes what has the label of a command.
+        let labels = [
+            (CLUSTER_LABEL, self.owner.cluster.clone()),
+            (NODE_LABEL, self.owner.node.to_string()),
+            (COMMAND_LABEL, self.run_id.clone()),
+        ];
+        HashMap::from(labels.map(|(name, value)| (name.to_owned(), value)))
+    }
+
+    /// The engine locks a container while it reads its files, so the source of a copy needs a container of its own.
+    fn source_name(&self, environment: EnvironmentId) -> String {
+        format!("{}-source", self.tool_name(environment))
+    }
+
+    /// Copies a volume into the one that an environment's tool container mounts at `path`.
+    ///
+    /// # Errors
+    /// Fails if the engine is unavailable or refuses, or the disk is full.
+    pub async fn copy_to_tool(&self, tool: &ToolOptions<'_>, volume: &str, path: &str) -> io::Result<()> {
+        let (source, target) = (self.source_name(tool.environment), self.tool_name(tool.environment));
+        self.create_mounting_container(&source, tool.image, (volume, path)).await?;
+        let limits = (self.free_volume_space().await?.saturating_sub(DISK_RESERVE), COPY_TIMEOUT);
+        match unsaved::copy(&self.engine, (&source, path), (&target, split(path).0), limits).await? {
+            0 => Err(io::ErrorKind::NotFound.into()),
+            _ => Ok(()),
+        }
+    }
+
     /// Starts an environment's tool container, in place of any earlier one.
     ///
     /// # Errors
@@ -75,18 +109,12 @@ impl DockerRuntime {
             .map(|(path, name)| mount(MountType::VOLUME, name, path, !options.may_write));
         let (dir, path) = options.shared_dir;
         let shared_dir = mount(MountType::BIND, &dir.to_string_lossy(), path, true);
-        // The next server removes what has the label of a command.
-        let labels = [
-            (CLUSTER_LABEL, self.owner.cluster.clone()),
-            (NODE_LABEL, self.owner.node.to_string()),
-            (COMMAND_LABEL, self.run_id.clone()),
-        ];
         let body = ContainerCreateBody {
             image: Some(options.image.to_owned()),
             entrypoint: Some(vec!["sleep".to_owned(), LIFETIME.to_owned()]),
             user: Some("0:0".to_owned()),
             working_dir: Some("/tmp".to_owned()),
-            labels: Some(HashMap::from(labels.map(|(name, value)| (name.to_owned(), value)))),
+            labels: Some(self.tool_labels()),
             host_config: Some(HostConfig {
                 network_mode: Some(if options.has_network { "host" } else { "none" }.to_owned()),
                 mounts: Some(volumes.chain([shared_dir]).collect()),
@@ -113,7 +141,8 @@ impl DockerRuntime {
     /// # Errors
     /// Fails if the engine is unavailable.
     pub async fn remove_tool(&self, environment: EnvironmentId) -> Result<(), EngineError> {
-        self.engine.discard_container(&self.tool_name(environment)).await
+        self.engine.discard_container(&self.tool_name(environment)).await?;
+        self.engine.discard_container(&self.source_name(environment)).await
     }
 }
 

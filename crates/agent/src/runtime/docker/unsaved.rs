@@ -1,0 +1,122 @@
+//! Finds the data that a container has outside `[volumes]`, and keeps it when the container is removed.
+//!
+//! The server may not read the engine's directories, and the image may have no shell, so this uses only the engine's API.
+
+mod archive;
+mod keep;
+mod records;
+
+use std::collections::BTreeSet;
+use std::io;
+use std::time::Duration;
+
+use bollard::query_parameters::InspectContainerOptionsBuilder;
+use temps_core::container_data::layer::{self, Changes, Finding};
+use temps_core::container_data::{is_disposable, is_within, printable_path};
+use temps_core::model::{InstanceId, UnsavedData, UnsavedKind};
+
+use super::DockerRuntime;
+use super::container::{Container, DISPOSABLE_LABEL};
+use crate::mutex::lock;
+
+pub(super) use self::archive::copy;
+pub use self::records::KeptRecords;
+
+const SCAN_TIMEOUT: Duration = Duration::from_secs(60);
+/// Enough for about 200,000 changed files.
+const MAX_CHANGES_BYTES: usize = 16 << 20;
+/// The engine's codes for the kinds of change.
+const ADDED: u64 = 1;
+const DELETED: u64 = 2;
+
+impl DockerRuntime {
+    /// Returns each `VOLUME` of an instance's image that is neither in `[volumes]` nor disposable.
+    ///
+    /// # Errors
+    /// Fails if the engine is unavailable, or the instance has no container.
+    pub async fn image_volumes(&self, instance: InstanceId) -> io::Result<Vec<UnsavedData>> {
+        let container = self.inspect(instance).await?.ok_or(io::ErrorKind::NotFound)?;
+        let disposable = disposable_paths(&container);
+        let paths = anonymous_volumes(&container).filter(|(path, _)| !is_disposable(&disposable, path));
+        Ok(paths.map(|(path, _)| place(path, UnsavedKind::ImageVolume)).collect())
+    }
+
+    /// Returns the databases and uploads in an instance's own layer.
+    ///
+    /// # Errors
+    /// Fails if the engine is unavailable, or the instance has no container.
+    pub async fn layer_data(&self, instance: InstanceId) -> io::Result<Vec<UnsavedData>> {
+        let container = self.inspect(instance).await?.ok_or(io::ErrorKind::NotFound)?;
+        Ok(self
+            .scan_layer(&container)
+            .await?
+            .iter()
+            .map(|finding| place(&finding.path, finding.kind))
+            .collect())
+    }
+
+    /// To list the changes, the engine visits every file of the image, which can take seconds. Measuring the layer visits
+    /// only the written files, so the list is requested only if the size is new.
+    async fn scan_layer(&self, container: &Container) -> io::Result<Vec<Finding>> {
+        let disposable = disposable_paths(container);
+        let Some(instance) = container.instance.filter(|_| !is_disposable(&disposable, "/")) else {
+            return Ok(Vec::new());
+        };
+        let options = InspectContainerOptionsBuilder::new().size(true).build();
+        let request = self.engine.call(SCAN_TIMEOUT, |docker| async move {
+            docker.inspect_container(&container.id, Some(options)).await
+        });
+        let size = request.await.ok().and_then(|info| info.size_rw).filter(|size| *size >= 0);
+        if size == Some(lock(&self.clean_layer_sizes).get(&instance).copied().unwrap_or(0)) {
+            return Ok(Vec::new());
+        }
+        let findings = self.scan_changes(container, &disposable).await?;
+        if let Some(size) = size.filter(|_| findings.is_empty()) {
+            lock(&self.clean_layer_sizes).insert(instance, size);
+        }
+        Ok(findings)
+    }
+
+    async fn scan_changes(
+        &self,
+        container: &Container,
+        disposable: &BTreeSet<String>,
+    ) -> io::Result<Vec<Finding>> {
+        // bollard would read a response of any size.
+        let path = format!("/containers/{}/changes", container.id);
+        let response = self.engine.get_json(&path, MAX_CHANGES_BYTES, SCAN_TIMEOUT).await?;
+        let mut changes = Changes::default();
+        for change in response.as_array().into_iter().flatten() {
+            changes.written.extend(change["Path"].as_str().filter(|_| change["Kind"] != DELETED));
+            changes.added.extend(change["Path"].as_str().filter(|_| change["Kind"] == ADDED));
+        }
+        let is_ignored = |path: &str| {
+            is_disposable(disposable, path) || container.mounts.keys().any(|mount| is_within(path, mount))
+        };
+        let mut findings = Vec::new();
+        for finding in layer::find_data(&changes, is_ignored) {
+            // The list of changes does not distinguish files from empty directories.
+            if finding.kind != UnsavedKind::Uploads
+                || archive::may_have_data(&self.engine, &container.id, &finding.path).await
+            {
+                findings.push(finding);
+            }
+        }
+        Ok(findings)
+    }
+}
+
+fn place(path: &str, kind: UnsavedKind) -> UnsavedData {
+    UnsavedData { path: printable_path(path), kind }
+}
+
+/// The containers of versions before 0.16 have none.
+fn disposable_paths(container: &Container) -> BTreeSet<String> {
+    container.label(DISPOSABLE_LABEL).lines().map(str::to_owned).collect()
+}
+
+/// Returns the path and the name of each volume that the engine has created for a `VOLUME`.
+fn anonymous_volumes(container: &Container) -> impl Iterator<Item = (&String, &String)> {
+    let volumes = container.mounts.iter().filter_map(|(path, name)| Some((path, name.as_ref()?)));
+    volumes.filter(|(_, name)| name.len() == 64 && name.bytes().all(|byte| byte.is_ascii_hexdigit()))
+}

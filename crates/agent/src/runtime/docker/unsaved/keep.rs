@@ -1,0 +1,182 @@
+//! Removes an application's container, and keeps its data in volumes.
+//!
+//! Each volume is recorded before the container is removed, so the removal can be repeated after any failure.
+
+use std::io;
+use std::time::Duration;
+
+use bollard::models::{ContainerCreateBody, HostConfig, Mount, MountType};
+use bollard::query_parameters::{CreateContainerOptionsBuilder, RemoveContainerOptionsBuilder};
+use temps_core::container_data::is_disposable;
+use temps_core::container_data::layer::{Finding, JOURNAL_SUFFIXES, split};
+use temps_core::model::{KeptData, ReleaseId, UnsavedData, UnsavedKind, is_one_off_process};
+use tokio::time::{Instant, timeout_at};
+
+use super::super::container::{
+    Container, ENVIRONMENT_LABEL, PREVIEW_LABEL, PROCESS_LABEL, PROJECT_LABEL, RELEASE_LABEL, State,
+};
+use super::super::defaults::base_host_config;
+use super::super::engine::{EngineError, SLOW_TIMEOUT};
+use super::super::{DockerRuntime, volume_user};
+use super::{anonymous_volumes, archive, disposable_paths, place};
+
+/// The time for all copies from one container. A rollout waits for them.
+const COPY_TIMEOUT: Duration = Duration::from_secs(120);
+/// Contains the new volume, in the container that receives a copy.
+const RECEIVING_DIR: &str = "/.temps-kept";
+
+impl DockerRuntime {
+    /// Kills and removes a container. Its named volumes stay, and so does its data outside them.
+    pub(in super::super) async fn remove_keeping_data(
+        &self,
+        container: &Container,
+    ) -> Result<(), EngineError> {
+        let has_run_application =
+            container.state != State::Unstarted && !container.label(RELEASE_LABEL).is_empty();
+        let (disposable, id) = (disposable_paths(container), container.id.as_str());
+        let (mut unneeded_volumes, mut keeps_volume) = (Vec::new(), false);
+        for (path, name) in anonymous_volumes(container).collect::<Vec<_>>() {
+            if has_run_application
+                && !is_disposable(&disposable, path)
+                && archive::may_have_data(&self.engine, id, path).await
+            {
+                self.record_kept(&describe(container, name, place(path, UnsavedKind::ImageVolume)));
+                keeps_volume = true;
+            } else {
+                unneeded_volumes.push(name);
+            }
+        }
+        if has_run_application && process(container).is_some() {
+            self.keep_layer_data(container).await?;
+        }
+        self.watch.expect_events(id, &["destroy"]);
+        let options = RemoveContainerOptionsBuilder::new().v(!keeps_volume).force(true).build();
+        self.engine
+            .call(SLOW_TIMEOUT, |docker| async move { docker.remove_container(id, Some(options)).await })
+            .await?;
+        for name in unneeded_volumes {
+            if keeps_volume && let Err(error) = self.delete_volume(name).await {
+                tracing::warn!(volume = name, %error, "failed to delete an empty or disposable volume");
+            }
+        }
+        Ok(())
+    }
+
+    /// A full disk must not prevent the removal of a container, which frees space.
+    fn record_kept(&self, record: &KeptData) {
+        let KeptData { project, environment, engine_name: volume, .. } = record;
+        if !self.kept.contains(volume)
+            && let Err(error) = self.kept.write(record)
+        {
+            tracing::warn!(project, environment, volume, %error, "failed to record a kept volume; it stays in the engine, but is not listed");
+        }
+    }
+
+    /// Fails only if the engine is unavailable, because any other failure would recur and block the rollout.
+    async fn keep_layer_data(&self, container: &Container) -> Result<(), EngineError> {
+        let findings = match self.scan_layer(container).await {
+            Ok(findings) => findings,
+            Err(error) => {
+                tracing::warn!(container = container.id, %error, "failed to scan a container for data");
+                return self.engine.ping().await;
+            }
+        };
+        let deadline = Instant::now() + COPY_TIMEOUT;
+        for (number, finding) in findings.iter().enumerate() {
+            let name = format!("temps-kept-{:.12}-{number}", container.id);
+            if self.kept.contains(&name) {
+                continue;
+            }
+            let mut record = describe(container, &name, place(&finding.path, finding.kind));
+            let result = timeout_at(deadline, self.copy_to_volume(container, finding, &name)).await;
+            self.engine.discard_container(&name).await?;
+            if let Err(error) = result.map_err(io::Error::from).flatten() {
+                tracing::warn!(project = record.project, path = record.source.path, %error, "failed to keep a container's data");
+                self.delete_volume(&name).await?;
+                record.is_missing = true;
+            }
+            self.record_kept(&record);
+        }
+        Ok(())
+    }
+
+    /// Fills the volume `name` through a container of the same name.
+    async fn copy_to_volume(&self, container: &Container, finding: &Finding, name: &str) -> io::Result<()> {
+        // An archive begins with the last segment of its path, so a directory is unpacked onto this mount point.
+        let mount_path = format!("{RECEIVING_DIR}/{}", split(&finding.path).1);
+        self.create_mounting_container(name, &container.image, (name, &mount_path)).await?;
+        let (mut paths, mut directory) = (vec![finding.path.clone()], RECEIVING_DIR);
+        if finding.kind == UnsavedKind::DatabaseFile {
+            paths.extend(finding.siblings.iter().cloned());
+            for file in paths.clone() {
+                paths.extend(JOURNAL_SUFFIXES.map(|suffix| format!("{file}{suffix}")));
+            }
+            directory = &mount_path;
+            // The application must be able to create a journal next to its database.
+            let owner = archive::owner(&self.engine, &container.id, &finding.path).await?;
+            volume_user::chown(&self.engine, name, directory, owner).await?;
+        }
+        let (max_bytes, mut bytes) = (self.free_volume_space().await? / 2, 0);
+        for path in &paths {
+            let limits = (max_bytes - bytes, COPY_TIMEOUT);
+            bytes += archive::copy(&self.engine, (&container.id, path), (name, directory), limits).await?;
+        }
+        if bytes == 0 { Err(io::ErrorKind::NotFound.into()) } else { Ok(()) }
+    }
+
+    /// Creates a container that only mounts a volume, and is never started.
+    pub(in super::super) async fn create_mounting_container(
+        &self,
+        name: &str,
+        image: &str,
+        (volume, mount_path): (&str, &str),
+    ) -> Result<(), EngineError> {
+        self.engine.discard_container(name).await?;
+        let mount = Mount {
+            typ: Some(MountType::VOLUME),
+            source: Some(volume.to_owned()),
+            target: Some(mount_path.to_owned()),
+            ..Mount::default()
+        };
+        let body = ContainerCreateBody {
+            image: Some(image.to_owned()),
+            entrypoint: Some(vec!["never-started".to_owned()]),
+            labels: Some(self.tool_labels()),
+            host_config: Some(HostConfig {
+                network_mode: Some("none".to_owned()),
+                mounts: Some(vec![mount]),
+                ..base_host_config()
+            }),
+            ..ContainerCreateBody::default()
+        };
+        let options = CreateContainerOptionsBuilder::new().name(name).build();
+        self.engine
+            .call(SLOW_TIMEOUT, |docker| async move { docker.create_container(Some(options), body).await })
+            .await
+            .map(drop)
+    }
+}
+
+/// Returns the container's process, unless it runs a job or a command.
+fn process(container: &Container) -> Option<&str> {
+    Some(container.label(PROCESS_LABEL))
+        .filter(|name| container.instance.is_some() && !is_one_off_process(name))
+}
+
+fn describe(container: &Container, engine_name: &str, source: UnsavedData) -> KeptData {
+    KeptData {
+        engine_name: engine_name.to_owned(),
+        project: container.label(PROJECT_LABEL).to_owned(),
+        environment: container.label(ENVIRONMENT_LABEL).to_owned(),
+        environment_id: None,
+        preview: container.label(PREVIEW_LABEL) == "1",
+        release: ReleaseId(container.label(RELEASE_LABEL).trim_start_matches('r').parse().unwrap_or(0)),
+        process: process(container).map(str::to_owned),
+        source,
+        run_time: container.run_time(),
+        removed_at: temps_ledger::wall_clock(),
+        expires_at: None,
+        bytes: None,
+        is_missing: false,
+    }
+}

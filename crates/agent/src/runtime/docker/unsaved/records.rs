@@ -1,0 +1,90 @@
+//! The node's records of kept volumes, one file for each. The engine cannot label a volume that already exists.
+
+use std::collections::BTreeSet;
+use std::path::PathBuf;
+use std::{fs, io};
+
+use bollard::query_parameters::ListVolumesOptions;
+use temps_core::model::KeptData;
+
+use super::super::DockerRuntime;
+use super::super::engine::{EngineError, QUICK_TIMEOUT};
+use crate::files;
+
+#[derive(Debug)]
+pub struct KeptRecords {
+    dir: PathBuf,
+}
+
+impl KeptRecords {
+    pub(in super::super) fn open(dir: PathBuf) -> io::Result<Self> {
+        files::create_private_dir(&dir).map(|()| Self { dir })
+    }
+
+    /// Returns the records, oldest first.
+    ///
+    /// # Errors
+    /// Fails if the data directory cannot be read.
+    pub fn list(&self) -> io::Result<Vec<KeptData>> {
+        let mut records = Vec::<KeptData>::new();
+        for entry in fs::read_dir(&self.dir)? {
+            let path = entry?.path();
+            if path.extension().is_some_and(|extension| extension == "json") {
+                records.extend(files::read_json(&path)?.value());
+            }
+        }
+        records.sort_by_key(|record| record.removed_at);
+        Ok(records)
+    }
+
+    /// # Errors
+    /// Fails if the data directory cannot be written.
+    pub fn write(&self, record: &KeptData) -> io::Result<()> {
+        files::write_json(&self.path(&record.engine_name), record)?;
+        files::sync_dir(&self.dir)
+    }
+
+    pub(super) fn contains(&self, engine_name: &str) -> bool {
+        self.path(engine_name).exists()
+    }
+
+    fn path(&self, engine_name: &str) -> PathBuf {
+        self.dir.join(format!("{engine_name}.json"))
+    }
+}
+
+impl DockerRuntime {
+    #[must_use]
+    pub fn kept_records(&self) -> &KeptRecords {
+        &self.kept
+    }
+
+    /// Deletes a kept volume and its record.
+    ///
+    /// # Errors
+    /// Fails if the engine is unavailable, or a container uses the volume.
+    pub async fn delete_kept(&self, engine_name: &str) -> io::Result<()> {
+        self.delete_volume(engine_name).await?;
+        fs::remove_file(self.kept.path(engine_name))
+    }
+
+    /// Returns the names of all volumes in the engine.
+    ///
+    /// # Errors
+    /// Fails if the engine is unavailable.
+    pub async fn volume_names(&self) -> Result<BTreeSet<String>, EngineError> {
+        let request = self.engine.call(QUICK_TIMEOUT, |docker| async move {
+            docker.list_volumes(None::<ListVolumesOptions>).await
+        });
+        Ok(request.await?.volumes.into_iter().flatten().map(|volume| volume.name).collect())
+    }
+
+    /// Returns the free bytes on the engine's disk, or on that of the data directory if the server cannot see it.
+    ///
+    /// # Errors
+    /// Fails if the engine is unavailable.
+    pub async fn free_volume_space(&self) -> io::Result<u64> {
+        let root = PathBuf::from(self.engine.info().await?.docker_root_dir.clone().unwrap_or_default());
+        crate::store::free_space(&root).or_else(|_| crate::store::free_space(&self.kept.dir))
+    }
+}

@@ -1,0 +1,95 @@
+//! Decides which kept volumes a node deletes.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::model::{DAY, KeptData, Millis};
+
+pub const KEEP_DAYS: u64 = 7;
+pub const KEEP_TIME: Millis = KEEP_DAYS * DAY;
+const MAX_PER_ENVIRONMENT: usize = 20;
+/// Kept volumes may fill one part in this many of the space that would be free without them.
+const DISK_SHARE: u64 = 4;
+
+/// Returns the engine's names of the volumes to delete. `now` is on the cluster clock.
+#[must_use]
+pub fn excess(all: &[KeptData], free_bytes: u64, now: Millis) -> BTreeSet<&str> {
+    let mut budget = total_bytes(all).saturating_add(free_bytes) / DISK_SHARE;
+    let mut ranked: Vec<_> =
+        all.iter().filter(|kept| kept.expires_at.is_none_or(|time| now < time)).collect();
+    let principal = principal_copies(&ranked);
+    let is_principal = |kept: &KeptData| principal.contains(kept.engine_name.as_str());
+    // A crash loop must not displace the data of a container that has served for weeks.
+    ranked.sort_by_key(|kept| {
+        Reverse((!kept.is_missing, is_principal(kept), kept.process.is_some(), kept.run_time))
+    });
+    let mut counts = BTreeMap::<_, usize>::new();
+    ranked.retain(|kept| {
+        let count = counts.entry((&kept.project, &kept.environment)).or_default();
+        *count += 1;
+        *count <= MAX_PER_ENVIRONMENT
+    });
+    // Data that is larger than the budget was on this disk before, so it can stay for a day.
+    let is_exempt = |kept: &&KeptData| {
+        is_principal(kept) && kept.expires_at.is_none_or(|time| time - now > KEEP_TIME - DAY)
+    };
+    let (mut retained, others): (Vec<_>, Vec<_>) = ranked.into_iter().partition(is_exempt);
+    let (lasting, transient) = others.into_iter().partition(|kept| is_lasting(kept));
+    for class in [lasting, transient] {
+        let fitting = fit(class, budget);
+        budget -= total_bytes(fitting.iter().copied());
+        retained.extend(fitting);
+    }
+    let retained: BTreeSet<_> = retained.iter().map(|kept| kept.engine_name.as_str()).collect();
+    all.iter().map(|kept| kept.engine_name.as_str()).filter(|name| !retained.contains(name)).collect()
+}
+
+/// Previews, jobs and commands get only the space that the rest leaves.
+fn is_lasting(kept: &KeptData) -> bool {
+    !kept.preview && kept.process.is_some()
+}
+
+/// Returns the newest copy of each process's path, and the one whose container ran longest.
+fn principal_copies<'a>(all: &[&'a KeptData]) -> BTreeSet<&'a str> {
+    let mut by_path = BTreeMap::<_, Vec<&KeptData>>::new();
+    for kept in all.iter().filter(|kept| is_lasting(kept) && !kept.is_missing) {
+        by_path
+            .entry((&kept.project, &kept.environment, &kept.process, &kept.source.path))
+            .or_default()
+            .push(kept);
+    }
+    let newest = by_path.values().filter_map(|copies| copies.iter().max_by_key(|kept| kept.removed_at));
+    let longest = by_path.values().filter_map(|copies| copies.iter().max_by_key(|kept| kept.run_time));
+    newest.chain(longest).map(|kept| kept.engine_name.as_str()).collect()
+}
+
+/// Divides the budget evenly between projects, and passes on what a project does not use. `ranked` has the most
+/// valuable volumes first.
+fn fit(ranked: Vec<&KeptData>, mut budget: u64) -> Vec<&KeptData> {
+    let mut by_project = BTreeMap::<_, Vec<_>>::new();
+    for kept in ranked {
+        by_project.entry(&kept.project).or_default().push(kept);
+    }
+    let mut projects: Vec<_> = by_project.into_values().collect();
+    projects.sort_by_key(|copies| total_bytes(copies.iter().copied()));
+    let mut fitting = Vec::new();
+    for (remaining_projects, copies) in (1..=projects.len() as u64).rev().zip(projects) {
+        let mut share = budget / remaining_projects;
+        for kept in copies {
+            let bytes = total_bytes([kept]);
+            if bytes <= share {
+                (share, budget) = (share - bytes, budget - bytes);
+                fitting.push(kept);
+            }
+        }
+    }
+    fitting
+}
+
+fn total_bytes<'a>(copies: impl IntoIterator<Item = &'a KeptData>) -> u64 {
+    copies
+        .into_iter()
+        .filter(|kept| !kept.is_missing)
+        .filter_map(|kept| kept.bytes)
+        .fold(0, u64::saturating_add)
+}

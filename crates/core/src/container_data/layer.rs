@@ -1,0 +1,108 @@
+//! Recognizes databases and uploads by the names of the files that a container has written.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::{MAX_PLACES, is_within};
+use crate::model::UnsavedKind;
+
+/// What SQLite and DuckDB append to the name of a database for its journal.
+pub const JOURNAL_SUFFIXES: [&str; 3] = ["-wal", "-journal", ".wal"];
+const DATABASE_EXTENSIONS: [&str; 6] = [".db", ".db3", ".sqlite", ".sqlite3", ".duckdb", ".rdb"];
+/// Files in the data directories of PostgreSQL, MySQL and MongoDB.
+const DATABASE_MARKERS: [&str; 3] = ["PG_VERSION", "ibdata1", "WiredTiger"];
+/// Directories that by convention have no code.
+const DATA_DIRECTORIES: [&str; 4] = ["data", "instance", "state", "storage"];
+const UPLOAD_DIRECTORIES: [&str; 5] = ["attachments", "media", "storage", "upload", "uploads"];
+const SYSTEM_DIRECTORIES: [&str; 5] = ["/dev", "/etc", "/run", "/usr/lib", "/var/run"];
+/// Parts of the paths of caches, logs, packages, compiled assets and browser profiles.
+const REPRODUCIBLE_PARTS: [&str; 16] = [
+    "/.cache/",
+    "/.config/chromium/",
+    "/.config/google-chrome/",
+    "/.mozilla/",
+    "/.next/",
+    "/.pki/",
+    "/__pycache__/",
+    "/cache/",
+    "/log/",
+    "/logs/",
+    "/node_modules/",
+    "/site-packages/",
+    "/static/media/",
+    "/staticfiles/",
+    "/storage/framework/",
+    "/tmp/",
+];
+
+/// The difference between a container and its image.
+#[derive(Clone, Debug, Default)]
+pub struct Changes<'a> {
+    /// The files and directories that were added or modified.
+    pub written: BTreeSet<&'a str>,
+    pub added: BTreeSet<&'a str>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Finding {
+    pub kind: UnsavedKind,
+    pub path: String,
+    /// Further database files in the directory of a [`UnsavedKind::DatabaseFile`].
+    pub siblings: BTreeSet<String>,
+}
+
+/// Returns at most one finding for each directory, and none inside another.
+#[must_use]
+pub fn find_data(changes: &Changes<'_>, is_ignored: impl Fn(&str) -> bool) -> Vec<Finding> {
+    let parents: BTreeSet<_> = changes.written.iter().map(|path| split(path).0).collect();
+    let leaves = changes.written.difference(&parents).filter(|path| !is_ignored(path));
+    let mut places = BTreeMap::new();
+    for (path, kind) in leaves.filter_map(|path| classify(path, &changes.added)) {
+        places.entry(path).or_insert(kind);
+    }
+    let mut findings = Vec::<Finding>::new();
+    for (path, kind) in places {
+        if is_ignored(path) || findings.iter().any(|finding| is_within(path, &finding.path)) {
+            continue;
+        }
+        let is_sibling = |other: &&mut Finding| {
+            [kind, other.kind] == [UnsavedKind::DatabaseFile; 2] && split(&other.path).0 == split(path).0
+        };
+        if let Some(first) = findings.iter_mut().find(is_sibling) {
+            first.siblings.insert(path.to_owned());
+        } else if findings.len() < MAX_PLACES {
+            findings.push(Finding { kind, path: path.to_owned(), siblings: BTreeSet::new() });
+        }
+    }
+    findings
+}
+
+/// Returns the parent directory and the last segment.
+#[must_use]
+pub fn split(path: &str) -> (&str, &str) {
+    path.rsplit_once('/').unwrap_or(("", path))
+}
+
+fn classify<'a>(path: &'a str, added: &BTreeSet<&str>) -> Option<(&'a str, UnsavedKind)> {
+    let with_slash = format!("{path}/");
+    if SYSTEM_DIRECTORIES.iter().any(|directory| is_within(path, directory))
+        || REPRODUCIBLE_PARTS.iter().any(|part| with_slash.contains(part))
+    {
+        return None;
+    }
+    let (directory, name) = split(path);
+    if DATABASE_MARKERS.contains(&name) && !directory.is_empty() {
+        return Some((directory, UnsavedKind::DatabaseDirectory));
+    }
+    let file = JOURNAL_SUFFIXES.iter().find_map(|suffix| path.strip_suffix(suffix)).unwrap_or(path);
+    if DATABASE_EXTENSIONS.iter().any(|extension| file.ends_with(extension)) {
+        let has_no_code = added.contains(directory) || DATA_DIRECTORIES.contains(&split(directory).1);
+        return Some(if has_no_code {
+            (directory, UnsavedKind::DatabaseDirectory)
+        } else {
+            (file, UnsavedKind::DatabaseFile)
+        });
+    }
+    let mut ancestors = path.match_indices('/').map(|(end, _)| &path[..end]);
+    let uploads = ancestors.find(|ancestor| UPLOAD_DIRECTORIES.contains(&split(ancestor).1))?;
+    added.contains(path).then_some((uploads, UnsavedKind::Uploads))
+}

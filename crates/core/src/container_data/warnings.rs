@@ -1,0 +1,86 @@
+//! Says which data is outside `[volumes]`, and how to keep it.
+
+use std::collections::BTreeMap;
+
+use super::budget::KEEP_DAYS;
+use super::{MAX_PLACES, is_disposable, suggest_name, unsaved, volume_at};
+use crate::model::{ClusterState, Environment, KeptGroup, KeptStatus, KeptVolume, UnsavedData, UnsavedKind};
+
+/// Returns a line for each place in the running containers, and for each path with data that waits for adoption.
+#[must_use]
+pub fn of_environment(state: &ClusterState, environment: &Environment) -> Vec<String> {
+    let Some(spec) = state.live_release(environment).map(|release| &release.spec) else { return Vec::new() };
+    let mut kept_by_path = BTreeMap::<_, Vec<_>>::new();
+    for kept in state.kept_volumes.in_group(KeptGroup::ByEnvironment(environment.id)) {
+        let path = &kept.data.source.path;
+        if kept.status != KeptStatus::Removed
+            && kept.data.process.is_some()
+            && !is_disposable(&spec.disposable, path)
+        {
+            kept_by_path.entry(path).or_default().push(kept);
+        }
+    }
+    unsaved(state, environment.id, spec)
+        .into_iter()
+        .map(|data| describe_unsaved(data, volume_at(spec, &data.path).map(String::as_str)))
+        .chain(kept_by_path.values().filter_map(|copies| describe_kept(state, copies)).take(MAX_PLACES))
+        .collect()
+}
+
+/// `new_volume` is the volume that a newer release mounts at the same path.
+pub(crate) fn describe_unsaved(data: &UnsavedData, new_volume: Option<&str>) -> String {
+    let path = &data.path;
+    if let Some(name) = new_volume {
+        return format!(
+            "the volume {name} starts without the data that the old containers have in {path}. When they are gone, find it with `temps volumes list`, and bring it back with `temps volumes adopt`"
+        );
+    }
+    let subject = match data.kind {
+        UnsavedKind::ImageVolume => format!("the image's VOLUME {path} is"),
+        UnsavedKind::DatabaseDirectory => format!("the database in {path} is"),
+        UnsavedKind::DatabaseFile => format!("the database file {path} is"),
+        UnsavedKind::Uploads => format!("the uploads in {path} are"),
+    };
+    format!(
+        "{subject} not in [volumes], so each instance has its own data, and starts without it after a deployment or restart. To keep the data, {}. If it is not needed, add `disposable = [\"{path}\"]` under [storage]",
+        advice(data)
+    )
+}
+
+/// Says how to give the data a volume.
+pub(crate) fn advice(UnsavedData { path, kind }: &UnsavedData) -> String {
+    if *kind == UnsavedKind::DatabaseFile || path.contains('?') {
+        "make the application store it in /data, and add `data = \"/data\"` under [volumes] in temps.toml"
+            .to_owned()
+    } else {
+        format!("add `{} = \"{path}\"` under [volumes] in temps.toml", suggest_name(path))
+    }
+}
+
+pub(crate) fn describe_lost(path: &str, node: &str) -> String {
+    format!(
+        "{path} of a removed container is lost: {node} could not copy it, or the copy was deleted outside Temps"
+    )
+}
+
+/// Describes the kept volumes of one path, unless the user has already chosen one.
+fn describe_kept(state: &ClusterState, copies: &[&KeptVolume]) -> Option<String> {
+    if copies.iter().any(|kept| kept.status == KeptStatus::Adopted) {
+        return None;
+    }
+    let first = copies.first()?;
+    let path = &first.data.source.path;
+    let intact: Vec<_> = copies.iter().filter(|kept| !kept.data.is_missing).collect();
+    let next_step = match intact[..] {
+        [] => return Some(describe_lost(path, &state.node_name(first.node))),
+        [only] => format!("run `temps volumes adopt {}`", only.id),
+        _ => format!(
+            "choose one of the {} copies in `temps volumes list -p {}`, and run `temps volumes adopt ID`",
+            intact.len(),
+            first.data.project
+        ),
+    };
+    Some(format!(
+        "earlier data from {path} is kept for up to {KEEP_DAYS} days after its container was removed. To use it, {next_step}"
+    ))
+}

@@ -1,0 +1,90 @@
+//! Reports the volumes that this node keeps for removed containers, and deletes them when their time or space is used up.
+//!
+//! The node's own records decide what exists, so data is also kept while the cluster has an older log format.
+
+use std::collections::BTreeMap;
+
+use temps_core::command::DataReport;
+use temps_core::container_data::{self, budget};
+use temps_core::model::{ClusterState, EnvironmentId, KeptData, KeptStatus, KeptVolume};
+use tracing::{debug, info};
+
+use crate::housekeeping::{Result, Sizes};
+use crate::{VolumeEngine, VolumeNode};
+
+pub(crate) async fn update(node: &VolumeNode, engine: &VolumeEngine, sizes: &Sizes) -> Result {
+    let mut records = engine.runtime.kept_records().list()?;
+    if records.is_empty() && listed(node, &node.ledger.state()).is_empty() {
+        return Ok(());
+    }
+    let existing_names = engine.runtime.volume_names().await?;
+    // A server that has just started may be behind the log, and its cluster clock too.
+    node.ledger.barrier().await?;
+    let state = node.ledger.state();
+    for record in &mut records {
+        let previous = record.clone();
+        if record.expires_at.is_none() {
+            record.expires_at = Some(node.ledger.now() + budget::KEEP_TIME);
+            record.environment_id = find_environment(&state, record);
+        }
+        record.is_missing = !existing_names.contains(&record.engine_name);
+        record.bytes = sizes.get(&record.engine_name).copied().or(record.bytes);
+        // A full disk must not prevent the deletions.
+        if *record != previous
+            && let Err(error) = engine.runtime.kept_records().write(record)
+        {
+            debug!(volume = record.engine_name, %error, "failed to update the record of a kept volume");
+        }
+    }
+    delete_unwanted(node, engine, &records).await?;
+    report(node, engine.runtime.kept_records().list()?).await
+}
+
+async fn delete_unwanted(node: &VolumeNode, engine: &VolumeEngine, records: &[KeptData]) -> Result {
+    let excess = budget::excess(records, engine.runtime.free_volume_space().await?, node.ledger.now());
+    let state = node.ledger.state();
+    let listed = listed(node, &state);
+    for KeptData { engine_name: volume, project, environment, environment_id, preview, .. } in records {
+        let has_environment = environment_id.is_some_and(|id| state.environments.contains_key(&id));
+        let reason = match listed.get(volume.as_str()) {
+            Some(kept) if container_data::is_being_adopted(&state, kept) => continue,
+            Some(kept) if kept.status == KeptStatus::Removed => "a user removed it",
+            _ if *preview && !has_environment => "its preview was removed",
+            _ if excess.contains(volume.as_str()) => "it has expired, or exceeds the budget",
+            _ => continue,
+        };
+        match engine.runtime.delete_kept(volume).await {
+            Ok(()) => info!(project, environment, volume, reason, "deleted a kept volume"),
+            Err(error) => debug!(project, environment, volume, %error, "failed to delete a kept volume"),
+        }
+    }
+    Ok(())
+}
+
+async fn report(node: &VolumeNode, records: Vec<KeptData>) -> Result {
+    let state = node.ledger.state();
+    let mut listed = listed(node, &state);
+    for record in records {
+        let known = listed.remove(record.engine_name.as_str());
+        if record.expires_at.is_some() && known.is_none_or(|kept| kept.data != record) {
+            node.report(DataReport::Kept(Box::new(record))).await?;
+        }
+    }
+    for kept in listed.values() {
+        node.report(DataReport::Dropped(kept.id)).await?;
+    }
+    Ok(())
+}
+
+/// Returns what the cluster lists for this node, by the engine's names.
+fn listed<'a>(node: &VolumeNode, state: &'a ClusterState) -> BTreeMap<&'a str, &'a KeptVolume> {
+    container_data::kept_on(state, node.ledger.node())
+        .map(|kept| (kept.data.engine_name.as_str(), kept))
+        .collect()
+}
+
+/// The release distinguishes the environment from a later one with the same name.
+fn find_environment(state: &ClusterState, record: &KeptData) -> Option<EnvironmentId> {
+    let id = state.environment(&record.project, &record.environment)?.id;
+    (state.releases.get(&record.release)?.environment == id).then_some(id)
+}

@@ -1,0 +1,113 @@
+//! Reports the data that this node's running instances have outside `[volumes]`.
+//!
+//! An instance's places only accumulate, up to a limit, so an application cannot fill the log.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::time::{Duration, Instant};
+
+use temps_core::command::DataReport;
+use temps_core::container_data::MAX_PLACES;
+use temps_core::databases;
+use temps_core::model::{ClusterState, DeploymentId, Instance, InstanceId, ObservedState, UnsavedData};
+use tokio::time::sleep;
+use tracing::debug;
+
+use crate::{VolumeEngine, VolumeNode};
+
+/// Short, so that even a quick deployment names the volumes of its image.
+const MIN_INSPECT_INTERVAL: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// The interval between the scans of an instance doubles from the first value to the second.
+const FIRST_SCAN_DELAY: Duration = Duration::from_secs(15);
+const MAX_SCAN_INTERVAL: Duration = Duration::from_secs(3_600);
+/// Periodic scans take at most one part in this many of the time.
+const SCAN_TIME_RATIO: u32 = 50;
+/// The engine may lock a container during a scan. One that takes longer than this is scanned only daily.
+const SLOW_SCAN: Duration = Duration::from_secs(4);
+const SLOW_SCAN_INTERVAL: Duration = Duration::from_secs(24 * 3_600);
+
+struct ScanSchedule {
+    due_at: Instant,
+    interval: Duration,
+    /// The deployment that was replacing the instance at its last scan.
+    deployment: Option<DeploymentId>,
+}
+
+/// Inspects each instance once. Returns when the ledger has closed.
+pub(crate) async fn report_image_volumes(node: &VolumeNode, engine: &VolumeEngine) {
+    let (mut inspected, mut changes) = (BTreeSet::new(), node.ledger.changes());
+    loop {
+        changes.mark_unchanged();
+        let state = node.ledger.state();
+        let instances = running_instances(node, &state);
+        inspected.retain(|id| instances.contains_key(id));
+        for (id, instance) in &instances {
+            if !inspected.contains(id)
+                && report(node, instance, engine.runtime.image_volumes(*id).await).await
+            {
+                inspected.insert(*id);
+            }
+        }
+        let has_failed = inspected.len() < instances.len();
+        sleep(if has_failed { POLL_INTERVAL } else { MIN_INSPECT_INTERVAL }).await;
+        if !has_failed && changes.changed().await.is_err() {
+            return;
+        }
+    }
+}
+
+/// Scans one instance at a time: when a deployment is about to replace it, and periodically. Never returns.
+pub(crate) async fn report_layers(node: &VolumeNode, engine: &VolumeEngine) {
+    let (mut schedules, mut idle_until) = (BTreeMap::new(), Instant::now());
+    loop {
+        sleep(POLL_INTERVAL).await;
+        let (state, now) = (node.ledger.state(), Instant::now());
+        let instances = running_instances(node, &state);
+        schedules.retain(|id, _| instances.contains_key(id));
+        let mut candidates = Vec::new();
+        for (id, instance) in &instances {
+            let first =
+                ScanSchedule { due_at: now + FIRST_SCAN_DELAY, interval: FIRST_SCAN_DELAY, deployment: None };
+            let schedule = schedules.entry(*id).or_insert(first);
+            let deployment = state
+                .active_deployment(instance.environment)
+                .filter(|d| d.to != instance.release)
+                .map(|d| d.id);
+            let is_urgent = deployment > schedule.deployment && schedule.interval < SLOW_SCAN_INTERVAL;
+            if is_urgent || now >= schedule.due_at.max(idle_until) {
+                candidates.push((!is_urgent, schedule.due_at, *id, deployment));
+            }
+        }
+        let Some((_, _, id, deployment)) = candidates.into_iter().min() else { continue };
+        let places = engine.runtime.layer_data(id).await;
+        let interval = match now.elapsed() > SLOW_SCAN {
+            true => SLOW_SCAN_INTERVAL,
+            false => (schedules[&id].interval * 2).min(MAX_SCAN_INTERVAL),
+        };
+        idle_until = now + now.elapsed() * SCAN_TIME_RATIO;
+        schedules.insert(id, ScanSchedule { due_at: now + interval, interval, deployment });
+        report(node, instances[&id], places).await;
+    }
+}
+
+/// Leaves out jobs, release commands and managed databases.
+fn running_instances<'a>(node: &VolumeNode, state: &'a ClusterState) -> BTreeMap<InstanceId, &'a Instance> {
+    let is_scanned = |i: &&Instance| {
+        crate::accepts_reports(state)
+            && (ObservedState::Starting..ObservedState::Exited).contains(&i.observed)
+            && !i.is_one_off()
+            && databases::owner(state, i.environment).is_none()
+    };
+    state.instances_on(node.ledger.node()).filter(is_scanned).map(|i| (i.id, i)).collect()
+}
+
+/// Reports the places that are new, and returns whether that succeeded.
+async fn report(node: &VolumeNode, instance: &Instance, places: io::Result<Vec<UnsavedData>>) -> bool {
+    let places =
+        places.inspect_err(|error| debug!(instance = %instance.id, %error, "failed to scan for data"));
+    let Ok(mut places) = places else { return false };
+    places.retain(|place| instance.unsaved.iter().all(|known| known.path != place.path));
+    places.truncate(MAX_PLACES.saturating_sub(instance.unsaved.len()));
+    places.is_empty() || node.report(DataReport::Unsaved { instance: instance.id, places }).await.is_ok()
+}
