@@ -1,10 +1,14 @@
 //! Drafts a first `temps.toml` from what detection finds in a directory.
 
+mod volumes;
+
 use std::fmt::Write;
 
 use crate::detect::{self, DetectInput};
 use crate::file::{Builder, DOCKERFILE, ProjectFile};
-use crate::{Directory, ProjectError, names};
+use crate::{Directory, ProjectError, names, text_file};
+
+const MAX_DOCKERFILE_BYTES: u64 = 1 << 20;
 
 /// What the user has decided already.
 #[derive(Clone, Copy, Debug, Default)]
@@ -36,7 +40,7 @@ pub struct InitialFile {
 pub fn draft(directory: &Directory, options: InitOptions<'_>) -> Result<InitialFile, ProjectError> {
     let project = options.project.map_or_else(|| names::for_directory(directory.path()), str::to_owned);
     names::check("project", &project).map_err(ProjectError::new)?;
-    let (builder, summary, notes) = choose_builder(directory, options)?;
+    let (builder, summary, mut notes) = choose_builder(directory, options)?;
     let command = options.command.map(toml::Value::from);
     let mut text = format!(
         "# `temps deploy --dry-run` shows every setting, including the defaults.\n\n\
@@ -47,7 +51,15 @@ pub fn draft(directory: &Directory, options: InitOptions<'_>) -> Result<InitialF
         writeln!(text, "command = {command}  # must listen on $PORT")
             .expect("writing to a string cannot fail");
     }
-    text.push_str("instances = 2  # on different machines, so that one can fail\n");
+    let dockerfile = text_file::read_from_dir(directory, DOCKERFILE, MAX_DOCKERFILE_BYTES).ok();
+    let paths =
+        volumes::declared_paths(&dockerfile.filter(|_| builder == Builder::Dockerfile).unwrap_or_default());
+    text.push_str(if paths.iter().all(|path| volumes::is_temporary(path)) {
+        "instances = 2  # on different machines, so that one can fail\n"
+    } else {
+        "instances = 1  # an application with volumes runs on one machine\n"
+    });
+    text.push_str(&volumes::sections(&paths, &mut notes));
     Ok(InitialFile { project, builder, summary, notes, text })
 }
 
