@@ -33,7 +33,7 @@ pub use nextjs::ClusterKeys;
 
 use crate::build::{Build, BuildError, OnBuilt};
 use crate::images::{
-    CLUSTER_LABEL, ExportError, ImageManager, NODE_LABEL, classify_error, is_unavailable,
+    CLUSTER_LABEL, ExportError, FailedPulls, ImageManager, NODE_LABEL, classify_error, is_unavailable,
     long_timeout_client, with_watchdog,
 };
 use crate::runtime::docker::{Engine, EngineError, Limitation};
@@ -116,17 +116,23 @@ impl DockerBuilder {
             }
             Source::Image { reference, id, .. } => {
                 log.write_status(&format!("storing {reference} ({id})"));
+                self.images.repair(FailedPulls::Skip).await.map_err(transient_failure)?;
+                // An operator may have loaded the image a moment ago.
+                self.images.sync_engine_disks().await;
                 self.export_image(id, task, on_built, log).await
             }
             Source::Build { context, dockerfile, timeout, options } => {
+                self.images.repair(FailedPulls::Retry).await.map_err(transient_failure)?;
                 // Free up space by removing unused images first.
                 if let Err(error) = self.images.prune_images(&self.store.list_with_partial()).await {
                     tracing::warn!(%error, "failed to remove old images");
                 }
                 let _build_guard = self.images.protect_untagged_images().await;
-                let image_id =
-                    self.build_with_timeout(task, context, (dockerfile, options), *timeout, log).await?;
+                let result =
+                    self.build_with_timeout(task, context, (dockerfile, options), *timeout, log).await;
+                // A failed build leaves layers in the cache, too.
                 self.images.sync_engine_disks().await;
+                let image_id = result?;
                 log.write_status(&format!("built {image_id}"));
                 self.export_image(&image_id, task, on_built, log).await
             }
@@ -176,6 +182,10 @@ impl DockerBuilder {
                 "the build context is not stored on this node yet".to_owned(),
             ));
         };
+        let _write_guard = self
+            .images
+            .record_build()
+            .map_err(|error| BuildFailure::Transient(format!("the build cannot be recorded: {error}")))?;
         let labels = self.labels(task);
         let dockerfile_text = nextjs::read_dockerfile(&path, dockerfile).await;
         let options = self.keys.options(task, source_options, &context.digest, &dockerfile_text);
@@ -248,7 +258,9 @@ impl DockerBuilder {
         let credentials = SessionCredentials { logins: logins.clone().unwrap_or_default(), secrets };
         let build_future = async {
             match Session::open(&self.engine, credentials).await? {
-                Ok(session) => buildkit::build(&self.engine, &session, request, context, log).await,
+                Ok(session) => {
+                    buildkit::build(&self.engine, &self.images, &session, request, context, log).await
+                }
                 Err(status) => {
                     log.write_status(&format!(
                         "warning: the container engine offers no BuildKit session ({status}); using its legacy builder, which gets no build secrets, may not support `RUN --mount`, and shares its cache between projects"

@@ -18,9 +18,11 @@ mod logins;
 mod method;
 mod patch;
 mod pinned;
+mod placeholder;
 mod pulled;
 mod push;
 mod registry;
+mod repair;
 mod reuse;
 mod save;
 mod tags;
@@ -41,15 +43,17 @@ pub use export::ExportError;
 pub use find::{FindError, FoundImage};
 pub(crate) use key::NodeKey;
 pub use login_check::LoginError;
+pub(crate) use repair::FailedPulls;
 pub(crate) use tags::{CLUSTER_LABEL, NODE_LABEL, is_internal_image};
+pub(crate) use unsynced::WriteGuard;
 pub(crate) use watchdog::{classify_error, is_unavailable, long_timeout_client, with_watchdog};
 
 use self::logins::RegistryLogins;
 use self::method::LargeChanges;
 use self::pulled::PulledImages;
-use self::unsynced::UnsyncedImports;
+use self::unsynced::UnsyncedWrites;
 use crate::runtime::StartError;
-use crate::runtime::docker::{Engine, ImageSource};
+use crate::runtime::docker::{Engine, EngineError, ImageSource};
 use crate::store::{InsufficientSpace, Store, check_space};
 
 /// Default data directory of containerd.
@@ -69,10 +73,12 @@ pub struct ImageManager {
     /// removed, and no layer is patched.
     ledger: Option<Arc<dyn Ledger>>,
     pulled_images: PulledImages,
-    unsynced_imports: UnsyncedImports,
+    unsynced_writes: UnsyncedWrites,
     large_changes: LargeChanges,
     /// Held while an image is pushed in the background.
     warm_up_lock: Arc<tokio::sync::Mutex<()>>,
+    /// Held during the repair after a power loss.
+    repair_lock: tokio::sync::Mutex<()>,
     /// Serializes image imports.
     import_lock: tokio::sync::Mutex<()>,
     /// Read-locked while an image is being built or imported and has no tag yet. Write-locked while untagged
@@ -112,9 +118,10 @@ impl ImageManager {
             key: NodeKey::open(&data_dir.join("engine-key.json"))?,
             ledger: None,
             pulled_images: PulledImages::open(data_dir.join("pulled-images.json"))?,
-            unsynced_imports: UnsyncedImports::open(data_dir.join("unsynced-imports.json"))?,
+            unsynced_writes: UnsyncedWrites::open(data_dir.join("unsynced-images.json"))?,
             large_changes: LargeChanges::default(),
             warm_up_lock: Arc::default(),
+            repair_lock: tokio::sync::Mutex::default(),
             import_lock: tokio::sync::Mutex::default(),
             untagged_lock: tokio::sync::RwLock::default(),
         })
@@ -184,6 +191,10 @@ impl ImageSource for ImageManager {
                 .collect()
         };
         self.import(artifact, patch_bases).await
+    }
+
+    async fn ensure_empty(&self, tag: &str) -> Result<(), EngineError> {
+        self.import_empty_image(tag).await
     }
 
     /// Images that are in use are kept.

@@ -26,6 +26,7 @@ use self::progress::ProgressParser;
 use super::cache::CacheKeys;
 use super::context::BuildContext;
 use super::log::BuildLog;
+use crate::images::ImageManager;
 use crate::runtime::docker::Engine;
 
 use context_server::ContextServer;
@@ -97,6 +98,7 @@ impl BuildRequest<'_> {
 /// Builds an image and logs the progress. The image ID is recorded in `log.steps`.
 pub(super) async fn build(
     engine: &Engine,
+    images: &ImageManager,
     session: &Session,
     build_request: &BuildRequest<'_>,
     context: BuildContext,
@@ -125,7 +127,7 @@ pub(super) async fn build(
         if !response.status().is_success() {
             return Err(response_error(response).await);
         }
-        read_progress(response, log).await
+        read_progress(response, ProgressParser::new(images), log).await
     };
     tokio::pin!(request_future);
     tokio::pin!(connection);
@@ -148,9 +150,12 @@ async fn response_error(response: Response<hyper::body::Incoming>) -> Error {
     Error::DockerResponseServerError { status_code, message }
 }
 
-async fn read_progress(response: Response<hyper::body::Incoming>, log: &mut BuildLog) -> Result<(), Error> {
+async fn read_progress(
+    response: Response<hyper::body::Incoming>,
+    mut progress: ProgressParser<'_>,
+    log: &mut BuildLog,
+) -> Result<(), Error> {
     let mut body = response.into_body();
-    let mut progress = ProgressParser::default();
     let mut buf = Vec::new();
     while let Some(frame) = body.frame().await {
         let Ok(data) = frame.map_err(io_error)?.into_data() else { continue };
@@ -166,7 +171,7 @@ async fn read_progress(response: Response<hyper::body::Incoming>, log: &mut Buil
     handle_line(&buf, &mut progress, log)
 }
 
-fn handle_line(line: &[u8], progress: &mut ProgressParser, log: &mut BuildLog) -> Result<(), Error> {
+fn handle_line(line: &[u8], progress: &mut ProgressParser<'_>, log: &mut BuildLog) -> Result<(), Error> {
     if line.iter().all(u8::is_ascii_whitespace) {
         return Ok(());
     }

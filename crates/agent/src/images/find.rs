@@ -7,7 +7,10 @@ use bollard::query_parameters::CreateImageOptions;
 use futures_util::StreamExt;
 use tokio::time::timeout;
 
-use super::{ImageManager, classify_error, is_internal_image, is_unavailable, long_timeout_client};
+use super::unsynced::{Operation, Pull};
+use super::{
+    FailedPulls, ImageManager, classify_error, is_internal_image, is_unavailable, long_timeout_client,
+};
 use crate::runtime::docker::EngineError;
 use crate::store::{is_digest, is_image_id};
 
@@ -62,7 +65,7 @@ impl From<EngineError> for FindError {
 }
 
 #[derive(Debug, PartialEq, Eq)]
-enum ImageReference<'a> {
+pub(super) enum ImageReference<'a> {
     /// An engine image ID.
     Id(String),
     /// A content digest in a repository.
@@ -80,19 +83,18 @@ impl ImageManager {
     pub async fn find(&self, reference: &str, pull: bool) -> Result<FoundImage, FindError> {
         let parsed_reference =
             parse_reference(reference).ok_or_else(|| FindError::InvalidReference(reference.to_owned()))?;
+        self.repair(FailedPulls::Skip).await?;
         let not_found_error = || not_found(reference, "this node does not have it");
-        let (repository, tag, full_name, is_pinned) = match parsed_reference {
+        let (repository, full_name, is_pinned) = match parsed_reference {
             ImageReference::Id(id) => {
                 let image = self.find_local(&id).await?;
                 let stored_image =
                     || self.stored_release_image(&id).map(|_| FoundImage { id, named: false, warning: None });
                 return image.or_else(stored_image).ok_or_else(not_found_error);
             }
-            ImageReference::Digest { repository, digest } => (repository, digest, reference.to_owned(), true),
+            ImageReference::Digest { repository, .. } => (repository, reference.to_owned(), true),
             // Always add the tag; otherwise the engine would treat a name such as `6e2` as an ID prefix.
-            ImageReference::Tag { repository, tag } => {
-                (repository, tag, format!("{repository}:{tag}"), false)
-            }
+            ImageReference::Tag { repository, tag } => (repository, format!("{repository}:{tag}"), false),
         };
         if is_internal_image(repository) {
             // Internal tags are resolved only locally, never by a registry.
@@ -115,7 +117,7 @@ impl ImageManager {
             (local_image, _) => local_image,
         };
         let names_before_pull = self.image_names().await?;
-        match (self.pull(repository, tag).await?, local_image) {
+        match (self.pull(&full_name).await?, local_image) {
             (Ok(()), _) => {
                 let missing_after_pull_error = || not_found(reference, "it disappeared after being pulled");
                 let image = self.inspect(&full_name).await?.ok_or_else(missing_after_pull_error)?;
@@ -144,12 +146,9 @@ impl ImageManager {
         if let Ok(image) = self.find(reference, false).await {
             return Ok(image.id);
         }
-        if let Some(
-            ImageReference::Tag { repository, tag } | ImageReference::Digest { repository, digest: tag },
-        ) = parse_reference(reference)
-        {
+        if let Some(ImageReference::Tag { .. } | ImageReference::Digest { .. }) = parse_reference(reference) {
             let pull_error = |reason| not_found(reference, &format!("it could not be pulled ({reason})"));
-            self.pull(repository, tag).await?.map_err(pull_error)?;
+            self.pull(reference).await?.map_err(pull_error)?;
         }
         Ok(self.find(reference, false).await?.id)
     }
@@ -160,7 +159,22 @@ impl ImageManager {
 
     /// Pulls an image. The outer error means that the engine is unavailable; the inner error is the reason
     /// why the pull failed.
-    async fn pull(&self, repository: &str, tag: &str) -> Result<Result<(), String>, EngineError> {
+    async fn pull(&self, reference: &str) -> Result<Result<(), String>, EngineError> {
+        self.repair(FailedPulls::Retry).await?;
+        let previous_id = self.inspect(reference).await?.and_then(|image| image.id);
+        let pull = Pull { reference: reference.to_owned(), previous_id, failed_attempts: 0 };
+        let result = self.write_durably(Operation::Pull(pull), self.request_pull(reference)).await;
+        result.unwrap_or_else(|error| Ok(Err(format!("the pull cannot be recorded: {error}"))))
+    }
+
+    /// Like [`Self::pull`], but without the protection from a power loss.
+    pub(super) async fn request_pull(&self, reference: &str) -> Result<Result<(), String>, EngineError> {
+        let Some(
+            ImageReference::Tag { repository, tag } | ImageReference::Digest { repository, digest: tag },
+        ) = parse_reference(reference)
+        else {
+            return Ok(Err(format!("{reference} names no repository")));
+        };
         let options = CreateImageOptions {
             from_image: Some(repository.to_owned()),
             tag: Some(tag.to_owned()),
@@ -202,7 +216,7 @@ fn not_found(reference: &str, reason: &str) -> FindError {
     FindError::NotFound(format!("there is no image {reference}: {reason}"))
 }
 
-fn parse_reference(reference: &str) -> Option<ImageReference<'_>> {
+pub(super) fn parse_reference(reference: &str) -> Option<ImageReference<'_>> {
     if reference.len() > MAX_REFERENCE_BYTES {
         return None;
     }

@@ -1,6 +1,5 @@
 //! Imports images from the store into the engine.
 
-use std::collections::BTreeSet;
 use std::io::{self, BufWriter};
 use std::sync::Arc;
 
@@ -13,7 +12,8 @@ use temps_core::model::{Artifact, ArtifactKind};
 use super::archive::BlobImage;
 use super::pinned::PinnedImage;
 use super::reuse::Reuse;
-use super::{ImageManager, classify_error, is_unavailable, long_timeout_client, with_watchdog};
+use super::unsynced::{Import, Operation};
+use super::{FailedPulls, ImageManager, classify_error, is_unavailable, long_timeout_client, with_watchdog};
 use crate::runtime::StartError;
 use crate::runtime::docker::EngineError;
 use crate::store::{ChunkPin, DamagedChunk};
@@ -43,15 +43,14 @@ impl ImageManager {
             let missing_error = || StartError::Unavailable("the image is not stored yet".to_owned());
             return image.map(|_| id.clone()).ok_or_else(missing_error);
         }
-        let digest = &artifact.digest;
         if let Some(engine_image_id) = self.find_synced(artifact, id).await? {
             return Ok(engine_image_id);
         }
         let _import_guard = self.import_lock.lock().await;
-        if let Some(engine_image_id) = self.find_synced(artifact, id).await? {
+        self.repair(FailedPulls::Skip).await.map_err(start_error)?;
+        if let Some(engine_image_id) = self.find_and_tag(artifact, id).await? {
             return Ok(engine_image_id);
         }
-        let was_interrupted = !self.remove_interrupted_imports().await?.is_empty();
         // Free up space by removing unused images first.
         if let Err(error) = self.prune_images(&self.store.list_with_partial()).await {
             tracing::warn!(%error, "failed to remove old images");
@@ -67,39 +66,8 @@ impl ImageManager {
                 "the artifact contains the image {actual_id} instead of {id}"
             )));
         }
-        let reuse = self.plan_reuse(&image, &patch_bases()).await.map_err(start_error)?;
-        self.unsynced_imports.begin(digest)?;
-        let result = self.load_and_tag(&image, (artifact, id), reuse, was_interrupted).await;
-        if result.is_ok() || !was_interrupted {
-            self.sync_engine_disks().await;
-            self.unsynced_imports.end(digest)?;
-        }
-        result
-    }
-
-    /// Removes the images that a power loss may have damaged, so that no import reuses their layers. Returns their
-    /// digests.
-    async fn remove_interrupted_imports(&self) -> Result<BTreeSet<String>, StartError> {
-        let digests = self.unsynced_imports.interrupted();
-        for digest in &digests {
-            self.untag(&self.tag_for(digest)).await.map_err(start_error)?;
-            if !self.store.list_with_partial().contains(digest) {
-                self.unsynced_imports.end(digest)?;
-            }
-        }
-        Ok(digests)
-    }
-
-    async fn load_and_tag(
-        &self,
-        image: &Arc<PinnedImage>,
-        (artifact, id): (&Artifact, &str),
-        mut reuse: Reuse,
-        was_interrupted: bool,
-    ) -> Result<String, StartError> {
-        // An engine keeps the layers of an unfinished import, and reuses them. It deletes them only with an image.
-        let discarded_attempts = u32::from(was_interrupted);
-        for attempt in 0..MAX_ATTEMPTS + discarded_attempts {
+        let mut reuse = self.plan_reuse(&image, &patch_bases()).await.map_err(start_error)?;
+        for _ in 0..MAX_ATTEMPTS {
             tracing::info!(
                 image = id,
                 digest = artifact.digest,
@@ -108,7 +76,7 @@ impl ImageManager {
                 "importing image into the engine"
             );
             let is_partial = reuse.count > 0;
-            match self.load(Arc::clone(image), &artifact.digest, std::mem::take(&mut reuse)).await {
+            match self.load_durably(Arc::clone(&image), &artifact.digest, std::mem::take(&mut reuse)).await {
                 Err(reason @ (StartError::Failed(_) | StartError::Io(_))) if is_partial => {
                     tracing::warn!(image = id, %reason, "failed to import only the new layers");
                     self.untag(&self.tag_for(&artifact.digest)).await.map_err(start_error)?;
@@ -116,9 +84,7 @@ impl ImageManager {
                 }
                 result => result?,
             }
-            if attempt < discarded_attempts {
-                self.untag(&self.tag_for(&artifact.digest)).await.map_err(start_error)?;
-            } else if let Some(engine_image_id) = self.find_and_tag(artifact, id).await? {
+            if let Some(engine_image_id) = self.find_and_tag(artifact, id).await? {
                 return Ok(engine_image_id);
             }
         }
@@ -145,9 +111,15 @@ impl ImageManager {
         })
     }
 
+    /// Like [`Self::find_and_tag`], but ignores an image that a power loss may have damaged, or still could.
     async fn find_synced(&self, artifact: &Artifact, id: &str) -> Result<Option<String>, StartError> {
-        let is_unsynced = || self.unsynced_imports.contains(&artifact.digest);
-        if is_unsynced() {
+        let tag = self.tag_for(&artifact.digest);
+        let is_unsynced = || self.unsynced_writes.has_import(&tag);
+        // Without the tag, the image may be that of an interrupted pull.
+        if is_unsynced()
+            || self.unsynced_writes.needs_repair()
+                && self.inspect_or_discard(&tag, &tag).await.map_err(start_error)?.is_none()
+        {
             return Ok(None);
         }
         Ok(self.find_and_tag(artifact, id).await?.filter(|_| !is_unsynced()))
@@ -174,6 +146,22 @@ impl ImageManager {
             }
         }
         Ok(Some(id.to_owned()))
+    }
+
+    async fn load_durably(
+        &self,
+        image: Arc<PinnedImage>,
+        digest: &str,
+        reuse: Reuse,
+    ) -> Result<(), StartError> {
+        // The import itself reports an image that cannot be read.
+        let layers = image.engine_layers(&reuse).unwrap_or_default();
+        if self.unsynced_writes.needs_repair() {
+            // A pull that the repair could not finish may have left some of these layers.
+            self.remove_unused_layers(&layers).await.map_err(start_error)?;
+        }
+        let import = Import { tag: self.tag_for(digest), image_id: image.manifest.image.clone(), layers };
+        self.write_durably(Operation::Import(import), self.load(image, digest, reuse)).await?
     }
 
     /// Sends the image to the engine, without the layers that are reused.

@@ -27,6 +27,20 @@ impl PinnedImage {
         self.layers().iter().filter_map(|layer| self.manifest.file(&blob_name(&layer.digest))).collect()
     }
 
+    /// Returns the digests of the layers that the image has in the engine, from the bottom up.
+    pub(super) fn engine_layers(&self, reuse: &Reuse) -> io::Result<Vec<String>> {
+        if self.blob_image.is_none() {
+            let manifest: serde_json::Value =
+                serde_json::from_slice(&self.read_metadata(archive::MANIFEST_FILE)?)?;
+            return archive::layer_digests(
+                &self.read_metadata(manifest[0]["Config"].as_str().unwrap_or_default())?,
+            );
+        }
+        let patch = reuse.patch.iter().map(|(blob, _)| blob);
+        let layers = reuse.layers.iter().chain(patch).chain(&self.layers()[reuse.count..]);
+        Ok(layers.map(|layer| layer.digest.clone()).collect())
+    }
+
     /// Returns the entries that go into the archive unchanged.
     pub(super) fn sent_entries(&self, reuse: &Reuse) -> impl Iterator<Item = &Entry> {
         let (reused, sent) = self.layers().split_at(reuse.count);
@@ -96,7 +110,7 @@ impl PinnedImage {
     }
 }
 
-fn append_file(
+pub(super) fn append_file(
     archive: &mut Builder<impl Write>,
     name: &str,
     size: u64,

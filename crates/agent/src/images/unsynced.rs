@@ -1,64 +1,183 @@
-//! Keeps a power loss from leaving a damaged image in use.
+//! Records which images a power loss could damage.
 //!
-//! An engine does not sync the layers that it writes, so it may list an image whose files are empty. An import is
-//! therefore recorded until the engine's disk is synced, and nothing runs from the image before that.
+//! An engine does not sync the layers that it writes, so it may list an image whose files are empty. Each import, pull
+//! and build is therefore recorded until the engine's disk is synced. A record from an earlier boot of the machine calls
+//! for a [repair](super::repair).
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::fs::File;
 use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::Mutex;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
 
 use super::ImageManager;
 use crate::files;
+use crate::host::proc;
 use crate::mutex::lock;
 
 /// A disk that takes longer must not block all deployments.
 const SYNC_TIMEOUT: Duration = Duration::from_secs(120);
 
-/// The digests of the artifacts whose import has begun, but is not known to be on the disk.
+/// The operations that have begun, but whose layers are not known to be on the disk.
 #[derive(Debug)]
-pub(super) struct UnsyncedImports {
+pub(super) struct UnsyncedWrites {
     file: PathBuf,
-    digests: Mutex<BTreeSet<String>>,
-    /// Those that an earlier server has left. The machine may have lost power since.
-    interrupted: Mutex<BTreeSet<String>>,
+    records: Mutex<BTreeMap<RecordId, Record>>,
+    last_id: AtomicU64,
 }
 
-impl UnsyncedImports {
+pub(super) type RecordId = u64;
+
+#[derive(Debug, Serialize, Deserialize)]
+struct Record {
+    boot_id: String,
+    operation: Operation,
+    /// Whether a [`WriteGuard`] exists.
+    #[serde(skip)]
+    is_running: bool,
+}
+
+/// An operation that makes the engine write layers.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(super) enum Operation {
+    Import(Import),
+    Pull(Pull),
+    Build,
+    /// A build uses the image with this reference, and pulls it if the engine does not have it.
+    BaseImage(String),
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(super) struct Import {
+    pub(super) tag: String,
+    pub(super) image_id: String,
+    /// The digests of the layers that the image has in the engine, from the bottom up.
+    pub(super) layers: Vec<String>,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(super) struct Pull {
+    pub(super) reference: String,
+    /// The image that had this name before the pull.
+    pub(super) previous_id: Option<String>,
+    /// How often a repair has failed to finish the pull.
+    pub(super) failed_attempts: u32,
+}
+
+/// Held while an operation runs. Once it is dropped, the next sync removes the operation's record.
+pub(crate) struct WriteGuard<'a> {
+    writes: &'a UnsyncedWrites,
+    id: RecordId,
+}
+
+impl Record {
+    /// If only the server has restarted, the page cache still has what the engine wrote.
+    fn predates_boot(&self) -> bool {
+        self.boot_id != proc::boot_id()
+    }
+}
+
+impl UnsyncedWrites {
     pub(super) fn open(file: PathBuf) -> io::Result<Self> {
-        let digests: BTreeSet<_> = files::read_json(&file)?.value().unwrap_or_default();
-        Ok(Self { file, interrupted: Mutex::new(digests.clone()), digests: Mutex::new(digests) })
+        let records: BTreeMap<_, _> = files::read_json(&file)?.value().unwrap_or_default();
+        let last_id = AtomicU64::new(records.keys().max().copied().unwrap_or_default());
+        Ok(Self { file, records: Mutex::new(records), last_id })
     }
 
-    pub(super) fn contains(&self, digest: &str) -> bool {
-        lock(&self.digests).contains(digest)
+    pub(super) fn begin(&self, operation: Operation) -> io::Result<WriteGuard<'_>> {
+        let id = self.last_id.fetch_add(1, Ordering::Relaxed).wrapping_add(1);
+        let record = Record { boot_id: proc::boot_id(), operation, is_running: true };
+        let guard = WriteGuard { writes: self, id };
+        self.update(|records| drop(records.insert(id, record)))?;
+        Ok(guard)
     }
 
-    pub(super) fn interrupted(&self) -> BTreeSet<String> {
-        lock(&self.interrupted).clone()
+    pub(super) fn has_import(&self, tag: &str) -> bool {
+        lock(&self.records)
+            .values()
+            .any(|record| matches!(&record.operation, Operation::Import(import) if import.tag == tag))
     }
 
-    pub(super) fn begin(&self, digest: &str) -> io::Result<()> {
-        let mut digests = lock(&self.digests);
-        digests.insert(digest.to_owned());
-        files::write_json(&self.file, &*digests)?;
+    /// Returns the operations that a power loss may have interrupted.
+    pub(super) fn interrupted(&self) -> Vec<(RecordId, Operation)> {
+        let records = lock(&self.records);
+        let interrupted = records.iter().filter(|(_, record)| record.predates_boot());
+        interrupted.map(|(id, record)| (*id, record.operation.clone())).collect()
+    }
+
+    pub(super) fn needs_repair(&self) -> bool {
+        lock(&self.records).values().any(Record::predates_boot)
+    }
+
+    /// Returns the operations of this boot that have ended, and need only a sync.
+    pub(super) fn ended(&self) -> Vec<RecordId> {
+        let records = lock(&self.records);
+        let ended = records.iter().filter(|(_, record)| !record.is_running && !record.predates_boot());
+        ended.map(|(id, _)| *id).collect()
+    }
+
+    pub(super) fn replace(&self, id: RecordId, operation: Operation) {
+        self.update_or_warn(|records| {
+            records.entry(id).and_modify(|record| record.operation = operation);
+        });
+    }
+
+    pub(super) fn remove(&self, ids: &[RecordId]) {
+        self.update_or_warn(|records| records.retain(|id, _| !ids.contains(id)));
+    }
+
+    /// For changes whose loss at worst causes a needless repair.
+    fn update_or_warn(&self, change: impl FnOnce(&mut BTreeMap<RecordId, Record>)) {
+        if let Err(error) = self.update(change) {
+            tracing::warn!(%error, "cannot save the list of unsynced images");
+        }
+    }
+
+    fn update(&self, change: impl FnOnce(&mut BTreeMap<RecordId, Record>)) -> io::Result<()> {
+        let mut records = lock(&self.records);
+        change(&mut records);
+        files::write_json(&self.file, &*records)?;
         self.file.parent().map_or(Ok(()), files::sync_dir)
     }
+}
 
-    pub(super) fn end(&self, digest: &str) -> io::Result<()> {
-        lock(&self.interrupted).remove(digest);
-        let mut digests = lock(&self.digests);
-        digests.remove(digest);
-        files::write_json(&self.file, &*digests)
+impl Drop for WriteGuard<'_> {
+    fn drop(&mut self) {
+        lock(&self.writes.records).entry(self.id).and_modify(|record| record.is_running = false);
     }
 }
 
 impl ImageManager {
-    /// Waits until what the engine has written is on its disks.
+    pub(crate) fn record_build(&self) -> io::Result<WriteGuard<'_>> {
+        self.unsynced_writes.begin(Operation::Build)
+    }
+
+    pub(crate) fn record_base_image(&self, reference: &str) -> io::Result<WriteGuard<'_>> {
+        self.unsynced_writes.begin(Operation::BaseImage(reference.to_owned()))
+    }
+
+    /// Runs `work` with a record of it, and syncs what the engine has written. Fails if the record cannot be saved.
+    pub(super) async fn write_durably<T>(
+        &self,
+        operation: Operation,
+        work: impl Future<Output = T>,
+    ) -> io::Result<T> {
+        let guard = self.unsynced_writes.begin(operation)?;
+        let output = work.await;
+        drop(guard);
+        self.sync_engine_disks().await;
+        Ok(output)
+    }
+
+    /// Waits until what the engine has written is on its disks, and removes the records of the operations that had ended.
     pub(crate) async fn sync_engine_disks(&self) {
+        let ended = self.unsynced_writes.ended();
         let dirs = self.storage_dirs().await;
         let task = tokio::task::spawn_blocking(move || {
             // Syncing all file systems is the last resort, because it also waits for network shares.
@@ -69,6 +188,7 @@ impl ImageManager {
         if tokio::time::timeout(SYNC_TIMEOUT, task).await.is_err() {
             tracing::warn!("the engine's disk is slow to sync, so a power loss now could damage an image");
         }
+        self.unsynced_writes.remove(&ended);
     }
 }
 

@@ -92,6 +92,12 @@ pub trait ImageSource: Send + Sync + 'static {
     /// Fails if the image cannot be loaded.
     async fn ensure(&self, artifact: &Artifact) -> Result<String, StartError>;
 
+    /// Ensures that the engine has an image called `tag` that has no files.
+    ///
+    /// # Errors
+    /// Fails if the image cannot be loaded.
+    async fn ensure_empty(&self, tag: &str) -> Result<(), EngineError>;
+
     /// Removes the image loaded from the artifact with this digest. Succeeds if there is none.
     ///
     /// # Errors

@@ -17,7 +17,7 @@ use bollard::query_parameters::{
 };
 use futures_util::TryStreamExt;
 use temps_agent::logs::{LogLine, Until};
-use temps_agent::runtime::docker::{DockerOptions, DockerRuntime, Engine, ImageSource};
+use temps_agent::runtime::docker::{DockerOptions, DockerRuntime, Engine, EngineError, ImageSource};
 use temps_agent::runtime::{InstanceJob, ListedInstance, RunInfo, RunState, Runtime, StartError};
 use temps_core::model::{
     Artifact, ArtifactKind, EnvironmentId, Exit, Health, Instance, InstanceId, NodeId, ProcessSpec, Redacted,
@@ -46,6 +46,10 @@ impl ImageSource for LocalImages {
         };
         let inspect_result = self.0.inspect_image(id).await;
         inspect_result.map(|_| id.clone()).map_err(|error| StartError::Unavailable(error.to_string()))
+    }
+
+    async fn ensure_empty(&self, _: &str) -> Result<(), EngineError> {
+        Ok(())
     }
 
     async fn discard(&self, _digest: &str) -> io::Result<()> {

@@ -141,11 +141,13 @@ impl Fixture {
         }
     }
 
-    /// Opens a new image manager, as a server would that had died while it imported `image`.
+    /// Opens a new image manager, as a server would whose machine had lost power while it imported `image`.
     pub(crate) fn reopen_during_import(&self, image: &Artifact) -> ImageManager {
         let (dir, engine) = (self.dir.path(), Arc::new(Engine::new(engine_socket())));
-        std::fs::write(dir.join("unsynced-imports.json"), format!("[\"{}\"]", image.digest))
-            .expect("written");
+        let tag = self.images.tag_for(&image.digest);
+        let import = serde_json::json!({ "tag": tag, "image_id": image_id(image), "layers": [] });
+        let records = serde_json::json!({ "1": { "boot_id": "earlier", "operation": { "import": import } } });
+        std::fs::write(dir.join("unsynced-images.json"), records.to_string()).expect("written");
         ImageManager::open(engine, self.store.clone(), dir, &self.cluster, NodeId(1)).expect("opened")
     }
 

@@ -8,7 +8,7 @@ use base64::engine::general_purpose::STANDARD;
 use prost::Message;
 
 use super::super::log::BuildLog;
-use crate::images::is_internal_image;
+use crate::images::{ImageManager, WriteGuard, is_internal_image};
 
 /// Name prefix of the engine's internal steps.
 const INTERNAL_PREFIX: &str = "[internal] ";
@@ -53,15 +53,27 @@ struct StepOutput {
 }
 
 /// Progress of a build's steps, which are identified by digest.
-#[derive(Default)]
-pub(super) struct ProgressParser {
+pub(super) struct ProgressParser<'a> {
+    images: &'a ImageManager,
+    /// The images that the build may be pulling, by reference.
+    base_images: BTreeMap<String, WriteGuard<'a>>,
     names: BTreeMap<String, String>,
     cached_digests: Vec<String>,
     /// Digest of the step that produced the last log line.
     last_step: String,
 }
 
-impl ProgressParser {
+impl<'a> ProgressParser<'a> {
+    pub(super) fn new(images: &'a ImageManager) -> Self {
+        Self {
+            images,
+            base_images: BTreeMap::new(),
+            names: BTreeMap::new(),
+            cached_digests: Vec::new(),
+            last_step: String::new(),
+        }
+    }
+
     /// Handles one base64-encoded progress message. Fails if a build step uses a release's image, which could
     /// belong to another project. The check runs in time because BuildKit announces each step, with its
     /// arguments expanded, before it reads the image.
@@ -74,6 +86,15 @@ impl ProgressParser {
                 .to_owned());
         }
         for step in message.steps {
+            if let Some(image) =
+                registry_image(&step.name).filter(|image| !self.base_images.contains_key(*image))
+            {
+                let guard = self
+                    .images
+                    .record_base_image(image)
+                    .map_err(|error| format!("the base image cannot be recorded: {error}"))?;
+                self.base_images.insert(image.to_owned(), guard);
+            }
             self.update(step, log);
         }
         for output in message.output {
@@ -122,6 +143,13 @@ fn referenced_image(name: &str) -> Option<&str> {
     ["FROM ", "load metadata for ", FRONTEND_PREFIX]
         .iter()
         .find_map(|prefix| step_instruction(name).strip_prefix(prefix))
+}
+
+/// Returns the base image or frontend whose layers a step provides, if it comes from a registry and so has a digest.
+fn registry_image(name: &str) -> Option<&str> {
+    let image =
+        ["FROM ", "docker-image://"].iter().find_map(|prefix| step_instruction(name).strip_prefix(prefix));
+    image.filter(|image| image.contains('@'))
 }
 
 #[cfg(test)]

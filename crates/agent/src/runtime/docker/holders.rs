@@ -9,17 +9,12 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use bollard::body_full;
 use bollard::models::{
     ContainerCreateBody, EndpointSettings, HostConfig, Mount, NetworkingConfig, RestartPolicy,
     RestartPolicyNameEnum,
 };
-use bollard::query_parameters::{CreateContainerOptionsBuilder, ImportImageOptions};
-use bytes::Bytes;
-use futures_util::TryStreamExt;
+use bollard::query_parameters::CreateContainerOptionsBuilder;
 use futures_util::future::join_all;
-use serde_json::json;
-use sha2::{Digest, Sha256};
 use temps_core::nodes::assignment::InstanceTask;
 use temps_core::routing::links::{EDGE_SOCKET_NAME, HOST_NAME_SUBCOMMAND, marker_file};
 use tokio::time::{Instant, sleep};
@@ -27,14 +22,10 @@ use tokio::time::{Instant, sleep};
 use super::DockerRuntime;
 use super::container::{ENVIRONMENT_LABEL, HOST_NAME_LABEL, NODE_LABEL};
 use super::defaults::{base_host_config, project_labels, read_only_mount};
-use super::engine::{Engine, EngineError, QUICK_TIMEOUT, SLOW_TIMEOUT};
-use crate::reconciler::condition::cpu_arch;
+use super::engine::{EngineError, QUICK_TIMEOUT, SLOW_TIMEOUT};
 
 /// Name and tag of the empty image, shared by all clusters that use the engine.
-const EMPTY_IMAGE: (&str, &str) = ("temps-names", "1");
-/// The image's only layer: an empty tar archive.
-const EMPTY_LAYER: [u8; 1024] = [0; 1024];
-const EMPTY_LAYER_DIGEST: &str = "sha256:5f70bf18a086007016e948b04aed3b82103a36bea41755b6cddfaf10ace3c6ef";
+const EMPTY_IMAGE: &str = "temps-names:1";
 /// Mount points inside the helper container.
 const PROGRAM_PATH: &str = "/temps";
 const LIBRARY_DIR: &str = "/lib";
@@ -176,7 +167,7 @@ async fn ensure_name_container(
         Err(error) => return Err(error),
     };
     if !is_usable {
-        ensure_image(engine).await?;
+        runtime.images.ensure_empty(EMPTY_IMAGE).await?;
         let options = CreateContainerOptionsBuilder::new().name(container_name).build();
         let body = name_container_config(runtime, holders, network, task, name);
         engine
@@ -220,7 +211,7 @@ fn name_container_config(
     let endpoint = EndpointSettings { aliases: Some(vec![name.to_owned()]), ..EndpointSettings::default() };
     let (user, group) = (nix::unistd::geteuid(), nix::unistd::getegid());
     ContainerCreateBody {
-        image: Some(format!("{}:{}", EMPTY_IMAGE.0, EMPTY_IMAGE.1)),
+        image: Some(EMPTY_IMAGE.to_owned()),
         entrypoint: Some(holders.command(task, name)),
         // Only the server's user may connect to the edge's sockets.
         user: Some(format!("{user}:{group}")),
@@ -244,50 +235,6 @@ fn name_container_config(
         }),
         ..ContainerCreateBody::default()
     }
-}
-
-async fn ensure_image(engine: &Engine) -> Result<(), EngineError> {
-    let name = format!("{}:{}", EMPTY_IMAGE.0, EMPTY_IMAGE.1);
-    let name = name.as_str();
-    match engine.call(QUICK_TIMEOUT, |docker| async move { docker.inspect_image(name).await }).await {
-        Err(EngineError::NotFound(_)) => {}
-        other => return other.map(drop),
-    }
-    let archive = image_archive(name).map_err(|error| EngineError::Refused(error.to_string()))?;
-    let import_request = engine.call(SLOW_TIMEOUT, |docker| async move {
-        let progress = docker.import_image(ImportImageOptions::default(), body_full(archive), None);
-        progress.try_collect::<Vec<_>>().await
-    });
-    import_request.await.map(drop)
-}
-
-/// Builds the image archive. It is deterministic, so nodes that share an engine create the same image.
-fn image_archive(name: &str) -> io::Result<Bytes> {
-    let config = json!({
-        "architecture": cpu_arch(),
-        "os": "linux",
-        "config": {},
-        "rootfs": { "type": "layers", "diff_ids": [EMPTY_LAYER_DIGEST] },
-    });
-    let config = config.to_string();
-    let digest = hex::encode(Sha256::digest(&config));
-    let manifest =
-        json!([{ "Config": format!("{digest}.json"), "RepoTags": [name], "Layers": ["layer.tar"] }])
-            .to_string();
-    let mut archive = tar::Builder::new(Vec::new());
-    let config_name = format!("{digest}.json");
-    let files = [
-        (config_name.as_str(), config.as_bytes()),
-        ("manifest.json", manifest.as_bytes()),
-        ("layer.tar", &EMPTY_LAYER),
-    ];
-    for (name, content) in files {
-        let mut header = tar::Header::new_gnu();
-        header.set_size(content.len() as u64);
-        header.set_mode(0o644);
-        archive.append_data(&mut header, name, content)?;
-    }
-    Ok(Bytes::from(archive.into_inner()?))
 }
 
 #[cfg(test)]
