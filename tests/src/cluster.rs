@@ -5,6 +5,7 @@ pub mod backend;
 pub mod deployment;
 pub mod engines;
 pub mod node;
+mod power;
 mod repositories;
 pub mod settled;
 mod start;
@@ -50,6 +51,8 @@ pub struct Cluster {
     /// last.
     switch: Option<Switch>,
     backend: Backend,
+    /// Whether new machines get disks that lose unsynced writes.
+    has_volatile_disks: bool,
 }
 
 impl Cluster {

@@ -37,6 +37,15 @@ pub fn start_cluster(nodes: usize) -> Result<Cluster> {
     Ok(cluster)
 }
 
+/// Like [`start_cluster`], with three machines whose disks lose unsynced writes.
+pub fn start_cluster_with_volatile_disks() -> Result<Cluster> {
+    let archive = base_image_archive()?;
+    let cluster = Cluster::start_with_volatile_disks(3)?;
+    parallel::all(3, |node| load_base_image(&cluster, node, &archive))?;
+    cluster.sync_disks()?;
+    Ok(cluster)
+}
+
 pub fn base_image_archive() -> Result<PathBuf> {
     let script = Command::new(Path::new(env!("CARGO_MANIFEST_DIR")).join("../scripts/database-image"));
     Ok(capture_stdout(script, "database-image")?.trim().into())
@@ -91,6 +100,15 @@ pub fn await_ready(cluster: &Cluster) -> Result<Value> {
     await_database(&cluster.cli(), "the database to be ready", |database| {
         database["state"] == "ready" && holder_of(database, "stopped").is_none()
     })
+}
+
+/// Waits until both standbys are connected. Just after a fault, the state alone may still have the roles from before.
+pub(crate) fn await_replication(cluster: &Cluster) -> Result {
+    wait::until("every copy to be back", TIMEOUT, || {
+        query(cluster, DATABASE, "select count(*) from pg_stat_replication").is_ok_and(|count| count == "2")
+            && faults::ROLES.iter().all(|role| Member::with_role(cluster, role).is_ok())
+    })?;
+    await_ready(cluster).map(drop)
 }
 
 /// Returns the copy with a role.

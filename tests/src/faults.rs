@@ -2,6 +2,7 @@
 
 pub mod outages;
 pub mod partition;
+pub mod power;
 pub mod tamper;
 
 use std::path::{Path, PathBuf};

@@ -7,6 +7,7 @@ pub mod gitea;
 pub mod log_collector;
 pub mod mail;
 pub mod name_server;
+pub mod registry;
 pub mod resolver;
 pub(crate) mod server;
 pub mod tls_proxy;

@@ -114,7 +114,11 @@ pub fn start_load(cluster: &Cluster) -> Load {
 /// Returns what `temps volumes show` prints, or null while the cluster does not respond.
 #[must_use]
 pub fn show(cluster: &Cluster) -> Value {
-    cluster.cli().json(&["volumes", "show", "-p", PROJECT]).unwrap_or_default()
+    show_of(cluster, PROJECT)
+}
+
+pub(crate) fn show_of(cluster: &Cluster, project: &str) -> Value {
+    cluster.cli().json(&["volumes", "show", "-p", project]).unwrap_or_default()
 }
 
 /// Runs `temps volumes` with `arguments` until its task ends, and returns the task.
@@ -131,8 +135,12 @@ pub fn run_task_ok(cluster: &Cluster, arguments: &[&str]) -> Result<Value> {
 
 /// Waits until no other task runs, and returns the ID of the new one.
 pub fn start_task(cluster: &Cluster, arguments: &[&str]) -> Result<u64> {
+    start_task_of(cluster, PROJECT, arguments)
+}
+
+pub(crate) fn start_task_of(cluster: &Cluster, project: &str, arguments: &[&str]) -> Result<u64> {
     let cli = cluster.cli().with_env("TEMPS_YES", "1");
-    let arguments = [&["volumes"], arguments, &["-p", PROJECT, "--detach"]].concat();
+    let arguments = [&["volumes"], arguments, &["-p", project, "--detach"]].concat();
     let result = wait::find("other tasks to end", TIMEOUT, || {
         Some(cli.json(&arguments))
             .filter(|result| !result.as_ref().is_err_and(|error| error.to_string().contains("in progress")))
@@ -141,9 +149,13 @@ pub fn start_task(cluster: &Cluster, arguments: &[&str]) -> Result<u64> {
 }
 
 pub fn await_task(cluster: &Cluster, id: u64, timeout: Duration) -> Result<Value> {
+    await_task_of(cluster, PROJECT, id, timeout)
+}
+
+pub(crate) fn await_task_of(cluster: &Cluster, project: &str, id: u64, timeout: Duration) -> Result<Value> {
     wait::find("the task to end", timeout, || {
         wait::sleep(Duration::from_millis(400)).ok()?;
-        json_list(&show(cluster), "tasks")
+        json_list(&show_of(cluster, project), "tasks")
             .iter()
             .find(|task| task["id"] == id && task["state"] != "running")
             .cloned()

@@ -10,7 +10,7 @@ use std::time::Duration;
 use temps_tests::app::App;
 use temps_tests::cluster::backend::Backend;
 use temps_tests::error::{Context, Result};
-use temps_tests::machine::{Engine, Machine, Switch, UnmanagedContainer};
+use temps_tests::machine::{Disk, Engine, Machine, Switch, UnmanagedContainer, capture_stdout, leftovers};
 use temps_tests::services::log_collector::LogCollector;
 use temps_tests::{check, check_eq, faults, paths, wait};
 
@@ -127,4 +127,72 @@ fn machines_connect_unless_unplugged_or_partitioned() -> Result {
     server_process.kill()?;
     server_process.wait()?;
     result
+}
+
+/// Like [`machines_supported`], for disks that lose unsynced writes.
+fn disks_supported(test: &str) -> bool {
+    Disk::check_supported()
+        .inspect_err(|reason| drop(writeln!(std::io::stderr(), "skipped: {test}: {reason}")))
+        .is_ok()
+}
+
+/// Creates a disk for the directory `name` in `parent`.
+fn create_disk(parent: &Path, name: &str) -> Result<Disk> {
+    Disk::create(parent.join(name).with_extension("img"), 64 << 20, vec![parent.join(name)])
+}
+
+#[test]
+fn disk_loses_only_unsynced_writes_with_its_power() -> Result {
+    if !disks_supported("disk_loses_only_unsynced_writes_with_its_power") {
+        return Ok(());
+    }
+    let dir = leftovers::create_temp_dir()?;
+    let mut disk = create_disk(dir.path(), "data")?;
+    let [unsynced, synced] = ["unsynced", "synced"].map(|name| dir.path().join("data").join(name));
+    fs::write(&unsynced, "lost")?;
+    fs::write(&synced, "kept")?;
+    fs::File::open(&synced)?.sync_all()?;
+    fs::OpenOptions::new().write(true).open(&synced)?.write_all(b"overwritten")?;
+    disk.cut_power()?;
+    disk.unmount()?;
+    disk.mount()?;
+    check_eq!([fs::read_to_string(unsynced)?, fs::read_to_string(synced)?], ["", "kept"], "the files");
+    disk.unmount()?;
+    disk.await_release()
+}
+
+#[test]
+fn disk_never_stops_another_file_system() -> Result {
+    if !disks_supported("disk_never_stops_another_file_system") {
+        return Ok(());
+    }
+    let dir = leftovers::create_temp_dir()?;
+    let (disk, _other_disk) = (create_disk(dir.path(), "one")?, create_disk(dir.path(), "other")?);
+    let mut mount = std::process::Command::new("mount");
+    mount.current_dir(&dir).args(["--bind", "other", "one.mount"]);
+    capture_stdout(mount, "mount")?;
+    let result = disk.cut_power();
+    check!(format!("{result:?}").contains("is not on the loop device"), "{result:?}");
+    Ok(fs::File::create(dir.path().join("other/file"))?.sync_all()?)
+}
+
+#[test]
+fn disk_of_a_killed_run_is_released_by_the_next() -> Result {
+    if !disks_supported("disk_of_a_killed_run_is_released_by_the_next") {
+        return Ok(());
+    }
+    let (killed, running) = (leftovers::create_temp_dir()?, leftovers::create_temp_dir()?);
+    let _disks = [create_disk(killed.path(), "data")?, create_disk(running.path(), "data")?];
+    // An earlier process with the same PID, but another start time.
+    fs::write(killed.path().join("owner"), format!("{} 0", std::process::id()))?;
+    leftovers::clean_up_now();
+    let has_loop_device = |dir: &Path| {
+        let devices = capture_stdout(std::process::Command::new("losetup"), "losetup");
+        devices.is_ok_and(|devices| devices.contains(&*dir.to_string_lossy()))
+    };
+    wait::until("the disk to be removed", TIMEOUT, || {
+        !killed.path().exists() && !has_loop_device(killed.path())
+    })?;
+    check!(has_loop_device(running.path()), "the disk of a running test was removed");
+    Ok(())
 }

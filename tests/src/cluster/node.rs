@@ -223,7 +223,7 @@ lease = "{lease}"
         let mut command = match &self.host {
             NodeHost::Loopback => Command::new(&self.binary),
             NodeHost::Namespace(netns) => netns.command(&self.binary),
-            NodeHost::Machine(machine) => machine.command(&self.binary),
+            NodeHost::Machine(machine) => machine.command_with_boot_id(&self.binary),
         };
         command
             .args([name, "--config"])
@@ -301,6 +301,7 @@ lease = "{lease}"
             return Ok(());
         };
         machine.netns.set_link_up()?;
+        machine.mount_disks()?;
         if machine.engine.is_up() { Ok(()) } else { machine.engine.start() }
     }
 

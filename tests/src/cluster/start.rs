@@ -7,7 +7,7 @@ use super::backend::Backend;
 use super::node::{self, Node, NodeHost};
 use super::{Cluster, START_TIMEOUT, in_parallel};
 use crate::error::{Context, Result, TestError};
-use crate::machine::{Machine, Switch, check_netns_supported, leftovers};
+use crate::machine::{Disk, Machine, Switch, check_netns_supported, leftovers};
 use crate::{paths, wait};
 
 /// How long a silent node is still considered alive. Tests that wait for a lease to expire use a shorter
@@ -39,6 +39,20 @@ impl Cluster {
     /// Fails if the cluster does not form.
     pub fn start_with_default_timings(backend: Backend, n: usize) -> Result<Self> {
         let mut cluster = Self::prepare_nodes(backend, n, DEFAULT_LEASE)?;
+        cluster.nodes.iter().try_for_each(Node::use_default_timings)?;
+        cluster.bootstrap_and_join()?;
+        Ok(cluster)
+    }
+
+    /// Starts `n` machines with the default timings, whose disks lose unsynced writes with their power.
+    ///
+    /// # Errors
+    /// Fails if the cluster does not form.
+    pub fn start_with_volatile_disks(n: usize) -> Result<Self> {
+        Disk::check_supported()?;
+        let mut cluster = Self::empty(Backend::Docker)?;
+        cluster.has_volatile_disks = true;
+        cluster.nodes = in_parallel(1..=n, |i| cluster.new_node(&format!("n{i}"), DEFAULT_LEASE))?;
         cluster.nodes.iter().try_for_each(Node::use_default_timings)?;
         cluster.bootstrap_and_join()?;
         Ok(cluster)
@@ -88,18 +102,22 @@ impl Cluster {
     /// # Errors
     /// Fails if the cluster does not form.
     pub fn start_partitionable(backend: Backend, lease: &str) -> Result<Self> {
-        let mut cluster = Self::prepare_partitionable(backend, lease)?;
+        let mut cluster = Self::empty_with_switch(backend)?;
+        cluster.add_three_nodes(lease)?;
         cluster.bootstrap_and_join()?;
         Ok(cluster)
     }
 
     /// Starts three machines configured as the packages install them: with default timings, an edge that
-    /// listens on all addresses, and the address helper.
+    /// listens on all addresses, and the address helper. Machines with an engine get volatile disks, if this host
+    /// supports them.
     ///
     /// # Errors
     /// Fails if the cluster does not form.
     pub fn start_with_package_defaults(backend: Backend) -> Result<Self> {
-        let mut cluster = Self::prepare_partitionable(backend, DEFAULT_LEASE)?;
+        let mut cluster = Self::empty_with_switch(backend)?;
+        cluster.has_volatile_disks = backend == Backend::Docker && Disk::check_supported().is_ok();
+        cluster.add_three_nodes(DEFAULT_LEASE)?;
         for node in &mut cluster.nodes {
             node.use_default_timings()?;
             node.serve_public_addresses()?;
@@ -108,17 +126,21 @@ impl Cluster {
         Ok(cluster)
     }
 
-    fn prepare_partitionable(backend: Backend, lease: &str) -> Result<Self> {
+    fn empty_with_switch(backend: Backend) -> Result<Self> {
         check_netns_supported().map_err(|reason| TestError::skip(reason.to_string()))?;
         let mut cluster = Self::empty(backend)?;
         if cluster.switch.is_none() {
             cluster.switch = Some(Switch::new()?);
         }
-        for i in 1..=3 {
-            let node = cluster.new_node(&format!("n{i}"), lease)?;
-            cluster.nodes.push(node);
-        }
         Ok(cluster)
+    }
+
+    fn add_three_nodes(&mut self, lease: &str) -> Result {
+        for i in 1..=3 {
+            let node = self.new_node(&format!("n{i}"), lease)?;
+            self.nodes.push(node);
+        }
+        Ok(())
     }
 
     /// Bootstraps the first node and joins the others to it.
@@ -141,7 +163,16 @@ impl Cluster {
         fs::create_dir(root.join("home"))?;
         let switch = if backend == Backend::Docker { Some(Switch::new()?) } else { None };
         let token = String::new();
-        Ok(Self { dir: Some(dir), root, binary, nodes: Vec::new(), token, switch, backend })
+        Ok(Self {
+            dir: Some(dir),
+            root,
+            binary,
+            nodes: Vec::new(),
+            token,
+            switch,
+            backend,
+            has_volatile_disks: false,
+        })
     }
 
     /// Prepares a node without starting it or adding it to `nodes`.
@@ -160,8 +191,12 @@ impl Cluster {
                 (node::config_for_ip(network.address(), lease), NodeHost::Namespace(network))
             }
             (Some(switch), Backend::Docker) => {
-                let machine =
-                    Machine::start_with_disk(switch, &self.root.join(format!("{name}-engine")), disk_bytes)?;
+                let engine_dir = self.root.join(format!("{name}-engine"));
+                let machine = if self.has_volatile_disks {
+                    Machine::start_with_volatile_disk(switch, &engine_dir, &self.root.join(name))?
+                } else {
+                    Machine::start_with_disk(switch, &engine_dir, disk_bytes)?
+                };
                 (node::config_for_ip(machine.address(), lease), NodeHost::Machine(machine))
             }
         };

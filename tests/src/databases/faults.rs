@@ -7,10 +7,10 @@ use std::time::{Duration, Instant};
 
 use serde_json::Value;
 
-use super::{Member, TIMEOUT, Writer, Writes, await_database, await_ready, holder_of};
+use super::{Member, TIMEOUT, Writer, Writes, await_database, await_replication, holder_of};
 use crate::cluster::Cluster;
 use crate::error::Result;
-use crate::{faults, machine, wait};
+use crate::{faults, wait};
 
 pub const ROLES: [&str; 3] = ["primary", "synchronous", "standby"];
 
@@ -19,6 +19,8 @@ pub enum Fault {
     /// All processes of PostgreSQL are killed.
     Crash,
     PowerLoss,
+    /// All three machines lose power at once, and boot again.
+    TotalPowerLoss,
     /// The machine receives nothing from the other machines. Visitors still reach it.
     InboundLoss,
     /// Other edges cannot connect to the machine's edge, while the reverse and Raft work.
@@ -39,9 +41,10 @@ pub struct Trial {
 
 impl Fault {
     /// Every fault, with its name on the command line.
-    pub const ALL: [(&str, Self); 7] = [
+    pub const ALL: [(&str, Self); 8] = [
         ("crash", Self::Crash),
         ("power-loss", Self::PowerLoss),
+        ("total-power-loss", Self::TotalPowerLoss),
         ("inbound-loss", Self::InboundLoss),
         ("blocked-edge", Self::BlockedEdge),
         ("frozen-patroni", Self::FrozenPatroni),
@@ -54,17 +57,9 @@ fn volumes_dir(cluster: &Cluster, node: usize) -> Result<PathBuf> {
     Ok(cluster.engine(node)?.data_dir().join("volumes"))
 }
 
-/// Gives the volumes of each machine a file system of 2 GB, in memory. The cluster must have no volumes yet.
+/// Gives the volumes of each machine a disk of 2 GB. The cluster must have volatile disks, and no volumes yet.
 pub fn limit_volume_disks(cluster: &mut Cluster) -> Result {
-    for node in 0..cluster.nodes.len() {
-        cluster.nodes[node].machine_mut()?.engine.stop()?;
-        // Otherwise the engine makes this mount itself, which would hide the next.
-        let data_dir = cluster.engine(node)?.data_dir().display().to_string();
-        machine::run("mount", &["--bind", "--make-shared", &data_dir, &data_dir])?;
-        let volumes = volumes_dir(cluster, node)?;
-        machine::run("mount", &["-t", "tmpfs", "-o", "size=2g", "tmpfs", &volumes.to_string_lossy()])?;
-        cluster.nodes[node].heal_machine()?;
-    }
+    cluster.nodes.iter_mut().try_for_each(|node| node.machine_mut()?.add_volume_disk(2 << 30))?;
     wait::until("the engines to be back", TIMEOUT, || cluster.cli().text(&["status", "--check"]).is_ok())
 }
 
@@ -99,13 +94,7 @@ impl Trial {
             self.repair(cluster, &victim)?;
         }
         writer.exclude(&[]);
-        // The state may still have the role that the copy had before the fault.
-        wait::until("every copy to be back", TIMEOUT, || {
-            super::query(cluster, super::DATABASE, "select count(*) from pg_stat_replication")
-                .is_ok_and(|count| count == "2")
-                && ROLES.iter().all(|role| Member::with_role(cluster, role).is_ok())
-        })?;
-        await_ready(cluster)?;
+        await_replication(cluster)?;
         writer.check_nothing_is_lost(cluster).map(|_| writes)
     }
 
@@ -127,7 +116,7 @@ impl Trial {
 
     /// A crashed copy may be back before another takes over, and a standby opens its own connections.
     fn takes_the_role(self) -> bool {
-        self.fault != Fault::Crash
+        !matches!(self.fault, Fault::Crash | Fault::TotalPowerLoss)
             && (self.role == "primary" || self.role == "synchronous" && self.fault != Fault::BlockedEdge)
     }
 
@@ -146,6 +135,10 @@ impl Trial {
             Fault::PowerLoss => {
                 writer.exclude(&[node]);
                 cluster.nodes[node].power_off()
+            }
+            Fault::TotalPowerLoss => {
+                cluster.power_off(&[0, 1, 2])?;
+                cluster.power_on(&[0, 1, 2])
             }
             Fault::InboundLoss | Fault::BlockedEdge => self
                 .firewall_rules(cluster, node)
@@ -178,7 +171,7 @@ impl Trial {
     fn repair(self, cluster: &mut Cluster, victim: &Member) -> Result {
         let node = victim.node;
         match self.fault {
-            Fault::Crash | Fault::WipedVolume => Ok(()),
+            Fault::Crash | Fault::TotalPowerLoss | Fault::WipedVolume => Ok(()),
             Fault::PowerLoss => cluster.nodes[node].power_on(),
             Fault::InboundLoss | Fault::BlockedEdge => self
                 .firewall_rules(cluster, node)

@@ -14,7 +14,6 @@ use crate::cluster::Cluster;
 use crate::error::Result;
 use crate::{check, wait};
 
-const HOST: &str = "shop.localhost";
 const INTERVAL: Duration = Duration::from_millis(100);
 const PATIENCE: Duration = Duration::from_secs(60);
 /// Ends the load after about three hours.
@@ -28,6 +27,7 @@ pub struct Writer {
 
 #[derive(Debug, Default)]
 struct Shared {
+    host: String,
     is_stopped: AtomicBool,
     /// By node.
     is_excluded: [AtomicBool; 3],
@@ -54,7 +54,14 @@ pub struct Writes {
 impl Writer {
     #[must_use]
     pub fn start(cluster: &Cluster) -> Self {
-        let (shared, edges) = (Arc::new(Shared::default()), cluster.edges());
+        Self::start_for(cluster, "shop", INTERVAL)
+    }
+
+    /// Posts a row every `interval` to a project that has the same paths as the shop.
+    #[must_use]
+    pub fn start_for(cluster: &Cluster, project: &str, interval: Duration) -> Self {
+        let shared = Arc::new(Shared { host: format!("{project}.localhost"), ..Shared::default() });
+        let edges = cluster.edges();
         let state = Arc::clone(&shared);
         let thread = thread::spawn(move || {
             let state = &*state;
@@ -64,14 +71,14 @@ impl Writer {
                     let edge = edges[node].address;
                     if !state.is_excluded[node].load(Ordering::SeqCst) {
                         scope.spawn(move || {
-                            let failure = post(edge, number)
+                            let failure = post(edge, &state.host, number)
                                 .err()
                                 .map(|error| format!("row {number} at {edge}: {error}"));
                             let mut records = state.records.lock().unwrap_or_else(PoisonError::into_inner);
                             records.push(Record { number, sent, ended: Instant::now(), failure });
                         });
                     }
-                    thread::sleep(INTERVAL);
+                    thread::sleep(interval);
                 }
             });
         });
@@ -127,7 +134,9 @@ impl Writer {
             .filter(|(_, flag)| !flag.load(Ordering::SeqCst));
         let page = wait::find("the list of rows", TIMEOUT, || {
             edges.clone().find_map(|(edge, _)| {
-                http_client::get(edge.address, HOST, "/rows").ok().filter(|page| page.status == 200)
+                http_client::get(edge.address, &self.shared.host, "/rows")
+                    .ok()
+                    .filter(|page| page.status == 200)
             })
         })?;
         let stored: BTreeSet<usize> =
@@ -157,11 +166,11 @@ impl Drop for Writer {
     }
 }
 
-fn post(edge: SocketAddr, number: usize) -> io::Result<()> {
+fn post(edge: SocketAddr, host: &str, number: usize) -> io::Result<()> {
     let mut stream = TcpStream::connect_timeout(&edge, Duration::from_secs(5))?;
     stream.set_read_timeout(Some(PATIENCE))?;
     let request = format!(
-        "POST /rows/{number} HTTP/1.1\r\nHost: {HOST}\r\nContent-Length: 0\r\nConnection: close\r\n\r\n"
+        "POST /rows/{number} HTTP/1.1\r\nHost: {host}\r\nContent-Length: 0\r\nConnection: close\r\n\r\n"
     );
     stream.write_all(request.as_bytes())?;
     let mut response = String::new();

@@ -35,6 +35,10 @@ impl Engine {
         Self { namespace: namespace.to_owned(), dir, process: None }
     }
 
+    pub(super) fn dir(&self) -> &Path {
+        &self.dir
+    }
+
     /// Returns the path of the API socket.
     #[must_use]
     pub fn socket(&self) -> PathBuf {
@@ -229,20 +233,36 @@ fn container_pids(data_dir: &Path) -> BTreeSet<u32> {
     pids.filter(in_container).collect()
 }
 
+/// Returns the processes whose root directory is an overlay of layers in this data directory. They include build steps.
+fn pids_with_root_in(data_dir: &Path) -> Vec<u32> {
+    let option = format!("upperdir={}/", data_dir.display());
+    let is_root = |mount: &str| mount.split(' ').nth(4) == Some("/") && mount.contains(&option);
+    let entries = fs::read_dir("/proc").into_iter().flatten();
+    let pids = entries.filter_map(|entry| entry.ok()?.file_name().to_str()?.parse::<u32>().ok());
+    pids.filter(|pid| faults::read_proc_file(*pid, "mountinfo").lines().any(is_root)).collect()
+}
+
+/// With version 1 of cgroups, the killed processes of a paused container exit only when they are thawed.
+fn unpause(id: &str) {
+    // Version 2 has no such file.
+    let _ = fs::write(format!("/sys/fs/cgroup/freezer/docker/{id}/freezer.state"), "THAWED");
+}
+
 /// Kills the engine in `dir` and its containers, even if another run started them, and deletes the engine's
 /// files.
 pub(super) fn force_cleanup(dir: &Path) -> Result {
     let data_dir = dir.join("data");
     let ids = container_ids(&data_dir);
-    // Kill the engine first, or it would restart the killed containers.
-    for (pid, _) in faults::processes_using(dir) {
-        faults::sigkill(pid)?;
-    }
-    for pid in container_pids(&data_dir) {
-        faults::sigkill(pid)?;
-    }
     let deadline = Instant::now() + STOP_TIMEOUT;
-    while !container_pids(&data_dir).is_empty() || !faults::processes_using(dir).is_empty() {
+    loop {
+        // Kill the engine first, or it would restart the killed containers.
+        let mut pids: Vec<_> = faults::processes_using(dir).into_iter().map(|(pid, _)| pid).collect();
+        pids.extend(container_pids(&data_dir).into_iter().chain(pids_with_root_in(&data_dir)));
+        if pids.is_empty() {
+            break;
+        }
+        pids.into_iter().try_for_each(faults::sigkill)?;
+        ids.iter().for_each(|id| unpause(id));
         if Instant::now() > deadline {
             return Err(TestError::new(format!(
                 "processes of the engine in {} are still running",

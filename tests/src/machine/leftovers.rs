@@ -39,7 +39,8 @@ pub fn clean_up() {
     ONCE.call_once(clean_up_now);
 }
 
-fn clean_up_now() {
+/// Like [`clean_up`], but on every call.
+pub fn clean_up_now() {
     let report_error = |resource: &str, result: Result| {
         if let Err(error) = result {
             // There is nowhere to report a closed stderr.

@@ -7,10 +7,12 @@
 
 mod api;
 mod containers;
+mod disk;
 mod engine;
 mod isolated;
 pub mod leftovers;
 mod net;
+mod power;
 mod unmanaged;
 
 use std::ffi::OsStr;
@@ -24,6 +26,7 @@ use std::sync::OnceLock;
 use crate::error::{Context, Result, TestError};
 
 pub use self::containers::Container;
+pub use self::disk::Disk;
 pub use self::engine::Engine;
 pub(crate) use self::net::command_in_namespace;
 pub use self::net::{NetNamespace, Switch};
@@ -39,6 +42,8 @@ pub struct Machine {
     pub netns: NetNamespace,
     destroyed: bool,
     pub engine: Engine,
+    /// Empty if the machine keeps its files on the host's file system, where no write is lost.
+    disks: Vec<Disk>,
 }
 
 impl Machine {
@@ -57,7 +62,7 @@ impl Machine {
             let size = format!("size={disk_bytes}");
             run("mount", &["-t", "tmpfs", "-o", &size, "tmpfs", &engine.data_dir().to_string_lossy()])?;
         }
-        let mut machine = Self { netns, engine, destroyed: false };
+        let mut machine = Self { netns, engine, disks: Vec::new(), destroyed: false };
         machine.engine.start()?;
         Ok(machine)
     }
@@ -85,7 +90,7 @@ impl Machine {
         if std::mem::replace(&mut self.destroyed, true) {
             return Ok(());
         }
-        let destroy_result = self.engine.destroy();
+        let destroy_result = self.engine.destroy().and(self.unmount_disks());
         let netns_result = self.netns.remove();
         destroy_result.and(netns_result)
     }
@@ -169,8 +174,9 @@ fn unmount_under(dir: &Path) -> Result {
         mount_points.filter(|mount_point| Path::new(mount_point).starts_with(dir)).collect();
     mount_points.sort_unstable_by_key(|mount_point| std::cmp::Reverse(mount_point.len()));
     for mount_point in mount_points {
-        // Lazy unmount: a busy mount is detached now and released with its last user.
-        run("umount", &["-l", mount_point])?;
+        // Lazy unmount: a busy mount is detached now and released with its last user. The path is not resolved,
+        // because that fails on a disk without power.
+        run("umount", &["--lazy", "--no-canonicalize", mount_point])?;
     }
     Ok(())
 }

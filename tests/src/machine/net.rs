@@ -4,7 +4,7 @@
 use std::ffi::OsStr;
 use std::fs::File;
 use std::io;
-use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, TcpStream};
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, TcpStream};
 use std::process::{Command, id};
 use std::sync::atomic::{AtomicU8, AtomicU32, Ordering};
 
@@ -185,6 +185,13 @@ impl NetNamespace {
         let connect_thread =
             std::thread::spawn(move || enter_namespace().and_then(|()| TcpStream::connect(address)));
         Ok(connect_thread.join().map_err(|_| TestError::new("the connect thread panicked"))??)
+    }
+
+    /// Listens on a free port of all addresses inside this namespace.
+    pub fn listen(&self) -> Result<TcpListener> {
+        let enter_namespace = enter_namespace_fn(&self.namespace)?;
+        let bind = move || enter_namespace().and_then(|()| TcpListener::bind((Ipv4Addr::UNSPECIFIED, 0)));
+        Ok(std::thread::spawn(bind).join().map_err(|_| TestError::new("the bind thread panicked"))??)
     }
 
     /// Silently drops all packets to and from these addresses.

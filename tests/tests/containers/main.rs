@@ -14,6 +14,7 @@ mod links;
 mod lost;
 mod orphans;
 mod partitions;
+mod power_loss;
 mod previews;
 mod release;
 mod sandbox;
@@ -76,6 +77,13 @@ const STANDALONE: &[(&str, Standalone)] = &[
     ("isolation_of_build_caches", isolation::builds::caches_are_private),
     ("isolation_of_images", isolation::images::private_to_project),
     ("isolation_of_pulled_tags_from_operator_tags", isolation::images::removes_only_pulled_tags),
+    ("image_survives_power_loss_during_a_pull", power_loss::during_a_pull),
+    (
+        "image_survives_power_loss_during_the_pull_of_a_base_image",
+        power_loss::during_the_pull_of_a_base_image,
+    ),
+    ("image_survives_power_loss_during_a_build", power_loss::during_a_build),
+    ("image_survives_power_loss_during_an_import", power_loss::during_an_import),
     ("reports_full_disk_before_deploying", disk::reports_full_disk),
     ("partitioned_leader_commits_nothing", partitions::isolated_leader_commits_nothing),
     ("build_and_rollback_survive_machine_loss", lost::survives_machine_loss),

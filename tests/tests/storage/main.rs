@@ -5,6 +5,7 @@
 mod container_data;
 mod database_backups;
 mod databases;
+mod power_losses;
 mod recovery;
 mod upgrade;
 mod volume_backups;
@@ -40,6 +41,7 @@ const STANDALONE: &[(&str, Standalone)] = &[
         "volumes_move_files_that_were_replaced_between_the_passes",
         volume_moves::copy_files_replaced_between_the_passes,
     ),
+    ("power_losses_need_no_command_and_lose_no_row", power_losses::need_no_command_and_lose_no_row),
     ("postgres_restores_deleted_rows", database_backups::restore_to_a_point_in_time),
     ("postgres_loses_no_confirmed_row_with_its_machine", databases::survive_their_machine),
     ("postgres_replaces_a_standby_whose_wal_is_gone", databases::replace_a_standby_whose_wal_is_gone),

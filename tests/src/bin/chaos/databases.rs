@@ -15,7 +15,7 @@ const LIMITS: [(Fault, u64); 2] = [(Fault::Crash, 5), (Fault::PowerLoss, 25)];
 const TIMED_ROUNDS: usize = 3;
 
 pub(crate) fn run(console: Console, seed: u64, rounds: usize, faults: &[Fault]) -> Result<Verdict> {
-    let mut cluster = databases::start_cluster(3)?;
+    let mut cluster = databases::start_cluster_with_volatile_disks()?;
     limit_volume_disks(&mut cluster)?;
     databases::create_with_shop(&cluster, "--pool")?;
     let (writer, mut rng) = (Writer::start(&cluster), StdRng::seed_from_u64(seed));

@@ -6,6 +6,7 @@ mod databases;
 mod every_event;
 mod fault;
 mod options;
+mod power;
 mod round;
 
 use std::process::ExitCode;
@@ -22,6 +23,7 @@ use temps_tests::console::{self, Console, Verdict};
 use temps_tests::error::Result;
 use temps_tests::faults::outages::{OutageTrial, Outcome};
 use temps_tests::load::{Load, Report, RequestMix};
+use temps_tests::machine::Disk;
 use temps_tests::wait;
 
 use crate::fault::Fault;
@@ -45,12 +47,16 @@ fn main() -> ExitCode {
                 every_event::run(console, &options, modes, scenarios, *event_stride)
             }
             Schedule::Databases { rounds, faults } => databases::run(console, options.seed, *rounds, faults),
+            Schedule::Power { rounds } => power::run(console, options.seed, *rounds),
             Schedule::Machines(trials) => run_machine_faults(console, options.backend, trials),
         }
     })
 }
 
 fn run_machine_faults(console: Console, backend: Backend, trials: &[OutageTrial]) -> Result<Verdict> {
+    if backend == Backend::Docker {
+        Disk::check_supported()?;
+    }
     console.print(&Outcome::header());
     let (mut outcomes, mut failures) = (Vec::new(), Vec::new());
     for trial in trials {

@@ -12,7 +12,8 @@ use crate::every_event::{FaultMode, Scenario};
 const USAGE: &str = "usage: chaos [--docker] [--rounds N] [--seed S] [--json]\n       chaos [--docker] --at every-event \
     [--mode leader|agent|edge|link] [--of rollout|canary|rollback] [--every N] [--seed S] [--json]\n       \
     chaos [--docker] --machines [--fault NAME] [--follower] [--json]\n       \
-                     chaos --databases [--rounds N] [--fault NAME] [--seed S] [--json]";
+    chaos --databases [--rounds N] [--fault NAME] [--seed S] [--json]\n       \
+    chaos --power [--rounds N] [--seed S] [--json]";
 
 pub(crate) struct Options {
     pub(crate) seed: u64,
@@ -30,6 +31,8 @@ pub(crate) enum Schedule {
     Machines(Vec<OutageTrial>),
     /// Faults of the copies of a managed database, all in one cluster.
     Databases { rounds: usize, faults: Vec<DatabaseFault> },
+    /// Power losses during deployments, backups and moves, all in one cluster.
+    Power { rounds: usize },
 }
 
 impl Options {
@@ -40,6 +43,7 @@ impl Options {
         let (mut rounds, mut event_stride, mut modes, mut scenarios) = (None, None, None, None);
         let (mut every_event, mut seed, mut backend) = (false, None, Backend::Processes);
         let (mut machine_faults, mut fault, mut on_leader) = (false, None, true);
+        let mut power_losses = false;
         let mut remaining_args = arguments.iter();
         while let Some(argument) = remaining_args.next() {
             match argument.as_str() {
@@ -56,6 +60,7 @@ impl Options {
                 "--mode" => modes = Some(vec![parse_value(argument, &mut remaining_args, FaultMode::parse)?]),
                 "--of" => scenarios = Some(parse_value(argument, &mut remaining_args, Scenario::parse)?),
                 "--machines" => machine_faults = true,
+                "--power" => power_losses = true,
                 "--follower" => on_leader = false,
                 "--fault" => {
                     let parse_fault = |value: &str| {
@@ -68,8 +73,10 @@ impl Options {
         }
         let has_event_flags = event_stride.is_some() || modes.is_some() || scenarios.is_some();
         let has_machine_flags = fault.is_some() || !on_leader;
-        let schedule_count =
-            [every_event, machine_faults, rounds.is_some()].into_iter().filter(|selected| *selected).count();
+        let schedule_count = [every_event, machine_faults, power_losses || rounds.is_some()]
+            .into_iter()
+            .filter(|selected| *selected)
+            .count();
         if schedule_count > 1 || !every_event && has_event_flags || !machine_faults && has_machine_flags {
             return Err(TestError::new(USAGE));
         }
@@ -81,6 +88,8 @@ impl Options {
             let faults = Fault::ALL.into_iter().map(|(_, candidate)| candidate).filter(is_supported);
             let faults = faults.filter(|candidate| fault.is_none_or(|requested| requested == *candidate));
             Schedule::Machines(faults.map(|fault| OutageTrial { fault, on_leader }).collect())
+        } else if power_losses {
+            Schedule::Power { rounds: usize::try_from(rounds.unwrap_or(30))? }
         } else if every_event {
             Schedule::EveryEvent {
                 modes: modes.unwrap_or(FaultMode::ALL.to_vec()),

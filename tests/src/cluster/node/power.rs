@@ -8,6 +8,7 @@ use nix::sys::signal::Signal;
 
 use super::{Node, NodeConfig};
 use crate::error::{Context, Result, TestError};
+use crate::machine::Machine;
 use crate::{faults, wait};
 
 /// Matches `TimeoutStopSec` in `temps.service`.
@@ -46,20 +47,18 @@ impl Node {
     }
 
     /// Cuts the machine's power. The link goes down first, so that no other machine sees a connection close.
-    /// Fails if the node has no network namespace.
+    /// A volatile disk is next, because the exit of a container would sync it. Fails if the node has no network namespace.
     pub fn power_off(&mut self) -> Result {
         self.netns()?.set_link_down()?;
+        let mut pids: Vec<u32> = self.edge_pid().into_iter().collect();
+        self.machine().map_or(Ok(()), Machine::cut_disk_power)?;
         self.kill()?;
         self.kill_address_helper()?;
-        let mut pids: Vec<u32> = self.edge_pid().into_iter().collect();
-        match self.machine_mut() {
-            Ok(machine) => {
-                machine.engine.kill()?;
-                machine.engine.pids().into_iter().try_for_each(faults::sigkill)?;
-            }
-            Err(_) => pids.extend(self.instance_pids()),
+        if self.machine().is_err() {
+            pids.extend(self.instance_pids());
         }
         self.kill_all(pids)?;
+        self.machine_mut().map_or(Ok(()), Machine::halt)?;
         self.netns()?.remove_temporary_addresses()
     }
 
@@ -70,6 +69,7 @@ impl Node {
             .ok_or_else(|| TestError::new(format!("the server of {} is not running", self.name)))?;
         faults::signal(pid, Signal::SIGUSR1)?;
         wait::until("the server to drain its node and exit", SHUTDOWN_TIMEOUT, || !self.is_up())?;
+        self.machine().map_or(Ok(()), Machine::sync_disks)?;
         self.power_off()
     }
 

@@ -8,7 +8,8 @@ use std::time::{Duration, Instant};
 
 pub use self::outcome::Outcome;
 use self::site::{REPLICATED_PROJECT, SINGLE_INSTANCE_PROJECT, TrialCluster};
-use self::visitors::TrialLoad;
+use self::visitors::{TrialLoad, VIRTUAL_IP_TARGET};
+use crate::clients::http_client;
 use crate::cluster::backend::Backend;
 use crate::error::{Result, TestError};
 use crate::{check, check_eq, faults, wait};
@@ -25,8 +26,10 @@ const TIMEOUT: Duration = Duration::from_secs(300);
 /// A fault that affects a whole machine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fault {
-    /// The machine loses its network and all its processes at once.
+    /// The machine loses its network, its processes and its unsynced writes at once.
     PowerLoss,
+    /// All three machines lose power at once.
+    TotalPowerLoss,
     /// The machine keeps running without a network.
     CablePull,
     /// The machine can send packets but receives none.
@@ -45,8 +48,9 @@ pub enum Fault {
 
 impl Fault {
     /// Every fault, paired with its command-line name.
-    pub const ALL: [(&str, Self); 8] = [
+    pub const ALL: [(&str, Self); 9] = [
         ("power-loss", Self::PowerLoss),
+        ("total-power-loss", Self::TotalPowerLoss),
         ("cable-pull", Self::CablePull),
         ("one-way-loss", Self::OneWayLoss),
         ("blocked-port", Self::BlockedPort),
@@ -88,9 +92,11 @@ impl OutageTrial {
     /// Fails if the cluster does not start or heal, or if a command misbehaves during the fault.
     pub fn run(self, backend: Backend) -> Result<Outcome> {
         let mut site = TrialCluster::start(backend, self.on_leader)?;
-        let victim_keeps_serving =
-            matches!(self.fault, Fault::HungInstance | Fault::FrozenEngine | Fault::RollingReboot);
-        let edges: Vec<_> = (0..3).filter(|node| victim_keeps_serving || *node != site.victim).collect();
+        let uses_every_edge = matches!(
+            self.fault,
+            Fault::HungInstance | Fault::FrozenEngine | Fault::RollingReboot | Fault::TotalPowerLoss
+        );
+        let edges: Vec<_> = (0..3).filter(|node| uses_every_edge || *node != site.victim).collect();
         let mut load = TrialLoad::start(&site, &edges);
         wait::sleep(QUIET_PERIOD)?;
         self.inject(&mut site, &mut load)?;
@@ -128,6 +134,7 @@ impl OutageTrial {
                 await_node_loss(site)?;
                 site.cluster.nodes[victim].power_on()
             }
+            Fault::TotalPowerLoss => cut_all_power(site, load),
             Fault::CablePull => {
                 let netns = site.cluster.nodes[victim].netns()?;
                 netns.set_link_down()?;
@@ -176,6 +183,28 @@ fn await_node_loss(site: &TrialCluster) -> Result {
     wait::until("the single instance to be replaced", TIMEOUT, || {
         site.serving_machine_count(SINGLE_INSTANCE_PROJECT) == 1
     })
+}
+
+/// No request may fail once both applications respond at every address again.
+fn cut_all_power(site: &mut TrialCluster, load: &mut TrialLoad) -> Result {
+    // The requests that are in flight fail, too.
+    let since = Instant::now() - QUIET_PERIOD / 2;
+    load.record_fault();
+    site.cluster.power_off(&[0, 1, 2])?;
+    wait::sleep(BOOT_TIME)?;
+    site.cluster.power_on(&[0, 1, 2])?;
+    for address in site.cluster.edges().iter().map(|edge| edge.address).chain([site.virtual_ip]) {
+        for project in [REPLICATED_PROJECT, SINGLE_INSTANCE_PROJECT] {
+            wait::until(&format!("{project} to respond at {address}"), TIMEOUT, || {
+                http_client::get(address, &format!("{project}.localhost"), "/")
+                    .is_ok_and(|page| page.status == 200)
+            })?;
+        }
+    }
+    for edge in site.cluster.nodes.iter().map(|node| node.name.as_str()).chain([VIRTUAL_IP_TARGET]) {
+        load.record_downtime(edge, since);
+    }
+    Ok(())
 }
 
 fn block_port(site: &TrialCluster, load: &mut TrialLoad) -> Result {

@@ -117,13 +117,17 @@ impl Outcome {
             *outcome.notification_counts.entry(json_str(notification, "topic")).or_default() += 1;
         }
         outcome.check_requests(trial.fault, site, records);
-        outcome.check_notifications(trial.fault, site);
+        // While all machines are off, none can notice an outage.
+        if trial.fault != Fault::TotalPowerLoss {
+            outcome.check_notifications(trial.fault, site);
+        }
         outcome.check_limits(trial.fault);
         outcome
     }
 
     fn check_requests(&mut self, fault: Fault, site: &TrialCluster, records: &TrialRecords) {
-        let may_lose_posts = !fault.is_graceful() && fault != Fault::FrozenEngine;
+        let may_lose_posts =
+            !fault.is_graceful() && !matches!(fault, Fault::FrozenEngine | Fault::TotalPowerLoss);
         let mut unexpected_failures: Vec<_> = failed_requests(&records.replicated_requests)
             .filter(|record| record.kind != RequestKind::Count || !may_lose_posts)
             .collect();

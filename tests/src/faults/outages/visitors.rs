@@ -7,6 +7,9 @@ use super::{REPLICATED_PROJECT, SINGLE_INSTANCE_PROJECT, TrialCluster};
 use crate::error::Result;
 use crate::load::{Load, RequestKind, RequestMix, RequestRecord, Target};
 
+/// Stands for the name of an edge in the records of requests to the virtual IP.
+pub(super) const VIRTUAL_IP_TARGET: &str = "the virtual IP";
+
 /// Three load generators: one for each application through selected edges, and one that opens new connections
 /// to the virtual IP.
 pub(super) struct TrialLoad {
@@ -35,7 +38,7 @@ impl TrialLoad {
         };
         let edges = || site.cluster.edges_of(edges);
         let virtual_ip_target = Target {
-            name: "the virtual IP".to_owned(),
+            name: VIRTUAL_IP_TARGET.to_owned(),
             address: site.virtual_ip,
             cli: Some(site.cluster.cli()),
         };
