@@ -45,6 +45,7 @@ pub(crate) use key::NodeKey;
 pub use login_check::LoginError;
 pub(crate) use repair::FailedPulls;
 pub(crate) use tags::{CLUSTER_LABEL, NODE_LABEL, is_internal_image};
+pub use tool_archive::ToolImage;
 pub(crate) use unsynced::WriteGuard;
 pub(crate) use watchdog::{classify_error, is_unavailable, long_timeout_client, with_watchdog};
 

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::io;
 
 use serde::{Deserialize, Serialize};
-use temps_agent::images::ImageManager;
+use temps_agent::images::{ImageManager, ToolImage};
 use temps_core::model::BackupTarget;
 use temps_identity::seal::Seal;
 
@@ -13,8 +13,7 @@ use crate::files::{EncryptedFiles, collect, is_lost, stream_of};
 /// Describes the newest copy for one CPU architecture.
 #[derive(Serialize, Deserialize)]
 struct Index {
-    reference: String,
-    id: String,
+    image: ToolImage,
     /// The file with the engine's archive. Its name is random, because two nodes may save the image at once.
     archive: String,
     bytes: u64,
@@ -38,14 +37,13 @@ pub async fn save(
     };
     let old_objects: BTreeSet<_> =
         previous.iter().flat_map(|index| files.object_names(&index.archive, index.bytes)).collect();
-    if previous.is_some_and(|index| index.reference == reference) && old_objects.is_subset(&listed) {
+    if previous.is_some_and(|index| index.image.reference == reference) && old_objects.is_subset(&listed) {
         return Ok(());
     }
-    let id = images.find(reference, false).await.map_err(io::Error::other)?.id;
-    let (archive, content) =
-        (hex::encode(rand::random::<[u8; 16]>()), images.save_tool_archive(reference).await);
-    let bytes = files.write(&archive, content.map_err(io::Error::other)?, None).await?;
-    let index = serde_json::to_vec(&Index { reference: reference.to_owned(), id, archive, bytes })?;
+    let (image, content) = images.save_tool_archive(reference).await.map_err(io::Error::other)?;
+    let archive = hex::encode(rand::random::<[u8; 16]>());
+    let bytes = files.write(&archive, content, None).await?;
+    let index = serde_json::to_vec(&Index { image, archive, bytes })?;
     files.write(&index_name(), stream_of(index), None).await?;
     for name in &old_objects & &listed {
         files.delete_object(&name).await?;
@@ -63,15 +61,15 @@ pub async fn load(images: &ImageManager, target: &BackupTarget, seal: &Seal) -> 
     if let Ok(id) = find(images, &index).await {
         return Ok(id);
     }
-    images.load_tool_archive(files.read(&index.archive, 0)).await.map_err(io::Error::other)?;
+    images.load_tool_archive(index.image.clone(), files.read(&index.archive, 0)).await?;
     find(images, &index).await
 }
 
 /// An archive keeps a tag, but not a reference by digest. The ID can differ between kinds of engines.
 async fn find(images: &ImageManager, index: &Index) -> io::Result<String> {
-    match images.find(&index.reference, false).await {
+    match images.find(&index.image.reference, false).await {
         Ok(image) => Ok(image.id),
-        Err(_) => Ok(images.find(&index.id, false).await.map_err(io::Error::other)?.id),
+        Err(_) => Ok(images.find(&index.image.id, false).await.map_err(io::Error::other)?.id),
     }
 }
 

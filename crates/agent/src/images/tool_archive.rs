@@ -4,27 +4,46 @@ use std::io;
 
 use bollard::query_parameters::ImportImageOptions;
 use futures_util::TryStreamExt;
+use serde::{Deserialize, Serialize};
 
-use super::{ImageManager, classify_error, long_timeout_client, with_watchdog};
+use super::unsynced::{Import, Operation};
+use super::{FailedPulls, ImageManager, archive, classify_error, long_timeout_client, with_watchdog};
 use crate::runtime::docker::EngineError;
 use crate::store::ByteStream;
 
+/// Describes the image in an archive. This is stored in backup destinations.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct ToolImage {
+    pub reference: String,
+    pub id: String,
+    layers: Vec<String>,
+}
+
 impl ImageManager {
     /// # Errors
-    /// Fails if the engine is unavailable.
-    pub async fn save_tool_archive(&self, reference: &str) -> Result<ByteStream, EngineError> {
+    /// Fails if the engine is unavailable, or does not have the image.
+    pub async fn save_tool_archive(&self, reference: &str) -> Result<(ToolImage, ByteStream), EngineError> {
+        let details = self.inspect(reference).await?;
+        let details =
+            details.ok_or_else(|| EngineError::NotFound(format!("there is no image {reference}")))?;
+        let layers = archive::inspected_layers(&details);
+        let image = ToolImage { reference: reference.to_owned(), id: details.id.unwrap_or_default(), layers };
         let docker = long_timeout_client(&self.engine).await?;
-        Ok(Box::pin(docker.export_image(reference).map_err(io::Error::other)))
+        Ok((image, Box::pin(docker.export_image(reference).map_err(io::Error::other))))
     }
 
     /// # Errors
     /// Fails if the engine is unavailable or refuses the archive.
-    pub async fn load_tool_archive(&self, archive: ByteStream) -> Result<(), EngineError> {
-        let docker = long_timeout_client(&self.engine).await?;
-        let options = ImportImageOptions { quiet: true, ..ImportImageOptions::default() };
-        let responses = docker.import_image_stream(options, archive, None);
-        let result = with_watchdog(&self.engine, responses.try_for_each(|_| async { Ok(()) })).await?;
-        self.sync_engine_disks().await;
-        result.map_err(|error| classify_error(&self.engine, error))
+    pub async fn load_tool_archive(&self, image: ToolImage, archive: ByteStream) -> io::Result<()> {
+        self.repair(FailedPulls::Skip).await.map_err(io::Error::other)?;
+        let load = async {
+            let docker = long_timeout_client(&self.engine).await?;
+            let options = ImportImageOptions { quiet: true, ..ImportImageOptions::default() };
+            let responses = docker.import_image_stream(options, archive, None);
+            let result = with_watchdog(&self.engine, responses.try_for_each(|_| async { Ok(()) })).await?;
+            result.map_err(|error| classify_error(&self.engine, error))
+        };
+        let import = Import { tag: image.reference, image_id: image.id, layers: image.layers };
+        self.write_durably(Operation::Import(import), load).await?.map_err(io::Error::other)
     }
 }

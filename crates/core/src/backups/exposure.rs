@@ -4,6 +4,7 @@ use super::{
     default_destination, images, is_application, is_permanent, is_stored_in, opens_database, opens_volumes,
     saved_contents,
 };
+use crate::container_data::{self, DataAtRisk};
 use crate::databases::{self, DatabaseView};
 use crate::model::{BackupPlace, ClusterState, DatabasePart, Environment, Millis, VolumeBackup, VolumeSet};
 use crate::nodes::drain::{display_name, releases_only_on};
@@ -23,6 +24,8 @@ pub enum DataKind {
     Images,
     Volumes,
     Database,
+    /// What applications have written outside their volumes.
+    Containers,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -44,6 +47,7 @@ impl DataKind {
             Self::Images => "images",
             Self::Volumes => "volumes",
             Self::Database => "database",
+            Self::Containers => "containers",
         }
     }
 }
@@ -59,6 +63,7 @@ pub fn all(state: &ClusterState) -> Vec<Exposure> {
         .chain(of_images(state))
         .chain(sets.map(|set| of_volumes(state, set)))
         .chain(databases.map(of_database))
+        .chain(container_data::at_risk(state).into_iter().map(of_containers))
         .collect();
     for exposure in &mut exposures {
         if state.nodes.len() == 1 {
@@ -198,6 +203,11 @@ fn of_database(view: DatabaseView<'_>) -> Exposure {
         ),
         advice: Some(advice),
     }
+}
+
+fn of_containers(DataAtRisk { subject, advice }: DataAtRisk) -> Exposure {
+    let (one_machine, all_machines) = (Loss::Everything, Loss::Everything);
+    Exposure { kind: DataKind::Containers, subject, one_machine, all_machines, advice: Some(advice) }
 }
 
 fn first_steps(state: &ClusterState) -> String {

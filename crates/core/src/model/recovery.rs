@@ -59,6 +59,8 @@ pub struct RecoveryRecord {
     pub pending_migrations: BTreeSet<DeploymentId>,
     /// The applications whose previous release has no image.
     pub lost_rollbacks: BTreeSet<EnvironmentId>,
+    /// Describes each place outside volumes where an application had written data.
+    pub lost_container_data: Vec<String>,
     /// Includes the databases of previews that had their backups in the cluster.
     pub has_lost_previews: bool,
 }

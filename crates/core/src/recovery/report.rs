@@ -101,6 +101,12 @@ pub fn other_losses(state: &ClusterState, record: &RecoveryRecord) -> Vec<String
     if record.has_lost_previews {
         losses.push("Previews and their data are in no backup; create them again.".to_owned());
     }
+    losses.extend(
+        record
+            .lost_container_data
+            .iter()
+            .map(|place| format!("The data at {place} was in no volume, and is lost.")),
+    );
     let cancelled = record.cancelled_deployments.iter();
     losses.extend(
         cancelled.map(|id| format!("Deployment {id} was not live yet in the backup, and was cancelled.")),

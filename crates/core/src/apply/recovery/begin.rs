@@ -9,7 +9,7 @@ use crate::model::{
     EnvironmentId, EnvironmentStatus, EventKind, Phase, RecoveredApplication, RecoveredVolumes,
     RecoveryRecord, RecoveryStage, Spec,
 };
-use crate::recovery;
+use crate::{container_data, recovery};
 
 impl ApplyContext<'_> {
     /// Stops all applications, and records which of them must start again. Runs before the lost nodes are removed.
@@ -26,6 +26,10 @@ impl ApplyContext<'_> {
             index: self.index,
             is_rehearsal: data.is_rehearsal,
             databases: databases.iter().map(|database| database.id).collect(),
+            lost_container_data: container_data::at_risk(self.state)
+                .into_iter()
+                .map(|data| data.subject)
+                .collect(),
             pending_migrations: recovery::pending_migrations(self.state),
             has_lost_previews: !self.previews().is_empty() || !preview_databases.is_empty(),
             ..RecoveryRecord::default()
