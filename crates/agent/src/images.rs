@@ -198,6 +198,10 @@ impl ImageSource for ImageManager {
         self.import_empty_image(tag).await
     }
 
+    async fn sync(&self) {
+        self.sync_engine_disks().await;
+    }
+
     /// Images that are in use are kept.
     async fn discard(&self, digest: &str) -> io::Result<()> {
         self.untag(&self.tag_for(digest)).await?;

@@ -51,6 +51,8 @@ pub(crate) struct LocalInstance {
     pub(crate) health: HealthStatus,
     /// Whether the instance has stopped responding to requests. See [`crate::health::hang`].
     pub(crate) hung: bool,
+    /// Whether its removal has begun to save its data. It is then reported as gone, so that no replacement waits.
+    pub(crate) is_keeping_data: bool,
     pub(crate) drain: DrainProgress,
     /// Whether the instance has exited but its exit status is not known yet.
     pub(crate) has_exited: bool,
@@ -77,6 +79,7 @@ impl LocalInstance {
             stop_grace,
             health: HealthStatus::new(ObservedState::Starting),
             hung: false,
+            is_keeping_data: false,
             drain: DrainProgress::default(),
             has_exited: false,
             forced_exit: None,

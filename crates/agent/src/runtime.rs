@@ -226,6 +226,11 @@ pub trait Runtime: Send + Sync + 'static {
     /// Fails if the instance is running or something cannot be removed.
     async fn remove(&self, instance: InstanceId) -> io::Result<()>;
 
+    /// Returns if [`Runtime::remove`] begins to save the data of an instance that has exited, which can take minutes.
+    async fn wait_keeping_data(&self, _: InstanceId) {
+        std::future::pending().await
+    }
+
     /// Removes the data derived from an unused artifact.
     ///
     /// # Errors

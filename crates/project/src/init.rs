@@ -54,7 +54,7 @@ pub fn draft(directory: &Directory, options: InitOptions<'_>) -> Result<InitialF
     let dockerfile = text_file::read_from_dir(directory, DOCKERFILE, MAX_DOCKERFILE_BYTES).ok();
     let paths =
         volumes::declared_paths(&dockerfile.filter(|_| builder == Builder::Dockerfile).unwrap_or_default());
-    text.push_str(if paths.iter().all(|path| volumes::is_temporary(path)) {
+    text.push_str(if paths.volumes.iter().all(|path| volumes::is_temporary(path)) {
         "instances = 2  # on different machines, so that one can fail\n"
     } else {
         "instances = 1  # an application with volumes runs on one machine\n"

@@ -7,7 +7,7 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use temps_core::command::{DataReport, VolumeCommand};
-use temps_core::model::{ClusterState, Deletion, Volume, VolumeSet};
+use temps_core::model::{ClusterState, Deletion, Millis, Volume, VolumeSet};
 use temps_core::volumes;
 use tokio::fs;
 use tokio::sync::watch;
@@ -28,11 +28,12 @@ pub(crate) type Result = std::result::Result<(), Box<dyn Error + Send + Sync>>;
 
 /// Never returns.
 pub(crate) async fn run(node: &VolumeNode) {
-    let (size_sender, sizes) = watch::channel(Sizes::new());
+    let (size_sender, sizes) = watch::channel((0, Sizes::new()));
     let tidy = async {
+        let mut excess = kept::ExcessTimes::new();
         loop {
             sleep(INTERVAL).await;
-            let (state, sizes) = (node.ledger.state(), sizes.borrow().clone());
+            let (state, (measured_at, sizes)) = (node.ledger.state(), sizes.borrow().clone());
             if let Err(error) = report_volumes(node, &state, &sizes).await {
                 debug!(%error, "failed to report the volumes");
             }
@@ -40,7 +41,7 @@ pub(crate) async fn run(node: &VolumeNode) {
                 debug!(%error, "failed to report the old volumes");
             }
             if let Some(engine) = &node.engine
-                && let Err(error) = kept::update(node, engine, &sizes).await
+                && let Err(error) = kept::update(node, engine, (measured_at, &sizes), &mut excess).await
             {
                 debug!(%error, "failed to update the kept volumes");
             }
@@ -60,6 +61,7 @@ pub(crate) async fn run(node: &VolumeNode) {
                 tidy,
                 measure(node, engine, size_sender),
                 resume_leftovers(engine),
+                engine.images.keep_repaired(),
                 scans::report_image_volumes(node, engine),
                 scans::report_layers(node, engine)
             )
@@ -77,7 +79,8 @@ async fn resume_leftovers(engine: &VolumeEngine) {
     }
 }
 
-async fn measure(node: &VolumeNode, engine: &VolumeEngine, sizes: watch::Sender<Sizes>) {
+/// Sends the sizes with the wall-clock time at which their measurement began.
+async fn measure(node: &VolumeNode, engine: &VolumeEngine, sizes: watch::Sender<(Millis, Sizes)>) {
     let has_volumes = |state: &ClusterState| {
         state.volumes.values().any(|set| set.current().any(|volume| volume.node == node.ledger.node()))
             || engine
@@ -92,8 +95,9 @@ async fn measure(node: &VolumeNode, engine: &VolumeEngine, sizes: watch::Sender<
             sleep(INTERVAL).await;
             continue;
         }
+        let measured_at = temps_ledger::wall_clock();
         match engine.runtime.measure_volumes().await {
-            Ok(measured) => _ = sizes.send_replace(measured),
+            Ok(measured) => _ = sizes.send_replace((measured_at, measured)),
             Err(error) => debug!(%error, "failed to measure the volumes"),
         }
         sleep((started_at.elapsed() * MEASURE_TIME_RATIO).clamp(MIN_MEASURE_INTERVAL, MAX_MEASURE_INTERVAL))

@@ -3,16 +3,28 @@
 //! The node's own records decide what exists, so data is also kept while the cluster has an older log format.
 
 use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
 
 use temps_core::command::DataReport;
 use temps_core::container_data::{self, budget};
-use temps_core::model::{ClusterState, EnvironmentId, KeptData, KeptStatus, KeptVolume};
+use temps_core::model::{ClusterState, EnvironmentId, KeptData, KeptStatus, KeptVolume, Millis};
 use tracing::{debug, info};
 
 use crate::housekeeping::{Result, Sizes};
 use crate::{VolumeEngine, VolumeNode};
 
-pub(crate) async fn update(node: &VolumeNode, engine: &VolumeEngine, sizes: &Sizes) -> Result {
+/// A build or a preview that fills the disk for a moment must not cost other projects their data.
+const EVICTION_DELAY: Duration = Duration::from_secs(15 * 60);
+
+/// Since when each volume has exceeded the budget.
+pub(crate) type ExcessTimes = BTreeMap<String, Instant>;
+
+pub(crate) async fn update(
+    node: &VolumeNode,
+    engine: &VolumeEngine,
+    (measured_at, sizes): (Millis, &Sizes),
+    excess_times: &mut ExcessTimes,
+) -> Result {
     let mut records = engine.runtime.kept_records().list()?;
     if records.is_empty() && listed(node, &node.ledger.state()).is_empty() {
         return Ok(());
@@ -28,7 +40,9 @@ pub(crate) async fn update(node: &VolumeNode, engine: &VolumeEngine, sizes: &Siz
             record.environment_id = find_environment(&state, record);
         }
         record.is_missing = !existing_names.contains(&record.engine_name);
-        record.bytes = sizes.get(&record.engine_name).copied().or(record.bytes);
+        record.bytes = record
+            .bytes
+            .or(sizes.get(&record.engine_name).copied().filter(|_| measured_at >= record.removed_at));
         // A full disk must not prevent the deletions.
         if *record != previous
             && let Err(error) = engine.runtime.kept_records().write(record)
@@ -36,12 +50,24 @@ pub(crate) async fn update(node: &VolumeNode, engine: &VolumeEngine, sizes: &Siz
             debug!(volume = record.engine_name, %error, "failed to update the record of a kept volume");
         }
     }
-    delete_unwanted(node, engine, &records).await?;
+    delete_unwanted(node, engine, &records, excess_times).await?;
     report(node, engine.runtime.kept_records().list()?).await
 }
 
-async fn delete_unwanted(node: &VolumeNode, engine: &VolumeEngine, records: &[KeptData]) -> Result {
-    let excess = budget::excess(records, engine.runtime.free_volume_space().await?, node.ledger.now());
+async fn delete_unwanted(
+    node: &VolumeNode,
+    engine: &VolumeEngine,
+    records: &[KeptData],
+    excess_times: &mut ExcessTimes,
+) -> Result {
+    let mut excess = budget::excess(records, engine.runtime.free_volume_space().await?, node.ledger.now());
+    let principal = budget::principal_copies(&Vec::from_iter(records));
+    excess_times.retain(|name, _| excess.contains(name.as_str()));
+    let over_any_budget = budget::excess(records, u64::MAX, node.ledger.now());
+    excess.retain(|name| {
+        let since = excess_times.entry((*name).to_owned()).or_insert_with(Instant::now);
+        !principal.contains(name) || over_any_budget.contains(name) || since.elapsed() >= EVICTION_DELAY
+    });
     let state = node.ledger.state();
     let listed = listed(node, &state);
     for KeptData { engine_name: volume, project, environment, environment_id, preview, .. } in records {

@@ -38,6 +38,7 @@ pub(crate) fn image_volume_is_adopted(_: Backend) -> Result {
     let (local, remote) = (json_str(local[0], "id"), remote[0]);
     let adopt = format!("volumes adopt {} -y", json_str(remote, "id"));
 
+    check_refused(&cluster.cli(), &format!("nodes rm {old_node}"), &format!("temps volumes adopt {local}"))?;
     run(&cluster, "projects create blog")?;
     let stranger = cluster.cli_with_role("admin", &["blog"])?;
     check_eq!(json_list(&stranger.json(&["volumes", "list"])?, "kept").len(), 0, "what another project sees");
@@ -78,6 +79,7 @@ pub(crate) fn layer_data_is_adopted(_: Backend) -> Result {
     let places = ["file /srv/app.db is", "uploads in /srv/uploads are", "database in /srv/odd??2J? is"];
     await_status(&cluster, places[2])?;
     check_contains(&run(&cluster, "status")?, &places)?;
+    check_contains(&run(&cluster, "backups")?, &["/srv/app.db and 2 more in the containers of store"])?;
     run(&cluster, "status --check")?;
 
     let timeline = cluster.cli().run(&["restart", "-p", PROJECT, "-y"])?.stderr;

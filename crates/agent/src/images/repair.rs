@@ -4,7 +4,10 @@
 //! An engine reuses any layer that it has, also one that belongs to no image. It deletes a layer only when its last user
 //! releases it. So the repair must come before anything else can become a user.
 
+use std::time::Duration;
+
 use bollard::query_parameters::PruneBuildOptions;
+use tokio::time::{sleep, timeout};
 
 use super::find::{ImageReference, is_real_name, parse_reference};
 use super::unsynced::{Import, Operation, Pull, RecordId};
@@ -15,6 +18,9 @@ use crate::runtime::docker::EngineError;
 
 /// After this many failures to finish a pull, its image is presumably gone from the registry.
 const MAX_PULL_ATTEMPTS: u32 = 10;
+/// How long a registry may delay work that does not need it, such as a rollback.
+const REGISTRY_PATIENCE: Duration = Duration::from_secs(30);
+const REPAIR_INTERVAL: Duration = Duration::from_secs(5);
 
 /// What a repair does with the pulls that an earlier repair could not finish.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -25,9 +31,33 @@ pub(crate) enum FailedPulls {
 }
 
 impl ImageManager {
+    /// Repairs as soon as the engine responds, before an operator can give an interrupted pull's name to another image.
+    /// Afterwards it syncs what cancelled builds have left, so that a clean reboot causes no repair. Never returns.
+    pub async fn keep_repaired(&self) {
+        loop {
+            if let Err(error) = self.repair(FailedPulls::Skip).await {
+                tracing::debug!(%error, "the engine's images cannot be repaired yet");
+            }
+            sleep(REPAIR_INTERVAL).await;
+        }
+    }
+
     /// Call this before the engine writes any layer. Fails only if the engine is unavailable.
     pub(crate) async fn repair(&self, failed_pulls: FailedPulls) -> Result<(), EngineError> {
-        let _repair_guard = self.repair_lock.lock().await;
+        let is_pull = |(_, operation): &(RecordId, Operation)| matches!(operation, Operation::Pull(_));
+        let _repair_guard = loop {
+            match timeout(REGISTRY_PATIENCE, self.repair_lock.lock()).await {
+                Ok(guard) => break guard,
+                Err(_)
+                    if failed_pulls == FailedPulls::Skip
+                        && self.unsynced_writes.interrupted().iter().all(is_pull) =>
+                {
+                    return Ok(());
+                }
+                Err(_) => {}
+            }
+        };
+        let patience = if failed_pulls == FailedPulls::Skip { REGISTRY_PATIENCE } else { Duration::MAX };
         for (id, operation) in self.unsynced_writes.interrupted() {
             let is_failed_pull = matches!(&operation, Operation::Pull(pull) if pull.failed_attempts > 0);
             if is_failed_pull && failed_pulls == FailedPulls::Skip {
@@ -37,8 +67,8 @@ impl ImageManager {
             let result = match operation {
                 Operation::Import(import) => self.undo_import(&import).await.map(|()| None),
                 Operation::Build => self.undo_build().await.map(|()| None),
-                Operation::Pull(pull) => self.undo_pull(id, pull).await,
-                Operation::BaseImage(reference) => self.undo_base_image(id, reference).await,
+                Operation::Pull(pull) => self.undo_pull(id, pull, patience).await,
+                Operation::BaseImage(reference) => self.undo_base_image(id, reference, patience).await,
             };
             let failed_pull = ignore_refusal(result)?;
             self.sync_engine_disks().await;
@@ -94,20 +124,31 @@ impl ImageManager {
         Ok(())
     }
 
-    async fn undo_base_image(&self, id: RecordId, reference: String) -> Result<Option<Pull>, EngineError> {
+    async fn undo_base_image(
+        &self,
+        id: RecordId,
+        reference: String,
+        patience: Duration,
+    ) -> Result<Option<Pull>, EngineError> {
         // A build does not name what it pulls, so an image with this name was there before.
         if self.inspect(&reference).await?.is_some() {
             return Ok(None);
         }
-        self.undo_pull(id, Pull { reference, previous_id: None, failed_attempts: 0 }).await
+        self.undo_pull(id, Pull { reference, previous_id: None, failed_attempts: 0 }, patience).await
     }
 
     /// Finishes the pull, because only the registry knows its layers, and removes its image. Returns the pull if it has to
     /// be tried again.
-    async fn undo_pull(&self, id: RecordId, pull: Pull) -> Result<Option<Pull>, EngineError> {
+    async fn undo_pull(
+        &self,
+        id: RecordId,
+        pull: Pull,
+        patience: Duration,
+    ) -> Result<Option<Pull>, EngineError> {
         if self.is_unchanged(&pull).await? {
             self.unsynced_writes.replace(id, Operation::Pull(Pull { failed_attempts: 0, ..pull.clone() }));
-            if let Err(reason) = self.request_pull(&pull.reference).await? {
+            let result = timeout(patience, self.request_pull(&pull.reference)).await;
+            if let Err(reason) = result.unwrap_or_else(|_| Ok(Err("it takes too long".to_owned())))? {
                 tracing::warn!(image = pull.reference, reason, "failed to finish an interrupted pull");
                 let failed_attempts = pull.failed_attempts + 1;
                 return Ok((failed_attempts < MAX_PULL_ATTEMPTS).then_some(Pull { failed_attempts, ..pull }));

@@ -179,7 +179,15 @@ impl Reconciler {
         instance.set_stage(LifecycleStage::Removing(exit));
         let (runtime, event_tx) = (Arc::clone(&self.runtime), self.event_tx.clone());
         self.tasks.spawn(async move {
-            let _ = event_tx.send(Event::Removed(id, runtime.remove(id).await));
+            let mut removal = runtime.remove(id);
+            let result = tokio::select! {
+                result = &mut removal => result,
+                () = runtime.wait_keeping_data(id) => {
+                    let _ = event_tx.send(Event::KeepingData(id));
+                    removal.await
+                }
+            };
+            let _ = event_tx.send(Event::Removed(id, result));
         });
     }
 }

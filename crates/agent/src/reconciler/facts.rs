@@ -185,7 +185,8 @@ fn missing_instance_fact(task: &InstanceTask, freshness: Freshness) -> Option<Fa
 fn present_instance_fact(task: &InstanceTask, local: &LocalInstance, freshness: Freshness) -> Option<Fact> {
     let recorded_instance = &task.instance;
     match &local.stage {
-        LifecycleStage::Starting | LifecycleStage::Removing(_) => None,
+        LifecycleStage::Starting => None,
+        LifecycleStage::Removing(_) if !local.is_keeping_data => None,
         LifecycleStage::Unstarted => match recorded_instance.desired {
             DesiredState::Run if recorded_instance.observed == ObservedState::Pending => {
                 pending_instance_fact(task, local)
@@ -195,7 +196,8 @@ fn present_instance_fact(task: &InstanceTask, local: &LocalInstance, freshness: 
         },
         LifecycleStage::Exited(exit) => (recorded_instance.observed < ObservedState::Exited)
             .then(|| terminal_fact(task, ObservedState::Exited, Some(exit.clone()))),
-        LifecycleStage::Removed(exit) => (recorded_instance.observed != ObservedState::Gone)
+        LifecycleStage::Removing(exit) | LifecycleStage::Removed(exit) => (recorded_instance.observed
+            != ObservedState::Gone)
             .then(|| terminal_fact(task, ObservedState::Gone, exit.clone())),
         LifecycleStage::Up(..) | LifecycleStage::Stopping(_) if local.forced_exit.is_some() => None,
         LifecycleStage::Up(running, _) | LifecycleStage::Stopping(running) => {

@@ -111,6 +111,12 @@ impl Reconciler {
         }
     }
 
+    pub(super) fn on_keeping_data(&mut self, id: InstanceId) {
+        if let Some(instance) = self.local_instances.get_mut(&id) {
+            instance.is_keeping_data = true;
+        }
+    }
+
     pub(super) fn on_removed(&mut self, id: InstanceId, result: std::io::Result<()>) {
         let Some(instance) = self.local_instances.get_mut(&id) else { return };
         let LifecycleStage::Removing(exit) = &mut instance.stage else { return };

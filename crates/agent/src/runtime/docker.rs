@@ -20,6 +20,7 @@ mod exit;
 mod holders;
 mod injected_files;
 mod limitation;
+mod listing;
 mod liveness;
 mod network;
 mod oom;
@@ -36,7 +37,7 @@ mod volume_user;
 mod volumes;
 mod watch;
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -45,8 +46,6 @@ use std::time::{Duration, Instant, SystemTime};
 use std::{fs, io};
 
 use async_trait::async_trait;
-use bollard::models::ContainerSummary;
-use bollard::query_parameters::ListContainersOptionsBuilder;
 use futures_util::StreamExt;
 use futures_util::stream::BoxStream;
 use temps_core::containers::is_privileged_capability;
@@ -55,13 +54,13 @@ use temps_core::model::{
     Artifact, ClusterState, ContainerOptions, EnvironmentId, Exit, InstanceId, NodeId, RuntimeKind,
 };
 
-use self::container::{CLUSTER_LABEL, Container, DIGEST_LABEL, NODE_LABEL, ResourceOwner, State};
+use self::container::{Container, DIGEST_LABEL, ResourceOwner, State};
 use self::engine::{PING_TIMEOUT, QUICK_TIMEOUT};
 use self::secrets::SecretFiles;
 use self::volumes::Volumes;
 use self::watch::EventWatcher;
 use super::exec::{Exec, ExecTarget};
-use super::{Asset, InstanceJob, ListedInstance, RunInfo, RunState, Runtime, StartError};
+use super::{Asset, InstanceJob, ListedInstance, RunInfo, Runtime, StartError};
 use crate::files;
 use crate::host::sockets;
 use crate::logs::{self, LogLine, RetainedLogs, Until};
@@ -80,8 +79,6 @@ const _: () = assert!(log::STATIC_MAX_LEVEL as usize <= log::LevelFilter::Info a
 
 /// Interval at which a running instance is polled if no engine event arrives.
 const POLL_INTERVAL: Duration = Duration::from_secs(3);
-/// Maximum number of containers that are inspected concurrently while listing instances.
-const MAX_CONCURRENT_INSPECTS: usize = 8;
 
 /// Loads the images of stored artifacts into the engine.
 #[async_trait]
@@ -97,6 +94,9 @@ pub trait ImageSource: Send + Sync + 'static {
     /// # Errors
     /// Fails if the image cannot be loaded.
     async fn ensure_empty(&self, tag: &str) -> Result<(), EngineError>;
+
+    /// Waits until what the engine has written is on its disks.
+    async fn sync(&self);
 
     /// Removes the image loaded from the artifact with this digest. Succeeds if there is none.
     ///
@@ -152,8 +152,7 @@ pub struct DockerRuntime {
     secrets: SecretFiles,
     volumes: Volumes,
     kept: KeptRecords,
-    /// The size of each instance's own layer when a scan last found no data in it.
-    clean_layer_sizes: std::sync::Mutex<BTreeMap<InstanceId, i64>>,
+    unsaved: unsaved::Progress,
 }
 
 impl std::fmt::Debug for DockerRuntime {
@@ -198,7 +197,7 @@ impl DockerRuntime {
             watch: EventWatcher::start(Arc::clone(&options.engine), owner.clone()),
             volumes: Volumes::open(Arc::clone(&options.engine), owner.clone(), &options.data_dir)?,
             kept: KeptRecords::open(options.data_dir.join("kept-volumes"))?,
-            clean_layer_sizes: Default::default(),
+            unsaved: unsaved::Progress::default(),
             liveness: LivenessTracker::default(),
             engine: options.engine,
             owner,
@@ -264,39 +263,6 @@ impl DockerRuntime {
         Ok(container.filter(|c| c.instance == Some(instance)))
     }
 
-    /// Returns the state of an instance, or `None` if it has neither a container nor a state directory.
-    async fn find_instance(&self, instance: InstanceId) -> io::Result<Option<ListedInstance>> {
-        let state_dir = self.state_dir(instance);
-        let container = self.inspect(instance).await?;
-        let record = state_dir.record()?;
-        if container.is_none() && record.is_none() {
-            return Ok(None);
-        }
-        let stop_grace = container.as_ref().map(Container::stop_grace);
-        let stop_grace = stop_grace.or_else(|| record.as_ref().map(|r| r.stop_grace)).unwrap_or(0);
-        let digest = container.as_ref().map(|c| c.label(DIGEST_LABEL).to_owned());
-        let digest = digest.or_else(|| record.as_ref().map(|r| r.digest.clone())).unwrap_or_default();
-        let has_started = record.as_ref().is_some_and(|r| r.incarnation.is_some());
-        let has_exit_record = state_dir.exit()?.is_some();
-        let state = match container {
-            Some(c)
-                if c.state == State::Running
-                    && !has_exit_record
-                    && is_recorded_incarnation(record.as_ref(), &c) =>
-            {
-                RunState::Running(self.record_running(&state_dir, &c)?)
-            }
-            Some(c) if c.state == State::Unstarted && !has_started => RunState::Unstarted,
-            None if !has_started => RunState::Unstarted,
-            other => RunState::Exited(exit::classify_exit(self, instance, other).await),
-        };
-        // The instance was removed while the cause of its exit was being determined.
-        if has_started && state_dir.record()?.is_none() {
-            return Ok(None);
-        }
-        Ok(Some(ListedInstance { instance, digest, stop_grace: Duration::from_millis(stop_grace), state }))
-    }
-
     /// Waits until an instance is no longer running.
     async fn wait_until_stopped(&self, instance: InstanceId) -> StopOutcome {
         let state_dir = self.state_dir(instance);
@@ -327,28 +293,6 @@ impl DockerRuntime {
             {}
         }
     }
-
-    /// Returns the instances that have a container owned by this node.
-    async fn list_containers(&self) -> Result<Vec<InstanceId>, EngineError> {
-        let labels =
-            [format!("{CLUSTER_LABEL}={}", self.owner.cluster), format!("{NODE_LABEL}={}", self.owner.node)];
-        let filters = HashMap::from([("label", labels.to_vec())]);
-        let options = ListContainersOptionsBuilder::new().all(true).filters(&filters).build();
-        let list_request = self
-            .engine
-            .call(QUICK_TIMEOUT, |docker| async move { docker.list_containers(Some(options)).await });
-        let summaries = list_request.await?;
-        exec::remove_stale_containers(self, &summaries).await;
-        let instance_of = |container: ContainerSummary| {
-            let labels = container.labels.unwrap_or_default();
-            container
-                .names
-                .unwrap_or_default()
-                .iter()
-                .find_map(|name| self.owner.owned_instance(name, &labels))
-        };
-        Ok(summaries.into_iter().filter_map(instance_of).collect())
-    }
 }
 
 enum StopOutcome {
@@ -372,16 +316,7 @@ impl Runtime for DockerRuntime {
 
     async fn list(&self) -> io::Result<Vec<ListedInstance>> {
         self.retained_logs.evict_if_due();
-        // List the state directories before the containers. In this order, the container list cannot miss an
-        // existing instance that is recorded as started.
-        let mut instances = StateDir::list(&self.state_root)?;
-        instances.extend(self.list_containers().await?);
-        instances.sort_unstable();
-        instances.dedup();
-        let lookups = futures_util::stream::iter(instances).map(|instance| self.find_instance(instance));
-        let results: Vec<io::Result<Option<ListedInstance>>> =
-            lookups.buffer_unordered(MAX_CONCURRENT_INSPECTS).collect().await;
-        results.into_iter().filter_map(Result::transpose).collect()
+        self.list_instances().await
     }
 
     async fn prepare(&self, artifact: &Artifact, _: &Path, _: Option<SystemTime>) -> Result<(), StartError> {
@@ -476,6 +411,10 @@ impl Runtime for DockerRuntime {
     async fn remove(&self, instance: InstanceId) -> io::Result<()> {
         self.liveness.forget(instance);
         stop::remove(self, instance).await
+    }
+
+    async fn wait_keeping_data(&self, instance: InstanceId) {
+        self.unsaved.wait_until_being_kept(instance).await;
     }
 
     async fn discard(&self, digest: &str) -> io::Result<()> {

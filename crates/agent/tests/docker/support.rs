@@ -48,6 +48,8 @@ impl ImageSource for LocalImages {
         inspect_result.map(|_| id.clone()).map_err(|error| StartError::Unavailable(error.to_string()))
     }
 
+    async fn sync(&self) {}
+
     async fn ensure_empty(&self, _: &str) -> Result<(), EngineError> {
         Ok(())
     }

@@ -186,6 +186,20 @@ pub(super) async fn announce_moves(console: &mut Console, node: &str) {
     }
 }
 
+/// Warns about the kept data that leaves the cluster with a node.
+pub(super) async fn warn_about_kept_data(console: &mut Console, client: &Client, node: &str) {
+    // An older cluster has no such operation, and keeps no data.
+    let all = fetch_with_kept(client, "", "").await.unwrap_or_default().kept;
+    for kept in
+        all.iter().filter(|kept| kept.node == node && kept.state == "kept" && !kept.process.is_empty())
+    {
+        console.screen.warn(&escape(&format!(
+            "{node} keeps {} of {} ({}). If you need it, first run `temps nodes uncordon {node}` and `temps volumes adopt v{}`; afterwards it is only in the Docker volume {} on that machine",
+            kept.path, kept.project, kept.environment, kept.id, kept.docker_volume
+        )));
+    }
+}
+
 async fn restore(
     console: &mut Console,
     backup: Option<String>,

@@ -4,10 +4,14 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::model::{DAY, KeptData, Millis};
+use crate::volumes::prepare::DISK_RESERVE;
 
 pub const KEEP_DAYS: u64 = 7;
 pub const KEEP_TIME: Millis = KEEP_DAYS * DAY;
 const MAX_PER_ENVIRONMENT: usize = 20;
+/// Enough for the principal copies of all places of two processes.
+const MAX_PRINCIPAL_PER_ENVIRONMENT: usize = 4 * super::MAX_PLACES;
+const MAX_PREVIEW_COPY_BYTES: u64 = 100_000_000;
 /// Kept volumes may fill one part in this many of the space that would be free without them.
 const DISK_SHARE: u64 = 4;
 
@@ -27,7 +31,7 @@ pub fn excess(all: &[KeptData], free_bytes: u64, now: Millis) -> BTreeSet<&str> 
     ranked.retain(|kept| {
         let count = counts.entry((&kept.project, &kept.environment)).or_default();
         *count += 1;
-        *count <= MAX_PER_ENVIRONMENT
+        *count <= if is_principal(kept) { MAX_PRINCIPAL_PER_ENVIRONMENT } else { MAX_PER_ENVIRONMENT }
     });
     // Data that is larger than the budget was on this disk before, so it can stay for a day.
     let is_exempt = |kept: &&KeptData| {
@@ -44,13 +48,21 @@ pub fn excess(all: &[KeptData], free_bytes: u64, now: Millis) -> BTreeSet<&str> 
     all.iter().map(|kept| kept.engine_name.as_str()).filter(|name| !retained.contains(name)).collect()
 }
 
+/// Returns how much a node may copy out of a container's own layer, for one place.
+#[must_use]
+pub fn max_copy_bytes(kept: &KeptData, free_bytes: u64) -> u64 {
+    let bytes = free_bytes.saturating_sub(2 * DISK_RESERVE) / 2;
+    if kept.preview { bytes.min(MAX_PREVIEW_COPY_BYTES) } else { bytes }
+}
+
 /// Previews, jobs and commands get only the space that the rest leaves.
 fn is_lasting(kept: &KeptData) -> bool {
     !kept.preview && kept.process.is_some()
 }
 
 /// Returns the newest copy of each process's path, and the one whose container ran longest.
-fn principal_copies<'a>(all: &[&'a KeptData]) -> BTreeSet<&'a str> {
+#[must_use]
+pub fn principal_copies<'a>(all: &[&'a KeptData]) -> BTreeSet<&'a str> {
     let mut by_path = BTreeMap::<_, Vec<&KeptData>>::new();
     for kept in all.iter().filter(|kept| is_lasting(kept) && !kept.is_missing) {
         by_path

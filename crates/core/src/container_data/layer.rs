@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{MAX_PLACES, is_within};
+use super::{MAX_PLACES, is_disposable, is_within};
 use crate::model::UnsavedKind;
 
 /// What SQLite and DuckDB append to the name of a database for its journal.
@@ -46,17 +46,19 @@ pub struct Changes<'a> {
 pub struct Finding {
     pub kind: UnsavedKind,
     pub path: String,
-    /// Further database files in the directory of a [`UnsavedKind::DatabaseFile`].
+    /// Further files in the directory of a finding that is a file.
     pub siblings: BTreeSet<String>,
 }
 
-/// Returns at most one finding for each directory, and none inside another.
+/// Returns at most one finding for each directory, and none inside another. No finding contains an `ignored` path.
 #[must_use]
-pub fn find_data(changes: &Changes<'_>, is_ignored: impl Fn(&str) -> bool) -> Vec<Finding> {
+pub fn find_data(changes: &Changes<'_>, ignored: &BTreeSet<String>) -> Vec<Finding> {
+    let is_ignored = |path: &str| is_disposable(ignored, path);
     let parents: BTreeSet<_> = changes.written.iter().map(|path| split(path).0).collect();
     let leaves = changes.written.difference(&parents).filter(|path| !is_ignored(path));
     let mut places = BTreeMap::new();
-    for (path, kind) in leaves.filter_map(|path| classify(path, &changes.added)) {
+    for (path, kind) in leaves.filter_map(|path| Some(narrow(path, classify(path, &changes.added)?, ignored)))
+    {
         places.entry(path).or_insert(kind);
     }
     let mut findings = Vec::<Finding>::new();
@@ -65,7 +67,7 @@ pub fn find_data(changes: &Changes<'_>, is_ignored: impl Fn(&str) -> bool) -> Ve
             continue;
         }
         let is_sibling = |other: &&mut Finding| {
-            [kind, other.kind] == [UnsavedKind::DatabaseFile; 2] && split(&other.path).0 == split(path).0
+            kind.is_file() && other.kind.is_file() && split(&other.path).0 == split(path).0
         };
         if let Some(first) = findings.iter_mut().find(is_sibling) {
             first.siblings.insert(path.to_owned());
@@ -80,6 +82,18 @@ pub fn find_data(changes: &Changes<'_>, is_ignored: impl Fn(&str) -> bool) -> Ve
 #[must_use]
 pub fn split(path: &str) -> (&str, &str) {
     path.rsplit_once('/').unwrap_or(("", path))
+}
+
+/// Descends from a place towards the written `file`, until the place contains no ignored path.
+fn narrow<'a>(
+    file: &'a str,
+    (place, kind): (&'a str, UnsavedKind),
+    ignored: &BTreeSet<String>,
+) -> (&'a str, UnsavedKind) {
+    let deeper = file.match_indices('/').map(|(end, _)| &file[..end]).filter(|path| path.len() > place.len());
+    let directory =
+        [place].into_iter().chain(deeper).find(|path| !ignored.iter().any(|other| is_within(other, path)));
+    directory.map_or((file, UnsavedKind::File), |directory| (directory, kind))
 }
 
 fn classify<'a>(path: &'a str, added: &BTreeSet<&str>) -> Option<(&'a str, UnsavedKind)> {

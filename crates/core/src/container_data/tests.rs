@@ -55,7 +55,10 @@ fn crash_loops_jobs_previews_and_other_projects_displace_only_their_own_data() {
 
 fn scan(added: &str) -> Vec<(String, UnsavedKind)> {
     let changes = Changes { written: added.split(' ').collect(), added: added.split(' ').collect() };
-    find_data(&changes, |_| false).into_iter().map(|finding| (finding.path, finding.kind)).collect()
+    find_data(&changes, &["/laravel/storage/app/public".to_owned()].into())
+        .into_iter()
+        .map(|finding| (finding.path, finding.kind))
+        .collect()
 }
 
 #[test]
@@ -66,6 +69,8 @@ fn recognizes_databases_and_uploads_but_not_caches() {
         ("/app/instance/site.db", "/app/instance", DatabaseDirectory),
         ("/srv/new /srv/new/a.db /srv/new/uploads/b", "/srv/new", DatabaseDirectory),
         ("/pg/PG_VERSION /pg/base/1/PG_VERSION", "/pg", DatabaseDirectory),
+        ("/laravel/storage/app/private/a", "/laravel/storage/app/private", Uploads),
+        ("/laravel/storage/oauth.key", "/laravel/storage/oauth.key", UnsavedKind::File),
         ("/rails/storage/ab/cd/key", "/rails/storage", Uploads),
         ("/app/static/uploads/a.png", "/app/static/uploads", Uploads),
     ] {

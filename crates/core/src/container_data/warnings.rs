@@ -39,6 +39,7 @@ pub(crate) fn describe_unsaved(data: &UnsavedData, new_volume: Option<&str>) -> 
         UnsavedKind::ImageVolume => format!("the image's VOLUME {path} is"),
         UnsavedKind::DatabaseDirectory => format!("the database in {path} is"),
         UnsavedKind::DatabaseFile => format!("the database file {path} is"),
+        UnsavedKind::File => format!("the file {path} is"),
         UnsavedKind::Uploads => format!("the uploads in {path} are"),
     };
     format!(
@@ -49,7 +50,7 @@ pub(crate) fn describe_unsaved(data: &UnsavedData, new_volume: Option<&str>) -> 
 
 /// Says how to give the data a volume.
 pub(crate) fn advice(UnsavedData { path, kind }: &UnsavedData) -> String {
-    if *kind == UnsavedKind::DatabaseFile || path.contains('?') {
+    if kind.is_file() || path.contains('?') {
         "make the application store it in /data, and add `data = \"/data\"` under [volumes] in temps.toml"
             .to_owned()
     } else {
@@ -58,29 +59,36 @@ pub(crate) fn advice(UnsavedData { path, kind }: &UnsavedData) -> String {
 }
 
 pub(crate) fn describe_lost(path: &str, node: &str) -> String {
+    if path == "/" {
+        return format!("{node} could not scan a removed container, so data outside its volumes may be lost");
+    }
     format!(
-        "{path} of a removed container is lost: {node} could not copy it, or the copy was deleted outside Temps"
+        "{path} of a removed container is lost: {node} could not copy it or had no space for it, or the copy was deleted outside Temps"
     )
 }
 
 /// Describes the kept volumes of one path, unless the user has already chosen one.
 fn describe_kept(state: &ClusterState, copies: &[&KeptVolume]) -> Option<String> {
-    if copies.iter().any(|kept| kept.status == KeptStatus::Adopted) {
-        return None;
-    }
-    let first = copies.first()?;
-    let path = &first.data.source.path;
-    let intact: Vec<_> = copies.iter().filter(|kept| !kept.data.is_missing).collect();
+    let chosen =
+        copies.iter().filter(|kept| kept.status == KeptStatus::Adopted).map(|kept| kept.data.release).max();
+    let newest = copies
+        .iter()
+        .filter(|kept| chosen.is_none() || kept.data.is_missing && Some(kept.data.release) > chosen);
+    let newest = newest.max_by_key(|kept| kept.data.removed_at)?;
+    let path = &newest.data.source.path;
+    let intact: Vec<_> = copies.iter().filter(|kept| chosen.is_none() && !kept.data.is_missing).collect();
+    let loss = newest.data.is_missing.then(|| describe_lost(path, &state.node_name(newest.node)));
     let next_step = match intact[..] {
-        [] => return Some(describe_lost(path, &state.node_name(first.node))),
+        [] => return loss,
         [only] => format!("run `temps volumes adopt {}`", only.id),
         _ => format!(
             "choose one of the {} copies in `temps volumes list -p {}`, and run `temps volumes adopt ID`",
             intact.len(),
-            first.data.project
+            newest.data.project
         ),
     };
+    let loss = loss.map(|text| format!("{text}; ")).unwrap_or_default();
     Some(format!(
-        "earlier data from {path} is kept for up to {KEEP_DAYS} days after its container was removed. To use it, {next_step}"
+        "{loss}earlier data from {path} is kept for up to {KEEP_DAYS} days after its container was removed. To use it, {next_step}"
     ))
 }

@@ -22,6 +22,15 @@ pub enum UnsavedKind {
     /// A file in a directory that cannot become a volume, because it also has the application's code.
     DatabaseFile,
     Uploads,
+    /// A file in a directory that cannot be copied whole, because it also has a volume or a disposable path.
+    File,
+}
+
+impl UnsavedKind {
+    #[must_use]
+    pub fn is_file(self) -> bool {
+        matches!(self, Self::DatabaseFile | Self::File)
+    }
 }
 
 /// A node's record of a volume with the data of a removed container.

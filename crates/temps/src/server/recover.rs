@@ -71,13 +71,16 @@ async fn restore(
     check_is_lost(&identity, &backup.state, request).await?;
     source.update_destination(&mut backup.state, request, report).await;
     let targets = source.with_other_destinations(&backup.state, report).await;
-    for (later_name, later) in source::later_backups(&targets, &backup, &request.key).await {
+    for target in &targets {
+        let Some((later_name, later)) = source::later_backup(target, &backup, &request.key).await? else {
+            continue;
+        };
         check_is_lost(&recovery::new_identity(&later)?, &later.state, request).await?;
         if let Some(database) =
             temps_core::recovery::database_with_newer_repository(&backup.state, &later.state)
         {
             bail!(
-                "{name} would lose the newer data of the database {database}, whose backups have moved since. Use a later backup, such as {later_name}"
+                "{name} would lose the newer data of the database {database}, whose backups have moved since. Use a later backup, such as {later_name}. To accept the loss, move the later files elsewhere"
             );
         }
     }

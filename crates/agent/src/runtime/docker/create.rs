@@ -12,8 +12,8 @@ use temps_core::model::{ContainerOptions, DEFAULT_CAPABILITIES, DEFAULT_PORT};
 
 use super::command_line::{has_shell_parent, to_argv};
 use super::container::{
-    DIGEST_LABEL, DISPOSABLE_LABEL, INSTANCE_LABEL, NODE_LABEL, PORT_LABEL, PROCESS_LABEL, RELEASE_LABEL,
-    ResourceOwner, STOP_GRACE_LABEL,
+    DIGEST_LABEL, DISPOSABLE_LABEL, INSTANCE_LABEL, NODE_LABEL, PORT_LABEL, PREVIEW_LABEL, PROCESS_LABEL,
+    RELEASE_LABEL, ResourceOwner, STOP_GRACE_LABEL,
 };
 use super::defaults::base_host_config;
 use super::entrypoint::{has_init, resolve_process};
@@ -147,6 +147,8 @@ fn environment(job: &InstanceJob, port: Option<u16>, config: &ImageConfig) -> Ve
 fn container_labels(owner: &ResourceOwner, job: &InstanceJob, port: Option<u16>) -> HashMap<String, String> {
     let task = &job.task;
     let mut labels = Tenant::of_task(task).labels(owner);
+    // Otherwise the image could set it.
+    labels.entry(PREVIEW_LABEL.to_owned()).or_default();
     labels.extend(
         [
             (NODE_LABEL, owner.node.to_string()),

@@ -16,7 +16,6 @@ use super::container::{Container, ENVIRONMENT_LABEL, PROJECT_LABEL, State};
 use super::engine::{EngineError, QUICK_TIMEOUT, SLOW_TIMEOUT};
 use super::processes::ContainerProcesses;
 use super::{container_log, network};
-use crate::mutex::lock;
 use crate::runtime::stop_signal::{ProcessTree, Recipients};
 
 /// Poll interval if no engine event arrives.
@@ -123,7 +122,7 @@ pub(super) async fn remove(runtime: &DockerRuntime, instance: InstanceId) -> io:
     let named_container = Container::find(&runtime.engine, &runtime.owner, &name, QUICK_TIMEOUT).await?;
     // Ignore a container that has the expected name but lacks the Temps labels.
     let Some(container) = named_container.filter(|c| c.instance == Some(instance)) else {
-        lock(&runtime.clean_layer_sizes).remove(&instance);
+        runtime.unsaved.forget(instance);
         return state_dir.remove();
     };
     if container.state == State::Running {
@@ -144,7 +143,7 @@ pub(super) async fn remove(runtime: &DockerRuntime, instance: InstanceId) -> io:
         Err(EngineError::Conflict(_)) => wait_until_removed(runtime, id).await?,
         Err(error) => return Err(error.into()),
     }
-    lock(&runtime.clean_layer_sizes).remove(&instance);
+    runtime.unsaved.forget(instance);
     runtime.secrets.remove(&name)?;
     state_dir.remove()?;
     network::remove_if_unused(runtime, (container.label(PROJECT_LABEL), container.label(ENVIRONMENT_LABEL)))

@@ -4,6 +4,7 @@
 
 mod archive;
 mod keep;
+mod progress;
 mod records;
 
 use std::collections::BTreeSet;
@@ -12,14 +13,15 @@ use std::time::Duration;
 
 use bollard::query_parameters::InspectContainerOptionsBuilder;
 use temps_core::container_data::layer::{self, Changes, Finding};
-use temps_core::container_data::{is_disposable, is_within, printable_path};
+use temps_core::container_data::{is_disposable, printable_path};
 use temps_core::model::{InstanceId, UnsavedData, UnsavedKind};
 
+use self::progress::Scan;
 use super::DockerRuntime;
 use super::container::{Container, DISPOSABLE_LABEL};
-use crate::mutex::lock;
 
 pub(super) use self::archive::copy;
+pub(super) use self::progress::Progress;
 pub use self::records::KeptRecords;
 
 const SCAN_TIMEOUT: Duration = Duration::from_secs(60);
@@ -47,41 +49,32 @@ impl DockerRuntime {
     /// Fails if the engine is unavailable, or the instance has no container.
     pub async fn layer_data(&self, instance: InstanceId) -> io::Result<Vec<UnsavedData>> {
         let container = self.inspect(instance).await?.ok_or(io::ErrorKind::NotFound)?;
-        Ok(self
-            .scan_layer(&container)
-            .await?
-            .iter()
-            .map(|finding| place(&finding.path, finding.kind))
-            .collect())
+        let size = self.layer_size(&container, SCAN_TIMEOUT).await;
+        let known = self.unsaved.last_scan(instance).filter(|scan| size.is_some() && scan.size == size);
+        let findings = match known {
+            Some(scan) => scan.findings,
+            None if size == Some(0) => Vec::new(),
+            None => self.scan_changes(&container).await?,
+        };
+        let places = findings.iter().map(|finding| place(&finding.path, finding.kind)).collect();
+        self.unsaved.record_scan(instance, Scan { size, findings });
+        Ok(places)
     }
 
     /// To list the changes, the engine visits every file of the image, which can take seconds. Measuring the layer visits
-    /// only the written files, so the list is requested only if the size is new.
-    async fn scan_layer(&self, container: &Container) -> io::Result<Vec<Finding>> {
-        let disposable = disposable_paths(container);
-        let Some(instance) = container.instance.filter(|_| !is_disposable(&disposable, "/")) else {
-            return Ok(Vec::new());
-        };
+    /// only the written files. A layer that is all disposable counts as empty.
+    async fn layer_size(&self, container: &Container, timeout: Duration) -> Option<i64> {
+        if is_disposable(&disposable_paths(container), "/") {
+            return Some(0);
+        }
         let options = InspectContainerOptionsBuilder::new().size(true).build();
         let request = self.engine.call(SCAN_TIMEOUT, |docker| async move {
             docker.inspect_container(&container.id, Some(options)).await
         });
-        let size = request.await.ok().and_then(|info| info.size_rw).filter(|size| *size >= 0);
-        if size == Some(lock(&self.clean_layer_sizes).get(&instance).copied().unwrap_or(0)) {
-            return Ok(Vec::new());
-        }
-        let findings = self.scan_changes(container, &disposable).await?;
-        if let Some(size) = size.filter(|_| findings.is_empty()) {
-            lock(&self.clean_layer_sizes).insert(instance, size);
-        }
-        Ok(findings)
+        tokio::time::timeout(timeout, request).await.ok()?.ok()?.size_rw.filter(|size| *size >= 0)
     }
 
-    async fn scan_changes(
-        &self,
-        container: &Container,
-        disposable: &BTreeSet<String>,
-    ) -> io::Result<Vec<Finding>> {
+    async fn scan_changes(&self, container: &Container) -> io::Result<Vec<Finding>> {
         // bollard would read a response of any size.
         let path = format!("/containers/{}/changes", container.id);
         let response = self.engine.get_json(&path, MAX_CHANGES_BYTES, SCAN_TIMEOUT).await?;
@@ -90,11 +83,10 @@ impl DockerRuntime {
             changes.written.extend(change["Path"].as_str().filter(|_| change["Kind"] != DELETED));
             changes.added.extend(change["Path"].as_str().filter(|_| change["Kind"] == ADDED));
         }
-        let is_ignored = |path: &str| {
-            is_disposable(disposable, path) || container.mounts.keys().any(|mount| is_within(path, mount))
-        };
+        let mut ignored = disposable_paths(container);
+        ignored.extend(container.mounts.keys().cloned());
         let mut findings = Vec::new();
-        for finding in layer::find_data(&changes, is_ignored) {
+        for finding in layer::find_data(&changes, &ignored) {
             // The list of changes does not distinguish files from empty directories.
             if finding.kind != UnsavedKind::Uploads
                 || archive::may_have_data(&self.engine, &container.id, &finding.path).await

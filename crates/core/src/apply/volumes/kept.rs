@@ -5,9 +5,12 @@ use crate::command::{DataReport, Rejection};
 use crate::container_data::{self, MAX_PLACES, printable_path, warnings};
 use crate::model::{
     Adoption, DataEvent, DeploymentId, EnvironmentId, EventGroup, EventKind, InstanceId, KeptData,
-    KeptStatus, KeptVolume, NodeId, Spec, UnsavedData, VolumeId,
+    KeptStatus, KeptVolume, Millis, NodeId, Spec, UnsavedData, VolumeId,
 };
 use crate::volumes::prepare;
+
+/// A node's reading of the cluster clock may be a little ahead of the leader's.
+const EXPIRY_MARGIN: Millis = 60_000;
 
 impl ApplyContext<'_> {
     pub(super) fn record_data(&mut self, node: NodeId, report: &DataReport) -> ApplyResult {
@@ -15,10 +18,7 @@ impl ApplyContext<'_> {
             _ if !self.state.nodes.contains_key(&node) => None,
             DataReport::Unsaved { instance, places } => self.record_unsaved(node, *instance, places),
             DataReport::Kept(data) => self.record_kept(node, data),
-            DataReport::Dropped(id) => {
-                let is_own = self.state.kept_volumes.get(id).is_some_and(|kept| kept.node == node);
-                is_own.then(|| _ = self.state.kept_volumes.remove(id))
-            }
+            DataReport::Dropped(id) => self.record_dropped(node, *id),
             DataReport::Presence { environment, volume, is_missing } => {
                 let set = self.state.volumes.get_mut(environment);
                 let volume =
@@ -83,6 +83,25 @@ impl ApplyContext<'_> {
                 false => DataEvent::DataKept { volume: id, node, path },
             };
             self.emit_to_deployment(environment, EventKind::Data { change: Box::new(event) });
+        }
+        Some(())
+    }
+
+    /// Reports the deletion if the budget has forced it before the promised time, and no other copy of the path is left.
+    fn record_dropped(&mut self, node: NodeId, id: VolumeId) -> Option<()> {
+        let KeptVolume { data, status, .. } =
+            self.state.kept_volumes.get(&id).filter(|kept| kept.node == node)?.clone();
+        self.state.kept_volumes.remove(&id);
+        let is_early = status == KeptStatus::Kept
+            && !data.is_missing
+            && data.expires_at > Some(self.state.clock + EXPIRY_MARGIN);
+        let is_last = container_data::kept_on(self.state, node).all(|other| {
+            (other.data.environment_id, &other.data.source) != (data.environment_id, &data.source)
+        });
+        let environment = data.environment_id.filter(|id| self.state.environments.contains_key(id));
+        if is_early && is_last && environment.is_some() && data.process.is_some() {
+            let change = Box::new(DataEvent::DataNotKept { node, path: data.source.path });
+            self.emit(None, environment, EventKind::Data { change });
         }
         Some(())
     }

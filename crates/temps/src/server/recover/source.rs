@@ -25,6 +25,8 @@ use super::Report;
 use crate::config::Config;
 
 const MAX_BACKUP_BYTES: usize = 2 << 30;
+/// Limits the search among files that are damaged or belong to other clusters.
+const MAX_COMPARED_BACKUPS: usize = 20;
 
 pub(super) struct Source(ObjectStore);
 
@@ -118,7 +120,7 @@ impl Source {
         });
         let [(name, stored)] = candidates[..] else { return };
         // A rehearsal always takes the given keys, which may be read-only.
-        if stored == given || !(is_known && request.is_rehearsal) && find_newest(stored).await.is_ok() {
+        if stored == given || !(is_known && request.is_rehearsal) && check_has_backups(stored).await.is_ok() {
             return;
         }
         report(&format!("The destination {name} now uses the location and the keys of this command"));
@@ -135,8 +137,8 @@ impl Source {
         let mut targets = vec![self.target().clone()];
         for (name, BackupDestination { target, .. }) in &state.backup_destinations {
             if backups::has_data(state, name) && !target.has_same_location(self.target()) {
-                match find_newest(target).await {
-                    Ok(_) => targets.push(target.clone()),
+                match check_has_backups(target).await {
+                    Ok(()) => targets.push(target.clone()),
                     Err(error) => {
                         report(&format!("The destination {name} has data too, but cannot be read: {error}"))
                     }
@@ -147,28 +149,26 @@ impl Source {
     }
 }
 
-/// Returns the newest backup of the same cluster in each location, if it is later than the chosen one.
-pub(super) async fn later_backups(
-    targets: &[BackupTarget],
+/// Returns the newest readable backup of the same cluster in a location, if it is later than the chosen one.
+pub(super) async fn later_backup(
+    target: &BackupTarget,
     chosen: &Backup,
     key: &RecoverySecret,
-) -> Vec<(String, Backup)> {
-    let read_newest = async |target: &BackupTarget| {
-        let name = find_newest(target).await.ok()?;
-        let file = ObjectStore(target.clone()).get(&name, MAX_BACKUP_BYTES).await.ok()??;
-        Some((format!("{target}/{name}"), Backup::read(&file, key).ok()?))
-    };
-    let is_later = |(_, other): &(String, Backup)| {
-        other.ca == chosen.ca
-            && other.created_at > chosen.created_at
-            && other.state.era.number >= chosen.state.era.number
-    };
-    futures_util::future::join_all(targets.iter().map(read_newest))
-        .await
-        .into_iter()
-        .flatten()
-        .filter(is_later)
-        .collect()
+) -> Result<Option<(String, Backup)>> {
+    let read_error =
+        |error| anyhow!("cannot check {target} for later backups: {error}. To continue, repeat this command");
+    let objects = ObjectStore(target.clone());
+    let mut names = list_backups(&objects).await.map_err(read_error)?;
+    names.retain(|name| era_of_backup(name) >= chosen.state.era.number);
+    for name in names.iter().rev().take(MAX_COMPARED_BACKUPS) {
+        let file = objects.get(name, MAX_BACKUP_BYTES).await.map_err(read_error)?;
+        if let Some(other) =
+            file.and_then(|file| Backup::read(&file, key).ok()).filter(|other| other.ca == chosen.ca)
+        {
+            return Ok((other.created_at > chosen.created_at).then(|| (format!("{target}/{name}"), other)));
+        }
+    }
+    Ok(None)
 }
 
 /// Fills the node's store, and returns the digests in it. An image that is missing or damaged is left out.
@@ -207,8 +207,8 @@ pub(super) async fn download_images(
     Ok(store.list())
 }
 
-/// Returns the name of the newest backup. A single failed request does not make a destination count as gone.
-async fn find_newest(target: &BackupTarget) -> Result<String, String> {
+/// A single failed request does not make a destination count as gone.
+async fn check_has_backups(target: &BackupTarget) -> Result<(), String> {
     let objects = ObjectStore(target.clone());
     let mut names = list_backups(&objects).await;
     for seconds in [1, 3] {
@@ -217,7 +217,7 @@ async fn find_newest(target: &BackupTarget) -> Result<String, String> {
             names = list_backups(&objects).await;
         }
     }
-    names?.pop().ok_or_else(|| format!("{target} has no backup"))
+    names?.pop().map(drop).ok_or_else(|| format!("{target} has no backup"))
 }
 
 fn owner(state: &ClusterState, artifact: &Artifact) -> String {

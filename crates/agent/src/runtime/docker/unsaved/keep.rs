@@ -7,10 +7,10 @@ use std::time::Duration;
 
 use bollard::models::{ContainerCreateBody, HostConfig, Mount, MountType};
 use bollard::query_parameters::{CreateContainerOptionsBuilder, RemoveContainerOptionsBuilder};
-use temps_core::container_data::is_disposable;
 use temps_core::container_data::layer::{Finding, JOURNAL_SUFFIXES, split};
-use temps_core::model::{KeptData, ReleaseId, UnsavedData, UnsavedKind, is_one_off_process};
-use tokio::time::{Instant, timeout_at};
+use temps_core::container_data::{budget, is_disposable};
+use temps_core::model::{InstanceId, KeptData, ReleaseId, UnsavedData, UnsavedKind, is_one_off_process};
+use tokio::time::{Instant, timeout, timeout_at};
 
 use super::super::container::{
     Container, ENVIRONMENT_LABEL, PREVIEW_LABEL, PROCESS_LABEL, PROJECT_LABEL, RELEASE_LABEL, State,
@@ -20,8 +20,10 @@ use super::super::engine::{EngineError, SLOW_TIMEOUT};
 use super::super::{DockerRuntime, volume_user};
 use super::{anonymous_volumes, archive, disposable_paths, place};
 
-/// The time for all copies from one container. A rollout waits for them.
-const COPY_TIMEOUT: Duration = Duration::from_secs(120);
+/// The time for each copy. No rollout waits for it.
+const COPY_TIMEOUT: Duration = Duration::from_secs(10 * 60);
+/// How long a rollout waits to learn that a container's layer or its volumes are empty.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
 /// Contains the new volume, in the container that receives a copy.
 const RECEIVING_DIR: &str = "/.temps-kept";
 
@@ -35,10 +37,11 @@ impl DockerRuntime {
             container.state != State::Unstarted && !container.label(RELEASE_LABEL).is_empty();
         let (disposable, id) = (disposable_paths(container), container.id.as_str());
         let (mut unneeded_volumes, mut keeps_volume) = (Vec::new(), false);
+        let deadline = Instant::now() + PROBE_TIMEOUT;
         for (path, name) in anonymous_volumes(container).collect::<Vec<_>>() {
             if has_run_application
                 && !is_disposable(&disposable, path)
-                && archive::may_have_data(&self.engine, id, path).await
+                && timeout_at(deadline, archive::may_have_data(&self.engine, id, path)).await.unwrap_or(true)
             {
                 self.record_kept(&describe(container, name, place(path, UnsavedKind::ImageVolume)));
                 keeps_volume = true;
@@ -46,8 +49,13 @@ impl DockerRuntime {
                 unneeded_volumes.push(name);
             }
         }
-        if has_run_application && process(container).is_some() {
-            self.keep_layer_data(container).await?;
+        if let Some(instance) =
+            container.instance.filter(|_| has_run_application && process(container).is_some())
+            && self.layer_size(container, PROBE_TIMEOUT).await != Some(0)
+        {
+            // The replacement of an exclusive instance must wait for a container that someone has started again.
+            let _guard = (container.state == State::Exited).then(|| self.unsaved.begin_keeping(instance));
+            self.keep_layer_data(container, instance).await?;
         }
         self.watch.expect_events(id, &["destroy"]);
         let options = RemoveContainerOptionsBuilder::new().v(!keeps_volume).force(true).build();
@@ -68,45 +76,64 @@ impl DockerRuntime {
         if !self.kept.contains(volume)
             && let Err(error) = self.kept.write(record)
         {
-            tracing::warn!(project, environment, volume, %error, "failed to record a kept volume; it stays in the engine, but is not listed");
+            tracing::warn!(project, environment, volume, %error, "failed to record a kept volume; it is listed only until the server exits, unless a later attempt succeeds");
         }
     }
 
     /// Fails only if the engine is unavailable, because any other failure would recur and block the rollout.
-    async fn keep_layer_data(&self, container: &Container) -> Result<(), EngineError> {
-        let findings = match self.scan_layer(container).await {
+    async fn keep_layer_data(&self, container: &Container, instance: InstanceId) -> Result<(), EngineError> {
+        let findings = match self.scan_changes(container).await {
             Ok(findings) => findings,
             Err(error) => {
                 tracing::warn!(container = container.id, %error, "failed to scan a container for data");
-                return self.engine.ping().await;
+                self.engine.ping().await?;
+                let name = format!("temps-kept-{:.12}", container.id);
+                let unknown = describe(container, &name, place("/", UnsavedKind::Uploads));
+                self.record_kept(&KeptData { is_missing: true, ..unknown });
+                self.unsaved.last_scan(instance).map(|scan| scan.findings).unwrap_or_default()
             }
         };
-        let deadline = Instant::now() + COPY_TIMEOUT;
+        let unless_refused = |result: Result<(), EngineError>| {
+            result.or_else(|e| if e.is_unavailable() { Err(e) } else { Ok(()) })
+        };
         for (number, finding) in findings.iter().enumerate() {
             let name = format!("temps-kept-{:.12}-{number}", container.id);
             if self.kept.contains(&name) {
                 continue;
             }
             let mut record = describe(container, &name, place(&finding.path, finding.kind));
-            let result = timeout_at(deadline, self.copy_to_volume(container, finding, &name)).await;
-            self.engine.discard_container(&name).await?;
-            if let Err(error) = result.map_err(io::Error::from).flatten() {
-                tracing::warn!(project = record.project, path = record.source.path, %error, "failed to keep a container's data");
-                self.delete_volume(&name).await?;
-                record.is_missing = true;
+            let _turn = self.unsaved.copy_lock.lock().await;
+            let result = timeout(COPY_TIMEOUT, self.copy_to_volume(container, finding, &record)).await;
+            unless_refused(self.engine.discard_container(&name).await)?;
+            match result.map_err(io::Error::from).flatten() {
+                Ok(bytes) => {
+                    self.images.sync().await;
+                    record.bytes = Some(bytes);
+                }
+                Err(error) => {
+                    tracing::warn!(project = record.project, path = record.source.path, %error, "failed to keep a container's data");
+                    unless_refused(self.delete_volume(&name).await)?;
+                    record.is_missing = true;
+                }
             }
             self.record_kept(&record);
         }
         Ok(())
     }
 
-    /// Fills the volume `name` through a container of the same name.
-    async fn copy_to_volume(&self, container: &Container, finding: &Finding, name: &str) -> io::Result<()> {
+    /// Fills the record's volume through a container of the same name, and returns the number of bytes.
+    async fn copy_to_volume(
+        &self,
+        container: &Container,
+        finding: &Finding,
+        record: &KeptData,
+    ) -> io::Result<u64> {
+        let name = record.engine_name.as_str();
         // An archive begins with the last segment of its path, so a directory is unpacked onto this mount point.
         let mount_path = format!("{RECEIVING_DIR}/{}", split(&finding.path).1);
         self.create_mounting_container(name, &container.image, (name, &mount_path)).await?;
         let (mut paths, mut directory) = (vec![finding.path.clone()], RECEIVING_DIR);
-        if finding.kind == UnsavedKind::DatabaseFile {
+        if finding.kind.is_file() {
             paths.extend(finding.siblings.iter().cloned());
             for file in paths.clone() {
                 paths.extend(JOURNAL_SUFFIXES.map(|suffix| format!("{file}{suffix}")));
@@ -116,12 +143,12 @@ impl DockerRuntime {
             let owner = archive::owner(&self.engine, &container.id, &finding.path).await?;
             volume_user::chown(&self.engine, name, directory, owner).await?;
         }
-        let (max_bytes, mut bytes) = (self.free_volume_space().await? / 2, 0);
+        let (max_bytes, mut bytes) = (budget::max_copy_bytes(record, self.free_volume_space().await?), 0);
         for path in &paths {
             let limits = (max_bytes - bytes, COPY_TIMEOUT);
             bytes += archive::copy(&self.engine, (&container.id, path), (name, directory), limits).await?;
         }
-        if bytes == 0 { Err(io::ErrorKind::NotFound.into()) } else { Ok(()) }
+        if bytes == 0 { Err(io::ErrorKind::NotFound.into()) } else { Ok(bytes) }
     }
 
     /// Creates a container that only mounts a volume, and is never started.

@@ -1,7 +1,8 @@
 //! The node's records of kept volumes, one file for each. The engine cannot label a volume that already exists.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
+use std::sync::Mutex;
 use std::{fs, io};
 
 use bollard::query_parameters::ListVolumesOptions;
@@ -10,18 +11,21 @@ use temps_core::model::KeptData;
 use super::super::DockerRuntime;
 use super::super::engine::{EngineError, QUICK_TIMEOUT};
 use crate::files;
+use crate::mutex::lock;
 
 #[derive(Debug)]
 pub struct KeptRecords {
     dir: PathBuf,
+    /// The records that a full disk has refused, by the names of their volumes.
+    unwritten: Mutex<BTreeMap<String, KeptData>>,
 }
 
 impl KeptRecords {
     pub(in super::super) fn open(dir: PathBuf) -> io::Result<Self> {
-        files::create_private_dir(&dir).map(|()| Self { dir })
+        files::create_private_dir(&dir).map(|()| Self { dir, unwritten: Mutex::default() })
     }
 
-    /// Returns the records, oldest first.
+    /// Returns the records, oldest first, and tries again to write those that are only in memory.
     ///
     /// # Errors
     /// Fails if the data directory cannot be read.
@@ -33,6 +37,9 @@ impl KeptRecords {
                 records.extend(files::read_json(&path)?.value());
             }
         }
+        let unwritten = lock(&self.unwritten).clone();
+        records.retain(|record| !unwritten.contains_key(&record.engine_name));
+        records.extend(unwritten.into_values().inspect(|record| _ = self.write(record)));
         records.sort_by_key(|record| record.removed_at);
         Ok(records)
     }
@@ -40,12 +47,15 @@ impl KeptRecords {
     /// # Errors
     /// Fails if the data directory cannot be written.
     pub fn write(&self, record: &KeptData) -> io::Result<()> {
+        let mut unwritten = lock(&self.unwritten);
+        unwritten.insert(record.engine_name.clone(), record.clone());
         files::write_json(&self.path(&record.engine_name), record)?;
+        unwritten.remove(&record.engine_name);
         files::sync_dir(&self.dir)
     }
 
     pub(super) fn contains(&self, engine_name: &str) -> bool {
-        self.path(engine_name).exists()
+        self.path(engine_name).exists() || lock(&self.unwritten).contains_key(engine_name)
     }
 
     fn path(&self, engine_name: &str) -> PathBuf {
@@ -65,6 +75,7 @@ impl DockerRuntime {
     /// Fails if the engine is unavailable, or a container uses the volume.
     pub async fn delete_kept(&self, engine_name: &str) -> io::Result<()> {
         self.delete_volume(engine_name).await?;
+        lock(&self.kept.unwritten).remove(engine_name);
         fs::remove_file(self.kept.path(engine_name))
     }
 

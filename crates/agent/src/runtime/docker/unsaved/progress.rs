@@ -1,0 +1,62 @@
+//! What this server knows about the scans and the copies of its instances' data.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Mutex;
+
+use temps_core::container_data::layer::Finding;
+use temps_core::model::InstanceId;
+use tokio::sync::watch;
+
+use crate::mutex::lock;
+
+#[derive(Debug, Default)]
+pub(in super::super) struct Progress {
+    last_scans: Mutex<BTreeMap<InstanceId, Scan>>,
+    being_kept: watch::Sender<BTreeSet<InstanceId>>,
+    /// Copies take turns, so that each sees the free space that the others have left.
+    pub(super) copy_lock: tokio::sync::Mutex<()>,
+}
+
+#[derive(Clone, Debug)]
+pub(super) struct Scan {
+    /// The size of the container's own layer, if the engine has measured it.
+    pub(super) size: Option<i64>,
+    pub(super) findings: Vec<Finding>,
+}
+
+/// Held while the data of an instance that has exited is being saved.
+pub(super) struct KeepGuard<'a>(&'a Progress, InstanceId);
+
+impl Progress {
+    pub(super) fn last_scan(&self, instance: InstanceId) -> Option<Scan> {
+        lock(&self.last_scans).get(&instance).cloned()
+    }
+
+    pub(super) fn record_scan(&self, instance: InstanceId, scan: Scan) {
+        lock(&self.last_scans).insert(instance, scan);
+    }
+
+    pub(in super::super) fn forget(&self, instance: InstanceId) {
+        lock(&self.last_scans).remove(&instance);
+    }
+
+    pub(super) fn begin_keeping(&self, instance: InstanceId) -> KeepGuard<'_> {
+        self.being_kept.send_if_modified(|instances| instances.insert(instance));
+        KeepGuard(self, instance)
+    }
+
+    pub(in super::super) fn is_being_kept(&self, instance: InstanceId) -> bool {
+        self.being_kept.borrow().contains(&instance)
+    }
+
+    pub(in super::super) async fn wait_until_being_kept(&self, instance: InstanceId) {
+        // The sender outlives this call, so waiting cannot fail.
+        let _ = self.being_kept.subscribe().wait_for(|instances| instances.contains(&instance)).await;
+    }
+}
+
+impl Drop for KeepGuard<'_> {
+    fn drop(&mut self) {
+        self.0.being_kept.send_if_modified(|instances| instances.remove(&self.1));
+    }
+}
