@@ -81,6 +81,10 @@ async fn resume_leftovers(engine: &VolumeEngine) {
 
 /// Sends the sizes with the wall-clock time at which their measurement began.
 async fn measure(node: &VolumeNode, engine: &VolumeEngine, sizes: watch::Sender<(Millis, Sizes)>) {
+    while let Err(error) = engine.images.repair_after_boot().await {
+        debug!(%error, "failed to repair the engine's images");
+        sleep(INTERVAL).await;
+    }
     let has_volumes = |state: &ClusterState| {
         state.volumes.values().any(|set| set.current().any(|volume| volume.node == node.ledger.node()))
             || engine

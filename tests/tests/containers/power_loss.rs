@@ -49,12 +49,15 @@ pub(crate) fn during_the_pull_of_a_base_image(_: Backend) -> Result {
         await_layer(&cluster)?;
         lose_file(&mut cluster, "page").map(|()| number)
     })?;
-    boot_and_finish(cluster, number)
+    boot_and_finish(&mut cluster, number)?;
+    check_page(cluster)
 }
 
 /// As a package manager does, the step trusts the files in its cache.
 pub(crate) fn during_a_build(_: Backend) -> Result {
     let Setup { mut cluster, registry, .. } = Setup::start()?;
+    // A node with volumes asks its engine for their sizes, which also reads the build cache.
+    fs::write(cluster.cli().home.join("temps.toml"), format!("{SETTINGS}volumes.data = \"/data\"\n"))?;
     fs::copy("/bin/busybox", cluster.cli().home.join("busybox"))?;
     let dockerfile = |script: &str| {
         format!(
@@ -63,15 +66,24 @@ pub(crate) fn during_a_build(_: Backend) -> Result {
     };
     cluster
         .await_finished(start_build(&cluster, &dockerfile("touch /cache/other /page"))?, DEPLOY_TIMEOUT)?;
+    await_volume_size(&cluster, 0)?;
     let script = format!(
-        "test -e /cache/package || echo -n {PAGE} >>/cache/package; wget {} && cp /cache/package /page",
+        "touch /started; test -e /cache/package || echo -n {PAGE} >>/cache/package; wget {} && cp /cache/package /page",
         registry.gate_url()
     );
     let number = registry.withhold_during(|| {
         let number = start_build(&cluster, &dockerfile(&script))?;
         lose_file(&mut cluster, "package").map(|()| number)
     })?;
-    boot_and_finish(cluster, number)
+    // The cache's database can reach the disk before the directory of the running step does.
+    let layers = engine_entries(&cluster, "overlay2");
+    layers.iter().filter(|layer| layer.join("diff/started").exists()).try_for_each(fs::remove_dir_all)?;
+    for volume in engine_entries(&cluster, "volumes").iter().filter(|volume| volume.is_dir()) {
+        fs::write(volume.join("_data/upload"), vec![1; 20_000_000])?;
+    }
+    boot_and_finish(&mut cluster, number)?;
+    await_volume_size(&cluster, 20_000_000)?;
+    check_page(cluster)
 }
 
 /// The engine keeps the lowest layer, although it belongs to no image.
@@ -137,11 +149,18 @@ fn lose_file(cluster: &mut Cluster, name: &str) -> Result {
     Ok(())
 }
 
-fn boot_and_finish(mut cluster: Cluster, number: u64) -> Result {
+fn boot_and_finish(cluster: &mut Cluster, number: u64) -> Result {
     cluster.heal()?;
     let deployment = cluster.await_finished(number, DEPLOY_TIMEOUT)?;
     check_eq!(deployment.phase, "succeeded", "{}", deployment.timeline());
-    check_page(cluster)
+    Ok(())
+}
+
+fn await_volume_size(cluster: &Cluster, min_bytes: u64) -> Result {
+    wait::until("the volume's size to be reported", DEPLOY_TIMEOUT, || {
+        let volumes = cluster.cli().json(&["volumes", "show"]).unwrap_or_default();
+        volumes["volumes"][0]["bytes"].as_u64() >= Some(min_bytes)
+    })
 }
 
 fn check_page(cluster: Cluster) -> Result {

@@ -31,11 +31,20 @@ pub(crate) enum FailedPulls {
 }
 
 impl ImageManager {
+    /// Removes what a power loss may have damaged. Call this before asking the engine for its disk usage: if that fails at
+    /// a damaged entry of the build cache, the engine cannot prune the entry or its parents until it restarts.
+    ///
+    /// # Errors
+    /// Fails if the engine is unavailable.
+    pub async fn repair_after_boot(&self) -> Result<(), EngineError> {
+        self.repair(FailedPulls::Skip).await
+    }
+
     /// Repairs as soon as the engine responds, before an operator can give an interrupted pull's name to another image.
     /// Afterwards it syncs what cancelled builds have left, so that a clean reboot causes no repair. Never returns.
     pub async fn keep_repaired(&self) {
         loop {
-            if let Err(error) = self.repair(FailedPulls::Skip).await {
+            if let Err(error) = self.repair_after_boot().await {
                 tracing::debug!(%error, "the engine's images cannot be repaired yet");
             }
             sleep(REPAIR_INTERVAL).await;
