@@ -59,7 +59,7 @@ fn event_tone(event: &Event) -> Option<Tone> {
         "assets_archived" if event.text.contains("warning: ") => Some(Tone::Warn),
         "crashed" | "reverting" => Some(Tone::Error),
         "unhealthy" | "worker_errors" | "drain_timed_out" | "node_lost" => Some(Tone::Warn),
-        "unsaved_data" | "data_kept" | "data_not_kept" => Some(Tone::Warn),
+        "unsaved_data" | "data_kept" | "data_not_kept" | "volume_unmounted" => Some(Tone::Warn),
         "ended" => Some(Tone::Strong),
         _ => None,
     }

@@ -77,7 +77,7 @@ fn next_task(
         let is_due = match &set.backup_failures {
             Some(series) if now >= series.retry_at => true,
             None if volumes::is_backup_urgent(state, set)
-                || volumes::is_first_backup_due(state, set, now) =>
+                || volumes::first_backup_at(state, set).is_some_and(|due_at| now >= due_at) =>
             {
                 true
             }

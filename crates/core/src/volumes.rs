@@ -113,20 +113,18 @@ pub fn is_backup_urgent(state: &ClusterState, set: &VolumeSet) -> bool {
     is_unsafe && prepare::backup_node(state, set, node) != *holder
 }
 
-/// Whether the volumes should not wait for their schedule, because the place for their backups has none yet.
+/// Returns when the volumes are backed up ahead of their schedule, if the place for their backups has none yet.
 #[must_use]
-pub fn is_first_backup_due(state: &ClusterState, set: &VolumeSet, now: Millis) -> bool {
+pub fn first_backup_at(state: &ClusterState, set: &VolumeSet) -> Option<Millis> {
     // Further deployments do not postpone the backup.
     let deployed = state.deployments_of(set.id).filter(|d| d.took_effect() || d.phase == Phase::Watching);
-    let mut releases =
-        deployed.filter_map(|d| state.releases.get(&d.to)).filter(|r| !r.spec.volumes.is_empty());
+    let releases = deployed.filter_map(|d| state.releases.get(&d.to)).filter(|r| !r.spec.volumes.is_empty());
     let has_backup = match rules(state, set).to {
         Some(name) => set.backups.iter().any(|backup| backups::is_stored_in(state, backup, &name)),
         None => !set.backups.is_empty(),
     };
-    !has_backup
-        && !was_cancelled(set)
-        && releases.any(|release| now >= release.created_at.saturating_add(FIRST_BACKUP_DELAY))
+    let releases = (!has_backup && !was_cancelled(set)).then_some(releases)?;
+    releases.map(|release| release.created_at.saturating_add(FIRST_BACKUP_DELAY)).min()
 }
 
 fn was_cancelled(set: &VolumeSet) -> bool {

@@ -61,7 +61,10 @@ impl Stage<'_> {
             }
             TaskStage::Saving => self.save(session).await?,
             TaskStage::SavingChanges => self.save_changes(session).await?,
-            TaskStage::Loading | TaskStage::LoadingChanges => self.load(session).await?,
+            TaskStage::Loading | TaskStage::LoadingChanges => match (&self.task.snapshot, self.task.kind) {
+                (Some(snapshot), TaskKind::Move) => self.load(session, snapshot.clone()).await?,
+                (requested, _) => return Box::pin(self.restore(session, requested.as_ref())).await,
+            },
             TaskStage::Waiting | TaskStage::Stopping if self.task.kind == TaskKind::Restore => {
                 return Err(self.await_obsolete_backup().await);
             }
@@ -117,11 +120,7 @@ impl Stage<'_> {
         }
     }
 
-    async fn load(&self, session: &mut Option<Restic>) -> Result<Snapshot> {
-        let snapshot = match (&self.task.snapshot, self.task.kind) {
-            (Some(snapshot), TaskKind::Move) => snapshot.clone(),
-            (requested, _) => self.find_backup(session, requested.as_ref()).await?,
-        };
+    async fn load(&self, session: &mut Option<Restic>, snapshot: Snapshot) -> Result<Snapshot> {
         if snapshot.volumes.is_empty() {
             return Ok(snapshot);
         }
@@ -142,17 +141,24 @@ impl Stage<'_> {
         restic.sync().await.map(|()| snapshot)
     }
 
-    async fn find_backup(
+    /// Returns the backup that it has loaded, followed by the others in the repository.
+    async fn restore(
         &self,
         session: &mut Option<Restic>,
         requested: Option<&Snapshot>,
-    ) -> Result<Snapshot> {
+    ) -> Result<Vec<Snapshot>> {
         let restic = self.restic(session, BTreeMap::new(), Access::Write).await?;
         let snapshots = if restic.open().await? { restic.snapshots().await? } else { Vec::new() };
-        let mut backups = snapshots.into_iter().filter(Listed::is_backup).map(|listed| listed.snapshot);
-        let backup = backups.find(|backup| requested.is_none_or(|requested| requested.id == backup.id));
-        let backup = backup.ok_or("the repository has no such backup")?;
-        prepare::check_completeness(self.state, self.set, &backup).map(|()| backup)
+        let mut backups: Vec<_> =
+            snapshots.into_iter().filter(Listed::is_backup).map(|listed| listed.snapshot).collect();
+        if backups.is_empty() {
+            return Err("the repository has no backup of these volumes".to_owned());
+        }
+        let position =
+            backups.iter().position(|backup| requested.is_none_or(|requested| requested.id == backup.id));
+        backups.swap(0, position.ok_or("the repository has no such backup")?);
+        prepare::check_completeness(self.state, self.set, &backups[0])?;
+        self.load(session, backups[0].clone()).await.map(|_| backups)
     }
 
     /// Completes with the reason if a deployment adds a volume that the loaded backup lacks.

@@ -46,7 +46,7 @@ pub(crate) async fn list(
         .volumes
         .values()
         .filter(|set| is_selected(&set.project, &set.environment))
-        .map(|set| set_view(&state, set))
+        .map(|set| set_view(&state, set, context.ledger.now()))
         .collect();
     environments.retain(|e| !e.removed || !e.volumes.is_empty());
     environments.sort_by(|a, b| {
@@ -154,10 +154,13 @@ async fn find_node(context: &ApiContext, name: &str) -> ApiResult<Option<NodeId>
         .ok_or_else(|| Status::not_found(format!("there is no node {name:?}; see `temps nodes list`")))
 }
 
-fn set_view(state: &ClusterState, set: &VolumeSet) -> EnvironmentVolumes {
+fn set_view(state: &ClusterState, set: &VolumeSet, now: u64) -> EnvironmentVolumes {
     let (environment, schedule) = (state.environments.get(&set.id), volumes::schedule(state, set));
     let parsed_schedule = schedule.as_ref().and_then(|s| Schedule::parse(&s.expression, &s.timezone).ok());
     let (schedule, timezone) = schedule.map(|s| (s.expression, s.timezone)).unwrap_or_default();
+    let scheduled_ms = parsed_schedule.and_then(|schedule| schedule.times_after(set.handled_until).next());
+    let first_ms = volumes::first_backup_at(state, set)
+        .map(|due_at| temps_ledger::wall_clock() + due_at.saturating_sub(now));
     let running_task = set.task.iter().map(|task| running_task_view(state, set, task));
     EnvironmentVolumes {
         project: set.project.clone(),
@@ -168,7 +171,8 @@ fn set_view(state: &ClusterState, set: &VolumeSet) -> EnvironmentVolumes {
         volumes: set.volumes.iter().map(|volume| volume_view(state, set, volume)).collect(),
         schedule,
         timezone,
-        next_backup_ms: parsed_schedule.and_then(|schedule| schedule.times_after(set.handled_until).next()),
+        next_backup_ms: scheduled_ms
+            .map(|scheduled| first_ms.map_or(scheduled, |first| first.min(scheduled))),
         backups: set.backups.iter().map(|backup| backup_view(state, backup)).collect(),
         tasks: running_task.chain(set.history.iter().map(|task| finished_task_view(state, task))).collect(),
         move_pause: if temps_core::databases::is_copy(state, set.id) {

@@ -57,7 +57,9 @@ pub(super) async fn run(console: &mut Console, args: RecoveryKeyArgs) -> Result<
             "Backups are encrypted with this key from now on.{}",
             location.unwrap_or_default()
         ))?;
-        console.screen.note("Save the first backup:  temps backups save cluster.age");
+        console.screen.note(
+            "Schedule backups with  temps backups add, or save one with  temps backups save cluster.age",
+        );
     }
     Ok(Code::Success)
 }

@@ -156,6 +156,11 @@ fn of_volumes(state: &ClusterState, set: &VolumeSet) -> Exposure {
         Some(_) if rules.enabled => {
             format!("wait for the next backup, or run `temps volumes backup {flags}`")
         }
+        Some(_) if !set.current().any(|volume| volumes::is_in_use(state, set, volume)) => {
+            format!(
+                "no release mounts them; run `temps volumes backup {flags}`, or delete them with `temps volumes rm`"
+            )
+        }
         Some(_) => {
             format!("set `enabled = true` under [backup] and deploy, or run `temps volumes backup {flags}`")
         }

@@ -7,7 +7,7 @@ use super::{default_destination, restore_source, saved_contents};
 use crate::model::{
     Artifact, ClusterState, DAY, Environment, EnvironmentStatus, Millis, Phase, Release, SavedImage,
 };
-use crate::rollout::rollback_target::older_deployments;
+use crate::rollout::rollback_target::{goes_further_back, older_deployments};
 use crate::{recovery, version};
 
 /// How long an image stays after its last use, for a recovery from an earlier backup.
@@ -43,7 +43,9 @@ pub(crate) fn releases_of<'a>(
     environment: &'a Environment,
 ) -> impl Iterator<Item = &'a Release> {
     let live = state.live_release(environment);
-    let replaced = environment.current.filter(|id| Some(*id) != live.map(|release| release.id));
+    let replaced = environment
+        .current
+        .filter(|id| Some(*id) != live.map(|release| release.id) && !goes_further_back(state, environment));
     let older = || older_deployments(state, environment).find(|d| d.took_effect()).map(|d| d.to);
     let previous =
         replaced.or_else(|| older().filter(|id| state.retained_releases_of(environment.id).contains(id)));

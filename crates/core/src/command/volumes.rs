@@ -38,7 +38,7 @@ pub enum VolumeCommand {
         refusal: Option<String>,
     },
     /// A node has finished a stage. A backup yields all backups in its repository, newest first; a stage that saves or
-    /// loads yields its snapshot.
+    /// loads yields its snapshot, which a restore follows with the other backups.
     Finished {
         environment: EnvironmentId,
         task: Index,

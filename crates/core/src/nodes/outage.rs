@@ -117,6 +117,7 @@ pub fn availability_warnings(
         spec.processes.iter().filter(|(_, process)| process.http || process.port.is_some());
     let warnings = server_processes.filter(|(name, _)| state.desired_count(environment, spec, name) == 1).map(|(name, process)| {
         let node = state.instances_in(environment.id).rfind(|i| i.process == *name && i.is_active()).map(|i| i.node);
+        let node = environment.volume_node.filter(|_| !spec.volumes.is_empty()).or(node);
         let machine = node.map_or_else(|| "its machine".to_owned(), |node| state.node_name(node));
         let impact = match node.and_then(|node| obstacle(state, node, environment.id, release.id, Departure::Reboot)) {
             Some(blocker) => format!("the process is down until that machine is back ({})", blocker.describe(&machine)),

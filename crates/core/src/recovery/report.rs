@@ -94,7 +94,7 @@ pub fn items(state: &ClusterState, now: Millis) -> Vec<Item> {
     items
 }
 
-/// Returns sentences about what no recovery brings back.
+/// Returns sentences about what the recovery does not bring back.
 #[must_use]
 pub fn other_losses(state: &ClusterState, record: &RecoveryRecord) -> Vec<String> {
     let mut losses = vec!["Logs, metrics and the images of older releases are in no backup.".to_owned()];
@@ -107,6 +107,16 @@ pub fn other_losses(state: &ClusterState, record: &RecoveryRecord) -> Vec<String
             .iter()
             .map(|place| format!("The data at {place} was in no volume, and is lost.")),
     );
+    let unmounted = record.applications.iter().filter(|(id, application)| {
+        application.volumes.is_none()
+            && state.volumes.get(id).is_some_and(|set| set.current().next().is_some())
+    });
+    let unrestored =
+        unmounted.filter_map(|(id, _)| state.environments.get(id)).filter(|e| e.volumes_lost.is_some());
+    losses.extend(unrestored.map(|environment| {
+        let (name, flags) = (display_name(state, Some(environment)), flags(state, environment));
+        format!("The volumes of {name} were not restored, because its release mounts none. If you need them, run `temps volumes restore {flags}`.")
+    }));
     let cancelled = record.cancelled_deployments.iter();
     losses.extend(
         cancelled.map(|id| format!("Deployment {id} was not live yet in the backup, and was cancelled.")),

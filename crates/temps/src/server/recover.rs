@@ -50,9 +50,10 @@ async fn restore_and_launch(
     let client = Client::new(vec![launch::local_address(&config).to_string()], &token.trim().parse()?);
     launcher.start(&config, report).await?;
     report(&format!(
-        "To log in:  sudo cat {} | temps login {} --token-stdin",
+        "To log in:  sudo cat {} | temps login {} --token-stdin{}",
         token_file.display(),
-        config.advertise_addr
+        config.advertise_addr,
+        if request.is_rehearsal { " --context rehearsal" } else { "" }
     ));
     Ok(client)
 }

@@ -62,7 +62,7 @@ pub(super) fn describe_set(set: &EnvironmentVolumes, zone: &TimeZone) -> String 
     sections.extend(set.warnings.iter().map(|warning| format!("Warning: {}", escape(warning))));
     sections.push(match set.next_backup_ms {
         Some(time) => escape(&format!(
-            "The next backup is at {}, by the schedule {} ({}).",
+            "The next backup is at {}. The schedule is {} ({}).",
             format_date(time, zone),
             set.schedule,
             set.timezone

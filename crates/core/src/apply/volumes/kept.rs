@@ -7,6 +7,7 @@ use crate::model::{
     Adoption, DataEvent, DeploymentId, EnvironmentId, EventGroup, EventKind, InstanceId, KeptData,
     KeptStatus, KeptVolume, Millis, NodeId, Spec, UnsavedData, VolumeId,
 };
+use crate::version::FORMAT_0_16;
 use crate::volumes::prepare;
 
 /// A node's reading of the cluster clock may be a little ahead of the leader's.
@@ -58,7 +59,16 @@ impl ApplyContext<'_> {
             |kind: &EventKind| state.events.in_group(EventGroup::ByDeployment(id)).all(|e| e.kind != *kind);
         let environment = release.environment;
         let places = container_data::unsaved(state, environment, &release.spec);
-        for event in places.into_iter().map(to_event).filter(is_new).collect::<Vec<_>>() {
+        let live = state.environments.get(&environment).and_then(|e| state.live_release(e));
+        let mounts =
+            live.filter(|_| self.version >= FORMAT_0_16).into_iter().flat_map(|live| &live.spec.volumes);
+        let unmounted =
+            mounts.filter(|(name, _)| !release.spec.volumes.contains_key(*name)).map(|(name, path)| {
+                EventKind::Data {
+                    change: Box::new(DataEvent::VolumeUnmounted { name: name.clone(), path: path.clone() }),
+                }
+            });
+        for event in places.into_iter().map(to_event).chain(unmounted).filter(is_new).collect::<Vec<_>>() {
             self.emit(Some(id), Some(environment), event);
         }
     }

@@ -13,6 +13,7 @@ use crate::model::{
     TaskFailure, TaskKind, TaskStage, Volume, VolumeBackup, VolumeSet, VolumeTask,
 };
 use crate::nodes::outage::is_serving;
+use crate::version::FORMAT_0_16;
 use crate::volumes::{self, prepare};
 
 const HISTORY_LENGTH: usize = 10;
@@ -175,6 +176,9 @@ impl ApplyContext<'_> {
             self.end_task(id, None);
         } else if position.1 == TaskStage::LoadingChanges {
             self.switch_volumes(id);
+        } else if let (TaskKind::Restore, BackupPlace::Destination(_)) = (task.kind, &task.place) {
+            let place = task.place.clone();
+            self.record_unknown_backups(id, &place, snapshots);
         }
         done()
     }
@@ -335,6 +339,22 @@ impl ApplyContext<'_> {
             }
         }
         set.backups[1..].sort_by_key(|backup| std::cmp::Reverse(backup.snapshot.taken_at));
+    }
+
+    /// A recovered cluster learns from its first restore which backups were made after its own.
+    fn record_unknown_backups(&mut self, id: EnvironmentId, place: &BackupPlace, snapshots: &[Snapshot]) {
+        let Some(set) = self.state.volumes.get_mut(&id).filter(|_| self.version >= FORMAT_0_16) else {
+            return;
+        };
+        let known: BTreeSet<_> = set.backups.iter().map(|backup| &backup.snapshot.id).collect();
+        if snapshots.iter().all(|snapshot| known.contains(&snapshot.id)) {
+            return;
+        }
+        set.backups.retain(|backup| backup.place != *place);
+        set.backups.extend(
+            snapshots.iter().cloned().map(|snapshot| VolumeBackup { snapshot, place: place.clone() }),
+        );
+        set.backups.sort_by_key(|backup| std::cmp::Reverse(backup.snapshot.taken_at));
     }
 
     pub(in crate::apply) fn end_task(&mut self, id: EnvironmentId, failure: Option<TaskFailure>) {

@@ -23,6 +23,10 @@ pub enum DataEvent {
         node: NodeId,
         path: String,
     },
+    VolumeUnmounted {
+        name: String,
+        path: String,
+    },
 }
 
 impl DataEvent {
@@ -34,6 +38,9 @@ impl DataEvent {
             Self::DataKept { volume, node, path } => format!(
                 "Kept {path} of a removed container on {} for up to {KEEP_DAYS} days; to use it, run `temps volumes adopt {volume}`",
                 node_name(*node)
+            ),
+            Self::VolumeUnmounted { name, path } => format!(
+                "Warning: this release does not mount the volume {name}, so it runs without the data in {path}. The volume is kept for a release that has it under [volumes]"
             ),
             Self::DataNotKept { node, path } => {
                 format!("Warning: {}", describe_lost(path, &node_name(*node)))

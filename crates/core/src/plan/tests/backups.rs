@@ -86,7 +86,9 @@ impl Cluster {
 #[test]
 fn volumes_are_off_site_once_the_bucket_has_them_and_the_way_to_them() {
     let mut cluster = Cluster::with_volume();
-    let is_due = |c: &Cluster, delay| volumes::is_first_backup_due(&c.state, c.volume_set(), c.now + delay);
+    let is_due = |c: &Cluster, delay| {
+        volumes::first_backup_at(&c.state, c.volume_set()).is_some_and(|at| at <= c.now + delay)
+    };
     assert_eq!(cluster.losses(DataKind::Volumes), [Loss::Everything; 2]);
     assert!(!is_due(&cluster, 0) && is_due(&cluster, 15 * MINUTE));
     cluster.back_up();

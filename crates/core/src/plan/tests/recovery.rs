@@ -7,7 +7,7 @@ use crate::apply::{DataRecovery, Recovery, next_node_id, recover};
 use crate::backups::{self, images};
 use crate::command::{AddressCommand, Command, Lifecycle, NewNode};
 use crate::invariants;
-use crate::model::{AddressMethod, DAY, RuntimeKind};
+use crate::model::{AddressMethod, DAY, DataEvent, EventKind, RuntimeKind};
 use crate::recovery::database_with_newer_repository;
 use crate::recovery::report::{self, Progress};
 
@@ -131,7 +131,28 @@ fn volumes_are_restored_also_for_an_application_that_stays_stopped() {
         cluster.advance(2_000);
         assert_eq!(cluster.serving_ids().is_empty(), outcome != RUNNING);
         assert_eq!(cluster.progress(), [Progress::Restored(Some(taken_at)), outcome]);
+        assert_eq!(
+            cluster.volume_set().backups[0].snapshot.taken_at,
+            taken_at,
+            "a backup that the state lacked"
+        );
     }
+}
+
+#[test]
+fn volume_that_the_release_does_not_mount_is_named_by_its_deployment_and_by_the_recovery() {
+    let mut cluster = Cluster::with_volume().protected();
+    cluster.back_up();
+    cluster.deploy_with(build_source('b'), web_spec(1));
+    assert!(cluster.state.events.values().any(|event| {
+        matches!(&event.kind, EventKind::Data { change } if matches!(&**change, DataEvent::VolumeUnmounted { name, .. } if name == "data"))
+    }));
+    cluster.build_everywhere('b');
+    cluster.advance(121_000);
+    cluster.lose_all_machines();
+    assert_eq!(cluster.progress(), [RUNNING]);
+    let losses = report::other_losses(&cluster.state, cluster.state.last_recovery.as_ref().unwrap());
+    assert!(losses.concat().contains("temps volumes restore -p shop -e production"), "{losses:?}");
 }
 
 #[test]

@@ -40,6 +40,14 @@ impl Source {
                 !path.contains("://"),
                 "--from takes s3://BUCKET/PREFIX or a directory; a URL belongs in --s3-endpoint"
             );
+            ensure!(
+                location.access_key.is_empty(),
+                "--access-key is for a bucket; did you mean --from s3://{path}?"
+            );
+            ensure!(
+                !std::path::Path::new(path).is_file(),
+                "{path} is a file; give its directory with --from, and its name with --backup"
+            );
             let absolute: std::path::PathBuf = std::path::absolute(&*path)?.components().collect();
             *path = absolute.to_string_lossy().into_owned();
         }
@@ -58,11 +66,11 @@ impl Source {
     ) -> Result<(String, Backup)> {
         let target = self.target();
         let names = list_backups(&self.0).await.map_err(|error| {
-            anyhow!("cannot list {target}: {error}. Check the location, and that you may list and read it")
+            anyhow!("cannot list {target}: {error}. Check the location, that you may list and read it, and a bucket's region, endpoint and keys")
         })?;
         let Some(name) = request.backup.as_ref().or(names.last()) else {
             bail!(
-                "{target} has no backup with a name such as temps-2026-03-01T021500Z.age. Give --from exactly as it was given to `temps backups add`, or name a file with --backup"
+                "{target} has no backup with a name such as temps-2026-03-01T021500Z.age. Give --from with the same prefix or path as in `temps backups add`, or name a file with --backup"
             );
         };
         let replacement =
@@ -83,7 +91,9 @@ impl Source {
             .await
             .map_err(|error| anyhow!("cannot read {name}: {error}"))?;
         let file = file.with_context(|| format!("{target} has no file {name}{advice}"))?;
-        let backup = Backup::read(&file, &request.key).map_err(|error| anyhow!("{name}: {error}{advice}"))?;
+        let backup = Backup::read(&file, &request.key).map_err(|error| {
+            anyhow!("{name}: {error}. Check that --key-file has this cluster's key{advice}")
+        })?;
         ensure!(
             !recovery::is_rehearsal(&backup.state),
             "{name} is the backup of a rehearsal, and not of the real cluster{advice}"
@@ -95,7 +105,7 @@ impl Source {
         let age = wall_clock().saturating_sub(backup.created_at);
         let unit = if age < 60 * 60_000 { 1_000 } else { 60_000 };
         report(&format!(
-            "Found {name}, a backup of {} that is {} old",
+            "Found {name}, a backup of the cluster for {} that is {} old",
             backup.state.domain,
             text::duration(age.div_ceil(unit).max(1) * unit)
         ));
@@ -222,11 +232,14 @@ async fn check_has_backups(target: &BackupTarget) -> Result<(), String> {
 
 fn owner(state: &ClusterState, artifact: &Artifact) -> String {
     let releases = state.releases.values().filter(|release| release.artifact.as_ref() == Some(artifact));
-    let environment =
-        releases.filter_map(|r| state.environments.get(&r.environment)).find(|e| e.preview.is_none());
-    let database = environment.and_then(|environment| state.databases.get(&environment.project));
-    database.map_or_else(
-        || display_name(state, environment),
-        |database| format!("the database {}", database.name),
-    )
+    let owners =
+        releases.filter_map(|release| Some((release.id, state.environments.get(&release.environment)?)));
+    let Some((release, environment)) = owners.filter(|(_, e)| e.preview.is_none()).max_by_key(|(id, _)| *id)
+    else {
+        return artifact.digest.clone();
+    };
+    match state.databases.get(&environment.project) {
+        Some(database) => format!("the database {}", database.name),
+        None => format!("{} {release}", display_name(state, Some(environment))),
+    }
 }
