@@ -124,16 +124,20 @@ impl Writer {
 
     /// Like [`Self::check_nothing_is_lost`], for the rows that were confirmed before `time`.
     pub fn check_rows_before(&self, cluster: &Cluster, time: Instant) -> Result<usize> {
+        let is_included = |node: &usize| !self.shared.is_excluded[*node].load(Ordering::SeqCst);
+        let nodes: Vec<_> =
+            (0..cluster.nodes.len().min(self.shared.is_excluded.len())).filter(is_included).collect();
+        self.check_rows_at(cluster, &nodes, time)
+    }
+
+    /// Like [`Self::check_rows_before`], but reads through the edges of `nodes`.
+    pub(super) fn check_rows_at(&self, cluster: &Cluster, nodes: &[usize], time: Instant) -> Result<usize> {
         let is_confirmed = |record: &&Record| record.failure.is_none() && record.ended <= time;
         let confirmed: BTreeSet<_> =
             self.read(|records| records.iter().filter(is_confirmed).map(|r| r.number).collect());
-        let edges = cluster
-            .edges()
-            .into_iter()
-            .zip(&self.shared.is_excluded)
-            .filter(|(_, flag)| !flag.load(Ordering::SeqCst));
+        let edges = cluster.edges_of(nodes);
         let page = wait::find("the list of rows", TIMEOUT, || {
-            edges.clone().find_map(|(edge, _)| {
+            edges.iter().find_map(|edge| {
                 http_client::get(edge.address, &self.shared.host, "/rows")
                     .ok()
                     .filter(|page| page.status == 200)
