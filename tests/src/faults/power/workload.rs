@@ -56,6 +56,10 @@ impl Workload {
             }
             Activity::Move => {
                 let volumes = stateful::show_of(&self.cluster, NOTES);
+                // Each move leaves a copy, and the cluster refuses an eleventh.
+                for old in json_list(&volumes, "volumes").iter().filter(|v| v["state"] == "replaced") {
+                    self.cluster.cli().text(&["volumes", "rm", &json_str(old, "id"), "-y"])?;
+                }
                 let source = self.cluster.node_index(&json_str(&volumes, "node"))?;
                 let target = (source + 1) % 3;
                 let arguments = ["move", "--to", &self.cluster.nodes[target].name];
