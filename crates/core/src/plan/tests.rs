@@ -87,15 +87,7 @@ impl Cluster {
     }
 
     fn deploy_with(&mut self, source: Source, spec: Spec) {
-        let (project, environment) = ("shop".to_owned(), "production".to_owned());
-        self.write(Command::Deploy {
-            project,
-            environment,
-            source,
-            spec,
-            supersede: false,
-            upload_time: None,
-        });
+        self.write(deploy_command("shop", source, spec));
     }
 
     /// Runs the planner and applies its plans until a plan is empty. Returns descriptions of all applied
@@ -153,6 +145,11 @@ impl Cluster {
     fn serving_ids(&self) -> Vec<u64> {
         self.state.instances.values().filter(|i| i.is_serving()).map(|i| i.id.0).collect()
     }
+}
+
+fn deploy_command(project: &str, source: Source, spec: Spec) -> Command {
+    let (project, environment) = (project.to_owned(), "production".to_owned());
+    Command::Deploy { project, environment, source, spec, supersede: false, upload_time: None }
 }
 
 fn web_spec(instances: u32) -> Spec {

@@ -2,7 +2,7 @@
 
 use super::databases::PRIMARY;
 use super::prepare::build_source;
-use super::{Cluster, new_node, web_spec};
+use super::{Cluster, deploy_command, new_node, web_spec};
 use crate::apply::{DataRecovery, Recovery, next_node_id, recover};
 use crate::backups::{self, images};
 use crate::command::{AddressCommand, Command, Lifecycle, NewNode};
@@ -73,16 +73,7 @@ fn database_keeps_its_url_and_is_recovered_from_its_newest_repository_with_data(
             [working("restoring its data"), working("waiting for the database db")]
         );
         assert_eq!(source(&cluster), 0);
-        let (project, environment, source, spec) =
-            ("shop".to_owned(), "production".to_owned(), build_source('b'), web_spec(3));
-        let refusal = cluster.try_write(Command::Deploy {
-            project,
-            environment,
-            source,
-            spec,
-            supersede: false,
-            upload_time: None,
-        });
+        let refusal = cluster.try_write(deploy_command("shop", build_source('b'), web_spec(3)));
         assert!(refusal.unwrap_err().to_string().contains("has not brought back the database db"));
         cluster.finish_database_restore();
         assert_eq!(cluster.progress()[1], RUNNING);
@@ -167,16 +158,7 @@ fn applications_start_after_the_targets_of_their_links_unless_those_link_back() 
         let mut spec = web_spec(1);
         spec.network.allow = ["api", "auth", "site"].map(str::to_owned).into();
         spec.network.links.extend(target.map(|name| (name.to_owned(), name.to_owned())));
-        let (project, environment, source) =
-            (project.to_owned(), "production".to_owned(), build_source(digest));
-        cluster.write(Command::Deploy {
-            project,
-            environment,
-            source,
-            spec,
-            supersede: false,
-            upload_time: None,
-        });
+        cluster.write(deploy_command(project, build_source(digest), spec));
         cluster.build_everywhere(digest);
         cluster.advance(121_000);
     }

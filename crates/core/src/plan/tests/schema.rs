@@ -1,6 +1,6 @@
 //! Tests for releases that change their database schema.
 
-use super::{Cluster, bundle, web_spec};
+use super::{Cluster, bundle, deploy_command, web_spec};
 use crate::command::{Command, Rejection, Resource};
 use crate::model::{
     DeploymentId, DesiredState, Exit, InstanceId, NodeId, ObservedState, Phase, ReleaseCommand, Schema, Spec,
@@ -21,16 +21,7 @@ fn successful_exit() -> Exit {
 
 impl Cluster {
     fn try_deploy(&mut self, digest: char, spec: Spec) -> Result<Resource, Rejection> {
-        let (project, environment) = ("shop".to_owned(), "production".to_owned());
-        let source = bundle(digest);
-        self.try_write(Command::Deploy {
-            project,
-            environment,
-            source,
-            spec,
-            supersede: false,
-            upload_time: None,
-        })
+        self.try_write(deploy_command("shop", bundle(digest), spec))
     }
 
     pub(super) fn try_rollback(&mut self, to: Option<u64>) -> Result<Resource, Rejection> {

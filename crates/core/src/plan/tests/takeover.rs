@@ -1,6 +1,6 @@
 //! Tests for back-to-back deployments and rollbacks.
 
-use super::{Cluster, bundle, web_spec, with_first_drain, with_first_release};
+use super::{Cluster, bundle, deploy_command, web_spec, with_first_drain, with_first_release};
 use crate::command::Command;
 use crate::model::{DeploymentId, DesiredState, NodeId, ObservedState, Phase, ReleaseId};
 
@@ -87,16 +87,7 @@ fn reverting_deployment_does_not_block_next_one() {
 fn spreads_instances_of_lost_node_over_remaining_nodes() {
     let mut cluster = Cluster::new();
     for n in 0..12 {
-        let (project, environment) = (format!("p{n}"), "production".to_owned());
-        let (source, spec) = (bundle('a'), web_spec(1));
-        cluster.write(Command::Deploy {
-            project,
-            environment,
-            source,
-            spec,
-            supersede: false,
-            upload_time: None,
-        });
+        cluster.write(deploy_command(&format!("p{n}"), bundle('a'), web_spec(1)));
     }
     cluster.plan();
     let count_on = |cluster: &Cluster, node| {
