@@ -2,6 +2,7 @@
 
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
+use temps_core::model::EventType;
 use temps_wire::proto::Event;
 
 use crate::screen::{ColourMode, Tone, escape};
@@ -55,12 +56,17 @@ pub fn timestamp(wall_ms: u64) -> Option<Timestamp> {
 }
 
 fn event_tone(event: &Event) -> Option<Tone> {
-    match event.kind.as_str() {
-        "assets_archived" if event.text.contains("warning: ") => Some(Tone::Warn),
-        "crashed" | "reverting" => Some(Tone::Error),
-        "unhealthy" | "worker_errors" | "drain_timed_out" | "node_lost" => Some(Tone::Warn),
-        "unsaved_data" | "data_kept" | "data_not_kept" | "volume_unmounted" => Some(Tone::Warn),
-        "ended" => Some(Tone::Strong),
+    match event.kind()? {
+        EventType::AssetsArchived if event.text.contains("warning: ") => Some(Tone::Warn),
+        EventType::Crashed | EventType::Reverting => Some(Tone::Error),
+        EventType::Unhealthy | EventType::WorkerErrors | EventType::DrainTimedOut | EventType::NodeLost => {
+            Some(Tone::Warn)
+        }
+        EventType::UnsavedData
+        | EventType::DataKept
+        | EventType::DataNotKept
+        | EventType::VolumeUnmounted => Some(Tone::Warn),
+        EventType::Ended => Some(Tone::Strong),
         _ => None,
     }
 }

@@ -3,7 +3,9 @@
 //! Each such field has a method of the same name that parses it. Decide with the method, as in `node.status()`, and
 //! display the field: a newer node may send a state that this version does not know.
 
-use temps_core::model::{EnvironmentStatus, Phase, RunState, TaskKind};
+use temps_core::backups::exposure::DataKind;
+use temps_core::model::{EnvironmentStatus, EventType, Phase, RunState, TaskKind};
+use temps_core::recovery::report::ItemKind;
 
 use crate::proto;
 
@@ -161,6 +163,7 @@ macro_rules! parsed_fields {
 parsed_fields! {
     Deployment.phase: Phase,
     Deployment.kind: DeploymentType,
+    Event.kind: EventType,
     EnvironmentStatus.standing: Standing,
     Instance.state: InstanceState,
     Node.status: NodeState,
@@ -173,6 +176,8 @@ parsed_fields! {
     KeptVolume.state: KeptState,
     VolumeTask.kind: TaskType,
     VolumeTask.state: TaskState,
+    Exposure.kind: DataKind,
+    RecoveryItem.kind: ItemKind,
     RecoveryItem.state: RecoveryState,
     Diagnosis.level: Severity,
     Domain.origin: DomainSource,

@@ -3,7 +3,7 @@
 use askama::Template;
 use axum::extract::{Path, Query, State};
 use serde::Deserialize;
-use temps_core::model::Phase;
+use temps_core::model::{EventType, Phase};
 use temps_core::text;
 use temps_core::text::summary::Stage;
 use temps_wire::proto::{
@@ -144,7 +144,7 @@ impl DeploymentPage {
 
     /// Whether the deployment shifts traffic in steps, which the user may want to skip.
     fn has_traffic_steps(&self) -> bool {
-        self.detail.events.iter().any(|event| event.kind == "share")
+        self.detail.events.iter().any(|event| event.kind() == Some(EventType::TrafficShifted))
     }
 
     /// Returns the number of requests that failed for any reason, including requests for missing assets and
@@ -154,7 +154,8 @@ impl DeploymentPage {
     }
 
     fn traffic_step_message(&self) -> Option<&str> {
-        let latest_step = self.detail.events.iter().rev().find(|event| event.kind == "share");
+        let latest_step =
+            self.detail.events.iter().rev().find(|event| event.kind() == Some(EventType::TrafficShifted));
         latest_step.map(|event| event.text.as_str())
     }
 

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use temps_core::model::EventType;
 use temps_core::text;
 use temps_wire::proto::{Event, Instance};
 
@@ -124,17 +125,17 @@ pub(super) fn build_timelines(
     let to_timeline = |((_, id), node): (&(u64, &str), &&str)| {
         let instance = instances.iter().find(|i| i.id == **id);
         let is_relevant =
-            |event: &&Event| event.instance == **id || (is_node_event(&event.kind) && event.node == **node);
+            |event: &&Event| event.instance == **id || (is_node_event(event) && event.node == **node);
         // An instance that starts while its image is being stored is healthy long before it serves.
         let is_early = started_while_storing(events, id);
         let events: Vec<_> = events
             .iter()
             .filter(is_relevant)
-            .filter(|event| !(is_early && event.kind == "healthy"))
+            .filter(|event| !(is_early && event.kind() == Some(EventType::Healthy)))
             .collect();
-        let first_kind = events.iter().find(|event| !event.instance.is_empty())?.kind.as_str();
-        let is_preexisting = first_kind != "starting";
-        (first_kind != "release_started").then(|| InstanceTimeline {
+        let first_kind = events.iter().find(|event| !event.instance.is_empty())?.kind();
+        let is_preexisting = first_kind != Some(EventType::Starting);
+        (first_kind != Some(EventType::ReleaseCommandStarted)).then(|| InstanceTimeline {
             id: (*id).to_owned(),
             node: (*node).to_owned(),
             is_new: instance.map_or(!is_preexisting, |i| i.release == release),
@@ -147,9 +148,10 @@ pub(super) fn build_timelines(
 
 fn started_while_storing(events: &[Event], instance: &str) -> bool {
     let before_start = events.iter().take_while(|event| event.instance != instance);
-    let last_build_event =
-        before_start.filter(|event| matches!(event.kind.as_str(), "storing" | "built")).last();
-    last_build_event.is_some_and(|event| event.kind == "storing")
+    let last_build_event = before_start
+        .filter(|event| matches!(event.kind(), Some(EventType::Storing | EventType::Built)))
+        .last();
+    last_build_event.is_some_and(|event| event.kind() == Some(EventType::Storing))
 }
 
 /// Splits an instance's events into consecutive segments. A pre-existing instance counts as serving until its
@@ -157,15 +159,14 @@ fn started_while_storing(events: &[Event], instance: &str) -> bool {
 /// the node returns. `checks` is the number of health checks so far, for an instance that is still starting.
 fn build_segments(events: &[&Event], (start, until): (u64, u64), checks: u32) -> Vec<Segment> {
     let mut segments = Vec::<Segment>::new();
-    let first_kind =
-        events.iter().find(|event| !event.instance.is_empty()).map_or("", |event| event.kind.as_str());
-    let is_preexisting = !matches!(first_kind, "starting" | "release_started");
+    let first_kind = events.iter().find(|event| !event.instance.is_empty()).and_then(|event| event.kind());
+    let is_preexisting = !matches!(first_kind, Some(EventType::Starting | EventType::ReleaseCommandStarted));
     let mut open_segment = is_preexisting.then_some((start, Activity::Serving));
     // `Some` while the node is lost. Holds the activity to resume when the node returns.
     let mut activity_to_resume: Option<Option<Activity>> = None;
     for event in events {
-        match (event.kind.as_str(), activity_to_resume) {
-            ("node_lost", None) => {
+        match (event.kind(), activity_to_resume) {
+            (Some(EventType::NodeLost), None) => {
                 let segment = open_segment.take().map(|(from, activity)| Segment {
                     from,
                     to: event.wall_ms.max(from),
@@ -177,7 +178,7 @@ fn build_segments(events: &[&Event], (start, until): (u64, u64), checks: u32) ->
                 segments.extend(segment);
                 continue;
             }
-            ("node_returned", Some(activity)) => {
+            (Some(EventType::NodeReturned), Some(activity)) => {
                 (open_segment, activity_to_resume) =
                     (activity.map(|activity| (event.wall_ms, activity)), None);
                 continue;
@@ -185,13 +186,19 @@ fn build_segments(events: &[&Event], (start, until): (u64, u64), checks: u32) ->
             _ => {}
         }
         let current_activity = activity_to_resume.unwrap_or(open_segment.map(|(_, activity)| activity));
-        let next_activity = match event.kind.as_str() {
-            "starting" | "release_started" | "smoke_test_started" => Some(Activity::Starting),
-            "healthy" | "admitted" => Some(Activity::Serving),
-            "draining" => Some(Activity::Draining),
-            "crashed" => Some(Activity::Crashed),
-            "drained" | "drain_timed_out" if current_activity == Some(Activity::Draining) => current_activity,
-            "removed" | "release_done" => None,
+        let next_activity = match event.kind() {
+            Some(EventType::Starting | EventType::ReleaseCommandStarted | EventType::SmokeTestStarted) => {
+                Some(Activity::Starting)
+            }
+            Some(EventType::Healthy | EventType::Admitted) => Some(Activity::Serving),
+            Some(EventType::Draining) => Some(Activity::Draining),
+            Some(EventType::Crashed) => Some(Activity::Crashed),
+            Some(EventType::Drained | EventType::DrainTimedOut)
+                if current_activity == Some(Activity::Draining) =>
+            {
+                current_activity
+            }
+            Some(EventType::Removed | EventType::ReleaseCommandDone) => None,
             _ => continue,
         };
         if activity_to_resume.is_some() {
@@ -202,12 +209,13 @@ fn build_segments(events: &[&Event], (start, until): (u64, u64), checks: u32) ->
             if Some(activity) == next_activity {
                 continue;
             }
+            let default_checks = if event.kind() == Some(EventType::Admitted) { checks } else { 0 };
             // Timestamps can go backwards after a leader change, because the leaders' clocks differ.
             segments.push(Segment {
                 from,
                 to: event.wall_ms.max(from),
                 activity,
-                checks: event.attempts.unwrap_or(if event.kind == "admitted" { checks } else { 0 }),
+                checks: event.attempts.unwrap_or(default_checks),
                 end_reason: EndReason::Transition,
             });
         }
@@ -227,8 +235,8 @@ fn build_segments(events: &[&Event], (start, until): (u64, u64), checks: u32) ->
 }
 
 /// Whether an event concerns a node, and therefore affects all instances on that node.
-pub(super) fn is_node_event(kind: &str) -> bool {
-    matches!(kind, "node_lost" | "node_returned")
+fn is_node_event(event: &Event) -> bool {
+    matches!(event.kind(), Some(EventType::NodeLost | EventType::NodeReturned))
 }
 
 #[cfg(test)]

@@ -1,6 +1,6 @@
 //! The row of phases on a deployment's page, with the duration of each.
 
-use temps_core::model::Phase;
+use temps_core::model::{EventType, Phase};
 use temps_core::text;
 use temps_wire::proto::{Deployment, Event};
 use temps_wire::wording::timings::notable_queue_ms;
@@ -17,17 +17,20 @@ pub(super) struct PhaseProgress {
 /// cluster has not recorded.
 pub(super) fn phase_progress(deployment: &Deployment, events: &[Event], now: u64) -> Vec<PhaseProgress> {
     // A build starts again if its node is lost.
-    let events = &events[events.iter().rposition(|event| event.kind == "building").unwrap_or(0)..];
-    let event_time = |kind: &str| events.iter().find(|event| event.kind == kind).map(|event| event.wall_ms);
+    let events =
+        &events[events.iter().rposition(|event| event.kind() == Some(EventType::Building)).unwrap_or(0)..];
+    let event_time = |kind| events.iter().find(|event| event.kind() == Some(kind)).map(|event| event.wall_ms);
     let succeeded_at = deployment.ended_ms.filter(|_| deployment.phase() == Some(Phase::Succeeded));
-    let live_at = event_time("watching").or(succeeded_at);
-    let built_at = event_time("storing").or(event_time("built"));
+    let live_at = event_time(EventType::Watching).or(succeeded_at);
+    let built_at = event_time(EventType::Storing).or(event_time(EventType::Built));
     let copied_at = match deployment.stages {
         Some(stages) => built_at.zip(stages.copy_ms).map(|(built_at, ms)| built_at.saturating_add(ms)),
-        None => built_at.and(event_time("release_started").or(event_time("starting"))),
+        None => {
+            built_at.and(event_time(EventType::ReleaseCommandStarted).or(event_time(EventType::Starting)))
+        }
     };
     // The first instance can start during the copy. That counts as the rollout only if the instance fails.
-    let (copy_at, rollout_at) = match (built_at, copied_at, event_time("starting")) {
+    let (copy_at, rollout_at) = match (built_at, copied_at, event_time(EventType::Starting)) {
         (Some(_), Some(copied_at), started_at) => (built_at, started_at.map(|at| at.max(copied_at))),
         (Some(_), None, Some(at)) if !deployment.reason.is_empty() && !deployment.build_failed => {
             (None, Some(at))
@@ -36,16 +39,17 @@ pub(super) fn phase_progress(deployment: &Deployment, events: &[Event], now: u64
         (None, _, started_at) => (None, started_at),
     };
     let stages = deployment.stages.unwrap_or_default();
-    let (release_started_at, released_at) = (event_time("release_started"), event_time("release_done"));
+    let release_started_at = event_time(EventType::ReleaseCommandStarted);
+    let released_at = event_time(EventType::ReleaseCommandDone);
     // Name, recorded duration, start, end, and whether the phase is shown before it starts.
     let phases = [
         ("Upload", stages.upload_ms, None, None, false),
         ("Queue", notable_queue_ms(&stages), None, None, false),
-        ("Build", stages.build_ms, event_time("building"), built_at, false),
+        ("Build", stages.build_ms, event_time(EventType::Building), built_at, false),
         ("Copy", stages.copy_ms, copy_at, copied_at, false),
         ("Release command", stages.release_command_ms, release_started_at, released_at, false),
         ("Rollout", stages.rollout_ms, rollout_at, live_at, true),
-        ("Watch for errors", None, event_time("watching"), succeeded_at, true),
+        ("Watch for errors", None, event_time(EventType::Watching), succeeded_at, true),
     ];
     let progress =
         phases.into_iter().filter_map(|(name, recorded_ms, started_at, ended_at, is_announced)| {

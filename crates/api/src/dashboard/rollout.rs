@@ -1,5 +1,6 @@
 //! The rollout chart of a deployment: instance timelines above traffic charts, on a shared time axis.
 
+use temps_core::model::EventType;
 use temps_core::text;
 use temps_wire::proto::{Deployment, Event, GetHistoryResponse, HistoryPoint, Instance};
 use temps_wire::states::InstanceState;
@@ -87,8 +88,10 @@ impl Rollout<'_> {
     /// Returns the earliest time at which an instance started or began draining. If neither has happened yet,
     /// returns the time at which the deployment was requested.
     fn start_ms(&self) -> u64 {
-        let first_instance_event =
-            self.events.iter().find(|event| event.kind == "starting" || event.kind == "draining");
+        let first_instance_event = self
+            .events
+            .iter()
+            .find(|event| matches!(event.kind(), Some(EventType::Starting | EventType::Draining)));
         first_instance_event.or(self.events.first()).map_or(self.deployment.created_ms, |event| event.wall_ms)
     }
 
@@ -118,8 +121,8 @@ impl Rollout<'_> {
             new_instances().filter(|timeline| timeline.last_activity_is(Activity::Starting)).count() as u64;
         let desired = self.desired.max(done);
         // Time spent paused or waiting at a traffic step would distort the estimate.
-        let is_waiting =
-            !self.deployment.paused.is_empty() || self.events.iter().any(|event| event.kind == "share");
+        let is_waiting = !self.deployment.paused.is_empty()
+            || self.events.iter().any(|event| event.kind() == Some(EventType::TrafficShifted));
         let last_ready_ms = ready_times.iter().max().copied();
         let remaining_ms = last_ready_ms.filter(|_| !is_waiting && done < desired).map(|last_ready_ms| {
             let per_instance_ms = last_ready_ms.saturating_sub(self.start_ms()) / done.max(1);
@@ -145,12 +148,14 @@ impl Rollout<'_> {
     pub(super) fn canvas(&self, history: &GetHistoryResponse) -> Canvas {
         let (span, start) = self.time_range();
         let to_marker = |event: &Event| {
-            let (class, label) = match event.kind.as_str() {
-                "reverting" => ("went", "rollback".to_owned()),
-                "watching" => ("flag", "watching for errors".to_owned()),
-                "share" | "paused" | "resumed" | "promoted" => ("flag", format::humanize(&event.kind)),
-                "node_lost" => ("went", format!("{} lost", event.node)),
-                "node_returned" => ("flag", format!("{} back", event.node)),
+            let (class, label) = match event.kind()? {
+                EventType::Reverting => ("went", "rollback".to_owned()),
+                EventType::Watching => ("flag", "watching for errors".to_owned()),
+                EventType::TrafficShifted | EventType::Paused | EventType::Resumed | EventType::Promoted => {
+                    ("flag", format::humanize(&event.kind))
+                }
+                EventType::NodeLost => ("went", format!("{} lost", event.node)),
+                EventType::NodeReturned => ("flag", format!("{} back", event.node)),
                 _ => return None,
             };
             Some(Marker { at_ms: event.wall_ms, class, label })

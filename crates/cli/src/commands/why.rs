@@ -1,5 +1,6 @@
 //! `temps deployments why`: explains why an instance was started and what happened to it.
 
+use temps_core::text::explain::DecisionKind;
 use temps_wire::proto::{ExplainInstanceRequest, InstanceStory};
 
 use super::Console;
@@ -19,9 +20,9 @@ pub(super) async fn run(console: &mut Console, instance: u64) -> Result<Code, Fa
     let (zone, colours) = (console.screen.options.zone.clone(), console.screen.options.stdout_colours);
     for line in &history.lines {
         let time = colours.paint(Tone::Dim, &timeline::time_of_day(line.wall_ms, &zone));
-        let is_key_event = matches!(line.kind.as_str(), "started" | "withdrawn" | "stopped");
+        let is_decision = DecisionKind::from_name(&line.kind).is_some();
         let text = escape(&line.text);
-        let text = if is_key_event { colours.paint(Tone::Strong, &text) } else { text };
+        let text = if is_decision { colours.paint(Tone::Strong, &text) } else { text };
         console.screen.print(&format!("{time}  {text}"))?;
     }
     for line in waits::format_lines(&history.waiting) {

@@ -21,14 +21,16 @@ pub enum Loss {
     Everything,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum DataKind {
-    Settings,
-    Images,
-    Volumes,
-    Database,
-    /// What applications have written outside their volumes.
-    Containers,
+crate::named_enum! {
+    /// The kinds of data that a cluster can lose.
+    pub enum DataKind {
+        Settings = "settings",
+        Images = "images",
+        Volumes = "volumes",
+        Database = "database",
+        /// What applications have written outside their volumes.
+        Containers = "containers",
+    }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -40,19 +42,6 @@ pub struct Exposure {
     pub all_machines: Loss,
     /// What to do while all of it would be lost with the machines.
     pub advice: Option<String>,
-}
-
-impl DataKind {
-    #[must_use]
-    pub fn as_str(self) -> &'static str {
-        match self {
-            Self::Settings => "settings",
-            Self::Images => "images",
-            Self::Volumes => "volumes",
-            Self::Database => "database",
-            Self::Containers => "containers",
-        }
-    }
 }
 
 /// Lists everything that is meant to last. Previews and their databases are not.

@@ -3,6 +3,7 @@
 mod data;
 mod database;
 mod describe;
+mod event_type;
 mod machine;
 mod migration;
 mod properties;
@@ -12,6 +13,7 @@ use serde::{Deserialize, Serialize};
 
 pub use self::data::DataEvent;
 pub use self::database::DatabaseEvent;
+pub use self::event_type::EventType;
 pub use self::machine::MachineEvent;
 pub use self::migration::{MigrationEvent, UnguardedReason};
 pub use self::properties::{EventProperties, EventSubject};

@@ -85,7 +85,7 @@ pub use deployment::{Deployment, DeploymentGroup, DeploymentKind, Phase, Progres
 pub use deployment_traffic::{DeploymentTraffic, REPORT_TIMEOUT, ReportRequest};
 pub use event::{
     DataEvent, DatabaseEvent, Event, EventGroup, EventId, EventKind, EventProperties, EventSubject,
-    MachineEvent, MigrationEvent, TargetEvent, UnguardedReason,
+    EventType, MachineEvent, MigrationEvent, TargetEvent, UnguardedReason,
 };
 pub use evidence::{AllowedRates, Evidence, MILLION, Ratio, RatioPair, Score, TrafficSample};
 pub use finding::{Finding, Verdict, format_percent};

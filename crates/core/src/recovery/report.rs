@@ -12,11 +12,13 @@ use crate::nodes::drain::display_name;
 use crate::volumes::{self, prepare};
 use crate::waits;
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum ItemKind {
-    Database,
-    Volumes,
-    Application,
+crate::named_enum! {
+    /// What one item of a recovery restores.
+    pub enum ItemKind {
+        Database = "database",
+        Volumes = "volumes",
+        Application = "application",
+    }
 }
 
 /// The texts say what is happening, or what to do.
@@ -39,17 +41,6 @@ pub struct Item {
     pub environment: EnvironmentId,
     pub subject: String,
     pub progress: Progress,
-}
-
-impl ItemKind {
-    #[must_use]
-    pub fn as_str(self) -> &'static str {
-        match self {
-            Self::Database => "database",
-            Self::Volumes => "volumes",
-            Self::Application => "application",
-        }
-    }
 }
 
 impl Progress {

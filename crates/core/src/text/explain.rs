@@ -2,25 +2,27 @@
 //! timeline.
 
 use crate::model::{
-    ClusterState, Decision, Deployment, DeploymentId, DeploymentKind, EventId, EventKind, Exit, Instance,
-    InstanceId, Millis, Reason, Strategy,
+    ClusterState, Decision, Deployment, DeploymentId, DeploymentKind, EventId, EventKind, EventType, Exit,
+    Instance, InstanceId, Millis, Reason, Strategy,
 };
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TimelineLine {
     /// Wall time of the leader, in Unix milliseconds.
     pub wall_time: Millis,
-    /// `started`, `withdrawn` or `stopped` for a decision; otherwise the event kind.
+    /// The name of a [`DecisionKind`] or of an [`EventType`].
     pub kind: &'static str,
     /// One sentence, without a full stop.
     pub text: String,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum DecisionKind {
-    Start,
-    Withdraw,
-    Stop,
+crate::named_enum! {
+    /// What the planner has decided about an instance.
+    pub enum DecisionKind {
+        Start = "started",
+        Withdraw = "withdrawn",
+        Stop = "stopped",
+    }
 }
 
 /// Returns an instance's timeline, from the moment it was started.
@@ -28,18 +30,18 @@ enum DecisionKind {
 pub fn timeline(state: &ClusterState, instance: &Instance) -> Vec<TimelineLine> {
     let mut lines: Vec<((u64, u32), TimelineLine)> = Vec::new();
     let decisions = [
-        (DecisionKind::Start, "started", &instance.decisions.started),
-        (DecisionKind::Withdraw, "withdrawn", &instance.decisions.withdrawn),
-        (DecisionKind::Stop, "stopped", &instance.decisions.stopped),
+        (DecisionKind::Start, &instance.decisions.started),
+        (DecisionKind::Withdraw, &instance.decisions.withdrawn),
+        (DecisionKind::Stop, &instance.decisions.stopped),
     ];
-    for (decision_kind, kind, decision) in decisions {
+    for (kind, decision) in decisions {
         let Some(Decision { index, wall_time, reason }) = decision else { continue };
         lines.push((
             (*index, 0),
             TimelineLine {
                 wall_time: *wall_time,
-                kind,
-                text: describe_decision(state, instance, decision_kind, reason),
+                kind: kind.as_str(),
+                text: describe_decision(state, instance, kind, reason),
             },
         ));
     }
@@ -47,8 +49,8 @@ pub fn timeline(state: &ClusterState, instance: &Instance) -> Vec<TimelineLine> 
     let events = state.events.range(EventId { index: start_index, position: 0 }..);
     for (id, event) in events {
         if let Some((kind, text)) = describe_event(state, instance, &event.kind, event.deployment.is_none()) {
-            lines
-                .push(((id.index, id.position + 1), TimelineLine { wall_time: event.wall_time, kind, text }));
+            let line = TimelineLine { wall_time: event.wall_time, kind: kind.as_str(), text };
+            lines.push(((id.index, id.position + 1), line));
         }
     }
     lines.sort_by_key(|(position, _)| *position);
@@ -62,36 +64,36 @@ fn describe_event(
     instance: &Instance,
     event: &EventKind,
     is_cluster_event: bool,
-) -> Option<(&'static str, String)> {
+) -> Option<(EventType, String)> {
     let has_start_decision = instance.decisions.started.is_some();
     let line = || event.describe_with(&|node| state.node_name(node));
     let kind = match event {
         EventKind::NodeLost { node }
             if *node == instance.node && is_cluster_event && instance.exit.is_none() =>
         {
-            return Some(("node_lost", line()));
+            return Some((EventType::NodeLost, line()));
         }
         EventKind::NodeReturned { node }
             if *node == instance.node && is_cluster_event && instance.exit.is_none() =>
         {
-            return Some(("node_returned", line()));
+            return Some((EventType::NodeReturned, line()));
         }
         EventKind::Starting { .. } | EventKind::ReleaseCommandStarted { .. } if has_start_decision => {
             return None;
         }
-        EventKind::Starting { .. } => "starting",
-        EventKind::ReleaseCommandStarted { .. } => "release_started",
-        EventKind::ReleaseCommandDone { .. } => "release_done",
-        EventKind::Healthy { .. } => "healthy",
-        EventKind::SmokeTestStarted { .. } => "smoke_test_started",
-        EventKind::SmokeTestPassed { .. } => "smoke_test_passed",
-        EventKind::Admitted { .. } => "admitted",
-        EventKind::Unhealthy { .. } => "unhealthy",
-        EventKind::Draining { .. } => "draining",
-        EventKind::Drained { .. } => "drained",
-        EventKind::DrainTimedOut { .. } => "drain_timed_out",
-        EventKind::Removed { .. } => "removed",
-        EventKind::Crashed { .. } => "crashed",
+        EventKind::Starting { .. } => EventType::Starting,
+        EventKind::ReleaseCommandStarted { .. } => EventType::ReleaseCommandStarted,
+        EventKind::ReleaseCommandDone { .. } => EventType::ReleaseCommandDone,
+        EventKind::Healthy { .. } => EventType::Healthy,
+        EventKind::SmokeTestStarted { .. } => EventType::SmokeTestStarted,
+        EventKind::SmokeTestPassed { .. } => EventType::SmokeTestPassed,
+        EventKind::Admitted { .. } => EventType::Admitted,
+        EventKind::Unhealthy { .. } => EventType::Unhealthy,
+        EventKind::Draining { .. } => EventType::Draining,
+        EventKind::Drained { .. } => EventType::Drained,
+        EventKind::DrainTimedOut { .. } => EventType::DrainTimedOut,
+        EventKind::Removed { .. } => EventType::Removed,
+        EventKind::Crashed { .. } => EventType::Crashed,
         EventKind::Accepted { .. }
         | EventKind::Building { .. }
         | EventKind::BuildPostponed { .. }

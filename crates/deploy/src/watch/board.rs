@@ -2,11 +2,14 @@
 
 use std::time::{Duration, Instant};
 
+use temps_core::model::EventType;
 use temps_core::text;
 use temps_wire::proto::Event;
 
 use crate::timeline;
 
+const SERVING_STATE: &str = "serving";
+const BUILDING_PHASE: &str = "building the image";
 const REPLACING_PHASE: &str = "replacing instances";
 /// The phases that end with the first event of an instance. Storing the image does not, because the first
 /// instance can start meanwhile.
@@ -36,25 +39,26 @@ impl ProgressBoard {
 
     /// Updates the board with an event received at `now`.
     pub(super) fn apply(&mut self, event: &Event, now: Instant) {
-        let state = match event.kind.as_str() {
-            "starting" => "starting",
-            "healthy" | "smoke_test_passed" => "healthy",
-            "smoke_test_started" => "testing",
-            "admitted" => "serving",
-            "unhealthy" => "unhealthy",
-            "draining" => "draining",
-            "drained" | "drain_timed_out" => "stopping",
-            "removed" | "crashed" => {
+        let Some(kind) = event.kind() else { return };
+        let state = match kind {
+            EventType::Starting => "starting",
+            EventType::Healthy | EventType::SmokeTestPassed => "healthy",
+            EventType::SmokeTestStarted => "testing",
+            EventType::Admitted => SERVING_STATE,
+            EventType::Unhealthy => "unhealthy",
+            EventType::Draining => "draining",
+            EventType::Drained | EventType::DrainTimedOut => "stopping",
+            EventType::Removed | EventType::Crashed => {
                 self.rows.retain(|row| row.instance != event.instance);
                 return;
             }
-            "building" => return self.enter_phase("building the image", now),
-            "storing" => return self.enter_phase("storing the image", now),
-            "built" => return self.enter_phase("copying the image", now),
-            "release_started" => return self.enter_phase("running the release command", now),
-            "release_done" => return self.enter_phase(REPLACING_PHASE, now),
-            "watching" => return self.enter_phase("watching the release", now),
-            "reverting" => return self.enter_phase("rolling back", now),
+            EventType::Building => return self.enter_phase(BUILDING_PHASE, now),
+            EventType::Storing => return self.enter_phase("storing the image", now),
+            EventType::Built => return self.enter_phase("copying the image", now),
+            EventType::ReleaseCommandStarted => return self.enter_phase("running the release command", now),
+            EventType::ReleaseCommandDone => return self.enter_phase(REPLACING_PHASE, now),
+            EventType::Watching => return self.enter_phase("watching the release", now),
+            EventType::Reverting => return self.enter_phase("rolling back", now),
             _ => return,
         };
         if EARLY_PHASES.contains(&self.phase) {
@@ -76,7 +80,7 @@ impl ProgressBoard {
 
     /// Detects the end of the build from the build log, because older log formats have no `storing` event.
     pub(super) fn apply_build_line(&mut self, line: &[u8], now: Instant) {
-        if self.phase == "building the image" && line.starts_with(b"built sha256:") {
+        if self.phase == BUILDING_PHASE && line.starts_with(b"built sha256:") {
             self.enter_phase("storing the image", now);
         }
     }
@@ -105,7 +109,7 @@ impl ProgressBoard {
         let busy_instances: Vec<String> = self
             .rows
             .iter()
-            .filter(|row| row.state != "serving")
+            .filter(|row| row.state != SERVING_STATE)
             .map(|row| {
                 format!("{} {} ({})", row.location, row.state, format_elapsed(now, row.state_changed_at))
             })

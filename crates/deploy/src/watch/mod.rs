@@ -10,7 +10,7 @@ mod urls;
 use std::time::Duration;
 
 use futures_util::StreamExt;
-use temps_core::model::Phase;
+use temps_core::model::{EventType, Phase};
 use temps_core::text;
 use temps_wire::client::{Client, ClientError};
 use temps_wire::proto::{DeploymentDetail, Event, EventId, GetDeploymentRequest, LogLine, Wait};
@@ -109,7 +109,10 @@ async fn stream_events(
                 None => break,
                 Some(Ok(event)) => {
                     last_event_id = event.id;
-                    if matches!(event.kind.as_str(), "built" | "reverting" | "ended") {
+                    if matches!(
+                        event.kind(),
+                        Some(EventType::Built | EventType::Reverting | EventType::Ended)
+                    ) {
                         drain_build_log(screen, printer, number, build_log.take()).await?;
                     }
                     let live_detail = match is_live {
@@ -121,7 +124,7 @@ async fn stream_events(
                     if let Some(detail) = live_detail.filter(|_| options.until_live) {
                         return Ok(detail);
                     }
-                    if event.kind == "accepted" && event.text.contains(", waiting for ") {
+                    if event.kind() == Some(EventType::Accepted) && event.text.contains(", waiting for ") {
                         let wait_reason = get_deployment(client, number)
                             .await
                             .ok()
@@ -129,13 +132,13 @@ async fn stream_events(
                             .map(|d| d.waits);
                         printer.note(screen, &wait_reason.unwrap_or_default());
                     }
-                    if event.kind == "paused" && is_paused(client, number).await? {
+                    if event.kind() == Some(EventType::Paused) && is_paused(client, number).await? {
                         return Err(paused_failure(number));
                     }
                     // If the build restarts on another node, the open log stream continues with that node's
                     // lines.
                     let is_log_open = build_log.as_ref().is_some_and(|log| !log.is_finished);
-                    if event.kind == "building" && options.show_build_log && !is_log_open {
+                    if event.kind() == Some(EventType::Building) && options.show_build_log && !is_log_open {
                         let query =
                             BuildLogQuery { deployment: number, follow: true, tail: 0, wait_for_start: true };
                         build_log = Some(BuildLog::open(client, query));
@@ -170,7 +173,8 @@ async fn announce_if_live(
     event: &Event,
 ) -> Result<Option<DeploymentDetail>, Failure> {
     // Without a watch period there is no `watching` event, but a final release command can still have to run.
-    let can_mark_live = |event: &Event| matches!(event.kind.as_str(), "watching" | "release_started");
+    let can_mark_live =
+        |event: &Event| matches!(event.kind(), Some(EventType::Watching | EventType::ReleaseCommandStarted));
     if !can_mark_live(event) {
         return Ok(None);
     }
@@ -185,7 +189,8 @@ async fn announce_if_live(
             Some(Phase::Watching) => break detail,
             // The node that responded lags behind the node that sent the event.
             Some(Phase::Stepping)
-                if event.kind == "watching" && (options.until_live || Instant::now() < give_up_at) =>
+                if event.kind() == Some(EventType::Watching)
+                    && (options.until_live || Instant::now() < give_up_at) =>
             {
                 sleep(RECONNECT_DELAY).await
             }

@@ -1,9 +1,9 @@
 //! Summary of an unsuccessful deployment, shared by the CLI and the dashboard.
 
-use temps_core::model::Phase;
+use temps_core::model::{EventType, Phase};
 use temps_core::text::summary::{self, DeploymentSummary, Disruptions, Stage};
 
-use crate::proto::{Deployment, DeploymentDetail, Instance};
+use crate::proto::{Deployment, DeploymentDetail, Event, Instance};
 use crate::states::{DeploymentType, InstanceState};
 
 const MAX_LOG_LINES: usize = 20;
@@ -107,23 +107,34 @@ pub fn traffic_summary(deployment: &Deployment) -> Option<String> {
 
 /// Returns what a rollback has changed besides the code, or why it changed less than expected.
 pub fn rollback_notes(detail: &DeploymentDetail) -> impl Iterator<Item = &str> {
-    let is_note =
-        |kind: &str| matches!(kind, "values_restored" | "links_kept" | "already_live" | "target_changed");
-    let notes = detail.events.iter().filter(move |event| is_note(&event.kind));
+    let is_note = |event: &&Event| {
+        matches!(
+            event.kind(),
+            Some(
+                EventType::ValuesRestored
+                    | EventType::LinksKept
+                    | EventType::AlreadyLive
+                    | EventType::TargetChanged
+            )
+        )
+    };
+    let notes = detail.events.iter().filter(is_note);
     let mut seen = std::collections::BTreeSet::new();
     notes.map(|event| event.text.as_str()).filter(move |text| seen.insert(*text))
 }
 
 fn stage_reached(detail: &DeploymentDetail) -> Stage {
     let mut stage = Stage::Replacing;
-    for event in &detail.events {
-        match event.kind.as_str() {
-            "building" => stage = Stage::Building,
-            "release_started" | "rehearsal_started" => stage = Stage::Releasing,
-            "built" | "release_done" | "starting" => stage = Stage::Replacing,
-            "failed" => stage = Stage::Finalizing,
-            "release_kept" => stage = Stage::Kept,
-            "unserved" => stage = Stage::Serving,
+    for kind in detail.events.iter().filter_map(Event::kind) {
+        match kind {
+            EventType::Building => stage = Stage::Building,
+            EventType::ReleaseCommandStarted | EventType::RehearsalStarted => stage = Stage::Releasing,
+            EventType::Built | EventType::ReleaseCommandDone | EventType::Starting => {
+                stage = Stage::Replacing
+            }
+            EventType::Failed => stage = Stage::Finalizing,
+            EventType::ReleaseKept => stage = Stage::Kept,
+            EventType::Unserved => stage = Stage::Serving,
             _ => {}
         }
     }
@@ -146,8 +157,8 @@ fn describe_serving_release(detail: &DeploymentDetail, deployment: &Deployment, 
     if detail
         .events
         .iter()
-        .skip_while(|event| event.kind != "ended")
-        .any(|event| event.kind == "target_changed")
+        .skip_while(|event| event.kind() != Some(EventType::Ended))
+        .any(|event| event.kind() == Some(EventType::TargetChanged))
     {
         return "the release has changed since; see temps status".to_owned();
     }
@@ -211,10 +222,11 @@ fn failed_instance<'a>(detail: &'a DeploymentDetail, deployment: &Deployment) ->
     let instance_in_reason =
         deployment.reason.split(|c: char| !c.is_ascii_alphanumeric()).find_map(find_instance);
     let last_failed_instance = || {
-        let is_failure = |kind: &str| matches!(kind, "crashed" | "unhealthy");
-        detail.events.iter().rev().filter(|e| is_failure(&e.kind)).find_map(|e| find_instance(&e.instance))
+        let is_failure =
+            |event: &&Event| matches!(event.kind(), Some(EventType::Crashed | EventType::Unhealthy));
+        detail.events.iter().rev().filter(is_failure).find_map(|e| find_instance(&e.instance))
     };
-    let has_released = detail.events.iter().any(|event| event.kind == "release_done");
+    let has_released = detail.events.iter().any(|event| event.kind() == Some(EventType::ReleaseCommandDone));
     let is_suspect = |i: &&Instance| !has_released || i.process != temps_core::model::RELEASE_PROCESS;
     let last_exited_instance = || {
         detail

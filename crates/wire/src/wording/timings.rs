@@ -1,6 +1,6 @@
 //! How long a release took to go live, and in which stages, for the CLI and the dashboard.
 
-use temps_core::model::Phase;
+use temps_core::model::{EventType, Phase};
 use temps_core::text;
 
 use crate::proto::{Deployment, DeploymentDetail, StageDurations};
@@ -13,7 +13,7 @@ const MIN_QUEUE_MS: u64 = 1_000;
 #[must_use]
 pub fn live_after_ms(detail: &DeploymentDetail) -> Option<u64> {
     let deployment = detail.deployment.as_ref()?;
-    let watch_start = detail.events.iter().find(|event| event.kind == "watching");
+    let watch_start = detail.events.iter().find(|event| event.kind() == Some(EventType::Watching));
     let has_succeeded = deployment.phase() == Some(Phase::Succeeded);
     deployment
         .live_after_ms

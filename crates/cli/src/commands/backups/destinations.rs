@@ -4,6 +4,7 @@ use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use serde_json::json;
+use temps_core::backups::exposure::DataKind;
 use temps_core::text;
 use temps_wire::client::Api;
 use temps_wire::proto::{
@@ -120,7 +121,7 @@ pub(crate) async fn make_default(
         tokio::time::sleep(POLL_INTERVAL).await;
         view = fetch(console).await?;
     }
-    if view.exposures.iter().any(|e| e.kind == "database" && !e.advice.is_empty()) {
+    if view.exposures.iter().any(|e| e.kind() == Some(DataKind::Database) && !e.advice.is_empty()) {
         let question = format!(
             "Back up everything to {}? Databases with backups in the cluster can then no longer be restored to an earlier moment.",
             escape(name)

@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
+use temps_core::recovery::report::ItemKind;
 use temps_identity::recovery::RecoverySecret;
 use temps_wire::client::{Api, Client, ClientError};
 use temps_wire::proto::{
@@ -120,7 +121,7 @@ async fn follow(console: &mut Console, client: &Client) -> Result<RecoveryReport
 
 async fn retry(client: &Client, item: &RecoveryItem) -> Result<(), ClientError> {
     let (project, environment) = (item.project.clone(), item.environment.clone());
-    if item.kind == "database" {
+    if item.kind() == Some(ItemKind::Database) {
         let request = UpdateDatabaseRequest { database: project, options: None, rebuild: true };
         return client.send(&request, Api::update_database).await.map(drop);
     }

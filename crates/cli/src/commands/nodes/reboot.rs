@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use serde_json::json;
+use temps_core::model::EventType;
 use temps_wire::client::{Client, ClientError};
 use temps_wire::proto::{GetNodeRequest, Node, NodeDetail, RebootNodeRequest};
 use temps_wire::states::{DrainWork, NodeState};
@@ -100,10 +101,10 @@ async fn reboot_node(client: &Client, screen: &mut Screen, node: &Node, force: b
             screen.note(&format!("{name}: {}", escape(&address.why)));
         }
         if !node.rebooting {
-            let last_event = events
-                .iter()
-                .rfind(|event| ["node_rebooted", "node_uncordoned"].contains(&event.kind.as_str()));
-            if last_event.is_some_and(|event| event.kind == "node_uncordoned") {
+            let last_event = events.iter().rfind(|event| {
+                matches!(event.kind(), Some(EventType::NodeRebooted | EventType::NodeUncordoned))
+            });
+            if last_event.is_some_and(|event| event.kind() == Some(EventType::NodeUncordoned)) {
                 return Err(Failure::new(
                     Code::Conflict,
                     format!("{name} was uncordoned, which cancelled its reboot"),

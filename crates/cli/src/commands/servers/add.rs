@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 use ipnet::IpNet;
 use semver::Version;
 use serde_json::json;
+use temps_core::model::Role;
 use temps_identity::token::ApiToken;
 use temps_wire::client::Api;
 use temps_wire::proto::{ClusterStatusResponse, Node, WhoAmIRequest};
@@ -69,7 +70,7 @@ async fn add(console: &mut Console, args: AddArgs) -> Result<Code, Failure> {
         None => api::status(&cluster).await?,
     };
     let user = cluster.send(&WhoAmIRequest {}, Api::who_am_i).await?;
-    if user.role != "admin" {
+    if user.role != Role::Admin.as_str() {
         return Err(Failure::new(Code::Forbidden, "only an admin can add nodes"));
     }
     let peer = status.nodes.iter().find(|node| node.name == status.node && status.quorum);

@@ -1,0 +1,51 @@
+//! The names by which the API identifies events.
+
+crate::named_enum! {
+    /// An [`EventKind`](super::EventKind) without its payload. Each name is the event's tag in the log.
+    ///
+    /// Only the events that some code treats specially are listed. Clients display the text of all others.
+    pub enum EventType {
+        Accepted = "accepted",
+        Building = "building",
+        Storing = "storing",
+        Built = "built",
+        AssetsArchived = "assets_archived",
+        ReleaseCommandStarted = "release_started",
+        ReleaseCommandDone = "release_done",
+        Starting = "starting",
+        Healthy = "healthy",
+        SmokeTestStarted = "smoke_test_started",
+        SmokeTestPassed = "smoke_test_passed",
+        Admitted = "admitted",
+        Unhealthy = "unhealthy",
+        Draining = "draining",
+        Drained = "drained",
+        DrainTimedOut = "drain_timed_out",
+        Removed = "removed",
+        Crashed = "crashed",
+        TrafficShifted = "share",
+        Paused = "paused",
+        Resumed = "resumed",
+        Promoted = "promoted",
+        Watching = "watching",
+        Reverting = "reverting",
+        Failed = "failed",
+        Unserved = "unserved",
+        NodeRebooted = "node_rebooted",
+        RehearsalStarted = "rehearsal_started",
+        UnsavedData = "unsaved_data",
+        DataKept = "data_kept",
+        DataNotKept = "data_not_kept",
+        VolumeUnmounted = "volume_unmounted",
+        TargetChanged = "target_changed",
+        ReleaseKept = "release_kept",
+        ValuesRestored = "values_restored",
+        LinksKept = "links_kept",
+        AlreadyLive = "already_live",
+        WorkerErrors = "worker_errors",
+        Ended = "ended",
+        NodeLost = "node_lost",
+        NodeReturned = "node_returned",
+        NodeUncordoned = "node_uncordoned",
+    }
+}
