@@ -154,6 +154,7 @@ impl GitFetcher {
 #[async_trait]
 impl GitClient for GitFetcher {
     async fn heads(&self, origin: &Origin) -> Result<RemoteRefs, String> {
+        // Listing refs needs no objects, but git needs the workspace's sandbox and a directory for `Access`.
         let workspace = Workspace::open(&self.caches.0, &origin.project, ObjectFormat::default()).await?;
         let access = Access::prepare(origin, &workspace.path)?;
         let mut remote = Remote::open(&access).map_err(|failure| failure.message)?;

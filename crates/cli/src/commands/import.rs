@@ -144,7 +144,8 @@ pub(super) fn write_file(path: &Path, content: &[u8]) -> Result<(), Failure> {
 }
 
 /// Returns the path of a `temps.toml` next to the imported file. If that file is in Kamal's `config/`
-/// directory, uses the parent directory.
+/// directory, uses the parent directory. The file's name decides, not its format, because released versions also
+/// write the result for `config/compose.deploy.yml` to the parent directory.
 fn default_output_path(source: &Path) -> PathBuf {
     let directory = source.parent().unwrap_or(Path::new("."));
     let is_kamal = source.file_name().is_some_and(|name| name.to_string_lossy().contains("deploy"));

@@ -30,7 +30,9 @@ pub(super) struct Poller {
     forge: Result<Arc<ForgeClient>, String>,
     /// [`Repository::poll_requests`] when commits were last deployed.
     served_requests: Option<u64>,
-    /// How often in a row the choice among new tags has failed.
+    /// How often in a row the choice among new tags has failed. The git client's backoff cannot count this: the
+    /// choice reads the default branch, which that backoff retries forever, and its delays would hold up the
+    /// branch's own deployment.
     tag_choice_failures: u32,
     /// Errors by subject; see [`Repository::problems`].
     pub(super) problems: BTreeMap<String, String>,

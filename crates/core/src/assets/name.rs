@@ -1,6 +1,7 @@
 //! Determines from a URL path what kind of asset it names, and whether the file name contains a content hash.
 
-/// URL directories that frameworks use only for versioned build output.
+/// URL directories that frameworks use only for versioned build output. `project/detect/nginx.rs` has a
+/// stricter pattern for the same directories, because it lets browsers cache the files that match.
 const BUILD_OUTPUT_DIRS: [&str; 4] = ["/_next/static/", "/_nuxt/", "/_app/immutable/", "/_astro/"];
 
 /// Minimum length of the content hashes that bundlers generate (Vite, Rollup, esbuild, Parcel, Propshaft).

@@ -117,6 +117,9 @@ impl TaskFailure {
     }
 
     /// Returns the failure without its details, so that a repeated problem is recognized.
+    ///
+    /// The result decides whether `apply` emits an event. Released log formats store only a node's message, and
+    /// their entries must replay with the same events, so the way in which it is split must not change.
     pub(crate) fn kind(&self) -> FailureKind<'_> {
         match self {
             Self::Reported(message) => {
