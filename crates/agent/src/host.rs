@@ -4,6 +4,7 @@ pub mod addresses;
 pub(crate) mod blocked_ports;
 pub mod build_limits;
 pub(crate) mod confine;
+pub mod landlock;
 pub mod open_files;
 pub(crate) mod priority;
 pub(crate) mod proc;

@@ -8,14 +8,14 @@ use std::path::{Path, PathBuf};
 use std::process::Stdio;
 
 use landlock::{
-    ABI, Access, AccessFs, Ruleset, RulesetAttr, RulesetCreatedAttr, RulesetError, Scope, path_beneath_rules,
+    ABI, Access, AccessFs, Ruleset, RulesetAttr, RulesetCreated, RulesetCreatedAttr, RulesetError, Scope,
+    path_beneath_rules,
 };
 use nix::sys::signal::{Signal, killpg};
 use nix::unistd::Pid;
+use temps_agent::host::landlock::{is_supported, spawn_restricted};
 use tokio::process::{Child, Command};
 
-/// Oldest Landlock ABI that lets git move files between directories (Linux 5.19).
-const MIN_ABI: ABI = ABI::V2;
 /// The newest Landlock ABI to use. Access rights that the kernel does not support are left unrestricted.
 const TARGET_ABI: ABI = ABI::V6;
 /// Programs, libraries, and the files needed for name resolution and certificate verification.
@@ -100,16 +100,15 @@ impl Sandbox {
     /// Spawns a sandboxed program with piped stdin, stdout and stderr.
     pub(crate) fn spawn(&self, command: &mut Command) -> io::Result<ProcessGroup> {
         command.process_group(0).stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
-        let runtime = tokio::runtime::Handle::current();
-        // Landlock permanently restricts the calling thread and its children, so spawn from a temporary
-        // thread.
-        let spawn_restricted = || {
-            let _runtime = runtime.enter();
-            self.restrict_thread().map_err(io::Error::other)?;
-            command.spawn()
+        let child = if is_supported() {
+            let runtime = tokio::runtime::Handle::current();
+            spawn_restricted(self.rules().map_err(io::Error::other)?, || {
+                let _runtime = runtime.enter();
+                command.spawn()
+            })?
+        } else {
+            command.spawn()?
         };
-        let spawn_result = std::thread::scope(|scope| scope.spawn(spawn_restricted).join());
-        let child = spawn_result.unwrap_or_else(|_| Err(io::Error::other("the spawning thread panicked")))?;
         let group_id = child.id().and_then(|id| i32::try_from(id).ok()).map(Pid::from_raw);
         // Git handles untrusted input, so it must not inherit the server's protection from the OOM killer. It may have
         // exited already.
@@ -117,25 +116,14 @@ impl Sandbox {
         Ok(ProcessGroup { child, group_id })
     }
 
-    fn restrict_thread(&self) -> Result<(), RulesetError> {
-        if !is_supported() {
-            return Ok(());
-        }
+    fn rules(&self) -> Result<RulesetCreated, RulesetError> {
         Ruleset::default()
             .handle_access(AccessFs::from_all(TARGET_ABI))?
             .scope(Scope::from_all(TARGET_ABI))?
             .create()?
             .add_rules(path_beneath_rules(&self.readable_paths, AccessFs::from_read(TARGET_ABI)))?
-            .add_rules(path_beneath_rules(&self.writable_paths, AccessFs::from_all(TARGET_ABI)))?
-            .restrict_self()
-            .map(drop)
+            .add_rules(path_beneath_rules(&self.writable_paths, AccessFs::from_all(TARGET_ABI)))
     }
-}
-
-fn is_supported() -> bool {
-    let strict_ruleset =
-        landlock::Compatible::set_compatibility(Ruleset::default(), landlock::CompatLevel::HardRequirement);
-    strict_ruleset.handle_access(AccessFs::from_all(MIN_ABI)).and_then(Ruleset::create).is_ok()
 }
 
 #[cfg(test)]

@@ -15,11 +15,13 @@ use std::process::{Child, Command};
 use std::{fs, io};
 
 use landlock::{
-    ABI, Access, AccessFs, CompatLevel, Compatible, PathBeneath, PathFd, Ruleset, RulesetAttr,
+    Access, AccessFs, CompatLevel, Compatible, PathBeneath, PathFd, Ruleset, RulesetAttr, RulesetCreated,
     RulesetCreatedAttr, RulesetError,
 };
 use nix::unistd::{AccessFlags, access};
 use serde::{Deserialize, Serialize};
+
+use super::landlock::{MIN_ABI, is_supported, spawn_restricted};
 
 /// Subdirectories of the data directory that are private to the node. Other subdirectories may belong to
 /// applications, so they remain accessible.
@@ -36,8 +38,6 @@ const PRIVATE_DIRS: [&str; 11] = [
     "raft",
     "repositories",
 ];
-/// The oldest Landlock ABI that allows moving files between directories (Linux 5.19).
-const MIN_LANDLOCK_ABI: ABI = ABI::V2;
 
 /// The parts of the node's data directory that a process may access.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -60,20 +60,12 @@ pub(crate) fn spawn(confinement: Option<&Confinement>, command: &mut Command) ->
 
 impl Confinement {
     fn spawn(&self, command: &mut Command) -> io::Result<Child> {
-        // Landlock restricts the calling thread and its children, so spawn from a short-lived thread.
-        let result = std::thread::scope(|scope| {
-            let thread = scope.spawn(|| {
-                self.restrict_thread().map_err(io::Error::other)?;
-                command.spawn()
-            });
-            thread.join()
-        });
-        result.unwrap_or_else(|_| Err(io::Error::other("the spawning thread panicked")))
+        spawn_restricted(self.rules().map_err(io::Error::other)?, || command.spawn())
     }
 
-    fn restrict_thread(&self) -> Result<(), RulesetError> {
-        let full_access = AccessFs::from_all(MIN_LANDLOCK_ABI);
-        let file_access = AccessFs::from_file(MIN_LANDLOCK_ABI);
+    fn rules(&self) -> Result<RulesetCreated, RulesetError> {
+        let full_access = AccessFs::from_all(MIN_ABI);
+        let file_access = AccessFs::from_file(MIN_ABI);
         let mut rules = Ruleset::default()
             .set_compatibility(CompatLevel::HardRequirement)
             .handle_access(full_access)?
@@ -96,19 +88,14 @@ impl Confinement {
                 rules = rules.add_rule(PathBeneath::new(fd, access | AccessFs::Truncate))?;
             }
         }
-        rules.restrict_self()?;
-        Ok(())
+        Ok(rules)
     }
 }
 
 /// If applications cannot be sandboxed, returns a user-facing reason. The sandbox would deny them access to
 /// `data_dir`.
 pub(crate) fn unavailable_reason(data_dir: &Path) -> Option<String> {
-    let ruleset = Ruleset::default()
-        .set_compatibility(CompatLevel::HardRequirement)
-        .handle_access(AccessFs::from_all(MIN_LANDLOCK_ABI))
-        .and_then(Ruleset::create);
-    if ruleset.is_err() {
+    if !is_supported() {
         return Some(
             "the kernel has no Landlock support; sandboxing requires Linux 5.19 or later with Landlock enabled"
                 .to_owned(),
