@@ -8,7 +8,7 @@ use crate::dockerfile::Dockerfile;
 use crate::pattern::{capture_all, find_all, is_match};
 
 /// A command is followed no further once it has expanded to this size.
-pub(super) const MAX_EXPANDED_BYTES: usize = 64 << 10;
+const MAX_EXPANDED_BYTES: usize = 64 << 10;
 const MAX_INSTALLED_SCRIPTS: usize = 32;
 
 #[derive(Debug)]

@@ -12,6 +12,8 @@ fn with_script(line: &str, program: &str) -> Example {
     node("express postgres", &json!({ "migrate": line }), "connect(process.env.DATABASE_URL)").with(&[
         ("scripts/up.js", program),
         ("scripts/other.js", "db.query('DELETE FROM a')"),
+        ("up.sh", "#!/bin/sh\nset -e\necho \"==> Migrating $NAME\"\nknex migrate:latest || echo failed"),
+        ("scripts/up.sh", "knex migrate:latest\necho '' > data/a.db"),
         ("schema.sql", "DROP TABLE IF EXISTS a; CREATE TABLE IF NOT EXISTS a ();"),
     ])
 }
@@ -20,6 +22,8 @@ fn with_script(line: &str, program: &str) -> Example {
 fn only_recognized_scripts_are_adopted() {
     for (line, program) in [
         ("dotenv -- knex migrate:latest", ""),
+        ("sh ./up.sh", ""),
+        ("ts-node -r dotenv/config node_modules/typeorm/cli.js -d db.ts migration:run", ""),
         ("node scripts/up", CREATE),
         ("psql \"$DATABASE_URL\" -c 'create table if not exists a (id serial)'", ""),
         (
@@ -38,6 +42,19 @@ fn other_scripts_are_left_to_the_user() {
         ("psql $DATABASE_URL -f schema.sql", ""),
         ("knex migrate:latest && ./unknown", ""),
         ("cd server && npm run migrate", ""),
+        ("npm run migrate", ""),
+        ("sh scripts/up.sh", ""),
+        ("sh build/up.sh", ""),
+        ("VERSION=0 rails db:migrate", ""),
+        ("run-s knex:wipe db:migrate", ""),
+        ("echo delete from a | psql -c 'create table if not exists a ()' -f -", ""),
+        ("node --require=wipe scripts/up.js", ""),
+        ("node scripts/up.js", "require(join(__dirname, name))"),
+        ("node scripts/up.js", "import '@shop/setup'"),
+        ("node scripts/up.js", "q('update a as t set b = 0')"),
+        ("node scripts/up.js", "sequelize.sync({ force })"),
+        ("node scripts/up.js", "cache.flushAll()"),
+        ("node scripts/up.js", "db.undoLastMigration(); db.runMigrations()"),
         ("node dist/up.js", ""),
         ("node scripts/up", "sequelize.sync({ force: true })"),
         ("node scripts/up.js", "q(readFileSync('schema.sql'))"),
@@ -52,6 +69,17 @@ fn other_scripts_are_left_to_the_user() {
             assert!(format!("{:?}", file.needs).contains("remove it after the first deployment"));
         }
     }
+}
+
+#[test]
+fn sql_is_adopted_only_if_all_of_it_was_read() {
+    let is_adopted = |name: &str, sql: &str| {
+        let example = with_script("node scripts/up.js", &format!("{CREATE}\nq(readFileSync('{name}'))"));
+        example.with(&[("schema.sql", sql)]).check("database migrations", &[]).text.contains("[release]")
+    };
+    assert!(is_adopted("schema.sql", "select 1;"));
+    assert!(!is_adopted("build/other.sql", "select 1;"));
+    assert!(!is_adopted("schema.sql", &format!("{}drop table a;", " ".repeat(1 << 20))));
 }
 
 #[test]
