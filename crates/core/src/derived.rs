@@ -49,6 +49,19 @@ pub fn referenced_names(template: &str) -> impl Iterator<Item = &str> {
     pieces(template).filter_map(|piece| if let Piece::Variable(name, _) = piece { Some(name) } else { None })
 }
 
+/// Explains what to write instead of a name that looks as if Temps provided it to templates, such as `PORT`.
+#[must_use]
+pub fn advice_for_unavailable(name: &str) -> Option<String> {
+    let advice = if name == "PORT" {
+        "only a running instance knows its port, so set the variable in the start command instead, as in `HTTP_PORT=$PORT ./server`"
+    } else if name.starts_with("TEMPS_") {
+        "a template can use TEMPS_URL, TEMPS_HOST, TEMPS_HOSTS and TEMPS_ORIGINS"
+    } else {
+        return None;
+    };
+    Some(format!("${{{name}}} has no value in [derived_env]; {advice}"))
+}
+
 /// Returns the derived variables that a build gets as arguments, because they refer to addresses and to nothing else.
 pub fn build_argument_names(spec: &Spec) -> impl Iterator<Item = &String> {
     let is_public = |template: &str| has_address(template) && referenced_names(template).next().is_none();

@@ -58,7 +58,7 @@ impl Drop for StopOnDrop {
 
 pub async fn pack(screen: &mut Screen, job: &DeployJob, build_plan: &BuildPlan) -> Result<Bundle, Failure> {
     let directory = job.directory.clone();
-    report_generated_dockerfile(screen, build_plan);
+    report_generated_dockerfile(screen, job, build_plan);
     let plan = build_plan.pack_plan(&directory).map_err(to_failure)?;
     let stop_guard = StopOnDrop(Arc::new(AtomicBool::new(false)));
     let should_stop = Arc::clone(&stop_guard.0);
@@ -86,7 +86,7 @@ pub async fn pack(screen: &mut Screen, job: &DeployJob, build_plan: &BuildPlan) 
 }
 
 /// If a Dockerfile was generated, prints a summary of the detected project and any warnings.
-fn report_generated_dockerfile(screen: &mut Screen, build_plan: &BuildPlan) {
+fn report_generated_dockerfile(screen: &mut Screen, job: &DeployJob, build_plan: &BuildPlan) {
     let BuildPlan::Image {
         generated: Some(DetectedProject { summary, notes, legacy_warning, health_path, concurrency, .. }),
         ..
@@ -94,7 +94,11 @@ fn report_generated_dockerfile(screen: &mut Screen, build_plan: &BuildPlan) {
     else {
         return;
     };
-    screen.note(&format!("There is no Dockerfile, so one was generated ({})", escape(summary)));
+    let message = match job.file.build.builder {
+        Some(_) => "Generated a Dockerfile, because `builder` is set in [build]",
+        None => "There is no Dockerfile, so one was generated",
+    };
+    screen.note(&format!("{message} ({})", escape(summary)));
     if let Some(path) = health_path {
         screen
             .note(&format!("Health checks request {}; to change that, set `path` in [health]", escape(path)));

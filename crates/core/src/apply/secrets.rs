@@ -200,6 +200,9 @@ pub(super) fn check_derived_variables(
     inputs: Inputs<'_>,
 ) -> Result<(), Rejection> {
     let missing_names = Vec::from_iter(derived::missing_names(site.spec, inputs));
+    if let Some(advice) = missing_names.iter().find_map(|name| derived::advice_for_unavailable(name)) {
+        return Err(Rejection::Conflict { reason: advice });
+    }
     let Some(first) = missing_names.first() else {
         return derived::check_values(site, inputs).map_err(invalid);
     };

@@ -2,7 +2,8 @@
 
 use super::command_harm;
 use crate::model::{
-    Cause, ClusterState, DAY, Deployment, Environment, EventGroup, EventKind, Excused, Millis, Phase, Release,
+    Cause, ClusterState, DAY, Deployment, Environment, EventGroup, EventKind, Excused, MigrationEvent,
+    Millis, Phase, Release,
 };
 
 const HARM_WARNING_TIME: Millis = 60 * 60_000;
@@ -13,8 +14,12 @@ pub fn caveats(state: &ClusterState, deployment: &Deployment) -> Vec<String> {
     let mut caveats: Vec<_> = deployment.incidents.describe_faults().collect();
     caveats.extend(release_command_caveat(deployment));
     if deployment.command_instance.is_some() {
+        // A first deployment is never rehearsed, so that fact would only distract from the cause of its failure.
+        let is_failed_first = deployment.from.is_none() && deployment.cause.is_some();
         for event in state.events.in_group(EventGroup::ByDeployment(deployment.id)) {
-            if let EventKind::Migration { change } = &event.kind {
+            if let EventKind::Migration { change } = &event.kind
+                && !(is_failed_first && matches!(**change, MigrationEvent::NotRehearsed { .. }))
+            {
                 caveats.extend(change.caveats());
             }
         }

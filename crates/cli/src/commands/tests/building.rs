@@ -90,6 +90,11 @@ async fn dry_run_shows_generated_dockerfile() {
     let (Source::Build { dockerfile, context, .. }, _) = last_deploy(&user) else { panic!("no build") };
     assert_eq!(dockerfile, ".temps/Dockerfile");
     assert_eq!(value["source"]["digest"], context.digest.as_str(), "the dry run shows the deployed digest");
+
+    user.write_file("Dockerfile", "FROM node");
+    user.write_file("temps.toml", "[build]\nbuilder = 'node'");
+    let output = user.run("deploy my-app --dry-run").await;
+    assert!(output.stderr.contains("Generated a Dockerfile, because `builder` is set"), "{output:?}");
 }
 
 #[tokio::test]

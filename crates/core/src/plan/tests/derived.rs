@@ -44,6 +44,8 @@ fn splits_urls() {
 fn refuses_what_cannot_be_computed_unless_it_is_overridden() {
     for (template, url, expected) in [
         ("${B.host}${A}", "", "not set in production: A, B;"),
+        ("${A}:${PORT}", "", "in the start command"),
+        ("${TEMPS_DOMAIN}", "", "can use TEMPS_URL"),
         ("${U.host}", "pg://a:hidden/x@db", "U is not a URL"),
         ("${U.user}", "pg://hidden%00@db", "binary data"),
         ("${U}${U}", &"hidden".repeat(3_000), "32000 bytes"),

@@ -238,3 +238,13 @@ fn pause_during_the_rehearsal_holds_the_command() {
     cluster.advance(1_000);
     assert!(cluster.migration().command_instance.is_some() && cluster.migration().cause.is_none());
 }
+
+#[test]
+fn failed_first_deployment_does_not_mention_the_rehearsal() {
+    for code in [0, 1] {
+        let mut cluster = Cluster::with_containers().migrate(rehearsed());
+        cluster.command_exits(code);
+        cluster.advance(200_000);
+        assert_eq!(cluster.migration_caveats().contains("rehearsal did not run"), code == 0);
+    }
+}

@@ -1,28 +1,23 @@
 //! Finds names in `temps.toml` that refer to nothing.
 
-use temps_core::derived::referenced_names;
+use temps_core::derived::{advice_for_unavailable, referenced_names};
 
 use super::Findings;
 use crate::file::closest_match;
 use crate::needs::Need;
 use crate::needs::project::Project;
 
-/// The names that needs can have even though the application reads no such variable.
-const FIXED_NAMES: &str = "build-files build-migration build-packages build-variables build-version command cookies data database \
-    disposable ignore image instances mail migrations port redis schedules seeds sqlite static-files uploads volumes \
-    workers ALLOWED_HOSTS DEBUG DJANGO_SETTINGS_MODULE FLASK_APP FORWARDED_ALLOW_IPS SECRET_KEY";
+/// The names of needs that are valid in every project. Other needs are named after the project's variables.
+const FIXED_NAMES: &str = "build-files build-migration build-packages build-variables build-version command \
+    compressed-files cookies data database disposable ignore image instances mail migrations port redis schedules seeds \
+    sign-up sqlite static-files uploads volumes workers \
+    ALLOWED_HOSTS DEBUG DJANGO_SETTINGS_MODULE FLASK_APP FORWARDED_ALLOW_IPS SECRET_KEY";
 
 pub(super) fn check(project: &Project<'_>, findings: &mut Findings) {
     for (name, template) in &project.spec.derived_variables {
-        let is_unavailable =
-            |other: &&str| (*other == "PORT" || other.starts_with("TEMPS_")) && !project.is_set(other);
-        if let Some(other) = referenced_names(template).find(is_unavailable) {
-            let need = Need::new(name, format!("a template without ${{{other}}}"), "[derived_env]");
-            findings.add(need.advise(if other == "PORT" {
-                format!("only a running instance knows its port; begin the start command with {name}=$PORT")
-            } else {
-                "a template can use TEMPS_URL, TEMPS_HOST, TEMPS_HOSTS and TEMPS_ORIGINS".to_owned()
-            }));
+        let mut unset = referenced_names(template).filter(|other| !project.is_set(other));
+        if let Some(advice) = unset.find_map(advice_for_unavailable) {
+            findings.add(Need::new(name, "a different template", "[derived_env]").advise(advice));
         }
     }
     let variables = project.variables.keys().chain(project.spec.derived_variables.keys());

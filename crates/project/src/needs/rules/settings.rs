@@ -13,7 +13,7 @@ const DEBUG_NAME: Pattern = r"^([A-Z]+_)?(DEBUG|DEBUG_MODE|DEV_MODE|DEVELOPMENT(
 const PROXY_NAME: Pattern = r"(^|_)(TRUST_PROXY|BEHIND_(REVERSE_|HTTPS_)?PROXY|REVERSE_PROXY|PROXY_FIX|USE_PROXY_HEADERS|TRUST_HOST)$";
 const CONFIDENTIAL_NAME: Pattern =
     r"(?i)SECRET|PASS|PWD|CREDENTIAL|PRIVATE|DSN|(KEY|TOKEN|AUTH|SID|PW)S?(_(PROD\w*|LIVE|\d+))?$";
-/// An example that stands for a value, or that may contain a credential.
+/// An example value that is a placeholder, or that may contain a credential.
 const UNUSABLE_EXAMPLE: Pattern =
     r"(?i)your|change|replace|xxx|todo|\.\.\.|[<$]|\{\{|://.*[@?]|[a-z0-9+/_-]{32}";
 /// Variables whose usual value is right for nearly every application that requires them.
@@ -28,7 +28,7 @@ const USUAL_VALUES: [(Pattern, &str); 7] = [
 ];
 /// Variables that a login depends on, even if the application starts without them.
 const PARAMETER_NAME: Pattern = r"ALGO|EXPIR(E|ES|Y|ATION)(_IN|_MINUTES|_TIME)?$|TOKEN_|JWT_|ROUNDS|COOKIE_NAME|MAX_AGE|LIFETIME|_DRIVER$|API_(VERSION|PREFIX)";
-/// Code by which signing up depends on mail.
+/// Code that requires new users to confirm their email address.
 const CONFIRMS_BY_MAIL: Pattern = r#"EMAIL_VERIFICATION\b.*mandatory|requireEmailVerification: true|SECURITY_CONFIRMABLE = True|:confirmable|implements MustVerifyEmail|ACCOUNT_ACTIVATION_DAYS|current_user\.confirmed|is_active = False\n.*save\(\)\n(.*\n){0,12}.*(?i:activation|confirm|verif)"#;
 const MAIL_SERVER_NAME: Pattern = r"(SMTP|MAIL|MAILER)_(HOST|SERVER|URL|DSN)$|SMTP_ADDRESS$|(RESEND|SENDGRID|MAILGUN|POSTMARK)\w*_(KEY|TOKEN)$";
 const MAIL_DETAIL_NAME: Pattern =
@@ -45,7 +45,7 @@ pub(super) fn check(project: &Project<'_>, findings: &mut Findings) {
         } else if let Some(need) = network_setting(variable).or_else(|| missing_value(variable)) {
             findings.add(need);
         } else if closes_sign_up(variable) {
-            findings.note(format!("by default, visitors cannot sign up ({})", variable.evidence()));
+            findings.add(closed_sign_up(variable.evidence()));
         } else if variable.is_third_party()
             && variable.is_named(CONFIDENTIAL_NAME)
             && !variable.examples.is_empty()
@@ -56,9 +56,10 @@ pub(super) fn check(project: &Project<'_>, findings: &mut Findings) {
     let closed = project.find(r"(?m)^\s*((?:ENABLE|ALLOW)_(?:REGISTRATION|SIGN_?UP)S?|(?:REGISTRATION|SIGN_?UP)S?_(?:ENABLED|OPEN))(?:: bool)? = False");
     if let Some((source, found)) = closed
         && !project.variables.values().any(closes_sign_up)
+        // The variable for a nested setting has a prefix, as in `CORE__ENABLE_REGISTRATION`.
+        && !project.spec.variables.keys().chain(project.input.cluster_variables).any(|name| name.ends_with(found.groups[0]))
     {
-        findings
-            .note(format!("by default, visitors cannot sign up ({} in {})", found.groups[0], source.path));
+        findings.add(closed_sign_up(format!("{} in {}", found.groups[0], source.path)));
     }
     if !optional.is_empty() {
         findings.note(format!("some features may need keys of other services: {}", optional.join(", ")));
@@ -74,7 +75,7 @@ fn check_django_module(project: &Project<'_>, findings: &mut Findings) {
     let is_chosen = project.is_set(NAME)
         || project.dockerfile.image.variables.contains_key(NAME)
         || (!defaults.is_empty() && defaults.iter().all(|(_, found)| found.groups[0] == module));
-    // A file that imports no other settings is only a part of them.
+    // A file that neither imports nor defines the base settings is a fragment, which Django cannot load by itself.
     if !is_chosen && is_match(r"import \*|INSTALLED_APPS =", project.tree.text(path)) {
         let need =
             Need::new(NAME, "its settings for production", path).with([Remedy::set("env", NAME, module)]);
@@ -275,6 +276,11 @@ fn missing_value(variable: &Variable<'_>) -> Option<Need> {
         .or_else(usual)
         .filter(|_| has_no_default && variable.is_named(PARAMETER_NAME))?;
     Some(variable.need("a value, for which its example is used", variable.set_to(example)))
+}
+
+fn closed_sign_up(evidence: String) -> Need {
+    Need::new("sign-up", "a first account, because visitors cannot sign up by default", evidence)
+        .advise("change that setting, or create accounts with `temps run` and dismiss this need")
 }
 
 fn closes_sign_up(variable: &Variable<'_>) -> bool {

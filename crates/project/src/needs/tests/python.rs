@@ -220,8 +220,9 @@ fn a_server_that_speaks_only_tls_is_named() {
 }
 
 #[test]
-fn a_closed_sign_up_is_noted() {
-    let file =
-        flask("", "class Core(BaseModel):\n    ENABLE_REGISTRATION: bool = False").check("sqlite", &[]);
-    assert!(file.notes.concat().contains("cannot sign up (ENABLE_REGISTRATION in shop.py)"));
+fn a_closed_sign_up_is_named_until_it_is_set_or_dismissed() {
+    let example = flask("", "class Core(BaseModel):\n    ENABLE_REGISTRATION: bool = False");
+    let text = example.check("sqlite sign-up", &[]).text;
+    assert_eq!(example.unmet(&text, &["CORE__ENABLE_REGISTRATION"]), "");
+    assert_eq!(example.unmet(&format!("{text}\n[needs]\nignore = ['sign-up', 'compressed-files']"), &[]), "");
 }
