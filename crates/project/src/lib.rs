@@ -19,6 +19,7 @@ pub mod init;
 pub mod invisible;
 pub mod names;
 pub mod needs;
+mod parse_cost;
 mod pattern;
 pub mod push;
 pub mod text_file;

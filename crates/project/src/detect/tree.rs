@@ -7,6 +7,7 @@ use std::io::Read;
 use std::rc::Rc;
 
 use crate::bundle::UploadFilter;
+use crate::parse_cost::{self, MAX_PARSED_BYTES};
 use crate::{Directory, text_file};
 
 /// Number of directory levels to scan.
@@ -15,7 +16,7 @@ const MAX_DEPTH: usize = 8;
 const MAX_ENTRIES: usize = 20_000;
 /// Maximum number of entries from one subdirectory, so that a directory of data cannot crowd out the others.
 const MAX_SUBDIRECTORY_ENTRIES: usize = 2_000;
-/// Only this many bytes of a file are read. Parsing can take a hundred times as much memory.
+/// Only this many bytes of a file are read.
 const MAX_FILE_BYTES: u64 = 1 << 20;
 /// The limit for lock files, which are the largest files that matter.
 const MAX_LOCK_FILE_BYTES: u64 = 8 << 20;
@@ -43,6 +44,7 @@ pub(crate) struct Tree {
 struct Source {
     root: Directory,
     remaining_bytes: Cell<u64>,
+    remaining_parsed_bytes: Cell<usize>,
     filter: OnceCell<UploadFilter>,
 }
 
@@ -52,7 +54,7 @@ impl Tree {
     }
 
     /// Returns a file's contents with LF line endings and no byte-order mark, or an empty string if the file
-    /// is missing or unreadable.
+    /// is missing, unreadable or too expensive to parse.
     pub(crate) fn text(&self, path: &str) -> &str {
         let read = || self.source.as_ref().map(|source| source.read(&format!("{}{path}", self.prefix)));
         self.files.get(path).map_or("", |text| text.get_or_init(|| read().unwrap_or_default()))
@@ -144,7 +146,13 @@ impl Source {
         }
         self.remaining_bytes.set(self.remaining_bytes.get().saturating_sub(bytes.len() as u64));
         let bytes = text_file::normalize_encoding(bytes).unwrap_or_default();
-        String::from_utf8_lossy(&bytes).replace("\r\n", "\n").replace('\r', "\n")
+        let text = String::from_utf8_lossy(&bytes).replace("\r\n", "\n").replace('\r', "\n");
+        let cost = parse_cost::estimate(super::split_path(path).1, &text);
+        let Some(remaining) = self.remaining_parsed_bytes.get().checked_sub(cost) else {
+            return String::new();
+        };
+        self.remaining_parsed_bytes.set(remaining);
+        text
     }
 }
 
@@ -183,8 +191,12 @@ pub(super) fn scan_to_depth(root: &Directory, depth: usize) -> Tree {
             }
         }
     }
-    let source =
-        Source { root: root.clone(), remaining_bytes: Cell::new(MAX_TOTAL_BYTES), filter: OnceCell::new() };
+    let source = Source {
+        root: root.clone(),
+        remaining_bytes: Cell::new(MAX_TOTAL_BYTES),
+        remaining_parsed_bytes: Cell::new(MAX_PARSED_BYTES),
+        filter: OnceCell::new(),
+    };
     Tree { files, prefix: String::new(), source: Some(Rc::new(source)) }
 }
 
@@ -218,6 +230,22 @@ mod tests {
         let tree = scan(&Directory::local(root.path()));
         assert_eq!(tree.text("package.json").len(), 1 << 20);
         assert!((0..40).all(|_| tree.subtree("").text("yarn.lock").len() == 2 << 20));
+    }
+
+    #[test]
+    fn manifests_share_one_memory_limit() {
+        let count_readable = |name: &str, text: &str| {
+            let root = tempfile::tempdir().unwrap();
+            for directory in (0..500).map(|n| root.path().join(n.to_string())) {
+                std::fs::create_dir(&directory).unwrap();
+                std::fs::write(directory.join(name), text).unwrap();
+            }
+            let tree = scan(&Directory::local(root.path()));
+            tree.paths().filter(|path| !tree.text(path).is_empty()).count()
+        };
+        assert_eq!(count_readable("Cargo.toml", &"library = { version = '1.2.3' }\n".repeat(80)), 500);
+        assert!(count_readable("Cargo.toml", &"{a.b.c.d=1},".repeat(1_000)) < 50);
+        assert!(count_readable("package.json", &"{},".repeat(4_000)) < 50);
     }
 
     #[test]

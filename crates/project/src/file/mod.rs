@@ -157,6 +157,7 @@ pub fn parse(text: &str, environment: &str) -> Result<ProjectFile, Vec<Problem>>
             None => Problem::new(e.span(), simplify_message(e.message())),
         }]
     };
+    size::check_parse_cost(text).map_err(|problem| vec![problem])?;
     let document = toml::de::DeTable::parse(text).map_err(to_syntax_error)?;
     if let Some(problem) = size::find_oversized(document.get_ref()) {
         return Err(vec![problem]);

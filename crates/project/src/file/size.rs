@@ -4,9 +4,19 @@ use temps_core::limits::{MAX_NAMES, MAX_NETWORKS, MAX_PROCESSES};
 use toml::de::{DeTable, DeValue};
 
 use super::problem::Problem;
+use crate::parse_cost::{self, MAX_PARSED_BYTES};
 
 /// Each environment's overrides are validated against a copy of the processes.
 const MAX_ENVIRONMENTS: usize = 256;
+
+/// Refuses a text whose parsing would take too much memory. Two parsed copies exist at the same time.
+pub(super) fn check_parse_cost(text: &str) -> Result<(), Problem> {
+    if 2 * parse_cost::estimate("temps.toml", text) <= MAX_PARSED_BYTES {
+        return Ok(());
+    }
+    Err(Problem::new(None, "the file has too many tables and lists to be parsed")
+        .help("remove some, or split the application into several projects"))
+}
 
 /// Returns the first section or list with too many entries. The parser limits the depth.
 pub(super) fn find_oversized(table: &DeTable<'_>) -> Option<Problem> {

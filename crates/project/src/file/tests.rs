@@ -395,3 +395,10 @@ fn distinguishes_missing_file_from_invalid_encoding() {
     let error = load(&directory, "production").unwrap_err().to_string();
     assert_eq!(error, format!("cannot read {}: the file is not UTF-8 text", path.display()));
 }
+
+#[test]
+fn refuses_a_file_that_would_take_too_much_memory() {
+    let text = format!("a = [{}]", "{a.b.c.d=1},".repeat(25_000));
+    assert!(format!("{:?}", super::parse(&text, "production").unwrap_err()).contains("too many tables"));
+    assert!(super::size::check_parse_cost(&format!("a = '{text}'")).is_ok());
+}

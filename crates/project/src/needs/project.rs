@@ -27,6 +27,8 @@ const MAX_MANIFESTS: usize = 32;
 /// The rest of a larger file is not examined.
 const MAX_SOURCE_BYTES: usize = 400 << 10;
 const MAX_TOTAL_SOURCE_BYTES: usize = 6 << 20;
+/// A source with a longer path is skipped, because each variable that it reads keeps a copy of the path.
+const MAX_SOURCE_PATH_BYTES: usize = 256;
 
 #[derive(Debug)]
 pub(super) struct Project<'a> {
@@ -243,7 +245,8 @@ fn relevant_paths<'a>(tree: &'a Tree, member: Option<&str>) -> Vec<&'a str> {
 
 fn read_sources<'a>(tree: &'a Tree, paths: &[&'a str]) -> Vec<Source<'a>> {
     let (mut sources, mut total_bytes) = (Vec::new(), 0);
-    for path in paths.iter().filter(|path| is_match(SOURCE_FILE, path)) {
+    for path in paths.iter().filter(|path| path.len() <= MAX_SOURCE_PATH_BYTES && is_match(SOURCE_FILE, path))
+    {
         let text = tree.text(path);
         let text = &text[..text.floor_char_boundary(MAX_SOURCE_BYTES)];
         total_bytes += text.len();
