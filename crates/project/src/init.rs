@@ -36,7 +36,7 @@ pub struct InitialFile {
     pub summary: String,
     /// Warnings for the user.
     pub notes: Vec<String>,
-    /// What the application needs. The text has the settings among their remedies.
+    /// What the application needs. The settings that meet these needs are already in `text`.
     pub needs: Vec<Need>,
     pub text: String,
 }

@@ -232,7 +232,8 @@ fn detect_language(input: DetectInput<'_>, report: &mut Report) -> Result<Langua
     Ok(language)
 }
 
-/// Returns whether `package.json` looks like that of an application, and not that of another language's frontend.
+/// Returns whether `package.json` starts the application's server. If not, it may only build the frontend of an
+/// application in another language. This is decided before the language, so no table of frameworks applies yet.
 fn starts_node_server(tree: &Tree) -> bool {
     let is_python = |line: &str| ["gunicorn", "uvicorn", "python"].iter().any(|name| line.contains(name));
     let is_node =

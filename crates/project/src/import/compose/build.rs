@@ -30,7 +30,7 @@ pub(super) fn directory(root: &Path, group: &Group<'_>, taken: &mut BTreeSet<Str
 pub(super) fn import_build(draft: &mut Draft, file: &Node, group: &Group<'_>) {
     let primary = group.primary();
     for service in &group.services {
-        // For a build, this only names the result.
+        // If the service is built, `image` is only the name of the resulting image.
         service.node["image"].mark_used();
         for key in ["context", "dockerfile", "dockerfile_inline", "target", "args"] {
             // All services of a project have the same values.

@@ -30,7 +30,7 @@ pub(super) fn serves_http(context: &Context<'_>, service: &Service<'_>) -> bool 
             && images::is_auxiliary(service.name, service.image_name);
         return service.backing_port().is_none() && !has_other_ports && !is_worker;
     }
-    // Unlike connections, requests are drained during a deployment. That matters for the user's own code.
+    // A deployment drains HTTP requests but not TCP connections, so prefer HTTP for the user's own code.
     service.is_built() && context.network.mentions_of(service).iter().any(|mention| mention.is_http)
 }
 
@@ -144,7 +144,8 @@ pub(super) fn import_routes(
     {
         draft.close(&format!("only a path led to {name}; set `path_prefix`"));
     } else if !service.has_domain() {
-        // A port with an unknown number may be this one, which is only a reason to close the site.
+        // A port with an unknown number may be the HTTP port. That can restrict access to the site, but never
+        // widens it.
         let unknown = service.unknown_port.filter(|audience| *audience == Audience::OneAddress);
         match published.map(|port| port.audience).chain(unknown).max() {
             Some(Audience::Everybody) => {}

@@ -97,7 +97,7 @@ fn can_join(group: &Group<'_>, service: &Service<'_>, is_addressed: bool) -> boo
     let is_client = service.is_job
         || images::is_worker(service.name)
         || service.is_built() && invocation(service) != invocation(primary);
-    // Only processes of one project can share a volume, which is worth more than a variable.
+    // Only processes of one project can share a volume. That matters more than keeping their variables apart.
     let shares_volume = !storage.is_disjoint(&primary_storage);
     let has_same_target =
         |(target, _): &(&str, &str)| primary_storage.iter().any(|(other, _)| other == target);

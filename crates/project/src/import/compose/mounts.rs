@@ -108,7 +108,7 @@ fn import_bind_mount(
     content.import(draft, mount, source, target);
 }
 
-/// Adds a small text file of the application to `[files]`. Returns `false` if `source` is none.
+/// Adds a small text file of the application to `[files]`. Returns `false` if `source` is not such a file.
 fn add_file(draft: &mut Draft, context: &Context<'_>, source: &str, target: &str) -> bool {
     let root = context.root;
     let read = |path: &Path| {

@@ -88,7 +88,8 @@ impl<'a> Network<'a> {
         if target.is_job || source.networks().is_disjoint(&target.networks()) {
             return Vec::new();
         }
-        // A database or a job calls only whom it is told to. Other programs can have a name in their code.
+        // A database or a job connects only to the hosts in its configuration. Other programs may have host names
+        // in their code.
         let is_open = source.backing_port().is_none() && (!source.is_job || source.is_built());
         let is_usable = |name: &&String| {
             let mention = self.mentions[source.name].get(name.as_str());

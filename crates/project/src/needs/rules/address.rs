@@ -10,7 +10,7 @@ use crate::pattern::{Pattern, capture, capture_all, find, is_match};
 
 const HOSTS_NAME: Pattern = r"(ALLOWED|TRUSTED)_HOSTS?$|(SITE|APP)_HOSTS$";
 const ORIGINS_NAME: Pattern = r"(TRUSTED|ALLOWED|CORS|CSRF)_ORIGINS?$";
-/// The groups are a prefix, the words that mean the application itself, and the kind of address.
+/// Captures three parts of a name: its prefix, the words for the application itself, and the kind of address.
 const ADDRESS_NAME: Pattern = r"^(?:(\w+?)_)??((?:(?:NEXT|NUXT|VITE|REACT|DJANGO|PAYLOAD|PHX|WAGTAILADMIN|BETTER|AUTH|NEXTAUTH|PUBLIC|APP|APPLICATION|BASE|SITE|WEB|WEBSITE|WEBAPP|SERVER|FRONTEND|CLIENT|BACKEND|API|ROOT|HOST|EXTERNAL|CANONICAL|MAIN|DEFAULT|PRIMARY|INSTANCE|DOMAIN|PROD|PRODUCTION|WEBAUTHN|RP)_)*)(URL|ORIGIN|DOMAIN|DOMAIN_NAME|HOST|HOSTNAME|SERVER_NAME|SITE_ROOT|RP_ID)$";
 /// An address that cannot be meant for production.
 pub(super) const PLACEHOLDER_ADDRESS: Pattern = r"(?i)localhost|127\.0\.0\.1|0\.0\.0\.0|example\.|your|my-?(app|domain|site)|domain\.|\.(local|test)\b|[<$]";
@@ -39,7 +39,7 @@ pub(super) fn check(project: &Project<'_>, findings: &mut Findings) {
             }
             ("its host names", list(variable, "${TEMPS_HOST}", "${TEMPS_HOSTS}"))
         } else if variable.is_named(ORIGINS_NAME) {
-            // Requests from its own pages need no entry, unless the list replaces a default.
+            // The application's own origin needs no entry in the list, unless the list replaces a default.
             if !(is_local
                 || variable.is_required()
                 || (variable.is_named(r"CSRF") && !variable.reads.is_empty()))

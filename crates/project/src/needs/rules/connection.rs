@@ -21,9 +21,9 @@ pub(super) const SECONDARY_NAME: Pattern = r"(^|_)(DEV|LOCAL|SHADOW|REPLICAS?|RE
 pub(super) struct Naming {
     pub(super) url_name: Pattern,
     pub(super) url_value: Pattern,
-    /// Its group is one of [`PARTS`].
+    /// Matches the name of a variable that holds one part of the address, and captures one of [`PARTS`].
     pub(super) part_name: Pattern,
-    /// The statement that reads a part, whatever its name. Its group is one of [`PARTS`].
+    /// Matches code that uses a variable of any name as one part of the address, and captures one of [`PARTS`].
     pub(super) part_statement: Option<Pattern>,
     pub(super) excluded_name: Pattern,
 }
@@ -53,7 +53,7 @@ impl<'a> Connection<'a> {
                 connection.parts.push((variable, part));
             }
         }
-        // Example files also list what only the server's own container reads.
+        // Example files also list variables that only the database server's container reads.
         if connection.addresses().any(|variable| !variable.reads.is_empty()) {
             connection.parts.retain(|(variable, _)| !variable.reads.is_empty());
         }

@@ -141,7 +141,8 @@ fn postgres_remedies(project: &Project<'_>, connection: &Connection<'_>) -> Vec<
     remedies
 }
 
-/// Returns the template of the URL, if the application cannot use the managed one, `SOURCE`, as it is.
+/// Returns a template that adapts the managed database's URL, if the application cannot use that URL unchanged.
+/// `SOURCE` stands for the variable that holds it.
 fn adapted_url(project: &Project<'_>, variable: &Variable<'_>) -> Option<String> {
     // The database's certificate is self-signed.
     if project.has_package(r"^pg$")

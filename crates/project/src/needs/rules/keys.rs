@@ -8,12 +8,13 @@ use crate::pattern::{Pattern, capture, is_match, look_up};
 
 /// A name that says what the key is for.
 const PURPOSE_NAME: Pattern = r"(^|_)(JWT|SESSION|COOKIE|CSRF|ENCRYPTION|ENCRYPT|CRYPTO|SIGNING|FERNET|HMAC|HASH|(NEXT)?AUTH|TOKEN|REFRESH|ACCESS|HONEYPOT|CRON)_(\w+_)?SECRETS?(_KEY)?$|(^|_)(JWT|SESSION|COOKIE|CSRF|ENCRYPTION|ENCRYPT|SIGNING|FERNET|HMAC)_((PRIMARY|DETERMINISTIC|MASTER)_)?(KEY|PASSWORD)$|(^|_)(SALT|PEPPER)$|^APP_KEYS?$|^SECRET_(JWT|SESSION|TOKEN|COOKIE)|(^|_)(PASETO|AUTH)_SECRET_?KEY$|^(JWT|SESSION|COOKIE)SECRET$";
-/// A name that is a key of the application only with its own prefix, which is the group.
+/// A name such as `SHOP_SECRET`. It counts as the application's key only if the captured prefix is the
+/// application's name.
 const GENERAL_NAME: Pattern = r"^(?:(\w+?)_)?SECRET(?:_?KEY)?(?:_BASE)?$";
 const OWN_PREFIX: Pattern =
     r"^(|APP|APPLICATION|SERVER|DJANGO|FLASK|FASTAPI|EXPRESS|PAYLOAD|NUXT|RAILS|SECURITY|PROD)$";
 const ADMINISTRATOR_PASSWORD: Pattern = r"(ADMIN|SUPERUSER|ROOT)_PASS(WORD)?$";
-/// What the comments and statements about a key say, and the format that this means.
+/// Maps hints in the comments and code around a key to the format that the key must have.
 const FORMATS: [(Pattern, KeyFormat); 4] = [
     (r"(?i)fernet|FIELD_ENCRYPTION_KEY", KeyFormat::Fernet),
     (r"(?i)hex 16\b|exactly 32 char|must be 32 char|length\(32\b", KeyFormat::ShortHex),

@@ -25,7 +25,7 @@ const SCRIPT_NAMES: [Pattern; 3] = [
     r"^((db|database|drizzle|prisma|knex|typeorm)[:-])?(migrate|migrat(e|ions?)[:-](run|up|latest|apply|db))$",
     r"^(db[:-]init|init[:-]?db|create[:-]?tables)$",
 ];
-/// A tool's clues, a file in the directory in which its command runs, and that command.
+/// For each migration tool: how it is recognized, a file that marks the directory to run in, and its command.
 const TOOLS: [(&[Clue], Pattern, &str); 17] = [
     (&[Package(r"^flask-migrate$"), File(r"versions/.*\.py$")], r"^[^/]+$", "flask db upgrade"),
     (
@@ -128,7 +128,7 @@ pub(super) fn check(project: &Project<'_>, findings: &mut Findings) {
     findings.add(need.with([Remedy::set("release", "command", project.with_port(&command))]).with(rehearsal));
 }
 
-/// Leaves it to the user to run what is not known to be repeatable.
+/// Reports a command that may be unsafe to repeat, or missing tables, without writing a release command.
 fn advise(project: &Project<'_>, findings: &mut Findings, stated: Option<Migration>) {
     let script = || migration_scripts(project).next().map(|(name, line)| run_script(project, name, line));
     if let Some(Migration { command, evidence }) = stated.or_else(script) {
@@ -189,7 +189,7 @@ fn migrates_at_startup(project: &Project<'_>, findings: &mut Findings) -> bool {
     };
     let migrates = in_command || in_code();
     if migrates && findings.store == Some(Store::Postgres) {
-        // These tools wait for each other.
+        // These tools take a lock, so several instances can start at once.
         findings.report.migrates_concurrently =
             !project.has_package(r"^(prisma|rails|ecto_sql|sqlx|kysely)$");
         findings.note("the application migrates when it starts; as the [release] command, migrations would be guarded and rehearsed");

@@ -22,7 +22,7 @@ const SOURCE: &str = "REDIS_URL";
 
 pub(super) fn check(project: &Project<'_>, findings: &mut Findings) {
     let mut connection = Connection::find(project, &NAMING);
-    // Whatever its name, a client's only argument may be a URL.
+    // A variable that is the client's only argument may hold a URL, even if its name does not say so.
     if let Some(index) = connection
         .parts
         .iter()

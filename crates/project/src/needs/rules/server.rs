@@ -17,7 +17,7 @@ const STATED_PORT: Pattern = r#"(?:0\.0\.0\.0:|\[::\]:|(?:-b|bind|http)[ ='"]+:|
 /// The port of a server whose command names none.
 const DEFAULT_PORTS: [(Pattern, &str); 2] =
     [(r"\b(uvicorn|fastapi run|daphne|hypercorn) ", "8000"), (r"\bflask .*run\b", "5000")];
-/// What a second instance would not share, or would repeat.
+/// Signs of state that two instances would not share, or of work that both would do.
 const LOCAL_STATE: [(&[Clue], &str); 7] = [
     (
         &[

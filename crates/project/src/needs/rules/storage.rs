@@ -14,7 +14,7 @@ use crate::needs::variables::Variable;
 use crate::needs::{Need, Remedy};
 use crate::pattern::{Pattern, capture, capture_all, is_match};
 
-/// Where data goes that the application would keep among its code.
+/// The new location for data that the application would otherwise write into its source directory.
 const DATA_DIRECTORY: &str = "/data";
 const MAX_VOLUMES: usize = 16;
 /// Many Dockerfiles for Java have `VOLUME /tmp`, which is no reason to tie an application to one machine.
@@ -92,7 +92,7 @@ pub(super) fn check(project: &Project<'_>, findings: &mut Findings) {
 fn check_sqlite(project: &Project<'_>, findings: &mut Findings, data_directory: Option<&Variable<'_>>) {
     let connection = Connection::find(project, &database::NAMING);
     let is_file = |variable: &&Variable<'_>| variable.is_named(SQLITE_NAME) || names_sqlite_file(variable);
-    // With a driver for PostgreSQL, a URL without an example is meant for that.
+    // If the application has a PostgreSQL driver, assume that a URL without an example value is for PostgreSQL.
     let urls = connection.urls.iter().copied().filter(|_| !project.has_package(r"^(pg|postgres|rails)$"));
     let candidates = path_variables(project).filter(is_file).chain(urls);
     let variable = candidates.min_by_key(|variable| {
@@ -170,7 +170,7 @@ fn check_platform_mounts(project: &Project<'_>, findings: &mut Findings) {
             .chain(&others)
             .map(|(name, stated)| Remedy::set("env", name, &*stated.value))
             .collect();
-        // Without a variable, the path means something only in the image that the file was written for.
+        // Unless a variable points to the path, it is valid only in the image that the other platform runs.
         let applies = project.own_dockerfile().is_some() || !settings.is_empty();
         if applies
             && !is_unused
@@ -216,7 +216,7 @@ fn location(project: &Project<'_>, value: &str) -> String {
     resolve(&project.dockerfile.image.working_dir, path)
 }
 
-/// Returns the path that the application uses for `variable` as things stand.
+/// Returns the path that the application currently uses for `variable`.
 fn current_path(project: &Project<'_>, variable: &Variable<'_>) -> Option<String> {
     let configured =
         project.spec.variables.get(&variable.name).map(|value| &value.0).or(variable.image_value.as_ref());
@@ -273,7 +273,7 @@ fn keep_sqlite_by_variable(project: &Project<'_>, findings: &mut Findings, varia
     if is_settled(project, findings, variable) {
         return;
     }
-    // A database that comes with the project may have the tables, and its place seeds the volume.
+    // A committed database file may already contain the tables. A volume at its directory starts with a copy of it.
     let is_shipped = |path: &str| {
         project.tree.paths().any(|file| file_name(file) == file_name(path) && project.tree.is_uploaded(file))
     };
@@ -336,7 +336,8 @@ fn keep_sqlite_in_place(project: &Project<'_>, findings: &mut Findings, evidence
     add_with_volume(project, findings, sqlite_need(evidence).with([link]), "data", &directory);
 }
 
-/// Evaluates a path, unless it follows a variable for the data directory, which has its own need.
+/// Evaluates a path expression. Skips paths that are based on a variable for the data directory, because that
+/// variable is handled separately.
 fn locate(project: &Project<'_>, path: &str, expression: &str) -> Option<String> {
     let has_variable = project
         .variables
@@ -415,7 +416,8 @@ fn is_kept(project: &Project<'_>, findings: &Findings, path: &str) -> bool {
         || volumes(project, findings).any(|(_, volume)| is_within(path, volume))
 }
 
-/// Adds `need` with a volume at `path`, unless one covers it and nothing else is to do.
+/// Adds `need` with a volume at `path`. Skips it if a volume already covers the path and the need has no other
+/// steps.
 fn add_with_volume(project: &Project<'_>, findings: &mut Findings, need: Need, name: &str, path: &str) {
     let need =
         need.with((!is_kept(project, findings, path)).then(|| new_volume(project, findings, name, path)));

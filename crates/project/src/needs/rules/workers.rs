@@ -11,7 +11,8 @@ use crate::needs::{Need, Remedy};
 use crate::pattern::{Pattern, capture, is_match};
 
 const CELERY_TASK: Pattern = r"\.(delay\w*|apply_async)\(|(?i:beat_schedule)|add_periodic_task";
-/// The clues of a queue, the command of its worker, and whether it needs a broker. `APP` is Celery's module.
+/// For each task queue: how it is recognized, its worker's command, and whether it needs a broker. `APP` stands for
+/// Celery's module.
 const WORKERS: [(&[Clue], &str, bool); 12] = [
     (
         &[Package(r"^celery$"), Code(CELERY_TASK), NoCode(r"(?m)^\w*ALWAYS_EAGER = True")],
@@ -85,7 +86,7 @@ pub(super) fn check(project: &Project<'_>, findings: &mut Findings) {
     let stated = project.platforms.commands.iter().filter(|(name, command)| {
         !is_match(r"^(web|release|console|rake|postdeploy|migrate|css|js|vite)$", name)
             && !is_match(DEVELOPMENT_COMMAND, &command.value) && !is_match(OTHER_SERVER, &command.value)
-            // The other files are written for the project's own image.
+            // Commands from files other than the Procfile assume the project's own image.
             && (command.path == "Procfile" || project.own_dockerfile().is_some())
             && (findings.has_queue || !command.value.contains("celery"))
     });

@@ -7,7 +7,7 @@ use crate::needs::code;
 use crate::needs::project::{CONFIGURATION_FILE, Source};
 use crate::pattern::{Pattern, capture, find_all, is_match, look_up};
 
-/// The files in which a way of reading occurs, and its pattern, whose group is the name.
+/// Each row has a pattern for file names, and a pattern that captures the name of a variable that such files read.
 const ACCESSORS: [(Pattern, Pattern); 7] = [
     ("", r#"\b\w*(?:env|Env|ENV)\w*(?:(?:\.|::)\w+)?!?[(\[]\s*["']([A-Z][A-Z0-9_]+)["']"#),
     (r"\.py$", r#"\bconfig\(\s*["']([A-Z][A-Z0-9_]+)["']"#),
@@ -33,7 +33,7 @@ const FAILING_READS: [(Pattern, Pattern); 4] = [
         r"if \(![\w.]+\)\s*\{?\s*(throw|console.*\s*process\.exit)|\b(require\w+|must\w*|getOrThrow|invariant|new Stripe|new Resend)\(",
     ),
 ];
-/// What follows a variable's name if there is a fallback, which is the group.
+/// Matches the text after a variable's name, and captures the fallback value.
 const FALLBACKS: [Pattern; 3] = [
     r"(?s)(?:\bor\b|\|\||\?\?|\?:|unwrap_or\w*\()[\s\\]*(.+)",
     r"(?s)\bdefault\w*\s*[=:(]\s*(.+)",

@@ -54,7 +54,7 @@ pub(super) fn setup_with_rows<'a>(project: &Project<'a>) -> Option<&'a str> {
     })
 }
 
-/// Returns a Python file that creates tables, if no server runs any such code.
+/// Returns a Python file that creates tables, if all such code runs only when someone starts it by hand.
 fn manual_creator<'a>(project: &Project<'a>) -> Option<&'a str> {
     let calls = Vec::from_iter(project.find_all(CREATES_TABLES).take(MAX_CALLS));
     let is_manual = calls.iter().all(|(source, found)| {
@@ -90,7 +90,8 @@ fn is_in_command(project: &Project<'_>, source: &Source<'_>, position: usize) ->
         || (is_program && !project.startup.contains(source.path))
 }
 
-/// Finds a function of the served Flask module that only creates tables, and only for the development server.
+/// Finds a function in the served Flask module that does nothing but create tables, and that the production server
+/// never calls.
 fn main_block<'a>(project: &Project<'a>) -> Option<(String, &'a str)> {
     project.package(r"^flask")?;
     let path = manual_creator(project)?;
