@@ -8,6 +8,7 @@ use crate::model::{
     Cause, ClusterState, Deployment, DeploymentKind, Environment, Exit, Instance, MILLION, Millis, Phase,
     Release, ReleaseId, ReleaseVerdict, Schema, TargetChange, Verdict,
 };
+use crate::rollout::analysis::Analysis;
 use crate::rollout::{schema, smoke_test, values};
 use crate::routing::routes::{guard, is_as_strict};
 use crate::routing::{moved_domains, shared_hosts};
@@ -37,7 +38,7 @@ pub(super) fn leave_deployment(
     let mut actions: Vec<_> = verdict.map(|verdict| judge(failed.id, verdict, None)).into_iter().collect();
     let target = match verdict {
         _ if deployment.phase < Phase::Stepping => None,
-        Some(verdict) => target_after(state, environment, deployment, (failed, verdict), &cause),
+        Some(verdict) => target_after(state, environment, deployment, (failed, verdict)),
         None => deployment.from,
     };
     let is_kept = verdict.is_some() && target == Some(failed.id);
@@ -57,17 +58,18 @@ fn target_after(
     environment: &Environment,
     deployment: &Deployment,
     (failed, verdict): (&Release, ReleaseVerdict),
-    cause: &Cause,
 ) -> Option<ReleaseId> {
     let alternatives = alternatives(state, environment, failed);
     let previous = alternatives.iter().find(|r| Some(r.id) == deployment.from);
     let is_replacing = deployment.kind == DeploymentKind::Deploy && deployment.phase == Phase::Stepping;
     // Going back to instances that still run risks nothing.
-    if is_replacing && previous.is_some_and(|r| routed_instances(state, r).next().is_some()) {
-        return deployment.from;
-    }
+    let still_runs = |r: &Release| is_replacing && routed_instances(state, r).next().is_some();
     // The last release that passed may be many changes and rotated secrets back. It stays an alternative during the probation.
-    if previous.is_some_and(|r| r.verdict == ReleaseVerdict::Unproven && has_served_well(r, cause)) {
+    let has_served_well = |r: &Release| {
+        r.verdict == ReleaseVerdict::Unproven
+            && Analysis::of_deployment(deployment, &r.spec.rollback).has_sound_baseline()
+    };
+    if previous.is_some_and(|r| still_runs(r) || has_served_well(r)) {
         return deployment.from;
     }
     // A newer release that fails may have been deployed because the others fail too, so it wins a tie.
@@ -77,14 +79,6 @@ fn target_after(
         return if is_rejected { Some(failed.id) } else { deployment.from };
     }
     better.or(Some(failed.id)).filter(|_| deployment.from.is_some() || !is_replacing)
-}
-
-/// Whether the error rates that led to a rollback show that the previous release worked.
-fn has_served_well(previous: &Release, cause: &Cause) -> bool {
-    matches!(cause, Cause::Traffic { finding }
-        if finding.verdict == Verdict::Failing
-            && finding.old.total >= finding.min_requests.max(1)
-            && finding.old.rate() <= previous.spec.rollback.error_rate_floor)
 }
 
 /// What happens if an alternative has failed about as badly as the target.

@@ -197,6 +197,13 @@ impl<'a> Analysis<'a> {
         total.saturating_sub(count) >= self.rules.min_requests && !self.is_doubtful(now)
     }
 
+    /// Whether the previous release has answered enough requests, with few enough failures, to show that it worked.
+    pub(crate) fn has_sound_baseline(self) -> bool {
+        let baseline = Baseline::new(self);
+        let failures = baseline.failures(&baseline.counts);
+        failures.total >= self.rules.min_requests.max(1) && failures.rate() <= self.rules.error_rate_floor
+    }
+
     fn scored(self, baseline: &Baseline, now: Millis) -> Evidence {
         let mut evidence = self.evidence.clone();
         evidence.update_scores(now, baseline.limits(self.rules));

@@ -117,11 +117,16 @@ fn two_bad_pushes_end_with_the_last_good_release() {
 
 #[test]
 fn bad_push_keeps_an_unproven_release_that_has_served_well() {
-    for (later_behaviour, expected) in [(Behaviour::Good, 2), (Behaviour::FailsAllRequests, 1)] {
+    for (defect, later_behaviour, expected) in [
+        (Behaviour::FailsAllRequests, Behaviour::Good, 2),
+        (Behaviour::FailsAllRequests, Behaviour::FailsAllRequests, 1),
+        (Behaviour::Crashes(8_000), Behaviour::Good, 2),
+        (Behaviour::Crashes(8_000), Behaviour::Crashes(8_000), 1),
+    ] {
         let mut day = Day::with(application(1));
         day.deploy_until(Behaviour::Good, Phase::Watching);
         day.run_for(10_000);
-        let bad = day.deploy_until(Behaviour::FailsAllRequests, Phase::Watching);
+        let bad = day.deploy_until(defect, Phase::Watching);
         assert_eq!(day.phase(bad), Phase::Watching, "r2 must no longer run");
         day.run_until(|day| day.phase(bad) >= Phase::Reverting);
         assert_eq!(day.state().releases[&ReleaseId(2)].verdict, ReleaseVerdict::Unproven);
