@@ -27,6 +27,7 @@ pub(crate) fn for_copy(view: DatabaseView<'_>, copy: CopyId, instance: InstanceI
         "session": session.map(|session| session.id),
         "status": database.status_of(copy),
         "epoch": database.epoch,
+        "promotable": database.promotable,
         "primary": database.primary().map(|id| id.to_string()),
         "followed_port": copy_ports(database.followed_copy())[0],
         "has_lock": session.is_some() && database.lock_holder == Some(copy),

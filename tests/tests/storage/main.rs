@@ -84,6 +84,7 @@ const STANDALONE: &[(&str, Standalone)] = &[
     ("valkey_imports_restores_rotates_and_refuses_what_it_lacks", valkey::single_copy),
     ("valkey_runs_celery_and_bullmq_through_reboots_and_a_lost_machine", valkey::runs_queues),
     ("valkey_moves_grows_and_is_never_led_by_an_empty_copy", valkey::keeps_its_data),
+    ("valkey_keeps_its_primary_when_two_copies_are_cut_off", valkey::survives_partitions),
     ("one_command_recovers_valkey", recovery::brings_valkey_back),
     ("migrations_of_django_fail_no_request", |_| migration_tools::try_direct_and_pooled("django")),
     ("migrations_of_alembic_fail_no_request", |_| migration_tools::try_direct_and_pooled("alembic")),

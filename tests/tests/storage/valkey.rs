@@ -201,6 +201,73 @@ pub(crate) fn keeps_its_data(_: Backend) -> Result {
     cluster.close()
 }
 
+/// With five machines, two copies can be cut off together, and their Sentinels are a majority without the cluster's quorum.
+pub(crate) fn survives_partitions(_: Backend) -> Result {
+    let cluster = databases::start_cluster(5)?;
+    run(&cluster, &format!("create {DATABASE} --engine valkey"))?;
+    let primary = Member::with_role(&cluster, "primary")?;
+    let standby = Member::with_role(&cluster, "standby")?;
+    let database = await_ready(&cluster)?;
+    let nodes = json_list(&database, "copies").iter().map(|copy| cluster.node_index(&json_str(copy, "node")));
+    let mut standby_nodes = nodes.collect::<Result<Vec<_>>>()?;
+    standby_nodes.retain(|node| *node != primary.node);
+    let primary_port = watched_port(&cluster, &primary)?;
+
+    while_cut_off(&cluster, &standby_nodes, || {
+        wait::until("the Sentinels of the standbys to promote one", TIMEOUT, || {
+            watched_port(&cluster, &standby).is_ok_and(|port| port != primary_port)
+        })?;
+        await_copies_down(&cluster, primary.node)?;
+        wait::until("the primary to serve alone", TIMEOUT, || {
+            let command = ["databases", "connect", DATABASE, "--", "set", "order", "confirmed"];
+            cluster.cli_at(&[primary.node]).text(&command).is_ok_and(|reply| reply.trim() == "OK")
+        })
+    })?;
+    check_eq!(Member::with_role(&cluster, "primary")?.name, primary.name, "the primary");
+    for copy in [&primary, &standby] {
+        wait::until("the Sentinel to watch the real primary", MAX_OUTAGE, || {
+            watched_port(&cluster, copy).is_ok_and(|port| port == primary_port)
+        })?;
+    }
+
+    // The primary returns first, and finds only the standby that has missed its last writes.
+    standby_nodes.retain(|node| *node != standby.node);
+    let cli = cluster.cli_at(&standby_nodes);
+    while_cut_off(&cluster, &[primary.node, standby.node], || {
+        await_copies_down(&cluster, standby_nodes[0])?;
+        docker(&cluster, standby.node, &["pause", &standby.container.id]).map(drop)
+    })?;
+    let database = await_database(&cli, "a primary", |database| holder_of(database, "primary").is_some())?;
+    check_eq!(
+        json_str(holder_of(&database, "primary").unwrap_or_default(), "name"),
+        primary.name,
+        "the primary"
+    );
+    check_reply(&cluster, DATABASE, "get order", "confirmed")?;
+    cluster.close()
+}
+
+fn while_cut_off(cluster: &Cluster, minority: &[usize], work: impl FnOnce() -> Result) -> Result {
+    let others = (0..cluster.nodes.len()).filter(|node| !minority.contains(node));
+    let peers = others.map(|node| Ok(cluster.nodes[node].netns()?.address())).collect::<Result<Vec<_>>>()?;
+    minority.iter().try_for_each(|node| cluster.nodes[*node].netns()?.partition_from(&peers))?;
+    work()?;
+    minority.iter().try_for_each(|node| cluster.nodes[*node].netns()?.rejoin(&peers))
+}
+
+fn await_copies_down(cluster: &Cluster, observer: usize) -> Result {
+    await_database(&cluster.cli_at(&[observer]), "two copies to be down", |database| {
+        json_list(database, "copies").iter().filter(|copy| copy["role"] == "down").count() == 2
+    })
+    .map(drop)
+}
+
+/// Returns the port of the copy that a copy's Sentinel regards as the primary.
+fn watched_port(cluster: &Cluster, copy: &Member) -> Result<String> {
+    let script = "/^sentinel monitor/ { print $5; found = 1 } END { exit !found }";
+    docker(cluster, copy.node, &["exec", &copy.container.id, "awk", script, "/run/database/sentinel.conf"])
+}
+
 /// The applications on its machine could still reach it, so it must close its port by itself.
 fn cut_off_the_primary(cluster: &Cluster) -> Result {
     let primary = Member::with_role(cluster, "primary")?;

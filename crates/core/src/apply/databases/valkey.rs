@@ -60,9 +60,10 @@ impl ApplyContext<'_> {
                     .extend(database.copies.keys().filter_map(|id| Some((*id, *report.standbys.get(id)?))));
                 offsets.iter().map(|(id, _)| *id).collect()
             }
-            // Only the files of the last primary are known to be recent after a restart.
+            // Only the files of the last primary are known to be recent after a restart. During a switchover,
+            // so are those of its target.
             CopyStatus::Down | CopyStatus::Starting | CopyStatus::Cloning
-                if database.followed_copy() != copy =>
+                if database.followed_copy() != copy && database.last_primary != Some(copy) =>
             {
                 &database.promotable - &BTreeSet::from([copy])
             }

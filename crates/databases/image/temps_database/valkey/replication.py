@@ -9,7 +9,7 @@ from ..processes import log
 from . import data
 from .server import HOST, SOCKET, Server
 
-# A primary that has lost the lock gives Sentinel this long to promote a standby, which may have newer data.
+# A primary that has restarted gives Sentinel this long to promote a standby, which may have newer data.
 TAKEOVER_SECONDS = 15
 # A standby that acknowledges nothing for this long may no longer take over. A failover takes less.
 STALE_SECONDS = 10
@@ -44,6 +44,8 @@ class Replication:
         self._has_data = instructions["is_cache"] or data.is_complete()
         # Whether the data in memory has come from a primary, and not only from files of an unknown age.
         self._is_current = False
+        # Whether this process has been the recorded primary, and has followed no other copy since.
+        self._has_led = False
         self._has_announced_start = False
         self._followed: tuple[int, int] | None = None
         self._priority = 0
@@ -99,6 +101,7 @@ class Replication:
         self._followed, self._agreed_at = (instructions["epoch"], instructions["followed_port"]), time.monotonic()
 
     def _follow(self, instructions: Json, info: Json) -> None:
+        self._has_led = False
         if info["role"] == "master":
             self._is_current = False
             self._set_priority(instructions)
@@ -114,6 +117,9 @@ class Replication:
             return False
         if instructions["followed_port"] != instructions["ports"][0]:
             return bool(info["role"] == "master" and self._is_current)
+        # A primary that has lost only its session still has every write, which a standby may not.
+        if self._has_led and info["role"] == "master":
+            return True
         has_successor = any(other["is_promotable"] and other["may_succeed"] for other in instructions["others"])
         return not has_successor or self._is_overdue()
 
@@ -130,6 +136,7 @@ class Replication:
         self.standbys.named = self.standbys.named | set(named)
         if self._report(instructions, "primary", info["master_repl_offset"], named):
             self.standbys.named = set(named)
+            self._has_led = True
 
     def _stand_by(self, instructions: Json, info: Json) -> None:
         is_followed = instructions["followed_port"] == instructions["ports"][0]

@@ -32,7 +32,10 @@ class Sentinel:
 
 def _settings(instructions: Json) -> str:
     """Lists the standbys and the other Sentinels, which could not be discovered while the primary is down."""
-    name, password = f"epoch-{instructions['epoch']}", instructions["passwords"]["sentinel"]
+    # Sentinels share their choices only under the same name. So all forget a promotion that the cluster has refused
+    # because the copy was no longer promotable, and watch the real primary again.
+    name = "-".join(map(str, ["epoch", instructions["epoch"], "copies", *instructions["promotable"]]))
+    password = instructions["passwords"]["sentinel"]
     followed, own_port = instructions["followed_port"], instructions["ports"][1]
     lines = [
         f"myid {_identifier(own_port)}",
