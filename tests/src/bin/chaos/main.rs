@@ -13,6 +13,7 @@ mod stack;
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
+use clap::Parser;
 use rand::rngs::StdRng;
 use rand::seq::SliceRandom;
 use rand::{Rng, SeedableRng};
@@ -38,20 +39,16 @@ const PROJECTS: [&str; 2] = ["hello", "other"];
 const MAX_DOWNTIME_MS: u64 = 4_000;
 
 fn main() -> ExitCode {
-    let arguments: Vec<String> = std::env::args().skip(1).collect();
-    let json = arguments.iter().any(|argument| argument == "--json");
-    console::run(json, |console| {
-        let options = Options::parse(&arguments)?;
-        match &options.schedule {
-            Schedule::Random { rounds } => run_random(console, &options, *rounds),
-            Schedule::EveryEvent { modes, scenarios, event_stride } => {
-                every_event::run(console, &options, modes, scenarios, *event_stride)
-            }
-            Schedule::Databases { rounds, faults } => databases::run(console, options.seed, *rounds, faults),
-            Schedule::Power { rounds } => power::run(console, options.seed, *rounds),
-            Schedule::Stack { duration, events } => stack::run(console, options.seed, *duration, events),
-            Schedule::Machines(trials) => run_machine_faults(console, options.backend, trials),
+    let options = Options::parse();
+    console::run(options.json, |console| match &options.schedule()? {
+        Schedule::Random { rounds } => run_random(console, &options, *rounds),
+        Schedule::EveryEvent { modes, scenarios, event_stride } => {
+            every_event::run(console, &options, modes, scenarios, *event_stride)
         }
+        Schedule::Databases { rounds, faults } => databases::run(console, options.seed, *rounds, faults),
+        Schedule::Power { rounds } => power::run(console, options.seed, *rounds),
+        Schedule::Stack { duration, events } => stack::run(console, options.seed, *duration, events),
+        Schedule::Machines(trials) => run_machine_faults(console, options.backend(), trials),
     })
 }
 
@@ -87,11 +84,11 @@ struct RoundStats {
 
 fn run_random(console: Console, options: &Options, rounds: u64) -> Result<Verdict> {
     let mut rng = StdRng::seed_from_u64(options.seed);
-    console.print(&format!("{rounds} rounds on {} with seed {}", options.backend.as_str(), options.seed));
-    let mut cluster = Cluster::start(options.backend)?;
+    console.print(&format!("{rounds} rounds on {} with seed {}", options.backend().as_str(), options.seed));
+    let mut cluster = Cluster::start(options.backend())?;
     cluster.deploy_ok(&App::quick("v0")?)?;
     let mut loads = vec![Load::start(cluster.edges(), RequestMix::all_kinds("hello.localhost"))];
-    if options.backend == Backend::Docker {
+    if options.backend() == Backend::Docker {
         cluster.deploy_ok(&App::quick("w0")?.set("project.name", PROJECTS[1])?)?;
         loads.push(Load::start(cluster.edges(), RequestMix::short_requests("other.localhost")));
     }
@@ -104,7 +101,7 @@ fn run_random(console: Console, options: &Options, rounds: u64) -> Result<Verdic
             number,
             version: format!("v{number}{}", if number % 2 == 0 { "a" } else { "b" }),
             victim: draw_from_pool(&mut victims, &mut rng, || (0..cluster.nodes.len()).collect()),
-            fault: draw_from_pool(&mut faults, &mut rng, || Fault::all(options.backend)),
+            fault: draw_from_pool(&mut faults, &mut rng, || Fault::all(options.backend())),
             fault_delay: last_duration.mul_f64(rng.random_range(0.0..1.0)),
             downtime: Duration::from_millis(rng.random_range(0..MAX_DOWNTIME_MS)),
         };
@@ -150,7 +147,7 @@ fn build_verdict(
         tally.failures.push(format!("all {attempted_swaps} attempts to swap container addresses failed"));
     }
     let json = json!({
-        "runtime": options.backend.as_str(),
+        "runtime": options.backend().as_str(),
         "rounds": rounds,
         "failed": failed_count,
         "stuck": tally.stuck_rounds,

@@ -1,27 +1,70 @@
 //! Parses the command-line options.
 
-use std::slice::Iter;
 use std::time::Duration;
 
+use clap::{ArgGroup, Parser};
+use temps_tests::check;
 use temps_tests::cluster::backend::Backend;
 use temps_tests::databases::faults::Fault as DatabaseFault;
-use temps_tests::error::{Context, Result, TestError};
+use temps_tests::error::{Result, TestError};
 use temps_tests::faults::outages::{Fault, OutageTrial};
 use temps_tests::stack::Event;
 
 use crate::every_event::{FaultMode, Scenario};
 
-const USAGE: &str = "usage: chaos [--docker] [--rounds N] [--seed S] [--json]\n       chaos [--docker] --at every-event \
-    [--mode leader|agent|edge|link] [--of rollout|canary|rollback] [--every N] [--seed S] [--json]\n       \
-    chaos [--docker] --machines [--fault NAME] [--follower] [--json]\n       \
-    chaos --databases [--rounds N] [--fault NAME] [--seed S] [--json]\n       \
-    chaos --power [--rounds N] [--seed S] [--json]\n       \
-    chaos --stack [--minutes N | --event NAME...] [--seed S] [--json]";
-
+/// Injects faults into a cluster under load. The comment in scripts/chaos describes each mode.
+#[derive(Parser)]
+#[command(name = "chaos")]
+#[command(group(ArgGroup::new("schedule").args(["at", "machines", "databases", "power", "stack"])))]
 pub(crate) struct Options {
+    /// Print the result as JSON
+    #[arg(long)]
+    pub(crate) json: bool,
+    /// Repeat the run that had this seed
+    #[arg(long, default_value_t = rand::random_range(0..1_000_000), hide_default_value = true)]
     pub(crate) seed: u64,
-    pub(crate) backend: Backend,
-    pub(crate) schedule: Schedule,
+    /// Run applications in containers
+    #[arg(long)]
+    docker: bool,
+    /// The number of faults
+    #[arg(long, conflicts_with_all = ["at", "machines", "stack"])]
+    rounds: Option<usize>,
+    /// Inject a fault at the events of a timeline
+    #[arg(long, value_parser = ["every-event"])]
+    at: Option<String>,
+    /// With --at: leader, agent, edge or link
+    #[arg(long)]
+    mode: Option<String>,
+    /// With --at: rollout, canary or rollback
+    #[arg(long)]
+    of: Option<String>,
+    /// With --at: only at every nth event
+    #[arg(long)]
+    every: Option<usize>,
+    /// Let whole machines fail
+    #[arg(long)]
+    machines: bool,
+    /// With --machines: a follower fails instead of the leader
+    #[arg(long)]
+    follower: bool,
+    /// Let the copies of a managed database fail
+    #[arg(long)]
+    databases: bool,
+    /// With --machines or --databases: only this fault
+    #[arg(long)]
+    fault: Option<String>,
+    /// Cut the power during deployments, backups and moves
+    #[arg(long)]
+    power: bool,
+    /// Take a whole application through releases, rotations and failures
+    #[arg(long)]
+    stack: bool,
+    /// With --stack: how long the run lasts
+    #[arg(long, conflicts_with = "event")]
+    minutes: Option<u64>,
+    /// With --stack: only these events
+    #[arg(long)]
+    event: Vec<String>,
 }
 
 /// When faults are injected.
@@ -41,128 +84,76 @@ pub(crate) enum Schedule {
 }
 
 impl Options {
-    pub(crate) fn parse(arguments: &[String]) -> Result<Self> {
-        if arguments.iter().any(|argument| argument == "--databases") {
-            return Self::parse_for_databases(arguments);
-        }
-        if arguments.iter().any(|argument| argument == "--stack") {
-            return Self::parse_for_stack(arguments);
-        }
-        let (mut rounds, mut event_stride, mut modes, mut scenarios) = (None, None, None, None);
-        let (mut every_event, mut seed, mut backend) = (false, None, Backend::Processes);
-        let (mut machine_faults, mut fault, mut on_leader) = (false, None, true);
-        let mut power_losses = false;
-        let mut remaining_args = arguments.iter();
-        while let Some(argument) = remaining_args.next() {
-            match argument.as_str() {
-                "--json" => {}
-                "--docker" => backend = Backend::Docker,
-                "--rounds" => rounds = Some(parse_number(argument, &mut remaining_args)?),
-                "--seed" => seed = Some(parse_number(argument, &mut remaining_args)?),
-                "--every" => event_stride = Some(parse_number(argument, &mut remaining_args)?),
-                "--at" => {
-                    every_event = parse_value(argument, &mut remaining_args, |value| {
-                        (value == "every-event").then_some(true)
-                    })?
-                }
-                "--mode" => modes = Some(vec![parse_value(argument, &mut remaining_args, FaultMode::parse)?]),
-                "--of" => scenarios = Some(parse_value(argument, &mut remaining_args, Scenario::parse)?),
-                "--machines" => machine_faults = true,
-                "--power" => power_losses = true,
-                "--follower" => on_leader = false,
-                "--fault" => {
-                    let parse_fault = |value: &str| {
-                        Fault::ALL.iter().find(|(name, _)| *name == value).map(|(_, fault)| *fault)
-                    };
-                    fault = Some(parse_value(argument, &mut remaining_args, parse_fault)?);
-                }
-                _ => return Err(TestError::new(USAGE)),
+    pub(crate) fn backend(&self) -> Backend {
+        if self.docker { Backend::Docker } else { Backend::Processes }
+    }
+
+    pub(crate) fn schedule(&self) -> Result<Schedule> {
+        self.check_combination()?;
+        Ok(if self.stack {
+            Schedule::Stack {
+                duration: Duration::from_secs(self.minutes.unwrap_or(30).saturating_mul(60)),
+                events: self.event.iter().map(|name| find(&Event::ALL, name)).collect::<Result<_>>()?,
             }
-        }
-        let has_event_flags = event_stride.is_some() || modes.is_some() || scenarios.is_some();
-        let has_machine_flags = fault.is_some() || !on_leader;
-        let schedule_count = [every_event, machine_faults, power_losses || rounds.is_some()]
-            .into_iter()
-            .filter(|selected| *selected)
-            .count();
-        if schedule_count > 1 || !every_event && has_event_flags || !machine_faults && has_machine_flags {
-            return Err(TestError::new(USAGE));
-        }
-        let is_supported = |fault: &Fault| *fault != Fault::FrozenEngine || backend == Backend::Docker;
-        if !fault.iter().all(is_supported) {
-            return Err(TestError::new("freezing the container engine requires --docker"));
-        }
-        let schedule = if machine_faults {
-            let faults = Fault::ALL.into_iter().map(|(_, candidate)| candidate).filter(is_supported);
-            let faults = faults.filter(|candidate| fault.is_none_or(|requested| requested == *candidate));
-            Schedule::Machines(faults.map(|fault| OutageTrial { fault, on_leader }).collect())
-        } else if power_losses {
-            Schedule::Power { rounds: usize::try_from(rounds.unwrap_or(30))? }
-        } else if every_event {
+        } else if self.databases {
+            Schedule::Databases {
+                rounds: self.rounds.unwrap_or(50),
+                faults: self.faults(&DatabaseFault::ALL)?,
+            }
+        } else if self.machines {
+            let mut faults = self.faults(&Fault::ALL)?;
+            faults.retain(|fault| *fault != Fault::FrozenEngine || self.docker);
+            check!(!faults.is_empty(), "freezing the container engine requires --docker");
+            let trials = faults.into_iter().map(|fault| OutageTrial { fault, on_leader: !self.follower });
+            Schedule::Machines(trials.collect())
+        } else if self.power {
+            Schedule::Power { rounds: self.rounds.unwrap_or(30) }
+        } else if self.at.is_some() {
+            let unknown = |name: &str| TestError::new(format!("`{name}` is unknown; see --help"));
             Schedule::EveryEvent {
-                modes: modes.unwrap_or(FaultMode::ALL.to_vec()),
-                scenarios: scenarios.unwrap_or(Scenario::ALL.to_vec()),
-                event_stride: usize::try_from(event_stride.unwrap_or(1).max(1))?,
+                modes: match &self.mode {
+                    Some(name) => vec![FaultMode::parse(name).ok_or_else(|| unknown(name))?],
+                    None => FaultMode::ALL.to_vec(),
+                },
+                scenarios: match &self.of {
+                    Some(name) => Scenario::parse(name).ok_or_else(|| unknown(name))?,
+                    None => Scenario::ALL.to_vec(),
+                },
+                event_stride: self.every.unwrap_or(1).max(1),
             }
         } else {
-            Schedule::Random { rounds: rounds.unwrap_or(10) }
-        };
-        Ok(Self { seed: seed.unwrap_or_else(|| rand::random_range(0..1_000_000)), backend, schedule })
+            Schedule::Random { rounds: self.rounds.unwrap_or(10) as u64 }
+        })
     }
 
-    fn parse_for_stack(arguments: &[String]) -> Result<Self> {
-        let mut minutes = None;
-        let mut seed = rand::random_range(0..1_000_000);
-        let mut events = Vec::new();
-        let parse_event =
-            |value: &str| Event::ALL.iter().find(|(name, _)| *name == value).map(|(_, event)| *event);
-        let mut remaining_args = arguments.iter();
-        while let Some(argument) = remaining_args.next() {
-            match argument.as_str() {
-                "--json" | "--docker" | "--stack" => {}
-                "--minutes" if events.is_empty() => {
-                    minutes = Some(parse_number(argument, &mut remaining_args)?)
-                }
-                "--event" if minutes.is_none() => {
-                    events.push(parse_value(argument, &mut remaining_args, parse_event)?)
-                }
-                "--seed" => seed = parse_number(argument, &mut remaining_args)?,
-                _ => return Err(TestError::new(USAGE)),
-            }
-        }
-        let duration = Duration::from_secs(minutes.unwrap_or(30).saturating_mul(60));
-        Ok(Self { seed, backend: Backend::Docker, schedule: Schedule::Stack { duration, events } })
+    /// Clap's `requires` cannot check this, because it is waived when another mode excludes the required one.
+    fn check_combination(&self) -> Result {
+        let has_timeline_options = self.mode.is_some() || self.of.is_some() || self.every.is_some();
+        check!(self.at.is_some() || !has_timeline_options, "--mode, --of and --every require --at");
+        check!(self.machines || !self.follower, "--follower requires --machines");
+        check!(
+            self.machines || self.databases || self.fault.is_none(),
+            "--fault requires --machines or --databases"
+        );
+        check!(
+            self.stack || self.minutes.is_none() && self.event.is_empty(),
+            "--minutes and --event require --stack"
+        );
+        Ok(())
     }
 
-    fn parse_for_databases(arguments: &[String]) -> Result<Self> {
-        let (mut rounds, mut seed, mut faults) =
-            (50, rand::random_range(0..1_000_000), DatabaseFault::ALL.map(|(_, fault)| fault).to_vec());
-        let parse_fault =
-            |value: &str| DatabaseFault::ALL.iter().find(|(name, _)| *name == value).map(|(_, fault)| *fault);
-        let mut remaining_args = arguments.iter();
-        while let Some(argument) = remaining_args.next() {
-            match argument.as_str() {
-                "--json" | "--docker" | "--databases" => {}
-                "--rounds" => rounds = usize::try_from(parse_number(argument, &mut remaining_args)?)?,
-                "--seed" => seed = parse_number(argument, &mut remaining_args)?,
-                "--fault" => faults = vec![parse_value(argument, &mut remaining_args, parse_fault)?],
-                _ => return Err(TestError::new(USAGE)),
-            }
+    /// Returns the fault that `--fault` names, or else all of them.
+    fn faults<T: Copy>(&self, all: &[(&str, T)]) -> Result<Vec<T>> {
+        match &self.fault {
+            Some(name) => Ok(vec![find(all, name)?]),
+            None => Ok(all.iter().map(|(_, fault)| *fault).collect()),
         }
-        Ok(Self { seed, backend: Backend::Docker, schedule: Schedule::Databases { rounds, faults } })
     }
 }
 
-fn parse_number(argument: &str, remaining_args: &mut Iter<String>) -> Result<u64> {
-    let value = remaining_args.next().ok_or_else(|| TestError::new(format!("{argument} needs a number")))?;
-    value.parse().context(argument)
-}
-
-fn parse_value<T>(
-    argument: &str,
-    remaining_args: &mut Iter<String>,
-    parse: impl Fn(&str) -> Option<T>,
-) -> Result<T> {
-    let value = remaining_args.next().map(String::as_str).unwrap_or_default();
-    parse(value).ok_or_else(|| TestError::new(format!("{argument} {value}\n{USAGE}")))
+fn find<T: Copy>(all: &[(&str, T)], name: &str) -> Result<T> {
+    all.iter().find(|(known, _)| *known == name).map(|(_, value)| *value).ok_or_else(|| {
+        let names: Vec<_> = all.iter().map(|(known, _)| *known).collect();
+        TestError::new(format!("`{name}` is unknown; choose one of {}", names.join(", ")))
+    })
 }

@@ -32,7 +32,7 @@ pub(crate) fn run(
 ) -> Result<Verdict> {
     console.print(&format!(
         "injecting faults at every event on {} with seed {}",
-        options.backend.as_str(),
+        options.backend().as_str(),
         options.seed
     ));
     let mut skipped_modes = Vec::new();
@@ -40,7 +40,7 @@ pub(crate) fn run(
     let mut timelines = BTreeMap::new();
     for mode in modes {
         if *mode == FaultMode::Link
-            && options.backend == Backend::Processes
+            && options.backend() == Backend::Processes
             && let Err(reason) = machine::check_netns_supported()
         {
             console.print(&format!("skipped: {}: {reason}", mode.as_str()));
@@ -51,7 +51,7 @@ pub(crate) fn run(
         for scenario in scenarios {
             let mut cluster = match reusable_cluster.take() {
                 Some(cluster) => cluster,
-                None => mode.start_cluster(options.backend)?,
+                None => mode.start_cluster(options.backend())?,
             };
             let row = ResultRow::run(
                 console,
@@ -77,7 +77,7 @@ fn build_verdict(
     skipped_modes: &[String],
 ) -> Verdict {
     let mut json = json!({
-        "runtime": options.backend.as_str(),
+        "runtime": options.backend().as_str(),
         "at": "every-event",
         "every": event_stride,
         "seed": options.seed,
