@@ -26,7 +26,8 @@ struct Route {
 }
 
 pub(crate) fn run(console: Console) -> Result<Verdict> {
-    let cluster = databases::start_cluster(3)?;
+    // With their defaults, the edge and HAProxy both have a thread for each core.
+    let cluster = databases::start_cluster_with_package_defaults()?;
     databases::run(&cluster, &format!("create {DATABASE} --engine valkey --for idle"))?;
     databases::cli(&cluster).text(&["deploy", "-p", "idle", &databases::fixture("idle")])?;
     let primary = Member::with_role(&cluster, "primary")?;

@@ -34,18 +34,25 @@ pub fn fixture(name: &str) -> String {
 
 /// Starts machines with the default timings and the stand-in for the base image.
 pub fn start_cluster(nodes: usize) -> Result<Cluster> {
-    let archive = base_image_archive()?;
-    let cluster = Cluster::start_with_default_timings(Backend::Docker, nodes)?;
-    parallel::all(nodes, |node| load_base_image(&cluster, node, &archive))?;
-    Ok(cluster)
+    with_base_image(|| Cluster::start_with_default_timings(Backend::Docker, nodes))
 }
 
 /// Like [`start_cluster`], with three machines whose disks lose unsynced writes.
 pub fn start_cluster_with_volatile_disks() -> Result<Cluster> {
-    let archive = base_image_archive()?;
-    let cluster = Cluster::start_with_volatile_disks(3)?;
-    parallel::all(3, |node| load_base_image(&cluster, node, &archive))?;
+    let cluster = with_base_image(|| Cluster::start_with_volatile_disks(3))?;
     cluster.sync_disks()?;
+    Ok(cluster)
+}
+
+/// Like [`start_cluster`], with three machines that are set up as a package does it.
+pub fn start_cluster_with_package_defaults() -> Result<Cluster> {
+    with_base_image(|| Cluster::start_with_package_defaults(Backend::Docker))
+}
+
+fn with_base_image(start: impl FnOnce() -> Result<Cluster>) -> Result<Cluster> {
+    let archive = base_image_archive()?;
+    let cluster = start()?;
+    parallel::all(cluster.nodes.len(), |node| load_base_image(&cluster, node, &archive))?;
     Ok(cluster)
 }
 

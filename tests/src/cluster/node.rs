@@ -22,6 +22,8 @@ const PORTS_PER_NODE: u16 = 100;
 
 /// Twice the default Raft timeouts, because tests share CPUs.
 const RAFT_TIMINGS: &str = "heartbeat = \"100ms\"\nelection = \"500ms-900ms\"";
+/// Several clusters share the cores of a test machine.
+const ONE_WORKER: &str = "workers = 1";
 
 /// A node's listen addresses, instance ports and lease.
 #[derive(Clone, Debug)]
@@ -168,7 +170,7 @@ disk = "{disk}"
 http = "{edge_addr}"
 https = "{edge_tls_addr}"
 peer = "{peer_addr}"
-workers = 1
+{ONE_WORKER}
 
 [raft]
 {RAFT_TIMINGS}
@@ -199,7 +201,16 @@ lease = "{lease}"
 
     /// Switches to the default heartbeat and election timings. Takes effect at the next start.
     pub(crate) fn use_default_timings(&self) -> Result {
-        Ok(fs::write(self.config_path(), fs::read_to_string(self.config_path())?.replace(RAFT_TIMINGS, ""))?)
+        self.remove_setting(RAFT_TIMINGS)
+    }
+
+    /// Gives the edge a worker for each core, as a package does. Takes effect at the next start.
+    pub(crate) fn use_default_workers(&self) -> Result {
+        self.remove_setting(ONE_WORKER)
+    }
+
+    fn remove_setting(&self, lines: &str) -> Result {
+        Ok(fs::write(self.config_path(), fs::read_to_string(self.config_path())?.replace(lines, ""))?)
     }
 
     /// Returns the data directory.

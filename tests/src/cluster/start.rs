@@ -134,6 +134,7 @@ impl Cluster {
         cluster.add_three_nodes(DEFAULT_LEASE)?;
         for node in &mut cluster.nodes {
             node.use_default_timings()?;
+            node.use_default_workers()?;
             node.serve_public_addresses()?;
         }
         cluster.bootstrap_and_join()?;

@@ -9,13 +9,12 @@ use serde_json::Value;
 use super::source::Source;
 use crate::clients::http_client;
 use crate::cluster::Cluster;
-use crate::cluster::backend::Backend;
 use crate::cluster::deployment::{json_list, json_str};
 use crate::databases::{self, DATABASE, TIMEOUT, holder_of};
 use crate::error::{Context, Result};
 use crate::load::{Load, RequestKind, RequestMix, RequestRecord, Target};
 use crate::machine::Disk;
-use crate::{check, check_eq, parallel, wait};
+use crate::{check, check_eq, wait};
 
 pub(super) const PROJECT: &str = "shop";
 pub(super) const QUEUE: &str = "queue";
@@ -46,9 +45,7 @@ pub(super) struct PowerLoss {
 impl Shop {
     pub(super) fn open() -> Result<Self> {
         Disk::check_supported()?;
-        let archive = databases::base_image_archive()?;
-        let cluster = Cluster::start_with_package_defaults(Backend::Docker)?;
-        parallel::all(3, |node| databases::load_base_image(&cluster, node, &archive))?;
+        let cluster = databases::start_cluster_with_package_defaults()?;
         databases::load_tools_image(&cluster)?;
         cluster.sync_disks()?;
 
