@@ -91,6 +91,19 @@ fn reboot_waits_until_the_target_has_every_write_and_a_standby() {
 }
 
 #[test]
+fn last_primary_leads_again_after_a_power_loss_in_a_switchover() {
+    let mut cluster = Cluster::with_valkey();
+    cluster.write(Command::Reboot(Reboot::Begin { node: NodeId(1), force: false }));
+    cluster.advance(2_000);
+    assert_eq!(cluster.acknowledge_switch(copy(1)), Some(SwitchStage::Switching));
+    for number in 1..=3 {
+        assert!(cluster.report_role(number, Starting, &[]));
+    }
+    assert!(cluster.report_role(1, Primary, &[]));
+    assert_eq!(cluster.nodes_of_service("primary:6379"), [NodeId(1)]);
+}
+
+#[test]
 fn urls_of_earlier_rotations_are_recognized() {
     let mut database = Cluster::with_valkey().database().database.clone();
     database.access.generation = 1;
