@@ -14,7 +14,7 @@ use temps_tests::wait;
 use crate::child::ChildGuard;
 use crate::median;
 
-const ROUNDS: usize = 3;
+const ROUNDS: usize = 5;
 const WORKLOADS: [(&str, &str); 3] =
     [("GET", "-t get -n 100000"), ("SET", "-t set -n 100000"), ("SET, pipelined", "-t set -n 500000 -P 16")];
 
@@ -67,10 +67,7 @@ fn routes(cluster: &Cluster, primary: &Member) -> Result<Vec<Route>> {
     };
     let mut routes = vec![route("direct", primary.node, &primary.container.id, "127.0.0.1")];
     for (place, node) in [("same", primary.node), ("other", (primary.node + 1) % 3)] {
-        let mut containers = cluster.engine(node)?.containers_of("idle")?.into_iter();
-        let client = containers
-            .find(|c| c.label("process") == "client")
-            .ok_or_else(|| TestError::new("a machine has no client"))?;
+        let client = databases::idle_client(cluster, node)?;
         for (proxy, host) in
             [("link", DATABASE), ("HAProxy", &cluster.nodes[node].netns()?.address().to_string())]
         {

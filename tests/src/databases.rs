@@ -140,6 +140,14 @@ pub(crate) fn await_replication(cluster: &Cluster) -> Result {
     await_ready(cluster).map(drop)
 }
 
+/// Returns the container of the fixture `idle` on a machine.
+pub fn idle_client(cluster: &Cluster, node: usize) -> Result<Container> {
+    let mut containers = cluster.engine(node)?.containers_of("idle")?.into_iter();
+    containers
+        .find(|container| container.label("process") == "client")
+        .ok_or_else(|| TestError::new("a machine has no client"))
+}
+
 /// Returns the copy with a role.
 #[must_use]
 pub fn holder_of<'a>(database: &'a Value, role: &str) -> Option<&'a Value> {

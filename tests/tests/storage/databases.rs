@@ -239,3 +239,38 @@ fn interrupt_rewind(cluster: &Cluster, copy: &Member) -> Result {
         log.is_ok_and(|log| log.contains("the last rewind did not finish"))
     })
 }
+
+/// On each of two machines, three clients hold a lock: one is idle, one keeps getting responses, and one has stopped reading.
+pub(crate) fn release_the_locks_of_a_lost_machine(_: Backend) -> Result {
+    const CLIENTS: [&str; 3] = [
+        r"-c '\! sleep 600'",
+        "-c \"do 'begin loop raise notice ''busy''; perform pg_sleep(0.1); end loop; end'\" 2>/dev/null",
+        "-c \"copy (select repeat('x', 1000) from generate_series(1, 100000)) to stdout\" | sleep 600",
+    ];
+    let mut cluster = databases::start_cluster(3)?;
+    run(&cluster, &format!("create {DATABASE} --for idle --copies 1"))?;
+    databases::cli(&cluster).text(&["deploy", "-p", "idle", &databases::fixture("idle")])?;
+    let primary = Member::with_role(&cluster, "primary")?.node;
+    let [survivor, victim] = [1, 2].map(|offset| (primary + offset) % 3);
+    let await_locks = |cluster: &Cluster, node: usize, count: usize, timeout| {
+        let sql = format!("select count(*) from pg_locks where locktype = 'advisory' and objid = {node}");
+        let cli = cluster.cli_at(&[primary]);
+        wait::until(&format!("{count} locks of machine {node}"), timeout, || {
+            cli.text(&["databases", "connect", DATABASE, "--", "-Atc", &sql])
+                .is_ok_and(|text| text.trim() == count.to_string())
+        })
+    };
+    for node in [survivor, victim] {
+        let container = databases::idle_client(&cluster, node)?;
+        for client in CLIENTS {
+            let script =
+                format!("psql \"$DATABASE_URL\" -c 'select pg_advisory_lock_shared({node})' {client}");
+            databases::docker(&cluster, node, &["exec", "--detach", &container.id, "sh", "-c", &script])?;
+        }
+        await_locks(&cluster, node, CLIENTS.len(), TIMEOUT)?;
+    }
+    cluster.nodes[victim].power_off()?;
+    await_locks(&cluster, victim, 0, Duration::from_secs(30))?;
+    await_locks(&cluster, survivor, CLIENTS.len(), TIMEOUT)?;
+    cluster.close()
+}

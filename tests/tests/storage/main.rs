@@ -62,6 +62,7 @@ const STANDALONE: &[(&str, Standalone)] = &[
     ("postgres_of_0_15_gets_the_new_image_through_an_update", database_update::brings_the_new_image),
     ("postgres_follows_a_live_database_and_cuts_over", database_import::follow_and_cut_over),
     ("postgres_loses_no_confirmed_row_with_its_machine", databases::survive_their_machine),
+    ("postgres_releases_the_locks_of_a_lost_machine", databases::release_the_locks_of_a_lost_machine),
     ("postgres_replaces_a_standby_whose_wal_is_gone", databases::replace_a_standby_whose_wal_is_gone),
     (
         "postgres_fails_no_request_in_switchovers_updates_reboots_and_drains",

@@ -49,6 +49,12 @@ impl<T: AsTcpStream> AsTcpStream for tokio_rustls::server::TlsStream<T> {
     }
 }
 
+impl<S: AsTcpStream> AsTcpStream for Socket<S> {
+    fn tcp(&self) -> &TcpStream {
+        self.io.tcp()
+    }
+}
+
 /// Tracks whether a connection's writes are blocked.
 #[derive(Debug, Default)]
 pub(crate) struct FlushState {

@@ -7,6 +7,7 @@
 
 pub(crate) mod holder;
 pub(crate) mod listener;
+pub(crate) mod peer_loss;
 pub(crate) mod relay;
 
 use temps_core::model::EnvironmentId;

@@ -14,7 +14,7 @@ use http::{Request, Response, StatusCode};
 use hyper::body::Incoming;
 use hyper::upgrade::OnUpgrade;
 use hyper_util::rt::TokioIo;
-use temps_core::model::{EnvironmentId, InstanceId};
+use temps_core::model::{EnvironmentId, InstanceId, NodeId};
 use temps_core::routing::table::{Service, internal_host};
 use tokio::io::{AsyncRead, AsyncWrite, copy_bidirectional};
 use tokio::net::{TcpListener, TcpStream};
@@ -26,7 +26,9 @@ use crate::client::connections::{self, ActiveRequest};
 use crate::client::headers::{ENVIRONMENT_HEADER, PROCESS_HEADER};
 use crate::client::local_reply::retry_elsewhere_response;
 use crate::names::InternalName;
+use crate::names::peer_loss::WatchedStream;
 use crate::upstream::peer_client::PeerLink;
+use crate::upstream::peer_server::PeerSocket;
 use crate::worker::Worker;
 
 /// `Upgrade` protocol for relaying raw TCP between two edges.
@@ -82,7 +84,7 @@ async fn serve(worker: Rc<Worker>, stream: TcpStream, peer: IpAddr, internal_nam
         None => connections::serve(worker, stream, peer, Some(internal_host(name.target))).await,
         Some(process) => {
             let target = (name.target, process);
-            let is_singleton = worker.service_matches(&target, |service| service.is_singleton);
+            let is_singleton = worker.is_singleton(&target);
             // An application that is unlinked from its database loses its open connections, too.
             let is_unlinked =
                 || worker.resolve_name(&internal_name).is_none_or(|current| current.target != name.target);
@@ -137,7 +139,7 @@ async fn connect(worker: &Rc<Worker>, target: &ProcessKey) -> Option<(Box<dyn Up
         }
         for link in worker.peer_links(target) {
             let result = tokio::select! {
-                result = link.relay(target) => result,
+                result = link.relay(target, worker.is_singleton(target)) => result,
                 () = wait_for_role_to_move(worker, target, &link) => continue,
             };
             match result {
@@ -174,14 +176,14 @@ async fn wait_for_instance_exit(worker: &Worker, target: &ProcessKey, instance: 
     let has_instance =
         |service: &Service| service.local_targets.iter().any(|target| target.instance == instance);
     wait_for_table(worker, || !worker.service_matches(target, has_instance)).await;
-    if !worker.service_matches(target, |service| service.is_singleton) {
+    if !worker.is_singleton(target) {
         tokio::time::sleep(CLOSE_GRACE).await;
     }
 }
 
 /// Completes when a singleton service has left a peer, which may be dead and unable to close the connection.
 async fn wait_for_role_to_move(worker: &Worker, target: &ProcessKey, link: &PeerLink) {
-    if !worker.service_matches(target, |service| service.is_singleton) {
+    if !worker.is_singleton(target) {
         return std::future::pending().await;
     }
     // An edge that has handed over to another gets no more tables, so it asks the peer.
@@ -191,7 +193,7 @@ async fn wait_for_role_to_move(worker: &Worker, target: &ProcessKey, link: &Peer
             tokio::time::sleep(PROBE_INTERVAL).await;
             let is_retired = worker.stopped_accepting_at.get().is_some();
             let has_failed = is_retired
-                && !matches!(tokio::time::timeout(PROBE_INTERVAL, link.relay(target)).await, Ok(Ok(_)));
+                && !matches!(tokio::time::timeout(PROBE_INTERVAL, link.relay(target, true)).await, Ok(Ok(_)));
             failures = if has_failed { failures + 1 } else { 0 };
         }
     };
@@ -222,6 +224,7 @@ pub(crate) fn requested_process(headers: &HeaderMap) -> Option<ProcessKey> {
 /// Relays a peer edge's connection to a local instance.
 pub(crate) async fn serve_peer(
     worker: &Rc<Worker>,
+    peer: NodeId,
     active_request: ActiveRequest,
     target: ProcessKey,
     mut request: Request<Incoming>,
@@ -236,9 +239,19 @@ pub(crate) async fn serve_peer(
     spawn_local(async move {
         let _guard = guard;
         let Ok(upgraded_stream) = upgrade.await else { return };
-        let mut client = TokioIo::new(upgraded_stream);
+        // Only HTTP/1 upgrades, which every version of the edge uses, hand over the socket itself.
+        let Ok(parts) = upgraded_stream.downcast::<TokioIo<PeerSocket>>() else { return };
+        let mut client = parts.io.into_inner().with_prefix(parts.read_buf);
+        let copy = async {
+            if worker.is_singleton(&target) {
+                let mut client = WatchedStream::new(client, || worker.is_unreachable(peer))?;
+                copy_bidirectional(&mut client, &mut upstream).await
+            } else {
+                copy_bidirectional(&mut client, &mut upstream).await
+            }
+        };
         tokio::select! {
-            _ = copy_bidirectional(&mut client, &mut upstream) => {}
+            _ = copy => {}
             () = wait_for_instance_exit(&worker, &target, instance) => {}
         }
     });

@@ -27,7 +27,9 @@ use super::last_read::{LastRead, ReadTracker};
 use super::read_ahead::ReadAhead;
 use super::upgrade::handshake;
 use crate::client::headers::{ENVIRONMENT_HEADER, NO_LOCAL_INSTANCE, PROCESS_HEADER};
+use crate::client::socket::AsTcpStream;
 use crate::counters::Fault;
+use crate::names::peer_loss::probe_while_idle;
 use crate::names::relay::{ProcessKey, RELAY_PROTOCOL};
 use crate::routing::table::Peer;
 use crate::upstream::call::{Call, node_dns_name};
@@ -207,8 +209,16 @@ impl PeerLink {
     }
 
     /// Opens a byte stream to a non-HTTP process on the peer's node.
-    pub(crate) async fn relay(&self, (environment, process): &ProcessKey) -> io::Result<TokioIo<Upgraded>> {
+    pub(crate) async fn relay(
+        &self,
+        (environment, process): &ProcessKey,
+        is_singleton: bool,
+    ) -> io::Result<TokioIo<Upgraded>> {
         let stream = self.connect(&self.tls.tunnel_connector).await?;
+        // The peer gives such a connection up in a partition. A client that awaits a response must find that out.
+        if is_singleton {
+            probe_while_idle(stream.get_ref().0.tcp())?;
+        }
         let mut connection = handshake(TokioIo::new(stream)).await?;
         let mut request = Request::new(RequestBody::Empty);
         let headers = request.headers_mut();

@@ -16,7 +16,7 @@ use http::{Request, Response, Version};
 use hyper::body::Incoming;
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
-use temps_core::model::{EnvironmentId, ReleaseId};
+use temps_core::model::{EnvironmentId, NodeId, ReleaseId};
 use temps_identity::tls::HTTP2;
 use temps_identity::{CertSubject, cert_subject};
 use tokio::net::TcpStream;
@@ -54,6 +54,9 @@ const UNKNOWN_PEER_TIMEOUT: Duration = Duration::from_secs(2);
 /// hyper accepts 100 header lines from a client, and the first edge adds its own.
 const MAX_REQUEST_HEADERS: usize = 128;
 
+/// An accepted connection from a peer edge.
+pub(crate) type PeerSocket = Socket<tokio_rustls::server::TlsStream<ReadAhead<TcpStream>>>;
+
 /// Serves one connection from a peer edge.
 pub(crate) async fn serve(worker: Rc<Worker>, stream: TcpStream) {
     let connection = Arc::new(Connection::new(Origin::Edge, worker.ticks.clone()));
@@ -81,11 +84,12 @@ pub(crate) async fn serve(worker: Rc<Worker>, stream: TcpStream) {
     let service = service_fn(move |request| {
         Box::pin(handle_request(
             Rc::clone(&service_worker),
+            node,
             ActiveRequest::begin(&service_connection),
             request,
         ))
     });
-    let io = TokioIo::new(Socket::for_edge(stream, Arc::clone(&connection)));
+    let io = TokioIo::new(PeerSocket::for_edge(stream, Arc::clone(&connection)));
     let result = if is_http2 {
         let serve_future = pin!(worker.peer_http2_builder().serve_connection(io, service));
         drive(serve_future, &connection, |conn| conn.graceful_shutdown()).await
@@ -118,11 +122,12 @@ async fn is_cluster_member(worker: &Worker, subject: &CertSubject) -> bool {
 /// Handles one forwarded request.
 async fn handle_request(
     worker: Rc<Worker>,
+    peer: NodeId,
     active_request: ActiveRequest,
     mut request: Request<Incoming>,
 ) -> Result<Response<ResponseBody>, Infallible> {
     if let Some(process) = relay::requested_process(request.headers()) {
-        return Ok(relay::serve_peer(&worker, active_request, process, request).await);
+        return Ok(relay::serve_peer(&worker, peer, active_request, process, request).await);
     }
     let Some((environment, selector, releases)) = parse_target(request.headers()) else {
         return Ok(retry_elsewhere_response(active_request));

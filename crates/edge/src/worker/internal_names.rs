@@ -3,12 +3,13 @@
 use std::net::SocketAddr;
 use std::rc::Rc;
 
-use temps_core::model::InstanceId;
+use temps_core::model::{InstanceId, NodeId};
 use temps_core::routing::table::{InternalHostname, Service};
 
 use super::Worker;
 use crate::names::InternalName;
 use crate::names::relay::ProcessKey;
+use crate::routing::reach::Liveness;
 use crate::upstream::peer_client::PeerLink;
 
 impl Worker {
@@ -44,6 +45,17 @@ impl Worker {
         predicate: impl FnOnce(&Service) -> bool,
     ) -> bool {
         self.table.borrow().as_ref().and_then(|table| table.service(process)).is_some_and(predicate)
+    }
+
+    pub(crate) fn is_singleton(&self, process: &ProcessKey) -> bool {
+        self.service_matches(process, |service| service.is_singleton)
+    }
+
+    /// Returns whether a node answers no pings, or has left the cluster.
+    pub(crate) fn is_unreachable(&self, node: NodeId) -> bool {
+        let table = self.table.borrow();
+        let peer = table.as_ref().and_then(|table| table.peers.get(&node));
+        peer.is_none_or(|peer| peer.reachability.is_at_least(Liveness::Unreachable))
     }
 
     /// Returns links to the other nodes whose instances accept connections.

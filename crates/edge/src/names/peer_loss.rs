@@ -1,0 +1,82 @@
+//! Ends the database connections of a machine that has failed. It cannot close them, so its open transactions would keep their
+//! locks for minutes, and block the instances on all other machines.
+//!
+//! The kernel decides, because only it knows whether this very connection still works.
+
+use std::io;
+use std::pin::Pin;
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use socket2::{SockRef, TcpKeepalive};
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::net::TcpStream;
+use tokio::time::{Interval, MissedTickBehavior};
+
+use crate::client::socket::AsTcpStream;
+
+/// How long the other machine may acknowledge nothing.
+const MAX_SILENCE: Duration = Duration::from_secs(10);
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+const KEEPALIVE_PROBES: u32 = 6;
+
+/// Makes an idle connection fail after [`MAX_SILENCE`], or sooner if the other machine has booted again.
+pub(crate) fn probe_while_idle(stream: &TcpStream) -> io::Result<()> {
+    let keepalive = TcpKeepalive::new()
+        .with_time(MAX_SILENCE.saturating_sub(CHECK_INTERVAL * KEEPALIVE_PROBES))
+        .with_interval(CHECK_INTERVAL)
+        .with_retries(KEEPALIVE_PROBES);
+    SockRef::from(stream).set_tcp_keepalive(&keepalive)
+}
+
+/// A connection that also fails if a response is under way when the other machine is lost.
+///
+/// The kernel sends no probes then, so this takes `TCP_USER_TIMEOUT`. But that option would also end the connection of a
+/// client that only pauses in reading. It is therefore set only while the other machine answers no pings.
+pub(super) struct WatchedStream<S, F> {
+    stream: S,
+    is_peer_unreachable: F,
+    checks: Interval,
+    has_timeout: bool,
+}
+
+impl<S: AsTcpStream, F: Fn() -> bool> WatchedStream<S, F> {
+    pub(super) fn new(stream: S, is_peer_unreachable: F) -> io::Result<Self> {
+        probe_while_idle(stream.tcp())?;
+        let mut checks = tokio::time::interval(CHECK_INTERVAL);
+        checks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        Ok(Self { stream, is_peer_unreachable, checks, has_timeout: false })
+    }
+}
+
+impl<S: AsTcpStream + AsyncRead + Unpin, F: Fn() -> bool + Unpin> AsyncRead for WatchedStream<S, F> {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        buf: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        while self.checks.poll_tick(cx).is_ready() {
+            let needs_timeout = (self.is_peer_unreachable)();
+            if needs_timeout != self.has_timeout {
+                SockRef::from(self.stream.tcp())
+                    .set_tcp_user_timeout(needs_timeout.then_some(MAX_SILENCE))?;
+                self.has_timeout = needs_timeout;
+            }
+        }
+        Pin::new(&mut self.stream).poll_read(cx, buf)
+    }
+}
+
+impl<S: AsyncWrite + Unpin, F: Unpin> AsyncWrite for WatchedStream<S, F> {
+    fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
+        Pin::new(&mut self.stream).poll_write(cx, buf)
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_flush(cx)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_shutdown(cx)
+    }
+}
