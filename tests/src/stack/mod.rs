@@ -185,9 +185,12 @@ impl StackTrial {
         let entry = deployments.iter().find(|entry| version_of(entry) == *expected).unwrap_or_default();
         let deployment = self.shop.cluster.deployment(deployment_number(entry)?)?;
         let is_excused = match event {
-            // Temps never repeats a release command or its rehearsal that was interrupted.
+            // Temps never repeats a release command or its rehearsal that was interrupted. And the lock guard must stop
+            // a migration that waits for a transaction of the lost machine, because visitors queue up behind it.
             Event::PowerLossInRollout => {
-                deployment.reason.contains("outcome is unknown") || deployment.reason.contains("rehearsal")
+                ["outcome is unknown", "rehearsal", "waited for another transaction"]
+                    .iter()
+                    .any(|reason| deployment.reason.contains(reason))
             }
             // A rollback passes over an unproven release that had errors too, as after a power loss.
             Event::FailingRelease => {
