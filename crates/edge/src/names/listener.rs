@@ -47,9 +47,10 @@ impl NameListener {
         let directory = EdgeConfig::names_dir(data_dir);
         fs::create_dir_all(&directory)?;
         // Remove the previous edge's socket and any stale marker files. Keep the directory, because
-        // containers have it mounted.
-        for entry in fs::read_dir(&directory)? {
-            fs::remove_file(entry?.path())?;
+        // containers have it mounted. The previous edge removes its markers at the same time, so errors are normal.
+        // Only the socket must be gone, and binding checks that.
+        for entry in fs::read_dir(&directory)?.flatten() {
+            let _ = fs::remove_file(entry.path());
         }
         let listener = UnixListener::bind(directory.join(EDGE_SOCKET_NAME))?;
         let (ports, ports_rx) = watch::channel(PortsByName::new());

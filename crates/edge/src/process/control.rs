@@ -170,7 +170,9 @@ impl Control {
             self.attach_predecessor(stream, report).map_err(worker_error)?;
         }
         self.spawn_accept_task().map_err(worker_error)?;
-        self.start_name_listener();
+        if let Err(error) = self.ensure_name_listener() {
+            warn!(%error, "cannot start the listener for internal host names; containers cannot reach each other by name until a retry succeeds");
+        }
         let mut ticks = tokio::time::interval(REPORT_INTERVAL);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let wakeup = Arc::clone(&self.shared.wakeup);
@@ -183,7 +185,11 @@ impl Control {
                     }
                 }
                 () = wakeup.notified() => {}
-                _ = ticks.tick() => has_event = false,
+                _ = ticks.tick() => {
+                    has_event = false;
+                    // The first failure has been logged.
+                    let _ = self.ensure_name_listener();
+                }
                 _ = sigterm.recv() => self.stop(self.limits.drain_timeout, BacklogPolicy::Served),
                 _ = sigint.recv() => self.stop(self.limits.drain_timeout, BacklogPolicy::Served),
                 _ = sighup.recv() => {}
@@ -361,16 +367,15 @@ impl Control {
         self.name_listener = None;
     }
 
-    /// Starts the listener for internal host names. On failure, those names do not work, but clients are
-    /// still served.
-    fn start_name_listener(&mut self) {
-        match NameListener::start(&self.data_dir, self.workers.clone()) {
-            Ok(listener) => self.name_listener = Some(listener),
-            Err(error) => {
-                warn!(%error, "cannot start the listener for internal host names; containers cannot reach each other by name")
-            }
+    /// Starts the listener for internal host names, unless it runs or belongs to the next edge. Without it, those
+    /// names do not work, but clients are still served.
+    fn ensure_name_listener(&mut self) -> io::Result<()> {
+        if self.name_listener.is_none() && self.listeners.is_some() && !self.is_stopping {
+            self.name_listener = Some(NameListener::start(&self.data_dir, self.workers.clone())?);
+            self.update_names();
+            info!("listening for internal host names");
         }
-        self.update_names();
+        Ok(())
     }
 
     fn update_names(&self) {

@@ -1,10 +1,14 @@
 //! Hot restart: a new edge takes over from a running one under load.
 
+use std::io::Write;
+use std::os::unix::net::UnixStream;
 use std::sync::Arc;
 use std::thread::JoinHandle;
 
 use tokio::sync::Notify;
 
+use temps_core::model::EnvironmentId;
+use temps_core::routing::links::{EDGE_SOCKET_NAME, marker_file};
 use temps_edge::{EdgeConfig, EdgeError};
 
 use crate::support::{
@@ -171,4 +175,50 @@ async fn aborted_takeover_changes_nothing() {
     .unwrap();
     edge.apply_table(2, table(vec![choice(1, 1, 1)], vec![target(1, 1, &app)], &[])).await;
     assert_eq!(Client::connect(edge.http).await.get(HOST, "/").await.text(), "app");
+}
+
+/// Announces internal host names as their containers do, and waits until the edge has marked all as ready.
+async fn register_names(edge: &Edge) -> Vec<UnixStream> {
+    let directory = EdgeConfig::names_dir(edge.directory.path());
+    let connect = || UnixStream::connect(directory.join(EDGE_SOCKET_NAME));
+    wait_until("the edge listens for internal host names", || connect().is_ok()).await;
+    let environments = 1..=100;
+    let mut streams = Vec::new();
+    for environment in environments.clone() {
+        let mut stream = connect().unwrap();
+        stream.write_all(format!("{environment} db\n").as_bytes()).unwrap();
+        streams.push(stream);
+    }
+    let is_ready = |environment| directory.join(marker_file(EnvironmentId(environment), "db")).exists();
+    wait_until("all names are ready", || environments.clone().all(is_ready)).await;
+    streams
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn internal_host_names_work_after_every_takeover() {
+    let mut edge = Edge::start_single().await;
+    // Like a marker that the old edge has just removed, this makes the new edge's clean-up fail.
+    std::fs::create_dir_all(EdgeConfig::names_dir(edge.directory.path()).join("unremovable")).unwrap();
+    for round in 1..=3 {
+        let _containers = register_names(&edge).await;
+        let old_thread = edge.thread.take().unwrap();
+        edge.thread = Some(spawn_successor(&edge));
+        wait_until("the old edge exits", || old_thread.is_finished()).await;
+        edge.apply_table(round, table(vec![], vec![], &[])).await;
+    }
+    register_names(&edge).await;
+    edge.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn internal_host_names_work_once_their_directory_is_usable() {
+    let directory = Arc::new(tempfile::tempdir().unwrap());
+    let obstacle = EdgeConfig::names_dir(directory.path());
+    std::fs::write(&obstacle, "").unwrap();
+    let mut edge =
+        EdgeBuilder { directory: Some(directory), ..EdgeBuilder::node(1) }.start(&Authority::new()).await;
+    edge.apply_table(1, table(vec![], vec![], &[])).await;
+    std::fs::remove_file(obstacle).unwrap();
+    register_names(&edge).await;
+    edge.stop().await;
 }
