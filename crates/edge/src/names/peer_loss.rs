@@ -8,6 +8,7 @@ use std::pin::Pin;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
+use http::HeaderName;
 use socket2::{SockRef, TcpKeepalive};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
@@ -18,7 +19,13 @@ use crate::client::socket::AsTcpStream;
 /// How long the other machine may acknowledge nothing.
 const MAX_SILENCE: Duration = Duration::from_secs(10);
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
-const KEEPALIVE_PROBES: u32 = 6;
+const KEEPALIVE_PROBES: u32 = 8;
+/// Shorter gaps in the pings must not end the connection of a client that has paused.
+const MAX_FAILED_CHECKS: u32 = 5;
+
+/// Says that the requesting edge probes the connection too. Otherwise it would never notice that the other edge has given
+/// the connection up in a partition, and a client that awaits a response would hang.
+pub(crate) const PROBES_HEADER: HeaderName = HeaderName::from_static("temps-probes");
 
 /// Makes an idle connection fail after [`MAX_SILENCE`], or sooner if the other machine has booted again.
 pub(crate) fn probe_while_idle(stream: &TcpStream) -> io::Result<()> {
@@ -37,7 +44,7 @@ pub(super) struct WatchedStream<S, F> {
     stream: S,
     is_peer_unreachable: F,
     checks: Interval,
-    has_timeout: bool,
+    failed_checks: u32,
 }
 
 impl<S: AsTcpStream, F: Fn() -> bool> WatchedStream<S, F> {
@@ -45,7 +52,22 @@ impl<S: AsTcpStream, F: Fn() -> bool> WatchedStream<S, F> {
         probe_while_idle(stream.tcp())?;
         let mut checks = tokio::time::interval(CHECK_INTERVAL);
         checks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        Ok(Self { stream, is_peer_unreachable, checks, has_timeout: false })
+        Ok(Self { stream, is_peer_unreachable, checks, failed_checks: 0 })
+    }
+
+    /// Reads and writes both call this, because either direction can be blocked.
+    fn check_peer(&mut self, cx: &mut Context<'_>) -> io::Result<()> {
+        while self.checks.poll_tick(cx).is_ready() {
+            let had_timeout = self.failed_checks >= MAX_FAILED_CHECKS;
+            self.failed_checks =
+                if (self.is_peer_unreachable)() { self.failed_checks.saturating_add(1) } else { 0 };
+            let needs_timeout = self.failed_checks >= MAX_FAILED_CHECKS;
+            if needs_timeout != had_timeout {
+                SockRef::from(self.stream.tcp())
+                    .set_tcp_user_timeout(needs_timeout.then_some(MAX_SILENCE))?;
+            }
+        }
+        Ok(())
     }
 }
 
@@ -55,24 +77,19 @@ impl<S: AsTcpStream + AsyncRead + Unpin, F: Fn() -> bool + Unpin> AsyncRead for 
         cx: &mut Context<'_>,
         buf: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        while self.checks.poll_tick(cx).is_ready() {
-            let needs_timeout = (self.is_peer_unreachable)();
-            if needs_timeout != self.has_timeout {
-                SockRef::from(self.stream.tcp())
-                    .set_tcp_user_timeout(needs_timeout.then_some(MAX_SILENCE))?;
-                self.has_timeout = needs_timeout;
-            }
-        }
+        self.check_peer(cx)?;
         Pin::new(&mut self.stream).poll_read(cx, buf)
     }
 }
 
-impl<S: AsyncWrite + Unpin, F: Unpin> AsyncWrite for WatchedStream<S, F> {
+impl<S: AsTcpStream + AsyncWrite + Unpin, F: Fn() -> bool + Unpin> AsyncWrite for WatchedStream<S, F> {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
+        self.check_peer(cx)?;
         Pin::new(&mut self.stream).poll_write(cx, buf)
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        self.check_peer(cx)?;
         Pin::new(&mut self.stream).poll_flush(cx)
     }
 

@@ -26,7 +26,7 @@ use crate::client::connections::{self, ActiveRequest};
 use crate::client::headers::{ENVIRONMENT_HEADER, PROCESS_HEADER};
 use crate::client::local_reply::retry_elsewhere_response;
 use crate::names::InternalName;
-use crate::names::peer_loss::WatchedStream;
+use crate::names::peer_loss::{PROBES_HEADER, WatchedStream};
 use crate::upstream::peer_client::PeerLink;
 use crate::upstream::peer_server::PeerSocket;
 use crate::worker::Worker;
@@ -234,6 +234,7 @@ pub(crate) async fn serve_peer(
     else {
         return retry_elsewhere_response(active_request);
     };
+    let is_probed = request.headers().contains_key(PROBES_HEADER);
     let guard = worker.open_tunnel();
     let worker = Rc::clone(worker);
     spawn_local(async move {
@@ -243,7 +244,7 @@ pub(crate) async fn serve_peer(
         let Ok(parts) = upgraded_stream.downcast::<TokioIo<PeerSocket>>() else { return };
         let mut client = parts.io.into_inner().with_prefix(parts.read_buf);
         let copy = async {
-            if worker.is_singleton(&target) {
+            if is_probed {
                 let mut client = WatchedStream::new(client, || worker.is_unreachable(peer))?;
                 copy_bidirectional(&mut client, &mut upstream).await
             } else {

@@ -29,7 +29,7 @@ use super::upgrade::handshake;
 use crate::client::headers::{ENVIRONMENT_HEADER, NO_LOCAL_INSTANCE, PROCESS_HEADER};
 use crate::client::socket::AsTcpStream;
 use crate::counters::Fault;
-use crate::names::peer_loss::probe_while_idle;
+use crate::names::peer_loss::{PROBES_HEADER, probe_while_idle};
 use crate::names::relay::{ProcessKey, RELAY_PROTOCOL};
 use crate::routing::table::Peer;
 use crate::upstream::call::{Call, node_dns_name};
@@ -215,13 +215,13 @@ impl PeerLink {
         is_singleton: bool,
     ) -> io::Result<TokioIo<Upgraded>> {
         let stream = self.connect(&self.tls.tunnel_connector).await?;
-        // The peer gives such a connection up in a partition. A client that awaits a response must find that out.
-        if is_singleton {
-            probe_while_idle(stream.get_ref().0.tcp())?;
-        }
-        let mut connection = handshake(TokioIo::new(stream)).await?;
         let mut request = Request::new(RequestBody::Empty);
         let headers = request.headers_mut();
+        if is_singleton {
+            probe_while_idle(stream.get_ref().0.tcp())?;
+            headers.insert(PROBES_HEADER, HeaderValue::from_static("1"));
+        }
+        let mut connection = handshake(TokioIo::new(stream)).await?;
         headers.insert(HOST, HeaderValue::from_str(self.authority.as_str()).map_err(io::Error::other)?);
         headers.insert(ENVIRONMENT_HEADER, HeaderValue::from(environment.0));
         headers.insert(PROCESS_HEADER, HeaderValue::from_str(process).map_err(io::Error::other)?);
