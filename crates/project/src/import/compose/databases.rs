@@ -1,6 +1,6 @@
 //! Offers a managed database in place of a PostgreSQL, Redis or Valkey service.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use temps_core::model::DatabaseEngine::{self, Postgres, Valkey};
 
@@ -25,6 +25,7 @@ pub(super) fn offer_managed(
     groups: &[Group<'_>],
     links: &[BTreeMap<&str, &Group<'_>>],
 ) {
+    let mut taken_variables = BTreeSet::new();
     for group in groups {
         let (service, name) = (group.primary(), &group.project);
         let Some((_, engine, option)) = IMAGES.iter().find(|(image, ..)| *image == service.image_name) else {
@@ -39,9 +40,39 @@ pub(super) fn offer_managed(
             Postgres => ("PostgreSQL 17", "dumps and SQL scripts"),
             Valkey => ("Valkey 8", "RDB files"),
         };
-        application.add_note(format!(
-            "{} runs as one container without failover. As an alternative to deploying {name}, get managed {product} with `temps databases create {name} --for {project} --replace{option}`. That sets {}, with another user and password; `temps databases import` loads {dumps}.",
-            service.name, engine.default_variable()
-        ));
+        let mut command = format!("temps databases create {name} --for {project} --replace{option}");
+        let mut variable = engine.default_variable().to_owned();
+        // With the same variable, a second database would take the place of the first.
+        if !taken_variables.insert((project, variable.clone())) {
+            let suffix = service.name.to_uppercase().replace(|c: char| !c.is_ascii_alphanumeric(), "_");
+            variable = format!("{variable}_{suffix}");
+            command = format!("{command} --variable {variable}");
+        }
+        let mut sentences = vec![format!(
+            "{} runs as one container without failover. As an alternative to deploying {name}, get managed {product} with `{command}`. That sets {variable}, with another user and password; `temps databases import` loads {dumps}.",
+            service.name
+        )];
+        let mut outdated = variables_with_url(client, service.name);
+        outdated.remove(variable.as_str());
+        if !outdated.is_empty() {
+            sentences.push(format!(
+                "The old login in {} then fails: remove each, and set it to \"${{{variable}}}\" in [derived_env].",
+                Vec::from_iter(outdated).join(", ")
+            ));
+        }
+        if *engine == Valkey && service.configuration.contains("allkeys-") {
+            sentences.push("This service evicts keys; add --cache if it holds no queue.".to_owned());
+        }
+        application.add_note(sentences.join(" "));
     }
+}
+
+/// Returns the variables of a group whose value is a URL of `host`.
+fn variables_with_url<'a>(group: &Group<'a>, host: &str) -> BTreeSet<&'a str> {
+    let leads_to_host = |value: &str| {
+        let address = value.split_once("://").and_then(|(_, rest)| rest.rsplit('@').next());
+        address.is_some_and(|address| address.split([':', '/', '?']).next() == Some(host))
+    };
+    let variables = group.services.iter().flat_map(|service| service.node["environment"].entries());
+    variables.filter(|(_, node)| node.peek().is_some_and(leads_to_host)).map(|(name, _)| name).collect()
 }

@@ -248,3 +248,20 @@ fn offers_a_managed_database_under_the_name_that_the_link_has() {
     );
     assert_eq!(parse_imported(&imported).spec.network.links["db"], "my-shop-db");
 }
+
+#[test]
+fn two_managed_databases_get_their_own_variables() {
+    let imported = import_services(
+        "web: { build: ., ports: ['80:80'], environment: ['BROKER=redis://broker:6379/1', 'PAGES=redis://page-cache'] }\n\
+         broker: { image: 'valkey/valkey:8' }\n\
+         page-cache: { image: 'redis:7', command: 'redis-server --maxmemory-policy allkeys-lru' }",
+    );
+    assert_notes(
+        &imported,
+        &[
+            "login in BROKER then fails: remove each, and set it to \"${REDIS_URL}\"",
+            "--engine valkey --variable REDIS_URL_PAGE_CACHE`",
+            "login in PAGES then fails: remove each, and set it to \"${REDIS_URL_PAGE_CACHE}\" in [derived_env]. This service evicts",
+        ],
+    );
+}
