@@ -36,11 +36,13 @@ pub(crate) fn single_copy(_: Backend) -> Result {
     check_reply(&cluster, "earlier", "-n 3 get order", "7")?;
     run(&cluster, &format!("export {DATABASE} {dump}"))?;
 
+    run(&cluster, &format!("import earlier {dump} --check"))?;
+
     create_cache_in_the_dashboard(&cluster)?;
     let content = fs::read(&dump)?;
     fs::write(format!("{dump}.part"), &content[..content.len() - 12])?;
     for (line, reason) in [
-        (&*format!("import pages {dump}.part"), "no complete RDB file"),
+        (&*format!("import pages {dump}.part"), "not a complete RDB file"),
         (&format!("import earlier {dump}"), "not empty"),
         (&format!("import pages {dump} --jobs 2"), "only for PostgreSQL"),
         ("export pages - --sql", "only for PostgreSQL"),

@@ -125,8 +125,9 @@ fn suggest_key(name: &str, keys: &'static [Key]) -> String {
     if let Some(key) = closest_match(name, known_keys()) {
         return format!("did you mean `{key}`?");
     }
-    if let Some(section_name) = section_with_key(name) {
-        return format!("`{name}` belongs in {section_name}");
+    let sections: Vec<_> = sections_with_key(name).collect();
+    if !sections.is_empty() {
+        return format!("`{name}` belongs in {}", sections.join(" or "));
     }
     format!(
         "known keys: {}; for a key that is newer than temps {}, upgrade temps",
@@ -148,9 +149,9 @@ pub fn closest_match<'a>(word: &str, candidates: impl Iterator<Item = &'a str>) 
         .filter(|candidate| distance(candidate) <= max_distance)
 }
 
-/// Returns the header of the section that contains a key with this name.
-fn section_with_key(name: &str) -> Option<String> {
-    ROOT_KEYS.iter().find_map(|section| {
+/// Returns the headers of the sections that contain a key with this name.
+fn sections_with_key(name: &str) -> impl Iterator<Item = String> {
+    ROOT_KEYS.iter().filter_map(move |section| {
         let (keys, suffix) = match &section.kind {
             ValueKind::Table(keys) => (keys, ""),
             ValueKind::NamedTables(keys) => (keys, ".NAME"),

@@ -157,6 +157,10 @@ fn suggests_corrections_for_unknown_keys() {
         "temps.toml:4:1: unknown key `instances` in [deploy]\n  |\n4 | instances = 3\n  | ^^^^^^^^^\n  = `instances` belongs in [processes.NAME]",
     );
     assert_error(
+        "[routes]\ncommand = 3\n",
+        "temps.toml:4:1: unknown key `command` in [routes]\n  |\n4 | command = 3\n  | ^^^^^^^\n  = `command` belongs in [build] or [processes.NAME] or [release] or [smoke_test] or [jobs.NAME]",
+    );
+    assert_error(
         "protocol = \"http3\"\n",
         "temps.toml:3:12: unknown protocol \"http3\"\n  |\n3 | protocol = \"http3\"\n  |            ^^^^^^^\n  = use \"http1\" (the default), or \"h2c\" for gRPC and other HTTP/2 servers",
     );

@@ -176,7 +176,7 @@ pub(super) async fn list(console: &mut Console) -> Result<Code, Failure> {
         console.screen.print("")?;
     }
     if places.is_empty() {
-        console.screen.print("No backups are scheduled.")?;
+        console.screen.print("No backups are scheduled for the cluster as a whole.")?;
         console.screen.note("Add a destination with  temps backups add NAME --to s3://BUCKET/PREFIX");
     } else {
         print_destinations(console, &places)?;

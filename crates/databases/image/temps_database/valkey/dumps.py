@@ -32,13 +32,14 @@ def import_file() -> None:
     if unknown := [name for name, value in options.items() if value and name != "check"]:
         raise Failure(f"--{unknown[0].replace('_', '-')} is only for PostgreSQL, and this database runs Valkey")
     primary = Server.local(instructions)
-    _require_empty(primary)
+    if not options.get("check"):
+        _require_empty(primary)
     with _work_file("import") as path:
         with path.open("wb") as file, progress("Uploading", lambda: megabytes(file.tell())):
             file.writelines(read_chunks())
         check_dump(path, instructions["max_data_bytes"])
         if options.get("check"):
-            report("The file can be imported.", {"imported": False})
+            report("The file can be imported into an empty database.", {"imported": False})
             return
         with _staging_server(path) as staging:
             _require_empty(primary)

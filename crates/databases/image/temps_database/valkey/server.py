@@ -111,7 +111,10 @@ def check_dump(path: Path, max_bytes: int | None = None) -> None:
     result = subprocess.run(["valkey-check-rdb", path], capture_output=True, text=True, errors="replace", check=False)
     if result.returncode != 0:
         reason = result.stdout.rpartition("ERROR DETECTED ---")[2].strip().partition("\n")[0]
-        raise Failure(f"this is no complete RDB file of Valkey 8, or of Redis up to 7.2: {reason}")
+        raise Failure(
+            f"this is not a complete RDB file of Valkey 8, or of Redis up to 7.2: {reason}\n"
+            "decompress the file if it is compressed, or else save it again"
+        )
     used = re.search(r"used-mem = '(\d+)'", result.stdout)
     if used and max_bytes and int(used[1]) > max_bytes:
         raise Failure(f"the data does not fit; the database needs --memory {(int(used[1]) >> 19) + 1}M or more")
