@@ -12,7 +12,7 @@ import psycopg2
 from temps_database import cgroup, shortages
 from temps_database.memory_guard import MemoryGuard
 from temps_database.postgres import query_row
-from temps_database.processes import VOLUME, repeat
+from temps_database.processes import VOLUME
 
 LARGE = """select length(jsonb_agg(jsonb_build_object('id', i, 'name', md5(i::text), 'total', i * 2))::text)
     from generate_series(1, {}) i"""
@@ -23,8 +23,8 @@ guard = MemoryGuard()
 
 
 def setUpModule():
+    guard.start()
     primary.start(cluster_name="temps", shared_buffers="256MB", max_connections=220, restart_after_crash="off")
-    repeat("guard", guard.step, guard.pause)
     # Fills the shared buffers.
     primary.connect().execute(
         "create unlogged table filler (i int, body text) with (fillfactor = 10);"

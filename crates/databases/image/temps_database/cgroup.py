@@ -1,4 +1,4 @@
-"""The memory of this container, with version 1 or 2 of cgroups."""
+"""The resources of this container, with version 1 or 2 of cgroups."""
 
 from pathlib import Path
 
@@ -27,3 +27,8 @@ def usage() -> int:
 
 def oom_kills() -> int:
     return _sum(_read("memory.oom_control", "memory.events"), "oom_kill")
+
+
+def has_own_cpu_share() -> bool:
+    """If so, the priority of a process counts only against others in this container."""
+    return (ROOT / ("cpu/cpu.shares" if IS_VERSION_1 else "cpu.weight")).exists()

@@ -80,7 +80,7 @@ def main() -> None:
 
 def watch_resources(node: Node, memory: MemoryGuard) -> Shortages:
     shortages = Shortages(memory)
-    repeat("cannot limit the memory of sessions", memory.step, memory.pause)
+    memory.start()
     repeat("cannot limit temporary files", protect_disk, lambda: time.sleep(0.25))
     node.repeat("cannot check for shortages", shortages.step, 3)
     # The report must arrive before the failover that it explains.
