@@ -15,7 +15,6 @@ pub(crate) fn for_copy(view: DatabaseView<'_>, copy: CopyId, instance: InstanceI
         json!({
             "id": id,
             "ports": copy_ports(*id),
-            "is_promotable": database.promotable.contains(id),
             "may_succeed": view.may_succeed(*id),
         })
     });

@@ -17,12 +17,16 @@ REPORT_SECONDS = 2
 STUCK_SECONDS = 15 * 60
 
 
+def promotable_others(instructions: Json) -> list[Json]:
+    return [other for other in instructions["others"] if other["id"] in instructions["promotable"]]
+
+
 class Standbys:
     """What a primary knows about its standbys in one epoch."""
 
     def __init__(self, instructions: Json) -> None:
         # Those that the cluster may regard as promotable. Each gets time to connect to a new primary.
-        self.named = {other["id"] for other in instructions["others"] if other["is_promotable"]}
+        self.named = {other["id"] for other in promotable_others(instructions)}
         self._acknowledged = dict.fromkeys(self.named, (time.monotonic(), 0))
         self._lock = threading.Lock()
 
@@ -120,7 +124,7 @@ class Replication:
         # A primary that has lost only its session still has every write, which a standby may not.
         if self._has_led and info["role"] == "master":
             return True
-        has_successor = any(other["is_promotable"] and other["may_succeed"] for other in instructions["others"])
+        has_successor = any(other["may_succeed"] for other in promotable_others(instructions))
         return not has_successor or self._is_overdue()
 
     def _is_overdue(self) -> bool:
