@@ -98,7 +98,7 @@ pub(super) fn parse(path: &Path, is_found: bool, options: &ImportOptions) -> Res
     }
     context.file_budget.borrow().check()?;
     network::add_links(&mut drafts, &groups, &links);
-    databases::offer_managed(&mut drafts[0], &groups, &links);
+    databases::offer_managed(&mut drafts[0], &context.network, &groups, &links);
     add_common_notes(&mut drafts, &file, &groups);
 
     let needs = |a: usize, b: usize| {

@@ -5,6 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use temps_core::model::DatabaseEngine::{self, Postgres, Valkey};
 
 use super::layout::Group;
+use super::network::Network;
+use super::service::Service;
 use crate::import::draft::Draft;
 
 /// The images that a managed database can replace, each with its engine and the option that it needs.
@@ -22,6 +24,7 @@ const IMAGES: [(&str, DatabaseEngine, &str); 7] = [
 /// each group.
 pub(super) fn offer_managed(
     application: &mut Draft,
+    network: &Network<'_>,
     groups: &[Group<'_>],
     links: &[BTreeMap<&str, &Group<'_>>],
 ) {
@@ -52,7 +55,7 @@ pub(super) fn offer_managed(
             "{} runs as one container without failover. As an alternative to deploying {name}, get managed {product} with `{command}`. That sets {variable}, with another user and password; `temps databases import` loads {dumps}.",
             service.name
         )];
-        let mut outdated = variables_with_url(client, service.name);
+        let mut outdated = variables_with_url(client, network, service);
         outdated.remove(variable.as_str());
         if !outdated.is_empty() {
             sentences.push(format!(
@@ -67,12 +70,13 @@ pub(super) fn offer_managed(
     }
 }
 
-/// Returns the variables of a group whose value is a URL of `host`.
-fn variables_with_url<'a>(group: &Group<'a>, host: &str) -> BTreeSet<&'a str> {
-    let leads_to_host = |value: &str| {
-        let address = value.split_once("://").and_then(|(_, rest)| rest.rsplit('@').next());
-        address.is_some_and(|address| address.split([':', '/', '?']).next() == Some(host))
-    };
+/// Returns the variables of a group whose value is a URL of `target`.
+fn variables_with_url<'a>(
+    group: &Group<'a>,
+    network: &Network<'_>,
+    target: &Service<'_>,
+) -> BTreeSet<&'a str> {
+    let is_url = |value: &str| value.contains("://") && network.has_address_of(value, target);
     let variables = group.services.iter().flat_map(|service| service.node["environment"].entries());
-    variables.filter(|(_, node)| node.peek().is_some_and(leads_to_host)).map(|(name, _)| name).collect()
+    variables.filter(|(_, node)| node.peek().is_some_and(is_url)).map(|(name, _)| name).collect()
 }

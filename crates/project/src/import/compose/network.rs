@@ -48,9 +48,9 @@ impl<'a> Network<'a> {
                 names.entry(owner).or_default().insert(name.to_ascii_lowercase());
             }
         }
-        let all_names = names.values().flatten().map(String::as_str).collect();
-        let mentions =
-            services.iter().map(|s| (s.name, find_mentions(&s.configuration, &all_names))).collect();
+        let all_names: BTreeSet<_> = names.values().flatten().map(String::as_str).collect();
+        let is_name = |name: &str| all_names.contains(name);
+        let mentions = services.iter().map(|s| (s.name, find_mentions(&s.configuration, is_name))).collect();
         Self { services, names, mentions }
     }
 
@@ -61,6 +61,12 @@ impl<'a> Network<'a> {
     fn mentions_by(&self, source: &Service<'_>, target: &Service<'_>) -> Vec<&Mention> {
         let mentions = self.names_of(target).filter_map(|name| self.mentions[source.name].get(name.as_str()));
         mentions.filter(|mention| mention.is_address && source.name != target.name).collect()
+    }
+
+    /// Returns whether `text` uses one of the names of `target` as an address.
+    pub(super) fn has_address_of(&self, text: &str, target: &Service<'_>) -> bool {
+        let is_name = |name: &str| self.names.get(target.name).is_some_and(|names| names.contains(name));
+        find_mentions(&text.to_ascii_lowercase(), is_name).values().any(|mention| mention.is_address)
     }
 
     /// Returns the places at which other services use `target` as an address.
@@ -195,7 +201,7 @@ fn is_host_name(name: &str) -> bool {
         && !name.is_empty()
 }
 
-fn find_mentions<'a>(text: &'a str, names: &BTreeSet<&str>) -> BTreeMap<&'a str, Mention> {
+fn find_mentions(text: &str, is_name: impl Fn(&str) -> bool) -> BTreeMap<&str, Mention> {
     let mut mentions: BTreeMap<_, Mention> = BTreeMap::new();
     let mut end = 0;
     while let Some(start) = text[end..].find(is_name_char).map(|offset| end + offset) {
@@ -206,10 +212,7 @@ fn find_mentions<'a>(text: &'a str, names: &BTreeSet<&str>) -> BTreeMap<&'a str,
         let next_word = after
             .strip_prefix(':')
             .and_then(|rest| rest.split(['/', ' ', '\n', ',', '"', '\'', ';', '?']).next());
-        if !names.contains(name)
-            || after.starts_with("://")
-            || next_word.is_some_and(|word| word.contains('@'))
-        {
+        if !is_name(name) || after.starts_with("://") || next_word.is_some_and(|word| word.contains('@')) {
             continue;
         }
         let is_http = before.ends_with("http://");
