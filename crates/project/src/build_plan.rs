@@ -212,7 +212,9 @@ fn plan_bundle(input: ProjectInput<'_>) -> Result<BuildPlan, ProjectError> {
 }
 
 pub(crate) fn plan_detected(tree: &detect::Tree, file: &ProjectFile) -> Result<BuildPlan, ProjectError> {
-    let mut detected_project = detect::detect(DetectInput { tree, file })?;
+    let mut detected_project = detect::detect(DetectInput { tree, file })
+        .map_err(|error| tree.skipped_manifest_warning().into_iter().fold(error, ProjectError::help))?;
+    detected_project.notes.extend(tree.skipped_manifest_warning());
     if let Some(text) = file.build.with_symlinks(&detected_project.dockerfile) {
         detected_project.dockerfile = text;
     }

@@ -45,6 +45,7 @@ struct Source {
     root: Directory,
     remaining_bytes: Cell<u64>,
     remaining_parsed_bytes: Cell<usize>,
+    first_skipped_manifest: OnceCell<String>,
     filter: OnceCell<UploadFilter>,
 }
 
@@ -58,6 +59,15 @@ impl Tree {
     pub(crate) fn text(&self, path: &str) -> &str {
         let read = || self.source.as_ref().map(|source| source.read(&format!("{}{path}", self.prefix)));
         self.files.get(path).map_or("", |text| text.get_or_init(|| read().unwrap_or_default()))
+    }
+
+    /// Returns a warning if a manifest has been too expensive to parse.
+    pub(crate) fn skipped_manifest_warning(&self) -> Option<String> {
+        let path = self.source.as_ref()?.first_skipped_manifest.get()?;
+        Some(format!(
+            "{path} was not read, because parsing the project's manifests needs more than {} MiB; if the build depends on it, add a Dockerfile",
+            MAX_PARSED_BYTES >> 20
+        ))
     }
 
     /// Returns the text of all files whose path starts with `prefix`, such as `vite.config.`, without comment
@@ -149,6 +159,7 @@ impl Source {
         let text = String::from_utf8_lossy(&bytes).replace("\r\n", "\n").replace('\r', "\n");
         let cost = parse_cost::estimate(super::split_path(path).1, &text);
         let Some(remaining) = self.remaining_parsed_bytes.get().checked_sub(cost) else {
+            self.first_skipped_manifest.get_or_init(|| path.to_owned());
             return String::new();
         };
         self.remaining_parsed_bytes.set(remaining);
@@ -195,6 +206,7 @@ pub(super) fn scan_to_depth(root: &Directory, depth: usize) -> Tree {
         root: root.clone(),
         remaining_bytes: Cell::new(MAX_TOTAL_BYTES),
         remaining_parsed_bytes: Cell::new(MAX_PARSED_BYTES),
+        first_skipped_manifest: OnceCell::new(),
         filter: OnceCell::new(),
     };
     Tree { files, prefix: String::new(), source: Some(Rc::new(source)) }
@@ -241,7 +253,9 @@ mod tests {
                 std::fs::write(directory.join(name), text).unwrap();
             }
             let tree = scan(&Directory::local(root.path()));
-            tree.paths().filter(|path| !tree.text(path).is_empty()).count()
+            let count = tree.paths().filter(|path| !tree.text(path).is_empty()).count();
+            assert_eq!(tree.skipped_manifest_warning().is_some(), count < 500);
+            count
         };
         assert_eq!(count_readable("Cargo.toml", &"library = { version = '1.2.3' }\n".repeat(80)), 500);
         assert!(count_readable("Cargo.toml", &"{a.b.c.d=1},".repeat(1_000)) < 50);
