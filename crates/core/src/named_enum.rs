@@ -11,6 +11,9 @@ macro_rules! named_enum {
         }
 
         impl $type {
+            /// The names of all variants.
+            pub const NAMES: &[&str] = &[$($name,)*];
+
             /// Returns the name in the API.
             #[must_use]
             pub fn as_str(self) -> &'static str {

@@ -13,7 +13,7 @@ use std::path::Path;
 
 use source::Declarations;
 use temps_core::command::LOG_FORMAT;
-use temps_core::model::{Setting, Topic};
+use temps_core::model::{EventType, Setting, Topic};
 use temps_core::version::{DATABASES_FORMAT, RELEASED_FORMATS};
 
 const RECORDED: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/schema/log.snap");
@@ -49,6 +49,15 @@ fn log_schema_keeps_released_formats() {
         actual.iter().filter_map(|line| path_of(line).strip_prefix("entry.command/add_channel.topics/"));
     let unlisted: Vec<_> = topics.filter(|name| Topic::from_name(name).is_none()).collect();
     assert_eq!(unlisted, ["preview_removed", "test"], "all other topics belong in Topic::ALL");
+}
+
+#[test]
+fn log_schema_has_each_event_type() {
+    let recorded = fs::read_to_string(RECORDED).unwrap();
+    for name in EventType::NAMES {
+        let tags = [format!(" state.events.what/{name} "), format!(".change/{name} ")];
+        assert!(tags.iter().any(|tag| recorded.contains(tag)), "no event is named {name}");
+    }
 }
 
 #[test]
