@@ -1,7 +1,9 @@
 """Queries that need more than the container's 1 GiB fail alone."""
 
 import contextlib
+import os
 import shutil
+import threading
 import time
 import unittest
 from concurrent.futures import ThreadPoolExecutor
@@ -52,6 +54,11 @@ class Memory(unittest.TestCase):
         for session in self.bystanders:
             self.assertEqual(query_row(session, "select 1"), (1,))
             session.connection.close()
+
+    @unittest.skipUnless(cgroup.has_own_cpu_share(), "the container has no CPU controller")
+    def test_sessions_yield_the_cpu_to_the_guard(self):
+        lowest = min(os.getpriority(os.PRIO_PROCESS, thread.native_id) for thread in threading.enumerate())
+        self.assertLess(lowest, os.getpriority(os.PRIO_PROCESS, self.bystanders[0].connection.get_backend_pid()))
 
     def test_a_query_may_use_what_is_free(self):
         self.assertEqual(error_of(LARGE.format(300_000)), "")

@@ -117,7 +117,8 @@ class MemoryGuard:
         repeat("cannot limit the memory of sessions", self.step, self.pause)
         if cgroup.has_own_cpu_share():
             # On Linux, this affects only the calling thread.
-            os.nice(NICENESS_OF_OTHERS)
+            with contextlib.suppress(OSError):
+                os.nice(NICENESS_OF_OTHERS)
 
     def step(self) -> None:
         self.used = cgroup.usage() + self._page_tables
