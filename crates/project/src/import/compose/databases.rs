@@ -76,7 +76,8 @@ fn variables_with_url<'a>(
     network: &Network<'_>,
     target: &Service<'_>,
 ) -> BTreeSet<&'a str> {
-    let is_url = |value: &str| value.contains("://") && network.has_address_of(value, target);
+    let is_url =
+        |value: &str| value.contains("://") && !value.contains(' ') && network.has_address_of(value, target);
     let variables = group.services.iter().flat_map(|service| service.node["environment"].entries());
     variables.filter(|(_, node)| node.peek().is_some_and(is_url)).map(|(name, _)| name).collect()
 }

@@ -252,7 +252,8 @@ fn offers_a_managed_database_under_the_name_that_the_link_has() {
 #[test]
 fn two_managed_databases_get_their_own_variables() {
     let imported = import_services(
-        "web: { build: ., ports: ['80:80'], environment: ['BROKER=redis://jobs:6379/1', 'PAGES=redis://page-cache'] }\n\
+        "web: { build: ., ports: ['80:80'], environment: ['BROKER=redis://jobs:6379/1', 'PAGES=redis://page-cache', \
+         'OPTIONS=--host jobs --site https://example.com'] }\n\
          broker: { image: 'valkey/valkey:8', hostname: jobs }\n\
          page-cache: { image: 'redis:7', command: 'redis-server --maxmemory-policy allkeys-lru' }",
     );
