@@ -205,7 +205,17 @@ impl Obstacle {
 /// Lists the items that remain on a node. If the node is lost, its instances are not listed.
 #[must_use]
 pub fn remaining_items(state: &ClusterState, node: NodeId) -> Vec<RemainingItem> {
-    let instances = instances(state, node).map(|i| RemainingItem::Instance(i.id, wait_reason(state, i)));
+    // All instances of a process wait for the same replacement, so it is looked up only once.
+    let mut replacements = BTreeMap::new();
+    let instances = instances(state, node).map(|i| {
+        let reason = own_wait_reason(state, i).unwrap_or_else(|| {
+            let entry = replacements.entry((i.environment, i.release, &i.process));
+            entry
+                .or_insert_with(|| pending_replacement(state, i))
+                .map_or(WaitReason::Queued, WaitReason::Replacement)
+        });
+        RemainingItem::Instance(i.id, reason)
+    });
     let builds = running_builds(state, node).map(RemainingItem::Build);
     let addresses = public_addresses::pending_moves(state, node).cloned().map(RemainingItem::Address);
     instances
@@ -285,30 +295,32 @@ fn unreplicated_releases(state: &ClusterState, node: NodeId) -> Vec<ReleaseId> {
     if is_up { releases_only_on(state, node) } else { Vec::new() }
 }
 
-fn wait_reason(state: &ClusterState, instance: &Instance) -> WaitReason {
+/// Returns `None` if the instance only waits to be replaced.
+fn own_wait_reason(state: &ClusterState, instance: &Instance) -> Option<WaitReason> {
     match instance.desired {
-        DesiredState::Run if instance.process == RELEASE_PROCESS => return WaitReason::ReleaseCommand,
-        DesiredState::Run if instance.job().is_some() => return WaitReason::Job,
-        DesiredState::Run if instance.observed == ObservedState::Exited => return WaitReason::Stopping,
+        DesiredState::Run if instance.process == RELEASE_PROCESS => return Some(WaitReason::ReleaseCommand),
+        DesiredState::Run if instance.job().is_some() => return Some(WaitReason::Job),
+        DesiredState::Run if instance.observed == ObservedState::Exited => return Some(WaitReason::Stopping),
         DesiredState::Run => {}
-        DesiredState::Drain => return WaitReason::Draining,
-        DesiredState::Stop | DesiredState::Gone => return WaitReason::Stopping,
+        DesiredState::Drain => return Some(WaitReason::Draining),
+        DesiredState::Stop | DesiredState::Gone => return Some(WaitReason::Stopping),
     }
     let is_evacuated = state.nodes.get(&instance.node).is_some_and(volumes::is_evacuated);
     let departure = if is_evacuated { Departure::Drain } else { Departure::Reboot };
     if let Some(obstacle) = obstacle(state, instance.node, instance.environment, instance.release, departure)
     {
-        return WaitReason::Stuck(obstacle);
+        return Some(WaitReason::Stuck(obstacle));
     }
     match databases::part_of(state, instance.environment) {
-        Some((_, DatabasePart::Copy(_))) => return WaitReason::DatabaseCopy,
+        Some((_, DatabasePart::Copy(_))) => return Some(WaitReason::DatabaseCopy),
         Some((_, DatabasePart::Backups)) if is_evacuated => {}
-        Some(_) => return WaitReason::DatabaseSupport,
+        Some(_) => return Some(WaitReason::DatabaseSupport),
         None => {}
     }
-    if volumes::has_mounts(state, instance) {
-        return WaitReason::Volumes;
-    }
+    volumes::has_mounts(state, instance).then_some(WaitReason::Volumes)
+}
+
+fn pending_replacement(state: &ClusterState, instance: &Instance) -> Option<InstanceId> {
     let is_applied_by_edges =
         |index: Index| crate::routing::acknowledged::is_served_by_all_edges(state, index);
     let is_pending = |i: &&Instance| {
@@ -317,8 +329,7 @@ fn wait_reason(state: &ClusterState, instance: &Instance) -> WaitReason {
             && state.nodes.get(&i.node).is_some_and(|n| !n.draining)
             && !(i.is_serving() && i.admitted.is_some_and(is_applied_by_edges))
     };
-    let replacement = state.instances_of(instance.environment, &instance.process).find(is_pending);
-    replacement.map_or(WaitReason::Queued, |i| WaitReason::Replacement(i.id))
+    state.instances_of(instance.environment, &instance.process).find(is_pending).map(|i| i.id)
 }
 
 /// Returns the retained releases whose artifact is stored on `node` and on no other live node.

@@ -3,6 +3,7 @@
 //!
 //! Rollout, rollback, scaling and repair all call [`converge`] with different goals.
 
+use std::cell::LazyCell;
 use std::collections::BTreeMap;
 
 use super::evict::{self, should_evict};
@@ -70,12 +71,13 @@ fn drain_surplus(state: &ClusterState, goal: &Goal<'_>, active_instances: &[&Ins
     let mut serving_ids: Vec<_> = serving_instances(state, goal).map(|i| i.id).collect();
     let (target_instances, mut old_instances): (Vec<&Instance>, Vec<&Instance>) =
         active_instances.iter().partition(|i| goal.is_target(i));
+    let excess_reason = LazyCell::new(|| reason::excess_reason(state, active_instances));
 
     // Old-release instances that never served can stop immediately, unless they were started to keep the
     // previous release at full capacity.
     let never_admitted = |i: &&Instance| i.admitted.is_none() && Some(i.release) != goal.refill_release;
     for instance in old_instances.iter().filter(|i| never_admitted(i)) {
-        let stop_reason = Some(reason::surplus_reason(state, goal, instance, active_instances));
+        let stop_reason = Some(reason::surplus_reason(state, goal, instance, &excess_reason));
         plan.actions.push(Action::Stop { instance: instance.id, reason: stop_reason });
     }
     old_instances.retain(|i| !never_admitted(i));
@@ -109,7 +111,7 @@ fn drain_surplus(state: &ClusterState, goal: &Goal<'_>, active_instances: &[&Ins
     let is_joining = active_instances.iter().any(|i| i.observed == ObservedState::Ready);
     let mut routed_count = active_instances.iter().filter(|i| i.admitted.is_some()).count();
     for instance in surplus_instances {
-        let stop_reason = Some(reason::surplus_reason(state, goal, instance, active_instances));
+        let stop_reason = Some(reason::surplus_reason(state, goal, instance, &excess_reason));
         if instance.admitted.is_none() {
             plan.actions.push(Action::Stop { instance: instance.id, reason: stop_reason });
             continue;

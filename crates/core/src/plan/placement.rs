@@ -151,20 +151,23 @@ impl<'a> TopologySpread<'a> {
         let zone_label =
             Some(release.spec.placement.topology_key.as_str()).filter(|zone_label| *zone_label != "node");
         let mut spread = Self { state, zone_label, nodes: BTreeMap::new(), counts_by_zone: BTreeMap::new() };
-        let existing_instances =
-            state.instances_in(environment.id).filter(|i| i.process == process && i.occupies_node());
+        let existing_instances = state.instances_of(environment.id, process).filter(|i| i.occupies_node());
         let existing_instances =
             existing_instances.map(|i| (i.node, i.release == release.id && i.is_active()));
         let planned_instances = planned_starts(actions)
             .filter(|p| p.process == process)
             .map(|p| (p.node, p.release == release.id));
         for (node, in_release) in existing_instances.chain(planned_instances) {
-            let counts = spread.nodes.entry(node).or_default();
-            counts.total += 1;
-            counts.in_release += usize::from(in_release);
-            *spread.counts_by_zone.entry(spread.zone(node)).or_default() += usize::from(in_release);
+            spread.add(node, in_release);
         }
         spread
+    }
+
+    pub(super) fn add(&mut self, node: NodeId, in_release: bool) {
+        let counts = self.nodes.entry(node).or_default();
+        counts.total += 1;
+        counts.in_release += usize::from(in_release);
+        *self.counts_by_zone.entry(self.zone(node)).or_default() += usize::from(in_release);
     }
 
     fn zone(&self, node: NodeId) -> Option<&'a String> {
@@ -187,17 +190,6 @@ impl<'a> TopologySpread<'a> {
     }
 }
 
-/// Picks the node for a new instance of the goal's process.
-pub(super) fn pick_node(
-    state: &ClusterState,
-    goal: &Goal<'_>,
-    release: ReleaseId,
-    plan: &mut Plan,
-) -> Option<NodeId> {
-    best_node(state, goal.environment, goal.process, state.releases.get(&release)?, plan)
-        .map(|(node, _)| node.id)
-}
-
 /// Returns the best node for a new instance, and whether that node has enough memory. Nodes are ranked by
 /// [`TopologySpread::key`], then by total instance count. Unreachable or full nodes rank last but remain eligible,
 /// and so do those on which the process has failed to start.
@@ -206,11 +198,10 @@ pub(super) fn best_node<'a>(
     environment: &'a Environment,
     process: &str,
     release: &'a Release,
+    spread: &TopologySpread<'_>,
     plan: &mut Plan,
 ) -> Option<(&'a Node, bool)> {
     plan.loads.update(state, &plan.actions);
-    let spread =
-        TopologySpread::new(state, environment, process, release, &plan.actions[plan.environment_start..]);
     let needed_bytes = instance_memory(release, process);
     let ranked_nodes = candidate_nodes(state, environment, release).map(|node| {
         let failed_starts =
@@ -285,8 +276,13 @@ pub(super) fn pick_job_node(
     candidate_nodes(state, environment, release).min_by_key(rank).map(|n| n.id)
 }
 
-/// Returns the lowest slot that is not used by a running instance of the release.
-pub(super) fn free_slot(state: &ClusterState, goal: &Goal<'_>, release: ReleaseId, plan: &Plan) -> u32 {
+/// Returns the slots that no running instance of the release uses, the lowest first.
+pub(super) fn free_slots(
+    state: &ClusterState,
+    goal: &Goal<'_>,
+    release: ReleaseId,
+    plan: &Plan,
+) -> impl Iterator<Item = u32> + use<> {
     let used_slots: BTreeSet<u32> = state
         .instances_of(goal.environment.id, goal.process)
         .filter(|i| i.release == release && occupies_slot(i) && !should_evict(state, i))
@@ -297,5 +293,5 @@ pub(super) fn free_slot(state: &ClusterState, goal: &Goal<'_>, release: ReleaseI
                 .map(|p| p.slot),
         )
         .collect();
-    (0..).find(|slot| !used_slots.contains(slot)).unwrap_or(0)
+    (0..).filter(move |slot| !used_slots.contains(slot))
 }

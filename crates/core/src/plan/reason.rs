@@ -1,15 +1,35 @@
 //! Determines the reasons that are recorded with the planner's decisions.
 
+use std::collections::BTreeMap;
+
 use super::evict::{self, should_evict};
 use super::goal::{Goal, Stage, occupies_slot};
 use crate::model::{ClusterState, DesiredState, Exit, Instance, ObservedState, Reason, ReleaseId};
 
+/// Returns the newest instance of a release that has vacated each slot.
+pub(super) fn predecessors_by_slot<'a>(
+    state: &'a ClusterState,
+    goal: &Goal<'a>,
+    release: ReleaseId,
+) -> BTreeMap<u32, &'a Instance> {
+    let mut predecessors = BTreeMap::new();
+    // The instances are in the order of their IDs.
+    for instance in state.instances_of(goal.environment.id, goal.process) {
+        if instance.release == release && !keeps_slot(state, instance) {
+            predecessors.insert(instance.slot, instance);
+        }
+    }
+    predecessors
+}
+
 /// Returns why an instance is started in a slot: to replace the slot's previous instance, or because of a
 /// deployment or scaling.
-pub(super) fn start_reason(state: &ClusterState, goal: &Goal<'_>, release: ReleaseId, slot: u32) -> Reason {
-    let has_vacated_slot = |i: &&Instance| i.release == release && i.slot == slot && !keeps_slot(state, i);
-    let predecessor =
-        state.instances_of(goal.environment.id, goal.process).filter(has_vacated_slot).max_by_key(|i| i.id);
+pub(super) fn start_reason(
+    state: &ClusterState,
+    goal: &Goal<'_>,
+    release: ReleaseId,
+    predecessor: Option<&Instance>,
+) -> Reason {
     if let Some(reason) = predecessor.and_then(|i| replacement_reason(state, i)) {
         return reason;
     }
@@ -90,12 +110,12 @@ fn replacement_reason(state: &ClusterState, previous: &Instance) -> Option<Reaso
     }
 }
 
-/// Returns why an instance is no longer needed.
+/// Returns why an instance is no longer needed. `excess_reason` applies to a healthy one of the target release.
 pub(super) fn surplus_reason(
     state: &ClusterState,
     goal: &Goal<'_>,
     instance: &Instance,
-    active_instances: &[&Instance],
+    excess_reason: &Reason,
 ) -> Reason {
     let spec = state.release(goal.release).map(|r| &r.spec);
     if spec.is_some_and(|spec| !spec.processes.contains_key(goal.process)) {
@@ -105,10 +125,7 @@ pub(super) fn surplus_reason(
         if instance.observed == ObservedState::Unready {
             return Reason::Unhealthy { instance: instance.id };
         }
-        return active_instances
-            .iter()
-            .find_map(|i| redundancy_reason(state, i, active_instances))
-            .unwrap_or(Reason::ScaleDown);
+        return excess_reason.clone();
     }
     match goal.stage {
         Stage::Steady => Reason::OutdatedRelease,
@@ -116,6 +133,14 @@ pub(super) fn surplus_reason(
         Stage::AfterSteps { deployment } => Reason::Deployment { deployment },
         Stage::Rollback { deployment } => Reason::RolledBack { deployment },
     }
+}
+
+/// Returns why a process would have more healthy instances than it needs.
+pub(super) fn excess_reason(state: &ClusterState, active_instances: &[&Instance]) -> Reason {
+    active_instances
+        .iter()
+        .find_map(|i| redundancy_reason(state, i, active_instances))
+        .unwrap_or(Reason::ScaleDown)
 }
 
 /// Returns why `instance` is redundant, if it was started to replace an instance that turned out to be still

@@ -43,11 +43,12 @@ pub(super) fn plan_move(state: &ClusterState, environment: &Environment, now: Mi
         return;
     }
     for process in movable_processes(state, environment, release) {
+        let spread = TopologySpread::new(state, environment, process, release, &[]);
         // The node on which the replacement would start.
-        let Some((target, true)) = placement::best_node(state, environment, process, release, plan) else {
+        let Some((target, true)) = placement::best_node(state, environment, process, release, &spread, plan)
+        else {
             continue;
         };
-        let spread = TopologySpread::new(state, environment, process, release, &[]);
         let Some(instance) = instance_to_move(state, environment, process, &spread, target) else { continue };
         let mut starting_instances = state
             .instances_on(target.id)

@@ -2,6 +2,7 @@
 
 use super::evict::{self, should_evict};
 use super::goal::{Goal, LOST_NODE_STOP_MARGIN};
+use super::placement::TopologySpread;
 use super::waits::processes::StartBlocker;
 use super::{Plan, overlap, placement, reason};
 use crate::command::Action;
@@ -50,8 +51,17 @@ pub(super) fn start_missing_instances(
             blocker = Some(StartBlocker::Retry(retry_at));
             continue;
         }
-        for _ in 0..count.min(MAX_STARTS - plan.start_count) {
-            let Some(node) = placement::pick_node(state, goal, release, plan) else {
+        let Some(record) = state.releases.get(&release) else {
+            blocker = Some(StartBlocker::NoNode(release));
+            continue;
+        };
+        let actions = &plan.actions[plan.environment_start..];
+        let mut spread = TopologySpread::new(state, goal.environment, goal.process, record, actions);
+        let predecessors = reason::predecessors_by_slot(state, goal, release);
+        let slots = placement::free_slots(state, goal, release, plan);
+        for slot in slots.take(count.min(MAX_STARTS - plan.start_count)) {
+            let best = placement::best_node(state, goal.environment, goal.process, record, &spread, plan);
+            let Some(node) = best.map(|(node, _)| node.id) else {
                 blocker = Some(StartBlocker::NoNode(release));
                 break;
             };
@@ -64,7 +74,7 @@ pub(super) fn start_missing_instances(
                 return lost.or_else(|| give_up_attempt(goal, present_instances, now, plan));
             }
             plan.start_count += 1;
-            let slot = placement::free_slot(state, goal, release, plan);
+            spread.add(node, true);
             plan.actions.push(Action::Start {
                 environment: goal.environment.id,
                 deployment: goal.deployment,
@@ -72,7 +82,7 @@ pub(super) fn start_missing_instances(
                 process: goal.process.to_owned(),
                 slot,
                 node,
-                reason: Some(reason::start_reason(state, goal, release, slot)),
+                reason: Some(reason::start_reason(state, goal, release, predecessors.get(&slot).copied())),
             });
         }
     }

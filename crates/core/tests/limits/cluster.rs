@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use cap::Cap;
 use mimalloc::MiMalloc;
+use rustix::time::{ClockId, clock_gettime};
 use serde_json::{Value, json};
 use temps_core::apply::apply;
 use temps_core::command::{Command, Entry, LOG_FORMAT, Observation};
@@ -138,7 +139,5 @@ impl Cluster {
 }
 
 fn cpu_time() -> Duration {
-    let statistics = std::fs::read_to_string("/proc/thread-self/stat").unwrap();
-    let user_ticks = statistics.rsplit(") ").next().unwrap().split(' ').nth(11).unwrap();
-    Duration::from_millis(10 * user_ticks.parse::<u64>().unwrap())
+    clock_gettime(ClockId::ThreadCPUTime).try_into().unwrap()
 }

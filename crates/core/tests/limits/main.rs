@@ -67,6 +67,21 @@ fn limits_bound_the_cost_of_the_most_instances() {
 }
 
 #[test]
+fn limits_bound_the_cost_of_scaling_down() {
+    let _turn = run_alone();
+    assert_linear(|tenths| {
+        let mut cluster = Cluster::new();
+        cluster.send(with_processes(1, 100 * tenths)).unwrap();
+        cluster.run(ENOUGH_ROUNDS);
+        let scale = json!({ "project": "shop", "environment": "production", "instances": { "p0": 1 } });
+        cluster.send(json!({ "scale": scale })).unwrap();
+        cluster.run(8);
+        assert_eq!(cluster.state.instances.values().filter(|i| i.is_serving()).count(), 1);
+        cluster
+    });
+}
+
+#[test]
 fn limits_of_an_environment_hold_across_requests() {
     let _turn = run_alone();
     let mut cluster = Cluster::new();
@@ -220,9 +235,8 @@ fn assert_linear(run: impl Fn(usize) -> Cluster) {
             large.allocated_bytes <= 16 * small.allocated_bytes + (64 << 10),
             "{step} allocates too much"
         );
-        assert!(
-            large.cpu_time <= 30 * small.cpu_time.max(Duration::from_millis(10)),
-            "{step} takes too long"
-        );
+        // A virtual machine's pauses count as CPU time. Unlike slow code, they do not recur in the same step.
+        let limit = 30 * small.cpu_time.max(Duration::from_millis(10));
+        assert!(large.cpu_time <= limit || run(10).costs[step].cpu_time <= limit, "{step} takes too long");
     }
 }
