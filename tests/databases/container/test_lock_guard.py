@@ -2,8 +2,10 @@
 
 import itertools
 import json
+import time
 import unittest
 from concurrent.futures import ThreadPoolExecutor
+from unittest import mock
 
 import primary
 import psycopg2
@@ -92,6 +94,15 @@ class LockGuard(unittest.TestCase):
         self.command.execute("begin; update users set id = 1")
         self.visitor.execute("update users set id = 2")
         self.assertIn("in batches", self.assert_is_stopped())
+
+    @mock.patch.object(lock_guard, "POLL_SECONDS", 3)
+    def test_time_between_polls_does_not_add_to_the_limit(self):
+        instruct(self.guard | {"max_blocking": 3500})
+        self.command.execute("begin; lock users")
+        began = time.monotonic()
+        self.visitor.execute("table users")
+        self.assertTrue(3.4 < (waited := time.monotonic() - began) < 5.5, waited)
+        self.assert_is_stopped()
 
     def test_visitors_who_give_up_early_count_too(self):
         self.command.execute("begin; lock users")

@@ -39,19 +39,24 @@ class LockGuard:
         with superuser() as session:
             while guards := {name: guard for guard in _guards(self._node.instructions) for name in _logins(guard)}:
                 blockers, now = find_blockers(session, list(guards)), time.monotonic()
+                pause = POLL_SECONDS
                 for blocker in blockers:
                     transaction, seconds = blocked_seconds.get(blocker.pid, ("", 0.0))
                     seconds += now - last_poll if blocker.pid in was_blocking else POLL_SECONDS
-                    seconds = seconds if transaction == blocker.transaction else 0.0
+                    if transaction != blocker.transaction:
+                        # Before the last poll, the sessions waited for something else.
+                        seconds = min(blocker.longest_wait_seconds, now - last_poll)
                     blocked_seconds[blocker.pid] = (blocker.transaction, seconds)
                     guard = guards[blocker.login]
-                    if seconds * 1000 >= guard["max_blocking"] and guard["id"] not in self._conflicts:
+                    if (seconds_left := guard["max_blocking"] / 1000 - seconds) > 0:
+                        pause = min(pause, seconds_left)
+                    elif guard["id"] not in self._conflicts:
                         self._conflicts[guard["id"]] = Conflict(session, blocker, seconds)
                 # Cancelling the statement would not release the locks of an idle transaction.
                 if stopped := [name for name, guard in guards.items() if guard["id"] in self._conflicts]:
                     session.execute(TERMINATE, [stopped])
                 was_blocking, last_poll = {blocker.pid for blocker in blockers}, now
-                time.sleep(POLL_SECONDS)
+                time.sleep(pause)
 
     def reconcile(self, instructions: Json) -> None:
         guards = _guards(instructions)

@@ -11,7 +11,8 @@ from .postgres import superuser
 MAX_TRANSACTIONS = 5
 # Vacuum, ANALYZE and concurrent index builds wait without holding up any request. Advisory locks are taken on purpose.
 BLOCKERS = """
-select blocker.usename::text, blocker.pid, blocker.xact_start::text, array_agg(distinct waiter.pid)
+select blocker.usename::text, blocker.pid, blocker.xact_start::text, array_agg(distinct waiter.pid),
+    greatest(extract(epoch from now() - greatest(min(coalesce(request.waitstart, now())), blocker.xact_start)), 0)::float
 from pg_locks request
 join pg_stat_activity waiter on waiter.pid = request.pid
 cross join unnest(pg_blocking_pids(waiter.pid)) as blocking(pid)
@@ -19,7 +20,7 @@ join pg_stat_activity blocker on blocker.pid = blocking.pid
 where not request.granted and request.locktype not in ('advisory', 'virtualxid') and request.mode <> 'ShareUpdateExclusiveLock'
     and blocker.usename = any(%(logins)s) and waiter.usename <> all(%(logins)s) and waiter.usename <> 'postgres'
     and (not starts_with(waiter.usename, 'temps_operator_') or request.mode <> 'AccessShareLock')
-group by 1, 2, 3
+group by 1, 2, blocker.xact_start
 """
 # A session that waits for a row holds a tuple lock, or has at least locked the table for writing.
 RELATION = """
@@ -40,6 +41,7 @@ class Blocker(NamedTuple):
     pid: int
     transaction: str
     waiters: list[int]
+    longest_wait_seconds: float
 
 
 def find_blockers(session: cursor, logins: list[str]) -> list[Blocker]:
