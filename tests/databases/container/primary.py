@@ -4,6 +4,7 @@ import subprocess
 import time
 
 import psycopg2
+from temps_database import cgroup
 from temps_database.postgres import APP, DATA, init_data_directory, superuser
 from temps_database.processes import RUN_DIR
 
@@ -16,7 +17,8 @@ def start(**parameters):
     defaults = {"unix_socket_directories": RUN_DIR, "shared_preload_libraries": "pg_stat_statements", "fsync": "off"}
     with (DATA / "postgresql.conf").open("a") as file:
         file.writelines(f"{name} = '{value}'\n" for name, value in (defaults | parameters).items())
-    subprocess.run(["pg_ctl", "start", "--silent", "--pgdata", DATA, "--log", RUN_DIR / "primary.log"], check=True)
+    command = ["pg_ctl", "start", "--silent", "--pgdata", DATA, "--log", RUN_DIR / "primary.log"]
+    subprocess.run([*cgroup.lower_priority(), *command], check=True)
     with superuser() as session:
         session.execute(f"create role {APP} login createdb password '{PASSWORD}'; create role replicator login replication")
         session.execute(f"create database {APP} owner {APP}")

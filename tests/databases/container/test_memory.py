@@ -57,8 +57,8 @@ class Memory(unittest.TestCase):
 
     @unittest.skipUnless(cgroup.has_own_cpu_share(), "the container has no CPU controller")
     def test_sessions_yield_the_cpu_to_the_guard(self):
-        lowest = min(os.getpriority(os.PRIO_PROCESS, thread.native_id) for thread in threading.enumerate())
-        self.assertLess(lowest, os.getpriority(os.PRIO_PROCESS, self.bystanders[0].connection.get_backend_pid()))
+        niceness = max(os.getpriority(os.PRIO_PROCESS, thread.native_id) for thread in threading.enumerate())
+        self.assertLess(niceness, os.getpriority(os.PRIO_PROCESS, self.bystanders[0].connection.get_backend_pid()))
 
     def test_a_query_may_use_what_is_free(self):
         self.assertEqual(error_of(LARGE.format(300_000)), "")

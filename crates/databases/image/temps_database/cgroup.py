@@ -32,3 +32,11 @@ def oom_kills() -> int:
 def has_own_cpu_share() -> bool:
     """If so, the priority of a process counts only against others in this container."""
     return (ROOT / ("cpu/cpu.shares" if IS_VERSION_1 else "cpu.weight")).exists()
+
+
+def lower_priority() -> list[str]:
+    """Returns the prefix of a command that yields the CPU to the guards, which many busy sessions would otherwise delay.
+
+    It leaves ten levels for rehearsals, which yield to the sessions in turn.
+    """
+    return ["nice", "--adjustment=9"] if has_own_cpu_share() else []

@@ -11,7 +11,7 @@ import time
 from http.client import HTTPConnection
 from typing import IO, cast
 
-from . import activity, pgbackrest, relay, tls
+from . import activity, cgroup, pgbackrest, relay, tls
 from .access import Access
 from .archive import ArchiveTracker
 from .imports.cleanup import Cleaner, forget_restored_import
@@ -51,7 +51,7 @@ def main() -> None:
     write_atomically(PATRONI_CONFIG, patroni_config(node.instructions))
     # For bin/limited-postgres.
     os.environ["CONNECTION_LIMIT"] = str(node.instructions.get("max_connections") or "")
-    patroni = subprocess.Popen(["patroni", PATRONI_CONFIG], stderr=subprocess.PIPE)
+    patroni = subprocess.Popen([*cgroup.lower_priority(), "patroni", PATRONI_CONFIG], stderr=subprocess.PIPE)
     background(lambda: filter_log(cast(IO[bytes], patroni.stderr)))
     background(exit_when_patroni_hangs)
 

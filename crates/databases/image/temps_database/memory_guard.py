@@ -23,8 +23,6 @@ MIN_ALLOWANCE = 16 << 20
 BYTES_PER_SECOND = (os.cpu_count() or 1) * (4 << 30)
 MIN_PAUSE_SECONDS, MAX_PAUSE_SECONDS = 0.005, 0.1
 SCAN_SECONDS = 5
-# This leaves ten levels for rehearsals, which yield to the sessions in turn.
-NICENESS_OF_OTHERS = 9
 # The titles of clients and workers. Replication, the superuser and the background processes are not limited.
 SESSION_TITLE = re.compile(rb"postgres: (?:temps: )?+(?!postgres |walsender replicator ).*(?:\(\d+\)|\[local\]| worker)")
 STATUS_FIELD = re.compile(rb"\n(PPid|VmPTE):\s+(\d+)")
@@ -110,15 +108,7 @@ class MemoryGuard:
         return self.limit - self.used
 
     def start(self) -> None:
-        """Runs the guard with a higher priority than all that the calling thread starts afterwards.
-
-        With an equal share of the CPU, many busy sessions would fill the memory during a single check.
-        """
         repeat("cannot limit the memory of sessions", self.step, self.pause)
-        if cgroup.has_own_cpu_share():
-            # On Linux, this affects only the calling thread.
-            with contextlib.suppress(OSError):
-                os.nice(NICENESS_OF_OTHERS)
 
     def step(self) -> None:
         self.used = cgroup.usage() + self._page_tables

@@ -8,6 +8,7 @@ from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
 
+from . import cgroup
 from .node import Json, call
 from .postgres import DATA
 from .processes import RUN_DIR, VOLUME, Failure, run
@@ -112,7 +113,7 @@ def configure_origin(repository: Json) -> None:
 
 
 def start_server() -> subprocess.Popen[bytes]:
-    return subprocess.Popen(["pgbackrest", "server"])
+    return subprocess.Popen([*cgroup.lower_priority(), "pgbackrest", "server"])
 
 
 def _run(config: Path, *arguments: str, stdin: str = "") -> str:

@@ -84,7 +84,8 @@ class Rehearsal:
             DIRECTORY.mkdir(mode=0o700)
             (DIRECTORY / "baseline").write_text(json.dumps(baseline))
             limits = ["prlimit", "--core=0", f"--data={budget.memory}", f"--fsize={budget.disk}"]
-            command = ["nice", "choom", "--adjust=1000", "--", *limits, sys.executable, "-m", f"{__package__}.worker"]
+            priority = [*cgroup.lower_priority(), "nice", "choom", "--adjust=1000", "--"]
+            command = [*priority, *limits, sys.executable, "-m", f"{__package__}.worker"]
             with subprocess.Popen(command, cwd=DIRECTORY, stdin=subprocess.PIPE) as worker:
                 try:
                     self._watch(worker, budget)
