@@ -65,6 +65,8 @@ pub(crate) fn tuned_parameters(settings: &DatabaseSettings, memory: u64, disk: u
         parameters["max_wal_size"] = gigabytes(memory.saturating_mul(2).min(disk / 20), 32);
         parameters["temp_file_limit"] = gigabytes(disk / 4, 1_024);
     }
+    // PostgreSQL's default, but without its limit of one segment.
+    parameters["wal_buffers"] = format!("{}MB", ((memory >> 20) / 128).clamp(1, 16)).into();
     parameters["autovacuum_work_mem"] = parameters["maintenance_work_mem"].clone();
     // Sizes were checked against the database's memory, which this container may not have yet.
     let applies = |name: &str| {

@@ -4,7 +4,7 @@ import subprocess
 import time
 
 import psycopg2
-from temps_database import cgroup
+from temps_database import archive, cgroup
 from temps_database.postgres import APP, DATA, init_data_directory, superuser
 from temps_database.processes import RUN_DIR
 
@@ -12,7 +12,7 @@ PASSWORD = "secret"
 
 
 def start(**parameters):
-    init_data_directory(DATA)
+    init_data_directory(DATA, *archive.WAL_OPTIONS)
     (DATA / "pg_hba.conf").write_text("local all postgres trust\nhost all all all scram-sha-256\n")
     defaults = {"unix_socket_directories": RUN_DIR, "shared_preload_libraries": "pg_stat_statements", "fsync": "off"}
     with (DATA / "postgresql.conf").open("a") as file:

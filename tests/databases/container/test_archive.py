@@ -12,6 +12,7 @@ from temps_database.postgres import DATA, superuser
 from temps_database.processes import RUN_DIR, VOLUME, run
 
 SEED = "5e" * 32
+SEGMENT_BYTES = archive.NEW_SEGMENT_MIB << 20
 SERVER_CONFIG = RUN_DIR / "server.conf"
 
 
@@ -56,7 +57,7 @@ class Archive(unittest.TestCase):
     def test_a_backlog_is_reported_and_waits_for_the_repository(self):
         segments, watch = write_segments(8), shortages.Shortages(MemoryGuard())
         primary.wait_until("the report", lambda: watch.step({"primary": 1, "name": 1}) or time.sleep(0.2) or watch.current())
-        self.assertEqual((watch.current(), archive.measure_backlog()[0]), ({"archive": True}, 8 * archive.SEGMENT_BYTES))
+        self.assertEqual((watch.current(), archive.measure_backlog()[0]), ({"archive": True}, 8 * SEGMENT_BYTES))
         self.start_repository()
         await_empty_queue()
         self.assertLessEqual(set(segments), archived())
@@ -74,12 +75,12 @@ class Archive(unittest.TestCase):
         (archive.STATUS_DIR / f"{segment}.done").rename(archive.STATUS_DIR / f"{segment}.ready")
         run("pg_ctl", "reload", "-D", DATA)
         primary.wait_until("the conflict", lambda: "exit code 45" in (RUN_DIR / "primary.log").read_text())
-        (DATA / "pg_wal/00000002.history").write_text("1\t0/1000000\tno recovery target specified\n")
+        (DATA / "pg_wal/00000002.history").write_text("1\t0/400000\tno recovery target specified\n")
         await_empty_queue()
 
     def test_dropped_wal_is_noticed(self):
         self.assertFalse(archive.DROPPED_FILE.exists())
-        self.configure(5 * archive.SEGMENT_BYTES // 2)
+        self.configure(5 * SEGMENT_BYTES // 2)
         segments = write_segments(2)
         await_empty_queue()
         self.assertFalse(archived() & set(segments))

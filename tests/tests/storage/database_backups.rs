@@ -37,6 +37,7 @@ pub(crate) fn restore_to_a_point_in_time(_: Backend) -> Result {
     run(&cluster, &format!("restore {DATABASE} --to {before_delete} --as copy"))?;
     check_eq!(query(&cluster, "copy", "select count(*) from orders")?, "236", "the restored rows");
     check_eq!(query(&cluster, DATABASE, "select count(*) from orders")?, "0", "the original's rows");
+    check_eq!(query(&cluster, "copy", "show wal_segment_size")?, "4MB", "the size of WAL segments");
     cluster.close()
 }
 

@@ -19,7 +19,10 @@ from .processes import VOLUME, now_ms
 INTERVAL_MS = 40_000
 # Archiving counts as failing when one file has waited for this long.
 MAX_WAIT_SECONDS = 90
-SEGMENT_BYTES = 16 << 20
+# The size of a new database's segments. After a marker, commits wait until the standby has received the segment's empty rest.
+NEW_SEGMENT_MIB = 4
+# For initdb, which would otherwise shrink these two defaults with the segments.
+WAL_OPTIONS = (f"--wal-segsize={NEW_SEGMENT_MIB}", "--set=min_wal_size=80MB", "--set=max_wal_size=1GB")
 STATUS_DIR = DATA / "pg_wal/archive_status"
 # Touched by bin/pgbackrest-archive.
 DROPPED_FILE = VOLUME / "dropped-wal"
@@ -45,11 +48,12 @@ def commit_marker(session: cursor) -> Marker:
 
 def measure_backlog() -> tuple[int, float]:
     """Returns how many bytes of WAL wait to be archived, and for how many seconds the oldest of them have waited."""
-    queued_at = []
+    size, queued_at = 0, []
     for path in STATUS_DIR.glob("?" * 24 + ".ready"):
         with contextlib.suppress(FileNotFoundError):
             queued_at.append(path.stat().st_ctime)
-    return len(queued_at) * SEGMENT_BYTES, max(time.time() - min(queued_at), 0) if queued_at else 0
+            size += (STATUS_DIR.parent / path.stem).stat().st_size
+    return size, max(time.time() - min(queued_at), 0) if queued_at else 0
 
 
 def requeue_inherited_wal(status_dir: Path, last_archived: str) -> None:

@@ -42,7 +42,7 @@ class LockGuard:
                 pause = POLL_SECONDS
                 for blocker in blockers:
                     transaction, seconds = blocked_seconds.get(blocker.pid, ("", 0.0))
-                    seconds += now - last_poll if blocker.pid in was_blocking else POLL_SECONDS
+                    seconds += now - last_poll if blocker.pid in was_blocking else min(now - last_poll, POLL_SECONDS)
                     if transaction != blocker.transaction:
                         # Before the last poll, the sessions waited for something else.
                         seconds = min(blocker.longest_wait_seconds, now - last_poll)

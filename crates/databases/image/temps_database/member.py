@@ -13,7 +13,7 @@ from typing import IO, cast
 
 from . import activity, cgroup, pgbackrest, relay, tls
 from .access import Access
-from .archive import ArchiveTracker
+from .archive import WAL_OPTIONS, ArchiveTracker
 from .imports.cleanup import Cleaner, forget_restored_import
 from .lock_guard import LockGuard
 from .memory_guard import MemoryGuard
@@ -45,7 +45,7 @@ def main() -> None:
     member = Member(node, watch_resources(node, memory))
     member.prepare_data()
     pgbackrest.configure_copy(node.instructions["tls_seed"], memory.limit)
-    repeat("pgBackRest", lambda: log(f"pgBackRest exited with {pgbackrest.start_server().wait()}"), lambda: time.sleep(1))
+    repeat("pgBackRest", serve_backups, lambda: time.sleep(1))
     relay.serve_store()
     tls.create_certificate()
     write_atomically(PATRONI_CONFIG, patroni_config(node.instructions))
@@ -76,6 +76,10 @@ def main() -> None:
     node.repeat("cannot rehearse the release command", Rehearsals(node).step, 0.5)
     member.access.follow(node)
     supervise(patroni)
+
+
+def serve_backups() -> None:
+    log(f"pgBackRest exited with {pgbackrest.start_server(*cgroup.lower_priority()).wait()}")
 
 
 def watch_resources(node: Node, memory: MemoryGuard) -> Shortages:
@@ -123,7 +127,7 @@ class Member:
             server = restored_server(directory, stop_time, timeline)
         else:
             shutil.rmtree(directory, ignore_errors=True)
-            init_data_directory(directory, "--data-checksums")
+            init_data_directory(directory, "--data-checksums", *WAL_OPTIONS)
             server = private_server(directory)
         with server, superuser() as session:
             if not instructions["origin"]:

@@ -8,7 +8,6 @@ from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
 
-from . import cgroup
 from .node import Json, call
 from .postgres import DATA
 from .processes import RUN_DIR, VOLUME, Failure, run
@@ -112,8 +111,8 @@ def configure_origin(repository: Json) -> None:
         _write(RESTORE_CONFIG, _remote("repo1-host", "origin", REPOSITORY_PORT, repository["tls_seed"]))
 
 
-def start_server() -> subprocess.Popen[bytes]:
-    return subprocess.Popen([*cgroup.lower_priority(), "pgbackrest", "server"])
+def start_server(*prefix: str) -> subprocess.Popen[bytes]:
+    return subprocess.Popen([*prefix, "pgbackrest", "server"])
 
 
 def _run(config: Path, *arguments: str, stdin: str = "") -> str:
