@@ -243,6 +243,8 @@ lease = "{lease}"
             .args(extra_args)
             .env_remove("TEMPS_ENDPOINTS")
             .env_remove("TEMPS_TOKEN")
+            // As in the package's service.
+            .env("MALLOC_ARENA_MAX", "2")
             .stdin(Stdio::null())
             .stdout(log.try_clone()?)
             .stderr(log);
