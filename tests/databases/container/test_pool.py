@@ -3,13 +3,16 @@
 import asyncio
 import subprocess
 import unittest
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import asyncpg
 import primary
 import psycopg2
 from pooling import running_pool
-from temps_database.pool import PORT
+from temps_database.pool import ADMIN, PORT
+from temps_database.postgres import query_row, superuser
+from temps_database.processes import run
 
 OLD_LINKS = {"password": primary.PASSWORD}
 NEW_LINKS = OLD_LINKS | {"resets_sessions": True}
@@ -38,6 +41,13 @@ def change_columns(database, is_running):
         session.execute(f"alter table customers add c{count} text, alter name type varchar({10 + count})")
         session.execute("select pg_sleep(0.1)")
     assert count > 1
+
+
+def delay_logins(seconds):
+    with superuser() as session:
+        session.execute(f"alter system set pre_auth_delay = {seconds}")
+        session.execute("select pg_reload_conf()")
+        primary.wait_until("the delay", lambda: query_row(session, "show pre_auth_delay")[0].rstrip("s") == str(seconds))
 
 
 class SchemaChanges(unittest.TestCase):
@@ -72,13 +82,13 @@ class SchemaChanges(unittest.TestCase):
                 await asyncio.sleep(0.005)
             await connection.close()
 
-        async def run():
+        async def change_under_load():
             load = asyncio.gather(connect_for_each_request(), stay_connected("name"), stay_connected("*", statement_cache_size=0))
             await asyncio.to_thread(change_columns, "app", lambda: not load.done())
             await load
 
         with running_pool(NEW_LINKS):
-            asyncio.run(run())
+            asyncio.run(change_under_load())
 
 
 class Sessions(unittest.TestCase):
@@ -101,6 +111,20 @@ class Sessions(unittest.TestCase):
             session.execute("prepare kept as select 1")
             pool.configure(OLD_LINKS)
             session.execute("execute kept")
+
+    def test_a_new_limit_fails_no_client_while_the_pool_logs_in(self):
+        with running_pool(NEW_LINKS) as pool, ThreadPoolExecutor() as threads:
+            session, other = primary.connect(port=PORT), primary.connect(port=PORT)
+            delay_logins(3)
+            self.addCleanup(delay_logins, 0)
+            run(*ADMIN, "reconnect", "--command", "wait_close")
+            waiting = threads.submit(query_row, session, "select 1")
+            primary.wait_until("the login", lambda: "| new " in run(*ADMIN, "show servers"))
+            limited = NEW_LINKS | {"connections": 33}
+            pool.configure(limited)
+            self.assertEqual(query_row(other, "select 1"), (1,))
+            self.assertEqual(waiting.result(), (1,))
+            primary.wait_until("the old connections to close", lambda: pool.configure(limited) or "(0 rows)" in run(*ADMIN, "show servers"))
 
     def test_a_startup_parameter_is_applied_or_refused(self):
         with running_pool(NEW_LINKS):

@@ -91,6 +91,7 @@ def main() -> None:
 class Pool:
     def __init__(self, instructions: Json) -> None:
         self._has_named_statements = False
+        self._must_reconnect = False
         self._known_users = set(_passwords(instructions))
         self._applied = self._render(instructions)
         _write(self._applied)
@@ -109,9 +110,14 @@ class Pool:
             if files != self._applied:
                 _write(files)
                 console.execute("reload")
-                if files[CONFIG_FILE] != self._applied[CONFIG_FILE]:
-                    console.execute("reconnect")
+                self._must_reconnect |= files[CONFIG_FILE] != self._applied[CONFIG_FILE]
                 self._applied = files
+            if self._must_reconnect:
+                # RECONNECT aborts logins to PostgreSQL. PgBouncer takes that for a failure, and disconnects its clients.
+                console.execute("show servers")
+                if all(row["state"] != "new" for row in console):
+                    console.execute("reconnect")
+                    self._must_reconnect = False
             users = set(_passwords(instructions))
             if revoked := self._known_users - users:
                 console.execute("show clients")
