@@ -186,25 +186,34 @@ async fn limits_connections_per_address() {
     assert_eq!(new_client.get(HOST, "/").await.text(), "app", "the address is below its limit again");
 }
 
-/// Returns the 99th percentile latency of 300 requests, each on a new connection.
-async fn measure_p99_latency(edge: &Edge) -> Duration {
-    let mut latencies = Vec::new();
-    for _ in 0..300 {
+/// Returns each edge's 99th percentile latency of 300 requests, each on a new connection. Both get their requests at the
+/// same time, so that other load on the machine affects them alike.
+async fn measure_p99_latencies(first: &Edge, second: &Edge) -> [Duration; 2] {
+    let measure = async |edge: &Edge| {
         let start = Instant::now();
         assert_eq!(with_timeout("waiting for the response", get(edge.http, HOST, "/")).await.text(), "app");
-        latencies.push(start.elapsed());
+        start.elapsed()
+    };
+    let mut latencies = (Vec::new(), Vec::new());
+    for _ in 0..300 {
+        latencies.extend([tokio::join!(measure(first), measure(second))]);
     }
-    latencies.sort();
-    latencies[latencies.len() * 99 / 100]
+    [latencies.0, latencies.1].map(|mut latencies: Vec<Duration>| {
+        latencies.sort();
+        latencies[latencies.len() * 99 / 100]
+    })
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn slowloris_connections_do_not_delay_other_clients() {
     let app = App::start("app").await;
-    let limits = Limits { max_per_address: 10_000, ..Limits::default() };
-    let edge = EdgeBuilder { limits, ..EdgeBuilder::node(1) }.start(&Authority::new()).await;
-    edge.apply_table(1, table(vec![choice(1, 1, 1)], vec![target(1, 1, &app)], &[])).await;
-    let baseline_p99 = measure_p99_latency(&edge).await;
+    let start_edge = async || {
+        let limits = Limits { max_per_address: 10_000, ..Limits::default() };
+        let edge = EdgeBuilder { limits, ..EdgeBuilder::node(1) }.start(&Authority::new()).await;
+        edge.apply_table(1, table(vec![choice(1, 1, 1)], vec![target(1, 1, &app)], &[])).await;
+        edge
+    };
+    let (quiet_edge, edge) = (start_edge().await, start_edge().await);
     let mut slow_streams: Vec<TcpStream> = Vec::new();
     for _ in 0..2_000 {
         let mut stream = TcpStream::connect(edge.http).await.unwrap();
@@ -223,11 +232,11 @@ async fn slowloris_connections_do_not_delay_other_clients() {
             }
         }
     });
-    let p99_under_load = measure_p99_latency(&edge).await;
+    let [baseline_p99, p99_under_load] = measure_p99_latencies(&quiet_edge, &edge).await;
     trickle_task.abort();
     // Allow twice the baseline, or 100 ms of noise on a busy machine.
     assert!(
         p99_under_load < (baseline_p99 * 2).max(Duration::from_millis(100)),
-        "{baseline_p99:?}, then {p99_under_load:?}"
+        "{baseline_p99:?} without the slow connections, and {p99_under_load:?} with them"
     );
 }
