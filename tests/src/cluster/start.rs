@@ -165,7 +165,9 @@ impl Cluster {
         for i in 1..node_count {
             self.join(i)?;
         }
-        wait::until("all nodes to be up", START_TIMEOUT, || self.up_node_count() == node_count)
+        wait::until("all nodes to be up", START_TIMEOUT, || self.up_node_count() == node_count)?;
+        // A node counts as up once it has joined, which is before it hears from the leader.
+        (1..node_count).try_for_each(|node| self.await_known_leader(node))
     }
 
     /// Creates a cluster with no nodes.
@@ -229,8 +231,12 @@ impl Cluster {
         });
         let failure_details = || format!("the first node did not start: {}", first_node.log_tail(20));
         self.token = token.map_err(|error| TestError::new(format!("{error}; {}", failure_details())))?;
-        let cli = self.cli_at(&[0]);
-        wait::until("the first node to become leader", START_TIMEOUT, || {
+        self.await_known_leader(0)
+    }
+
+    fn await_known_leader(&self, node: usize) -> Result {
+        let cli = self.cli_at(&[node]);
+        wait::until("a new node to know its leader", START_TIMEOUT, || {
             cli.json(&["cluster", "status"]).is_ok_and(|s| s.get("leader").is_some_and(|l| !l.is_null()))
         })
     }
