@@ -55,9 +55,11 @@ class Archive(unittest.TestCase):
 
     @mock.patch.multiple(shortages, MAX_ARCHIVE_DELAY_SECONDS=1, HOLD_SECONDS=0)
     def test_a_backlog_is_reported_and_waits_for_the_repository(self):
+        # Creating the database has filled a segment already.
+        earlier = archive.measure_backlog()[0]
         segments, watch = write_segments(8), shortages.Shortages(MemoryGuard())
         primary.wait_until("the report", lambda: watch.step({"primary": 1, "name": 1}) or time.sleep(0.2) or watch.current())
-        self.assertEqual((watch.current(), archive.measure_backlog()[0]), ({"archive": True}, 8 * SEGMENT_BYTES))
+        self.assertEqual((watch.current(), archive.measure_backlog()[0] - earlier), ({"archive": True}, 8 * SEGMENT_BYTES))
         self.start_repository()
         await_empty_queue()
         self.assertLessEqual(set(segments), archived())
