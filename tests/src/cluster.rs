@@ -31,6 +31,8 @@ use backend::Backend;
 use deployment::{Deployment, Instance, deployment_number, json_list, json_str};
 use node::Node;
 
+pub use start::with_cluster;
+
 /// How long a cluster may take to become ready on a busy machine.
 const START_TIMEOUT: Duration = Duration::from_secs(60);
 

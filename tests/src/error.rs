@@ -2,27 +2,16 @@
 
 use std::fmt;
 
-/// A test failure, or a reason to skip the test.
+/// A test failure.
 pub struct TestError {
     message: String,
-    is_skip: bool,
 }
 
 pub type Result<T = ()> = std::result::Result<T, TestError>;
 
 impl TestError {
     pub fn new(message: impl Into<String>) -> Self {
-        Self { message: message.into(), is_skip: false }
-    }
-
-    /// Creates an error that skips the test instead of failing it.
-    pub fn skip(reason: impl Into<String>) -> Self {
-        Self { message: reason.into(), is_skip: true }
-    }
-
-    #[must_use]
-    pub fn is_skip(&self) -> bool {
-        self.is_skip
+        Self { message: message.into() }
     }
 }
 

@@ -19,5 +19,4 @@ pub mod paths;
 pub mod services;
 pub mod stack;
 pub mod stateful;
-pub mod suite;
 pub mod wait;

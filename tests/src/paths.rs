@@ -39,22 +39,22 @@ fn find_binary(variable: &str, name: &str) -> Result<PathBuf> {
 }
 
 /// Returns the binaries of earlier releases, which are not in this repository. `TEMPS_RELEASED` holds their
-/// paths, separated by colons. Skips the test if there are none.
+/// paths, separated by colons. Fails if there are none.
 pub fn released_binaries() -> Result<Vec<PathBuf>> {
     let list = std::env::var_os("TEMPS_RELEASED").filter(|list| !list.is_empty());
     let list =
-        list.ok_or_else(|| TestError::skip("TEMPS_RELEASED does not list any binary of an earlier release"))?;
+        list.ok_or_else(|| TestError::new("TEMPS_RELEASED does not list any binary of an earlier release"))?;
     Ok(std::env::split_paths(&list).collect())
 }
 
-/// Returns the released binary with a major and minor version. Skips the test if there is none.
+/// Returns the released binary with a major and minor version. Fails if there is none.
 pub fn released_binary((major, minor): (u32, u32)) -> Result<PathBuf> {
     for binary in released_binaries()? {
         if version_of(&binary)? == (major, minor) {
             return Ok(binary);
         }
     }
-    Err(TestError::skip(format!("TEMPS_RELEASED does not list any binary of version {major}.{minor}")))
+    Err(TestError::new(format!("TEMPS_RELEASED does not list any binary of version {major}.{minor}")))
 }
 
 /// Returns the major and minor version of a `temps` binary.

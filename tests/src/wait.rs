@@ -74,8 +74,12 @@ pub fn is_interrupted() -> bool {
 }
 
 /// Installs handlers that make every wait fail after SIGINT or SIGTERM, so that the program cleans up and
-/// exits by itself.
+/// exits by itself. Only the first call has an effect.
 pub fn fail_on_signals() -> Result {
+    static IS_INSTALLED: AtomicBool = AtomicBool::new(false);
+    if IS_INSTALLED.swap(true, Ordering::SeqCst) {
+        return Ok(());
+    }
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let (mut interrupt, mut terminate) = {
         let _guard = runtime.enter();

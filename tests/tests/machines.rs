@@ -17,17 +17,6 @@ use temps_tests::{check, check_eq, faults, paths, wait};
 /// Timeout for any step, with slack for a busy machine.
 const TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Returns whether this host can run simulated machines. If not, prints a `skipped:` line with the reason,
-/// which the test runner counts.
-fn machines_supported(test: &str) -> bool {
-    let reason = Backend::Docker.check_supported().err();
-    if let Some(reason) = &reason {
-        // Ignore the error if stderr is closed.
-        let _ = writeln!(std::io::stderr(), "skipped: {test}: {reason}");
-    }
-    reason.is_none()
-}
-
 /// Starts the sample application on `engine` and returns the container ID.
 fn start_sample(engine: &Engine, dir: &Path, name: &str, variables: &[(&str, &str)]) -> Result<String> {
     let context = App::sample("v1")?.write(dir, Backend::Docker)?;
@@ -45,10 +34,9 @@ fn is_running(engine: &Engine, id: &str) -> bool {
 }
 
 #[test]
+#[ignore = "needs Docker"]
 fn containers_survive_engine_restart_but_not_machine_teardown() -> Result {
-    if !machines_supported("containers_survive_engine_restart_but_not_machine_teardown") {
-        return Ok(());
-    }
+    Backend::Docker.check_supported()?;
     let dir = tempfile::tempdir()?;
     let switch = Switch::new()?;
     let mut machine = Machine::start(&switch, &dir.path().join("one"))?;
@@ -88,10 +76,9 @@ fn can_connect(machine: &Machine, address: SocketAddr) -> Result<bool> {
 }
 
 #[test]
+#[ignore = "needs Docker"]
 fn machines_connect_unless_unplugged_or_partitioned() -> Result {
-    if !machines_supported("machines_connect_unless_unplugged_or_partitioned") {
-        return Ok(());
-    }
+    Backend::Docker.check_supported()?;
     let dir = tempfile::tempdir()?;
     let switch = Switch::new()?;
     let machine_a = Machine::start(&switch, &dir.path().join("one"))?;
@@ -129,23 +116,15 @@ fn machines_connect_unless_unplugged_or_partitioned() -> Result {
     result
 }
 
-/// Like [`machines_supported`], for disks that lose unsynced writes.
-fn disks_supported(test: &str) -> bool {
-    Disk::check_supported()
-        .inspect_err(|reason| drop(writeln!(std::io::stderr(), "skipped: {test}: {reason}")))
-        .is_ok()
-}
-
 /// Creates a disk for the directory `name` in `parent`.
 fn create_disk(parent: &Path, name: &str) -> Result<Disk> {
     Disk::create(parent.join(name).with_extension("img"), 64 << 20, vec![parent.join(name)])
 }
 
 #[test]
+#[ignore = "needs root"]
 fn disk_loses_only_unsynced_writes_with_its_power() -> Result {
-    if !disks_supported("disk_loses_only_unsynced_writes_with_its_power") {
-        return Ok(());
-    }
+    Disk::check_supported()?;
     let dir = leftovers::create_temp_dir()?;
     let mut disk = create_disk(dir.path(), "data")?;
     let [unsynced, synced] = ["unsynced", "synced"].map(|name| dir.path().join("data").join(name));
@@ -162,10 +141,9 @@ fn disk_loses_only_unsynced_writes_with_its_power() -> Result {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn disk_never_stops_another_file_system() -> Result {
-    if !disks_supported("disk_never_stops_another_file_system") {
-        return Ok(());
-    }
+    Disk::check_supported()?;
     let dir = leftovers::create_temp_dir()?;
     let (disk, _other_disk) = (create_disk(dir.path(), "one")?, create_disk(dir.path(), "other")?);
     let mut mount = std::process::Command::new("mount");
@@ -177,10 +155,9 @@ fn disk_never_stops_another_file_system() -> Result {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn disk_of_a_killed_run_is_released_by_the_next() -> Result {
-    if !disks_supported("disk_of_a_killed_run_is_released_by_the_next") {
-        return Ok(());
-    }
+    Disk::check_supported()?;
     let (killed, running) = (leftovers::create_temp_dir()?, leftovers::create_temp_dir()?);
     let _disks = [create_disk(killed.path(), "data")?, create_disk(running.path(), "data")?];
     // An earlier process with the same PID, but another start time.

@@ -82,7 +82,7 @@ impl Chrome {
         flags: &[&str],
     ) -> Result<Self> {
         let program = machine::find_program("chromedriver").ok_or_else(|| {
-            TestError::skip("chromedriver is not installed (Debian's package chromium-driver)")
+            TestError::new("chromedriver is not installed (Debian's package chromium-driver)")
         })?;
         let network = IsolatedNetwork::new().ok();
         let mut runtime_builder = runtime::Builder::new_multi_thread();

@@ -34,6 +34,7 @@ const MAX_STREAM_TIME: Duration = Duration::from_secs(120);
 pub struct HttpClient {
     runtime: Runtime,
     sender: SendRequest<Full<Bytes>>,
+    address: SocketAddr,
     host: String,
     peer_certificate: Vec<u8>,
     timeout: Duration,
@@ -84,6 +85,7 @@ impl HttpClient {
         Ok(Self {
             runtime,
             sender,
+            address: edge,
             host: host.to_owned(),
             peer_certificate: Vec::new(),
             timeout: RESPONSE_TIMEOUT,
@@ -115,7 +117,7 @@ impl HttpClient {
         };
         let connect_result = runtime.block_on(async { tokio::time::timeout(timeout, connect).await });
         let (sender, peer_certificate) = connect_result.context(edge)??;
-        Ok(Self { runtime, sender, host: host.to_owned(), peer_certificate, timeout })
+        Ok(Self { runtime, sender, address: edge, host: host.to_owned(), peer_certificate, timeout })
     }
 
     /// Returns the server's certificate as DER, or an empty slice without TLS.
@@ -150,7 +152,7 @@ impl HttpClient {
             .block_on(async { tokio::time::timeout(self.timeout, sender.send_request(request)).await });
         let (head, body) = result.context(path)?.context(path)?.into_parts();
         check!(head.status == StatusCode::OK, "{path} returned {}", head.status);
-        failures::record(SystemTime::now()..SystemTime::now() + MAX_STREAM_TIME);
+        failures::record(self.address, SystemTime::now()..SystemTime::now() + MAX_STREAM_TIME);
         Ok(ResponseStream { client: self, body })
     }
 
@@ -180,7 +182,7 @@ impl HttpClient {
             .await
         });
         if !matches!(&result, Ok(Ok((head, _))) if !head.status.is_server_error()) {
-            failures::record(sent_at..SystemTime::now());
+            failures::record(self.address, sent_at..SystemTime::now());
         }
         let (head, body) = result.context(path)?.context(path)?;
         let header_text =
@@ -251,7 +253,7 @@ pub fn gets_page(edge: SocketAddr, host: &str, path: &str, patience: Duration) -
     });
     let has_page = response.is_ok_and(|text| text.starts_with("HTTP/1.1 200"));
     if !has_page {
-        failures::record(sent_at..SystemTime::now());
+        failures::record(edge, sent_at..SystemTime::now());
     }
     has_page
 }

@@ -414,20 +414,18 @@ pub fn loopback_config(lease: &str) -> Result<NodeConfig> {
 #[derive(Debug)]
 struct PortBlock {
     number: u16,
-    _lock: File,
+    /// A socket on a spare port of the block. Unlike a lock file, it works between users.
+    _lock: TcpListener,
 }
 
 impl PortBlock {
     const COUNT: u16 = 120;
 
     fn reserve() -> Result<Self> {
-        let dir = std::env::temp_dir().join("temps-ports");
-        fs::create_dir_all(&dir)?;
         // Start at a random block, so that recently released ports are rarely reused immediately.
         let first_block = rand::random_range(0..Self::COUNT);
         for number in (first_block..Self::COUNT).chain(0..first_block) {
-            let lock = File::create(dir.join(number.to_string()))?;
-            if lock.try_lock().is_ok() {
+            if let Ok(lock) = TcpListener::bind((Ipv4Addr::LOCALHOST, 10_009 + 10 * number)) {
                 let block = Self { number, _lock: lock };
                 if block.is_free() {
                     return Ok(block);
@@ -446,7 +444,7 @@ impl PortBlock {
         (first, first + PORTS_PER_NODE - 1)
     }
 
-    /// Checks that the ports can be bound, because unrelated programs ignore the lock files.
+    /// Checks that the ports can be bound, because unrelated programs ignore the reservation.
     fn is_free(&self) -> bool {
         let (first, last) = self.instance_ports();
         let can_bind = |port| TcpListener::bind((Ipv4Addr::LOCALHOST, port)).is_ok();

@@ -6,6 +6,7 @@ use std::path::Path;
 use super::backend::Backend;
 use super::node::{self, Node, NodeHost};
 use super::{Cluster, START_TIMEOUT, in_parallel};
+use crate::clients::failures;
 use crate::error::{Context, Result, TestError};
 use crate::machine::{Disk, Machine, Switch, check_netns_supported, leftovers};
 use crate::{paths, wait};
@@ -13,6 +14,17 @@ use crate::{paths, wait};
 /// How long a silent node is still considered alive. Tests that wait for a lease to expire use a shorter
 /// lease.
 const DEFAULT_LEASE: &str = "15s";
+
+/// Runs a test case on a new cluster of three nodes, all of which must be able to come back afterwards.
+///
+/// # Errors
+/// Fails if the case does. The cluster's directory is then kept.
+pub fn with_cluster(backend: Backend, case: impl FnOnce(&mut Cluster) -> Result) -> Result {
+    let mut cluster = Cluster::start(backend)?;
+    case(&mut cluster)?;
+    cluster.heal()?;
+    cluster.close()
+}
 
 impl Cluster {
     /// Starts three nodes and waits until they form a cluster.
@@ -142,7 +154,7 @@ impl Cluster {
     }
 
     fn empty_with_switch(backend: Backend) -> Result<Self> {
-        check_netns_supported().map_err(|reason| TestError::skip(reason.to_string()))?;
+        check_netns_supported()?;
         let mut cluster = Self::empty(backend)?;
         if cluster.switch.is_none() {
             cluster.switch = Some(Switch::new()?);
@@ -173,6 +185,7 @@ impl Cluster {
     /// Creates a cluster with no nodes.
     fn empty(backend: Backend) -> Result<Self> {
         backend.check_supported()?;
+        wait::fail_on_signals()?;
         leftovers::clean_up();
         let binary = paths::temps_binary()?;
         let dir = leftovers::create_temp_dir()?;
@@ -217,6 +230,10 @@ impl Cluster {
                 (node::config_for_ip(machine.address(), lease), NodeHost::Machine(machine))
             }
         };
+        failures::register(
+            [config.listen_addr, config.edge_addr, config.edge_tls_addr],
+            &self.root.join("home"),
+        );
         Node::prepare(&self.root, name, &self.binary, config, host)
     }
 

@@ -59,7 +59,9 @@ impl Audit {
             return Ok(());
         }
         let status = self.cli.run(&["status", "--check", "-p", &self.project])?.stdout;
-        let has_reason = failures::count_within(self.started_at - 2 * DETECTION_TIME..SystemTime::now()) > 0;
+        let has_reason =
+            failures::count_within(&self.cli.home, self.started_at - 2 * DETECTION_TIME..SystemTime::now())
+                > 0;
         check!(
             has_reason || !status.contains("failed or got no response"),
             "no visitor saw these failures: {status}"
@@ -91,7 +93,8 @@ impl Audit {
             return Ok(());
         };
         let (requests, errors) = (number("requests"), number("platform_errors") + number("app_errors"));
-        let possible_errors = failures::count_within(created_at - REPORT_LAG..ended_at + REPORT_LAG);
+        let possible_errors =
+            failures::count_within(&self.cli.home, created_at - REPORT_LAG..ended_at + REPORT_LAG);
         check!(
             errors <= possible_errors,
             "the receipt has {errors} errors, but visitors saw {possible_errors}"

@@ -308,7 +308,10 @@ async fn send_and_record(state: Arc<LoadState>, kind: RequestKind, due_at: Insta
         outcome,
     };
     if !record.is_success() {
-        failures::record(SystemTime::now() - due_at.elapsed()..SystemTime::now());
+        failures::record(
+            state.targets[index].address,
+            SystemTime::now() - due_at.elapsed()..SystemTime::now(),
+        );
     }
     state.records.lock().unwrap_or_else(PoisonError::into_inner).push(record);
 }

@@ -36,7 +36,7 @@ impl Disk {
         Ok(disk)
     }
 
-    /// Skips the test if this host cannot mount such disks.
+    /// Fails if this host cannot mount such disks.
     pub fn check_supported() -> Result {
         let probe = || {
             require_programs(&["mkfs.ext4", "losetup", "unshare", "python3"])?;
@@ -44,7 +44,7 @@ impl Disk {
             Self::create(fs::canonicalize(dir.path())?.join("try.img"), 16 << 20, Vec::new()).map(drop)
         };
         probe()
-            .map_err(|error| TestError::skip(format!("simulated disks need root and loop devices: {error}")))
+            .map_err(|error| TestError::new(format!("simulated disks need root and loop devices: {error}")))
     }
 
     /// Mounts the disk unless it is mounted. After a power loss, this replays its journal.

@@ -108,10 +108,10 @@ fn abandoned_names(dir: &str) -> Vec<String> {
 }
 
 fn remove_abandoned_rules() -> Result {
-    if super::find_program("iptables").is_none() {
+    // A user who cannot list the rules has not added any.
+    let Ok(listing) = run("iptables", &["-w", "-S"]) else {
         return Ok(());
-    }
-    let listing = run("iptables", &["-w", "-S"])?;
+    };
     let is_abandoned = |line: &&str| line.split(' ').any(has_dead_owner);
     let rules: BTreeSet<&str> =
         listing.lines().filter(is_abandoned).filter_map(|line| line.strip_prefix("-A ")).collect();

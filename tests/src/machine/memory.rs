@@ -26,7 +26,7 @@ impl Machine {
         fs::create_dir_all(&dir)
             .and_then(|()| fs::write(dir.join(limit_file), bytes.to_string()))
             .and_then(|()| fs::write(dir.join(swap_file), "0"))
-            .map_err(|error| TestError::skip(format!("a small machine needs a memory cgroup: {error}")))?;
+            .map_err(|error| TestError::new(format!("a small machine needs a memory cgroup: {error}")))?;
         self.engine.stop()?;
         self.engine.memory_limit = Some(limit);
         self.engine.start()

@@ -23,7 +23,6 @@ use std::io::Write;
 use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::sync::OnceLock;
 
 use crate::error::{Context, Result, TestError};
 
@@ -108,13 +107,9 @@ impl Drop for Machine {
     }
 }
 
-/// Checks that this host can run simulated machines by briefly starting one. The result is cached.
+/// Checks that this host has the privileges and programs that simulated machines need.
 pub fn check_supported() -> Result {
-    static SUPPORTED: OnceLock<std::result::Result<(), String>> = OnceLock::new();
-    SUPPORTED
-        .get_or_init(|| probe_support().map_err(|error| error.to_string()))
-        .clone()
-        .map_err(TestError::new)
+    require_programs(&REQUIRED_PROGRAMS)
 }
 
 /// Checks that this host can create and partition network namespaces. Does not need an engine.
@@ -131,17 +126,11 @@ fn require_programs(programs: &[&str]) -> Result {
         return Err(TestError::new("network namespaces and Docker engines need root"));
     }
     match programs.iter().find(|program| find_program(program).is_none()) {
-        Some(program) => Err(TestError::new(format!("{program} is not installed; see scripts/setup"))),
+        Some(program) => {
+            Err(TestError::new(format!("{program} is not installed; run: scripts/setup --docker")))
+        }
         None => Ok(()),
     }
-}
-
-fn probe_support() -> Result {
-    require_programs(&REQUIRED_PROGRAMS)?;
-    leftovers::clean_up();
-    let dir = leftovers::create_temp_dir()?;
-    let switch = Switch::new()?;
-    Machine::start(&switch, &dir.path().join("try"))?.destroy()
 }
 
 /// Looks up a program in `PATH` and the common system directories.

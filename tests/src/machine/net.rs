@@ -102,7 +102,7 @@ impl Switch {
     }
 
     /// Assigns addresses in a private IPv6 subnet to the host and to `namespaces`, and returns an unused
-    /// address in that subnet. Skips the test if the kernel has no IPv6.
+    /// address in that subnet. Fails if the kernel has no IPv6.
     pub fn enable_ipv6<'a>(
         &self,
         namespaces: impl IntoIterator<Item = &'a NetNamespace>,
@@ -113,7 +113,7 @@ impl Switch {
         };
         let to_cidr = |address| format!("{}/64", to_ipv6(address));
         let add_result = run("ip", &["addr", "add", &to_cidr(self.address()), "dev", &self.bridge, "nodad"]);
-        add_result.map_err(|error| TestError::skip(format!("the kernel has no IPv6: {error}")))?;
+        add_result.map_err(|error| TestError::new(format!("the kernel has no IPv6: {error}")))?;
         for netns in namespaces {
             run(
                 "ip",

@@ -116,7 +116,7 @@ impl Pebble {
         match spawn_result {
             Ok(child) => self.children.push(child),
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => {
-                return Err(TestError::skip(format!("{program} is not installed (Debian's package pebble)")));
+                return Err(TestError::new(format!("{program} is not installed (Debian's package pebble)")));
             }
             Err(error) => return Err(error).context(program),
         }

@@ -4,11 +4,11 @@ use std::path::PathBuf;
 
 use crate::error::{Result, TestError};
 
-/// Returns the path of a program. Skips the test if it is not installed.
+/// Returns the path of a program. Fails if it is not installed.
 pub fn find_program(name: &str) -> Result<PathBuf> {
     let executable = std::env::current_exe()?;
     let mut paths = executable.ancestors().map(|dir| dir.join("tools/conda/bin").join(name));
     paths.find(|path| path.is_file()).ok_or_else(|| {
-        TestError::skip(format!("{name} cannot be fetched without micromamba (scripts/tools conda {name})"))
+        TestError::new(format!("{name} cannot be fetched without micromamba (scripts/tools conda {name})"))
     })
 }

@@ -33,7 +33,7 @@ pub struct Garage {
 }
 
 impl Garage {
-    /// Starts the server. Skips the test unless `scripts/tools conda garage` has installed it.
+    /// Starts the server. Fails unless `scripts/tools conda garage` has installed it.
     pub fn start(parent: &Path, ip: IpAddr) -> Result<Self> {
         let program = conda::find_program("garage")?;
         let dir = parent.join("garage");

@@ -67,7 +67,7 @@ impl User {
             output.is_ok_and(|output| output.status.success())
         };
         [Self::Nobody, Self::Mapped].into_iter().find(can_run).ok_or_else(|| {
-            TestError::skip("gitea cannot be fetched to a place where a user other than root can run it")
+            TestError::new("gitea cannot be fetched to a place where a user other than root can run it")
         })
     }
 
@@ -85,7 +85,7 @@ impl User {
 }
 
 impl Gitea {
-    /// Starts a server that the cluster's nodes can reach. Skips the test if Gitea is not installed.
+    /// Starts a server that the cluster's nodes can reach. Fails if Gitea is not installed.
     pub fn start(cluster: &Cluster) -> Result<Self> {
         let program = conda::find_program("gitea")?;
         let dir = tempfile::Builder::new().prefix("gitea-").tempdir_in(cluster.root())?.keep();

@@ -34,7 +34,7 @@ pub struct MailServer {
 }
 
 impl MailServer {
-    /// Starts a mail server. Skips the test if aiosmtpd is not installed.
+    /// Starts a mail server. Fails if aiosmtpd is not installed.
     pub fn start(parent: &Path, tls_mode: TlsMode) -> Result<Self> {
         let dir = parent.join(format!("mail-{tls_mode:?}").to_lowercase());
         fs::create_dir_all(&dir)?;
@@ -63,7 +63,7 @@ impl MailServer {
         let child = match spawn_result {
             Ok(child) => child,
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => {
-                return Err(TestError::skip("aiosmtpd is not installed (Debian's package python3-aiosmtpd)"));
+                return Err(TestError::new("aiosmtpd is not installed (Debian's package python3-aiosmtpd)"));
             }
             Err(error) => return Err(error).context("aiosmtpd"),
         };

@@ -26,7 +26,7 @@ pub struct NameServer {
 }
 
 impl NameServer {
-    /// Starts a name server on `ip`, which the nodes must be able to reach. Skips the test if Knot is not
+    /// Starts a name server on `ip`, which the nodes must be able to reach. Fails if Knot is not
     /// installed.
     pub fn start(parent: &Path, ip: IpAddr) -> Result<Self> {
         Self::start_with_records(&parent.join("names"), ip, "example.com", "")
@@ -78,7 +78,7 @@ zone:
             .spawn();
         let child = match spawn_result {
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => {
-                return Err(TestError::skip("knotd is not installed (Debian's package knot)"));
+                return Err(TestError::new("knotd is not installed (Debian's package knot)"));
             }
             child => child.context("knotd")?,
         };

@@ -25,7 +25,7 @@ impl Resolver {
     /// the test if Unbound is not installed.
     pub fn start(parent: &Path, zones: &[(&str, SocketAddr)]) -> Result<Self> {
         let program = find_program("unbound")
-            .ok_or_else(|| TestError::skip("unbound is not installed (Debian's package unbound)"))?;
+            .ok_or_else(|| TestError::new("unbound is not installed (Debian's package unbound)"))?;
         let dir = parent.join("resolver");
         fs::create_dir_all(&dir)?;
         let [address] = free_addresses()?;

@@ -22,7 +22,7 @@ http.server.ThreadingHTTPServer(("127.0.0.1", int(os.environ["PORT"])), handler)
 /// Writes a version of the site below `parent` and returns its directory.
 pub(crate) fn write(parent: &Path, version: &str) -> Result<String> {
     if !Path::new(PYTHON).exists() {
-        return Err(TestError::skip(format!("{PYTHON} is not installed")));
+        return Err(TestError::new(format!("{PYTHON} is not installed")));
     }
     let dir = parent.join(format!("{PROJECT}-{version}"));
     let public_dir = dir.join("public");

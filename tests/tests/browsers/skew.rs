@@ -7,8 +7,9 @@ use std::thread;
 
 use fantoccini::wd::WindowHandle;
 use temps_tests::clients::chrome::Chrome;
+use temps_tests::cluster::backend::Backend;
 use temps_tests::cluster::deployment::deployment_number;
-use temps_tests::cluster::{Cluster, DEPLOY_TIMEOUT};
+use temps_tests::cluster::{Cluster, DEPLOY_TIMEOUT, with_cluster};
 use temps_tests::error::{Result, TestError};
 use temps_tests::{check, check_eq, wait};
 
@@ -30,62 +31,67 @@ const PAGE_VERSIONS_SCRIPT: &str = "
     const chunk = window.app?.loadChart().then((chart) => chart.version, () => 'no lazy chunk');
     return Promise.all([document.title, style, chunk ?? 'no entry script']);";
 
-pub(crate) fn survives_release_changes(cluster: &mut Cluster) -> Result {
-    let mut late_node = cluster.new_node("n4", "15s")?;
-    let late_edge = late_node.config.edge_addr;
-    let mut edges: Vec<_> = cluster.nodes.iter().map(|node| node.config.edge_addr).collect();
-    let balancer = Balancer::start(edges[0])?;
-    let reachable_addresses = edges.iter().copied().chain([late_edge, balancer.address]);
-    let chrome = Chrome::start_with(cluster.root(), reachable_addresses, &CHROME_FLAGS)?;
-    let visitor_tab = chrome.new_tab()?;
-    let mut users =
-        SimulatedUsers { chrome, visitor_tab, user_count: 0, report: Vec::new(), broken_count: 0 };
+#[test]
+#[ignore = "needs Chromium"]
+fn new_visits_and_old_tabs_work_across_releases() -> Result {
+    with_cluster(Backend::Processes, |cluster| {
+        let mut late_node = cluster.new_node("n4", "15s")?;
+        let late_edge = late_node.config.edge_addr;
+        let mut edges: Vec<_> = cluster.nodes.iter().map(|node| node.config.edge_addr).collect();
+        let balancer = Balancer::start(edges[0])?;
+        let reachable_addresses = edges.iter().copied().chain([late_edge, balancer.address]);
+        let chrome = Chrome::start_with(cluster.root(), reachable_addresses, &CHROME_FLAGS)?;
+        let visitor_tab = chrome.new_tab()?;
+        let mut users =
+            SimulatedUsers { chrome, visitor_tab, user_count: 0, report: Vec::new(), broken_count: 0 };
 
-    await_success(cluster, deploy(cluster, "v1")?)?;
-    users.visit_during("without a deployment", &edges, || Ok(()))?;
-    let direct_tabs = users.open_tabs("v1", &edges)?;
-    let balancer_tabs = users.open_tabs("v1", &[balancer.address; 2])?;
+        await_success(cluster, deploy(cluster, "v1")?)?;
+        users.visit_during("without a deployment", &edges, || Ok(()))?;
+        let direct_tabs = users.open_tabs("v1", &edges)?;
+        let balancer_tabs = users.open_tabs("v1", &[balancer.address; 2])?;
 
-    users.visit_during("during v2", &edges, || await_success(cluster, deploy(cluster, "v2")?))?;
-    users.visit_during("during v3 with the leader killed", &edges, || {
-        let leader = cluster.leader()?;
-        let number = deploy(cluster, "v3")?;
-        cluster.await_deployment(number, "to shift traffic", DEPLOY_TIMEOUT, |d| {
-            d.has_event("admitted") || d.ended
+        users.visit_during("during v2", &edges, || await_success(cluster, deploy(cluster, "v2")?))?;
+        users.visit_during("during v3 with the leader killed", &edges, || {
+            let leader = cluster.leader()?;
+            let number = deploy(cluster, "v3")?;
+            cluster.await_deployment(number, "to shift traffic", DEPLOY_TIMEOUT, |d| {
+                d.has_event("admitted") || d.ended
+            })?;
+            cluster.nodes[leader].kill()?;
+            let followers: Vec<_> = (0..3).filter(|node| *node != leader).collect();
+            wait::find("another leader", DEPLOY_TIMEOUT, || {
+                cluster.leader_seen_by(&followers).filter(|new_leader| *new_leader != leader)
+            })?;
+            cluster.heal()?;
+            await_success(cluster, number)
         })?;
-        cluster.nodes[leader].kill()?;
-        let followers: Vec<_> = (0..3).filter(|node| *node != leader).collect();
-        wait::find("another leader", DEPLOY_TIMEOUT, || {
-            cluster.leader_seen_by(&followers).filter(|new_leader| *new_leader != leader)
+        users.check_tabs("of v1 after v3", &direct_tabs)?;
+
+        let (seed_address, token) = (cluster.nodes[0].config.listen_addr.to_string(), cluster.join_token()?);
+        late_node.launch(&["--join", &seed_address, "--token", &token])?;
+        cluster.nodes.push(late_node);
+        // Like a load balancer, the test uses the new node as soon as its edge serves the application.
+        users.chrome.switch_to(&users.visitor_tab)?;
+        wait::until("the new edge to serve", DEPLOY_TIMEOUT, || {
+            users.open(late_edge).is_ok_and(|title| title == "v3")
         })?;
-        cluster.heal()?;
-        await_success(cluster, number)
-    })?;
-    users.check_tabs("of v1 after v3", &direct_tabs)?;
+        balancer.forward_to(late_edge);
+        users.check_tabs("of v1 through the node that joined after v3", &balancer_tabs)?;
 
-    let (seed_address, token) = (cluster.nodes[0].config.listen_addr.to_string(), cluster.join_token()?);
-    late_node.launch(&["--join", &seed_address, "--token", &token])?;
-    cluster.nodes.push(late_node);
-    // Like a load balancer, the test uses the new node as soon as its edge serves the application.
-    users.chrome.switch_to(&users.visitor_tab)?;
-    wait::until("the new edge to serve", DEPLOY_TIMEOUT, || {
-        users.open(late_edge).is_ok_and(|title| title == "v3")
-    })?;
-    balancer.forward_to(late_edge);
-    users.check_tabs("of v1 through the node that joined after v3", &balancer_tabs)?;
+        edges.push(late_edge);
+        let v3_tabs = users.open_tabs("v3", &[edges[0], late_edge])?;
+        users.visit_during("during the rollback", &edges, || {
+            let response =
+                cluster.cli().json(&["deployments", "rollback", "-p", PROJECT, "-y", "--detach"])?;
+            await_success(cluster, deployment_number(&response)?)
+        })?;
+        users.check_tabs("of v3 after the rollback", &v3_tabs)?;
+        users.chrome.switch_to(&users.visitor_tab)?;
+        check_eq!(users.open(late_edge)?, "v2", "the version after the rollback");
 
-    edges.push(late_edge);
-    let v3_tabs = users.open_tabs("v3", &[edges[0], late_edge])?;
-    users.visit_during("during the rollback", &edges, || {
-        let response = cluster.cli().json(&["deployments", "rollback", "-p", PROJECT, "-y", "--detach"])?;
-        await_success(cluster, deployment_number(&response)?)
-    })?;
-    users.check_tabs("of v3 after the rollback", &v3_tabs)?;
-    users.chrome.switch_to(&users.visitor_tab)?;
-    check_eq!(users.open(late_edge)?, "v2", "the version after the rollback");
-
-    check!(users.broken_count == 0, "\n{}", users.report.join("\n"));
-    Ok(())
+        check!(users.broken_count == 0, "\n{}", users.report.join("\n"));
+        Ok(())
+    })
 }
 
 /// Starts a deployment and returns its number.

@@ -10,8 +10,10 @@ use temps_tests::cluster::{Cluster, DEPLOY_TIMEOUT};
 use temps_tests::error::Result;
 use temps_tests::{check, check_eq, wait};
 
-pub(crate) fn preview_holds_up_nothing(backend: Backend) -> Result {
-    let cluster = Cluster::start_with(backend, 1, "15s")?;
+#[test]
+#[ignore = "needs Docker"]
+fn build_of_a_preview_holds_up_no_image_and_no_hotfix() -> Result {
+    let cluster = Cluster::start_with(Backend::Docker, 1, "15s")?;
     let slow_app =
         App::named("blog", "v1")?.with_build_step("ENV MIGRATE_MS=900000\nRUN [\"/hello\", \"migrate\"]");
     let directory = cluster.write_app(&slow_app)?;

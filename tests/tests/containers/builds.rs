@@ -8,9 +8,9 @@ use std::time::Duration;
 use http::Method;
 use temps_tests::app::App;
 use temps_tests::clients::http_client::HttpClient;
-use temps_tests::cluster::Cluster;
 use temps_tests::cluster::backend::Backend;
 use temps_tests::cluster::deployment::{Deployment, deployment_number};
+use temps_tests::cluster::{Cluster, with_cluster};
 use temps_tests::error::{Context, Result, TestError};
 use temps_tests::load::{Load, RequestMix};
 use temps_tests::{check, check_eq, wait};
@@ -20,7 +20,9 @@ const MEMORY_MIB: u64 = 600;
 const TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Forty builds write five times the disk, and one of them wants twice the memory.
-pub(crate) fn many_leave_production_alone(_: Backend) -> Result {
+#[test]
+#[ignore = "needs Docker"]
+fn small_machine_serves_production_through_forty_builds() -> Result {
     beside_production(|cluster| {
         for round in 1..=40 {
             match round {
@@ -32,7 +34,9 @@ pub(crate) fn many_leave_production_alone(_: Backend) -> Result {
     })
 }
 
-pub(crate) fn are_stopped_before_production_suffers(_: Backend) -> Result {
+#[test]
+#[ignore = "needs Docker"]
+fn small_machine_stops_builds_before_production_suffers() -> Result {
     beside_production(|cluster| {
         exceed_memory(cluster)?;
         let endless = "for i in $(seq 1000); do dd if=/dev/zero of=/$i bs=1M count=20 conv=fsync; done";
@@ -53,55 +57,63 @@ pub(crate) fn are_stopped_before_production_suffers(_: Backend) -> Result {
 }
 
 /// A viewer sees no secret that a step prints, in whichever pieces.
-pub(crate) fn mask_secrets(cluster: &mut Cluster) -> Result {
-    cluster.set_secret("built", "production", "T", "CANARY-token")?;
-    cluster.set_secret("built", "production", "KEY", "CANARY-line-1\nCANARY-line-2")?;
-    let script = "head -c 8 /run/secrets/T; sleep 0.3; echo between >&2; sleep 0.3; tail -c 4 /run/secrets/T; echo ' in pieces'; \
+#[test]
+#[ignore = "needs Docker"]
+fn build_step_cannot_print_secrets() -> Result {
+    with_cluster(Backend::Docker, |cluster| {
+        cluster.set_secret("built", "production", "T", "CANARY-token")?;
+        cluster.set_secret("built", "production", "KEY", "CANARY-line-1\nCANARY-line-2")?;
+        let script = "head -c 8 /run/secrets/T; sleep 0.3; echo between >&2; sleep 0.3; tail -c 4 /run/secrets/T; echo ' in pieces'; \
         sed 's/^/key: /' /run/secrets/KEY; echo; set -x; test -n $(cat /run/secrets/T); printf unfinished; exit 3";
-    let app = app("masked")?.set("build.secrets", vec!["T", "KEY"])?;
-    let mounts = "RUN --mount=type=secret,id=T --mount=type=secret,id=KEY";
-    let deployment = build(cluster, &app, mounts, &format!(": CANARY-token; {script}"))?;
-    let viewer = cluster.cli_with_role("viewer", &["built"])?;
-    let log = viewer.text(&["deployments", "logs", &deployment.number.to_string()])?;
-    for expected in ["*** in pieces", "key: ***", "+ test -n ***", "unfinished\n"] {
-        check!(log.contains(expected), "{expected:?} is missing from: {log}");
-    }
-    check!(
-        deployment.reason.contains(": ***;") && deployment.reason.ends_with("exit code 3"),
-        "{deployment:?}"
-    );
-    check!(!format!("{log}{deployment:?}").contains("CANARY"), "{log}{deployment:?}");
-    Ok(())
+        let app = app("masked")?.set("build.secrets", vec!["T", "KEY"])?;
+        let mounts = "RUN --mount=type=secret,id=T --mount=type=secret,id=KEY";
+        let deployment = build(cluster, &app, mounts, &format!(": CANARY-token; {script}"))?;
+        let viewer = cluster.cli_with_role("viewer", &["built"])?;
+        let log = viewer.text(&["deployments", "logs", &deployment.number.to_string()])?;
+        for expected in ["*** in pieces", "key: ***", "+ test -n ***", "unfinished\n"] {
+            check!(log.contains(expected), "{expected:?} is missing from: {log}");
+        }
+        check!(
+            deployment.reason.contains(": ***;") && deployment.reason.ends_with("exit code 3"),
+            "{deployment:?}"
+        );
+        check!(!format!("{log}{deployment:?}").contains("CANARY"), "{log}{deployment:?}");
+        Ok(())
+    })
 }
 
-pub(crate) fn have_lowest_priority(cluster: &mut Cluster) -> Result {
-    let script = "until grep -q 1000 /proc/self/oom_score_adj; do sleep 0.1; done; sleep 86399; true";
-    let dir = write_build(cluster, &app("limited")?, "USER 1000:1000\nRUN", script)?;
-    let number =
-        cluster.cli().json(&["deploy", "-p", "built", &dir, "-y", "--detach"])?["deployment"].to_string();
-    let process = wait::find("the step to see its OOM score", TIMEOUT, || {
-        let mut dirs = fs::read_dir("/proc").ok()?.flatten().map(|entry| entry.path());
-        dirs.find(|dir| fs::read(dir.join("cmdline")).is_ok_and(|line| line == b"sleep\x0086399\0"))
-    })?;
-    let cgroups = fs::read_to_string(process.join("cgroup"))?;
-    let lowest = |file: &str| {
-        let dirs = cgroups.lines().filter_map(|line| Some(line.split_once(':')?.1.replacen(':', "", 1)));
-        let paths =
-            dirs.flat_map(|dir| [".", ".."].map(|level| format!("/sys/fs/cgroup/{dir}/{level}/{file}")));
-        paths.filter_map(|path| fs::read_to_string(path).ok()?.trim().parse::<u64>().ok()).min()
-    };
-    check!(lowest("pids.max").is_some(), "the step has no process limit");
-    check!(
-        lowest("cpu.shares") == Some(102) || lowest("cpu.weight") == Some(10),
-        "the step has no low CPU weight"
-    );
-    cluster.cli().with_env("TEMPS_YES", "1").text(&["deployments", "cancel", &number])?;
-    wait::until("the step and its limiter to be removed", TIMEOUT, || {
-        let has_no_limiter = |node| {
-            let containers = cluster.engine(node).and_then(|engine| engine.containers());
-            containers.is_ok_and(|all| all.iter().all(|container| container.label("command").is_empty()))
+#[test]
+#[ignore = "needs Docker"]
+fn build_step_has_the_lowest_priority() -> Result {
+    with_cluster(Backend::Docker, |cluster| {
+        let script = "until grep -q 1000 /proc/self/oom_score_adj; do sleep 0.1; done; sleep 86399; true";
+        let dir = write_build(cluster, &app("limited")?, "USER 1000:1000\nRUN", script)?;
+        let number =
+            cluster.cli().json(&["deploy", "-p", "built", &dir, "-y", "--detach"])?["deployment"].to_string();
+        let process = wait::find("the step to see its OOM score", TIMEOUT, || {
+            let mut dirs = fs::read_dir("/proc").ok()?.flatten().map(|entry| entry.path());
+            dirs.find(|dir| fs::read(dir.join("cmdline")).is_ok_and(|line| line == b"sleep\x0086399\0"))
+        })?;
+        let cgroups = fs::read_to_string(process.join("cgroup"))?;
+        let lowest = |file: &str| {
+            let dirs = cgroups.lines().filter_map(|line| Some(line.split_once(':')?.1.replacen(':', "", 1)));
+            let paths =
+                dirs.flat_map(|dir| [".", ".."].map(|level| format!("/sys/fs/cgroup/{dir}/{level}/{file}")));
+            paths.filter_map(|path| fs::read_to_string(path).ok()?.trim().parse::<u64>().ok()).min()
         };
-        !process.exists() && (0..cluster.nodes.len()).all(has_no_limiter)
+        check!(lowest("pids.max").is_some(), "the step has no process limit");
+        check!(
+            lowest("cpu.shares") == Some(102) || lowest("cpu.weight") == Some(10),
+            "the step has no low CPU weight"
+        );
+        cluster.cli().with_env("TEMPS_YES", "1").text(&["deployments", "cancel", &number])?;
+        wait::until("the step and its limiter to be removed", TIMEOUT, || {
+            let has_no_limiter = |node| {
+                let containers = cluster.engine(node).and_then(|engine| engine.containers());
+                containers.is_ok_and(|all| all.iter().all(|container| container.label("command").is_empty()))
+            };
+            !process.exists() && (0..cluster.nodes.len()).all(has_no_limiter)
+        })
     })
 }
 

@@ -6,7 +6,8 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
 use temps_tests::clients::http_client;
-use temps_tests::cluster::Cluster;
+use temps_tests::cluster::backend::Backend;
+use temps_tests::cluster::with_cluster;
 use temps_tests::error::{Context, Result, TestError};
 use temps_tests::stateful::copy_program;
 use temps_tests::{check, check_eq, paths};
@@ -151,34 +152,42 @@ fn base_images(dockerfile: &str) -> BTreeSet<&str> {
 
 /// For each project kind, `--dry-run` prints a Dockerfile that builds from its base images and produces a
 /// working application.
-pub(crate) fn builds_without_dockerfile(cluster: &mut Cluster) -> Result {
-    let base_context = write_base_context(cluster.root())?;
-    let mut built_images = BTreeSet::new();
-    for (name, files) in PROJECTS {
-        let dir = write_project(cluster.root(), name, files)?;
-        let output = cluster.cli().run(&["deploy", "-p", name, &dir, "-y", "--dry-run"])?;
-        check_eq!(output.code, 0, "{output:#?}");
-        let dry_run_text = format!("{}\n{}", output.stdout, output.stderr);
-        let base_image_names = base_images(&dry_run_text);
-        check!(!base_image_names.is_empty(), "the dry run printed no Dockerfile for {name}: {dry_run_text}");
-        for image in base_image_names {
-            if built_images.insert(image.to_owned()) {
-                for node in 0..cluster.nodes.len() {
-                    cluster.engine(node)?.build(image, &base_context)?;
+#[test]
+#[ignore = "needs Docker"]
+fn builds_directory_without_dockerfile() -> Result {
+    with_cluster(Backend::Docker, |cluster| {
+        let base_context = write_base_context(cluster.root())?;
+        let mut built_images = BTreeSet::new();
+        for (name, files) in PROJECTS {
+            let dir = write_project(cluster.root(), name, files)?;
+            let output = cluster.cli().run(&["deploy", "-p", name, &dir, "-y", "--dry-run"])?;
+            check_eq!(output.code, 0, "{output:#?}");
+            let dry_run_text = format!("{}\n{}", output.stdout, output.stderr);
+            let base_image_names = base_images(&dry_run_text);
+            check!(
+                !base_image_names.is_empty(),
+                "the dry run printed no Dockerfile for {name}: {dry_run_text}"
+            );
+            for image in base_image_names {
+                if built_images.insert(image.to_owned()) {
+                    for node in 0..cluster.nodes.len() {
+                        cluster.engine(node)?.build(image, &base_context)?;
+                    }
                 }
             }
+            let output = cluster.cli().run(&["deploy", "-p", name, &dir, "-y"])?;
+            if output.code != 0 {
+                return Err(TestError::new(format!(
+                    "the deployment of {name} failed: {dry_run_text}\n{}",
+                    output.stderr
+                )));
+            }
+            let page =
+                http_client::get(cluster.nodes[0].config.edge_addr, &format!("{name}.localhost"), "/")?;
+            check_eq!(page.status, 200, "{name}: {}", page.text());
+            let actual_text = if *name == "pages" { page.text() } else { page.version().to_owned() };
+            check_eq!(actual_text, if *name == "pages" { "hello from a page" } else { "v1" }, "{name}");
         }
-        let output = cluster.cli().run(&["deploy", "-p", name, &dir, "-y"])?;
-        if output.code != 0 {
-            return Err(TestError::new(format!(
-                "the deployment of {name} failed: {dry_run_text}\n{}",
-                output.stderr
-            )));
-        }
-        let page = http_client::get(cluster.nodes[0].config.edge_addr, &format!("{name}.localhost"), "/")?;
-        check_eq!(page.status, 200, "{name}: {}", page.text());
-        let actual_text = if *name == "pages" { page.text() } else { page.version().to_owned() };
-        check_eq!(actual_text, if *name == "pages" { "hello from a page" } else { "v1" }, "{name}");
-    }
-    Ok(())
+        Ok(())
+    })
 }

@@ -7,8 +7,8 @@ use std::time::Duration;
 use http::Method;
 use temps_tests::app::App;
 use temps_tests::clients::http_client::{self, HttpClient};
-use temps_tests::cluster::Cluster;
 use temps_tests::cluster::backend::Backend;
+use temps_tests::cluster::{Cluster, with_cluster};
 use temps_tests::error::Result;
 use temps_tests::{check, wait};
 
@@ -32,28 +32,34 @@ fn dir_size(dir: &Path) -> Result<u64> {
 }
 
 /// Logs stay small however much an application writes, and the newest lines remain available.
-pub(crate) fn caps_log_size(cluster: &mut Cluster) -> Result {
-    cluster.deploy_ok(&App::named("talker", "v1")?.set("processes.web.instances", 1)?)?;
-    let edge = cluster.nodes[0].config.edge_addr;
-    for _ in 0..4 {
-        let page =
-            HttpClient::connect(edge, "talker.localhost")?.send(Method::POST, "/flood?mb=40", &[], "")?;
-        check!(page.status == 200, "{}", page.text());
-    }
-    let containers = cluster.containers_of("talker")?;
-    for entry in &containers {
-        let dir = cluster.engine(entry.node)?.log_dir(&entry.container.id);
-        let size = dir_size(&dir)?;
-        check!(size < MAX_LOG_BYTES, "the log of {} takes {size} bytes", entry.container.name);
-    }
-    let logs = cluster.cli().text(&["logs", "-p", "talker"])?;
-    check!(logs.contains("flood"), "the logs contain no recent lines: {logs}");
-    Ok(())
+#[test]
+#[ignore = "needs Docker"]
+fn caps_log_size_under_flood() -> Result {
+    with_cluster(Backend::Docker, |cluster| {
+        cluster.deploy_ok(&App::named("talker", "v1")?.set("processes.web.instances", 1)?)?;
+        let edge = cluster.nodes[0].config.edge_addr;
+        for _ in 0..4 {
+            let page =
+                HttpClient::connect(edge, "talker.localhost")?.send(Method::POST, "/flood?mb=40", &[], "")?;
+            check!(page.status == 200, "{}", page.text());
+        }
+        let containers = cluster.containers_of("talker")?;
+        for entry in &containers {
+            let dir = cluster.engine(entry.node)?.log_dir(&entry.container.id);
+            let size = dir_size(&dir)?;
+            check!(size < MAX_LOG_BYTES, "the log of {} takes {size} bytes", entry.container.name);
+        }
+        let logs = cluster.cli().text(&["logs", "-p", "talker"])?;
+        check!(logs.contains("flood"), "the logs contain no recent lines: {logs}");
+        Ok(())
+    })
 }
 
 /// A deployment to a node without free space fails immediately, with an error that names the node. Running
 /// instances are unaffected.
-pub(crate) fn reports_full_disk(_: Backend) -> Result {
+#[test]
+#[ignore = "needs Docker"]
+fn reports_full_disk_before_deploying() -> Result {
     let cluster = Cluster::start_with_small_disk(DISK_BYTES)?;
     let app = |version: &str| App::named("tight", version)?.set("processes.web.instances", 1);
     cluster.deploy_ok(&app("v1")?)?;

@@ -8,8 +8,10 @@ use temps_tests::cluster::backend::Backend;
 use temps_tests::error::Result;
 use temps_tests::{check_eq, wait};
 
-pub(crate) fn names_a_failing_backup_once(backend: Backend) -> Result {
-    let mut cluster = Cluster::start_with(backend, 1, "15s")?;
+#[test]
+#[ignore = "needs Docker"]
+fn doctor_names_a_failing_backup_once() -> Result {
+    let mut cluster = Cluster::start_with(Backend::Docker, 1, "15s")?;
     // The simulated machine runs no registry, so every backup fails.
     cluster.nodes[0].configure("docker", "restic_image = \"127.0.0.1:1/restic:none\"")?;
     cluster.nodes[0].kill()?;

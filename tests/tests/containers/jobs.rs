@@ -7,7 +7,7 @@ use serde_json::Value;
 use temps_tests::app::App;
 use temps_tests::cluster::backend::Backend;
 use temps_tests::cluster::deployment::json_list;
-use temps_tests::cluster::{Cluster, DEPLOY_TIMEOUT};
+use temps_tests::cluster::{Cluster, DEPLOY_TIMEOUT, with_cluster};
 use temps_tests::error::Result;
 use temps_tests::services::log_collector::LogCollector;
 use temps_tests::services::webhook::WebhookReceiver;
@@ -32,57 +32,68 @@ fn await_run(cluster: &Cluster, project: &str, job: &str, number: u64, state: &s
     })
 }
 
-pub(crate) fn runs_and_reports(cluster: &mut Cluster) -> Result {
-    let (log, receiver) = (LogCollector::open(cluster.host_ip())?, WebhookReceiver::subscribe(cluster)?);
-    let app = |version, exit_code| {
-        let app =
-            App::named("cron", version)?.env("LOG_TO", &log.address())?.env("MIGRATE_EXIT", exit_code)?;
-        let app = with_job(app.env("MIGRATE_MS", "100")?, "report", "/hello migrate", "0 0 29 2 *")?;
-        let app = with_job(app, "endless", "/hello worker", "0 0 29 2 *")?;
-        let app = with_job(app, "stuck", "/hello worker", "0 0 29 2 *")?.set("jobs.stuck.timeout", "1s")?;
-        with_job(app, "tick", "/hello check", "* * * * *")
-    };
-    let cli = cluster.cli();
-    let jobs = |arguments: &[&str]| cli.run(&[&["jobs"], arguments, &["-p", "cron"]].concat());
-    cluster.deploy_ok(&app("v1", "0")?)?;
-    let output = jobs(&["run", "report"])?;
-    check!(output.code == 0 && output.stdout.matches("migration started").count() == 1, "{output:#?}");
-    check!(output.stdout.contains("migration exited with code 0"), "{output:#?}");
+#[test]
+#[ignore = "needs Docker"]
+fn jobs_run_on_schedule_and_on_request_and_report_failures() -> Result {
+    with_cluster(Backend::Docker, |cluster| {
+        let (log, receiver) = (LogCollector::open(cluster.host_ip())?, WebhookReceiver::subscribe(cluster)?);
+        let app = |version, exit_code| {
+            let app =
+                App::named("cron", version)?.env("LOG_TO", &log.address())?.env("MIGRATE_EXIT", exit_code)?;
+            let app = with_job(app.env("MIGRATE_MS", "100")?, "report", "/hello migrate", "0 0 29 2 *")?;
+            let app = with_job(app, "endless", "/hello worker", "0 0 29 2 *")?;
+            let app =
+                with_job(app, "stuck", "/hello worker", "0 0 29 2 *")?.set("jobs.stuck.timeout", "1s")?;
+            with_job(app, "tick", "/hello check", "* * * * *")
+        };
+        let cli = cluster.cli();
+        let jobs = |arguments: &[&str]| cli.run(&[&["jobs"], arguments, &["-p", "cron"]].concat());
+        cluster.deploy_ok(&app("v1", "0")?)?;
+        let output = jobs(&["run", "report"])?;
+        check!(output.code == 0 && output.stdout.matches("migration started").count() == 1, "{output:#?}");
+        check!(output.stdout.contains("migration exited with code 0"), "{output:#?}");
 
-    check_eq!(jobs(&["run", "endless", "--detach"])?.code, 0, "exit code");
-    wait::until("the run to begin", DEPLOY_TIMEOUT, || log.count_matching("job 1 started") == 1)?;
-    check_eq!(jobs(&["run", "endless"])?.code, 6, "exit code of an overlapping run");
-    cluster.deploy_ok(&app("v2", "7")?)?;
-    check_eq!(runs(cluster, "cron", "endless")[0]["state"], "running", "after the deployment");
-    check_eq!(jobs(&["cancel", "endless"])?.code, 0, "exit code");
-    wait::until("the run to exit", DEPLOY_TIMEOUT, || log.count_matching("no job left") == 1)?;
+        check_eq!(jobs(&["run", "endless", "--detach"])?.code, 0, "exit code");
+        wait::until("the run to begin", DEPLOY_TIMEOUT, || log.count_matching("job 1 started") == 1)?;
+        check_eq!(jobs(&["run", "endless"])?.code, 6, "exit code of an overlapping run");
+        cluster.deploy_ok(&app("v2", "7")?)?;
+        check_eq!(runs(cluster, "cron", "endless")[0]["state"], "running", "after the deployment");
+        check_eq!(jobs(&["cancel", "endless"])?.code, 0, "exit code");
+        wait::until("the run to exit", DEPLOY_TIMEOUT, || log.count_matching("no job left") == 1)?;
 
-    check_eq!(jobs(&["run", "report"])?.code, 7, "exit code of a failed run");
-    check!(jobs(&["logs", "report"])?.stdout.contains("exited with code 7"), "the log of the last run");
-    check!(
-        jobs(&["logs", "report", "--run", "1"])?.stdout.contains("exited with code 0"),
-        "the log of the first run"
-    );
-    for command in ["run", "show", "logs", "pause"] {
-        check_eq!(jobs(&[command, "unknown"])?.code, 1, "exit code of `jobs {command}` for an unknown job");
-    }
-    let output = jobs(&["run", "stuck"])?;
-    check!(output.code == 1 && output.stderr.contains("within its timeout"), "{output:#?}");
-    wait::until("two notifications", DEPLOY_TIMEOUT, || {
-        let webhooks = receiver.received_webhooks();
-        let failures = webhooks.iter().filter(|webhook| webhook.body["topic"] == "job_failed");
-        failures.map(|webhook| &webhook.id).collect::<BTreeSet<_>>().len() == 2
-    })?;
+        check_eq!(jobs(&["run", "report"])?.code, 7, "exit code of a failed run");
+        check!(jobs(&["logs", "report"])?.stdout.contains("exited with code 7"), "the log of the last run");
+        check!(
+            jobs(&["logs", "report", "--run", "1"])?.stdout.contains("exited with code 0"),
+            "the log of the first run"
+        );
+        for command in ["run", "show", "logs", "pause"] {
+            check_eq!(
+                jobs(&[command, "unknown"])?.code,
+                1,
+                "exit code of `jobs {command}` for an unknown job"
+            );
+        }
+        let output = jobs(&["run", "stuck"])?;
+        check!(output.code == 1 && output.stderr.contains("within its timeout"), "{output:#?}");
+        wait::until("two notifications", DEPLOY_TIMEOUT, || {
+            let webhooks = receiver.received_webhooks();
+            let failures = webhooks.iter().filter(|webhook| webhook.body["topic"] == "job_failed");
+            failures.map(|webhook| &webhook.id).collect::<BTreeSet<_>>().len() == 2
+        })?;
 
-    await_run(cluster, "cron", "tick", 1, "succeeded")?;
-    check_eq!(jobs(&["pause", "tick"])?.code, 0, "exit code");
-    check!(jobs(&["list"])?.stdout.contains("paused by"), "the list does not show the pause");
-    cli.text(&["notifications", "rm", "hook"])?;
-    cluster.await_no_stray_containers("cron", 3, DEPLOY_TIMEOUT)
+        await_run(cluster, "cron", "tick", 1, "succeeded")?;
+        check_eq!(jobs(&["pause", "tick"])?.code, 0, "exit code");
+        check!(jobs(&["list"])?.stdout.contains("paused by"), "the list does not show the pause");
+        cli.text(&["notifications", "rm", "hook"])?;
+        cluster.await_no_stray_containers("cron", 3, DEPLOY_TIMEOUT)
+    })
 }
 
 /// Kills the leader just before each due time, and when the run is queued, begins and exits.
-pub(crate) fn survives_leader_kills(_: Backend) -> Result {
+#[test]
+#[ignore = "needs Docker"]
+fn jobs_run_once_while_leaders_die() -> Result {
     const RUN_COUNT: usize = 3;
     let mut cluster = Cluster::start_with(Backend::Docker, 3, "15s")?;
     let log = LogCollector::open(cluster.host_ip())?;
@@ -118,7 +129,9 @@ pub(crate) fn survives_leader_kills(_: Backend) -> Result {
 }
 
 /// A run on a node that is cut off stops before the next run starts elsewhere.
-pub(crate) fn never_overlaps_across_a_partition(_: Backend) -> Result {
+#[test]
+#[ignore = "needs Docker"]
+fn jobs_never_overlap_across_a_partition() -> Result {
     let mut cluster = Cluster::start_with(Backend::Docker, 3, "3s")?;
     let app = with_job(App::named("cron", "v1")?, "endless", "/hello worker", "* * * * *")?;
     cluster.deploy_ok(&app)?;

@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use temps_tests::app::App;
-use temps_tests::cluster::Cluster;
+use temps_tests::cluster::backend::Backend;
+use temps_tests::cluster::{Cluster, with_cluster};
 use temps_tests::error::{Result, TestError};
 use temps_tests::load::{Load, RequestMix};
 use temps_tests::{check, faults, wait};
@@ -23,28 +24,33 @@ fn frontend_app(host: &str, project: &str, port: u16) -> Result<App> {
 
 /// Requests between containers succeed while the link's target is redeployed, and again after the proxy that
 /// serves the link is killed.
-pub(crate) fn survives_target_redeployment(cluster: &mut Cluster) -> Result {
-    cluster.deploy_ok(&backend_app("api", "v1")?)?;
-    cluster.deploy_ok(&frontend_app("backend", "api", 80)?)?;
-    let mix = RequestMix { project: "api".to_owned(), ..RequestMix::short_requests("front.localhost") };
-    let load = Load::start(cluster.edges(), mix.clone());
-    cluster.deploy_ok(&backend_app("api", "v2")?)?;
-    let report = load.stop()?;
-    check!(report.has_no_failures(), "while the link's target was redeployed: {}", report.table());
+#[test]
+#[ignore = "needs Docker"]
+fn link_survives_redeployment_of_its_target() -> Result {
+    with_cluster(Backend::Docker, |cluster| {
+        cluster.deploy_ok(&backend_app("api", "v1")?)?;
+        cluster.deploy_ok(&frontend_app("backend", "api", 80)?)?;
+        let mix = RequestMix { project: "api".to_owned(), ..RequestMix::short_requests("front.localhost") };
+        let load = Load::start(cluster.edges(), mix.clone());
+        cluster.deploy_ok(&backend_app("api", "v2")?)?;
+        let report = load.stop()?;
+        check!(report.has_no_failures(), "while the link's target was redeployed: {}", report.table());
 
-    let edge_pid =
-        cluster.nodes[0].edge_pid().ok_or_else(|| TestError::new("the first node's edge is not running"))?;
-    faults::sigkill(edge_pid)?;
-    let edge_restarted = || cluster.nodes[0].edge_pid().is_some_and(|pid| pid != edge_pid);
-    wait::until("the edge to restart", Duration::from_secs(20), edge_restarted)?;
-    wait::until("a response through the link on the first node", Duration::from_secs(20), || {
-        fetch_frontend(cluster, 0).is_some_and(|body| body.contains("v2"))
-    })?;
-    let load = Load::start(cluster.edges(), mix);
-    wait::sleep(Duration::from_secs(2))?;
-    let report = load.stop()?;
-    check!(report.has_no_failures(), "after the proxy was killed: {}", report.table());
-    Ok(())
+        let edge_pid = cluster.nodes[0]
+            .edge_pid()
+            .ok_or_else(|| TestError::new("the first node's edge is not running"))?;
+        faults::sigkill(edge_pid)?;
+        let edge_restarted = || cluster.nodes[0].edge_pid().is_some_and(|pid| pid != edge_pid);
+        wait::until("the edge to restart", Duration::from_secs(20), edge_restarted)?;
+        wait::until("a response through the link on the first node", Duration::from_secs(20), || {
+            fetch_frontend(cluster, 0).is_some_and(|body| body.contains("v2"))
+        })?;
+        let load = Load::start(cluster.edges(), mix);
+        wait::sleep(Duration::from_secs(2))?;
+        let report = load.stop()?;
+        check!(report.has_no_failures(), "after the proxy was killed: {}", report.table());
+        Ok(())
+    })
 }
 
 /// Returns the response body of `front` through a node's edge, or `None` if the request fails.
@@ -59,49 +65,55 @@ fn fetch_frontend(cluster: &Cluster, node: usize) -> Option<String> {
 
 /// Containers on all nodes can reach the single instance of a non-HTTP process, such as a database, at
 /// each of its ports.
-pub(crate) fn reaches_non_http_target(cluster: &mut Cluster) -> Result {
-    let store_app = |version| {
-        backend_app("store", version)?
-            .set("processes.web.http", false)?
-            .set("processes.web.port", 5432)?
-            .set("processes.web.instances", 1)
-    };
-    cluster.deploy_ok(&store_app("v1")?)?;
-    cluster.deploy_ok(&frontend_app("db", "store", 5432)?)?;
-    let all_nodes_serve = |version: &str| {
-        (0..cluster.nodes.len())
-            .all(|node| fetch_frontend(cluster, node).is_some_and(|text| text.contains(version)))
-    };
-    wait::until("a response from the first release on each node", Duration::from_secs(20), || {
-        all_nodes_serve("v1")
-    })?;
-    cluster.deploy_ok(&store_app("v2")?)?;
-    wait::until("a response from the second release on each node", Duration::from_secs(20), || {
-        all_nodes_serve("v2")
-    })?;
+#[test]
+#[ignore = "needs Docker"]
+fn non_http_process_is_reachable_from_all_nodes() -> Result {
+    with_cluster(Backend::Docker, |cluster| {
+        let store_app = |version| {
+            backend_app("store", version)?
+                .set("processes.web.http", false)?
+                .set("processes.web.port", 5432)?
+                .set("processes.web.instances", 1)
+        };
+        cluster.deploy_ok(&store_app("v1")?)?;
+        cluster.deploy_ok(&frontend_app("db", "store", 5432)?)?;
+        let all_nodes_serve = |version: &str| {
+            (0..cluster.nodes.len())
+                .all(|node| fetch_frontend(cluster, node).is_some_and(|text| text.contains(version)))
+        };
+        wait::until("a response from the first release on each node", Duration::from_secs(20), || {
+            all_nodes_serve("v1")
+        })?;
+        cluster.deploy_ok(&store_app("v2")?)?;
+        wait::until("a response from the second release on each node", Duration::from_secs(20), || {
+            all_nodes_serve("v2")
+        })?;
 
-    // The store now listens only on its second port.
-    let two_port_store =
-        |version| store_app(version)?.set("processes.web.extra_ports", vec![5433])?.env("OTHER_PORT", "5433");
-    cluster.deploy_ok(&two_port_store("v3")?)?;
-    cluster.deploy_ok(&frontend_app("db", "store", 5433)?)?;
-    wait::until("a response from the second port on each node", Duration::from_secs(20), || {
-        all_nodes_serve("v3")
-    })?;
+        // The store now listens only on its second port.
+        let two_port_store = |version| {
+            store_app(version)?.set("processes.web.extra_ports", vec![5433])?.env("OTHER_PORT", "5433")
+        };
+        cluster.deploy_ok(&two_port_store("v3")?)?;
+        cluster.deploy_ok(&frontend_app("db", "store", 5433)?)?;
+        wait::until("a response from the second port on each node", Duration::from_secs(20), || {
+            all_nodes_serve("v3")
+        })?;
 
-    let refusal = cluster.cli().run(&["projects", "rm", "store", "-e", "production"])?;
-    check!(refusal.stderr.contains("breaks the links from front (production)"), "{refusal:?}");
+        let refusal = cluster.cli().run(&["projects", "rm", "store", "-e", "production"])?;
+        check!(refusal.stderr.contains("breaks the links from front (production)"), "{refusal:?}");
 
-    // Once access is revoked, the status reports it and connections fail.
-    let restricted_app = two_port_store("v4")?.set("network.allow", Value::Array(vec!["other".into()]))?;
-    cluster.deploy_ok(&restricted_app)?;
-    let status = cluster.cli().run(&["status", "front"])?;
-    check!(
-        status.stdout.contains("cannot reach db: store does not allow links from this project"),
-        "{status:?}"
-    );
-    wait::until("requests through the link to fail", Duration::from_secs(20), || {
-        fetch_frontend(cluster, 0).is_none()
-    })?;
-    Ok(())
+        // Once access is revoked, the status reports it and connections fail.
+        let restricted_app =
+            two_port_store("v4")?.set("network.allow", Value::Array(vec!["other".into()]))?;
+        cluster.deploy_ok(&restricted_app)?;
+        let status = cluster.cli().run(&["status", "front"])?;
+        check!(
+            status.stdout.contains("cannot reach db: store does not allow links from this project"),
+            "{status:?}"
+        );
+        wait::until("requests through the link to fail", Duration::from_secs(20), || {
+            fetch_frontend(cluster, 0).is_none()
+        })?;
+        Ok(())
+    })
 }

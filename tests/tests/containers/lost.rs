@@ -21,7 +21,9 @@ fn builder_node(cluster: &Cluster, deployment: &Deployment) -> Result<usize> {
 
 /// A build restarts on another node if its machine fails. A rollback to an image that was built on a failed
 /// machine uses a replica of the image and serves within seconds.
-pub(crate) fn survives_machine_loss(_: Backend) -> Result {
+#[test]
+#[ignore = "needs Docker"]
+fn build_and_rollback_survive_machine_loss() -> Result {
     let mut cluster = Cluster::start_with(Backend::Docker, 3, "3s")?;
     let first_deployment = cluster.deploy_ok(&App::quick("v1")?)?;
     let slow_build_app =
@@ -74,7 +76,9 @@ pub(crate) fn survives_machine_loss(_: Backend) -> Result {
 }
 
 /// The builder loses power when the first instance is healthy, but the image exists nowhere else.
-pub(crate) fn survives_builder_loss_while_storing(_: Backend) -> Result {
+#[test]
+#[ignore = "needs Docker"]
+fn deployment_survives_builder_loss_while_storing() -> Result {
     let mut cluster = Cluster::start_with(Backend::Docker, 3, "3s")?;
     let builder = builder_node(&cluster, &cluster.deploy_ok(&App::quick("v1")?)?)?;
     // Without these directories, no node can fetch a chunk.

@@ -11,7 +11,9 @@ use temps_tests::{check, check_eq, wait};
 
 /// A partitioned leader commits nothing. The other nodes continue without it, and after it rejoins only one
 /// version runs.
-pub(crate) fn isolated_leader_commits_nothing(_: Backend) -> Result {
+#[test]
+#[ignore = "needs Docker"]
+fn partitioned_leader_commits_nothing() -> Result {
     let mut cluster = Cluster::start_with(Backend::Docker, 3, "3s")?;
     cluster.deploy_ok(&App::named("parted", "v1")?)?;
     let leader = cluster.leader()?;

@@ -4,7 +4,6 @@ use std::fs::{self, File};
 use std::path::PathBuf;
 
 use temps_tests::clients::http_client;
-use temps_tests::cluster::backend::Backend;
 use temps_tests::cluster::deployment::deployment_number;
 use temps_tests::cluster::{Cluster, DEPLOY_TIMEOUT};
 use temps_tests::error::{Result, TestError};
@@ -28,7 +27,9 @@ struct Setup {
     image: String,
 }
 
-pub(crate) fn during_a_pull(_: Backend) -> Result {
+#[test]
+#[ignore = "needs Docker"]
+fn image_survives_power_loss_during_a_pull() -> Result {
     let Setup { mut cluster, registry, image } = Setup::start()?;
     let arguments = ["deploy", "--image", &image, "-y"];
     registry.withhold_during(|| {
@@ -42,7 +43,9 @@ pub(crate) fn during_a_pull(_: Backend) -> Result {
     check_page(cluster)
 }
 
-pub(crate) fn during_the_pull_of_a_base_image(_: Backend) -> Result {
+#[test]
+#[ignore = "needs Docker"]
+fn image_survives_power_loss_during_the_pull_of_a_base_image() -> Result {
     let Setup { mut cluster, registry, image } = Setup::start()?;
     let number = registry.withhold_during(|| {
         let number = start_build(&cluster, &format!("FROM {image}\nCOPY Dockerfile /\n"))?;
@@ -54,7 +57,9 @@ pub(crate) fn during_the_pull_of_a_base_image(_: Backend) -> Result {
 }
 
 /// As a package manager does, the step trusts the files in its cache.
-pub(crate) fn during_a_build(_: Backend) -> Result {
+#[test]
+#[ignore = "needs Docker"]
+fn image_survives_power_loss_during_a_build() -> Result {
     let Setup { mut cluster, registry, .. } = Setup::start()?;
     // A node with volumes asks its engine for their sizes, which also reads the build cache.
     fs::write(cluster.cli().home.join("temps.toml"), format!("{SETTINGS}volumes.data = \"/data\"\n"))?;
@@ -91,7 +96,9 @@ pub(crate) fn during_a_build(_: Backend) -> Result {
 }
 
 /// The engine keeps the lowest layer, although it belongs to no image.
-pub(crate) fn during_an_import(_: Backend) -> Result {
+#[test]
+#[ignore = "needs Docker"]
+fn image_survives_power_loss_during_an_import() -> Result {
     let Setup { mut cluster, registry, .. } = Setup::start()?;
     let busybox = fs::read("/bin/busybox")?;
     // Many layers make the import last for seconds.

@@ -1,7 +1,7 @@
 //! Servers as providers deliver them: their engines' defaults, and the networks around them.
 
-pub(crate) mod disguised;
-pub(crate) mod ipv6;
+mod disguised;
+mod ipv6;
 
 use std::fs;
 use std::time::Duration;
@@ -20,8 +20,10 @@ use crate::firewall::deploy;
 const TIMEOUT: Duration = Duration::from_secs(60);
 const DOWNLOAD_BYTES: usize = 100_000;
 
-pub(crate) fn raises_open_files(backend: Backend) -> Result {
-    let mut cluster = Cluster::start_with(backend, 1, "15s")?;
+#[test]
+#[ignore = "needs Docker"]
+fn rented_server_gives_applications_enough_open_files() -> Result {
+    let mut cluster = Cluster::start_with(Backend::Docker, 1, "15s")?;
     let limits = |soft: u32, hard: u32| json!({ "nofile": { "Name": "nofile", "Soft": soft, "Hard": hard } });
     let script = "echo $(ulimit -Sn) $(ulimit -Hn)";
     configure_engine(&mut cluster, "default-ulimits", limits(1_024, 4_000))?;
@@ -37,8 +39,10 @@ pub(crate) fn raises_open_files(backend: Backend) -> Result {
     cluster.close()
 }
 
-pub(crate) fn follows_mtu(backend: Backend) -> Result {
-    let (mut cluster, router) = start_behind_router(backend)?;
+#[test]
+#[ignore = "needs Docker"]
+fn rented_server_with_a_small_mtu_lets_applications_download() -> Result {
+    let (mut cluster, router) = start_behind_router(Backend::Docker)?;
     deploy(&cluster, &app("shop")?)?;
     // The cable drops larger packets without an ICMP message.
     cluster.nodes[0].netns()?.shell("ip link set wan mtu 1450")?;
@@ -59,8 +63,10 @@ pub(crate) fn follows_mtu(backend: Backend) -> Result {
     cluster.close()
 }
 
-pub(crate) fn takes_small_subnets(backend: Backend) -> Result {
-    let (mut cluster, router) = start_behind_router(backend)?;
+#[test]
+#[ignore = "needs Docker"]
+fn rented_server_takes_small_subnets_from_one_range() -> Result {
+    let (mut cluster, router) = start_behind_router(Backend::Docker)?;
     // The engine's next free pool would be the one with the server behind the router. VPNs use other tables.
     cluster.nodes[0].netns()?.shell(
         "for n in $(seq 17 28); do ip route add 172.$n.0.0/16 dev wan; done; ip route add 172.29.1.0/24 dev wan table 52",
@@ -84,8 +90,10 @@ pub(crate) fn takes_small_subnets(backend: Backend) -> Result {
     cluster.close()
 }
 
-pub(crate) fn keeps_range_of_older_environments(backend: Backend) -> Result {
-    let mut cluster = Cluster::start_n_with_binary(backend, 1, &paths::released_binary((0, 15))?)?;
+#[test]
+#[ignore = "needs Docker"]
+fn rented_server_keeps_older_environments_in_the_engines_range() -> Result {
+    let mut cluster = Cluster::start_n_with_binary(Backend::Docker, 1, &paths::released_binary((0, 15))?)?;
     deploy(&cluster, &app("shop")?)?;
     cluster.use_binary(&paths::temps_binary()?);
     cluster.restart_with_binary(0, &paths::temps_binary()?, Signal::SIGTERM)?;
@@ -94,8 +102,10 @@ pub(crate) fn keeps_range_of_older_environments(backend: Backend) -> Result {
     cluster.close()
 }
 
-pub(crate) fn measures_volumes(backend: Backend) -> Result {
-    let cluster = Cluster::start_with(backend, 1, "15s")?;
+#[test]
+#[ignore = "needs Docker"]
+fn rented_server_reports_the_size_of_a_volume() -> Result {
+    let cluster = Cluster::start_with(Backend::Docker, 1, "15s")?;
     // The engine fills a new volume from the image.
     let app = app("shop")?.with_file("data/file", &"x".repeat(3_000_000)).set("volumes.data", "/data")?;
     deploy(&cluster, &app.set("backup.enabled", false)?)?;
@@ -105,8 +115,10 @@ pub(crate) fn measures_volumes(backend: Backend) -> Result {
     cluster.close()
 }
 
-pub(crate) fn gets_advice(backend: Backend) -> Result {
-    let mut cluster = Cluster::start_with(backend, 2, "15s")?;
+#[test]
+#[ignore = "needs Docker"]
+fn rented_server_gets_advice_on_its_first_day() -> Result {
+    let mut cluster = Cluster::start_with(Backend::Docker, 2, "15s")?;
     configure_engine(&mut cluster, "live-restore", false.into())?;
     let findings = wait::find("another node to report the engine", TIMEOUT, || {
         cluster.cli_at(&[1]).text(&["doctor"]).ok().filter(|text| text.contains("n1: all containers stop"))

@@ -5,76 +5,90 @@ use std::time::Duration;
 use http::Method;
 use temps_tests::app::App;
 use temps_tests::clients::http_client::{self, HttpClient};
-use temps_tests::cluster::Cluster;
 use temps_tests::cluster::backend::Backend;
+use temps_tests::cluster::{Cluster, with_cluster};
 use temps_tests::error::Result;
 use temps_tests::services::webhook::WebhookReceiver;
 use temps_tests::{check, check_eq, wait};
 
 /// Data in a volume survives a new release and a rollback.
-pub(crate) fn data_persists(cluster: &mut Cluster) -> Result {
-    let app = |version: &str| {
-        App::named("stored", version)?
-            .set("processes.web.instances", 2)?
-            .set("volumes.data", "/data")?
-            .env("FILE", "/data/lines")
-    };
-    let edge = cluster.nodes[0].config.edge_addr;
-    let mut expected_content = String::new();
-    let mut append_and_verify = |line: &str| -> Result {
-        let page = HttpClient::connect(edge, "stored.localhost")?.send(Method::POST, "/file", &[], line)?;
-        check_eq!(page.status, 200, "{}", page.text());
-        expected_content.push_str(line);
-        let page = HttpClient::connect(edge, "stored.localhost")?.get("/file")?;
-        check_eq!(page.text(), expected_content.clone(), "the volume's content");
+#[test]
+#[ignore = "needs Docker"]
+fn volume_stays_on_its_node() -> Result {
+    with_cluster(Backend::Docker, |cluster| {
+        let app = |version: &str| {
+            App::named("stored", version)?
+                .set("processes.web.instances", 2)?
+                .set("volumes.data", "/data")?
+                .env("FILE", "/data/lines")
+        };
+        let edge = cluster.nodes[0].config.edge_addr;
+        let mut expected_content = String::new();
+        let mut append_and_verify = |line: &str| -> Result {
+            let page =
+                HttpClient::connect(edge, "stored.localhost")?.send(Method::POST, "/file", &[], line)?;
+            check_eq!(page.status, 200, "{}", page.text());
+            expected_content.push_str(line);
+            let page = HttpClient::connect(edge, "stored.localhost")?.get("/file")?;
+            check_eq!(page.text(), expected_content.clone(), "the volume's content");
+            Ok(())
+        };
+        cluster.deploy_ok(&app("v1")?)?;
+        append_and_verify("one\n")?;
+        cluster.deploy_ok(&app("v2")?)?;
+        append_and_verify("two\n")?;
+        cluster.cli().text(&["deployments", "rollback", "-p", "stored", "-y"])?;
+        append_and_verify("three\n")?;
+        let containers = cluster.containers_of("stored")?;
+        let mut nodes: Vec<usize> = containers.iter().map(|entry| entry.node).collect();
+        nodes.dedup();
+        check_eq!(nodes.len(), 1, "instances that share a volume must run on one node");
+        let volumes = cluster.engine(nodes[0])?.volumes()?;
+        let matching_volumes = volumes
+            .iter()
+            .filter(|name| name.starts_with("temps-") && name.contains("-stored.production.data."));
+        check_eq!(matching_volumes.count(), 1, "{volumes:?}");
         Ok(())
-    };
-    cluster.deploy_ok(&app("v1")?)?;
-    append_and_verify("one\n")?;
-    cluster.deploy_ok(&app("v2")?)?;
-    append_and_verify("two\n")?;
-    cluster.cli().text(&["deployments", "rollback", "-p", "stored", "-y"])?;
-    append_and_verify("three\n")?;
-    let containers = cluster.containers_of("stored")?;
-    let mut nodes: Vec<usize> = containers.iter().map(|entry| entry.node).collect();
-    nodes.dedup();
-    check_eq!(nodes.len(), 1, "instances that share a volume must run on one node");
-    let volumes = cluster.engine(nodes[0])?.volumes()?;
-    let matching_volumes =
-        volumes.iter().filter(|name| name.starts_with("temps-") && name.contains("-stored.production.data."));
-    check_eq!(matching_volumes.count(), 1, "{volumes:?}");
-    Ok(())
+    })
 }
 
 /// Instances run only on nodes with the required labels. If no node has them, the deployment fails
 /// immediately.
-pub(crate) fn honors_required_labels(cluster: &mut Cluster) -> Result {
-    let app = |version: &str, disk: &str| {
-        App::named("placed", version)?.set("placement.require.disk", disk)?.set("processes.web.instances", 4)
-    };
-    cluster.deploy_ok(&app("v1", "ssd")?)?;
-    let containers = cluster.containers_of("placed")?;
-    check_eq!(containers.len(), 4, "number of containers");
-    for entry in &containers {
-        let name = &cluster.nodes[entry.node].name;
-        check!(matches!(name.as_str(), "n1" | "n2"), "{} runs on {name}", entry.container.name);
-    }
-    let dir = cluster.write_app(&app("v2", "tape")?)?;
-    let output = cluster.cli().run(&["deploy", "-p", "placed", &dir, "-y"])?;
-    check!(output.code != 0, "{output:#?}");
-    check!(
-        output.stderr.contains("disk=tape") && output.stderr.contains("n3"),
-        "unexpected error: {}",
-        output.stderr
-    );
-    cluster.await_settled("placed", 4, "v1")
+#[test]
+#[ignore = "needs Docker"]
+fn instances_run_only_on_nodes_with_required_labels() -> Result {
+    with_cluster(Backend::Docker, |cluster| {
+        let app = |version: &str, disk: &str| {
+            App::named("placed", version)?
+                .set("placement.require.disk", disk)?
+                .set("processes.web.instances", 4)
+        };
+        cluster.deploy_ok(&app("v1", "ssd")?)?;
+        let containers = cluster.containers_of("placed")?;
+        check_eq!(containers.len(), 4, "number of containers");
+        for entry in &containers {
+            let name = &cluster.nodes[entry.node].name;
+            check!(matches!(name.as_str(), "n1" | "n2"), "{} runs on {name}", entry.container.name);
+        }
+        let dir = cluster.write_app(&app("v2", "tape")?)?;
+        let output = cluster.cli().run(&["deploy", "-p", "placed", &dir, "-y"])?;
+        check!(output.code != 0, "{output:#?}");
+        check!(
+            output.stderr.contains("disk=tape") && output.stderr.contains("n3"),
+            "unexpected error: {}",
+            output.stderr
+        );
+        cluster.await_settled("placed", 4, "v1")
+    })
 }
 
 /// An exclusive process with a volume keeps running while the other machines are off, and stays stopped once
 /// its own machine is removed.
-pub(crate) fn survives_quorum_loss(backend: Backend) -> Result {
+#[test]
+#[ignore = "needs Docker"]
+fn database_survives_quorum_loss_and_never_starts_on_empty_volumes() -> Result {
     const TIMEOUT: Duration = Duration::from_secs(90);
-    let mut cluster = Cluster::start_with(backend, 3, "3s")?;
+    let mut cluster = Cluster::start_with(Backend::Docker, 3, "3s")?;
     let webhook = WebhookReceiver::subscribe(&cluster)?;
     let await_notification = |topic: &str| webhook.await_notification(topic, "", TIMEOUT);
     let app =

@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use temps_tests::app::App;
 use temps_tests::cluster::backend::Backend;
-use temps_tests::cluster::{Cluster, DEPLOY_TIMEOUT};
+use temps_tests::cluster::{Cluster, DEPLOY_TIMEOUT, with_cluster};
 use temps_tests::error::{Result, TestError};
 use temps_tests::services::log_collector::LogCollector;
 use temps_tests::{check, check_eq, wait};
@@ -31,56 +31,69 @@ fn nodes_running_worker(cluster: &Cluster, project: &str) -> Result<Vec<usize>> 
 }
 
 /// The old worker finishes its current job and exits before the new worker starts its first job.
-pub(crate) fn hands_over_between_jobs(cluster: &mut Cluster) -> Result {
-    let app_log = LogCollector::open(cluster.host_ip())?;
-    cluster.deploy_ok(&app("jobs", "v1", &app_log)?)?;
-    wait::until("a job", Duration::from_secs(10), || app_log.count_matching("job 2 started") > 0)?;
-    let number = cluster.deploy_detached(&app("jobs", "v2", &app_log)?)?;
-    let mut max_workers = 0;
-    let deadline = Instant::now() + DEPLOY_TIMEOUT;
-    while !cluster.deployment(number)?.ended {
-        max_workers = max_workers.max(nodes_running_worker(cluster, "jobs")?.len());
-        check!(Instant::now() < deadline, "the deployment did not finish");
-    }
-    let deployment = cluster.deployment(number)?;
-    check_eq!(deployment.phase, "succeeded", "{}", deployment.timeline());
-    check_eq!(max_workers, 1, "concurrent workers");
-    let lines = app_log.lines();
-    let count_v1_lines =
-        |suffix: &str| lines.iter().filter(|line| line.starts_with("v1 ") && line.ends_with(suffix)).count();
-    let (jobs_started, jobs_done) = (count_v1_lines(" started"), count_v1_lines(" done"));
-    check_eq!(jobs_started, jobs_done, "jobs started but not finished: {lines:?}");
-    let v1_last_line = lines.iter().rposition(|line| line.starts_with("v1 ") && line.contains("no job left"));
-    let v2_first_line =
-        lines.iter().position(|line| line.starts_with("v2 ") && line.contains("job 1 started"));
-    check!(
-        v1_last_line.is_some() && v1_last_line < v2_first_line,
-        "the old and new workers overlapped: {lines:?}"
-    );
-    Ok(())
+#[test]
+#[ignore = "needs Docker"]
+fn worker_finishes_its_job_before_replacement_starts() -> Result {
+    with_cluster(Backend::Docker, |cluster| {
+        let app_log = LogCollector::open(cluster.host_ip())?;
+        cluster.deploy_ok(&app("jobs", "v1", &app_log)?)?;
+        wait::until("a job", Duration::from_secs(10), || app_log.count_matching("job 2 started") > 0)?;
+        let number = cluster.deploy_detached(&app("jobs", "v2", &app_log)?)?;
+        let mut max_workers = 0;
+        let deadline = Instant::now() + DEPLOY_TIMEOUT;
+        while !cluster.deployment(number)?.ended {
+            max_workers = max_workers.max(nodes_running_worker(cluster, "jobs")?.len());
+            check!(Instant::now() < deadline, "the deployment did not finish");
+        }
+        let deployment = cluster.deployment(number)?;
+        check_eq!(deployment.phase, "succeeded", "{}", deployment.timeline());
+        check_eq!(max_workers, 1, "concurrent workers");
+        let lines = app_log.lines();
+        let count_v1_lines = |suffix: &str| {
+            lines.iter().filter(|line| line.starts_with("v1 ") && line.ends_with(suffix)).count()
+        };
+        let (jobs_started, jobs_done) = (count_v1_lines(" started"), count_v1_lines(" done"));
+        check_eq!(jobs_started, jobs_done, "jobs started but not finished: {lines:?}");
+        let v1_last_line =
+            lines.iter().rposition(|line| line.starts_with("v1 ") && line.contains("no job left"));
+        let v2_first_line =
+            lines.iter().position(|line| line.starts_with("v2 ") && line.contains("job 1 started"));
+        check!(
+            v1_last_line.is_some() && v1_last_line < v2_first_line,
+            "the old and new workers overlapped: {lines:?}"
+        );
+        Ok(())
+    })
 }
 
 /// If `temps.toml` defines a check command, a worker must pass it; staying up is not enough.
-pub(crate) fn requires_passing_check_command(cluster: &mut Cluster) -> Result {
-    let app_log = LogCollector::open(cluster.host_ip())?;
-    let app = |version: &str| app("judged", version, &app_log)?.set("processes.worker.check", "/hello check");
-    cluster.deploy_ok(&app("v1")?)?;
-    let unhealthy_app = app("v2")?.env("CHECK_EXIT", "4")?.set("health.start_period", "1s")?;
-    let (output, deployment) = cluster.deploy(&unhealthy_app)?;
-    check_eq!(output.code, 3, "exit code\n{}", deployment.timeline());
-    check_eq!(deployment.phase, "rolled_back", "{}", deployment.timeline());
-    wait::until("the old worker", Duration::from_secs(20), || {
-        nodes_running_worker(cluster, "judged").is_ok_and(|nodes| nodes.len() == 1)
-            && app_log
-                .lines()
-                .iter()
-                .rfind(|line| line.contains("job"))
-                .is_some_and(|line| line.starts_with("v1 "))
+#[test]
+#[ignore = "needs Docker"]
+fn worker_health_follows_its_check() -> Result {
+    with_cluster(Backend::Docker, |cluster| {
+        let app_log = LogCollector::open(cluster.host_ip())?;
+        let app =
+            |version: &str| app("judged", version, &app_log)?.set("processes.worker.check", "/hello check");
+        cluster.deploy_ok(&app("v1")?)?;
+        let unhealthy_app = app("v2")?.env("CHECK_EXIT", "4")?.set("health.start_period", "1s")?;
+        let (output, deployment) = cluster.deploy(&unhealthy_app)?;
+        check_eq!(output.code, 3, "exit code\n{}", deployment.timeline());
+        check_eq!(deployment.phase, "rolled_back", "{}", deployment.timeline());
+        wait::until("the old worker", Duration::from_secs(20), || {
+            nodes_running_worker(cluster, "judged").is_ok_and(|nodes| nodes.len() == 1)
+                && app_log
+                    .lines()
+                    .iter()
+                    .rfind(|line| line.contains("job"))
+                    .is_some_and(|line| line.starts_with("v1 "))
+        })
     })
 }
 
 /// A worker on a partitioned node stops before its replacement starts on another node.
-pub(crate) fn stops_when_partitioned(_: Backend) -> Result {
+#[test]
+#[ignore = "needs Docker"]
+fn partitioned_worker_stops_itself() -> Result {
     let mut cluster = Cluster::start_with(Backend::Docker, 3, "3s")?;
     // A disconnected node cannot send log lines, so `LOG_TO` is left empty.
     let unused_log = LogCollector::open(cluster.host_ip())?;

@@ -7,8 +7,9 @@ use std::time::{Duration, Instant};
 use serde_json::Value;
 use temps_tests::app::App;
 use temps_tests::clients::http_client;
+use temps_tests::cluster::backend::Backend;
 use temps_tests::cluster::deployment::Deployment;
-use temps_tests::cluster::{Cluster, DEPLOY_TIMEOUT};
+use temps_tests::cluster::{Cluster, DEPLOY_TIMEOUT, with_cluster};
 use temps_tests::error::Result;
 use temps_tests::load::{Load, RequestKind, RequestMix};
 use temps_tests::{check, check_eq, faults, parallel, wait};
@@ -38,41 +39,46 @@ fn u64_at(value: &Value, pointer: &str) -> u64 {
 
 /// Healthy releases with failing or slow requests are rolled back, with metrics that show why. The platform
 /// itself causes no errors.
-pub(crate) fn rolls_back_on_errors_or_latency(cluster: &mut Cluster) -> Result {
-    for (version, name, value, reason) in [
-        ("errs", "ERROR_FRACTION", "30", "error rate"),
-        ("breaks", "RESET_FRACTION", "40", "were reset"),
-        ("slow", "ANSWER_MS", "2500", "took longer than"),
-    ] {
-        cluster.deploy_ok(&App::quick(&format!("before-{version}"))?)?;
-        let load = Load::start(cluster.edges(), RequestMix::short_requests("hello.localhost"));
-        wait::sleep(BASELINE_PERIOD)?;
-        let number = cluster.deploy_detached(&watched_app(version)?.env(name, value)?)?;
-        let await_event = |kind: &str| {
-            cluster.await_deployment(number, kind, DEPLOY_TIMEOUT, |d| d.has_event(kind) || d.ended)
-        };
-        await_event("admitted")?;
-        let start = Instant::now();
-        await_event("reverting")?;
-        let elapsed = start.elapsed();
-        let deployment = cluster.await_finished(number, DEPLOY_TIMEOUT)?;
-        check_eq!(deployment.phase, "rolled_back", "{}", deployment.timeline());
-        check!(elapsed < SAMPLE_PERIOD + MAX_ROLLBACK_DELAY, "{elapsed:?}\n{}", deployment.timeline());
-        check!(deployment.reason.contains(reason), "{}", deployment.reason);
-        check!(deployment.reason.contains("previously"), "{}", deployment.reason);
-        check_eq!(deployment.count_events("reverting"), 1, "{}", deployment.timeline());
-        cluster.await_settled("hello", 3, &format!("before-{version}"))?;
-        load.stop()?;
-        let metrics = deployment_metrics(cluster, &deployment)?;
-        check_eq!(u64_at(&metrics, "/receipt/platform_caused"), 0, "{metrics:#}");
-        // Older releases may also have served a few requests in the same window.
-        let baseline = metrics["before"].as_array().into_iter().flatten();
-        let max_requests = baseline.filter_map(|release| release["requests"].as_u64()).max();
-        check!(max_requests > Some(100), "{metrics:#}");
-        let failed_requests = u64_at(&metrics, "/receipt/app_errors") + u64_at(&metrics, "/receipt/reset");
-        check!(version == "slow" || failed_requests > 9, "{metrics:#}");
-    }
-    Ok(())
+#[test]
+#[ignore = "slow"]
+fn rolls_back_when_error_rate_or_latency_rises() -> Result {
+    with_cluster(Backend::Processes, |cluster| {
+        for (version, name, value, reason) in [
+            ("errs", "ERROR_FRACTION", "30", "error rate"),
+            ("breaks", "RESET_FRACTION", "40", "were reset"),
+            ("slow", "ANSWER_MS", "2500", "took longer than"),
+        ] {
+            cluster.deploy_ok(&App::quick(&format!("before-{version}"))?)?;
+            let load = Load::start(cluster.edges(), RequestMix::short_requests("hello.localhost"));
+            wait::sleep(BASELINE_PERIOD)?;
+            let number = cluster.deploy_detached(&watched_app(version)?.env(name, value)?)?;
+            let await_event = |kind: &str| {
+                cluster.await_deployment(number, kind, DEPLOY_TIMEOUT, |d| d.has_event(kind) || d.ended)
+            };
+            await_event("admitted")?;
+            let start = Instant::now();
+            await_event("reverting")?;
+            let elapsed = start.elapsed();
+            let deployment = cluster.await_finished(number, DEPLOY_TIMEOUT)?;
+            check_eq!(deployment.phase, "rolled_back", "{}", deployment.timeline());
+            check!(elapsed < SAMPLE_PERIOD + MAX_ROLLBACK_DELAY, "{elapsed:?}\n{}", deployment.timeline());
+            check!(deployment.reason.contains(reason), "{}", deployment.reason);
+            check!(deployment.reason.contains("previously"), "{}", deployment.reason);
+            check_eq!(deployment.count_events("reverting"), 1, "{}", deployment.timeline());
+            cluster.await_settled("hello", 3, &format!("before-{version}"))?;
+            load.stop()?;
+            let metrics = deployment_metrics(cluster, &deployment)?;
+            check_eq!(u64_at(&metrics, "/receipt/platform_caused"), 0, "{metrics:#}");
+            // Older releases may also have served a few requests in the same window.
+            let baseline = metrics["before"].as_array().into_iter().flatten();
+            let max_requests = baseline.filter_map(|release| release["requests"].as_u64()).max();
+            check!(max_requests > Some(100), "{metrics:#}");
+            let failed_requests =
+                u64_at(&metrics, "/receipt/app_errors") + u64_at(&metrics, "/receipt/reset");
+            check!(version == "slow" || failed_requests > 9, "{metrics:#}");
+        }
+        Ok(())
+    })
 }
 
 /// Number of concurrent projects with a steady error rate, and deployments per project. `scripts/bench judge`
@@ -81,10 +87,14 @@ const PROJECT_AND_DEPLOYMENT_COUNTS: (usize, usize) = (6, 8);
 
 /// An error rate equal to the baseline never triggers a rollback, no matter how often it is checked. The
 /// timeline reports the rate.
-pub(crate) fn tolerates_baseline_error_rate(cluster: &mut Cluster) -> Result {
-    let (projects, deployments) = PROJECT_AND_DEPLOYMENT_COUNTS;
-    let cluster = &*cluster;
-    parallel::all(projects, |n| deploy_with_steady_errors(cluster, &format!("noisy{n}"), deployments))
+#[test]
+#[ignore = "slow"]
+fn baseline_error_rate_causes_no_rollback() -> Result {
+    with_cluster(Backend::Processes, |cluster| {
+        let (projects, deployments) = PROJECT_AND_DEPLOYMENT_COUNTS;
+        let cluster = &*cluster;
+        parallel::all(projects, |n| deploy_with_steady_errors(cluster, &format!("noisy{n}"), deployments))
+    })
 }
 
 fn deploy_with_steady_errors(cluster: &Cluster, project: &str, deployments: usize) -> Result {
@@ -114,90 +124,112 @@ fn deploy_with_steady_errors(cluster: &Cluster, project: &str, deployments: usiz
 }
 
 /// One error in two requests is inconclusive, and client disconnects do not count as errors.
-pub(crate) fn ignores_inconclusive_errors(cluster: &mut Cluster) -> Result {
-    cluster.deploy_ok(&App::quick("v1")?)?;
-    let app = watched_app("v2")?.set("rollback.watch", "4s")?.env("ERROR_FRACTION", "50")?;
-    let number = cluster.deploy_detached(&app)?;
-    cluster
-        .await_deployment(number, "to be watched", Duration::from_secs(30), |d| d.has_event("watching"))?;
-    let edge = cluster.nodes[0].config.edge_addr;
-    for _ in 0..2 {
-        http_client::get(edge, "hello.localhost", "/")?;
-    }
-    let deployment = cluster.await_finished(number, Duration::from_secs(30))?;
-    check_eq!(deployment.phase, "succeeded", "{}", deployment.timeline());
-    let verdict = deployment.events.iter().find(|e| e.kind == "judged").map(|e| e.text.clone());
-    check!(
-        verdict.is_some_and(
-            |text| text.starts_with("Too few requests to analyze the new release (20 needed, 2 received")
-        ),
-        "{}",
-        deployment.timeline()
-    );
+#[test]
+#[ignore = "slow"]
+fn low_traffic_and_client_aborts_cause_no_rollback() -> Result {
+    with_cluster(Backend::Processes, |cluster| {
+        cluster.deploy_ok(&App::quick("v1")?)?;
+        let app = watched_app("v2")?.set("rollback.watch", "4s")?.env("ERROR_FRACTION", "50")?;
+        let number = cluster.deploy_detached(&app)?;
+        cluster.await_deployment(number, "to be watched", Duration::from_secs(30), |d| {
+            d.has_event("watching")
+        })?;
+        let edge = cluster.nodes[0].config.edge_addr;
+        for _ in 0..2 {
+            http_client::get(edge, "hello.localhost", "/")?;
+        }
+        let deployment = cluster.await_finished(number, Duration::from_secs(30))?;
+        check_eq!(deployment.phase, "succeeded", "{}", deployment.timeline());
+        let verdict = deployment.events.iter().find(|e| e.kind == "judged").map(|e| e.text.clone());
+        check!(
+            verdict
+                .is_some_and(|text| text
+                    .starts_with("Too few requests to analyze the new release (20 needed, 2 received")),
+            "{}",
+            deployment.timeline()
+        );
 
-    let number = cluster.deploy_detached(&watched_app("v3")?.set("rollback.watch", "8s")?)?;
-    cluster
-        .await_deployment(number, "to be watched", Duration::from_secs(30), |d| d.has_event("watching"))?;
-    for _ in 0..40 {
-        let mut client = TcpStream::connect(edge)?;
-        client.write_all(b"GET /slow?ms=2000 HTTP/1.1\r\nHost: hello.localhost\r\n\r\n")?;
-        wait::sleep(Duration::from_millis(50))?;
-        drop(client);
-        http_client::get(edge, "hello.localhost", "/")?;
-    }
-    let deployment = cluster.await_finished(number, Duration::from_secs(30))?;
-    check_eq!(deployment.phase, "succeeded", "{}", deployment.timeline());
-    let metrics = deployment_metrics(cluster, &deployment)?;
-    let aborted_requests = u64_at(&metrics, "/after/0/aborted_by_client");
-    check!((20..=40).contains(&aborted_requests), "{aborted_requests} aborted requests: {metrics:#}");
-    check_eq!(u64_at(&metrics, "/after/0/failed"), 0, "{metrics:#}");
-    Ok(())
+        let number = cluster.deploy_detached(&watched_app("v3")?.set("rollback.watch", "8s")?)?;
+        cluster.await_deployment(number, "to be watched", Duration::from_secs(30), |d| {
+            d.has_event("watching")
+        })?;
+        for _ in 0..40 {
+            let mut client = TcpStream::connect(edge)?;
+            client.write_all(b"GET /slow?ms=2000 HTTP/1.1\r\nHost: hello.localhost\r\n\r\n")?;
+            wait::sleep(Duration::from_millis(50))?;
+            drop(client);
+            http_client::get(edge, "hello.localhost", "/")?;
+        }
+        let deployment = cluster.await_finished(number, Duration::from_secs(30))?;
+        check_eq!(deployment.phase, "succeeded", "{}", deployment.timeline());
+        let metrics = deployment_metrics(cluster, &deployment)?;
+        let aborted_requests = u64_at(&metrics, "/after/0/aborted_by_client");
+        check!((20..=40).contains(&aborted_requests), "{aborted_requests} aborted requests: {metrics:#}");
+        check_eq!(u64_at(&metrics, "/after/0/failed"), 0, "{metrics:#}");
+        Ok(())
+    })
 }
 
 /// An instance that hangs after becoming healthy triggers a rollback.
-pub(crate) fn rolls_back_hung_instance(cluster: &mut Cluster) -> Result {
-    cluster.deploy_ok(&App::quick("v1")?)?;
-    let app = watched_app("v2")?.set("health.timeout", "500ms")?.set("health.start_period", "1s")?;
-    let number = cluster.deploy_detached(&app)?;
-    cluster
-        .await_deployment(number, "to be watched", Duration::from_secs(30), |d| d.has_event("watching"))?;
-    let hung_instance = cluster.instances("hello")?.first().map(|i| i.id.clone()).unwrap_or_default();
-    let pid = cluster.app_pid(&hung_instance)?;
-    faults::freeze(pid)?;
-    let start = Instant::now();
-    let revert_result = cluster
-        .await_deployment(number, "reverting", DEPLOY_TIMEOUT, |d| d.has_event("reverting") || d.ended);
-    let elapsed = start.elapsed();
-    let finish_result = cluster.await_finished(number, DEPLOY_TIMEOUT);
-    faults::thaw(pid)?;
-    let deployment = revert_result.and(finish_result)?;
-    // Allow for three health check timeouts.
-    check!(elapsed < Duration::from_secs(3) + MAX_ROLLBACK_DELAY, "{elapsed:?}\n{}", deployment.timeline());
-    check_eq!(deployment.phase, "rolled_back", "{}", deployment.timeline());
-    check!(deployment.reason.contains(&format!("health check of {hung_instance}")), "{}", deployment.reason);
-    cluster.await_settled("hello", 3, "v1")
+#[test]
+fn rolls_back_when_instance_hangs() -> Result {
+    with_cluster(Backend::Processes, |cluster| {
+        cluster.deploy_ok(&App::quick("v1")?)?;
+        let app = watched_app("v2")?.set("health.timeout", "500ms")?.set("health.start_period", "1s")?;
+        let number = cluster.deploy_detached(&app)?;
+        cluster.await_deployment(number, "to be watched", Duration::from_secs(30), |d| {
+            d.has_event("watching")
+        })?;
+        let hung_instance = cluster.instances("hello")?.first().map(|i| i.id.clone()).unwrap_or_default();
+        let pid = cluster.app_pid(&hung_instance)?;
+        faults::freeze(pid)?;
+        let start = Instant::now();
+        let revert_result = cluster
+            .await_deployment(number, "reverting", DEPLOY_TIMEOUT, |d| d.has_event("reverting") || d.ended);
+        let elapsed = start.elapsed();
+        let finish_result = cluster.await_finished(number, DEPLOY_TIMEOUT);
+        faults::thaw(pid)?;
+        let deployment = revert_result.and(finish_result)?;
+        // Allow for three health check timeouts.
+        check!(
+            elapsed < Duration::from_secs(3) + MAX_ROLLBACK_DELAY,
+            "{elapsed:?}\n{}",
+            deployment.timeline()
+        );
+        check_eq!(deployment.phase, "rolled_back", "{}", deployment.timeline());
+        check!(
+            deployment.reason.contains(&format!("health check of {hung_instance}")),
+            "{}",
+            deployment.reason
+        );
+        cluster.await_settled("hello", 3, "v1")
+    })
 }
 
 /// Rolling back to a release whose instances were kept running (`rollback.warm`) starts no new instances.
-pub(crate) fn warm_rollback_starts_nothing(cluster: &mut Cluster) -> Result {
-    cluster.deploy_ok(&App::quick("v1")?)?;
-    let load = Load::start(cluster.edges(), RequestMix::short_requests("hello.localhost"));
-    wait::sleep(BASELINE_PERIOD)?;
-    let app = watched_app("v2")?.set("rollback.warm", true)?.env("ERROR_FRACTION", "60")?;
-    let (output, deployment) = cluster.deploy(&app)?;
-    check_eq!(output.code, 3, "{}", deployment.timeline());
-    check_eq!(
-        deployment.count_events("starting"),
-        3,
-        "only the new instances start\n{}",
-        deployment.timeline()
-    );
-    let rollback_index = deployment.events.iter().position(|e| e.kind == "reverting").unwrap_or_default();
-    check!(
-        deployment.events[rollback_index..].iter().all(|e| e.kind != "starting"),
-        "{}",
-        deployment.timeline()
-    );
-    load.stop()?;
-    cluster.await_settled("hello", 3, "v1")
+#[test]
+#[ignore = "slow"]
+fn warm_rollback_starts_no_instances() -> Result {
+    with_cluster(Backend::Processes, |cluster| {
+        cluster.deploy_ok(&App::quick("v1")?)?;
+        let load = Load::start(cluster.edges(), RequestMix::short_requests("hello.localhost"));
+        wait::sleep(BASELINE_PERIOD)?;
+        let app = watched_app("v2")?.set("rollback.warm", true)?.env("ERROR_FRACTION", "60")?;
+        let (output, deployment) = cluster.deploy(&app)?;
+        check_eq!(output.code, 3, "{}", deployment.timeline());
+        check_eq!(
+            deployment.count_events("starting"),
+            3,
+            "only the new instances start\n{}",
+            deployment.timeline()
+        );
+        let rollback_index = deployment.events.iter().position(|e| e.kind == "reverting").unwrap_or_default();
+        check!(
+            deployment.events[rollback_index..].iter().all(|e| e.kind != "starting"),
+            "{}",
+            deployment.timeline()
+        );
+        load.stop()?;
+        cluster.await_settled("hello", 3, "v1")
+    })
 }

@@ -6,8 +6,9 @@ use http::Method;
 use serde_json::Value;
 use temps_tests::app::App;
 use temps_tests::clients::http_client::{self, HttpClient};
+use temps_tests::cluster::backend::Backend;
 use temps_tests::cluster::deployment::{Deployment, json_list};
-use temps_tests::cluster::{Cluster, DEPLOY_TIMEOUT};
+use temps_tests::cluster::{Cluster, DEPLOY_TIMEOUT, with_cluster};
 use temps_tests::error::Result;
 use temps_tests::{check, check_eq, wait};
 
@@ -58,25 +59,40 @@ fn final_message(deployment: &Deployment) -> &str {
     deployment.events.iter().rfind(|event| event.kind == "ended").map_or("", |event| &event.text)
 }
 
-pub(crate) fn skips_files_in_volumes(cluster: &mut Cluster) -> Result {
-    let upload_path = "/js/uploads/photo.0f1e2d3c.png";
-    let app =
-        |version| shop_app(version)?.set("project.name", "uploads")?.set("volumes.up", "/www/js/uploads");
-    let deployment = cluster.deploy_ok(&app(1)?.with_file(&format!("www{upload_path}"), "seed"))?;
-    check_eq!(
-        http_client::get(cluster.edges()[0].address, "uploads.localhost", upload_path)?.text(),
-        "seed",
-        "the file in the volume"
-    );
-    let file_count = wait::find("the archive", DEPLOY_TIMEOUT, || {
-        let listing = cluster.cli().json(&["assets", "list", "-p", "uploads"]).ok()?;
-        json_list(&listing, "archives").first()?["files"].as_u64().filter(|file_count| *file_count > 0)
-    })?;
-    check_eq!(file_count, 2, "the entry script and the lazy chunk\n{}", deployment.timeline());
-    Ok(())
+#[test]
+#[ignore = "needs Docker"]
+fn files_in_a_volume_are_not_archived() -> Result {
+    with_cluster(Backend::Docker, |cluster| {
+        let upload_path = "/js/uploads/photo.0f1e2d3c.png";
+        let app =
+            |version| shop_app(version)?.set("project.name", "uploads")?.set("volumes.up", "/www/js/uploads");
+        let deployment = cluster.deploy_ok(&app(1)?.with_file(&format!("www{upload_path}"), "seed"))?;
+        check_eq!(
+            http_client::get(cluster.edges()[0].address, "uploads.localhost", upload_path)?.text(),
+            "seed",
+            "the file in the volume"
+        );
+        let file_count = wait::find("the archive", DEPLOY_TIMEOUT, || {
+            let listing = cluster.cli().json(&["assets", "list", "-p", "uploads"]).ok()?;
+            json_list(&listing, "archives").first()?["files"].as_u64().filter(|file_count| *file_count > 0)
+        })?;
+        check_eq!(file_count, 2, "the entry script and the lazy chunk\n{}", deployment.timeline());
+        Ok(())
+    })
 }
 
-pub(crate) fn serves_old_assets_until_purged(cluster: &mut Cluster) -> Result {
+#[test]
+fn hashed_assets_outlive_their_release_until_they_are_purged() -> Result {
+    with_cluster(Backend::Processes, serves_old_assets_until_purged)
+}
+
+#[test]
+#[ignore = "needs Docker"]
+fn hashed_assets_outlive_their_release_until_they_are_purged_on_containers() -> Result {
+    with_cluster(Backend::Docker, serves_old_assets_until_purged)
+}
+
+fn serves_old_assets_until_purged(cluster: &mut Cluster) -> Result {
     let first_deployment = cluster.deploy_ok(&shop_app(1)?)?;
     let directories = toml::Table::from_iter([("www/js".to_owned(), "/js".into())]);
     cluster.deploy_ok(&shop_app(2)?.set("assets.directories", directories)?)?;
@@ -157,51 +173,57 @@ fn deploy_while_visiting(cluster: &Cluster, app: &App, paths: &[&str]) -> Result
     })
 }
 
-pub(crate) fn rolls_back_on_missing_pages(cluster: &mut Cluster) -> Result {
-    let site_app = |version, pages: &[&str]| {
-        let app = App::named("pages", version)?.env("SITE", "www")?.set("rollback.watch", "8s")?;
-        Result::Ok(pages.iter().fold(app, |app, page| app.with_file(&format!("www/{page}.html"), version)))
-    };
-    cluster.deploy_ok(&site_app("v1", &["index", "a", "b", "sale"])?.set("rollback.watch", "0s")?)?;
+#[test]
+#[ignore = "slow"]
+fn a_release_that_loses_its_pages_is_rolled_back() -> Result {
+    with_cluster(Backend::Processes, |cluster| {
+        let site_app = |version, pages: &[&str]| {
+            let app = App::named("pages", version)?.env("SITE", "www")?.set("rollback.watch", "8s")?;
+            Result::Ok(
+                pages.iter().fold(app, |app, page| app.with_file(&format!("www/{page}.html"), version)),
+            )
+        };
+        cluster.deploy_ok(&site_app("v1", &["index", "a", "b", "sale"])?.set("rollback.watch", "0s")?)?;
 
-    // Half of the traffic is for the removed page, and a quarter comes from a scanner.
-    let paths = [["/sale.html"; 4].as_slice(), &["/", "/a.html", "/wp-login.php", "/.env"]].concat();
-    let good_deployment = deploy_while_visiting(cluster, &site_app("v2", &["index", "a", "b"])?, &paths)?;
-    check!(
-        good_deployment.phase == "succeeded" && !final_message(&good_deployment).contains("Zero"),
-        "{}",
-        good_deployment.timeline()
-    );
+        // Half of the traffic is for the removed page, and a quarter comes from a scanner.
+        let paths = [["/sale.html"; 4].as_slice(), &["/", "/a.html", "/wp-login.php", "/.env"]].concat();
+        let good_deployment = deploy_while_visiting(cluster, &site_app("v2", &["index", "a", "b"])?, &paths)?;
+        check!(
+            good_deployment.phase == "succeeded" && !final_message(&good_deployment).contains("Zero"),
+            "{}",
+            good_deployment.timeline()
+        );
 
-    let paths = ["/", "/a.html", "/b.html", "/wp-login.php"];
-    let empty_site_deployment =
-        deploy_while_visiting(cluster, &site_app("v3", &[])?.set("rollback.watch", "40s")?, &paths)?;
-    check!(
-        empty_site_deployment.phase == "rolled_back"
-            && empty_site_deployment.reason.contains("got 404 on paths"),
-        "{}",
-        empty_site_deployment.timeline()
-    );
-    check!(
-        deployment_receipt(cluster, empty_site_deployment.number)?["pages_missed"].as_u64() >= Some(10),
-        "{}",
-        empty_site_deployment.timeline()
-    );
-    check_eq!(
-        http_client::get(cluster.edges()[0].address, "pages.localhost", "/")?.text(),
-        "v2",
-        "after the rollback"
-    );
+        let paths = ["/", "/a.html", "/b.html", "/wp-login.php"];
+        let empty_site_deployment =
+            deploy_while_visiting(cluster, &site_app("v3", &[])?.set("rollback.watch", "40s")?, &paths)?;
+        check!(
+            empty_site_deployment.phase == "rolled_back"
+                && empty_site_deployment.reason.contains("got 404 on paths"),
+            "{}",
+            empty_site_deployment.timeline()
+        );
+        check!(
+            deployment_receipt(cluster, empty_site_deployment.number)?["pages_missed"].as_u64() >= Some(10),
+            "{}",
+            empty_site_deployment.timeline()
+        );
+        check_eq!(
+            http_client::get(cluster.edges()[0].address, "pages.localhost", "/")?.text(),
+            "v2",
+            "after the rollback"
+        );
 
-    let no_limit_deployment = deploy_while_visiting(
-        cluster,
-        &site_app("v4", &[])?.set("rollback.not_found_limit", "100%")?,
-        &paths,
-    )?;
-    check!(
-        no_limit_deployment.phase == "succeeded" && !final_message(&no_limit_deployment).contains("Zero"),
-        "{}",
-        no_limit_deployment.timeline()
-    );
-    Ok(())
+        let no_limit_deployment = deploy_while_visiting(
+            cluster,
+            &site_app("v4", &[])?.set("rollback.not_found_limit", "100%")?,
+            &paths,
+        )?;
+        check!(
+            no_limit_deployment.phase == "succeeded" && !final_message(&no_limit_deployment).contains("Zero"),
+            "{}",
+            no_limit_deployment.timeline()
+        );
+        Ok(())
+    })
 }

@@ -7,7 +7,7 @@ use temps_tests::app::App;
 use temps_tests::clients::dashboard::{sign_in, url_at};
 use temps_tests::clients::http_client::{self, HttpClient};
 use temps_tests::cluster::backend::Backend;
-use temps_tests::cluster::{Cluster, DEPLOY_TIMEOUT};
+use temps_tests::cluster::{Cluster, DEPLOY_TIMEOUT, with_cluster};
 use temps_tests::error::Result;
 use temps_tests::load::{Load, RequestMix};
 use temps_tests::services::webhook::WebhookReceiver;
@@ -19,29 +19,35 @@ fn single_instance(version: &str) -> Result<App> {
     App::quick(version)?.set("processes.web.instances", 1)
 }
 
-pub(crate) fn open_stream_does_not_delay_a_rollback(cluster: &mut Cluster) -> Result {
-    let app = |version| single_instance(version)?.set("deploy.drain_timeout", "10m");
-    cluster.deploy_ok(&app("streaming")?)?;
-    let edge = cluster.nodes[0].config.edge_addr;
-    let stream = HttpClient::connect(edge, HOST)?.get_stream("/sse")?;
-    let load = Load::start(cluster.edges(), RequestMix::short_requests(HOST));
-    let number = cluster.deploy_detached(&app("failing")?.env("ERROR_FRACTION", "100")?)?;
-    cluster.await_deployment(number, "the verdict", DEPLOY_TIMEOUT, |d| d.has_event("reverting"))?;
-    let verdict = Instant::now();
-    wait::until("the good release to answer", DEPLOY_TIMEOUT, || {
-        (0..5).all(|_| http_client::get(edge, HOST, "/").is_ok_and(|page| page.status == 200))
-    })?;
-    // The good release starts within a second.
-    check!(verdict.elapsed() < Duration::from_secs(3 + 1), "took {:?}", verdict.elapsed());
-    drop(stream);
-    load.stop()?;
-    check_eq!(cluster.await_finished(number, DEPLOY_TIMEOUT)?.phase, "rolled_back", "the outcome");
-    Ok(())
+#[test]
+#[ignore = "slow"]
+fn open_stream_does_not_delay_a_rollback() -> Result {
+    with_cluster(Backend::Processes, |cluster| {
+        let app = |version| single_instance(version)?.set("deploy.drain_timeout", "10m");
+        cluster.deploy_ok(&app("streaming")?)?;
+        let edge = cluster.nodes[0].config.edge_addr;
+        let stream = HttpClient::connect(edge, HOST)?.get_stream("/sse")?;
+        let load = Load::start(cluster.edges(), RequestMix::short_requests(HOST));
+        let number = cluster.deploy_detached(&app("failing")?.env("ERROR_FRACTION", "100")?)?;
+        cluster.await_deployment(number, "the verdict", DEPLOY_TIMEOUT, |d| d.has_event("reverting"))?;
+        let verdict = Instant::now();
+        wait::until("the good release to answer", DEPLOY_TIMEOUT, || {
+            (0..5).all(|_| http_client::get(edge, HOST, "/").is_ok_and(|page| page.status == 200))
+        })?;
+        // The good release starts within a second.
+        check!(verdict.elapsed() < Duration::from_secs(3 + 1), "took {:?}", verdict.elapsed());
+        drop(stream);
+        load.stop()?;
+        check_eq!(cluster.await_finished(number, DEPLOY_TIMEOUT)?.phase, "rolled_back", "the outcome");
+        Ok(())
+    })
 }
 
 /// The new release fails all requests, and its migration keeps the old one from starting.
-pub(crate) fn failed_rollback_is_reported_everywhere(backend: Backend) -> Result {
-    let cluster = Cluster::start(backend)?;
+#[test]
+#[ignore = "slow"]
+fn failed_rollback_is_reported_everywhere() -> Result {
+    let cluster = Cluster::start(Backend::Processes)?;
     let (receiver, cli) = (WebhookReceiver::subscribe(&cluster)?, cluster.cli());
     let migrated = cluster.root().join("migrated");
     let script = format!("test ! -e {} && exec ./hello", migrated.display());

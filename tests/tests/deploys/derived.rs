@@ -6,12 +6,23 @@ use std::path::Path;
 use serde_json::Value;
 use temps_tests::app::App;
 use temps_tests::clients::http_client;
-use temps_tests::cluster::Cluster;
 use temps_tests::cluster::backend::Backend;
+use temps_tests::cluster::{Cluster, with_cluster};
 use temps_tests::error::Result;
 use temps_tests::{check, check_eq};
 
-pub(crate) fn follow_secrets_and_domains(cluster: &mut Cluster) -> Result {
+#[test]
+fn derived_variables_follow_secrets_and_domains() -> Result {
+    with_cluster(Backend::Processes, follow_secrets_and_domains)
+}
+
+#[test]
+#[ignore = "needs Docker"]
+fn derived_variables_follow_secrets_and_domains_on_containers() -> Result {
+    with_cluster(Backend::Docker, follow_secrets_and_domains)
+}
+
+fn follow_secrets_and_domains(cluster: &mut Cluster) -> Result {
     let mut app = App::named("derived", "v1")?
         .set("processes.web.instances", 1)?
         .set("derived_env.APP_URL", "${TEMPS_URL}")?

@@ -3,13 +3,25 @@
 use std::time::Duration;
 
 use temps_tests::app::App;
-use temps_tests::cluster::Cluster;
+use temps_tests::cluster::backend::Backend;
+use temps_tests::cluster::{Cluster, with_cluster};
 use temps_tests::error::Result;
 use temps_tests::{check, check_eq, wait};
 
+#[test]
+fn retains_final_logs_of_exited_instance() -> Result {
+    with_cluster(Backend::Processes, retains_final_logs)
+}
+
+#[test]
+#[ignore = "needs Docker"]
+fn retains_final_logs_of_exited_instance_on_containers() -> Result {
+    with_cluster(Backend::Docker, retains_final_logs)
+}
+
 /// An instance's logs remain available after its removal, and can be queried by environment, instance or
 /// deployment.
-pub(crate) fn retains_final_logs(cluster: &mut Cluster) -> Result {
+fn retains_final_logs(cluster: &mut Cluster) -> Result {
     let app = App::named("brief", "v1")?.set("processes.web.instances", 1)?.env("CRASH_AFTER_MS", "300")?;
     let (_, failed_deployment) = cluster.deploy(&app.env("START_DELAY_MS", "30000")?)?;
     check_eq!(failed_deployment.phase, "failed", "{}", failed_deployment.timeline());
@@ -37,17 +49,20 @@ pub(crate) fn retains_final_logs(cluster: &mut Cluster) -> Result {
 }
 
 /// The failure reason explains why the instance does not respond, and how to fix it.
-pub(crate) fn explains_unreachable_instance(cluster: &mut Cluster) -> Result {
-    let app = |name: &str| {
-        App::named(name, "v1")?.set("processes.web.instances", 1)?.set("health.start_period", "500ms")
-    };
-    let (output, deployment) = cluster.deploy(&app("elsewhere")?.env("OTHER_PORT", "9124")?)?;
-    let reason = &deployment.reason;
-    check!(reason.contains("listens on port 9124; make it listen on $PORT"), "the reason: {reason}");
-    check!(format!("{}{}", output.stdout, output.stderr).contains("listens on port 9124"), "{output:#?}");
+#[test]
+fn explains_why_instance_is_unreachable() -> Result {
+    with_cluster(Backend::Processes, |cluster| {
+        let app = |name: &str| {
+            App::named(name, "v1")?.set("processes.web.instances", 1)?.set("health.start_period", "500ms")
+        };
+        let (output, deployment) = cluster.deploy(&app("elsewhere")?.env("OTHER_PORT", "9124")?)?;
+        let reason = &deployment.reason;
+        check!(reason.contains("listens on port 9124; make it listen on $PORT"), "the reason: {reason}");
+        check!(format!("{}{}", output.stdout, output.stderr).contains("listens on port 9124"), "{output:#?}");
 
-    let (_, deployment) = cluster.deploy(&app("behind")?.set("processes.web.command", "./hello &")?)?;
-    let reason = &deployment.reason;
-    check!(reason.contains("the application went to the background"), "the reason: {reason}");
-    Ok(())
+        let (_, deployment) = cluster.deploy(&app("behind")?.set("processes.web.command", "./hello &")?)?;
+        let reason = &deployment.reason;
+        check!(reason.contains("the application went to the background"), "the reason: {reason}");
+        Ok(())
+    })
 }

@@ -16,8 +16,10 @@ use temps_tests::error::Result;
 use temps_tests::services::gitea::Gitea;
 use temps_tests::{check, check_eq, paths, wait};
 
-pub(crate) fn keeps_routes_and_secrets(backend: Backend) -> Result {
-    let mut cluster = start_0_7(backend)?;
+#[test]
+#[ignore = "needs released programs"]
+fn legacy_defaults_keep_routes_and_empty_secrets() -> Result {
+    let mut cluster = start_0_7(Backend::Processes)?;
     let cli = current_cli(&cluster)?;
     let set_empty_secret = |project: &str, code: i32| -> Result {
         let output = cli.run(&["secrets", "set", "EMPTY", "--file", "/dev/null", "-p", project])?;
@@ -63,8 +65,10 @@ pub(crate) fn keeps_routes_and_secrets(backend: Backend) -> Result {
     cluster.close()
 }
 
-pub(crate) fn deploys_without_submodule(backend: Backend) -> Result {
-    let mut cluster = start_0_7(backend)?;
+#[test]
+#[ignore = "needs released programs and Gitea"]
+fn legacy_defaults_deploy_without_a_missing_submodule() -> Result {
+    let mut cluster = start_0_7(Backend::Processes)?;
     let (cli, gitea) = (current_cli(&cluster)?, Gitea::start(&cluster)?);
     let repository = Repository::init(&cluster, "shop")?;
     fs::create_dir(repository.directory.join("notes"))?;

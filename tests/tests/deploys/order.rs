@@ -5,7 +5,7 @@ use std::time::Duration;
 use temps_tests::app::App;
 use temps_tests::cluster::backend::Backend;
 use temps_tests::cluster::deployment::{deployment_number, json_list};
-use temps_tests::cluster::{Cluster, DEPLOY_TIMEOUT};
+use temps_tests::cluster::{Cluster, DEPLOY_TIMEOUT, with_cluster};
 use temps_tests::error::{Context, Result};
 use temps_tests::load::{Load, RequestMix};
 use temps_tests::{check, check_eq, parallel, wait};
@@ -21,8 +21,20 @@ fn projects_and_rounds(backend: Backend) -> (usize, usize) {
     if backend == Backend::Docker { (2, 3) } else { (9, 12) }
 }
 
+#[test]
+#[ignore = "slow"]
+fn the_later_of_two_deployments_wins() -> Result {
+    with_cluster(Backend::Processes, later_deployment_wins)
+}
+
+#[test]
+#[ignore = "needs Docker"]
+fn the_later_of_two_deployments_wins_on_containers() -> Result {
+    with_cluster(Backend::Docker, later_deployment_wins)
+}
+
 /// Repeatedly sends two concurrent commands to two nodes. The command accepted later must win.
-pub(crate) fn later_deployment_wins(cluster: &mut Cluster) -> Result {
+fn later_deployment_wins(cluster: &mut Cluster) -> Result {
     let (projects, rounds) = projects_and_rounds(cluster.backend());
     let cluster = &*cluster;
     parallel::all(projects, |n| race_commands(cluster, &format!("pair{n}"), rounds))
@@ -77,33 +89,48 @@ fn race_commands(cluster: &Cluster, project: &str, rounds: usize) -> Result {
 }
 
 /// A deployment in its watch period blocks neither the next deployment nor a rollback, and no request fails.
-pub(crate) fn watch_period_does_not_block(cluster: &mut Cluster) -> Result {
-    let watched_app = |version: &str| App::quick(version)?.set("rollback.watch", "5m");
-    cluster.deploy_ok(&App::quick("v1")?)?;
-    let load = Load::start(cluster.edges(), RequestMix::all_kinds("hello.localhost"));
-    let v2_number = cluster.deploy_detached(&watched_app("v2")?)?;
-    cluster.await_deployment(v2_number, "to be watched", DEPLOY_TIMEOUT, |d| d.has_event("watching"))?;
-    let v3_number = cluster.deploy_detached(&watched_app("v3")?)?;
-    cluster.await_deployment(v3_number, "to be watched", DEPLOY_TIMEOUT, |d| d.has_event("watching"))?;
-    check_eq!(
-        cluster.await_finished(v2_number, DEPLOY_TIMEOUT)?.phase,
-        "succeeded",
-        "the deployment in its watch period"
-    );
+#[test]
+#[ignore = "slow"]
+fn watch_period_does_not_block_next_deployment() -> Result {
+    with_cluster(Backend::Processes, |cluster| {
+        let watched_app = |version: &str| App::quick(version)?.set("rollback.watch", "5m");
+        cluster.deploy_ok(&App::quick("v1")?)?;
+        let load = Load::start(cluster.edges(), RequestMix::all_kinds("hello.localhost"));
+        let v2_number = cluster.deploy_detached(&watched_app("v2")?)?;
+        cluster.await_deployment(v2_number, "to be watched", DEPLOY_TIMEOUT, |d| d.has_event("watching"))?;
+        let v3_number = cluster.deploy_detached(&watched_app("v3")?)?;
+        cluster.await_deployment(v3_number, "to be watched", DEPLOY_TIMEOUT, |d| d.has_event("watching"))?;
+        check_eq!(
+            cluster.await_finished(v2_number, DEPLOY_TIMEOUT)?.phase,
+            "succeeded",
+            "the deployment in its watch period"
+        );
 
-    let command = ["deployments", "rollback", "-p", "hello", "-y", "--detach"];
-    let rollback_number = deployment_number(&cluster.cli().json(&command)?)?;
-    let v3_deployment = cluster.await_finished(v3_number, Duration::from_secs(5))?;
-    check_eq!(v3_deployment.phase, "cancelled", "{}", v3_deployment.timeline());
-    cluster.await_settled("hello", 3, "v2")?;
-    cluster.cli().text(&["deployments", "cancel", &rollback_number.to_string(), "-y"])?;
-    let report = load.stop()?;
-    check!(report.has_no_failures(), "{}", report.table());
-    Ok(())
+        let command = ["deployments", "rollback", "-p", "hello", "-y", "--detach"];
+        let rollback_number = deployment_number(&cluster.cli().json(&command)?)?;
+        let v3_deployment = cluster.await_finished(v3_number, Duration::from_secs(5))?;
+        check_eq!(v3_deployment.phase, "cancelled", "{}", v3_deployment.timeline());
+        cluster.await_settled("hello", 3, "v2")?;
+        cluster.cli().text(&["deployments", "cancel", &rollback_number.to_string(), "-y"])?;
+        let report = load.stop()?;
+        check!(report.has_no_failures(), "{}", report.table());
+        Ok(())
+    })
+}
+
+#[test]
+fn redeploying_same_bundle_changes_nothing() -> Result {
+    with_cluster(Backend::Processes, identical_redeploy_is_noop)
+}
+
+#[test]
+#[ignore = "needs Docker"]
+fn redeploying_same_bundle_changes_nothing_on_containers() -> Result {
+    with_cluster(Backend::Docker, identical_redeploy_is_noop)
 }
 
 /// Redeploying the live release does not restart any instance.
-pub(crate) fn identical_redeploy_is_noop(cluster: &mut Cluster) -> Result {
+fn identical_redeploy_is_noop(cluster: &mut Cluster) -> Result {
     let app = App::quick("v1")?;
     cluster.deploy_ok(&app)?;
     let instances_before = cluster.instances("hello")?;
@@ -114,36 +141,46 @@ pub(crate) fn identical_redeploy_is_noop(cluster: &mut Cluster) -> Result {
 }
 
 /// After cancelling mid-rollout, only the previous release is live.
-pub(crate) fn cancel_restores_old_release(cluster: &mut Cluster) -> Result {
-    cluster.deploy_ok(&App::quick("v1")?)?;
-    let load = Load::start(cluster.edges(), RequestMix::all_kinds("hello.localhost"));
-    let number = cluster.deploy_detached(&App::quick("v2")?.env("START_DELAY_MS", "500")?)?;
-    cluster.await_deployment(number, "to be mid-rollout", DEPLOY_TIMEOUT, |d| d.has_event("draining"))?;
-    cluster.cli().text(&["deployments", "cancel", &number.to_string(), "-y"])?;
-    let deployment = cluster.await_finished(number, DEPLOY_TIMEOUT)?;
-    check_eq!(deployment.phase, "cancelled", "{}", deployment.timeline());
-    cluster.await_settled("hello", 3, "v1")?;
-    let report = load.stop()?;
-    check!(report.has_no_failures(), "{}\n{}", report.table(), deployment.timeline());
-    Ok(())
+#[test]
+fn a_cancelled_deployment_leaves_one_version() -> Result {
+    with_cluster(Backend::Processes, |cluster| {
+        cluster.deploy_ok(&App::quick("v1")?)?;
+        let load = Load::start(cluster.edges(), RequestMix::all_kinds("hello.localhost"));
+        let number = cluster.deploy_detached(&App::quick("v2")?.env("START_DELAY_MS", "500")?)?;
+        cluster.await_deployment(number, "to be mid-rollout", DEPLOY_TIMEOUT, |d| d.has_event("draining"))?;
+        cluster.cli().text(&["deployments", "cancel", &number.to_string(), "-y"])?;
+        let deployment = cluster.await_finished(number, DEPLOY_TIMEOUT)?;
+        check_eq!(deployment.phase, "cancelled", "{}", deployment.timeline());
+        cluster.await_settled("hello", 3, "v1")?;
+        let report = load.stop()?;
+        check!(report.has_no_failures(), "{}\n{}", report.table(), deployment.timeline());
+        Ok(())
+    })
 }
 
 /// Kills the CLI in each phase. The deployment still finishes, and the next one starts normally.
-pub(crate) fn survives_killed_cli(cluster: &mut Cluster) -> Result {
-    cluster.deploy_ok(&App::quick("v1")?)?;
-    for (i, phase) in ["accepted", "starting", "draining"].iter().enumerate() {
-        let version = format!("orphan-{i}");
-        let bundle = cluster.write_app(&App::quick(&version)?)?;
-        let previous_number = deployment_numbers(cluster)?.into_iter().max().unwrap_or(0);
-        let mut cli_process = cluster.cli().start(&["deploy", "-p", "hello", &bundle, "-y"])?;
-        let number = wait::find("the deployment", Duration::from_secs(30), || {
-            deployment_numbers(cluster).ok()?.into_iter().find(|n| *n > previous_number)
-        })?;
-        cluster.await_deployment(number, "to reach the phase", DEPLOY_TIMEOUT, |d| d.has_event(phase))?;
-        cli_process.kill()?;
-        cli_process.wait()?;
-        check_eq!(cluster.await_finished(number, DEPLOY_TIMEOUT)?.phase, "succeeded", "killed when {phase}");
-        cluster.await_settled("hello", 3, &version)?;
-    }
-    Ok(())
+#[test]
+fn deployment_continues_after_cli_is_killed() -> Result {
+    with_cluster(Backend::Processes, |cluster| {
+        cluster.deploy_ok(&App::quick("v1")?)?;
+        for (i, phase) in ["accepted", "starting", "draining"].iter().enumerate() {
+            let version = format!("orphan-{i}");
+            let bundle = cluster.write_app(&App::quick(&version)?)?;
+            let previous_number = deployment_numbers(cluster)?.into_iter().max().unwrap_or(0);
+            let mut cli_process = cluster.cli().start(&["deploy", "-p", "hello", &bundle, "-y"])?;
+            let number = wait::find("the deployment", Duration::from_secs(30), || {
+                deployment_numbers(cluster).ok()?.into_iter().find(|n| *n > previous_number)
+            })?;
+            cluster.await_deployment(number, "to reach the phase", DEPLOY_TIMEOUT, |d| d.has_event(phase))?;
+            cli_process.kill()?;
+            cli_process.wait()?;
+            check_eq!(
+                cluster.await_finished(number, DEPLOY_TIMEOUT)?.phase,
+                "succeeded",
+                "killed when {phase}"
+            );
+            cluster.await_settled("hello", 3, &version)?;
+        }
+        Ok(())
+    })
 }

@@ -5,7 +5,8 @@ use std::time::{Duration, Instant};
 
 use temps_tests::app::App;
 use temps_tests::clients::http_client;
-use temps_tests::cluster::Cluster;
+use temps_tests::cluster::backend::Backend;
+use temps_tests::cluster::{Cluster, with_cluster};
 use temps_tests::error::Result;
 use temps_tests::load::{Load, RequestMix};
 use temps_tests::{check, check_eq, wait};
@@ -25,60 +26,77 @@ fn responding_instances(cluster: &Cluster) -> Result<BTreeSet<(String, String)>>
 }
 
 /// A release that never becomes healthy leaves the old instances untouched.
-pub(crate) fn leaves_old_instances_untouched(cluster: &mut Cluster) -> Result {
-    cluster.deploy_ok(&App::quick("v1")?)?;
-    let instances_before = responding_instances(cluster)?;
-    check_eq!(instances_before.len(), 3, "responding instances");
-    let load = Load::start(cluster.edges(), RequestMix::all_kinds("hello.localhost"));
-    let (output, deployment) = cluster.deploy(&App::quick("v2")?.env("EXIT_AT_ONCE", "7")?)?;
-    let report = load.stop()?;
-    check_eq!(output.code, 3, "exit code");
-    check_eq!(deployment.phase, "rolled_back", "{}", deployment.timeline());
-    check!(deployment.reason.contains("exit code 7"), "{}", deployment.reason);
-    check!(
-        deployment.seconds < MAX_ROLLBACK_DELAY.as_secs_f64(),
-        "{} s\n{}",
-        deployment.seconds,
-        deployment.timeline()
-    );
-    check!(report.has_no_failures(), "{}", report.table());
-    check_eq!(responding_instances(cluster)?, instances_before, "instances after the rollback");
-    Ok(())
+#[test]
+fn a_failed_release_leaves_the_old_instances_alone() -> Result {
+    with_cluster(Backend::Processes, |cluster| {
+        cluster.deploy_ok(&App::quick("v1")?)?;
+        let instances_before = responding_instances(cluster)?;
+        check_eq!(instances_before.len(), 3, "responding instances");
+        let load = Load::start(cluster.edges(), RequestMix::all_kinds("hello.localhost"));
+        let (output, deployment) = cluster.deploy(&App::quick("v2")?.env("EXIT_AT_ONCE", "7")?)?;
+        let report = load.stop()?;
+        check_eq!(output.code, 3, "exit code");
+        check_eq!(deployment.phase, "rolled_back", "{}", deployment.timeline());
+        check!(deployment.reason.contains("exit code 7"), "{}", deployment.reason);
+        check!(
+            deployment.seconds < MAX_ROLLBACK_DELAY.as_secs_f64(),
+            "{} s\n{}",
+            deployment.seconds,
+            deployment.timeline()
+        );
+        check!(report.has_no_failures(), "{}", report.table());
+        check_eq!(responding_instances(cluster)?, instances_before, "instances after the rollback");
+        Ok(())
+    })
 }
 
 /// If the release fails on one node, only the instances that were already replaced are restarted.
-pub(crate) fn restores_only_replaced_instances(cluster: &mut Cluster) -> Result {
-    cluster.deploy_ok(&App::quick("v1")?)?;
-    let instances_before = responding_instances(cluster)?;
-    let load = Load::start(cluster.edges(), RequestMix::all_kinds("hello.localhost"));
-    let (_, deployment) = cluster.deploy(&App::quick("v2")?.env("FAIL_ON_NODE", "n2")?)?;
-    let report = load.stop()?;
-    check_eq!(deployment.phase, "rolled_back", "{}", deployment.timeline());
-    check!(report.has_no_failures(), "{}\n{}", report.table(), deployment.timeline());
-    let instances_after = responding_instances(cluster)?;
-    check_eq!(instances_after.len(), 3, "responding instances");
-    let old_ids: BTreeSet<&String> = instances_before.iter().map(|(id, _)| id).collect();
-    let drain_events =
-        deployment.events.iter().filter(|e| e.kind == "draining" && old_ids.contains(&e.instance));
-    check_eq!(
-        instances_before.intersection(&instances_after).count(),
-        3 - drain_events.count(),
-        "remaining old instances\n{}",
-        deployment.timeline()
-    );
-    for target in cluster.edges() {
+#[test]
+fn a_release_that_fails_on_one_node_restores_only_what_was_replaced() -> Result {
+    with_cluster(Backend::Processes, |cluster| {
+        cluster.deploy_ok(&App::quick("v1")?)?;
+        let instances_before = responding_instances(cluster)?;
+        let load = Load::start(cluster.edges(), RequestMix::all_kinds("hello.localhost"));
+        let (_, deployment) = cluster.deploy(&App::quick("v2")?.env("FAIL_ON_NODE", "n2")?)?;
+        let report = load.stop()?;
+        check_eq!(deployment.phase, "rolled_back", "{}", deployment.timeline());
+        check!(report.has_no_failures(), "{}\n{}", report.table(), deployment.timeline());
+        let instances_after = responding_instances(cluster)?;
+        check_eq!(instances_after.len(), 3, "responding instances");
+        let old_ids: BTreeSet<&String> = instances_before.iter().map(|(id, _)| id).collect();
+        let drain_events =
+            deployment.events.iter().filter(|e| e.kind == "draining" && old_ids.contains(&e.instance));
         check_eq!(
-            http_client::get(target.address, "hello.localhost", "/")?.version(),
-            "v1",
-            "{}",
-            target.name
+            instances_before.intersection(&instances_after).count(),
+            3 - drain_events.count(),
+            "remaining old instances\n{}",
+            deployment.timeline()
         );
-    }
-    Ok(())
+        for target in cluster.edges() {
+            check_eq!(
+                http_client::get(target.address, "hello.localhost", "/")?.version(),
+                "v1",
+                "{}",
+                target.name
+            );
+        }
+        Ok(())
+    })
+}
+
+#[test]
+fn manual_rollback_takes_seconds() -> Result {
+    with_cluster(Backend::Processes, manual_rollback_is_fast)
+}
+
+#[test]
+#[ignore = "needs Docker"]
+fn manual_rollback_takes_seconds_on_containers() -> Result {
+    with_cluster(Backend::Docker, manual_rollback_is_fast)
 }
 
 /// A rollback does not build or copy anything, so the old release serves again within seconds.
-pub(crate) fn manual_rollback_is_fast(cluster: &mut Cluster) -> Result {
+fn manual_rollback_is_fast(cluster: &mut Cluster) -> Result {
     cluster.deploy_ok(&App::quick("v1")?)?;
     cluster.deploy_ok(&App::quick("v2")?)?;
     let edge = cluster.nodes[1].config.edge_addr;

@@ -5,8 +5,9 @@ use std::time::Duration;
 
 use temps_tests::app::App;
 use temps_tests::clients::http_client::HttpClient;
+use temps_tests::cluster::backend::Backend;
 use temps_tests::cluster::deployment::deployment_number;
-use temps_tests::cluster::{Cluster, DEPLOY_TIMEOUT};
+use temps_tests::cluster::{Cluster, DEPLOY_TIMEOUT, with_cluster};
 use temps_tests::error::Result;
 use temps_tests::load::{Load, RequestKind, RequestMix};
 use temps_tests::services::log_collector::LogCollector;
@@ -16,21 +17,36 @@ use temps_tests::{check, check_eq, wait};
 const ROUNDS: usize = 2;
 
 /// An HTTP/2-only application is health-checked over HTTP/2 and loses no requests during a rollout.
-pub(crate) fn rolls_out_http2_app(cluster: &mut Cluster) -> Result {
-    let app =
-        |version: &str| App::named("two", version)?.env("HTTP2", "yes")?.set("processes.web.protocol", "h2c");
-    cluster.deploy_ok(&app("v1")?)?;
-    let load = Load::start(cluster.edges(), RequestMix::short_requests("two.localhost"));
-    cluster.deploy_ok(&app("v2")?)?;
-    cluster.await_settled("two", 3, "v2")?;
-    let report = load.stop()?;
-    check!(report.has_no_failures(), "{}", report.table());
-    check_eq!(report.app_errors, 0, "application errors");
-    Ok(())
+#[test]
+fn rolls_out_http2_app_under_load() -> Result {
+    with_cluster(Backend::Processes, |cluster| {
+        let app = |version: &str| {
+            App::named("two", version)?.env("HTTP2", "yes")?.set("processes.web.protocol", "h2c")
+        };
+        cluster.deploy_ok(&app("v1")?)?;
+        let load = Load::start(cluster.edges(), RequestMix::short_requests("two.localhost"));
+        cluster.deploy_ok(&app("v2")?)?;
+        cluster.await_settled("two", 3, "v2")?;
+        let report = load.stop()?;
+        check!(report.has_no_failures(), "{}", report.table());
+        check_eq!(report.app_errors, 0, "application errors");
+        Ok(())
+    })
+}
+
+#[test]
+fn deploy_and_rollback_under_load_drop_no_requests() -> Result {
+    with_cluster(Backend::Processes, deploy_and_roll_back)
+}
+
+#[test]
+#[ignore = "needs Docker"]
+fn deploy_and_rollback_under_load_drop_no_requests_on_containers() -> Result {
+    with_cluster(Backend::Docker, deploy_and_roll_back)
 }
 
 /// Deploys and rolls back under every kind of load, and counts side effects inside the application.
-pub(crate) fn deploy_and_roll_back(cluster: &mut Cluster) -> Result {
+fn deploy_and_roll_back(cluster: &mut Cluster) -> Result {
     let effect_log = LogCollector::open(cluster.host_ip())?;
     let app = |version: &str| App::quick(version)?.env("COUNT_TO", &effect_log.address());
     let first_deployment = cluster.deploy_ok(&app("v1")?)?;
@@ -65,9 +81,21 @@ pub(crate) fn deploy_and_roll_back(cluster: &mut Cluster) -> Result {
     Ok(())
 }
 
+#[test]
+#[ignore = "slow"]
+fn no_request_reaches_an_application_after_its_stop_signal() -> Result {
+    with_cluster(Backend::Processes, sends_no_request_after_sigterm)
+}
+
+#[test]
+#[ignore = "needs Docker"]
+fn no_request_reaches_an_application_after_its_stop_signal_on_containers() -> Result {
+    with_cluster(Backend::Docker, sends_no_request_after_sigterm)
+}
+
 /// No request reaches an instance after SIGTERM. v1 lingers to log late requests; later versions exit
 /// immediately.
-pub(crate) fn sends_no_request_after_sigterm(cluster: &mut Cluster) -> Result {
+fn sends_no_request_after_sigterm(cluster: &mut Cluster) -> Result {
     let log = LogCollector::open(cluster.host_ip())?;
     let app = |version: &str| App::quick(version)?.env("LOG_TO", &log.address());
     cluster.deploy_ok(&app("v1")?.env("EXIT_ON_TERM", "300")?)?;

@@ -4,8 +4,9 @@ use std::collections::BTreeSet;
 
 use serde_json::Value;
 use temps_tests::app::App;
-use temps_tests::cluster::Cluster;
+use temps_tests::cluster::backend::Backend;
 use temps_tests::cluster::deployment::{Deployment, deployment_number};
+use temps_tests::cluster::{Cluster, with_cluster};
 use temps_tests::error::Result;
 use temps_tests::load::{Load, RequestMix};
 use temps_tests::{check, check_eq};
@@ -27,63 +28,87 @@ fn show_setting(cluster: &Cluster, key: &str) -> Result<(Value, bool)> {
 }
 
 /// A stored setting takes effect only on the next deployment, without failing a request.
-pub(crate) fn applies_stored_settings_on_redeploy(cluster: &mut Cluster) -> Result {
-    let first_deployment = cluster.deploy_ok(&App::named("kept", "v1")?)?;
-    let instance_ids = |deployment: &Deployment| -> BTreeSet<String> {
-        deployment.instances.iter().map(|instance| instance.id.clone()).collect()
-    };
-    let load = Load::start(cluster.edges(), RequestMix::all_kinds("kept.localhost"));
+#[test]
+#[ignore = "slow"]
+fn stored_settings_override_file_on_redeploy() -> Result {
+    with_cluster(Backend::Processes, |cluster| {
+        let first_deployment = cluster.deploy_ok(&App::named("kept", "v1")?)?;
+        let instance_ids = |deployment: &Deployment| -> BTreeSet<String> {
+            deployment.instances.iter().map(|instance| instance.id.clone()).collect()
+        };
+        let load = Load::start(cluster.edges(), RequestMix::all_kinds("kept.localhost"));
 
-    // The application has no such page, so its instances never become healthy.
-    cluster.cli().text(&["projects", "set", "kept", "health.path=/nowhere"])?;
-    let (setting, is_pending) = show_setting(cluster, "health.path")?;
-    check!(is_pending, "the setting should be pending: {setting}");
-    check_eq!(setting.get("running").and_then(Value::as_str), Some("/up"), "{setting}");
-    let (code, failed_deployment) = redeploy(cluster, first_deployment.number)?;
-    check_eq!(
-        (code, failed_deployment.phase.as_str()),
-        (3, "rolled_back"),
-        "{}",
-        failed_deployment.timeline()
-    );
-    check!(
-        failed_deployment.reason.contains("404"),
-        "the reason names the status of /nowhere: {}",
-        failed_deployment.reason
-    );
+        // The application has no such page, so its instances never become healthy.
+        cluster.cli().text(&["projects", "set", "kept", "health.path=/nowhere"])?;
+        let (setting, is_pending) = show_setting(cluster, "health.path")?;
+        check!(is_pending, "the setting should be pending: {setting}");
+        check_eq!(setting.get("running").and_then(Value::as_str), Some("/up"), "{setting}");
+        let (code, failed_deployment) = redeploy(cluster, first_deployment.number)?;
+        check_eq!(
+            (code, failed_deployment.phase.as_str()),
+            (3, "rolled_back"),
+            "{}",
+            failed_deployment.timeline()
+        );
+        check!(
+            failed_deployment.reason.contains("404"),
+            "the reason names the status of /nowhere: {}",
+            failed_deployment.reason
+        );
 
-    // With a valid health path, all instances are replaced by new ones of the same version.
-    cluster.cli().text(&["projects", "set", "kept", "health.path=/headers", "deploy.drain_timeout=20s"])?;
-    let (code, second_deployment) = redeploy(cluster, first_deployment.number)?;
-    check_eq!((code, second_deployment.phase.as_str()), (0, "succeeded"), "{}", second_deployment.timeline());
-    check!(
-        instance_ids(&first_deployment).is_disjoint(&instance_ids(&second_deployment)),
-        "new instances serve: {}",
-        second_deployment.timeline()
-    );
-    check_eq!(second_deployment.instances.len(), 3, "{}", second_deployment.timeline());
-    let (setting, is_pending) = show_setting(cluster, "health.path")?;
-    check!(!is_pending, "the setting should be applied: {setting}");
-    check_eq!(setting.get("running").and_then(Value::as_str), Some("/headers"), "{setting}");
-    check_eq!(setting.get("file").and_then(Value::as_str), Some("/up"), "{setting}");
+        // With a valid health path, all instances are replaced by new ones of the same version.
+        cluster.cli().text(&[
+            "projects",
+            "set",
+            "kept",
+            "health.path=/headers",
+            "deploy.drain_timeout=20s",
+        ])?;
+        let (code, second_deployment) = redeploy(cluster, first_deployment.number)?;
+        check_eq!(
+            (code, second_deployment.phase.as_str()),
+            (0, "succeeded"),
+            "{}",
+            second_deployment.timeline()
+        );
+        check!(
+            instance_ids(&first_deployment).is_disjoint(&instance_ids(&second_deployment)),
+            "new instances serve: {}",
+            second_deployment.timeline()
+        );
+        check_eq!(second_deployment.instances.len(), 3, "{}", second_deployment.timeline());
+        let (setting, is_pending) = show_setting(cluster, "health.path")?;
+        check!(!is_pending, "the setting should be applied: {setting}");
+        check_eq!(setting.get("running").and_then(Value::as_str), Some("/headers"), "{setting}");
+        check_eq!(setting.get("file").and_then(Value::as_str), Some("/up"), "{setting}");
 
-    // Once the settings are unset, the values in `temps.toml` apply again.
-    cluster.cli().text(&[
-        "projects",
-        "set",
-        "kept",
-        "--unset",
-        "health.path",
-        "--unset",
-        "deploy.drain_timeout",
-    ])?;
-    let (code, third_deployment) = redeploy(cluster, second_deployment.number)?;
-    check_eq!((code, third_deployment.phase.as_str()), (0, "succeeded"), "{}", third_deployment.timeline());
-    let (setting, _) = show_setting(cluster, "health.path")?;
-    check_eq!(setting.get("running").and_then(Value::as_str), Some("/up"), "{setting}");
+        // Once the settings are unset, the values in `temps.toml` apply again.
+        cluster.cli().text(&[
+            "projects",
+            "set",
+            "kept",
+            "--unset",
+            "health.path",
+            "--unset",
+            "deploy.drain_timeout",
+        ])?;
+        let (code, third_deployment) = redeploy(cluster, second_deployment.number)?;
+        check_eq!(
+            (code, third_deployment.phase.as_str()),
+            (0, "succeeded"),
+            "{}",
+            third_deployment.timeline()
+        );
+        let (setting, _) = show_setting(cluster, "health.path")?;
+        check_eq!(setting.get("running").and_then(Value::as_str), Some("/up"), "{setting}");
 
-    let report = load.stop()?;
-    check!(report.has_no_failures(), "{}\n{}", report.table(), second_deployment.timeline());
-    check_eq!(report.versions_since(0).into_iter().collect::<Vec<_>>(), ["v1"], "versions that users saw");
-    Ok(())
+        let report = load.stop()?;
+        check!(report.has_no_failures(), "{}\n{}", report.table(), second_deployment.timeline());
+        check_eq!(
+            report.versions_since(0).into_iter().collect::<Vec<_>>(),
+            ["v1"],
+            "versions that users saw"
+        );
+        Ok(())
+    })
 }

@@ -5,7 +5,8 @@ use std::path::Path;
 use std::time::Duration;
 
 use temps_tests::app::App;
-use temps_tests::cluster::Cluster;
+use temps_tests::cluster::backend::Backend;
+use temps_tests::cluster::{Cluster, with_cluster};
 use temps_tests::error::Result;
 use temps_tests::{check, check_eq};
 
@@ -21,7 +22,19 @@ fn tested_app(cluster: &Cluster, version: &str, command: &str) -> Result<App> {
     Ok(app)
 }
 
-pub(crate) fn guards_the_live_release(cluster: &mut Cluster) -> Result {
+#[test]
+#[ignore = "slow"]
+fn smoke_test_guards_the_live_release() -> Result {
+    with_cluster(Backend::Processes, guards_the_live_release)
+}
+
+#[test]
+#[ignore = "needs Docker"]
+fn smoke_test_guards_the_live_release_on_containers() -> Result {
+    with_cluster(Backend::Docker, guards_the_live_release)
+}
+
+fn guards_the_live_release(cluster: &mut Cluster) -> Result {
     // The test is slow enough for its server to be killed meanwhile.
     let number =
         cluster.deploy_detached(&tested_app(cluster, "v1", &format!("./busybox sleep 2; {REQUEST}"))?)?;

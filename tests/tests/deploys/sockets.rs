@@ -5,7 +5,8 @@ use std::net::{SocketAddr, TcpStream};
 use std::time::{Duration, Instant};
 
 use temps_tests::app::App;
-use temps_tests::cluster::{Cluster, DEPLOY_TIMEOUT};
+use temps_tests::cluster::backend::Backend;
+use temps_tests::cluster::{DEPLOY_TIMEOUT, with_cluster};
 use temps_tests::error::{Result, TestError};
 use temps_tests::{check, check_eq};
 use tokio_tungstenite::tungstenite::{self, Message, WebSocket};
@@ -41,36 +42,41 @@ fn await_close(mut socket: WebSocket<TcpStream>, edge: SocketAddr) -> Result<Ins
     Ok(closed_at)
 }
 
-pub(crate) fn closes_websockets_gradually(cluster: &mut Cluster) -> Result {
-    let app =
-        |version| App::quick(version)?.set("deploy.drain_timeout", format!("{}s", DRAIN_TIMEOUT.as_secs()));
-    cluster.deploy_ok(&app("v1")?)?;
-    let mut clients = Vec::new();
-    for edge in cluster.edges().iter().cycle().take(CLIENT_COUNT) {
-        let (edge, socket) = (edge.address, open_websocket(edge.address)?.0);
-        clients.push(std::thread::spawn(move || await_close(socket, edge)));
-    }
-    let start = Instant::now();
-    let deployment = cluster.deploy_ok(&app("v2")?.set("rollback.watch", "3s")?)?;
-    let mut close_times_secs = BTreeSet::new();
-    for client in clients {
-        let closed_at = client.join().map_err(|_| TestError::new("a client panicked"))??;
-        close_times_secs.insert(closed_at.duration_since(start).as_secs());
-    }
-    check!(
-        close_times_secs.len() >= 10,
-        "the WebSockets were not closed gradually; close times in seconds: {close_times_secs:?}"
-    );
-    check!(
-        deployment.seconds < 2.0 * DRAIN_TIMEOUT.as_secs_f64(),
-        "the three drains ran sequentially\n{}",
-        deployment.timeline()
-    );
-    check!(!deployment.has_event("drain_timed_out"), "{}", deployment.timeline());
-    let metrics = cluster.cli().json(&["deployments", "metrics", &deployment.number.to_string()])?;
-    check!(
-        metrics["receipt"]["sockets_closed"] == CLIENT_COUNT && metrics["receipt"]["errors"] == 0,
-        "{metrics}"
-    );
-    Ok(())
+#[test]
+#[ignore = "slow"]
+fn closes_websockets_gradually_within_one_drain_timeout() -> Result {
+    with_cluster(Backend::Processes, |cluster| {
+        let app = |version| {
+            App::quick(version)?.set("deploy.drain_timeout", format!("{}s", DRAIN_TIMEOUT.as_secs()))
+        };
+        cluster.deploy_ok(&app("v1")?)?;
+        let mut clients = Vec::new();
+        for edge in cluster.edges().iter().cycle().take(CLIENT_COUNT) {
+            let (edge, socket) = (edge.address, open_websocket(edge.address)?.0);
+            clients.push(std::thread::spawn(move || await_close(socket, edge)));
+        }
+        let start = Instant::now();
+        let deployment = cluster.deploy_ok(&app("v2")?.set("rollback.watch", "3s")?)?;
+        let mut close_times_secs = BTreeSet::new();
+        for client in clients {
+            let closed_at = client.join().map_err(|_| TestError::new("a client panicked"))??;
+            close_times_secs.insert(closed_at.duration_since(start).as_secs());
+        }
+        check!(
+            close_times_secs.len() >= 10,
+            "the WebSockets were not closed gradually; close times in seconds: {close_times_secs:?}"
+        );
+        check!(
+            deployment.seconds < 2.0 * DRAIN_TIMEOUT.as_secs_f64(),
+            "the three drains ran sequentially\n{}",
+            deployment.timeline()
+        );
+        check!(!deployment.has_event("drain_timed_out"), "{}", deployment.timeline());
+        let metrics = cluster.cli().json(&["deployments", "metrics", &deployment.number.to_string()])?;
+        check!(
+            metrics["receipt"]["sockets_closed"] == CLIENT_COUNT && metrics["receipt"]["errors"] == 0,
+            "{metrics}"
+        );
+        Ok(())
+    })
 }

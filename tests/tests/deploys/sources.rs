@@ -15,8 +15,20 @@ use temps_tests::cluster::backend::Backend;
 use temps_tests::error::Result;
 use temps_tests::{check, paths};
 
+#[test]
+#[ignore = "needs root"]
+fn one_word_change_in_200_mb_of_source_sends_under_5_mb() -> Result {
+    sends_only_changes(Backend::Processes)
+}
+
+#[test]
+#[ignore = "needs Docker"]
+fn one_word_change_in_200_mb_of_source_sends_under_5_mb_on_containers() -> Result {
+    sends_only_changes(Backend::Docker)
+}
+
 /// With containers, the third node never has the source and relays the upload. With processes, it fetches each bundle.
-pub(crate) fn sends_only_changes(backend: Backend) -> Result {
+fn sends_only_changes(backend: Backend) -> Result {
     let cluster = Cluster::start_partitionable(backend, "15s")?;
     for node in &cluster.nodes {
         node.netns()?.count_incoming("-i eth0")?;
@@ -51,9 +63,11 @@ pub(crate) fn sends_only_changes(backend: Backend) -> Result {
     cluster.close()
 }
 
-pub(crate) fn works_across_versions(backend: Backend) -> Result {
+#[test]
+#[ignore = "needs released programs"]
+fn sources_travel_between_versions_and_from_pushes() -> Result {
     let (old, new) = (paths::released_binary((0, 15))?, paths::temps_binary()?);
-    let mut cluster = Cluster::start_with_binary(backend, &old)?;
+    let mut cluster = Cluster::start_with_binary(Backend::Processes, &old)?;
     cluster.restart_with_binary(0, &new, Signal::SIGTERM)?;
     for (version, client, node, is_delta) in
         [("v1", &old, 0, false), ("v2", &new, 0, true), ("v3", &new, 1, false)]

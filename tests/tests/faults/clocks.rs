@@ -23,13 +23,11 @@ const DEADLINE: Duration = Duration::from_secs(15);
 
 /// One node is an hour ahead and one an hour behind; then the leader's clock jumps. No deadline fires early
 /// or late.
-pub(crate) fn deadlines_ignore_clock_skew(backend: Backend) -> Result {
-    if !fs::exists(LIBFAKETIME)? {
-        use std::io::Write;
-        writeln!(std::io::stderr(), "skipped: clock_skew: the package faketime is missing")?;
-        return Ok(());
-    }
-    let mut cluster = Cluster::start_with(backend, 3, LEASE)?;
+#[test]
+#[ignore = "needs faketime"]
+fn clock_skew_does_not_affect_deadlines() -> Result {
+    check!(fs::exists(LIBFAKETIME)?, "the package faketime is missing");
+    let mut cluster = Cluster::start_with(Backend::Processes, 3, LEASE)?;
     let root = cluster.root().to_owned();
     let clock_file = |name: &str| root.join(format!("{name}.clock"));
     for (node, offset) in cluster.nodes.iter_mut().zip(["+3600", "-3600", "+0"]) {

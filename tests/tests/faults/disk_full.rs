@@ -33,14 +33,16 @@ fn fill_disk(filler_path: &Path) -> Result {
 
 /// The node reports its full disk and keeps running, and the other nodes keep accepting writes. The node
 /// recovers automatically once space is freed, even after a restart.
-pub(crate) fn survives_full_disk(_: Backend) -> Result {
+#[test]
+#[ignore = "needs root"]
+fn full_disk_on_one_node_does_not_block_cluster() -> Result {
     let mut cluster = Cluster::start_with(Backend::Processes, 2, LEASE)?;
     cluster.deploy_ok(&App::quick("v1")?)?;
     let mut node = cluster.new_node("n3", LEASE)?;
     let mount_output =
         Command::new("mount").args(["-t", "tmpfs", "-o", "size=256m", "tmpfs"]).arg(node.dir()).output()?;
     if !mount_output.status.success() {
-        return Err(TestError::skip("mounting a small tmpfs requires root"));
+        return Err(TestError::new("mounting a small tmpfs requires root"));
     }
     let (first_node_address, token) =
         (cluster.nodes[0].config.listen_addr.to_string(), cluster.join_token()?);

@@ -5,7 +5,8 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
 use temps_tests::app::App;
-use temps_tests::cluster::Cluster;
+use temps_tests::cluster::backend::Backend;
+use temps_tests::cluster::{Cluster, with_cluster};
 use temps_tests::error::Result;
 use temps_tests::{check, check_eq};
 
@@ -25,9 +26,21 @@ impl LeakScanner {
     }
 }
 
+#[test]
+#[ignore = "slow"]
+fn variable_values_never_appear_in_output() -> Result {
+    with_cluster(Backend::Processes, never_prints_variable_values)
+}
+
+#[test]
+#[ignore = "needs Docker"]
+fn variable_values_never_appear_in_output_on_containers() -> Result {
+    with_cluster(Backend::Docker, never_prints_variable_values)
+}
+
 /// Runs successful and failing deployments while every node logs at trace level. One variable comes from
 /// `temps.toml` and one from the CLI.
-pub(crate) fn never_prints_variable_values(cluster: &mut Cluster) -> Result {
+fn never_prints_variable_values(cluster: &mut Cluster) -> Result {
     cluster.deploy_ok(&App::quick("v0")?)?;
     for node in &mut cluster.nodes {
         node.log_filter = Some("trace");

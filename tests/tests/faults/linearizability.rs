@@ -8,7 +8,8 @@ use rand::seq::SliceRandom;
 use rand::{Rng, SeedableRng};
 use temps_tests::clients::linearizability::{Action, Operation, check_exactly_once, check_linearizable};
 use temps_tests::clients::registers::{Client, REGISTER_NAMES, Registers};
-use temps_tests::cluster::Cluster;
+use temps_tests::cluster::backend::Backend;
+use temps_tests::cluster::{Cluster, with_cluster};
 use temps_tests::error::{Context, Result, TestError};
 use temps_tests::{check, faults, parallel, wait};
 
@@ -27,10 +28,22 @@ enum Fault {
     Partitioned,
 }
 
+#[test]
+#[ignore = "slow"]
+fn history_is_linearizable_under_faults() -> Result {
+    with_cluster(Backend::Processes, history_is_linearizable)
+}
+
+#[test]
+#[ignore = "needs Docker"]
+fn history_is_linearizable_under_faults_on_containers() -> Result {
+    with_cluster(Backend::Docker, history_is_linearizable)
+}
+
 /// Clients write and read through all nodes while servers, leaders included, are killed, frozen and
 /// partitioned. No write may be lost or duplicated, and the history must be linearizable. `TEMPS_SIM_SEED`
 /// replays a run's random choices.
-pub(crate) fn history_is_linearizable(cluster: &mut Cluster) -> Result {
+fn history_is_linearizable(cluster: &mut Cluster) -> Result {
     let env_seed = std::env::var("TEMPS_SIM_SEED").ok().and_then(|seed| seed.parse().ok());
     let seed = env_seed.unwrap_or_else(|| rand::random_range(0..1_000_000));
     run_with_seed(cluster, seed).context(format!("with TEMPS_SIM_SEED={seed}"))

@@ -14,8 +14,10 @@ const LEASE: &str = "6s";
 
 /// The rollout continues without the lost node, whose edge keeps serving from a stale routing table. Once the
 /// node returns, no old or surplus instances remain.
-pub(crate) fn rollout_continues_without_lost_node(backend: Backend) -> Result {
-    let mut cluster = Cluster::start_with(backend, 3, LEASE)?;
+#[test]
+#[ignore = "slow"]
+fn rollout_continues_without_lost_node() -> Result {
+    let mut cluster = Cluster::start_with(Backend::Processes, 3, LEASE)?;
     cluster.deploy_ok(&App::quick("v1")?)?;
     let load = Load::start(cluster.edges(), RequestMix::all_kinds("hello.localhost"));
     let bundle = cluster.write_app(&App::quick("v2")?)?;

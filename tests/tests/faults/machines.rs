@@ -8,9 +8,9 @@ use std::time::Duration;
 
 use temps_tests::app::App;
 use temps_tests::clients::http_client;
-use temps_tests::cluster::Cluster;
 use temps_tests::cluster::backend::Backend;
 use temps_tests::cluster::node::Node;
+use temps_tests::cluster::{Cluster, with_cluster};
 use temps_tests::error::Result;
 use temps_tests::faults::outages::{Fault, OutageTrial};
 use temps_tests::machine::capture_stdout;
@@ -19,16 +19,22 @@ use temps_tests::{check, check_eq, wait};
 
 const TIMEOUT: Duration = Duration::from_secs(90);
 
-pub(crate) fn survives_leader_power_loss(cluster: &mut Cluster) -> Result {
-    let trial_result = OutageTrial { fault: Fault::PowerLoss, on_leader: true }.run(cluster.backend())?;
-    check!(trial_result.failures.is_empty(), "{trial_result:#?}");
-    Ok(())
+#[test]
+#[ignore = "needs root"]
+fn serves_traffic_during_leader_power_loss() -> Result {
+    with_cluster(Backend::Processes, |cluster| {
+        let trial_result = OutageTrial { fault: Fault::PowerLoss, on_leader: true }.run(cluster.backend())?;
+        check!(trial_result.failures.is_empty(), "{trial_result:#?}");
+        Ok(())
+    })
 }
 
 /// A virtual IPv6 address and the DNS records in a real name server keep pointing to serving nodes during a
 /// drain and a power loss.
-pub(crate) fn addresses_follow_serving_nodes(backend: Backend) -> Result {
-    let mut cluster = Cluster::start_with_package_defaults(backend)?;
+#[test]
+#[ignore = "needs root"]
+fn public_addresses_follow_serving_nodes() -> Result {
+    let mut cluster = Cluster::start_with_package_defaults(Backend::Processes)?;
     let ip =
         cluster.switch()?.enable_ipv6(cluster.nodes.iter().map(Node::netns).collect::<Result<Vec<_>>>()?)?;
     let virtual_ip = SocketAddr::from((ip, cluster.nodes[0].config.edge_addr.port()));
@@ -134,8 +140,10 @@ pub(crate) fn addresses_follow_serving_nodes(backend: Backend) -> Result {
     cluster.close()
 }
 
-pub(crate) fn reports_blocked_port(backend: Backend) -> Result {
-    let mut cluster = Cluster::start_partitionable(backend, "15s")?;
+#[test]
+#[ignore = "needs root"]
+fn join_and_doctor_report_blocked_port() -> Result {
+    let mut cluster = Cluster::start_partitionable(Backend::Processes, "15s")?;
     let cli = cluster.cli();
     check_eq!(cli.text(&["status", "--check"])?.trim(), "ok", "a healthy cluster");
     // The node that joined last may not have started its edge yet.

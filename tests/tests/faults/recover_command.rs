@@ -28,8 +28,9 @@ fn check_version(cluster: &Cluster, node: usize, version: &str) -> Result {
     Ok(())
 }
 
-pub(crate) fn recovers_from_a_directory(backend: Backend) -> Result {
-    let mut cluster = Cluster::start_with(backend, 1, "15s")?;
+#[test]
+fn one_command_recovers_a_cluster_but_never_a_living_one() -> Result {
+    let mut cluster = Cluster::start_with(Backend::Processes, 1, "15s")?;
     let [share, key] = ["nas", "recovery.key"].map(|name| cluster.root().join(name).display().to_string());
     fs::create_dir(&share)?;
     for version in ["v1", "v2"] {
@@ -84,8 +85,10 @@ pub(crate) fn recovers_from_a_directory(backend: Backend) -> Result {
 }
 
 /// These are rehearsals, because the recorded clusters have notification channels and destinations elsewhere.
-pub(crate) fn reads_released_backups(backend: Backend) -> Result {
-    let mut cluster = Cluster::start_with(backend, 1, "15s")?;
+#[test]
+#[ignore = "slow"]
+fn one_command_recovers_the_backups_of_released_versions() -> Result {
+    let mut cluster = Cluster::start_with(Backend::Processes, 1, "15s")?;
     for (version, name) in [("0.7.0", "n4"), ("0.15.0", "n5")] {
         cluster.nodes[0].destroy()?;
         cluster.nodes[0] = cluster.new_node(name, "15s")?;

@@ -43,8 +43,10 @@ fn check_superseded(cluster: &mut Cluster, old_nodes: &[usize]) -> Result {
 
 /// Two of three machines are permanently lost. The third recovers the cluster, then serves and deploys on its
 /// own.
-pub(crate) fn recovers_from_single_survivor(backend: Backend) -> Result {
-    let mut cluster = Cluster::start_with(backend, 3, LEASE)?;
+#[test]
+#[ignore = "slow"]
+fn recovers_cluster_from_single_surviving_node() -> Result {
+    let mut cluster = Cluster::start_with(Backend::Processes, 3, LEASE)?;
     cluster.deploy_ok(&App::quick("v1")?)?;
     let bundle = cluster.write_app(&App::quick("v2")?)?;
 
@@ -78,8 +80,10 @@ pub(crate) fn recovers_from_single_survivor(backend: Backend) -> Result {
 }
 
 /// All machines are lost, and the cluster is restored from a backup.
-pub(crate) fn restores_from_backup(backend: Backend) -> Result {
-    let mut cluster = Cluster::start_with(backend, 3, LEASE)?;
+#[test]
+#[ignore = "slow"]
+fn a_cluster_is_restored_from_a_backup() -> Result {
+    let mut cluster = Cluster::start_with(Backend::Processes, 3, LEASE)?;
     cluster.deploy_ok(&App::quick("v1")?)?;
     let [key_file, backup_file] = ["recovery.key", "cluster.age"].map(|name| cluster.root().join(name));
     let (key_path, backup_path) =

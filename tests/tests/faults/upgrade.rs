@@ -10,20 +10,26 @@ use temps_tests::error::{Context, Result, TestError};
 use temps_tests::load::{Load, RequestMix};
 use temps_tests::{check, check_eq, paths};
 
-pub(crate) fn upgrades_from_0_1(backend: Backend) -> Result {
-    upgrade_from(backend, &paths::released_binary((0, 1))?)
+#[test]
+#[ignore = "needs released programs"]
+fn rolling_upgrade_from_0_1_fails_no_request() -> Result {
+    upgrade_from(Backend::Processes, &paths::released_binary((0, 1))?)
 }
 
-pub(crate) fn upgrades_from_0_7(backend: Backend) -> Result {
-    upgrade_from(backend, &paths::released_binary((0, 7))?)
+#[test]
+#[ignore = "needs released programs"]
+fn rolling_upgrade_from_0_7_fails_no_request() -> Result {
+    upgrade_from(Backend::Processes, &paths::released_binary((0, 7))?)
 }
 
 /// Upgrades a cluster from each release since 0.15. The two before it have their own cases, which take turns.
-pub(crate) fn upgrades_from_recent_releases(backend: Backend) -> Result {
-    let mut result = Err(TestError::skip("TEMPS_RELEASED does not list any binary since version 0.15"));
+#[test]
+#[ignore = "needs released programs"]
+fn rolling_upgrade_fails_no_request() -> Result {
+    let mut result = Err(TestError::new("TEMPS_RELEASED does not list any binary since version 0.15"));
     for binary in paths::released_binaries()? {
         if paths::version_of(&binary)? >= (0, 15) {
-            upgrade_from(backend, &binary).context(binary.display())?;
+            upgrade_from(Backend::Processes, &binary).context(binary.display())?;
             result = Ok(());
         }
     }

@@ -4,24 +4,30 @@ use std::path::Path;
 
 use temps_tests::app::App;
 use temps_tests::clients::cli::Cli;
-use temps_tests::cluster::Cluster;
 use temps_tests::cluster::backend::Backend;
+use temps_tests::cluster::{Cluster, with_cluster};
 use temps_tests::error::{Context, Result};
 use temps_tests::{check, check_eq, paths};
 
 /// Each released client deploys to the current cluster.
-pub(crate) fn old_clients_work(cluster: &mut Cluster) -> Result {
-    for (index, binary) in paths::released_binaries()?.into_iter().enumerate() {
-        deploys_and_reports(cluster, &Cli { binary, ..cluster.cli() }, &format!("v{index}"))?;
-    }
-    Ok(())
+#[test]
+#[ignore = "needs released programs"]
+fn released_clients_work_with_this_cluster() -> Result {
+    with_cluster(Backend::Processes, |cluster| {
+        for (index, binary) in paths::released_binaries()?.into_iter().enumerate() {
+            deploys_and_reports(cluster, &Cli { binary, ..cluster.cli() }, &format!("v{index}"))?;
+        }
+        Ok(())
+    })
 }
 
 /// The current client deploys to each released cluster. It refuses what the cluster would ignore.
-pub(crate) fn old_clusters_work(backend: Backend) -> Result {
+#[test]
+#[ignore = "needs released programs"]
+fn client_works_with_released_clusters() -> Result {
     paths::released_binaries()?
         .iter()
-        .try_for_each(|binary| old_cluster_works(backend, binary).context(binary.display()))
+        .try_for_each(|binary| old_cluster_works(Backend::Processes, binary).context(binary.display()))
 }
 
 fn old_cluster_works(backend: Backend, binary: &Path) -> Result {

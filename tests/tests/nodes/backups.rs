@@ -3,7 +3,8 @@
 use std::fs;
 use std::time::Duration;
 
-use temps_tests::cluster::Cluster;
+use temps_tests::cluster::backend::Backend;
+use temps_tests::cluster::with_cluster;
 use temps_tests::error::Result;
 use temps_tests::services::garage::{BUCKET, Garage, REGION, SECRET_KEY, WRITE_ONLY_KEY};
 use temps_tests::{check, wait};
@@ -11,44 +12,53 @@ use temps_tests::{check, wait};
 const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A write-only key is enough for a backup that the recovery key opens. A wrong key shows the store's reason.
-pub(crate) fn uploads_to_bucket(cluster: &mut Cluster) -> Result {
-    let (garage, cli) = (Garage::start(cluster.root(), std::net::Ipv4Addr::LOCALHOST.into())?, cluster.cli());
-    let [recovery_key, secret_file, backup] =
-        ["recovery.key", "s3.key", "downloaded.age"].map(|name| cluster.root().join(name));
-    cli.text(&["cluster", "recovery-key", "--file", &recovery_key.to_string_lossy()])?;
-    let add_destination = |name: &str, secret: &str| {
-        fs::write(&secret_file, secret)?;
-        let (to, secret_path) = (format!("s3://{BUCKET}/temps/live"), secret_file.to_string_lossy());
-        let store = ["--to", &to, "--s3-endpoint", &garage.endpoint, "--region", REGION];
-        let key = ["--access-key", WRITE_ONLY_KEY, "--secret-key-file", &secret_path];
-        cli.text(&[&["backups", "add", name][..], &store, &key].concat())?;
-        let destination = wait::find("the first attempt", TIMEOUT, || {
-            let destination = cli.json(&["backups", "list"]).ok()?["places"][0].take();
-            (!destination["last"].is_null() || !destination["failure"].is_null()).then_some(destination)
-        })?;
-        let refusal = cli.run(&["backups", "protect", name, "-y"])?;
-        let reason = if secret == SECRET_KEY { "a key that may read, list" } else { "AccessDenied" };
-        check!(refusal.code == 6 && refusal.stderr.contains(reason), "{refusal:?}");
-        cli.text(&["backups", "rm", name]).map(|_| destination)
-    };
+#[test]
+#[ignore = "needs Garage"]
+fn uploads_backup_to_bucket() -> Result {
+    with_cluster(Backend::Processes, |cluster| {
+        let (garage, cli) =
+            (Garage::start(cluster.root(), std::net::Ipv4Addr::LOCALHOST.into())?, cluster.cli());
+        let [recovery_key, secret_file, backup] =
+            ["recovery.key", "s3.key", "downloaded.age"].map(|name| cluster.root().join(name));
+        cli.text(&["cluster", "recovery-key", "--file", &recovery_key.to_string_lossy()])?;
+        let add_destination = |name: &str, secret: &str| {
+            fs::write(&secret_file, secret)?;
+            let (to, secret_path) = (format!("s3://{BUCKET}/temps/live"), secret_file.to_string_lossy());
+            let store = ["--to", &to, "--s3-endpoint", &garage.endpoint, "--region", REGION];
+            let key = ["--access-key", WRITE_ONLY_KEY, "--secret-key-file", &secret_path];
+            cli.text(&[&["backups", "add", name][..], &store, &key].concat())?;
+            let destination = wait::find("the first attempt", TIMEOUT, || {
+                let destination = cli.json(&["backups", "list"]).ok()?["places"][0].take();
+                (!destination["last"].is_null() || !destination["failure"].is_null()).then_some(destination)
+            })?;
+            let refusal = cli.run(&["backups", "protect", name, "-y"])?;
+            let reason = if secret == SECRET_KEY { "a key that may read, list" } else { "AccessDenied" };
+            check!(refusal.code == 6 && refusal.stderr.contains(reason), "{refusal:?}");
+            cli.text(&["backups", "rm", name]).map(|_| destination)
+        };
 
-    let destination = add_destination("offsite", SECRET_KEY)?;
-    check!(destination["failure"].is_null(), "{destination}");
-    let file = destination["last"]["file"].as_str().unwrap_or_default();
-    garage.download(&format!("temps/live/{file}"), &backup)?;
-    cli.text(&[
-        "backups",
-        "check",
-        &backup.to_string_lossy(),
-        "--key-file",
-        &recovery_key.to_string_lossy(),
-    ])?;
+        let destination = add_destination("offsite", SECRET_KEY)?;
+        check!(destination["failure"].is_null(), "{destination}");
+        let file = destination["last"]["file"].as_str().unwrap_or_default();
+        garage.download(&format!("temps/live/{file}"), &backup)?;
+        cli.text(&[
+            "backups",
+            "check",
+            &backup.to_string_lossy(),
+            "--key-file",
+            &recovery_key.to_string_lossy(),
+        ])?;
 
-    let destination = add_destination("refused", "wrong")?;
-    let failure = destination["failure"].as_str().unwrap_or_default();
-    check!(failure.starts_with("AccessDenied: ") && !failure.contains('<'), "{destination}");
-    for node in &cluster.nodes {
-        check!(!fs::read_to_string(node.log_path())?.contains(SECRET_KEY), "{} logged the key", node.name);
-    }
-    Ok(())
+        let destination = add_destination("refused", "wrong")?;
+        let failure = destination["failure"].as_str().unwrap_or_default();
+        check!(failure.starts_with("AccessDenied: ") && !failure.contains('<'), "{destination}");
+        for node in &cluster.nodes {
+            check!(
+                !fs::read_to_string(node.log_path())?.contains(SECRET_KEY),
+                "{} logged the key",
+                node.name
+            );
+        }
+        Ok(())
+    })
 }

@@ -17,8 +17,10 @@ use crate::domains::{ALL_NODES, TIMEOUT, await_certificate, check_https_redirect
 use crate::previews::open_preview;
 
 /// The cluster moves from `localhost` to `old.test` and on to `new.test`, and then forgets `old.test`.
-pub(crate) fn changes_under_load(backend: Backend) -> Result {
-    let cluster = Cluster::start(backend)?;
+#[test]
+#[ignore = "needs Pebble"]
+fn old_addresses_survive_a_change_of_domain() -> Result {
+    let cluster = Cluster::start(Backend::Processes)?;
     let (cli, config) = (cluster.cli(), &cluster.nodes[1].config);
     let (edge, tls_edge) = (config.edge_addr, config.edge_tls_addr);
     let pebble = Pebble::start(cluster.root(), edge.port(), tls_edge.port(), Duration::from_secs(30))?;

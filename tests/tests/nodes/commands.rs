@@ -1,13 +1,25 @@
 //! One-off commands: `temps run` and `temps exec`.
 
 use temps_tests::app::App;
-use temps_tests::cluster::Cluster;
+use temps_tests::cluster::backend::Backend;
+use temps_tests::cluster::{Cluster, with_cluster};
 use temps_tests::error::Result;
 use temps_tests::{check, check_eq};
 
+#[test]
+fn runs_commands_with_app_environment_from_any_node() -> Result {
+    with_cluster(Backend::Processes, runs_one_off_commands)
+}
+
+#[test]
+#[ignore = "needs Docker"]
+fn runs_commands_with_app_environment_from_any_node_on_containers() -> Result {
+    with_cluster(Backend::Docker, runs_one_off_commands)
+}
+
 /// Commands run standalone or inside an instance, from any node, with the live release's variables. Their
 /// exit code is propagated.
-pub(crate) fn runs_one_off_commands(cluster: &mut Cluster) -> Result {
+fn runs_one_off_commands(cluster: &mut Cluster) -> Result {
     let app = App::named("handy", "v1")?.set("processes.web.instances", 1)?.env("MIGRATE_EXIT", "5")?;
     cluster.deploy_ok(&app)?;
     let instances = cluster.instances("handy")?;

@@ -7,8 +7,9 @@ use std::time::Duration;
 use serde_json::Value;
 use temps_tests::app::App;
 use temps_tests::clients::http_client::get;
-use temps_tests::cluster::Cluster;
+use temps_tests::cluster::backend::Backend;
 use temps_tests::cluster::node::Node;
+use temps_tests::cluster::with_cluster;
 use temps_tests::error::Result;
 use temps_tests::load::{Load, RequestMix};
 use temps_tests::{check, check_eq, faults, wait};
@@ -17,68 +18,75 @@ use temps_tests::{check, check_eq, faults, wait};
 const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A server restarted with a new configuration replaces its edge. Open WebSockets stay on the old edge.
-pub(crate) fn replaced_on_config_change(cluster: &mut Cluster) -> Result {
-    cluster.deploy_ok(&App::quick("v1")?)?;
-    let load = Load::start(cluster.edges(), RequestMix::all_kinds("hello.localhost"));
-    for i in 0..3 {
-        let log_path = cluster.root().join(format!("access-{i}.log"));
-        let node = &mut cluster.nodes[i];
-        let pid_file = node.dir().join("edge.pid");
-        let read_pid = || fs::read_to_string(&pid_file).unwrap_or_default();
-        let previous_pid = read_pid();
-        let config = format!(
-            "trusted = [\"127.0.0.0/8\", \"10.0.0.0/8\"]\naccess_log = {:?}",
-            log_path.display().to_string()
-        );
-        node.configure("edge", &config)?;
-        node.kill()?;
-        node.restart()?;
-        wait::until("another edge to take over", TIMEOUT, || {
-            !read_pid().is_empty() && read_pid() != previous_pid
-        })?;
-        // The new edge writes one access log line per request.
-        let page = get(node.config.edge_addr, "hello.localhost", "/?secret=1")?;
-        check_eq!(page.status, 200, "{page:?}");
-        let id = page.header("x-request-id").to_owned();
-        let line = wait::find("the request in the log", TIMEOUT, || {
-            let text = fs::read_to_string(&log_path).ok()?;
-            text.lines().find(|line| line.contains(&id)).map(str::to_owned)
-        })?;
-        let line: Value = serde_json::from_str(&line)?;
-        check_eq!(
-            (&line["status"], &line["path"], &line["host"]),
-            (&200.into(), &"/".into(), &"hello.localhost".into()),
-            "{line}"
-        );
-    }
-    cluster.deploy_ok(&App::quick("v2")?)?;
-    let report = load.stop()?;
-    check!(report.has_no_failures(), "{}", report.table());
-    Ok(())
+#[test]
+#[ignore = "slow"]
+fn replacing_edge_on_config_change_fails_no_request() -> Result {
+    with_cluster(Backend::Processes, |cluster| {
+        cluster.deploy_ok(&App::quick("v1")?)?;
+        let load = Load::start(cluster.edges(), RequestMix::all_kinds("hello.localhost"));
+        for i in 0..3 {
+            let log_path = cluster.root().join(format!("access-{i}.log"));
+            let node = &mut cluster.nodes[i];
+            let pid_file = node.dir().join("edge.pid");
+            let read_pid = || fs::read_to_string(&pid_file).unwrap_or_default();
+            let previous_pid = read_pid();
+            let config = format!(
+                "trusted = [\"127.0.0.0/8\", \"10.0.0.0/8\"]\naccess_log = {:?}",
+                log_path.display().to_string()
+            );
+            node.configure("edge", &config)?;
+            node.kill()?;
+            node.restart()?;
+            wait::until("another edge to take over", TIMEOUT, || {
+                !read_pid().is_empty() && read_pid() != previous_pid
+            })?;
+            // The new edge writes one access log line per request.
+            let page = get(node.config.edge_addr, "hello.localhost", "/?secret=1")?;
+            check_eq!(page.status, 200, "{page:?}");
+            let id = page.header("x-request-id").to_owned();
+            let line = wait::find("the request in the log", TIMEOUT, || {
+                let text = fs::read_to_string(&log_path).ok()?;
+                text.lines().find(|line| line.contains(&id)).map(str::to_owned)
+            })?;
+            let line: Value = serde_json::from_str(&line)?;
+            check_eq!(
+                (&line["status"], &line["path"], &line["host"]),
+                (&200.into(), &"/".into(), &"hello.localhost".into()),
+                "{line}"
+            );
+        }
+        cluster.deploy_ok(&App::quick("v2")?)?;
+        let report = load.stop()?;
+        check!(report.has_no_failures(), "{}", report.table());
+        Ok(())
+    })
 }
 
 /// While no edge is running, connections queue in the socket held by the service manager.
-pub(crate) fn queues_connections_while_edge_is_down(cluster: &mut Cluster) -> Result {
-    cluster.deploy_ok(&App::quick("v1")?)?;
-    let socket = TcpListener::bind("127.0.0.1:0")?;
-    let address = socket.local_addr()?;
-    let node = &mut cluster.nodes[1];
-    node.kill()?;
-    node.sockets = vec![("http", socket)];
-    node.restart()?;
-    let mut killed_pid = 0;
-    for _ in 0..2 {
-        killed_pid = kill_edge(node, killed_pid)?;
-        let page = get(address, "hello.localhost", "/")?;
-        check_eq!(page.status, 200, "{page:?}");
-    }
-    node.kill()?;
-    node.sockets.clear();
-    node.restart()?;
-    kill_edge(node, killed_pid)?;
-    let edge = node.config.edge_addr;
-    wait::until("the edge to respond at its configured address", TIMEOUT, || {
-        get(edge, "hello.localhost", "/").is_ok_and(|page| page.status == 200)
+#[test]
+fn activated_socket_queues_connections_while_edge_is_down() -> Result {
+    with_cluster(Backend::Processes, |cluster| {
+        cluster.deploy_ok(&App::quick("v1")?)?;
+        let socket = TcpListener::bind("127.0.0.1:0")?;
+        let address = socket.local_addr()?;
+        let node = &mut cluster.nodes[1];
+        node.kill()?;
+        node.sockets = vec![("http", socket)];
+        node.restart()?;
+        let mut killed_pid = 0;
+        for _ in 0..2 {
+            killed_pid = kill_edge(node, killed_pid)?;
+            let page = get(address, "hello.localhost", "/")?;
+            check_eq!(page.status, 200, "{page:?}");
+        }
+        node.kill()?;
+        node.sockets.clear();
+        node.restart()?;
+        kill_edge(node, killed_pid)?;
+        let edge = node.config.edge_addr;
+        wait::until("the edge to respond at its configured address", TIMEOUT, || {
+            get(edge, "hello.localhost", "/").is_ok_and(|page| page.status == 200)
+        })
     })
 }
 

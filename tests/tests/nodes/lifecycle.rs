@@ -4,16 +4,29 @@ use std::time::Duration;
 
 use temps_tests::app::App;
 use temps_tests::clients::http_client::get;
-use temps_tests::cluster::Cluster;
+use temps_tests::cluster::backend::Backend;
+use temps_tests::cluster::{Cluster, with_cluster};
 use temps_tests::error::Result;
 use temps_tests::load::{Load, RequestMix};
 use temps_tests::{check, check_eq, wait};
 
 const TIMEOUT: Duration = Duration::from_secs(20);
 
+#[test]
+#[ignore = "slow"]
+fn an_application_is_restarted_stopped_started_and_removed() -> Result {
+    with_cluster(Backend::Processes, restart_stop_start_remove)
+}
+
+#[test]
+#[ignore = "needs Docker"]
+fn an_application_is_restarted_stopped_started_and_removed_on_containers() -> Result {
+    with_cluster(Backend::Docker, restart_stop_start_remove)
+}
+
 /// A restart fails no request. A stopped application serves 503 until it is started again. Removing a project
 /// leaves nothing behind and frees its name.
-pub(crate) fn restart_stop_start_remove(cluster: &mut Cluster) -> Result {
+fn restart_stop_start_remove(cluster: &mut Cluster) -> Result {
     let host = "ending.localhost";
     let app = |version: &str| App::named("ending", version);
     cluster.deploy_ok(&app("v1")?)?;

@@ -13,7 +13,8 @@ use serde_json::Value;
 use temps_tests::app::App;
 use temps_tests::clients::http_client::{HttpClient, HttpResponse};
 use temps_tests::clients::repository::Repository;
-use temps_tests::cluster::Cluster;
+use temps_tests::cluster::backend::Backend;
+use temps_tests::cluster::{Cluster, with_cluster};
 use temps_tests::error::{Result, TestError};
 use temps_tests::{check, check_eq, wait};
 
@@ -85,76 +86,80 @@ pub(crate) fn has_commit(cluster: &Cluster, project: &str, commit: &str) -> bool
 
 /// A branch without an environment gets a password-protected preview with its own variables. Deleting the
 /// branch removes the preview.
-pub(crate) fn creates_wakes_and_removes_preview(cluster: &mut Cluster) -> Result {
-    let target = ("look", "feature-new");
-    let repository = Repository::init(cluster, target.0)?;
-    let hook_log = cluster.root().join("marks");
-    fs::write(&hook_log, "")?;
-    let hook_command =
-        |action: &str| format!("sh -c 'echo {action} in $TEMPS_ENVIRONMENT >> {}'", hook_log.display());
-    let app = App::named(target.0, "v1")?
-        .set("preview.sleep_after", "8s")?
-        .set("preview.create", hook_command("created"))?
-        .set("preview.delete", hook_command("deleted"))?;
-    repository.commit(&app, "Begin")?;
-    repository.git(&["push", "temps", "main"])?;
-    cluster.cli().text(&["env", "set", "-p", target.0, "KEY=CANARY-production"])?;
-    cluster.cli().text(&["env", "set", "-p", target.0, "-e", "preview", "SHARED=for previews"])?;
+#[test]
+#[ignore = "slow"]
+fn preview_is_protected_sleeps_wakes_and_is_cleaned_up() -> Result {
+    with_cluster(Backend::Processes, |cluster| {
+        let target = ("look", "feature-new");
+        let repository = Repository::init(cluster, target.0)?;
+        let hook_log = cluster.root().join("marks");
+        fs::write(&hook_log, "")?;
+        let hook_command =
+            |action: &str| format!("sh -c 'echo {action} in $TEMPS_ENVIRONMENT >> {}'", hook_log.display());
+        let app = App::named(target.0, "v1")?
+            .set("preview.sleep_after", "8s")?
+            .set("preview.create", hook_command("created"))?
+            .set("preview.delete", hook_command("deleted"))?;
+        repository.commit(&app, "Begin")?;
+        repository.git(&["push", "temps", "main"])?;
+        cluster.cli().text(&["env", "set", "-p", target.0, "KEY=CANARY-production"])?;
+        cluster.cli().text(&["env", "set", "-p", target.0, "-e", "preview", "SHARED=for previews"])?;
 
-    repository.git(&["checkout", "-q", "-b", "feature/new"])?;
-    let commit = repository.commit(&app.clone().env("VERSION", "v2")?, "Add a page")?;
-    let push_output = repository.git(&["push", "temps", "feature/new"])?;
-    check!(
-        push_output.contains("http://feature-new-look.localhost"),
-        "the push does not print the preview URL: {push_output}"
-    );
-    let edge = cluster.nodes[1].config.edge_addr;
-    check_eq!(open_preview(cluster, edge, target, false)?.status, 401, "without the password");
-    let page = open_preview(cluster, edge, target, true)?;
-    check_eq!((page.status, page.header("x-robots-tag")), (200, "noindex, nofollow"), "{page:?}");
-    check!(page.text().contains("v2"), "{page:?}");
-    let variables = cluster.cli().text(&["run", "-p", target.0, "-e", target.1, "--", "env"])?;
-    check!(variables.contains("SHARED=for previews") && !variables.contains("CANARY"), "{variables}");
-    check_eq!(fs::read_to_string(&hook_log)?, "created in feature-new\n", "preview hooks");
+        repository.git(&["checkout", "-q", "-b", "feature/new"])?;
+        let commit = repository.commit(&app.clone().env("VERSION", "v2")?, "Add a page")?;
+        let push_output = repository.git(&["push", "temps", "feature/new"])?;
+        check!(
+            push_output.contains("http://feature-new-look.localhost"),
+            "the push does not print the preview URL: {push_output}"
+        );
+        let edge = cluster.nodes[1].config.edge_addr;
+        check_eq!(open_preview(cluster, edge, target, false)?.status, 401, "without the password");
+        let page = open_preview(cluster, edge, target, true)?;
+        check_eq!((page.status, page.header("x-robots-tag")), (200, "noindex, nofollow"), "{page:?}");
+        check!(page.text().contains("v2"), "{page:?}");
+        let variables = cluster.cli().text(&["run", "-p", target.0, "-e", target.1, "--", "env"])?;
+        check!(variables.contains("SHARED=for previews") && !variables.contains("CANARY"), "{variables}");
+        check_eq!(fs::read_to_string(&hook_log)?, "created in feature-new\n", "preview hooks");
 
-    // The idle preview goes to sleep, and an authenticated request wakes it.
-    let is_asleep =
-        || find_preview(cluster, target.0, target.1).is_ok_and(|preview| preview["standing"] == "asleep");
-    wait::until("the preview to sleep", TIMEOUT, is_asleep)?;
-    let is_running = || {
-        let status = cluster.cli().json(&["status", "-p", target.0, "-e", target.1]).unwrap_or_default();
-        let instances = status["environments"][0]["instances"].as_array().cloned().unwrap_or_default();
-        instances
-            .iter()
-            .any(|instance| !matches!(instance["state"].as_str(), Some("gone" | "exited" | "lost")))
-    };
-    wait::until("the preview's instance to stop", TIMEOUT, || !is_running())?;
-    check_eq!(
-        open_preview(cluster, edge, target, false)?.status,
-        401,
-        "an unauthenticated request to a sleeping preview"
-    );
-    check!(!is_running(), "an unauthenticated request woke the preview");
-    let page = open_preview(cluster, edge, target, true)?;
-    check!(page.status == 200 && page.text().contains("v2"), "{page:?}");
+        // The idle preview goes to sleep, and an authenticated request wakes it.
+        let is_asleep =
+            || find_preview(cluster, target.0, target.1).is_ok_and(|preview| preview["standing"] == "asleep");
+        wait::until("the preview to sleep", TIMEOUT, is_asleep)?;
+        let is_running = || {
+            let status = cluster.cli().json(&["status", "-p", target.0, "-e", target.1]).unwrap_or_default();
+            let instances = status["environments"][0]["instances"].as_array().cloned().unwrap_or_default();
+            instances
+                .iter()
+                .any(|instance| !matches!(instance["state"].as_str(), Some("gone" | "exited" | "lost")))
+        };
+        wait::until("the preview's instance to stop", TIMEOUT, || !is_running())?;
+        check_eq!(
+            open_preview(cluster, edge, target, false)?.status,
+            401,
+            "an unauthenticated request to a sleeping preview"
+        );
+        check!(!is_running(), "an unauthenticated request woke the preview");
+        let page = open_preview(cluster, edge, target, true)?;
+        check!(page.status == 200 && page.text().contains("v2"), "{page:?}");
 
-    check!(
-        !files_mentioning(cluster, target.1).is_empty() && has_commit(cluster, target.0, &commit),
-        "the search should find the files of an existing preview"
-    );
-    repository.git(&["push", "temps", ":feature/new"])?;
-    wait::until("the preview to be cleaned up", CLEANUP_TIMEOUT, || {
-        find_preview(cluster, target.0, target.1).is_ok_and(|preview| preview.is_null())
-            && files_mentioning(cluster, target.1).is_empty()
-            && !has_commit(cluster, target.0, &commit)
+        check!(
+            !files_mentioning(cluster, target.1).is_empty() && has_commit(cluster, target.0, &commit),
+            "the search should find the files of an existing preview"
+        );
+        repository.git(&["push", "temps", ":feature/new"])?;
+        wait::until("the preview to be cleaned up", CLEANUP_TIMEOUT, || {
+            find_preview(cluster, target.0, target.1).is_ok_and(|preview| preview.is_null())
+                && files_mentioning(cluster, target.1).is_empty()
+                && !has_commit(cluster, target.0, &commit)
+        })
+        .map_err(|error| TestError::new(format!("{error}: {:?}", files_mentioning(cluster, target.1))))?;
+        check_eq!(
+            fs::read_to_string(&hook_log)?,
+            "created in feature-new\ndeleted in feature-new\n",
+            "preview hooks"
+        );
+        let page = HttpClient::connect(edge, "look.localhost")?.get("/")?;
+        check!(page.status == 200 && page.text().contains("v1"), "production changed: {page:?}");
+        Ok(())
     })
-    .map_err(|error| TestError::new(format!("{error}: {:?}", files_mentioning(cluster, target.1))))?;
-    check_eq!(
-        fs::read_to_string(&hook_log)?,
-        "created in feature-new\ndeleted in feature-new\n",
-        "preview hooks"
-    );
-    let page = HttpClient::connect(edge, "look.localhost")?.get("/")?;
-    check!(page.status == 200 && page.text().contains("v1"), "production changed: {page:?}");
-    Ok(())
 }

@@ -8,9 +8,9 @@ use std::time::Duration;
 use temps_tests::app::App;
 use temps_tests::clients::http_client::HttpClient;
 use temps_tests::clients::repository::Repository;
-use temps_tests::cluster::Cluster;
 use temps_tests::cluster::backend::Backend;
 use temps_tests::cluster::node::Node;
+use temps_tests::cluster::{Cluster, with_cluster};
 use temps_tests::error::{Result, TestError};
 use temps_tests::load::{Load, RequestMix};
 use temps_tests::{check, check_eq, wait};
@@ -34,8 +34,10 @@ fn await_live_at(cluster: &Cluster, host: &str, version: &str) -> Result {
 
 /// A push to any node deploys the commit. Bad pushes are refused and can be retried, and no push is lost when
 /// the leader dies.
-pub(crate) fn deploy_by_push(backend: Backend) -> Result {
-    let mut cluster = Cluster::start_with(backend, 3, LEASE)?;
+#[test]
+#[ignore = "slow"]
+fn git_push_deploys_or_is_refused_across_leader_changes() -> Result {
+    let mut cluster = Cluster::start_with(Backend::Processes, 3, LEASE)?;
     let mut repository = Repository::init(&cluster, "hello")?;
     let first_commit = repository.commit(&App::quick("v1")?, "Begin")?;
     let push_output = repository.git(&["push", "temps", "main"])?;
@@ -141,8 +143,10 @@ const PUSHES_PER_CLONE: usize = 10;
 
 /// Clones push concurrently while leaders are killed. Each commit is deployed once, the last commit ends up
 /// live, and no request fails.
-pub(crate) fn deploys_concurrent_pushes_once(backend: Backend) -> Result {
-    let mut cluster = Cluster::start_with(backend, 3, LEASE)?;
+#[test]
+#[ignore = "slow"]
+fn fifty_pushes_are_deployed_once_each_while_leaders_die() -> Result {
+    let mut cluster = Cluster::start_with(Backend::Processes, 3, LEASE)?;
     let repository = Repository::init(&cluster, "many")?;
     let mut branches = toml::Table::new();
     let branch_names: Vec<String> =
@@ -233,39 +237,45 @@ fn push_commits(
 }
 
 /// Files from submodules and Git LFS are deployed too, with the LFS pre-push hook installed.
-pub(crate) fn includes_submodules_and_lfs_files(cluster: &mut Cluster) -> Result {
-    if Command::new("git").args(["lfs", "version"]).output().is_ok_and(|output| !output.status.success()) {
-        return Err(TestError::skip("git-lfs is not installed (Debian's package git-lfs)"));
-    }
-    let library_repo = Repository::init(cluster, "library")?;
-    fs::write(library_repo.directory.join("code"), "CODE-of-a-submodule")?;
-    library_repo.git(&["add", "."])?;
-    library_repo.git(&["commit", "-q", "-m", "Begin"])?;
-    let repository = Repository::init(cluster, "whole")?;
-    let library_path = library_repo.directory.to_string_lossy();
-    repository.git(&[
-        "-c",
-        "protocol.file.allow=always",
-        "submodule",
-        "--quiet",
-        "add",
-        &library_path,
-        "lib",
-    ])?;
-    repository.git(&["lfs", "install", "--local"])?;
-    repository.git(&["lfs", "track", "*.png"])?;
-    fs::write(repository.directory.join("photo.png"), "PHOTO-of-git-lfs")?;
-    repository.commit(&App::named("whole", "v1")?, "Begin")?;
-    let lfs_pointer = repository.git(&["cat-file", "blob", "HEAD:photo.png"])?;
-    check!(lfs_pointer.contains("git-lfs"), "{lfs_pointer}");
-    repository.git(&["push", "temps", "main"])?;
-    let file_contents = cluster.cli().text(&["run", "-p", "whole", "--", "cat", "lib/code", "photo.png"])?;
-    check!(
-        file_contents.contains("CODE-of-a-submodule") && file_contents.contains("PHOTO-of-git-lfs"),
-        "{file_contents}"
-    );
-    let listing = cluster.cli().json(&["deployments", "list", "-p", "whole"])?;
-    let head = repository.git(&["rev-parse", "HEAD"])?;
-    check_eq!(listing["deployments"][0]["commit"]["hash"].as_str(), Some(head.as_str()), "{listing}");
-    Ok(())
+#[test]
+#[ignore = "needs git-lfs"]
+fn push_includes_submodules_and_lfs_files() -> Result {
+    with_cluster(Backend::Processes, |cluster| {
+        if Command::new("git").args(["lfs", "version"]).output().is_ok_and(|output| !output.status.success())
+        {
+            return Err(TestError::new("git-lfs is not installed (Debian's package git-lfs)"));
+        }
+        let library_repo = Repository::init(cluster, "library")?;
+        fs::write(library_repo.directory.join("code"), "CODE-of-a-submodule")?;
+        library_repo.git(&["add", "."])?;
+        library_repo.git(&["commit", "-q", "-m", "Begin"])?;
+        let repository = Repository::init(cluster, "whole")?;
+        let library_path = library_repo.directory.to_string_lossy();
+        repository.git(&[
+            "-c",
+            "protocol.file.allow=always",
+            "submodule",
+            "--quiet",
+            "add",
+            &library_path,
+            "lib",
+        ])?;
+        repository.git(&["lfs", "install", "--local"])?;
+        repository.git(&["lfs", "track", "*.png"])?;
+        fs::write(repository.directory.join("photo.png"), "PHOTO-of-git-lfs")?;
+        repository.commit(&App::named("whole", "v1")?, "Begin")?;
+        let lfs_pointer = repository.git(&["cat-file", "blob", "HEAD:photo.png"])?;
+        check!(lfs_pointer.contains("git-lfs"), "{lfs_pointer}");
+        repository.git(&["push", "temps", "main"])?;
+        let file_contents =
+            cluster.cli().text(&["run", "-p", "whole", "--", "cat", "lib/code", "photo.png"])?;
+        check!(
+            file_contents.contains("CODE-of-a-submodule") && file_contents.contains("PHOTO-of-git-lfs"),
+            "{file_contents}"
+        );
+        let listing = cluster.cli().json(&["deployments", "list", "-p", "whole"])?;
+        let head = repository.git(&["rev-parse", "HEAD"])?;
+        check_eq!(listing["deployments"][0]["commit"]["hash"].as_str(), Some(head.as_str()), "{listing}");
+        Ok(())
+    })
 }

@@ -5,8 +5,9 @@ use std::process::Output;
 use temps_tests::app::App;
 use temps_tests::clients::http_client;
 use temps_tests::clients::repository::Repository;
-use temps_tests::cluster::Cluster;
+use temps_tests::cluster::backend::Backend;
 use temps_tests::cluster::deployment::{json_list, json_str};
+use temps_tests::cluster::{Cluster, with_cluster};
 use temps_tests::error::Result;
 use temps_tests::{check, check_eq};
 
@@ -102,12 +103,20 @@ fn previews(cluster: &Cluster, project: &str) -> Result<Vec<(String, String)>> {
     Ok(previews.map(|preview| (json_str(preview, "branch"), json_str(preview, "environment"))).collect())
 }
 
-pub(crate) fn helper_matches_bare_repository(cluster: &mut Cluster) -> Result {
-    compare_with_bare_repository(cluster, "plain", "temps://plain")
+#[test]
+#[ignore = "slow"]
+fn git_remote_matches_a_bare_repository() -> Result {
+    with_cluster(Backend::Processes, |cluster| {
+        compare_with_bare_repository(cluster, "plain", "temps://plain")
+    })
 }
 
-pub(crate) fn https_matches_bare_repository(cluster: &mut Cluster) -> Result {
-    compare_with_bare_repository(cluster, "smart", &https_url(cluster, &cluster.cli().token, "smart"))
+#[test]
+#[ignore = "slow"]
+fn git_remote_over_https_matches_a_bare_repository() -> Result {
+    with_cluster(Backend::Processes, |cluster| {
+        compare_with_bare_repository(cluster, "smart", &https_url(cluster, &cluster.cli().token, "smart"))
+    })
 }
 
 /// Each push has the same exit code, statuses and resulting refs as against a bare repository.
@@ -145,12 +154,14 @@ fn compare_with_bare_repository(cluster: &Cluster, project: &str, url: &str) -> 
 }
 
 /// Tags that git sends along never take production back.
-pub(crate) fn deploys_newest_new_tag(cluster: &mut Cluster) -> Result {
-    let repository = Repository::init(cluster, "tags")?;
-    let rules = "branches = { main = 'staging' }\ntags = { 'v*' = 'production' }".parse::<toml::Table>();
-    repository.commit(&app("tags")?.set("push", rules.map_err(std::io::Error::other)?)?, "Begin")?;
-    repository.git(&["config", "push.followTags", "true"])?;
-    let steps = [
+#[test]
+fn git_remote_deploys_only_the_newest_new_tag() -> Result {
+    with_cluster(Backend::Processes, |cluster| {
+        let repository = Repository::init(cluster, "tags")?;
+        let rules = "branches = { main = 'staging' }\ntags = { 'v*' = 'production' }".parse::<toml::Table>();
+        repository.commit(&app("tags")?.set("push", rules.map_err(std::io::Error::other)?)?, "Begin")?;
+        repository.git(&["config", "push.followTags", "true"])?;
+        let steps = [
         (
             "git tag v1.1; version v9; git tag -am 9 v1.9; git tag -am x unrelated; version v10; git tag -am 10 v1.10
              git push temps main",
@@ -175,127 +186,144 @@ pub(crate) fn deploys_newest_new_tag(cluster: &mut Cluster) -> Result {
             "v9",
         ),
     ];
-    check_steps(cluster, &repository, "tags", &steps)?;
-    let listing = cluster.cli().json(&["deployments", "list", "-p", "tags", "-e", "production"])?;
-    let tags = json_list(&listing, "deployments").iter().map(|d| json_str(&d["commit"], "reference"));
-    check_eq!(tags.collect::<Vec<_>>(), ["v3.0", "v2.0", "v2.0", "v1.10"], "{listing}");
-    Ok(())
+        check_steps(cluster, &repository, "tags", &steps)?;
+        let listing = cluster.cli().json(&["deployments", "list", "-p", "tags", "-e", "production"])?;
+        let tags = json_list(&listing, "deployments").iter().map(|d| json_str(&d["commit"], "reference"));
+        check_eq!(tags.collect::<Vec<_>>(), ["v3.0", "v2.0", "v2.0", "v1.10"], "{listing}");
+        Ok(())
+    })
 }
 
 /// Shallow clones push without `--force`, and a commit that is not live can be pushed again.
-pub(crate) fn serves_ci_and_repeated_pushes(cluster: &mut Cluster) -> Result {
-    let repository = Repository::init(cluster, "again")?;
-    repository.commit(&app("again")?, "Begin")?;
-    let url = https_url(cluster, &cluster.cli_with_role("deployer", &["again"])?.token, "again");
-    let from_ci = |url: &str| {
-        format!(
+#[test]
+#[ignore = "slow"]
+fn git_remote_serves_ci_clones_and_repeated_pushes() -> Result {
+    with_cluster(Backend::Processes, |cluster| {
+        let repository = Repository::init(cluster, "again")?;
+        repository.commit(&app("again")?, "Begin")?;
+        let url = https_url(cluster, &cluster.cli_with_role("deployer", &["again"])?.token, "again");
+        let from_ci = |url: &str| {
+            format!(
             "rm -rf $PWD.ci; git clone -q --depth 1 file://$PWD $PWD.ci; cd $PWD.ci; git checkout -q --detach
              git push {url} HEAD:main"
         )
-    };
-    let steps = [
-        (&*format!("version v2; {}", from_ci("temps://again")), "v2"),
-        // The node has v2 without its parent, so it must not claim to have it.
-        ("git push --force temps main~1:main", "v1"),
-        (&*format!("version v3; {}", from_ci(&url)), "v3"),
-        ("version v4; git push temps main", "v4"),
-        (&*format!("empty between; version v5; {}", from_ci(&url)), "v5"),
-        (&*format!("version v6; {}", from_ci("temps://again")), "v6"),
-    ];
-    check_steps(cluster, &repository, "again", &steps)?;
-    for remote in ["temps".to_owned(), https_url(cluster, &cluster.cli().token, "again")] {
-        cluster.cli().text(&["deployments", "rollback", "-p", "again", "-y"])?;
-        check_eq!(live_version(cluster, "again")?, "v5", "after the rollback");
-        if remote == "temps" {
-            repository.assert_refused(&["push", "temps", "main~1:main"], "non-fast-forward")?;
-            repository.assert_refused(
-                &["push", "--force-with-lease", "temps", "main"],
-                "without --force-with-lease",
-            )?;
+        };
+        let steps = [
+            (&*format!("version v2; {}", from_ci("temps://again")), "v2"),
+            // The node has v2 without its parent, so it must not claim to have it.
+            ("git push --force temps main~1:main", "v1"),
+            (&*format!("version v3; {}", from_ci(&url)), "v3"),
+            ("version v4; git push temps main", "v4"),
+            (&*format!("empty between; version v5; {}", from_ci(&url)), "v5"),
+            (&*format!("version v6; {}", from_ci("temps://again")), "v6"),
+        ];
+        check_steps(cluster, &repository, "again", &steps)?;
+        for remote in ["temps".to_owned(), https_url(cluster, &cluster.cli().token, "again")] {
+            cluster.cli().text(&["deployments", "rollback", "-p", "again", "-y"])?;
+            check_eq!(live_version(cluster, "again")?, "v5", "after the rollback");
+            if remote == "temps" {
+                repository.assert_refused(&["push", "temps", "main~1:main"], "non-fast-forward")?;
+                repository.assert_refused(
+                    &["push", "--force-with-lease", "temps", "main"],
+                    "without --force-with-lease",
+                )?;
+            }
+            let output = run(&repository, &format!("git push {remote} main 2>&1"))?;
+            check_eq!(live_version(cluster, "again")?, "v6", "{output}");
+            check!(remote != "temps" || !output.contains("[new branch]"), "{output}");
         }
-        let output = run(&repository, &format!("git push {remote} main 2>&1"))?;
-        check_eq!(live_version(cluster, "again")?, "v6", "{output}");
-        check!(remote != "temps" || !output.contains("[new branch]"), "{output}");
-    }
-    let steps = [
-        ("git branch master main~1; git push --all temps", "v6"),
-        ("git branch -f master main; version v7; git push --all temps; git push --all temps", "v7"),
-    ];
-    check_steps(cluster, &repository, "again", &steps)
+        let steps = [
+            ("git branch master main~1; git push --all temps", "v6"),
+            ("git branch -f master main; version v7; git push --all temps; git push --all temps", "v7"),
+        ];
+        check_steps(cluster, &repository, "again", &steps)
+    })
 }
 
-pub(crate) fn accepts_sha256_and_explains_refusals(cluster: &mut Cluster) -> Result {
-    let repository = Repository::init(cluster, "long")?;
-    std::fs::remove_dir_all(repository.directory.join(".git"))?;
-    repository.git(&["init", "-q", "-b", "main", "--object-format=sha256"])?;
-    repository.commit(&app("long")?, "Begin")?;
-    let url = https_url(cluster, &cluster.cli().token, "long");
-    let steps = [
-        (&*format!("git push {url} main"), "v1"),
-        ("version v2; git push temps://long main", "v2"),
-        (&*format!("empty more; git push {url} main; version v3; git push {url} main"), "v3"),
-    ];
-    check_steps(cluster, &repository, "long", &steps)?;
-    for remote in ["temps://long", &url] {
-        repository.assert_refused(&["push", remote, "main~2:main"], "non-fast-forward")?;
-    }
-    let viewer = cluster.cli_with_role("viewer", &["long"])?.token;
-    repository.assert_refused(&["push", &https_url(cluster, &viewer, "long"), "main"], "deployer")?;
-    let bad_name = https_url(cluster, &cluster.cli().token, "Not_Valid");
-    repository.assert_refused(&["push", &bad_name, "main"], "not a valid project name")
+#[test]
+fn git_remote_accepts_sha256_and_explains_refusals() -> Result {
+    with_cluster(Backend::Processes, |cluster| {
+        let repository = Repository::init(cluster, "long")?;
+        std::fs::remove_dir_all(repository.directory.join(".git"))?;
+        repository.git(&["init", "-q", "-b", "main", "--object-format=sha256"])?;
+        repository.commit(&app("long")?, "Begin")?;
+        let url = https_url(cluster, &cluster.cli().token, "long");
+        let steps = [
+            (&*format!("git push {url} main"), "v1"),
+            ("version v2; git push temps://long main", "v2"),
+            (&*format!("empty more; git push {url} main; version v3; git push {url} main"), "v3"),
+        ];
+        check_steps(cluster, &repository, "long", &steps)?;
+        for remote in ["temps://long", &url] {
+            repository.assert_refused(&["push", remote, "main~2:main"], "non-fast-forward")?;
+        }
+        let viewer = cluster.cli_with_role("viewer", &["long"])?.token;
+        repository.assert_refused(&["push", &https_url(cluster, &viewer, "long"), "main"], "deployer")?;
+        let bad_name = https_url(cluster, &cluster.cli().token, "Not_Valid");
+        repository.assert_refused(&["push", &bad_name, "main"], "not a valid project name")
+    })
 }
 
-pub(crate) fn names_previews_and_filters_paths(cluster: &mut Cluster) -> Result {
-    let repository = Repository::init(cluster, "many-names")?;
-    let app = app("many-names")?.set("preview.limit", 6)?.set("push.paths", vec!["./pages/**", "*.toml"])?;
-    repository.commit(&app, "Begin")?;
-    let long_name = ["a".repeat(120), "b".repeat(120)].join("/");
-    let branches = [
-        "修正/ログイン",
-        "機能/検索",
-        "fix/login",
-        "fix-login",
-        &format!("{long_name}1"),
-        &format!("{long_name}2"),
-    ];
-    let refspecs = branches.map(|branch| format!("main:refs/heads/{branch}")).join(" ");
-    // The seventh preview is refused, and the other refs are not.
-    let output = try_script(
-        &repository,
-        &format!(
-            "mkdir pages; echo 1 >pages/old; git add .; empty page; git push -o detach temps {refspecs} main:seventh"
-        ),
-    )?;
-    let stderr = String::from_utf8_lossy(&output.stderr);
-    check!(stderr.matches("[new branch]").count() == 6 && stderr.contains("the limit is 6"), "{stderr}");
-    let names = previews(cluster, "many-names")?;
-    check_eq!(names.len(), 6, "{names:?}");
-    run(
-        &repository,
-        &format!("git push temps :fix/login :{long_name}1; empty more; git push temps main:fix-login"),
-    )?;
-    let remaining = previews(cluster, "many-names")?;
-    check!(remaining.len() == 4 && remaining.iter().all(|preview| names.contains(preview)), "{remaining:?}");
-    cluster.cli().text(&["logs", "-p", "many-names", "-e", "機能/検索"])?;
+#[test]
+#[ignore = "slow"]
+fn git_remote_names_previews_and_filters_paths() -> Result {
+    with_cluster(Backend::Processes, |cluster| {
+        let repository = Repository::init(cluster, "many-names")?;
+        let app =
+            app("many-names")?.set("preview.limit", 6)?.set("push.paths", vec!["./pages/**", "*.toml"])?;
+        repository.commit(&app, "Begin")?;
+        let long_name = ["a".repeat(120), "b".repeat(120)].join("/");
+        let branches = [
+            "修正/ログイン",
+            "機能/検索",
+            "fix/login",
+            "fix-login",
+            &format!("{long_name}1"),
+            &format!("{long_name}2"),
+        ];
+        let refspecs = branches.map(|branch| format!("main:refs/heads/{branch}")).join(" ");
+        // The seventh preview is refused, and the other refs are not.
+        let output = try_script(
+            &repository,
+            &format!(
+                "mkdir pages; echo 1 >pages/old; git add .; empty page; git push -o detach temps {refspecs} main:seventh"
+            ),
+        )?;
+        let stderr = String::from_utf8_lossy(&output.stderr);
+        check!(stderr.matches("[new branch]").count() == 6 && stderr.contains("the limit is 6"), "{stderr}");
+        let names = previews(cluster, "many-names")?;
+        check_eq!(names.len(), 6, "{names:?}");
+        run(
+            &repository,
+            &format!("git push temps :fix/login :{long_name}1; empty more; git push temps main:fix-login"),
+        )?;
+        let remaining = previews(cluster, "many-names")?;
+        check!(
+            remaining.len() == 4 && remaining.iter().all(|preview| names.contains(preview)),
+            "{remaining:?}"
+        );
+        cluster.cli().text(&["logs", "-p", "many-names", "-e", "機能/検索"])?;
 
-    for (change, is_deployed) in [
-        ("true", true),
-        ("echo 1 >README", false),
-        ("mkdir attic; git mv pages/old attic/", true),
-        ("mkdir -p pages/new; echo 1 >pages/new/page", true),
-    ] {
-        let output = run(&repository, &format!("{change}; git add .; empty change; git push temps main"))?;
-        check_eq!(output.contains("Deployment complete"), is_deployed, "{change}\n{output}");
-    }
-    let app = app.set("push.paths", vec!["pages", "pgaes"])?;
-    repository.commit(&app, "Mistype a path")?;
-    let output = run(&repository, "git push temps main main:refs/for/main 2>&1")?;
-    check!(
-        output.contains("\"pgaes\" in `paths`") && output.contains("Not deploying refs/for/main"),
-        "{output}"
-    );
-    let output = run(&repository, "git push --dry-run temps main:refs/heads/fix-login/more 2>&1")?;
-    check!(output.contains("cannot store both"), "{output}");
-    repository.commit(&app.set("push.paths", vec!["src"])?, "Watch nothing")?;
-    repository.assert_refused(&["push", "temps", "main"], "matches no file")
+        for (change, is_deployed) in [
+            ("true", true),
+            ("echo 1 >README", false),
+            ("mkdir attic; git mv pages/old attic/", true),
+            ("mkdir -p pages/new; echo 1 >pages/new/page", true),
+        ] {
+            let output =
+                run(&repository, &format!("{change}; git add .; empty change; git push temps main"))?;
+            check_eq!(output.contains("Deployment complete"), is_deployed, "{change}\n{output}");
+        }
+        let app = app.set("push.paths", vec!["pages", "pgaes"])?;
+        repository.commit(&app, "Mistype a path")?;
+        let output = run(&repository, "git push temps main main:refs/for/main 2>&1")?;
+        check!(
+            output.contains("\"pgaes\" in `paths`") && output.contains("Not deploying refs/for/main"),
+            "{output}"
+        );
+        let output = run(&repository, "git push --dry-run temps main:refs/heads/fix-login/more 2>&1")?;
+        check!(output.contains("cannot store both"), "{output}");
+        repository.commit(&app.set("push.paths", vec!["src"])?, "Watch nothing")?;
+        repository.assert_refused(&["push", "temps", "main"], "matches no file")
+    })
 }

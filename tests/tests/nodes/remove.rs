@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use temps_tests::app::App;
-use temps_tests::cluster::Cluster;
 use temps_tests::cluster::backend::Backend;
 use temps_tests::cluster::node::Node;
+use temps_tests::cluster::{Cluster, with_cluster};
 use temps_tests::error::{Context, Result};
 use temps_tests::faults::tamper;
 use temps_tests::load::{Load, RequestMix};
@@ -20,45 +20,62 @@ const REMOVED_EXIT_CODE: i32 = 9;
 
 /// The cluster refuses to remove a node that runs instances, to drain a node whose instances cannot move, or
 /// to remove the last node.
-pub(crate) fn refuses_unsafe_drain_or_removal(cluster: &mut Cluster) -> Result {
-    cluster.deploy_ok(&App::named("here", "v1")?)?;
-    let name = cluster.nodes[1].name.clone();
-    let output = cluster.cli().run(&["nodes", "rm", &name, "-y"])?;
-    check_eq!(output.code, 6, "{output:#?}");
-    check!(
-        output.stderr.contains(&format!("drain the node first: `temps nodes drain {name}`")),
-        "{output:#?}"
-    );
-    let output = cluster.cli().run(&["nodes", "rm", &name])?;
-    check_eq!(output.code, 2, "exit code without confirmation: {output:#?}");
+#[test]
+fn refused_drain_or_removal_reports_reason() -> Result {
+    with_cluster(Backend::Processes, |cluster| {
+        cluster.deploy_ok(&App::named("here", "v1")?)?;
+        let name = cluster.nodes[1].name.clone();
+        let output = cluster.cli().run(&["nodes", "rm", &name, "-y"])?;
+        check_eq!(output.code, 6, "{output:#?}");
+        check!(
+            output.stderr.contains(&format!("drain the node first: `temps nodes drain {name}`")),
+            "{output:#?}"
+        );
+        let output = cluster.cli().run(&["nodes", "rm", &name])?;
+        check_eq!(output.code, 2, "exit code without confirmation: {output:#?}");
 
-    // Each node has a unique `number` label, so only n1 matches.
-    let pinned_app = App::named("bound", "v1")?.set("placement.require", number_label("1"))?;
-    cluster.deploy_ok(&pinned_app)?;
-    let output = cluster.cli().run(&["nodes", "drain", "n1"])?;
-    check_eq!(output.code, 6, "{output:#?}");
-    check!(
-        output.stderr.contains("bound (production) cannot be moved: no other node has the labels number=1"),
-        "{output:#?}"
-    );
-    let node = cluster.cli().json(&["nodes", "show", "n1"])?;
-    check_eq!(node["cordoned"], false, "{node}");
+        // Each node has a unique `number` label, so only n1 matches.
+        let pinned_app = App::named("bound", "v1")?.set("placement.require", number_label("1"))?;
+        cluster.deploy_ok(&pinned_app)?;
+        let output = cluster.cli().run(&["nodes", "drain", "n1"])?;
+        check_eq!(output.code, 6, "{output:#?}");
+        check!(
+            output
+                .stderr
+                .contains("bound (production) cannot be moved: no other node has the labels number=1"),
+            "{output:#?}"
+        );
+        let node = cluster.cli().json(&["nodes", "show", "n1"])?;
+        check_eq!(node["cordoned"], false, "{node}");
 
-    let mut single_node_cluster = Cluster::start_with(cluster.backend(), 1, LEASE)?;
-    let output = single_node_cluster.cli().run(&["nodes", "rm", "n1", "-y", "--force"])?;
-    check_eq!(output.code, 6, "{output:#?}");
-    check!(output.stderr.contains("n1 is the only node"), "{output:#?}");
-    check!(single_node_cluster.nodes[0].is_up(), "the server exited");
-    single_node_cluster.close()
+        let mut single_node_cluster = Cluster::start_with(cluster.backend(), 1, LEASE)?;
+        let output = single_node_cluster.cli().run(&["nodes", "rm", "n1", "-y", "--force"])?;
+        check_eq!(output.code, 6, "{output:#?}");
+        check!(output.stderr.contains("n1 is the only node"), "{output:#?}");
+        check!(single_node_cluster.nodes[0].is_up(), "the server exited");
+        single_node_cluster.close()
+    })
 }
 
 fn number_label(number: &str) -> toml::Value {
     toml::Value::Table([("number".to_owned(), number.into())].into_iter().collect())
 }
 
+#[test]
+#[ignore = "slow"]
+fn removed_node_cannot_rejoin() -> Result {
+    check_removed_node_cannot_rejoin(Backend::Processes)
+}
+
+#[test]
+#[ignore = "needs Docker"]
+fn removed_node_cannot_rejoin_on_containers() -> Result {
+    check_removed_node_cannot_rejoin(Backend::Docker)
+}
+
 /// A node removed while it was down is refused when it returns, and stops its instances. A new node can then
 /// join.
-pub(crate) fn removed_node_cannot_rejoin(backend: Backend) -> Result {
+fn check_removed_node_cannot_rejoin(backend: Backend) -> Result {
     let mut cluster = Cluster::start_with(backend, 3, LEASE)?;
     cluster.deploy_ok(&App::quick("v1")?)?;
     let victim = (cluster.leader()? + 1) % 3;
@@ -100,8 +117,10 @@ fn check_cannot_rejoin(cluster: &mut Cluster, node: &mut Node) -> Result {
 }
 
 /// Removing the leader transfers leadership first, and no request fails.
-pub(crate) fn removes_leader(backend: Backend) -> Result {
-    let mut cluster = Cluster::start_with(backend, 3, LEASE)?;
+#[test]
+#[ignore = "slow"]
+fn removes_leader_node() -> Result {
+    let mut cluster = Cluster::start_with(Backend::Processes, 3, LEASE)?;
     cluster.deploy_ok(&App::quick("v1")?)?;
     for remaining_nodes in [2, 1] {
         let leader = cluster.leader()?;

@@ -1,50 +1,55 @@
 //! Connected repositories, against a real Gitea.
 
-pub(crate) mod contents;
-pub(crate) mod day;
-pub(crate) mod tags;
+mod contents;
+mod day;
+mod tags;
 
 use std::fs;
 
 use temps_tests::app::App;
 use temps_tests::clients::http_client;
 use temps_tests::clients::repository::Repository;
-use temps_tests::cluster::{Cluster, DEPLOY_TIMEOUT};
+use temps_tests::cluster::backend::Backend;
+use temps_tests::cluster::{Cluster, DEPLOY_TIMEOUT, with_cluster};
 use temps_tests::error::{Result, TestError};
 use temps_tests::services::gitea::Gitea;
 use temps_tests::{check, check_eq, wait};
 
 /// A private SHA-256 repository is deployed through the address that it had before a rename. Failures to
 /// connect give their reason, and unmet needs are listed.
-pub(crate) fn deploys_connected_repository(cluster: &mut Cluster) -> Result {
-    let gitea = Gitea::start(cluster)?;
-    let repository = Repository::init(cluster, "shop")?;
-    fs::remove_dir_all(repository.directory.join(".git"))?;
-    repository.git(&["init", "-q", "-b", "main", "--object-format=sha256"])?;
-    fs::write(repository.directory.join("app.py"), "key = os.environ['STRIPE_KEY']")?;
-    let commit = repository.commit(&app("shop", "v1")?, "Begin")?;
-    gitea.host("shop", &repository)?;
-    gitea.edit("shop", &serde_json::json!({ "name": "store" }))?;
+#[test]
+#[ignore = "needs Gitea"]
+fn deploys_connected_repository_and_reports_status() -> Result {
+    with_cluster(Backend::Processes, |cluster| {
+        let gitea = Gitea::start(cluster)?;
+        let repository = Repository::init(cluster, "shop")?;
+        fs::remove_dir_all(repository.directory.join(".git"))?;
+        repository.git(&["init", "-q", "-b", "main", "--object-format=sha256"])?;
+        fs::write(repository.directory.join("app.py"), "key = os.environ['STRIPE_KEY']")?;
+        let commit = repository.commit(&app("shop", "v1")?, "Begin")?;
+        gitea.host("shop", &repository)?;
+        gitea.edit("shop", &serde_json::json!({ "name": "store" }))?;
 
-    let token_path = gitea.token_path();
-    for (name, flags, reason) in
-        [("shop", &[][..], "private"), ("absent", &["--allow-private"][..], "Repository not found")]
-    {
-        let url = gitea.url(name);
-        let args = ["repositories", "connect", &url, "--forge", "gitea", "--token-file", &token_path];
-        let output = cluster.cli().run(&[&args[..], flags, &["-p", "shop"]].concat())?;
-        check!(output.code != 0 && output.stderr.contains(reason), "{output:#?}");
-    }
-    gitea.connect(cluster, "shop")?;
-    await_deployed(cluster, "shop", "branch main", &commit)?;
-    check_eq!(production_version(cluster, "shop")?, "v1", "the version in production");
-    await_success(&gitea, "store", &commit, "shop (production)")?;
-    wait::until("the unmet need to be listed", DEPLOY_TIMEOUT, || {
-        cluster.cli().text(&["repositories", "list"]).is_ok_and(|list| list.contains("STRIPE_KEY"))
-    })?;
-    let list = cluster.cli().text(&["repositories", "list"])?;
-    check!(!list.contains("with problems"), "a warning changed the repository's state: {list}");
-    cluster.cli().text(&["repositories", "rm", "-p", "shop"]).map(drop)
+        let token_path = gitea.token_path();
+        for (name, flags, reason) in
+            [("shop", &[][..], "private"), ("absent", &["--allow-private"][..], "Repository not found")]
+        {
+            let url = gitea.url(name);
+            let args = ["repositories", "connect", &url, "--forge", "gitea", "--token-file", &token_path];
+            let output = cluster.cli().run(&[&args[..], flags, &["-p", "shop"]].concat())?;
+            check!(output.code != 0 && output.stderr.contains(reason), "{output:#?}");
+        }
+        gitea.connect(cluster, "shop")?;
+        await_deployed(cluster, "shop", "branch main", &commit)?;
+        check_eq!(production_version(cluster, "shop")?, "v1", "the version in production");
+        await_success(&gitea, "store", &commit, "shop (production)")?;
+        wait::until("the unmet need to be listed", DEPLOY_TIMEOUT, || {
+            cluster.cli().text(&["repositories", "list"]).is_ok_and(|list| list.contains("STRIPE_KEY"))
+        })?;
+        let list = cluster.cli().text(&["repositories", "list"])?;
+        check!(!list.contains("with problems"), "a warning changed the repository's state: {list}");
+        cluster.cli().text(&["repositories", "rm", "-p", "shop"]).map(drop)
+    })
 }
 
 fn app(project: &str, version: &str) -> Result<App> {

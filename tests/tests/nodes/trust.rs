@@ -2,7 +2,6 @@
 //! files.
 
 use std::fs;
-use std::io::Write;
 use std::os::unix::fs::{PermissionsExt, chown};
 use std::path::Path;
 use std::time::Duration;
@@ -25,8 +24,10 @@ const NO_LANDLOCK_MESSAGE: &str = "the kernel has no Landlock";
 const NOBODY_ID: u32 = 65_534;
 
 /// Rotates the certificate authority under load, while a server restarts and another machine joins.
-pub(crate) fn rotates_ca_under_load(backend: Backend) -> Result {
-    let mut cluster = Cluster::start_with(backend, 3, LEASE)?;
+#[test]
+#[ignore = "slow"]
+fn the_certificate_authority_is_replaced_and_fails_no_request() -> Result {
+    let mut cluster = Cluster::start_with(Backend::Processes, 3, LEASE)?;
     cluster.deploy_ok(&App::quick("v1")?)?;
     let token_cli = cluster.cli();
     // A logged-in user whose token is stored in a file.
@@ -67,14 +68,13 @@ pub(crate) fn rotates_ca_under_load(backend: Backend) -> Result {
 
 /// An application runs as the same user as its server, as in the packaged setup, but cannot read the node's
 /// data.
-pub(crate) fn app_cannot_read_node_key(_: Backend) -> Result {
-    if !nix::unistd::geteuid().is_root() {
-        writeln!(
-            std::io::stderr(),
-            "skipped: sandboxed: need root to create a directory that other users cannot write to"
-        )?;
-        return Ok(());
-    }
+#[test]
+#[ignore = "needs root"]
+fn an_application_cannot_read_the_keys_of_its_node() -> Result {
+    check!(
+        nix::unistd::geteuid().is_root(),
+        "only root can create a directory that other users cannot write to"
+    );
     let root = tempfile::Builder::new().prefix("temps-test-").tempdir_in("/var/lib")?;
     fs::set_permissions(root.path(), fs::Permissions::from_mode(0o755))?;
     let binary = root.path().join("temps");
@@ -89,10 +89,7 @@ pub(crate) fn app_cannot_read_node_key(_: Backend) -> Result {
     node.launch(&["--bootstrap"])?;
     let check_result = check_key_unreadable(&node, root.path(), &binary);
     node.destroy()?;
-    if fs::read_to_string(node.log_path())?.contains(NO_LANDLOCK_MESSAGE) {
-        writeln!(std::io::stderr(), "skipped: sandboxed: {NO_LANDLOCK_MESSAGE}")?;
-        return Ok(());
-    }
+    check!(!fs::read_to_string(node.log_path())?.contains(NO_LANDLOCK_MESSAGE), "{NO_LANDLOCK_MESSAGE}");
     check_result.context(node.log_tail(20))
 }
 

@@ -21,8 +21,10 @@ const LARGE_BODY: usize = 4_000_000;
 /// More than the server keeps.
 const CONNECTIONS: usize = 300;
 
-pub(crate) fn stay_within_limits(backend: Backend) -> Result {
-    let mut cluster = Cluster::start_with(backend, 1, "15s")?;
+#[test]
+#[ignore = "needs curl"]
+fn anonymous_clients_hold_little_memory_and_lock_out_nobody() -> Result {
+    let mut cluster = Cluster::start_with(Backend::Processes, 1, "15s")?;
     refuses_before_the_body(&cluster)?;
     curl_gets_each_refusal(&cluster)?;
     ends_unfinished_requests(&cluster)?;

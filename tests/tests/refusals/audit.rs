@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use http::Method;
 use temps_tests::clients::cli::Cli;
-use temps_tests::cluster::Cluster;
 use temps_tests::cluster::backend::Backend;
+use temps_tests::cluster::{Cluster, with_cluster};
 use temps_tests::error::Result;
 use temps_tests::{check, check_eq, parallel, wait};
 
@@ -17,8 +17,9 @@ fn count_lines(cluster: &Cluster, parts: &[&str]) -> usize {
     log.lines().filter(|line| parts.iter().all(|part| line.contains(part))).count()
 }
 
-pub(crate) fn keeps_entries_of_others(backend: Backend) -> Result {
-    let cluster = Cluster::start_with(backend, 1, "15s")?;
+#[test]
+fn busy_token_pushes_out_no_audit_entry_of_others() -> Result {
+    let cluster = Cluster::start_with(Backend::Processes, 1, "15s")?;
     for project in ["bank", "shop"] {
         cluster.cli().json(&["projects", "create", project])?;
     }
@@ -55,33 +56,37 @@ pub(crate) fn keeps_entries_of_others(backend: Backend) -> Result {
     cluster.close()
 }
 
-pub(crate) fn logs_and_counts_refusals(cluster: &mut Cluster) -> Result {
-    let count = |kind: &str| -> Result<u64> {
-        let metrics =
-            call(&mut connect(cluster, 0)?, &cluster.cli().token, Method::GET, "/metrics", "")?.text();
-        let name = format!("temps_api_refusals_total{{kind=\"{kind}\"}} ");
-        Ok(metrics.lines().find_map(|line| line.strip_prefix(&name)).unwrap_or_default().parse()?)
-    };
-    let counts = || -> Result<_> { Ok([count("forbidden")?, count("sign_in")?, count("unauthenticated")?]) };
-    let token =
-        cluster.cli().text(&["tokens", "create", "leaked", "--role", "deployer", "--project", "shop"])?;
-    cluster.cli().json(&["people", "add", "carl", "--role", "viewer"])?;
-    let ([forbidden, sign_ins, unauthenticated], mut client) = (counts()?, connect(cluster, 0)?);
-    for _ in 0..30 {
-        call(&mut client, token.trim(), Method::POST, "/api/v1/projects", r#"{"name":"bank"}"#)?;
-    }
-    call(&mut client, "mistyped", Method::GET, "/api/v1/tokens", "")?;
-    for name in ["carl", "mistyped"] {
-        post_form(cluster, 0, "/sign-in", &[("name", name), ("password", "mistyped")])?;
-    }
-    check_eq!(counts()?, [forbidden + 30, sign_ins + 2, unauthenticated + 1], "the counters");
-    for (parts, expected) in [
-        (&["temps::refused", "leaked", "127.0.0.1", "creating a project", "bank"][..], 10),
-        (&["temps::refused", "carl", "127.0.0.1", "signing in"], 1),
-        (&["temps::refused", "127.0.0.1", "GET /api/v1/tokens"], 1),
-        (&["mistyped"], 0),
-    ] {
-        check_eq!(count_lines(cluster, parts), expected, "{parts:?}");
-    }
-    Ok(())
+#[test]
+fn refused_requests_are_logged_and_counted() -> Result {
+    with_cluster(Backend::Processes, |cluster| {
+        let count = |kind: &str| -> Result<u64> {
+            let metrics =
+                call(&mut connect(cluster, 0)?, &cluster.cli().token, Method::GET, "/metrics", "")?.text();
+            let name = format!("temps_api_refusals_total{{kind=\"{kind}\"}} ");
+            Ok(metrics.lines().find_map(|line| line.strip_prefix(&name)).unwrap_or_default().parse()?)
+        };
+        let counts =
+            || -> Result<_> { Ok([count("forbidden")?, count("sign_in")?, count("unauthenticated")?]) };
+        let token =
+            cluster.cli().text(&["tokens", "create", "leaked", "--role", "deployer", "--project", "shop"])?;
+        cluster.cli().json(&["people", "add", "carl", "--role", "viewer"])?;
+        let ([forbidden, sign_ins, unauthenticated], mut client) = (counts()?, connect(cluster, 0)?);
+        for _ in 0..30 {
+            call(&mut client, token.trim(), Method::POST, "/api/v1/projects", r#"{"name":"bank"}"#)?;
+        }
+        call(&mut client, "mistyped", Method::GET, "/api/v1/tokens", "")?;
+        for name in ["carl", "mistyped"] {
+            post_form(cluster, 0, "/sign-in", &[("name", name), ("password", "mistyped")])?;
+        }
+        check_eq!(counts()?, [forbidden + 30, sign_ins + 2, unauthenticated + 1], "the counters");
+        for (parts, expected) in [
+            (&["temps::refused", "leaked", "127.0.0.1", "creating a project", "bank"][..], 10),
+            (&["temps::refused", "carl", "127.0.0.1", "signing in"], 1),
+            (&["temps::refused", "127.0.0.1", "GET /api/v1/tokens"], 1),
+            (&["mistyped"], 0),
+        ] {
+            check_eq!(count_lines(cluster, parts), expected, "{parts:?}");
+        }
+        Ok(())
+    })
 }

@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use temps_tests::app::App;
-use temps_tests::cluster::Cluster;
 use temps_tests::cluster::backend::Backend;
+use temps_tests::cluster::{Cluster, with_cluster};
 use temps_tests::error::Result;
 use temps_tests::{check, check_eq, wait};
 
@@ -27,55 +27,66 @@ fn join_expecting_refusal(cluster: &Cluster, name: &str, token: &str) -> Result<
 }
 
 /// A join token identifies its cluster. The joining node rejects any other cluster before sending the secret.
-pub(crate) fn rejects_token_of_other_cluster(cluster: &mut Cluster) -> Result {
-    let foreign_cluster = Cluster::start_with(cluster.backend(), 1, LEASE)?;
-    let token = foreign_cluster.join_token()?;
-    let log = join_expecting_refusal(cluster, "stranger", &token)?;
-    let lowercase_log = log.to_lowercase();
-    check!(
-        lowercase_log.contains("certificate") || lowercase_log.contains("another cluster"),
-        "unexpected message: {log}"
-    );
-    check!(!log.contains(&token), "the token is in the log");
-    foreign_cluster.close()
+#[test]
+fn a_join_token_of_another_cluster_is_refused() -> Result {
+    with_cluster(Backend::Processes, |cluster| {
+        let foreign_cluster = Cluster::start_with(cluster.backend(), 1, LEASE)?;
+        let token = foreign_cluster.join_token()?;
+        let log = join_expecting_refusal(cluster, "stranger", &token)?;
+        let lowercase_log = log.to_lowercase();
+        check!(
+            lowercase_log.contains("certificate") || lowercase_log.contains("another cluster"),
+            "unexpected message: {log}"
+        );
+        check!(!log.contains(&token), "the token is in the log");
+        foreign_cluster.close()
+    })
 }
 
 /// A join token is single-use.
-pub(crate) fn rejects_used_token(cluster: &mut Cluster) -> Result {
-    let initial_count = cluster.up_node_count();
-    let token = cluster.join_token()?;
-    let mut fourth_node = cluster.new_node("n4", LEASE)?;
-    let endpoint = cluster.nodes[0].config.listen_addr.to_string();
-    fourth_node.launch(&["--join", &endpoint, "--token", &token])?;
-    let join_result = wait::until("the fourth node", Duration::from_secs(30), || {
-        cluster.up_node_count() == initial_count + 1
-    });
-    let log = fourth_node.log_tail(20);
-    cluster.nodes.push(fourth_node);
-    join_result.map_err(|e| temps_tests::error::TestError::new(format!("{e}: {log}")))?;
+#[test]
+fn a_used_join_token_is_refused() -> Result {
+    with_cluster(Backend::Processes, |cluster| {
+        let initial_count = cluster.up_node_count();
+        let token = cluster.join_token()?;
+        let mut fourth_node = cluster.new_node("n4", LEASE)?;
+        let endpoint = cluster.nodes[0].config.listen_addr.to_string();
+        fourth_node.launch(&["--join", &endpoint, "--token", &token])?;
+        let join_result = wait::until("the fourth node", Duration::from_secs(30), || {
+            cluster.up_node_count() == initial_count + 1
+        });
+        let log = fourth_node.log_tail(20);
+        cluster.nodes.push(fourth_node);
+        join_result.map_err(|e| temps_tests::error::TestError::new(format!("{e}: {log}")))?;
 
-    let mut fifth_node = cluster.new_node("n5", LEASE)?;
-    fifth_node.launch(&["--join", &endpoint, "--token", &token])?;
-    let exit_result = wait::until("the fifth node to exit", Duration::from_secs(30), || !fifth_node.is_up());
-    let log = fifth_node.log_tail(20);
-    fifth_node.destroy()?;
-    exit_result?;
-    check!(log.contains("used") || log.contains("token"), "unexpected message: {log}");
-    check_eq!(cluster.up_node_count(), initial_count + 1, "nodes");
-    Ok(())
+        let mut fifth_node = cluster.new_node("n5", LEASE)?;
+        fifth_node.launch(&["--join", &endpoint, "--token", &token])?;
+        let exit_result =
+            wait::until("the fifth node to exit", Duration::from_secs(30), || !fifth_node.is_up());
+        let log = fifth_node.log_tail(20);
+        fifth_node.destroy()?;
+        exit_result?;
+        check!(log.contains("used") || log.contains("token"), "unexpected message: {log}");
+        check_eq!(cluster.up_node_count(), initial_count + 1, "nodes");
+        Ok(())
+    })
 }
 
 /// An API token cannot be used as a join token.
-pub(crate) fn rejects_api_token(cluster: &mut Cluster) -> Result {
-    let log = join_expecting_refusal(cluster, "impostor", &cluster.cli().token)?;
-    check!(log.contains("join token"), "unexpected message: {log}");
-    Ok(())
+#[test]
+fn rejects_api_token_as_join_token() -> Result {
+    with_cluster(Backend::Processes, |cluster| {
+        let log = join_expecting_refusal(cluster, "impostor", &cluster.cli().token)?;
+        check!(log.contains("join token"), "unexpected message: {log}");
+        Ok(())
+    })
 }
 
 /// Both the joining node and the node that accepted it are killed during the join. The joining node still
 /// becomes a full member, even though it restarts without `--join`.
-pub(crate) fn completes_interrupted_join(backend: Backend) -> Result {
-    let mut cluster = Cluster::start_with(backend, 3, "3s")?;
+#[test]
+fn node_killed_during_join_still_becomes_member() -> Result {
+    let mut cluster = Cluster::start_with(Backend::Processes, 3, "3s")?;
     let token = cluster.join_token()?;
     let mut fourth_node = cluster.new_node("n4", "3s")?;
     let endpoint = cluster.nodes[0].config.listen_addr.to_string();

@@ -6,7 +6,8 @@ use http::Method;
 use temps_tests::clients::chrome::Viewport;
 use temps_tests::clients::dashboard::{sign_in, url_at};
 use temps_tests::clients::http_client::HttpResponse;
-use temps_tests::cluster::Cluster;
+use temps_tests::cluster::backend::Backend;
+use temps_tests::cluster::with_cluster;
 use temps_tests::error::{Context, Result};
 use temps_tests::{check, check_eq};
 
@@ -34,98 +35,118 @@ fn value_after(page: &HttpResponse, marker: &str) -> String {
         .to_owned()
 }
 
-pub(crate) fn works_in_browser(cluster: &mut Cluster) -> Result {
-    let chrome = sign_in(cluster, "anna", 0)?;
-    let submit = |field: &str, text: &str, expected: &str| {
-        chrome.fill_input(&format!("input[name={field}]"), text)?;
-        chrome.click("main button")?;
-        chrome.await_text("main", expected)
-    };
-    let switch = |expected: &str| {
-        chrome.open(&url_at(cluster, 0, "/access"))?;
-        chrome.click_and_confirm("form[action='/access/second-factor'] button")?;
-        chrome.await_text("main", expected)
-    };
-    switch("would lock you out")?;
-    chrome.open(&url_at(cluster, 0, "/account"))?;
-    submit("password", "not my password", "password is wrong")?;
-    submit("password", PASSWORD, "Scan this QR code")?;
-    let picture = cluster.root().join("qr.png");
-    std::fs::write(&picture, chrome.screenshot(Viewport { width: 1_280, dark: true })?)?;
-    let url = output("zbarimg", &["--quiet", "--raw", "--nodbus", &picture.to_string_lossy()])?;
-    let key = chrome.text("#key")?;
-    check!(url.starts_with("otpauth://totp/Temps") && url.contains(&format!(":anna?secret={key}")), "{url}");
-    submit("code", &code(&key, 600)?, "code is wrong")?;
-    submit("code", &code(&key, 0)?, "Replace the app")?;
-    chrome.fill_input("input[name=password]", PASSWORD)?;
-    submit("code", &code(&key, 600)?, "code is wrong")?;
-    switch("A second factor is required")?;
-    chrome.check_tables_fit()?;
+#[test]
+#[ignore = "needs oathtool"]
+fn second_factor_is_set_up_and_used_in_a_browser() -> Result {
+    with_cluster(Backend::Processes, |cluster| {
+        let chrome = sign_in(cluster, "anna", 0)?;
+        let submit = |field: &str, text: &str, expected: &str| {
+            chrome.fill_input(&format!("input[name={field}]"), text)?;
+            chrome.click("main button")?;
+            chrome.await_text("main", expected)
+        };
+        let switch = |expected: &str| {
+            chrome.open(&url_at(cluster, 0, "/access"))?;
+            chrome.click_and_confirm("form[action='/access/second-factor'] button")?;
+            chrome.await_text("main", expected)
+        };
+        switch("would lock you out")?;
+        chrome.open(&url_at(cluster, 0, "/account"))?;
+        submit("password", "not my password", "password is wrong")?;
+        submit("password", PASSWORD, "Scan this QR code")?;
+        let picture = cluster.root().join("qr.png");
+        std::fs::write(&picture, chrome.screenshot(Viewport { width: 1_280, dark: true })?)?;
+        let url = output("zbarimg", &["--quiet", "--raw", "--nodbus", &picture.to_string_lossy()])?;
+        let key = chrome.text("#key")?;
+        check!(
+            url.starts_with("otpauth://totp/Temps") && url.contains(&format!(":anna?secret={key}")),
+            "{url}"
+        );
+        submit("code", &code(&key, 600)?, "code is wrong")?;
+        submit("code", &code(&key, 0)?, "Replace the app")?;
+        chrome.fill_input("input[name=password]", PASSWORD)?;
+        submit("code", &code(&key, 600)?, "code is wrong")?;
+        switch("A second factor is required")?;
+        chrome.check_tables_fit()?;
 
-    chrome.click(".user-menu summary")?;
-    chrome.click(".user-menu button")?;
-    chrome.await_text("main", "I have a one-time code")?;
-    chrome.open(&url_at(cluster, 1, "/account"))?;
-    chrome.fill_input("input[name=name]", "anna")?;
-    submit("password", PASSWORD, "Six-digit code")?;
-    submit("code", &code(&key, 30)?, "Replace the app")?;
-    switch("A second factor is optional")
+        chrome.click(".user-menu summary")?;
+        chrome.click(".user-menu button")?;
+        chrome.await_text("main", "I have a one-time code")?;
+        chrome.open(&url_at(cluster, 1, "/account"))?;
+        chrome.fill_input("input[name=name]", "anna")?;
+        submit("password", PASSWORD, "Six-digit code")?;
+        submit("code", &code(&key, 30)?, "Replace the app")?;
+        switch("A second factor is optional")
+    })
 }
 
-pub(crate) fn password_never_suffices(cluster: &mut Cluster) -> Result {
-    let cli = cluster.cli();
-    let set_password = |code: &str| {
-        post_form(cluster, 0, "/code", &[("code", code.trim()), ("password", PASSWORD), ("again", PASSWORD)])
-    };
-    let reset = || cli.text(&["people", "set", "ben", "--reset-password"]);
-    let enter_password = || post_form(cluster, 0, "/sign-in", &[("name", "ben"), ("password", PASSWORD)]);
-    let answer = |node, page: &HttpResponse, code: &str| {
-        let challenge = value_after(page, "name=\"challenge\" value=\"");
-        post_form(cluster, node, "/second-factor", &[("challenge", &challenge), ("code", code)])
-    };
-    let has_session = |page: &HttpResponse| -> Result<bool> {
-        let headers = [("cookie", page.header("set-cookie"))];
-        Ok(connect(cluster, 2)?.send(Method::GET, "/account", &headers, "")?.status == 200)
-    };
-    let without_session = |page: HttpResponse, status: u16| -> Result<_> {
-        check_eq!((page.status, page.header("set-cookie")), (status, ""), "{}", page.text());
-        Ok(page)
-    };
+#[test]
+#[ignore = "needs oathtool"]
+fn password_alone_never_passes_a_second_factor() -> Result {
+    with_cluster(Backend::Processes, |cluster| {
+        let cli = cluster.cli();
+        let set_password = |code: &str| {
+            post_form(
+                cluster,
+                0,
+                "/code",
+                &[("code", code.trim()), ("password", PASSWORD), ("again", PASSWORD)],
+            )
+        };
+        let reset = || cli.text(&["people", "set", "ben", "--reset-password"]);
+        let enter_password = || post_form(cluster, 0, "/sign-in", &[("name", "ben"), ("password", PASSWORD)]);
+        let answer = |node, page: &HttpResponse, code: &str| {
+            let challenge = value_after(page, "name=\"challenge\" value=\"");
+            post_form(cluster, node, "/second-factor", &[("challenge", &challenge), ("code", code)])
+        };
+        let has_session = |page: &HttpResponse| -> Result<bool> {
+            let headers = [("cookie", page.header("set-cookie"))];
+            Ok(connect(cluster, 2)?.send(Method::GET, "/account", &headers, "")?.status == 200)
+        };
+        let without_session = |page: HttpResponse, status: u16| -> Result<_> {
+            check_eq!((page.status, page.header("set-cookie")), (status, ""), "{}", page.text());
+            Ok(page)
+        };
 
-    let first_page = set_password(&cli.text(&["people", "add", "ben", "--role", "admin"])?)?;
-    check!(has_session(&first_page)?, "the second factor is optional at first");
-    check_eq!(cli.json(&["people", "require-second-factor"])?["locked_out"][0], "ben", "who needs a reset");
-    check!(!has_session(&first_page)?, "the session without a second factor goes on");
-    let refusal = without_session(enter_password()?, 403)?;
-    without_session(answer(0, &refusal, "123456")?, 401)?;
+        let first_page = set_password(&cli.text(&["people", "add", "ben", "--role", "admin"])?)?;
+        check!(has_session(&first_page)?, "the second factor is optional at first");
+        check_eq!(
+            cli.json(&["people", "require-second-factor"])?["locked_out"][0],
+            "ben",
+            "who needs a reset"
+        );
+        check!(!has_session(&first_page)?, "the session without a second factor goes on");
+        let refusal = without_session(enter_password()?, 403)?;
+        without_session(answer(0, &refusal, "123456")?, 401)?;
 
-    // The user leaves the first enrolment page.
-    let one_time_code = reset()?;
-    without_session(set_password(&one_time_code)?, 200)?;
-    let enrolment = without_session(set_password(&one_time_code)?, 200)?;
-    without_session(enter_password()?, 403)?;
-    let key = value_after(&enrolment, "id=\"key\">");
-    let (first_code, next_code) = (code(&key, 0)?, code(&key, 30)?);
-    check!(has_session(&answer(1, &enrolment, &first_code)?)?, "the enrolment signs in");
-    without_session(set_password(&one_time_code)?, 403)?;
-    let repeated = without_session(answer(1, &enrolment, &next_code)?, 401)?;
-    check!(!repeated.text().contains(&key), "a repeated form shows the key");
+        // The user leaves the first enrolment page.
+        let one_time_code = reset()?;
+        without_session(set_password(&one_time_code)?, 200)?;
+        let enrolment = without_session(set_password(&one_time_code)?, 200)?;
+        without_session(enter_password()?, 403)?;
+        let key = value_after(&enrolment, "id=\"key\">");
+        let (first_code, next_code) = (code(&key, 0)?, code(&key, 30)?);
+        check!(has_session(&answer(1, &enrolment, &first_code)?)?, "the enrolment signs in");
+        without_session(set_password(&one_time_code)?, 403)?;
+        let repeated = without_session(answer(1, &enrolment, &next_code)?, 401)?;
+        check!(!repeated.text().contains(&key), "a repeated form shows the key");
 
-    let challenge = without_session(enter_password()?, 200)?;
-    let refusal = without_session(answer(2, &challenge, &first_code)?, 401)?;
-    check!(refusal.text().contains(" UTC; "), "the node's time is missing");
-    check!(has_session(&answer(2, &challenge, &next_code)?)?, "an unused code signs in");
-    // Neither other nodes nor the correct password give more attempts.
-    for attempt in 0..5 {
-        without_session(answer(attempt % 3, &enter_password()?, &next_code)?, 401)?;
-    }
-    without_session(answer(2, &enter_password()?, &code(&key, 30)?)?, 429)?;
+        let challenge = without_session(enter_password()?, 200)?;
+        let refusal = without_session(answer(2, &challenge, &first_code)?, 401)?;
+        check!(refusal.text().contains(" UTC; "), "the node's time is missing");
+        check!(has_session(&answer(2, &challenge, &next_code)?)?, "an unused code signs in");
+        // Neither other nodes nor the correct password give more attempts.
+        for attempt in 0..5 {
+            without_session(answer(attempt % 3, &enter_password()?, &next_code)?, 401)?;
+        }
+        without_session(answer(2, &enter_password()?, &code(&key, 30)?)?, 429)?;
 
-    cli.json(&["people", "require-second-factor", "--off"])?;
-    without_session(enter_password()?, 200)?;
-    check!(
-        has_session(&set_password(&reset()?)?)? && has_session(&enter_password()?)?,
-        "a reset removes the second factor"
-    );
-    Ok(())
+        cli.json(&["people", "require-second-factor", "--off"])?;
+        without_session(enter_password()?, 200)?;
+        check!(
+            has_session(&set_password(&reset()?)?)? && has_session(&enter_password()?)?,
+            "a reset removes the second factor"
+        );
+        Ok(())
+    })
 }

@@ -10,70 +10,95 @@ use nix::unistd::Pid;
 use temps_tests::app::App;
 use temps_tests::clients::cli::Cli;
 use temps_tests::clients::http_client;
-use temps_tests::cluster::Cluster;
+use temps_tests::cluster::backend::Backend;
 use temps_tests::cluster::node::free_addresses;
+use temps_tests::cluster::with_cluster;
 use temps_tests::error::{Result, TestError};
 use temps_tests::{check, check_eq};
 
 /// A mistake stops the server before it creates its data directory, and the error names the setting.
-pub(crate) fn checks_configuration_before_writing(cluster: &mut Cluster) -> Result {
-    let (config_path, data_dir) = (cluster.root().join("mistaken.toml"), cluster.root().join("mistaken"));
-    let occupied_listener = TcpListener::bind("127.0.0.1:0")?;
-    let occupied = occupied_listener.local_addr()?;
-    let [listen, http, peer] = free_addresses()?;
-    let valid = format!(
-        "name = 'new'\ndata_dir = {data_dir:?}\nlisten = '{listen}'\nruntime = 'process'\n[edge]\nhttp = '{http}'\npeer = '{peer}'\n"
-    );
-    let replace = |from: &dyn ToString, to: &dyn ToString| valid.replace(&from.to_string(), &to.to_string());
-    let missing = cluster.root().join("missing").display().to_string();
-    let bootstrap = ["--bootstrap"].as_slice();
-    for (config, flags, expected) in [
-        (replace(&"'new'", &"'My Node'"), bootstrap, "for example \"my-node\"; set `name`"),
-        (format!("domain = 'a..b'\n{valid}"), bootstrap, "domain = \"a..b\" is invalid"),
-        (replace(&listen, &occupied), bootstrap, "(`listen`)"),
-        (replace(&http, &occupied), bootstrap, "(`edge.http`)"),
-        (replace(&peer, &listen), bootstrap, "`listen` has the same port"),
-        (replace(&"mistaken", &format!("mistaken/{}", "x".repeat(100))), bootstrap, "data_dir is too long"),
-        (format!("{valid}access_log = '{missing}/access.log'"), bootstrap, "cannot write edge.access_log"),
-        (
-            replace(&"'process'", &format!("'docker'\n[docker]\nsocket = '{missing}'")),
-            bootstrap,
-            "there is no socket",
-        ),
-        (format!("domain = 'a..b'\n{}", replace(&http, &occupied)), bootstrap, "has 2 problems"),
-        (valid.clone(), &["--join", "127.0.0.1:1", "--token", "x"], "the join token cannot be used"),
-        (valid.clone(), &["--restore", &missing, "--key-file", &missing], "cannot read"),
-    ] {
-        fs::write(&config_path, &config)?;
-        let output =
-            cluster.cli().run(&[&["server", "--config", &config_path.to_string_lossy()], flags].concat())?;
-        check!(output.code == 1 && output.stderr.contains(expected), "{config}: {output:#?}");
-        check!(!data_dir.exists(), "the server wrote to its data directory: {config}");
-    }
-    Ok(())
+#[test]
+fn server_checks_configuration_before_writing() -> Result {
+    with_cluster(Backend::Processes, |cluster| {
+        let (config_path, data_dir) = (cluster.root().join("mistaken.toml"), cluster.root().join("mistaken"));
+        let occupied_listener = TcpListener::bind("127.0.0.1:0")?;
+        let occupied = occupied_listener.local_addr()?;
+        let [listen, http, peer] = free_addresses()?;
+        let valid = format!(
+            "name = 'new'\ndata_dir = {data_dir:?}\nlisten = '{listen}'\nruntime = 'process'\n[edge]\nhttp = '{http}'\npeer = '{peer}'\n"
+        );
+        let replace =
+            |from: &dyn ToString, to: &dyn ToString| valid.replace(&from.to_string(), &to.to_string());
+        let missing = cluster.root().join("missing").display().to_string();
+        let bootstrap = ["--bootstrap"].as_slice();
+        for (config, flags, expected) in [
+            (replace(&"'new'", &"'My Node'"), bootstrap, "for example \"my-node\"; set `name`"),
+            (format!("domain = 'a..b'\n{valid}"), bootstrap, "domain = \"a..b\" is invalid"),
+            (replace(&listen, &occupied), bootstrap, "(`listen`)"),
+            (replace(&http, &occupied), bootstrap, "(`edge.http`)"),
+            (replace(&peer, &listen), bootstrap, "`listen` has the same port"),
+            (
+                replace(&"mistaken", &format!("mistaken/{}", "x".repeat(100))),
+                bootstrap,
+                "data_dir is too long",
+            ),
+            (
+                format!("{valid}access_log = '{missing}/access.log'"),
+                bootstrap,
+                "cannot write edge.access_log",
+            ),
+            (
+                replace(&"'process'", &format!("'docker'\n[docker]\nsocket = '{missing}'")),
+                bootstrap,
+                "there is no socket",
+            ),
+            (format!("domain = 'a..b'\n{}", replace(&http, &occupied)), bootstrap, "has 2 problems"),
+            (valid.clone(), &["--join", "127.0.0.1:1", "--token", "x"], "the join token cannot be used"),
+            (valid.clone(), &["--restore", &missing, "--key-file", &missing], "cannot read"),
+        ] {
+            fs::write(&config_path, &config)?;
+            let output = cluster
+                .cli()
+                .run(&[&["server", "--config", &config_path.to_string_lossy()], flags].concat())?;
+            check!(output.code == 1 && output.stderr.contains(expected), "{config}: {output:#?}");
+            check!(!data_dir.exists(), "the server wrote to its data directory: {config}");
+        }
+        Ok(())
+    })
 }
 
 /// Two clusters that start at the same moment both serve, and a restarted one keeps its endpoints.
-pub(crate) fn runs_two_dev_clusters(cluster: &mut Cluster) -> Result {
-    let data_dirs = ["dev-a", "dev-b"].map(|name| cluster.root().join(name).display().to_string());
-    let args = |index: usize| ["dev", "--nodes", "2", "--data-dir", &data_dirs[index]];
-    let start = |index| cluster.cli().start(&args(index)).map(DevProcess);
-    let mut processes = [start(0)?, start(1)?];
-    let mut endpoints = Vec::new();
-    for (process, version) in processes.iter_mut().zip(["v1", "v2"]) {
-        let (cli, edge) = process.wait_until_ready(cluster.cli())?;
-        cli.text(&["deploy", &cluster.write_app(&App::quick(version)?)?, "-y"])?;
-        check_eq!(http_client::get(edge.parse()?, "hello.localhost", "/")?.version(), version, "at {edge}");
-        endpoints.push(cli.endpoints);
-    }
-    let output = cluster.cli().run(&args(1))?;
-    check!(output.code == 1 && output.stderr.contains("is it running already?"), "{output:#?}");
-    drop(processes);
-    // Both of them restart alone, because either may have got the usual ports.
-    for (index, endpoints) in endpoints.iter().enumerate() {
-        check_eq!(&start(index)?.wait_until_ready(cluster.cli())?.0.endpoints, endpoints, "after a restart");
-    }
-    Ok(())
+#[test]
+fn two_dev_clusters_run_at_once() -> Result {
+    with_cluster(Backend::Processes, |cluster| {
+        let data_dirs = ["dev-a", "dev-b"].map(|name| cluster.root().join(name).display().to_string());
+        let args = |index: usize| ["dev", "--nodes", "2", "--data-dir", &data_dirs[index]];
+        let start = |index| cluster.cli().start(&args(index)).map(DevProcess);
+        let mut processes = [start(0)?, start(1)?];
+        let mut endpoints = Vec::new();
+        for (process, version) in processes.iter_mut().zip(["v1", "v2"]) {
+            let (cli, edge) = process.wait_until_ready(cluster.cli())?;
+            cli.text(&["deploy", &cluster.write_app(&App::quick(version)?)?, "-y"])?;
+            check_eq!(
+                http_client::get(edge.parse()?, "hello.localhost", "/")?.version(),
+                version,
+                "at {edge}"
+            );
+            endpoints.push(cli.endpoints);
+        }
+        let output = cluster.cli().run(&args(1))?;
+        check!(output.code == 1 && output.stderr.contains("is it running already?"), "{output:#?}");
+        drop(processes);
+        // Both of them restart alone, because either may have got the usual ports.
+        for (index, endpoints) in endpoints.iter().enumerate() {
+            check_eq!(
+                &start(index)?.wait_until_ready(cluster.cli())?.0.endpoints,
+                endpoints,
+                "after a restart"
+            );
+        }
+        Ok(())
+    })
 }
 
 /// A running `temps dev`, which is stopped when dropped.

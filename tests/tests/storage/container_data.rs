@@ -15,7 +15,9 @@ use temps_tests::stateful::{self, PROJECT, TIMEOUT};
 use temps_tests::{check, check_eq, parallel, paths, wait};
 
 /// Two instances have different data. The user follows the advice, and chooses the copy on the other node.
-pub(crate) fn image_volume_is_adopted(_: Backend) -> Result {
+#[test]
+#[ignore = "needs Docker"]
+fn unsaved_image_volume_is_named_kept_and_adopted() -> Result {
     let cluster = Cluster::start_with(Backend::Docker, 2, "15s")?;
     parallel::all(2, |node| stateful::install_restic(&cluster, node))?;
     let app = app()?
@@ -67,7 +69,9 @@ pub(crate) fn image_volume_is_adopted(_: Backend) -> Result {
     cluster.close()
 }
 
-pub(crate) fn layer_data_is_adopted(_: Backend) -> Result {
+#[test]
+#[ignore = "needs Docker"]
+fn unsaved_database_and_uploads_are_reported_kept_and_adopted() -> Result {
     let cluster = Cluster::start_with(Backend::Docker, 1, "15s")?;
     stateful::install_restic(&cluster, 0)?;
     deploy(&cluster, &app()?)?;
@@ -121,7 +125,9 @@ pub(crate) fn layer_data_is_adopted(_: Backend) -> Result {
 }
 
 /// Also covers `temps run`, the removal of the project, and a later project with the same name.
-pub(crate) fn data_of_0_15_is_kept(_: Backend) -> Result {
+#[test]
+#[ignore = "needs Docker"]
+fn unsaved_data_of_0_15_of_commands_and_of_removed_projects_is_kept() -> Result {
     let mut cluster = Cluster::start_n_with_binary(Backend::Docker, 1, &paths::released_binary((0, 15))?)?;
     let app = app()?.with_build_step("VOLUME /srv/state");
     deploy(&cluster, &app)?;

@@ -3,13 +3,14 @@
 use std::time::Instant;
 
 use temps_tests::cluster::Cluster;
-use temps_tests::cluster::backend::Backend;
 use temps_tests::cluster::deployment::{json_list, json_str};
 use temps_tests::databases::{self, DATABASE, TIMEOUT, Writer, await_database, query, run};
 use temps_tests::error::Result;
 use temps_tests::{check, check_eq, wait};
 
-pub(crate) fn rotation_fails_no_request(_: Backend) -> Result {
+#[test]
+#[ignore = "needs Docker"]
+fn postgres_rotates_its_passwords_without_a_failed_request() -> Result {
     let cluster = databases::start_cluster(1)?;
     let cli = databases::cli(&cluster);
     databases::create_with_shop(&cluster, "--pool")?;

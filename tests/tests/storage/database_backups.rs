@@ -4,7 +4,6 @@ use std::fs;
 
 use temps_tests::clients::repository::git;
 use temps_tests::cluster::Cluster;
-use temps_tests::cluster::backend::Backend;
 use temps_tests::cluster::deployment::json_str;
 use temps_tests::databases::{
     self, DATABASE, Member, TIMEOUT, await_database, fixture, holder_of, query, run,
@@ -27,7 +26,9 @@ pub(crate) fn check_refusal<T: std::fmt::Debug>(result: Result<T>, text: &str) -
     Ok(())
 }
 
-pub(crate) fn restore_to_a_point_in_time(_: Backend) -> Result {
+#[test]
+#[ignore = "needs Docker"]
+fn postgres_restores_deleted_rows() -> Result {
     let cluster = databases::start_cluster(1)?;
     run(&cluster, &format!("create {DATABASE}"))?;
     run(&cluster, &format!("backup {DATABASE}"))?;
@@ -42,7 +43,9 @@ pub(crate) fn restore_to_a_point_in_time(_: Backend) -> Result {
 }
 
 /// The cluster's backup is older than the table. The table's WAL is not archived when its primary dies.
-pub(crate) fn survive_the_cluster(_: Backend) -> Result {
+#[test]
+#[ignore = "needs Docker"]
+fn postgres_restores_a_dropped_table_after_the_loss_of_the_cluster() -> Result {
     let mut cluster = databases::start_cluster(3)?;
     let key = create_recovery_key(&cluster)?;
     let (garage, proxy) = add_tls_bucket(&mut cluster)?;
@@ -104,7 +107,9 @@ pub(crate) fn survive_the_cluster(_: Backend) -> Result {
     cluster.close()
 }
 
-pub(crate) fn restore_import_and_keep_others_out(_: Backend) -> Result {
+#[test]
+#[ignore = "needs Docker"]
+fn postgres_restores_imports_and_keeps_previews_and_strangers_out() -> Result {
     let cluster = databases::start_cluster(1)?;
     databases::create_with_shop(&cluster, "--extension vector")?;
     import_and_export(&cluster)?;

@@ -3,7 +3,6 @@
 use std::fs;
 
 use temps_tests::cluster::Cluster;
-use temps_tests::cluster::backend::Backend;
 use temps_tests::databases::{self, DATABASE, PlainServer, TIMEOUT, query, run};
 use temps_tests::error::Result;
 use temps_tests::{check, check_eq, wait};
@@ -13,7 +12,9 @@ use crate::database_backups::check_refusal;
 const TOTALS: &str =
     "select count(*), sum(delta), (select sum(abalance) from pgbench_accounts) from pgbench_history";
 
-pub(crate) fn follow_and_cut_over(_: Backend) -> Result {
+#[test]
+#[ignore = "needs Docker"]
+fn postgres_follows_a_live_database_and_cuts_over() -> Result {
     let cluster = databases::start_cluster(1)?;
     run(&cluster, &format!("create {DATABASE}"))?;
     move_in(&cluster, &PlainServer::start(&cluster, 0, "wal_level = logical")?)?;

@@ -3,7 +3,6 @@
 use std::time::{Duration, Instant};
 
 use temps_tests::cluster::Cluster;
-use temps_tests::cluster::backend::Backend;
 use temps_tests::cluster::deployment::{json_list, json_str};
 use temps_tests::databases::pressure::{IdleClients, exhaust_memory};
 use temps_tests::databases::{self, DATABASE, Member, TIMEOUT, await_database, query, run};
@@ -13,7 +12,9 @@ use temps_tests::{check, check_eq, faults, wait};
 
 use crate::database_backups::check_refusal;
 
-pub(crate) fn hold_and_are_reported(_: Backend) -> Result {
+#[test]
+#[ignore = "needs Docker"]
+fn postgres_survives_greedy_clients_and_follows_its_settings() -> Result {
     let cluster = databases::start_cluster(1)?;
     let receiver = WebhookReceiver::subscribe(&cluster)?;
     run(&cluster, &format!("create {DATABASE} --memory 4G --set wal_level=logical"))?;

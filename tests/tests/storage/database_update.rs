@@ -4,7 +4,6 @@ use std::collections::BTreeSet;
 use std::time::Instant;
 
 use temps_tests::cluster::Cluster;
-use temps_tests::cluster::backend::Backend;
 use temps_tests::databases::pressure::exhaust_memory;
 use temps_tests::databases::{self, DATABASE, Member, TIMEOUT, Writer, await_database, query, run};
 use temps_tests::error::Result;
@@ -28,7 +27,9 @@ const FEATURE_CHECKS: &[fn(&Cluster) -> Result] = &[
     check_migrations,
 ];
 
-pub(crate) fn brings_the_new_image(_: Backend) -> Result {
+#[test]
+#[ignore = "needs Docker"]
+fn postgres_of_0_15_gets_the_new_image_through_an_update() -> Result {
     let mut cluster = start_old_cluster()?;
     databases::create_with_shop(&cluster, "--copies 3 --pool")?;
     let (url, containers) = (run(&cluster, &format!("url {DATABASE}"))?, containers_of_copies(&cluster)?);

@@ -5,7 +5,6 @@ use std::time::{Duration, Instant};
 
 use temps_tests::clients::dashboard::{sign_in, url_at};
 use temps_tests::cluster::Cluster;
-use temps_tests::cluster::backend::Backend;
 use temps_tests::cluster::deployment::{deployment_number, json_list};
 use temps_tests::databases::{
     self, DATABASE, Member, TIMEOUT, Writer, await_database, await_ready, holder_of, query, run,
@@ -15,7 +14,9 @@ use temps_tests::services::webhook::WebhookReceiver;
 use temps_tests::{check, check_eq, faults, parallel, stateful, wait};
 
 /// The failover happens in the watch period of a good release, which stays live.
-pub(crate) fn survive_their_machine(_: Backend) -> Result {
+#[test]
+#[ignore = "needs Docker"]
+fn postgres_loses_no_confirmed_row_with_its_machine() -> Result {
     let mut cluster = databases::start_cluster(3)?;
     let receiver = WebhookReceiver::subscribe(&cluster)?;
     databases::create_with_shop(&cluster, "")?;
@@ -36,7 +37,9 @@ pub(crate) fn survive_their_machine(_: Backend) -> Result {
     cluster.close()
 }
 
-pub(crate) fn fail_no_request_in_maintenance(_: Backend) -> Result {
+#[test]
+#[ignore = "needs Docker"]
+fn postgres_fails_no_request_in_switchovers_updates_reboots_and_drains() -> Result {
     let mut cluster = databases::start_cluster(3)?;
     parallel::all(3, |node| stateful::install_restic(&cluster, node))?;
     databases::create_with_shop(&cluster, "--pool")?;
@@ -101,7 +104,9 @@ pub(crate) fn reboot_all(cluster: &mut Cluster, writers: &[Writer]) -> Result {
 }
 
 /// A single copy moves, grows to three, and loses the two that have every write.
-pub(crate) fn move_grow_and_wait_for_a_promotion(_: Backend) -> Result {
+#[test]
+#[ignore = "needs Docker"]
+fn postgres_moves_grows_and_never_promotes_a_stale_copy_by_itself() -> Result {
     let mut cluster = databases::start_cluster(3)?;
     let receiver = WebhookReceiver::subscribe(&cluster)?;
     run(&cluster, &format!("create {DATABASE} --copies 1"))?;
@@ -169,7 +174,9 @@ pub(crate) fn move_grow_and_wait_for_a_promotion(_: Backend) -> Result {
     cluster.close()
 }
 
-pub(crate) fn replace_a_standby_whose_wal_is_gone(_: Backend) -> Result {
+#[test]
+#[ignore = "needs Docker"]
+fn postgres_replaces_a_standby_whose_wal_is_gone() -> Result {
     let cluster = databases::start_cluster(3)?;
     let receiver = WebhookReceiver::subscribe(&cluster)?;
     run(&cluster, &format!("create {DATABASE}"))?;
@@ -241,7 +248,9 @@ fn interrupt_rewind(cluster: &Cluster, copy: &Member) -> Result {
 }
 
 /// On each of two machines, three clients hold a lock: one is idle, one keeps getting responses, and one has stopped reading.
-pub(crate) fn release_the_locks_of_a_lost_machine(_: Backend) -> Result {
+#[test]
+#[ignore = "needs Docker"]
+fn postgres_releases_the_locks_of_a_lost_machine() -> Result {
     const CLIENTS: [&str; 3] = [
         r"-c '\! sleep 600'",
         "-c \"do 'begin loop raise notice ''busy''; perform pg_sleep(0.1); end loop; end'\" 2>/dev/null",

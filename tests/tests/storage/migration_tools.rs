@@ -29,7 +29,37 @@ const DROP_TABLES: &str =
     "do $$ begin execute (select 'drop table ' || string_agg(schemaname || '.' || tablename, ', ')
     from pg_tables where schemaname in ('public', 'drizzle')); end $$";
 
-pub(crate) fn try_direct_and_pooled(tool: &str) -> Result {
+#[test]
+#[ignore = "timed"]
+fn migrations_of_django_fail_no_request_timed() -> Result {
+    try_direct_and_pooled("django")
+}
+
+#[test]
+#[ignore = "timed"]
+fn migrations_of_alembic_fail_no_request_timed() -> Result {
+    try_direct_and_pooled("alembic")
+}
+
+#[test]
+#[ignore = "timed"]
+fn migrations_of_drizzle_fail_no_request_timed() -> Result {
+    try_direct_and_pooled("drizzle")
+}
+
+#[test]
+#[ignore = "timed"]
+fn migrations_of_activerecord_fail_no_request_timed() -> Result {
+    try_direct_and_pooled("activerecord")
+}
+
+#[test]
+#[ignore = "timed"]
+fn migrations_expand_and_contract_only_in_order_timed() -> Result {
+    try_direct_and_pooled("article")
+}
+
+fn try_direct_and_pooled(tool: &str) -> Result {
     let cluster = databases::start_cluster(3)?;
     databases::load_tools_image(&cluster)?;
     run(&cluster, &format!("create {DATABASE}"))?;

@@ -5,7 +5,6 @@ use std::fs;
 use temps_tests::clients::http_client::HttpClient;
 use temps_tests::clients::repository::Repository;
 use temps_tests::cluster::Cluster;
-use temps_tests::cluster::backend::Backend;
 use temps_tests::error::Result;
 use temps_tests::{check, check_eq, databases};
 
@@ -39,7 +38,9 @@ def visit():
 "#;
 const PROCFILE: &str = "release: psql \"$DATABASE_URL\" -c 'create table if not exists visits (id serial)'";
 
-pub(crate) fn init_meets_them(_: Backend) -> Result {
+#[test]
+#[ignore = "needs Docker"]
+fn init_meets_the_needs_of_an_application() -> Result {
     let cluster = databases::start_cluster(1)?;
     let files = [("requirements.txt", "psycopg2\nredis"), ("Procfile", PROCFILE)];
     let shop = write_project(&cluster, "shop", WITH_SERVICES, &files)?;
@@ -60,7 +61,9 @@ pub(crate) fn init_meets_them(_: Backend) -> Result {
     cluster.close()
 }
 
-pub(crate) fn deploy_waits_for_a_new_database(_: Backend) -> Result {
+#[test]
+#[ignore = "needs Docker"]
+fn deploy_waits_for_a_new_database() -> Result {
     let cluster = databases::start_cluster(1)?;
     let file = "[release]\ncommand = 'psql \"$DATABASE_URL\" -c \"create table visits ()\"'";
     let shop = write_project(&cluster, "shop", "", &[("temps.toml", file)])?.directory.display().to_string();

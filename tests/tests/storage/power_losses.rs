@@ -1,10 +1,11 @@
 //! A short version of `scripts/chaos --power`.
 
-use temps_tests::cluster::backend::Backend;
 use temps_tests::error::{Context, Result};
 use temps_tests::faults::power::{Activity, Extent, PowerTrial};
 
-pub(crate) fn need_no_command_and_lose_no_row(_: Backend) -> Result {
+#[test]
+#[ignore = "needs Docker"]
+fn power_losses_need_no_command_and_lose_no_row() -> Result {
     let seed = std::env::var("TEMPS_SIM_SEED").map_or_else(|_| Ok(rand::random()), |seed| seed.parse())?;
     let mut trial = PowerTrial::start(seed)?;
     for (activity, extent) in

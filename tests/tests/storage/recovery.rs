@@ -91,7 +91,9 @@ fn await_all_offsite(cluster: &Cluster) -> Result {
     result.context(view)
 }
 
-pub(crate) fn brings_everything_back(_: Backend) -> Result {
+#[test]
+#[ignore = "needs Docker"]
+fn one_command_recovers_databases_volumes_and_applications() -> Result {
     let mut cluster = databases::start_cluster(3)?;
     parallel::all(3, |node| stateful::install_restic(&cluster, node))?;
     let (offsite, receiver) = (Offsite::add(&mut cluster)?, WebhookReceiver::subscribe(&cluster)?);
@@ -224,7 +226,9 @@ fn check_rehearsal_is_harmless(cluster: &Cluster) -> Result {
 }
 
 /// That version saved no images, so the database's is built again, and the application needs its source.
-pub(crate) fn reads_the_bucket_of_0_15(_: Backend) -> Result {
+#[test]
+#[ignore = "needs Docker"]
+fn one_command_recovers_the_data_of_0_15() -> Result {
     let (binary, archive) = (paths::released_binary((0, 15))?, databases::base_image_archive()?);
     let load_images = |cluster: &Cluster| {
         databases::load_base_image(cluster, 0, &archive).and_then(|()| stateful::install_restic(cluster, 0))
@@ -257,7 +261,9 @@ pub(crate) fn reads_the_bucket_of_0_15(_: Backend) -> Result {
     cluster.close()
 }
 
-pub(crate) fn brings_valkey_back(_: Backend) -> Result {
+#[test]
+#[ignore = "needs Docker"]
+fn one_command_recovers_valkey() -> Result {
     let mut cluster = databases::start_cluster(1)?;
     let offsite = Offsite::add(&mut cluster)?;
     databases::run(&cluster, "create queue --engine valkey")?;

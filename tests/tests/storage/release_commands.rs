@@ -6,12 +6,13 @@ use std::time::Instant;
 
 use temps_tests::clients::cli::CliOutput;
 use temps_tests::cluster::Cluster;
-use temps_tests::cluster::backend::Backend;
 use temps_tests::databases::{self, DATABASE, TIMEOUT, Writer, query, run};
 use temps_tests::error::Result;
 use temps_tests::{check, check_eq, wait};
 
-pub(crate) fn are_guarded_and_isolated(_: Backend) -> Result {
+#[test]
+#[ignore = "needs Docker"]
+fn release_commands_are_guarded_and_rehearsed_in_isolation() -> Result {
     let cluster = databases::start_cluster(1)?;
     run(&cluster, "create audit-db --for shop --variable AUDIT_URL")?;
     databases::create_with_shop(&cluster, "--pool")?;

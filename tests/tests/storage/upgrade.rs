@@ -21,7 +21,9 @@ use temps_tests::{check, check_eq, parallel, paths};
 const OLD_LOG_FORMAT: u64 = 20;
 
 /// The old program makes every image and backup that the new one restores. No request fails at any time.
-pub(crate) fn keeps_data_of_0_15(_: Backend) -> Result {
+#[test]
+#[ignore = "needs Docker"]
+fn cluster_of_0_15_keeps_its_data_through_the_upgrade() -> Result {
     let mut cluster = start_old_cluster()?;
     let first_deployment = deploy_two_releases(&cluster)?;
     let volume_backup = VolumeBackup::create(&cluster)?;

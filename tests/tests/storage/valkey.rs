@@ -6,7 +6,6 @@ use std::time::{Duration, Instant};
 
 use temps_tests::clients::dashboard::{sign_in, url_at};
 use temps_tests::cluster::Cluster;
-use temps_tests::cluster::backend::Backend;
 use temps_tests::cluster::deployment::{json_list, json_str};
 use temps_tests::databases::{
     self, DATABASE, Member, TIMEOUT, Writer, await_database, await_ready, docker, holder_of, run, valkey,
@@ -20,7 +19,9 @@ use crate::databases::reboot_all;
 const PROJECTS: [&str; 2] = ["celery", "bullmq"];
 const MAX_OUTAGE: Duration = Duration::from_secs(10);
 
-pub(crate) fn single_copy(_: Backend) -> Result {
+#[test]
+#[ignore = "needs Docker"]
+fn valkey_imports_restores_rotates_and_refuses_what_it_lacks() -> Result {
     let cluster = databases::start_cluster(1)?;
     let created = run(&cluster, &format!("create {DATABASE} --engine valkey --for shop"))?;
     check!(created["engine"] == "valkey" && created["links"][0]["variable"] == "REDIS_URL", "{created}");
@@ -98,7 +99,9 @@ fn check_reply(cluster: &Cluster, database: &str, line: &str, expected: &str) ->
     Ok(())
 }
 
-pub(crate) fn runs_queues(_: Backend) -> Result {
+#[test]
+#[ignore = "needs Docker"]
+fn valkey_runs_celery_and_bullmq_through_reboots_and_a_lost_machine_timed() -> Result {
     let mut cluster = databases::start_cluster(3)?;
     databases::load_tools_image(&cluster)?;
     let receiver = WebhookReceiver::subscribe(&cluster)?;
@@ -148,7 +151,9 @@ pub(crate) fn runs_queues(_: Backend) -> Result {
     cluster.close()
 }
 
-pub(crate) fn keeps_its_data(_: Backend) -> Result {
+#[test]
+#[ignore = "needs Docker"]
+fn valkey_moves_grows_and_is_never_led_by_an_empty_copy() -> Result {
     let mut cluster = databases::start_cluster(3)?;
     parallel::all(3, |node| stateful::install_restic(&cluster, node))?;
     run(&cluster, &format!("create {DATABASE} --engine valkey --copies 1"))?;
@@ -204,7 +209,9 @@ pub(crate) fn keeps_its_data(_: Backend) -> Result {
 }
 
 /// With five machines, two copies can be cut off together, and their Sentinels are a majority without the cluster's quorum.
-pub(crate) fn survives_partitions(_: Backend) -> Result {
+#[test]
+#[ignore = "needs Docker"]
+fn valkey_keeps_its_primary_when_two_copies_are_cut_off() -> Result {
     let cluster = databases::start_cluster(5)?;
     run(&cluster, &format!("create {DATABASE} --engine valkey"))?;
     let primary = Member::with_role(&cluster, "primary")?;

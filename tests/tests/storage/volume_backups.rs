@@ -8,7 +8,6 @@ use jiff::{SignedDuration, Timestamp};
 use nix::sys::signal::Signal;
 use serde_json::Value;
 use temps_tests::cluster::Cluster;
-use temps_tests::cluster::backend::Backend;
 use temps_tests::cluster::deployment::{json_list, json_str};
 use temps_tests::error::Result;
 use temps_tests::machine::capture_stdout;
@@ -106,7 +105,9 @@ pub(crate) fn restore_cluster(cluster: &mut Cluster, cluster_backup: &str, key: 
 }
 
 /// The cluster's backup is older than the last backup of the volumes.
-pub(crate) fn survive_the_cluster(_: Backend) -> Result {
+#[test]
+#[ignore = "needs Docker"]
+fn volumes_survive_the_loss_of_the_whole_cluster() -> Result {
     let mut cluster = stateful::start_cluster("15s")?;
     let key = create_recovery_key(&cluster)?;
     let garage = add_bucket(&cluster)?;
@@ -165,7 +166,9 @@ fn flip_bit_in_largest_file(dir: &Path) -> Result {
     Ok(fs::write(path, bytes)?)
 }
 
-pub(crate) fn report_faults_and_lose_nothing(_: Backend) -> Result {
+#[test]
+#[ignore = "needs Docker"]
+fn volumes_report_a_flipped_bit_a_full_disk_and_an_unreachable_bucket() -> Result {
     let cluster = stateful::start_cluster("15s")?;
     let (receiver, disk) = (WebhookReceiver::subscribe(&cluster)?, SmallDisk(cluster.root().join("nas")));
     let await_notification = |text: &str| receiver.await_notification("volume_failed", text, TIMEOUT);
@@ -226,7 +229,9 @@ pub(crate) fn report_faults_and_lose_nothing(_: Backend) -> Result {
 }
 
 /// restic itself makes the backups of earlier days, as copies of a real one.
-pub(crate) fn follow_retention_and_destinations(_: Backend) -> Result {
+#[test]
+#[ignore = "needs Docker"]
+fn volumes_keep_a_week_of_backups_and_reach_a_bucket_with_a_private_ca() -> Result {
     let mut cluster = stateful::start_cluster("15s")?;
     let share = cluster.root().join("nas");
     fs::create_dir(&share)?;

@@ -21,7 +21,9 @@ use crate::volume_backups::{
     add_bucket, create_recovery_key, repository_path, restore_by_hand, restore_cluster,
 };
 
-pub(crate) fn stay_out_of_the_container(_: Backend) -> Result {
+#[test]
+#[ignore = "needs Docker"]
+fn volume_keys_stay_out_of_restics_container() -> Result {
     let cluster = start_cluster(1, &paths::temps_binary()?)?;
     create_recovery_key(&cluster)?;
     let garage = add_bucket(&cluster)?;
@@ -57,7 +59,9 @@ pub(crate) fn stay_out_of_the_container(_: Backend) -> Result {
 }
 
 /// Version 0.15 creates a repository in each kind of place. The cluster's only backup is from before the rotation.
-pub(crate) fn are_rotated_and_recovered(_: Backend) -> Result {
+#[test]
+#[ignore = "needs Docker"]
+fn volume_keys_of_0_15_are_rotated_and_recovered() -> Result {
     let mut cluster = start_cluster(1, &paths::released_binary((0, 15))?)?;
     let (recovery_key, share) = (create_recovery_key(&cluster)?, cluster.root().join("nas"));
     let garage = add_bucket(&cluster)?;
@@ -127,7 +131,9 @@ pub(crate) fn are_rotated_and_recovered(_: Backend) -> Result {
 }
 
 /// Each version reads and stores repositories that the other has created. A rotation needs both nodes upgraded.
-pub(crate) fn work_between_mixed_versions(_: Backend) -> Result {
+#[test]
+#[ignore = "needs Docker"]
+fn volume_keys_work_between_mixed_versions() -> Result {
     let mut cluster = start_cluster(2, &paths::released_binary((0, 15))?)?;
     stateful::deploy(&cluster, &[])?;
     let data = Data::current(&cluster)?;

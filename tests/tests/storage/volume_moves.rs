@@ -8,7 +8,6 @@ use std::time::{Duration, SystemTime};
 
 use temps_tests::clients::dashboard::{sign_in, url_at};
 use temps_tests::cluster::Cluster;
-use temps_tests::cluster::backend::Backend;
 use temps_tests::cluster::deployment::{json_list, json_str};
 use temps_tests::error::Result;
 use temps_tests::stateful::{self, Data, PROJECT, TIMEOUT, run_task_ok, show};
@@ -46,7 +45,9 @@ fn back_up_and_drain(cluster: &Cluster, upload_bytes: u64) -> Result<Data> {
     Ok(new)
 }
 
-pub(crate) fn survive_drain_and_machine_loss(_: Backend) -> Result {
+#[test]
+#[ignore = "needs Docker"]
+fn volumes_survive_a_drain_and_the_loss_of_their_machine() -> Result {
     let mut cluster = stateful::start_cluster("5s")?;
     let data = back_up_and_drain(&cluster, 5_000_000)?;
     let (checksums, rows) = (data.checksums()?, data.row_count()?);
@@ -61,14 +62,18 @@ pub(crate) fn survive_drain_and_machine_loss(_: Backend) -> Result {
     cluster.close()
 }
 
-pub(crate) fn large_drain_fails_no_request(_: Backend) -> Result {
+#[test]
+#[ignore = "needs Docker"]
+fn volumes_of_500_mb_are_drained_without_a_failed_request() -> Result {
     let cluster = stateful::start_cluster("15s")?;
     back_up_and_drain(&cluster, 500_000_000)?;
     cluster.close()
 }
 
 /// As `rsync --times` does it. Neither restic nor the move may trust the file's size and time.
-pub(crate) fn copy_files_replaced_between_the_passes(_: Backend) -> Result {
+#[test]
+#[ignore = "needs Docker"]
+fn volumes_move_files_that_were_replaced_between_the_passes() -> Result {
     let cluster = stateful::start_cluster("15s")?;
     stateful::deploy(&cluster, &[])?;
     let old = Data::current(&cluster)?;
@@ -96,7 +101,9 @@ pub(crate) fn copy_files_replaced_between_the_passes(_: Backend) -> Result {
     cluster.close()
 }
 
-pub(crate) fn refuse_unsafe_tasks_and_keep_attributes(_: Backend) -> Result {
+#[test]
+#[ignore = "needs Docker"]
+fn volumes_refuse_unsafe_tasks_and_keep_owners_and_holes() -> Result {
     let mut cluster = stateful::start_cluster("15s")?;
     stateful::deploy(&cluster, &[])?;
     let old = Data::current(&cluster)?;
@@ -169,14 +176,18 @@ const STAGES: [&str; 6] = [
     "starting the application",
 ];
 
-pub(crate) fn survive_server_kills(_: Backend) -> Result {
+#[test]
+#[ignore = "needs Docker"]
+fn volumes_keep_one_writer_when_a_server_dies_at_each_stage_of_a_move() -> Result {
     interrupt_each_stage(|cluster, node| {
         cluster.nodes[node].kill()?;
         cluster.nodes[node].restart()
     })
 }
 
-pub(crate) fn survive_power_losses(_: Backend) -> Result {
+#[test]
+#[ignore = "needs Docker"]
+fn volumes_keep_one_writer_when_a_machine_dies_at_each_stage_of_a_move() -> Result {
     interrupt_each_stage(|cluster, node| {
         cluster.nodes[node].power_off()?;
         wait::until("the loss to be noticed", TIMEOUT, || cluster.up_node_count() == 2)?;

@@ -1,11 +1,12 @@
 //! A short version of `scripts/chaos --stack`.
 
 use temps_tests::check_eq;
-use temps_tests::cluster::backend::Backend;
 use temps_tests::error::Result;
 use temps_tests::stack::{Event, StackTrial};
 
-pub(crate) fn loses_no_order(_: Backend) -> Result {
+#[test]
+#[ignore = "needs Docker"]
+fn whole_application_loses_no_order_timed() -> Result {
     let mut trial = StackTrial::start(1)?;
     for event in [Event::DroppedColumn, Event::ValkeyPowerLoss] {
         trial.run(event)?;

@@ -65,7 +65,7 @@ fn run_machine_faults(console: Console, backend: Backend, trials: &[OutageTrial]
                 failures.extend(outcome.problems());
                 outcomes.push(outcome);
             }
-            Err(error) if error.is_skip() || wait::is_interrupted() => return Err(error),
+            Err(error) if wait::is_interrupted() => return Err(error),
             Err(error) => failures.push(format!("{}: {error}", trial.fault.name())),
         }
     }

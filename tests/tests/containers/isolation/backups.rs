@@ -8,7 +8,6 @@ use std::time::{Duration, Instant};
 
 use nix::sys::stat::{Mode, SFlag, mknod};
 use rustix::fs::inotify::{self, CreateFlags, WatchFlags};
-use temps_tests::cluster::backend::Backend;
 use temps_tests::error::{Context, Result};
 use temps_tests::stateful::{self, Data, TIMEOUT, run_task_ok};
 use temps_tests::{check, check_eq, parallel, wait};
@@ -21,7 +20,9 @@ const SWAPS: [(&str, &str, &str); 2] =
 /// restic skips sockets, but needs long enough for this many that the swap comes before the last file.
 const SOCKET_COUNT: usize = 50_000;
 
-pub(crate) fn hold_only_the_volume(_: Backend) -> Result {
+#[test]
+#[ignore = "needs Docker"]
+fn isolation_of_backups_from_files_outside_the_volume() -> Result {
     let cluster = single_node_cluster()?;
     stateful::install_restic(&cluster, 0)?;
     let app = stateful::app()?.set("backup.pause", false)?;

@@ -3,7 +3,6 @@
 use std::fs;
 use std::path::Path;
 
-use temps_tests::cluster::backend::Backend;
 use temps_tests::error::{Context, Result};
 use temps_tests::{check, check_eq};
 
@@ -20,7 +19,9 @@ RUN --mount=type=cache,id=shared,target=/cache ["/busybox", "sh", "-c", "\
 
 /// Build caches are not shared between projects or environments. All builds use the same Dockerfile and
 /// files, and differ only in project, environment and secret.
-pub(crate) fn caches_are_private(_: Backend) -> Result {
+#[test]
+#[ignore = "needs Docker"]
+fn isolation_of_build_caches() -> Result {
     let cluster = single_node_cluster()?;
     let (shop_cli, other_cli) = (deployer_cli(&cluster, &["shop"])?, deployer_cli(&cluster, &["other"])?);
     let write_app = |project: &str, round: &str| -> Result<String> {

@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use temps_tests::clients::cli::Cli;
 use temps_tests::cluster::Cluster;
-use temps_tests::cluster::backend::Backend;
 use temps_tests::error::{Context, Result, TestError};
 use temps_tests::{check, check_eq, wait};
 
@@ -21,7 +20,9 @@ fn deploy_image(cluster: &Cluster, cli: &Cli, project: &str, image: &str) -> Res
 }
 
 /// Using an image that was built for a project requires a role in that project.
-pub(crate) fn private_to_project(_: Backend) -> Result {
+#[test]
+#[ignore = "needs Docker"]
+fn isolation_of_images() -> Result {
     let cluster = single_node_cluster()?;
     cluster.deploy_ok(&app("bank", "private", "/build")?)?;
     let containers = cluster.containers_of("bank")?;
@@ -64,7 +65,7 @@ impl Registry {
     /// Starts it with `more_config` appended to its configuration.
     fn start(cluster: &Cluster, more_config: &str) -> Result<Self> {
         if !std::path::Path::new("/usr/bin/docker-registry").exists() {
-            return Err(TestError::skip("docker-registry is not installed"));
+            return Err(TestError::new("docker-registry is not installed"));
         }
         let (config_path, data_dir) = (cluster.root().join("registry.yml"), cluster.root().join("registry"));
         let storage_config =
@@ -88,7 +89,9 @@ impl Drop for Registry {
 
 /// A tag that Temps pulled is removed with the last release that needs it. A tag that the operator created is
 /// kept.
-pub(crate) fn removes_only_pulled_tags(_: Backend) -> Result {
+#[test]
+#[ignore = "needs Docker"]
+fn isolation_of_pulled_tags_from_operator_tags() -> Result {
     let cluster = single_node_cluster()?;
     let (registry, engine) = (Registry::start(&cluster, "")?, cluster.engine(0)?);
     let repository = format!("{REGISTRY}/app");

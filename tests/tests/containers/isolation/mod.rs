@@ -1,11 +1,11 @@
 //! Tests that a project's Docker resources are inaccessible to other projects and to the project's own
 //! previews.
 
-pub(crate) mod backups;
-pub(crate) mod builds;
-pub(crate) mod images;
-pub(crate) mod table;
-pub(crate) mod volumes;
+mod backups;
+mod builds;
+mod images;
+mod table;
+mod volumes;
 
 use std::process::Command;
 

@@ -2,7 +2,7 @@
 //!
 //! All actors belong to the project `shop`, which is connected to a forge. `shop-db` is the other project.
 
-pub(crate) mod data;
+mod data;
 
 use std::cell::Cell;
 use std::fs;
@@ -17,7 +17,6 @@ use temps_tests::app::App;
 use temps_tests::clients::cli::Cli;
 use temps_tests::clients::http_client::{HttpClient, HttpResponse};
 use temps_tests::clients::repository::Repository;
-use temps_tests::cluster::backend::Backend;
 use temps_tests::cluster::deployment::{json_list, json_str};
 use temps_tests::cluster::{Cluster, DEPLOY_TIMEOUT};
 use temps_tests::error::{Result, TestError};
@@ -88,7 +87,9 @@ struct ActorClient {
     cli: Cli,
 }
 
-pub(crate) fn enforces_access_matrix(_: Backend) -> Result {
+#[test]
+#[ignore = "needs Docker"]
+fn isolation_of_each_resource_from_each_actor() -> Result {
     check_matrix(set_up(single_node_cluster()?, app("shop-db", "private", "/data/lines")?)?, &ACCESS_MATRIX)
 }
 

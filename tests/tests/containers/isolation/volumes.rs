@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use temps_tests::app::App;
 use temps_tests::clients::cli::Cli;
-use temps_tests::cluster::Cluster;
 use temps_tests::cluster::backend::Backend;
+use temps_tests::cluster::{Cluster, with_cluster};
 use temps_tests::error::{Result, TestError};
 use temps_tests::{check, check_eq, paths, stateful, wait};
 
@@ -21,32 +21,40 @@ fn app_with_volume(project: &str, version: &str) -> Result<App> {
 }
 
 /// Project `mall-db` in `production` and project `mall` in the preview `db-production` do not share a volume.
-pub(crate) fn similar_names_do_not_collide(cluster: &mut Cluster) -> Result {
-    let pin_to_n1 = |app: App| app.set("placement.require.number", "1");
-    cluster.deploy_ok(&pin_to_n1(app_with_volume("mall-db", "v1")?)?)?;
-    append_to_file(cluster, "mall-db", "orders")?;
-    let directory =
-        cluster.write_app(&pin_to_n1(app_with_volume("mall", "v1")?)?.set("preview.public", true)?)?;
-    deploy_preview(&deployer_cli(cluster, &["mall"])?, "mall", &directory, "db/production")?;
-    check_eq!(read_file(cluster, "db-production-mall")?, "", "the preview's data");
-    append_to_file(cluster, "db-production-mall", "forged")?;
-    check_eq!(read_file(cluster, "mall-db")?, "orders", "the other project's data");
-    Ok(())
+#[test]
+#[ignore = "needs Docker"]
+fn isolation_of_volumes_with_similar_names() -> Result {
+    with_cluster(Backend::Docker, |cluster| {
+        let pin_to_n1 = |app: App| app.set("placement.require.number", "1");
+        cluster.deploy_ok(&pin_to_n1(app_with_volume("mall-db", "v1")?)?)?;
+        append_to_file(cluster, "mall-db", "orders")?;
+        let directory =
+            cluster.write_app(&pin_to_n1(app_with_volume("mall", "v1")?)?.set("preview.public", true)?)?;
+        deploy_preview(&deployer_cli(cluster, &["mall"])?, "mall", &directory, "db/production")?;
+        check_eq!(read_file(cluster, "db-production-mall")?, "", "the preview's data");
+        append_to_file(cluster, "db-production-mall", "forged")?;
+        check_eq!(read_file(cluster, "mall-db")?, "orders", "the other project's data");
+        Ok(())
+    })
 }
 
 /// Removing a project reports the volume that remains and the node it is on. A new project with the same name
 /// starts with an empty volume.
-pub(crate) fn recreated_project_starts_empty(cluster: &mut Cluster) -> Result {
-    let app = app_with_volume("again", "v1")?.set("placement.require.number", "2")?;
-    cluster.deploy_ok(&app)?;
-    append_to_file(cluster, "again", "old data")?;
-    let output = cluster.cli_at(&[0]).text(&["projects", "rm", "again", "-y"])?;
-    let remaining_volume = cluster.engine(1)?.volumes()?.into_iter().find(|name| name.contains("-again"));
-    let remaining_volume = remaining_volume.ok_or_else(|| TestError::new("the volume was deleted"))?;
-    cluster.deploy_ok(&app)?;
-    check_eq!(read_file(cluster, "again")?, "", "the new project's data");
-    check!(output.contains(&format!("{remaining_volume} on n2")), "{output}");
-    Ok(())
+#[test]
+#[ignore = "needs Docker"]
+fn isolation_of_volumes_from_a_removed_project() -> Result {
+    with_cluster(Backend::Docker, |cluster| {
+        let app = app_with_volume("again", "v1")?.set("placement.require.number", "2")?;
+        cluster.deploy_ok(&app)?;
+        append_to_file(cluster, "again", "old data")?;
+        let output = cluster.cli_at(&[0]).text(&["projects", "rm", "again", "-y"])?;
+        let remaining_volume = cluster.engine(1)?.volumes()?.into_iter().find(|name| name.contains("-again"));
+        let remaining_volume = remaining_volume.ok_or_else(|| TestError::new("the volume was deleted"))?;
+        cluster.deploy_ok(&app)?;
+        check_eq!(read_file(cluster, "again")?, "", "the new project's data");
+        check!(output.contains(&format!("{remaining_volume} on n2")), "{output}");
+        Ok(())
+    })
 }
 
 /// Creates a volume with the name and labels that versions before 0.8 gave it.
@@ -75,7 +83,9 @@ fn create_legacy_volume(
 
 /// Volumes stay isolated after an upgrade from each binary in `TEMPS_RELEASED`. If it lists none, the test
 /// creates volumes in the legacy format instead.
-pub(crate) fn stay_isolated_after_upgrade(_: Backend) -> Result {
+#[test]
+#[ignore = "needs Docker"]
+fn isolation_of_volumes_of_an_earlier_release() -> Result {
     match paths::released_binaries() {
         Ok(binaries) => binaries.into_iter().try_for_each(|binary| upgrade_from(Some(binary))),
         Err(_) => upgrade_from(None),
@@ -147,7 +157,9 @@ fn upgrade_from(old_binary: Option<PathBuf>) -> Result {
 }
 
 /// A volume of each binary in `TEMPS_RELEASED` gets a record, a backup and a restore.
-pub(crate) fn are_adopted_after_upgrade(_: Backend) -> Result {
+#[test]
+#[ignore = "needs Docker"]
+fn volumes_of_released_versions_are_adopted() -> Result {
     paths::released_binaries()?.iter().try_for_each(|binary| adopt_from(binary))
 }
 

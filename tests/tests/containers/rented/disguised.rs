@@ -20,8 +20,10 @@ const DISGUISES: [(&str, &str); 3] = [
     ("/session HTTP", "/missing"),
 ];
 
-pub(crate) fn names_what_is_missing(backend: Backend) -> Result {
-    let mut cluster = Cluster::start_with(backend, 1, "15s")?;
+#[test]
+#[ignore = "needs Docker"]
+fn rented_server_names_selinux_and_missing_build_sessions() -> Result {
+    let mut cluster = Cluster::start_with(Backend::Docker, 1, "15s")?;
     let (socket, config) = (cluster.engine(0)?.socket(), cluster.nodes[0].config_path());
     let listener = UnixListener::bind(socket.with_file_name("relay.sock"))?;
     thread::spawn(move || -> io::Result<()> {

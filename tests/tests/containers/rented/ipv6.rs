@@ -13,8 +13,10 @@ use temps_tests::{check, check_eq};
 use super::{app, await_advice, configure_engine, downloads, replace_network, shell, start_behind_router};
 use crate::firewall::{deploy, firewall};
 
-pub(crate) fn is_enabled_where_safe(backend: Backend) -> Result {
-    let (mut cluster, router) = start_behind_router(backend)?;
+#[test]
+#[ignore = "needs Docker"]
+fn rented_server_gives_applications_ipv6_only_where_it_is_safe() -> Result {
+    let (mut cluster, router) = start_behind_router(Backend::Docker)?;
     let server = format!("[{}]", Router::IPV6);
     let machine_download = format!("timeout 20 busybox wget -qO /dev/null 'http://{server}/file'");
     router.advertise_ipv6(cluster.nodes[0].netns()?)?;

@@ -1,9 +1,9 @@
 //! Isolation of pushes, branches and project tokens. `tests/containers/isolation` tests every actor against
 //! every resource, and has the cases that need a container engine.
 
-pub(crate) mod branches;
-pub(crate) mod projects;
-pub(crate) mod pushes;
+mod branches;
+mod projects;
+mod pushes;
 
 use std::time::Duration;
 

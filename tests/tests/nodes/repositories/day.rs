@@ -7,8 +7,9 @@ use std::time::Duration;
 
 use serde_json::json;
 use temps_tests::clients::repository::Repository;
+use temps_tests::cluster::backend::Backend;
 use temps_tests::cluster::deployment::{json_list, json_str};
-use temps_tests::cluster::{Cluster, DEPLOY_TIMEOUT};
+use temps_tests::cluster::{Cluster, DEPLOY_TIMEOUT, with_cluster};
 use temps_tests::error::{Result, TestError};
 use temps_tests::services::gitea::{Gitea, OWNER, READER};
 use temps_tests::{check, check_eq, wait};
@@ -33,25 +34,29 @@ struct Day<'a> {
     deployed: Vec<(String, String)>,
 }
 
-pub(crate) fn follows_a_day_on_gitea(cluster: &mut Cluster) -> Result {
-    let (gitea, repository) = (Gitea::start(cluster)?, Repository::init(cluster, PROJECT)?);
-    let mut day = Day {
-        cluster,
-        gitea,
-        name: PROJECT,
-        repository,
-        webhook_secret: String::new(),
-        deployed: Vec::new(),
-    };
-    day.connect_and_push()?;
-    day.open_pull_requests()?;
-    day.push_to_pull_requests()?;
-    day.lose_the_forge()?;
-    day.rename_and_merge()?;
-    day.end_pull_requests()?;
-    day.check_the_result()?;
-    day.push_while_stopped()?;
-    day.disconnect()
+#[test]
+#[ignore = "needs Gitea"]
+fn a_day_on_gitea_ends_with_right_deployments_statuses_and_comments() -> Result {
+    with_cluster(Backend::Processes, |cluster| {
+        let (gitea, repository) = (Gitea::start(cluster)?, Repository::init(cluster, PROJECT)?);
+        let mut day = Day {
+            cluster,
+            gitea,
+            name: PROJECT,
+            repository,
+            webhook_secret: String::new(),
+            deployed: Vec::new(),
+        };
+        day.connect_and_push()?;
+        day.open_pull_requests()?;
+        day.push_to_pull_requests()?;
+        day.lose_the_forge()?;
+        day.rename_and_merge()?;
+        day.end_pull_requests()?;
+        day.check_the_result()?;
+        day.push_while_stopped()?;
+        day.disconnect()
+    })
 }
 
 impl Day<'_> {

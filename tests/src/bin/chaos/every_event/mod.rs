@@ -10,9 +10,8 @@ use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
 use temps_tests::cluster::Cluster;
-use temps_tests::cluster::backend::Backend;
 use temps_tests::console::{Console, Verdict};
-use temps_tests::error::Result;
+use temps_tests::error::{Context, Result};
 use temps_tests::machine;
 
 pub(crate) use self::mode::FaultMode;
@@ -35,18 +34,13 @@ pub(crate) fn run(
         options.backend().as_str(),
         options.seed
     ));
-    let mut skipped_modes = Vec::new();
+    if modes.contains(&FaultMode::Link) {
+        machine::check_netns_supported()
+            .context("the mode link cannot run here; choose another with --mode")?;
+    }
     let mut rows = Vec::new();
     let mut timelines = BTreeMap::new();
     for mode in modes {
-        if *mode == FaultMode::Link
-            && options.backend() == Backend::Processes
-            && let Err(reason) = machine::check_netns_supported()
-        {
-            console.print(&format!("skipped: {}: {reason}", mode.as_str()));
-            skipped_modes.push(format!("{}: {reason}", mode.as_str()));
-            continue;
-        }
         let mut reusable_cluster: Option<Cluster> = None;
         for scenario in scenarios {
             let mut cluster = match reusable_cluster.take() {
@@ -67,21 +61,15 @@ pub(crate) fn run(
         }
         reusable_cluster.map_or(Ok(()), Cluster::close)?;
     }
-    Ok(build_verdict(options, event_stride, &rows, &skipped_modes))
+    Ok(build_verdict(options, event_stride, &rows))
 }
 
-fn build_verdict(
-    options: &Options,
-    event_stride: usize,
-    rows: &[ResultRow],
-    skipped_modes: &[String],
-) -> Verdict {
+fn build_verdict(options: &Options, event_stride: usize, rows: &[ResultRow]) -> Verdict {
     let mut json = json!({
         "runtime": options.backend().as_str(),
         "at": "every-event",
         "every": event_stride,
         "seed": options.seed,
-        "skipped": skipped_modes,
         "failures": rows.iter().flat_map(|row| &row.report.failures).collect::<Vec<_>>(),
     });
     for name in row::COUNTER_NAMES {

@@ -4,7 +4,6 @@
 //! The database `orders` is linked to the other project.
 
 use temps_tests::app::App;
-use temps_tests::cluster::backend::Backend;
 use temps_tests::cluster::deployment::{json_list, json_str};
 use temps_tests::error::{Context, Result};
 use temps_tests::{check, databases, stateful, wait};
@@ -38,7 +37,9 @@ const MATRIX: &[Row] = &[
     ("a link to that database", |_, by| can(by, "databases link orders --for shop"), &[Admin]),
 ];
 
-pub(crate) fn enforces_access_matrix(_: Backend) -> Result {
+#[test]
+#[ignore = "needs Docker"]
+fn isolation_of_databases_volumes_backups_and_jobs() -> Result {
     let cluster = databases::start_cluster(1)?;
     stateful::install_restic(&cluster, 0)?;
     cluster.cli().text(&["cluster", "recovery-key", "--file", "recovery.key"])?;
