@@ -16,7 +16,7 @@ RUN apt-get update -q && \
     apt-get install -q -y --no-install-recommends ca-certificates docker.io iptables tini && \
     rm -rf /var/lib/apt/lists/*
 COPY --from=build /source/target/release/temps /usr/local/bin/temps
-COPY scripts/node /usr/local/bin/temps-node
+COPY packaging/node /usr/local/bin/temps-node
 # With this the engine does not look for AppArmor, which only the machine itself can load.
 ENV container=docker
 VOLUME ["/var/lib/docker", "/var/lib/temps"]

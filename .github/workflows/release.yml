@@ -30,7 +30,7 @@ jobs:
       - name: Record the bundle digests that the other systems must match
         run: |
           sh dist/install.sh --client --prefix "$RUNNER_TEMP/client" dist
-          PATH=$RUNNER_TEMP/client/bin:$PATH ./scripts/client-smoke-test >"$RUNNER_TEMP/digests"
+          PATH=$RUNNER_TEMP/client/bin:$PATH ./tests/client/smoke >"$RUNNER_TEMP/digests"
       - uses: actions/upload-artifact@v4
         with:
           name: dist
@@ -63,14 +63,14 @@ jobs:
       - name: Install with install.sh
         run: |
           sh dist/install.sh --client --prefix "$HOME/client" dist
-          PATH=$HOME/client/bin:$PATH ./scripts/client-smoke-test | diff digests/digests -
+          PATH=$HOME/client/bin:$PATH ./tests/client/smoke | diff digests/digests -
       - name: Install with npm
         env:
           PLATFORM: ${{ matrix.platform }}
         run: |
           version=${GITHUB_REF_NAME#v}
           npm install --prefix "$HOME/npm" --ignore-scripts "./dist/temps-npm-$version.tgz" "./dist/temps-npm-$version-$PLATFORM.tgz"
-          PATH=$HOME/npm/node_modules/.bin:$PATH ./scripts/client-smoke-test | diff digests/digests -
+          PATH=$HOME/npm/node_modules/.bin:$PATH ./tests/client/smoke | diff digests/digests -
       - name: Install with Homebrew
         if: runner.os == 'macOS'
         run: |
@@ -79,7 +79,7 @@ jobs:
           sed -E "s|url \".*/|url \"file://$PWD/dist/|" dist/temps.rb >"$(brew --repository local/temps)/Formula/temps.rb"
           brew install local/temps/temps
           brew test local/temps/temps
-          ./scripts/client-smoke-test | diff digests/digests -
+          ./tests/client/smoke | diff digests/digests -
 
   oldest-ubuntu:
     needs: build
@@ -91,7 +91,7 @@ jobs:
           persist-credentials: false
       - uses: actions/download-artifact@v4
       - name: Deploy to a cluster of the full program
-        run: ./scripts/client-test dist script
+        run: ./tests/client/run dist script
 
   publish:
     needs: [client, oldest-ubuntu]

@@ -48,7 +48,7 @@ async def test(name, program, settings):
 
 
 def main():
-    parser = argparse.ArgumentParser(prog="scripts/frameworks-test", description=__doc__)
+    parser = argparse.ArgumentParser(prog="tests/frameworks/run", description=__doc__)
     parser.add_argument("--temps", required=True, type=os.path.abspath, help="the program; the script defaults to TEMPS_BIN, or builds it")
     parser.add_argument("--defaults", action="store_true", help="watch each release for the default time")
     parser.add_argument("apps", nargs="*", metavar="APP", help=f"any of {', '.join(APPS)}; all by default")

@@ -1,4 +1,4 @@
-"""Runs the cases, in the namespaces that scripts/servers-test has made."""
+"""Runs the cases, in the namespaces that tests/servers/run has made."""
 
 import signal
 import sys

@@ -57,7 +57,7 @@ fn with_base_image(start: impl FnOnce() -> Result<Cluster>) -> Result<Cluster> {
 }
 
 pub fn base_image_archive() -> Result<PathBuf> {
-    let script = Command::new(Path::new(env!("CARGO_MANIFEST_DIR")).join("../scripts/database-image"));
+    let script = Command::new(Path::new(env!("CARGO_MANIFEST_DIR")).join("databases/database-image"));
     Ok(capture_stdout(script, "database-image")?.trim().into())
 }
 
@@ -68,7 +68,7 @@ pub fn load_base_image(cluster: &Cluster, node: usize, archive: &Path) -> Result
 
 /// Gives every machine the image with the migration tools and the clients of queues.
 pub fn load_tools_image(cluster: &Cluster) -> Result {
-    let script = Command::new(concat!(env!("CARGO_MANIFEST_DIR"), "/../scripts/migrations-image"));
+    let script = Command::new(concat!(env!("CARGO_MANIFEST_DIR"), "/databases/migrations-image"));
     let archive = capture_stdout(script, "migrations-image")?;
     parallel::all(cluster.nodes.len(), |node| {
         docker(cluster, node, &["load", "--input", archive.trim()]).map(drop)

@@ -58,7 +58,7 @@ async def test(name: str, program: str) -> tuple[bool, str]:
 
 
 def main() -> int:
-    parser = argparse.ArgumentParser(prog="scripts/traffic-test", description=__doc__)
+    parser = argparse.ArgumentParser(prog="tests/traffic/run", description=__doc__)
     parser.add_argument("--temps", required=True, type=os.path.abspath, help="the program; the script defaults to TEMPS_BIN, or builds it")
     parser.add_argument("scenarios", nargs="*", metavar="SCENARIO", help=f"any of {', '.join([*GROUPS, *SCENARIOS])}; all by default")
     arguments = parser.parse_args()

@@ -1,2 +1,2 @@
-# Tests and benchmarks run the clients of scripts/database-image in these containers.
+# Tests and benchmarks run the clients of tests/databases/database-image in these containers.
 FROM debian:13-slim

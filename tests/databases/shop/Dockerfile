@@ -1,4 +1,4 @@
-# The stand-in of scripts/database-image has Django and gunicorn.
+# The stand-in of tests/databases/database-image has Django and gunicorn.
 FROM debian:13-slim
 WORKDIR /app
 COPY . .

@@ -41,7 +41,7 @@ def released_packages() -> Path:
 @functools.cache
 def debian_image() -> Path:
     """Returns an archive for `docker load`."""
-    return Path(run([CHECKOUT / "scripts/database-image"], timeout=1800).stdout.strip())
+    return Path(run([CHECKOUT / "tests/databases/database-image"], timeout=1800).stdout.strip())
 
 
 @functools.cache

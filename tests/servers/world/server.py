@@ -1,4 +1,4 @@
-"""A rented server: the system of scripts/server-image, in memory, on a public and a private network."""
+"""A rented server: the system of tests/servers/image, in memory, on a public and a private network."""
 
 import os
 import subprocess
@@ -28,7 +28,7 @@ class Server:
         host.run(["mount", "-t", "tmpfs", "-o", "size=40g,mode=755", "tmpfs", self._root])
         cleanup.callback(host.run, ["umount", "--lazy", self._root])
         self._install(laptop)
-        command: host.Command = [host.CHECKOUT / "scripts/boot-system", self._root, self.name, self._cgroup]
+        command: host.Command = [host.CHECKOUT / "tests/servers/boot-system", self._root, self.name, self._cgroup]
         parent = subprocess.Popen(command, start_new_session=True)
         cleanup.callback(host.kill_group, parent)
 

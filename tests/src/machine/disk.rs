@@ -79,7 +79,7 @@ impl Disk {
             return Ok(());
         }
         let mut script =
-            Command::new(Path::new(env!("CARGO_MANIFEST_DIR")).join("../scripts/disk-power-off"));
+            Command::new(Path::new(env!("CARGO_MANIFEST_DIR")).join("src/machine/disk-power-off"));
         script.arg(&self.image).arg(self.mount_point());
         capture_stdout(script, "disk-power-off").map(drop)
     }

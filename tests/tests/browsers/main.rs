@@ -1,4 +1,4 @@
-//! Tests that pages keep working in a real browser while releases change. `scripts/frameworks-test` checks
+//! Tests that pages keep working in a real browser while releases change. `tests/frameworks/run` checks
 //! the same with real frameworks.
 
 mod balancer;

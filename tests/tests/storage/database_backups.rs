@@ -203,7 +203,7 @@ fn postgres_restores_imports_and_keeps_previews_and_strangers_out() -> Result {
     cluster.close()
 }
 
-/// Repeats a check of `scripts/database-program-test` with a container's restricted access to `/proc`.
+/// Repeats a check of `tests/databases/run-program` with a container's restricted access to `/proc`.
 fn check_clone_progress(cluster: &Cluster) -> Result {
     let script = fs::read_to_string(fixture("clone_progress.py"))?;
     cluster.cli().text(&["exec", "-p", DATABASE, "-e", "copy-1", "--", "python3", "-c", &script]).map(drop)

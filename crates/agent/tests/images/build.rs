@@ -225,7 +225,7 @@ async fn build_error_is_transient_without_engine() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "started by scripts/newer-engine-test"]
+#[ignore = "started by tests/engines/run"]
 async fn build_on_podman_warns_about_the_legacy_builder() {
     let socket = std::env::var("TEMPS_PODMAN").expect("the socket of Podman");
     let fixture = Fixture::connect(std::path::Path::new(&socket)).await;

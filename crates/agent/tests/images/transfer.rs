@@ -311,7 +311,7 @@ async fn missing_or_hung_engine_is_reported_as_unavailable() {
 /// Transfers an image in both directions between an engine with the classic image store and an engine with
 /// the containerd image store. The image must be identical on both.
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "started by scripts/newer-engine-test"]
+#[ignore = "started by tests/engines/run"]
 async fn an_image_travels_between_engines_of_two_kinds() {
     let test_name = "an_image_travels_between_engines_of_two_kinds";
     let socket = std::env::var("TEMPS_OTHER_ENGINE").expect("the socket of another engine");

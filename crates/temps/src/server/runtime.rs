@@ -432,7 +432,7 @@ mod tests {
     }
 
     #[tokio::test]
-    #[ignore = "started by scripts/newer-engine-test"]
+    #[ignore = "started by tests/engines/run"]
     async fn only_nodes_that_already_run_on_podman_use_it() {
         let socket = std::env::var("TEMPS_PODMAN").expect("the socket of Podman");
         for (runtime, saved, expected) in [

@@ -1,4 +1,4 @@
-# scripts/migrations-image makes the base.
+# tests/databases/migrations-image makes the base.
 FROM temps-test-migrations
 WORKDIR /app
 COPY . .

@@ -1,4 +1,4 @@
-//! Outgoing IPv6. An engine before Docker 28 runs only the first part; `scripts/newer-engine-test --newest` runs all of it.
+//! Outgoing IPv6. An engine before Docker 28 runs only the first part; `tests/engines/run --newest` runs all of it.
 
 use std::fs;
 use std::path::Path;
