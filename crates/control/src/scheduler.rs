@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use temps_core::command::{Command, LOG_FORMAT, Outcome, Rejection};
+use temps_core::command::{Command, Outcome, Rejection};
 use temps_core::model::{ClusterState, Millis};
 use temps_core::plan::{Plan, plan};
 use temps_core::version;
@@ -34,8 +34,8 @@ enum NextStep {
 /// Runs the planner, and upgrades the log format.
 pub struct Scheduler {
     ledger: Arc<dyn Ledger>,
-    /// When this leader first saw that all nodes support a newer log format.
-    upgradable_since: Option<Instant>,
+    /// A newer log format that all nodes support, and when this leader first saw that.
+    upgradable_since: Option<(u16, Instant)>,
     planner: Planner,
     is_leader: bool,
 }
@@ -65,11 +65,12 @@ impl Scheduler {
     }
 
     fn is_upgrade_due(&mut self, state: &ClusterState) -> bool {
-        if version::current(state) == LOG_FORMAT || version::supported_by_all(state) != LOG_FORMAT {
-            self.upgradable_since = None;
-            return false;
+        let pending = version::pending_upgrade(state);
+        // Each version gets the whole delay, also if the switch to the previous one's format was pending.
+        if pending != self.upgradable_since.map(|(format, _)| format) {
+            self.upgradable_since = pending.map(|format| (format, Instant::now()));
         }
-        self.upgradable_since.get_or_insert_with(Instant::now).elapsed() >= AUTO_UPGRADE_DELAY
+        self.upgradable_since.is_some_and(|(_, since)| since.elapsed() >= AUTO_UPGRADE_DELAY)
     }
 
     async fn propose(&self, kind: &str, command: Command) -> Duration {

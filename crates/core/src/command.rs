@@ -53,7 +53,7 @@ pub use volumes::{DataReport, TaskRequest, VolumeCommand};
 
 /// The newest log format that this binary supports. A node refuses any [`Entry`] in a newer format. See
 /// [`crate::version`].
-pub const LOG_FORMAT: u16 = crate::version::FORMAT_0_16;
+pub const LOG_FORMAT: u16 = crate::version::FORMAT_0_17;
 
 /// An entry in the replicated log.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -110,7 +110,7 @@ pub enum Command {
         verifier: String,
     },
     RotateCa(CaRotation),
-    /// Switches to [`LOG_FORMAT`], which all nodes must support. Older binaries can no longer read the log.
+    /// Switches to the newest log format that all nodes support. Older binaries can no longer read the log.
     Upgrade,
     Backups(BackupCommand),
     /// Sets or removes the credentials for an image registry.

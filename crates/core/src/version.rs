@@ -65,15 +65,18 @@ pub const VOLUMES_FORMAT: u16 = 19;
 /// Adds managed databases.
 pub const DATABASES_FORMAT: u16 = 20;
 
-/// Everything that version 0.16 adds. It may change until it is listed in [`RELEASED_FORMATS`].
+/// Everything that version 0.16 adds.
 pub const FORMAT_0_16: u16 = 21;
 
+/// Everything that version 0.17 adds. It may change until it is listed in [`RELEASED_FORMATS`].
+pub const FORMAT_0_17: u16 = 22;
+
 /// The log formats of released versions. Neither their encoding nor the effect of their entries may change.
-pub const RELEASED_FORMATS: &[u16] = &[FIRST_FORMAT, COMPACT_FORMAT, DATABASES_FORMAT];
+pub const RELEASED_FORMATS: &[u16] = &[FIRST_FORMAT, COMPACT_FORMAT, DATABASES_FORMAT, FORMAT_0_16];
 
 /// The newest log format of each program version, keyed by (major, minor). A test checks that the current
 /// version has a row.
-const FORMATS_BY_VERSION: [((u32, u32), u16); 16] = [
+const FORMATS_BY_VERSION: [((u32, u32), u16); 17] = [
     ((0, 1), FIRST_FORMAT),
     ((0, 2), LIFECYCLE_FORMAT),
     ((0, 3), RECOVERY_FORMAT),
@@ -90,6 +93,7 @@ const FORMATS_BY_VERSION: [((u32, u32), u16); 16] = [
     ((0, 14), VOLUMES_FORMAT),
     ((0, 15), DATABASES_FORMAT),
     ((0, 16), FORMAT_0_16),
+    ((0, 17), FORMAT_0_17),
 ];
 
 /// Returns the newest log format that a program version supports. Unknown versions are assumed to support the
@@ -141,6 +145,9 @@ pub fn for_command(state: &ClusterState, command: &Command) -> Result<u16, Rejec
     }
     let mut required_format = min_format::for_command(command);
     let active_format = current(state);
+    if matches!(command, Command::Upgrade) && active_format < LOG_FORMAT {
+        required_format = required_format.max(active_format + 1);
+    }
     let mut removed_node = None;
     // With an older log format, the removed node's applications would restart elsewhere on empty volumes.
     if let Command::RemoveNode { node, force: true } = command
@@ -178,6 +185,12 @@ pub fn for_command(state: &ClusterState, command: &Command) -> Result<u16, Rejec
             names.join(", ")
         ),
     })
+}
+
+/// Returns the log format to which [`Command::Upgrade`] would switch, if the nodes allow a newer one.
+#[must_use]
+pub fn pending_upgrade(state: &ClusterState) -> Option<u16> {
+    for_command(state, &Command::Upgrade).ok().filter(|format| *format > current(state))
 }
 
 /// Returns the newest format of a release, counting this version as one, that a program version supports.
@@ -272,6 +285,7 @@ mod tests {
         assert_eq!(supported_by("0.6.0"), 11);
         assert_eq!(supported_by("0.7.0"), 12);
         assert_eq!(supported_by("0.15.0"), 20);
+        assert_eq!(supported_by("0.16.0"), 21);
         assert_eq!(supported_by("1.4.0"), LOG_FORMAT);
     }
 

@@ -8,10 +8,11 @@ use temps_core::model::{
     Spec,
 };
 use temps_core::plan::Plan;
+use temps_core::version::DATABASES_FORMAT;
 use temps_ledger::Ledger;
 use tokio_util::sync::CancellationToken;
 
-use super::Scheduler;
+use super::{AUTO_UPGRADE_DELAY, Scheduler};
 use crate::testing::{bootstrap_ledger, write};
 use crate::{Duty, LivenessMonitor, lease};
 
@@ -68,6 +69,22 @@ async fn drives_deployment_to_completion() {
     assert_eq!(phases, [Phase::Succeeded]);
     shutdown.cancel();
     task.await.unwrap();
+}
+
+#[tokio::test]
+async fn each_version_can_be_downgraded_for_the_whole_delay() {
+    let ledger = bootstrap_ledger().await;
+    let mut state = ClusterState::clone(&ledger.state());
+    let mut scheduler = Scheduler::new(ledger);
+    state.version = DATABASES_FORMAT;
+    for (version, is_newer) in [("0.15.0", false), ("0.16.0", true), (env!("CARGO_PKG_VERSION"), true)] {
+        state.nodes.get_mut(&NodeId(1)).unwrap().version = version.to_owned();
+        assert!(!scheduler.is_upgrade_due(&state), "{version}");
+        if let Some((_, since)) = &mut scheduler.upgradable_since {
+            *since -= AUTO_UPGRADE_DELAY;
+        }
+        assert_eq!(scheduler.is_upgrade_due(&state), is_newer, "{version}");
+    }
 }
 
 /// The test runtime is single-threaded, so running the planner inline would block every other task.

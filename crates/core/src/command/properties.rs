@@ -9,8 +9,8 @@ use self::PendingPlan::{Stale, Valid};
 use self::Retry::{ByKey, ByKeyInTerm, Idempotent, IdempotentInTerm};
 use super::{
     Access, AcmeUpdate, AddressCommand, BackupCommand, CaRotation, Command, DatabaseRequest, JobCommand,
-    JobOperation, LOG_FORMAT, Lifecycle, NotifyCommand, Observation, Reboot, RepositoryCommand,
-    SecondFactorCommand, StoreWrite, TaskRequest, VolumeCommand,
+    JobOperation, Lifecycle, NotifyCommand, Observation, Reboot, RepositoryCommand, SecondFactorCommand,
+    StoreWrite, TaskRequest, VolumeCommand,
 };
 use crate::model::{BackupTarget, DatabasePart, DeploymentId};
 use crate::version::{
@@ -150,7 +150,8 @@ fn row(command: &Command) -> Row<'_> {
         Command::SetClusterDomain { .. } | Command::ForgetClusterDomain { .. } => {
             (FORMAT_0_16, Stale, ByKey, Unguarded)
         }
-        Command::Upgrade => (LOG_FORMAT, Valid, ByKey, Unguarded),
+        // `version::for_command` also requires a newer format than the cluster's.
+        Command::Upgrade => (FORMAT_0_16, Valid, ByKey, Unguarded),
         Command::RemoveCertificate { .. } => (LIFECYCLE_FORMAT, Valid, ByKey, Unguarded),
         Command::SetRecoveryKey { .. } => (RECOVERY_FORMAT, Valid, ByKey, Unguarded),
         Command::SetRegistry(_) | Command::RotateCa(CaRotation::Begin { .. } | CaRotation::Finish) => {

@@ -171,6 +171,12 @@ fn raises_the_log_format_only_to_that_of_a_release() {
         (13, "0.15.0", [Some(13), Some(13), Some(20), None]),
         (18, this_version, [Some(18), Some(18), Some(18), newest]),
         (20, this_version, [Some(20), Some(20), Some(20), newest]),
+        (20, "0.15.0", [Some(20), Some(20), Some(20), None]),
+        (12, "0.16.0", [Some(12), Some(12), Some(21), Some(21)]),
+        (20, "0.16.0", [Some(20), Some(20), Some(20), Some(21)]),
+        (21, "0.16.0", [Some(21), Some(21), Some(21), None]),
+        (21, this_version, [Some(21), Some(21), Some(21), newest]),
+        (LOG_FORMAT, this_version, [newest; 4]),
     ] {
         cluster.state.version = active_format;
         cluster.state.nodes.get_mut(&NodeId(1)).unwrap().version = oldest_node.to_owned();

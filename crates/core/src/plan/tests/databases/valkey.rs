@@ -47,6 +47,7 @@ impl Cluster {
 fn creation_needs_a_format_that_older_nodes_lack() {
     let mut state = Cluster::with_containers().state;
     state.version = version::DATABASES_FORMAT;
+    state.nodes.get_mut(&NodeId(1)).unwrap().version = "0.16.0".to_owned();
     assert_eq!(version::for_command(&state, &creation()), Ok(version::FORMAT_0_16));
 }
 
