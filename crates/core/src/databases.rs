@@ -10,6 +10,7 @@ pub mod patroni;
 mod pools;
 mod rotation;
 pub mod routing;
+pub(crate) mod shared_image;
 mod shortages;
 pub mod spec;
 pub mod valkey;

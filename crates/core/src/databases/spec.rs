@@ -26,6 +26,9 @@ pub const EXTENSIONS: [(&str, Option<&str>); 8] = [
 /// report, it is known before the image runs, so an update restarts each copy only once.
 const TUNABLE: &str = "TUNABLE";
 
+/// The build argument that differs in each build.
+pub(super) const BUILD: &str = "BUILD";
+
 pub(crate) fn mark_tunable(source: &mut Source) {
     if let Source::Build { options, .. } = source {
         options.args.insert(TUNABLE.to_owned(), "1".to_owned());
@@ -42,7 +45,7 @@ pub fn is_tunable(release: &Release) -> bool {
 pub(crate) fn image_source(settings: &DatabaseSettings, context: &Artifact, index: Index) -> Source {
     let extensions = EXTENSIONS.iter().filter(|(name, _)| settings.extensions.contains(*name));
     let packages: Vec<_> = extensions.filter_map(|(_, package)| *package).collect();
-    let args = [("PACKAGES".to_owned(), packages.join(" ")), ("BUILD".to_owned(), index.to_string())].into();
+    let args = [("PACKAGES".to_owned(), packages.join(" ")), (BUILD.to_owned(), index.to_string())].into();
     Source::Build {
         context: context.clone(),
         dockerfile: "Dockerfile".to_owned(),

@@ -40,7 +40,7 @@ pub struct EventId {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Event {
     pub id: EventId,
-    /// Wall-clock time of the leader that proposed the log entry, in Unix milliseconds. For display only.
+    /// Wall-clock time of the leader that proposed the log entry, in Unix milliseconds. No deadline depends on it.
     #[serde(rename = "wall")]
     pub wall_time: Millis,
     pub deployment: Option<DeploymentId>,

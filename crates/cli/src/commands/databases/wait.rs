@@ -53,7 +53,9 @@ pub(super) async fn complete(
     }
     let waiting = async {
         if let Some(number) = changed.deployment {
-            console.screen.note(&format!("building the image (deployment #{number})"));
+            let image = get_deployment(&client, number).await?.deployment.unwrap_or_default().image;
+            let action = if image.is_empty() { "building the image" } else { "using an existing image" };
+            console.screen.note(&format!("{action} (deployment #{number})"));
             await_build(&client, name, number).await?;
         }
         await_goal(console, &client, name, goal).await

@@ -6,14 +6,14 @@ use super::{conflict, require_backups};
 use crate::apply::{ApplyContext, ApplyResult, done, invalid, unchanged, validate};
 use crate::command::{DatabaseChanges, NewDatabase, Outcome, Rejection, Resource};
 use crate::databases::copies::available_nodes;
-use crate::databases::{DatabaseView, IMAGE_ENVIRONMENT, IN_CLUSTER, parameters, spec, valkey};
+use crate::databases::{DatabaseView, IMAGE_ENVIRONMENT, IN_CLUSTER, parameters, shared_image, spec, valkey};
 use crate::model::{
     Artifact, BackupTarget, CopyId, Database, DatabaseEngine, DatabaseOrigin, DatabasePart, DatabaseRole,
     DatabaseSettings, DatabaseStore, DeploymentKind, EnvironmentId, FormerRepository, Millis,
     OverriddenValues, ProjectId, Release, ReleaseId, ReleaseVerdict, RepositoryStatus, RuntimeKind, Source,
     Variables,
 };
-use crate::version::FORMAT_0_16;
+use crate::version::{FORMAT_0_16, FORMAT_0_17};
 use crate::{backups, recovery, text};
 
 const DEFAULT_MEMORY: u64 = 1 << 30;
@@ -60,8 +60,13 @@ impl ApplyContext<'_> {
         {
             super::logins::require_logins(origin)?;
         }
-        let artifact = image.and_then(|release| release.artifact.clone());
         let source = self.image_source(&settings, &new.context, image);
+        // A restore takes no other database's image, whose packages may be older than those that wrote the data.
+        let artifact = if origin.is_none() && self.version >= FORMAT_0_17 {
+            shared_image::find(self.state, &settings, &source, self.wall_time).cloned()
+        } else {
+            image.and_then(|release| release.artifact.clone())
+        };
         self.check_nodes(None, &source, &spec::image_spec(&settings))?;
         let mut database = Database {
             name: name.to_owned(),

@@ -2,6 +2,7 @@
 
 mod access;
 mod names;
+mod shared_image;
 mod valkey;
 
 use rand::rngs::StdRng;

@@ -1,0 +1,50 @@
+//! Finds an image that a new database can use instead of building its own.
+//!
+//! Sharing between projects is safe because users choose nothing in a build but its engine and extensions: the node
+//! supplies the context, and the image has no data or keys.
+
+use super::copies::available_nodes;
+use super::spec;
+use crate::model::{
+    Artifact, ClusterState, DAY, DatabaseSettings, EventGroup, EventKind, Millis, Release, Source,
+};
+
+/// Limits how many security updates a new database can lack. This is wall time, because the cluster clock stops while
+/// the machines are off.
+const MAX_AGE: Millis = DAY;
+
+/// Returns the newest image that another database has recently built from the same inputs as `source`.
+pub(crate) fn find<'a>(
+    state: &'a ClusterState,
+    settings: &DatabaseSettings,
+    source: &Source,
+    wall_time: Millis,
+) -> Option<&'a Artifact> {
+    let (wanted_spec, wanted_inputs) = (spec::image_spec(settings), inputs(source));
+    super::all(state)
+        .filter(|view| !view.database.is_removed)
+        .filter_map(|view| view.image())
+        .filter(|image| *image.spec == wanted_spec && inputs(&image.source) == wanted_inputs)
+        .filter_map(|image| Some((built_at(state, image)?, image.artifact.as_ref()?)))
+        .filter(|(time, _)| time.abs_diff(wall_time) < MAX_AGE)
+        .filter(|(_, artifact)| available_nodes(state).all(|node| node.matches_arch(artifact)))
+        .max_by_key(|(time, _)| *time)
+        .map(|(_, artifact)| artifact)
+}
+
+/// The context's digest covers the Dockerfile, the name of its base image, and the program.
+fn inputs(source: &Source) -> Source {
+    let mut source = source.clone();
+    if let Source::Build { options, .. } = &mut source {
+        options.args.remove(spec::BUILD);
+    }
+    source
+}
+
+/// Returns `None` if the release took its image from another database. That image is older than the release, and after
+/// a restore it may be from another context than the release names.
+fn built_at(state: &ClusterState, image: &Release) -> Option<Millis> {
+    let deployment = state.deployments_of(image.environment).find(|d| d.to == image.id)?;
+    let mut events = state.events.in_group(EventGroup::ByDeployment(deployment.id));
+    events.find(|event| matches!(event.kind, EventKind::Built { .. })).map(|event| event.wall_time)
+}
