@@ -30,6 +30,7 @@ pub mod pushed_refs;
 pub mod recovery;
 pub mod rollout;
 pub mod routing;
+mod sort;
 mod state_hash;
 pub mod text;
 pub mod version;

@@ -7,6 +7,7 @@ use crate::command::{RefChanges, RefTarget};
 use crate::model::{CloneKind, ClusterState, Phase, PushedRef, PushedRefs, Release};
 use crate::previews::config_layers;
 use crate::pushed_refs::{BRANCH_PREFIX, MAX_NAME_BYTES, MAX_REFS, is_hash, is_valid_name};
+use crate::sort;
 
 /// Maximum number of HTTPS senders that a project remembers.
 const MAX_SENDERS: usize = 1_000;
@@ -90,7 +91,7 @@ fn forget_oldest(pushed: &mut PushedRefs) {
             ));
         }
     }
-    by_age.sort();
+    sort::ascending(&mut by_age);
     by_age.truncate(by_age.len().saturating_sub(MAX_REFS));
     for (_, _, _, directory, name) in by_age {
         pushed.remotes.entry(directory).or_default().remove(&name);

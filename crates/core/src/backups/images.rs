@@ -9,7 +9,7 @@ use crate::model::{
 };
 use crate::rollout::rollback_target::{goes_further_back, older_deployments};
 use crate::workload::Workload;
-use crate::{recovery, version};
+use crate::{recovery, sort, version};
 
 /// How long an image stays after its last use, for a recovery from an earlier backup.
 pub const RETENTION: Millis = 7 * DAY;
@@ -83,7 +83,7 @@ fn in_order<'a>(
     environments: impl Iterator<Item = &'a Environment>,
 ) -> Vec<&'a Artifact> {
     let mut releases: Vec<_> = environments.flat_map(|e| releases_of(state, e).enumerate()).collect();
-    releases.sort_by_key(|(position, _)| *position);
+    sort::by_key(&mut releases, |(position, _)| *position);
     let mut digests = BTreeSet::new();
     let artifacts = releases.into_iter().filter_map(|(_, release)| release.artifact.as_ref());
     artifacts.filter(|artifact| digests.insert(&artifact.digest)).collect()

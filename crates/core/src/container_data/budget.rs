@@ -4,6 +4,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::model::{DAY, KeptData, Millis};
+use crate::sort;
 use crate::volumes::prepare::DISK_RESERVE;
 
 pub const KEEP_DAYS: u64 = 7;
@@ -24,7 +25,7 @@ pub fn excess(all: &[KeptData], free_bytes: u64, now: Millis) -> BTreeSet<&str> 
     let principal = principal_copies(&ranked);
     let is_principal = |kept: &KeptData| principal.contains(kept.engine_name.as_str());
     // A crash loop must not displace the data of a container that has served for weeks.
-    ranked.sort_by_key(|kept| {
+    sort::by_key(&mut ranked, |kept| {
         Reverse((!kept.is_missing, is_principal(kept), kept.process.is_some(), kept.run_time))
     });
     let mut counts = BTreeMap::<_, usize>::new();
@@ -83,7 +84,7 @@ fn fit(ranked: Vec<&KeptData>, mut budget: u64) -> Vec<&KeptData> {
         by_project.entry(&kept.project).or_default().push(kept);
     }
     let mut projects: Vec<_> = by_project.into_values().collect();
-    projects.sort_by_key(|copies| total_bytes(copies.iter().copied()));
+    sort::by_key(&mut projects, |copies| total_bytes(copies.iter().copied()));
     let mut fitting = Vec::new();
     for (remaining_projects, copies) in (1..=projects.len() as u64).rev().zip(projects) {
         let mut share = budget / remaining_projects;

@@ -6,6 +6,7 @@ use crate::model::{
 };
 use crate::nodes::capacity;
 use crate::nodes::eligibility::{Purpose, Requirements};
+use crate::sort;
 
 /// A standby that is further behind would hold up commits if it became the synchronous one.
 const MAX_CANDIDATE_LAG: u64 = 64 << 20;
@@ -165,7 +166,7 @@ impl<'a> DatabaseView<'a> {
                 && self.lag(*id).is_some_and(|lag| lag <= MAX_CANDIDATE_LAG)
         };
         let mut candidates: Vec<_> = self.copy_ids().filter(is_candidate).collect();
-        candidates.sort_by_key(|id| !self.database.promotable.contains(id));
+        sort::by_key(&mut candidates, |id| !self.database.promotable.contains(id));
         candidates
     }
 

@@ -14,6 +14,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::shared_map::SharedMap;
+use crate::sort;
 
 /// Maximum number of groups that a record can belong to.
 pub(super) const MAX_GROUPS: usize = 7;
@@ -233,7 +234,7 @@ impl<R: Record> Records<R> {
             .iter()
             .flat_map(|(id, record)| record.groups().into_iter().flatten().map(|group| (group, *id)))
             .collect();
-        groups.sort_unstable();
+        sort::ascending(&mut groups);
         let group_index = groups.into_iter().map(|member| (member, ())).collect();
         Self { records, group_index, dirty_record: None, changed_ids: BTreeSet::new() }
     }

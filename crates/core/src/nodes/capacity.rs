@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use super::assignment::job_process_spec;
 use crate::model::{ClusterState, Environment, Instance, Node, NodeId, Spec};
-use crate::text;
+use crate::{sort, text};
 
 /// Returns the memory reserved by a node's instances, in bytes.
 #[must_use]
@@ -113,7 +113,7 @@ fn demand<'a>(spec: &'a Spec, scale: &BTreeMap<String, u32>) -> Vec<MemoryDemand
         Some(MemoryDemand { process, bytes: p.memory.filter(|bytes| *bytes > 0)?, instances })
     });
     let mut demands: Vec<_> = demands.collect();
-    demands.sort_by_key(|demand| std::cmp::Reverse(demand.bytes));
+    sort::by_key(&mut demands, |demand| std::cmp::Reverse(demand.bytes));
     demands
 }
 
@@ -138,7 +138,7 @@ pub fn memory_warnings(state: &ClusterState) -> Vec<String> {
             ));
         }
     }
-    totals.sort_unstable();
+    sort::ascending(&mut totals);
     if let Some((_, largest_node)) = totals.pop().filter(|_| !totals.is_empty()) {
         let remaining_memory = totals.iter().map(|(total, _)| *total).fold(0, u64::saturating_add);
         if all_reserved > remaining_memory {

@@ -4,6 +4,7 @@ use super::drain::{Departure, obstacle};
 use super::reach;
 use crate::model::{ClusterState, DesiredState, Environment, Instance, NodeStatus, ObservedState, Release};
 use crate::routing::acknowledged::is_served_by_all_edges;
+use crate::sort;
 
 /// Single-instance processes trigger a warning only in this environment.
 pub(crate) const PRODUCTION: &str = "production";
@@ -39,7 +40,7 @@ pub(crate) fn missing_processes<'a>(state: &'a ClusterState, environment: &Envir
     };
     let mut names: Vec<_> =
         spec.processes.keys().map(String::as_str).filter(|name| is_missing(name)).collect();
-    names.sort_by_key(|name| spec.processes.get(*name).is_none_or(|process| !process.http));
+    sort::by_key(&mut names, |name| spec.processes.get(*name).is_none_or(|process| !process.http));
     names
 }
 

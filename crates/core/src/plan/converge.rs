@@ -13,6 +13,7 @@ use crate::command::Action;
 use crate::model::{ClusterState, DesiredState, Instance, Millis, NodeId, ObservedState};
 use crate::nodes::reach;
 use crate::rollout::smoke_test;
+use crate::sort;
 
 /// Plans the actions that are possible now. Returns true once the goal is reached, and records a wait until then.
 pub(super) fn converge(state: &ClusterState, goal: &Goal<'_>, now: Millis, plan: &mut Plan) -> bool {
@@ -85,7 +86,7 @@ fn drain_surplus(state: &ClusterState, goal: &Goal<'_>, active_instances: &[&Ins
     let mut surplus_instances = Vec::new();
     let excess_count = old_instances.len().saturating_sub(goal.keep_old as usize);
     let mut old_instances = in_removal_order(state, old_instances);
-    old_instances.sort_by_key(|i| !(i.is_unhealthy() || goal.is_holding && goal.is_unsound(state, i)));
+    sort::by_key(&mut old_instances, |i| !(i.is_unhealthy() || goal.is_holding && goal.is_unsound(state, i)));
     surplus_instances.extend(old_instances.drain(..excess_count));
     // Instances that are being evicted from their node are handled separately.
     let (evicted_instances, target_instances): (Vec<&Instance>, Vec<&Instance>) =
@@ -148,7 +149,7 @@ fn in_removal_order<'a>(state: &ClusterState, mut instances: Vec<&'a Instance>) 
     for other in state.instances_of(first.environment, &first.process).filter(|i| i.is_active()) {
         *count_by_node.entry(other.node).or_default() += 1;
     }
-    instances.sort_by_key(|i| {
+    sort::by_key(&mut instances, |i| {
         let rank = match (i.admitted, i.observed) {
             (None, _) => 0,
             (Some(_), ObservedState::Unready) => 1,

@@ -12,6 +12,7 @@ use crate::model::{
 };
 use crate::rollout::analysis::Analysis;
 use crate::rollout::strategy::limits;
+use crate::sort;
 
 /// How long a release must answer its requests to show that it works again, or that a rollback has helped.
 const PROOF_TIME: Millis = 10_000;
@@ -159,7 +160,7 @@ fn failure(
     now: Millis,
 ) -> Option<Cause> {
     let mut processes: Vec<_> = wanted_processes(environment, release).collect();
-    processes.sort_by_key(|process| !target::is_essential(release, process));
+    sort::by_key(&mut processes, |process| !target::is_essential(release, process));
     let process_failure = |process: &&str| {
         let instances: Vec<_> =
             state.instances_of(environment.id, process).filter(|i| i.release == release.id).collect();

@@ -6,6 +6,7 @@ use crate::model::{
     ClusterState, Deployment, DeploymentId, EventGroup, EventKind, InstanceId, Millis, NodeId, ReleaseCounts,
     ReleaseId, SmallMap, Traffic, TrafficStats,
 };
+use crate::sort;
 
 pub type CountsByRelease = SmallMap<ReleaseId, ReleaseCounts>;
 
@@ -40,7 +41,7 @@ pub fn metrics(state: &ClusterState, deployment: &Deployment) -> Metrics {
         let active_releases = stats.releases.iter().filter(|(_, counts)| counts.requests > 0);
         requests_by_node.extend(active_releases.map(|(release, counts)| (*release, node, counts.requests)));
     }
-    requests_by_node.sort_unstable();
+    sort::ascending(&mut requests_by_node);
     let timings = Timings::from_events(state, deployment.id);
     Metrics {
         time_to_healthy: timings.time_to_healthy,

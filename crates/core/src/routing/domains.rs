@@ -8,6 +8,7 @@ use crate::model::{
     Acme, Certificate, CertificateId, CertificateOrder, CertificateOrigin, ClusterState, EnvironmentId,
     Millis,
 };
+use crate::sort;
 
 /// Where a domain name was configured.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -179,6 +180,6 @@ pub fn order_schedule(state: &ClusterState) -> Vec<(Millis, DueOrder)> {
             DueOrder { name, replaces, attempts: order.map_or(0, |order| order.attempts) },
         ));
     }
-    due_orders.sort_by_key(|(at, _)| *at);
+    sort::by_key(&mut due_orders, |(at, _)| *at);
     due_orders
 }

@@ -2,6 +2,8 @@
 
 use std::net::IpAddr;
 
+use crate::sort;
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Network {
     is_ipv4: bool,
@@ -40,7 +42,7 @@ pub(crate) struct Networks(Vec<Network>);
 
 impl Networks {
     pub(crate) fn new(mut networks: Vec<Network>) -> Self {
-        networks.sort_unstable();
+        sort::ascending(&mut networks);
         networks.dedup_by(|later, earlier| earlier.contains(*later));
         Self(networks)
     }

@@ -5,6 +5,7 @@ use crate::model::{
     ClusterState, Decision, Deployment, DeploymentId, DeploymentKind, EventId, EventKind, EventType, Exit,
     Instance, InstanceId, Millis, Reason, Strategy,
 };
+use crate::sort;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TimelineLine {
@@ -53,7 +54,7 @@ pub fn timeline(state: &ClusterState, instance: &Instance) -> Vec<TimelineLine> 
             lines.push(((id.index, id.position + 1), line));
         }
     }
-    lines.sort_by_key(|(position, _)| *position);
+    sort::by_key(&mut lines, |(position, _)| *position);
     lines.into_iter().map(|(_, line)| line).collect()
 }
 

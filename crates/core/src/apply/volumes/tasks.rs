@@ -13,6 +13,7 @@ use crate::model::{
     TaskFailure, TaskKind, TaskStage, Volume, VolumeBackup, VolumeSet, VolumeTask,
 };
 use crate::nodes::outage::is_serving;
+use crate::sort;
 use crate::version::FORMAT_0_16;
 use crate::volumes::{self, prepare};
 
@@ -343,7 +344,7 @@ impl ApplyContext<'_> {
                 set.deletions.insert((node, Deletion::Backups));
             }
         }
-        set.backups[1..].sort_by_key(|backup| std::cmp::Reverse(backup.snapshot.taken_at));
+        sort::by_key(&mut set.backups[1..], |backup| std::cmp::Reverse(backup.snapshot.taken_at));
     }
 
     /// Records the volume backups that a restore has found. After a recovery, the state lacks those that are newer
@@ -360,7 +361,7 @@ impl ApplyContext<'_> {
         set.backups.extend(
             snapshots.iter().cloned().map(|snapshot| VolumeBackup { snapshot, place: place.clone() }),
         );
-        set.backups.sort_by_key(|backup| std::cmp::Reverse(backup.snapshot.taken_at));
+        sort::by_key(&mut set.backups, |backup| std::cmp::Reverse(backup.snapshot.taken_at));
     }
 
     pub(in crate::apply) fn end_task(&mut self, id: EnvironmentId, failure: Option<TaskFailure>) {

@@ -11,8 +11,8 @@ use std::collections::BTreeMap;
 use super::{Plan, plan_environment};
 use crate::command::Action;
 use crate::model::{ClusterState, Environment, Millis, WaitRecord, WaitSubject};
-use crate::version;
 use crate::waits::{Wait, WayOut, describe_subject};
+use crate::{sort, version};
 
 pub(super) use environments::add_waits;
 
@@ -45,7 +45,7 @@ pub fn of_nodes(state: &ClusterState, now: Millis) -> Vec<Wait> {
 /// Takes the waits out of a plan, and adds what depends on their age.
 fn complete(state: &ClusterState, now: Millis, plan: &mut Plan) -> Vec<Wait> {
     let mut waits = std::mem::take(&mut plan.waits);
-    waits.sort_by(|a, b| a.subject.cmp(&b.subject));
+    sort::by(&mut waits, |a, b| a.subject.cmp(&b.subject));
     for wait in &mut waits {
         wait.since =
             state.waits.get(&wait.subject).map(|record| record.since.max(wait.since.unwrap_or_default()));
