@@ -7,7 +7,7 @@
 FROM rust:1.95.0-bookworm AS build
 WORKDIR /source
 COPY scripts/setup scripts/setup
-RUN TEMPS_SETUP_DOCKER=no ./scripts/setup
+RUN ./scripts/setup
 COPY . .
 RUN cargo build --locked --release -p temps
 

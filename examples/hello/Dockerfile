@@ -1,6 +1,6 @@
 # The sample as a container. It is one program without anything around it, so its image has nothing else:
 # no shell, no libraries, no user but the one it runs as. Build it first (it is linked statically, see
-# scripts/rustc), and put it here:
+# .cargo/rustc), and put it here:
 #
 #   cargo build -p hello --release
 #   cp ../../target/release/hello .
