@@ -1,4 +1,4 @@
-"""Nodes on the loopback interface that share this machine's Docker engine, through which builds reach package registries."""
+"""Nodes on the loopback interface that share the engine in DOCKER_HOST, through which builds reach package registries."""
 
 import asyncio
 import contextlib
@@ -28,6 +28,9 @@ http = "127.0.0.1:{edge}"
 https = "127.0.0.1:{https}"
 peer = "127.0.0.1:{peer}"
 workers = 1
+
+[docker]
+socket = "{engine}"
 """
 
 
@@ -62,7 +65,9 @@ class Node:
         self.program, self.name, self.directory, self.server = program, name, root / name, None
         self.api, self.edge, https, peer = (next(PORTS) for _ in range(4))
         self.directory.mkdir()
-        settings = CONFIG.format(name=name, directory=self.directory, api=self.api, edge=self.edge, https=https, peer=peer)
+        # Nodes that run local processes need no engine.
+        engine = os.environ.get("DOCKER_HOST", "/nonexistent").removeprefix("unix://")
+        settings = CONFIG.format(name=name, directory=self.directory, api=self.api, edge=self.edge, https=https, peer=peer, engine=engine)
         self.directory.with_suffix(".toml").write_text(settings)
 
     def start(self, *arguments):

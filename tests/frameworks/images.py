@@ -127,6 +127,12 @@ IMAGES = {
 
 def build(kind):
     """Returns the name of the cached stand-in, and builds it if this file or the machine's certificates have changed."""
+    with open(Path(tempfile.gettempdir(), f"{CACHE}-{kind}.lock"), "w") as lock:
+        fcntl.flock(lock, fcntl.LOCK_EX)
+        return build_if_missing(kind)
+
+
+def build_if_missing(kind):
     digest = hashlib.sha256(Path(__file__).read_bytes() + Path(CERTIFICATES).read_bytes()).hexdigest()[:12]
     name = f"{CACHE}:{kind}-{digest}"
     if exists(name):
@@ -162,3 +168,8 @@ def provided(kinds):
             for _, name in names:
                 if is_stand_in(name):
                     output("docker", "rmi", "--force", name)
+
+
+if __name__ == "__main__":
+    for each in IMAGES:
+        build(each)

@@ -67,8 +67,6 @@ def main():
             lines.append(f"{'ok' if passed else 'FAILED':7} {name} ({time.monotonic() - began:.0f} s): {counts}")
             print(lines[-1], end="\n\n", flush=True)
     print(*lines, sep="\n")
-    # scripts/test counts this line.
-    print(f"test result: {'FAILED' if failed else 'ok'}. {len(names) - failed} passed; {failed} failed; 0 ignored;")
     return min(failed, 1)
 
 

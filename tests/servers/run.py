@@ -14,9 +14,7 @@ def main() -> int:
     host.prepare()
     names = sys.argv[1:] or sorted(path.stem for path in Path(__file__).parent.glob("test_*.py"))
     result = unittest.TextTestRunner(verbosity=2).run(unittest.defaultTestLoader.loadTestsFromNames(names))
-    for _, reason in result.skipped:
-        print(f"skipped: servers: {reason}")
-    return 0 if result.wasSuccessful() else 1
+    return 0 if result.wasSuccessful() and result.testsRun and not result.skipped else 1
 
 
 if __name__ == "__main__":

@@ -60,6 +60,7 @@ class Upgrade(unittest.TestCase):
         with World("a", "gate") as world:
             a, old = world.servers["a"], current_version(world)
             new = old[:-1] + "9"
+            # This needs a debug program. An optimised one also has its version split over instructions.
             relabel = f"LC_ALL=C sed -i 's/{old.replace('.', '[.]')}/{new}/g' files/usr/bin/temps files/DEBIAN/control"
             repack(world, "next", relabel)
             repack(world, "crashes", f"{relabel} && {CRASH_LATER}")

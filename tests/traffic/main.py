@@ -5,11 +5,9 @@ import asyncio
 import os
 import shutil
 import signal
-import subprocess
 import sys
 import tempfile
 import time
-from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
@@ -31,10 +29,13 @@ SCENARIOS = {
 GROUPS = {"workers": ["workers-local", "workers-containers"]}
 
 
-def can_run_containers() -> bool:
-    if os.geteuid() or not all(map(shutil.which, ["apt-get", "micromamba", "docker"])):
-        return False
-    return subprocess.run(["docker", "info"], capture_output=True, check=False).returncode == 0
+def require_engine() -> None:
+    """Runs this program again with a private Docker engine, unless it has one."""
+    if missing := [name for name in ["apt-get", "micromamba"] if not shutil.which(name)]:
+        sys.exit(f"FAILED: the base images need {' and '.join(missing)}")
+    if not os.environ.get("TEMPS_TEST_ENGINE"):
+        with_engine = Path(__file__).parents[1] / "runner/with-engine"
+        os.execv(with_engine, [str(with_engine), *sys.orig_argv])
 
 
 async def test(name: str, program: str) -> tuple[bool, str]:
@@ -65,20 +66,16 @@ def main() -> int:
     names = [name for group in arguments.scenarios or SCENARIOS for name in GROUPS.get(group, [group])]
     if unknown := set(names) - set(SCENARIOS):
         parser.error(f"unknown scenario: {', '.join(unknown)}")
+    if any(SCENARIOS[name][1] == "docker" for name in names):
+        require_engine()
     # Clean up after SIGTERM as after Ctrl-C.
     signal.signal(signal.SIGTERM, signal.default_int_handler)
-    results: Counter[bool] = Counter()
+    failed = 0
     for name in names:
-        if SCENARIOS[name][1] == "docker" and not can_run_containers():
-            print(f"skipped: traffic: {name} needs root, apt-get, micromamba and a Docker engine")
-            continue
         began = time.monotonic()
         passed, counts = asyncio.run(test(name, arguments.temps))
-        results[passed] += 1
+        failed += not passed
         print(f"{'ok' if passed else 'FAILED':7} {name} ({time.monotonic() - began:.0f} s): {counts}", flush=True)
-    failed, ignored = results[False], len(names) - results.total()
-    # scripts/test counts this line.
-    print(f"test result: {'FAILED' if failed else 'ok'}. {results[True]} passed; {failed} failed; {ignored} ignored;")
     return min(failed, 1)
 
 

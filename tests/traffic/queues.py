@@ -56,7 +56,8 @@ async def running_broker(cluster: SingleNode) -> AsyncIterator[Broker]:
     host, port, password = "127.0.0.1", next(PORTS), secrets.token_hex()
     if cluster.runtime == "docker":
         # Containers reach this machine at its address on the engine's default bridge.
-        host = json.loads(output("ip", "-json", "-4", "address", "show", "docker0"))[0]["addr_info"][0]["local"]
+        bridge = output("docker", "network", "inspect", "bridge", "--format", '{{index .Options "com.docker.network.bridge.name"}}')
+        host = json.loads(output("ip", "-json", "-4", "address", "show", bridge))[0]["addr_info"][0]["local"]
     config, log = cluster.root / "redis.conf", cluster.root / "redis.log"
     config.write_text(f'bind {host}\nport {port}\nrequirepass {password}\nsave ""\nlogfile "{log}"\n')
     with subprocess.Popen(["redis-server", config], cwd=cluster.root) as server:

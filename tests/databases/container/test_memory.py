@@ -55,8 +55,8 @@ class Memory(unittest.TestCase):
             self.assertEqual(query_row(session, "select 1"), (1,))
             session.connection.close()
 
-    @unittest.skipUnless(cgroup.has_own_cpu_share(), "the container has no CPU controller")
     def test_sessions_yield_the_cpu_to_the_guard(self):
+        self.assertTrue(cgroup.has_own_cpu_share(), "the container needs a CPU controller")
         niceness = max(os.getpriority(os.PRIO_PROCESS, thread.native_id) for thread in threading.enumerate())
         self.assertLess(niceness, os.getpriority(os.PRIO_PROCESS, self.bystanders[0].connection.get_backend_pid()))
 

@@ -8,7 +8,6 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
 from pathlib import Path
 from typing import Self
-from unittest import SkipTest
 
 from . import artifacts, host
 from .artifacts import packages, released_packages
@@ -43,7 +42,7 @@ class World:
 
     def __exit__(self, _kind: object, error: BaseException | None, _traceback: object) -> None:
         with self._cleanup:
-            if isinstance(error, Exception) and not isinstance(error, SkipTest):
+            if isinstance(error, Exception):
                 self._print_logs()
 
     def add_server(self, name: str) -> Server:

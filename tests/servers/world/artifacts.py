@@ -7,7 +7,6 @@ import os
 import re
 import shutil
 from pathlib import Path
-from unittest import SkipTest
 
 from .host import CHECKOUT, PROGRAMS, TOOLS, WORK, conda_program, run
 
@@ -23,14 +22,14 @@ def packages() -> Path:
 
 @functools.cache
 def released_packages() -> Path:
-    """Returns a directory like dist/ for the previous release, made with the packaging files of its time."""
+    """Returns a directory like dist/ for RELEASED_VERSION, made with the packaging files of its time."""
     for program in filter(None, os.environ.get("TEMPS_RELEASED", "").split(":")):
         if RELEASED_VERSION in run([program, "--version"]).stdout.split():
             break
     else:
-        raise SkipTest(f"TEMPS_RELEASED does not list version {RELEASED_VERSION}")
+        raise RuntimeError(f"TEMPS_RELEASED does not list version {RELEASED_VERSION}")
     if run(["git", "-C", CHECKOUT, "cat-file", "-e", RELEASED_COMMIT], check=False).returncode != 0:
-        raise SkipTest(f"the packaging files of {RELEASED_VERSION} cannot be fetched from a checkout without history")
+        raise RuntimeError(f"the packaging files of {RELEASED_VERSION} cannot be fetched from a checkout without history")
     archive, source = WORK / "released.tar", WORK / "released-source"
     files = ["scripts", "packaging", "Cargo.toml", "LICENSE"]
     run(["git", "-C", CHECKOUT, "archive", "--output", archive, RELEASED_COMMIT, *files])
@@ -38,10 +37,9 @@ def released_packages() -> Path:
     return _pack("released", source, Path(program))
 
 
-@functools.cache
 def debian_image() -> Path:
     """Returns an archive for `docker load`."""
-    return Path(run([CHECKOUT / "tests/databases/database-image"], timeout=1800).stdout.strip())
+    return Path(os.environ["SERVERS_DATABASE_IMAGE"])
 
 
 @functools.cache

@@ -9,7 +9,6 @@ import tempfile
 import time
 from collections.abc import Callable, Sequence
 from pathlib import Path
-from unittest import SkipTest
 
 CHECKOUT = Path(__file__).resolve().parents[3]
 TARGET = CHECKOUT / os.environ.get("CARGO_TARGET_DIR", "target")
@@ -77,8 +76,8 @@ def wait_until(what: str, predicate: Callable[[], object], seconds: float) -> No
 
 def conda_program(name: str) -> Path:
     program = TOOLS / "conda/bin" / name
-    if not program.exists() and run([CHECKOUT / "scripts/tools", "conda", name], check=False).returncode != 0:
-        raise SkipTest(f"{name} cannot be fetched; try: scripts/tools conda {name}")
+    if not program.exists():
+        raise RuntimeError(f"{name} is not installed; run: scripts/tools conda {name}")
     return program
 
 

@@ -1,0 +1,21 @@
+//! One test for each run of a driver, which is a script or program that tests Temps from outside. This puts
+//! them in the same list and report as all other tests.
+//!
+//! A test whose name ends in `_timed` runs alone, because it has time limits or takes all the CPU.
+
+mod chaos;
+mod client;
+mod compose;
+mod databases;
+mod demo;
+mod driver;
+mod engines;
+mod frameworks;
+mod installation;
+mod openapi;
+mod packages;
+mod projects;
+mod released;
+mod schema;
+mod servers;
+mod traffic;

@@ -1,0 +1,72 @@
+//! Creates and upgrades clusters on simulated servers, whose systems and engines take all the CPU.
+
+use temps_tests::error::Result;
+
+use crate::driver::{check_listed, program_dir, python_test_modules, read, run};
+
+#[test]
+#[ignore = "timed"]
+fn all_problems_are_reported_before_any_change_timed() -> Result {
+    run_case("test_create.Create.test_all_problems_are_reported_before_any_change")
+}
+
+#[test]
+#[ignore = "timed"]
+fn each_step_can_be_interrupted_timed() -> Result {
+    run_case("test_create.Create.test_each_step_can_be_interrupted")
+}
+
+#[test]
+#[ignore = "timed"]
+fn two_commands_lead_to_https_timed() -> Result {
+    run_case("test_create.Create.test_two_commands_lead_to_https")
+}
+
+#[test]
+#[ignore = "timed"]
+fn tutorial_commands_work_as_written_timed() -> Result {
+    run_case("test_tutorial.Tutorial.test_commands_work_as_written")
+}
+
+/// This case replaces the version in the program's bytes. An optimised program also has it in instructions.
+#[test]
+#[ignore = "timed"]
+fn one_machine_behind_a_jump_host_timed() -> Result {
+    run("servers/run", &[debug_dir(), "test_upgrade.Upgrade.test_one_machine_behind_a_jump_host"])
+}
+
+#[test]
+#[ignore = "timed"]
+fn upgrade_from_0_15_fails_no_request_timed() -> Result {
+    run_case("test_upgrade.Upgrade.test_upgrade_from_0_15_fails_no_request")
+}
+
+#[test]
+#[ignore = "timed"]
+fn a_new_server_offers_only_ssh_timed() -> Result {
+    run_case("test_world.RentedServers.test_a_new_server_offers_only_ssh")
+}
+
+#[test]
+fn every_case_has_a_test() -> Result {
+    let mut cases = Vec::new();
+    for module in python_test_modules("servers")? {
+        let source = read(&format!("servers/{module}.py"))?;
+        let mut class = "";
+        for (head, _) in source.lines().filter_map(|line| line.split_once('(')) {
+            class = head.strip_prefix("class ").unwrap_or(class);
+            if let Some((_, name)) = head.split_once(" def test") {
+                cases.push(format!("{module}.{class}.test{name}"));
+            }
+        }
+    }
+    check_listed(include_str!("servers.rs"), &cases)
+}
+
+fn debug_dir() -> &'static str {
+    env!("CARGO_BIN_EXE_demo").trim_end_matches("/demo")
+}
+
+fn run_case(name: &str) -> Result {
+    run("servers/run", &[&program_dir()?, name])
+}
