@@ -1,0 +1,62 @@
+"""Runs the first tier, which is every test that is not ignored, and counts the tests of the other two."""
+
+import os
+import re
+import subprocess
+import sys
+import time
+from collections import defaultdict
+from pathlib import Path
+
+from common import BUILD, SUBPROCESS_SUFFIX, call, duration, run_main
+from matching import all_tests
+
+RESULT = re.compile(r"test ([\w:]+)(?: - should panic)? \.\.\. (ok|FAILED|ignored)")
+
+
+def ci_filters() -> list[str]:
+    """Returns the parts of names that the profile `ci` selects. This tier does not install nextest to ask it."""
+    profile = Path(".config/nextest.toml").read_text(encoding="utf-8").partition("[profile.ci]")[2]
+    return re.findall(r"test\(([\w:]+)\)", profile)
+
+
+def main() -> None:
+    subprocess.check_call(BUILD)
+    started = time.monotonic()
+    known = list(all_tests())
+    total = sum(not test.ignore_reason for test in known)
+    names: dict[str, list[str]] = defaultdict(list)
+
+    def show(line: str) -> None:
+        if result := RESULT.match(line):
+            names[result[2]].append(result[1])
+            if result[2] == "ignored":
+                return
+            line = f"[{len(names['ok']) + len(names['FAILED'])}/{total}] {line}"
+        print(line, end="", flush=True)
+
+    # Most tests wait for much of their time.
+    os.environ.setdefault("RUST_TEST_THREADS", "4")
+    status = call(["cargo", "test", "--workspace", "--locked", "--tests", "--no-fail-fast"], show)
+
+    others = [test.name for test in known if test.ignore_reason and not test.name.endswith(SUBPROCESS_SUFFIX)]
+    filters = ci_filters()
+    unknown = set().union(*names.values()) - {test.name for test in known}
+    failures = [
+        *names["FAILED"],
+        *(f"`scripts/test FILTER` would not find {name}" for name in sorted(unknown)),
+        *(f"the profile ci selects no test with {text}" for text in filters if not any(text in name for name in others)),
+    ]
+    if status != 0 and not names["FAILED"]:
+        failures.append("a test program ended early; see Cargo's error above")
+    for failure in failures:
+        print(f"FAILED: {failure}")
+    in_ci = sum(any(text in name for text in filters) for name in others)
+    print(f"{len(names['ok'])} passed, {len(failures)} failed")
+    print(f"The tests took {duration(time.monotonic() - started)} after the build.")
+    print(f"`.ci/run` has {in_ci} more tests, and `scripts/test --all` has {len(others)} more.")
+    sys.exit(1 if failures else 0)
+
+
+if __name__ == "__main__":
+    run_main(main)

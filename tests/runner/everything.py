@@ -1,0 +1,106 @@
+"""Runs the third tier: every test, part by part. It leaves out the tests that have passed with the same sources."""
+
+import argparse
+import json
+import os
+import random
+import subprocess
+import sys
+from pathlib import Path
+
+import reports
+from common import BUILD, call, duration, run_main
+from reports import Result, TestId
+
+NEXTEST = "tests/runner/nextest"
+SUITES = ["deploys", "faults", "nodes", "refusals", "browsers", "containers", "storage", "drivers"]
+PARTS = ["crates", *SUITES, "installation"]
+REPORTS = Path(os.environ.get("CARGO_TARGET_DIR", "target"), "test-reports")
+# nextest writes here even if Cargo builds elsewhere.
+JUNIT_FILE = Path("target/nextest/default/junit.xml")
+
+
+def part_of(test: TestId) -> str:
+    suite = test[0].removeprefix("temps-tests::")
+    if suite == "drivers" and test[1].startswith("installation::"):
+        return "installation"
+    return suite if suite in SUITES else "crates"
+
+
+def list_tests() -> list[TestId]:
+    listing = json.loads(subprocess.check_output([NEXTEST, "list", "--run-ignored=all", "--message-format=json"]))
+    return [
+        (program, name)
+        for program, suite in listing["rust-suites"].items()
+        for name, case in suite["testcases"].items()
+        if case["filter-match"]["status"] == "matches"
+    ]
+
+
+def run_part(part: str, tests: list[TestId], sources: str) -> None:
+    filters = [f"--filterset=binary_id(={program}) & test(={name})" for program, name in tests]
+    JUNIT_FILE.unlink(missing_ok=True)
+    try:
+        call(["tests/runner/with-releases", "tests/runner/with-engine", NEXTEST, "run", "--run-ignored=all", *filters])
+    finally:
+        reports.keep(JUNIT_FILE, REPORTS / sources, part)
+
+
+def print_summary(tests: list[TestId], results: dict[TestId, Result], sources: str) -> None:
+    results = {test: results[test] for test in tests if test in results}
+    print(f"\n{'part':<14}{'passed':>8}{'failed':>8}{'not run':>9}{'sum of times':>16}")
+    for part in PARTS:
+        ran = [result for test, result in results.items() if part_of(test) == part]
+        passed = sum(result.has_passed for result in ran)
+        left = sum(part_of(test) == part for test in tests) - len(ran)
+        print(f"{part:<14}{passed:>8}{len(ran) - passed:>8}{left:>9}{duration(sum(result.seconds for result in ran)):>16}")
+    failed = [test for test, result in results.items() if not result.has_passed]
+    for program, name in failed:
+        print(f"FAILED: {program} {name}")
+    if earlier := sum(result.sources != sources for result in results.values()):
+        print(f"{earlier} of these results come from other sources.")
+    print(f"The reports are in {REPORTS / sources}.")
+    print(f"{len(results) - len(failed)} passed, {len(failed)} failed, {len(tests) - len(results)} not run")
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(prog="scripts/test --all", description=__doc__, allow_abbrev=False)
+    parser.add_argument("parts", nargs="*", metavar="PART", help=f"only these, without the lints: {', '.join(PARTS)}")
+    parser.add_argument("--keep", action="store_true", help="also leave out the tests that passed before a change")
+    options = parser.parse_intermixed_args()
+    if unknown := [part for part in options.parts if part not in PARTS]:
+        parser.error(f"there is no part {unknown[0]}; the parts are: {', '.join(PARTS)}")
+    parts = options.parts or PARTS
+
+    subprocess.check_call(["tests/runner/requirements", "all" if {"drivers", "installation"} & set(parts) else "ci"])
+    subprocess.check_call(["tests/runner/with-releases", "true"])
+    if not options.parts:
+        subprocess.check_call(["scripts/test", "--lint"])
+    sources = reports.hash_sources()
+    subprocess.check_call(BUILD)
+    tests = list_tests()
+    os.environ.setdefault("TEMPS_NEW_SEEDS", "1")
+    os.environ.setdefault("TEMPS_FUZZ_SECONDS", "30")
+    seed = os.environ.setdefault("PROPTEST_RNG_SEED", str(random.getrandbits(32)))
+    print(f"Property tests run with PROPTEST_RNG_SEED={seed}.", flush=True)
+
+    def results() -> dict[TestId, Result]:
+        return reports.latest_results(REPORTS, "*" if options.keep else sources)
+
+    def left_in(part: str) -> list[TestId]:
+        passed = {test for test, result in results().items() if result.has_passed}
+        return [test for test in tests if part_of(test) == part and test not in passed]
+
+    try:
+        for part in parts:
+            if left := left_in(part):
+                print(f"\n=== {part}: {len(left)} tests to run", flush=True)
+                run_part(part, left, sources)
+    finally:
+        print_summary(tests, results(), sources)
+    if any(left_in(part) for part in parts):
+        sys.exit(1)
+
+
+if __name__ == "__main__":
+    run_main(main)
