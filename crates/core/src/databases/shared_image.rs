@@ -27,9 +27,16 @@ pub(crate) fn find<'a>(
         .filter(|image| *image.spec == wanted_spec && inputs(&image.source) == wanted_inputs)
         .filter_map(|image| Some((built_at(state, image)?, image.artifact.as_ref()?)))
         .filter(|(time, _)| time.abs_diff(wall_time) < MAX_AGE)
-        .filter(|(_, artifact)| available_nodes(state).all(|node| node.matches_arch(artifact)))
+        .filter(|(_, artifact)| is_usable(state, artifact))
         .max_by_key(|(time, _)| *time)
         .map(|(_, artifact)| artifact)
+}
+
+/// A release that takes an image is never built, so the image must already be on two nodes, as it is after a build.
+fn is_usable(state: &ClusterState, artifact: &Artifact) -> bool {
+    let holders = available_nodes(state).filter(|node| node.artifacts.contains(&artifact.digest));
+    holders.count() >= available_nodes(state).count().clamp(1, 2)
+        && available_nodes(state).all(|node| node.matches_arch(artifact))
 }
 
 /// The context's digest covers the Dockerfile, the name of its base image, and the program.

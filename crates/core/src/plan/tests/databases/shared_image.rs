@@ -70,12 +70,12 @@ fn other_inputs_need_a_build() {
 }
 
 #[test]
-fn lost_image_is_not_shared() {
+fn image_must_be_on_two_nodes() {
     let mut cluster = cluster_with_image();
-    for node in 1..=3 {
+    for (node, expected) in [(1, Some('d')), (2, None), (3, None)] {
         cluster.observe(NodeId(node), Observation::Artifact { digest: "d".repeat(64), stored: false });
+        assert_eq!(image_of(&mut cluster, creation(&format!("new{node}"), postgres())), expected);
     }
-    assert_eq!(image_of(&mut cluster, creation("second", postgres())), None);
 }
 
 #[test]
