@@ -1,4 +1,4 @@
-# Runs the regular suite for pull requests and for the main branch. docs/development.md describes it.
+# Runs the second tier of tests for pull requests and for the main branch. docs/development.md describes it.
 name: Test
 
 on:
@@ -16,11 +16,17 @@ concurrency:
 jobs:
   test:
     runs-on: ubuntu-24.04
-    timeout-minutes: 90
+    # The first run also builds the released programs.
+    timeout-minutes: 180
     steps:
       - uses: actions/checkout@v4
         with:
           persist-credentials: false
+          fetch-depth: 0
+      - uses: actions/cache@v4
+        with:
+          path: target/released
+          key: released-${{ hashFiles('tests/released/commits') }}
       - uses: mamba-org/setup-micromamba@v2
         with:
           micromamba-binary-path: ${{ runner.temp }}/bin/micromamba
@@ -33,11 +39,11 @@ jobs:
         run: |
           sudo chown -R root: .
           docker run --rm --init --privileged --cgroupns=host --env CI=true \
-            --volume "$PWD:/source" --volume /tmp --volume /var/tmp --volume /var/lib/docker \
+            --volume "$PWD:/source" --volume /tmp --volume /var/tmp \
             --volume "$RUNNER_TEMP/bin/micromamba:/usr/local/bin/micromamba:ro" \
             --workdir /source rust:bookworm .ci/run
       - uses: actions/upload-artifact@v4
         if: failure()
         with:
-          name: test-logs
-          path: target/test-logs
+          name: test-report
+          path: target/nextest/ci/junit.xml

@@ -41,10 +41,11 @@ def main() -> None:
 
     others = [test.name for test in known if test.ignore_reason and not test.name.endswith(SUBPROCESS_SUFFIX)]
     filters = ci_filters()
-    unknown = set().union(*names.values()) - {test.name for test in known}
+    seen, written = set().union(*names.values()), {test.name for test in known}
     failures = [
         *names["FAILED"],
-        *(f"`scripts/test FILTER` would not find {name}" for name in sorted(unknown)),
+        *(f"`scripts/test FILTER` would not find {name}" for name in sorted(seen - written)),
+        *(f"no test program has {name}; does its file lack a `mod` line?" for name in sorted(written - seen) if status == 0),
         *(f"the profile ci selects no test with {text}" for text in filters if not any(text in name for name in others)),
     ]
     if status != 0 and not names["FAILED"]:

@@ -43,7 +43,11 @@ def run_part(part: str, tests: list[TestId], sources: str) -> None:
     try:
         call(["tests/runner/with-releases", "tests/runner/with-engine", NEXTEST, "run", "--run-ignored=all", *filters])
     finally:
-        reports.keep(JUNIT_FILE, REPORTS / sources, part)
+        # If the sources have changed meanwhile, it is unknown which were tested. Only `--keep` accepts such results.
+        is_unchanged = reports.hash_sources() == sources
+        reports.keep(JUNIT_FILE, REPORTS / (sources if is_unchanged else "changed"), part)
+    if not is_unchanged:
+        sys.exit("The sources have changed during the run. To continue with its results, add --keep.")
 
 
 def print_summary(tests: list[TestId], results: dict[TestId, Result], sources: str) -> None:

@@ -96,7 +96,17 @@ def run_program(program: Program, tests: list[Test], flags: list[str]) -> bool:
     if any(name.endswith("_timed") for name in names):
         flags = [*flags, "--test-threads=1"]
     command = ["cargo", "test", "--locked", *program.selection(), "--", "--include-ignored", "--exact", *flags, *names]
-    return call([*wrappers, *command]) == 0
+    counts: list[str] = []
+
+    def show(line: str) -> None:
+        counts.extend(re.findall(r"^running (\d+) test", line))
+        print(line, end="", flush=True)
+
+    status = call([*wrappers, *command], show)
+    if status == 0 and counts[:1] != [str(len(names))]:
+        print(f"{len(names)} tests match in the source of {program.target}. Does a file lack its `mod` line?")
+        return False
+    return status == 0
 
 
 def main() -> None:
