@@ -135,11 +135,9 @@ mod tests {
     use super::{Sandbox, is_supported};
 
     #[tokio::test]
+    #[ignore = "needs Landlock"]
     async fn program_can_only_access_allowed_paths() {
-        if !is_supported() {
-            let skip_message = "skipped: sandbox: the kernel has no Landlock\n";
-            return std::io::Write::write_all(&mut std::io::stderr(), skip_message.as_bytes()).unwrap();
-        }
+        assert!(is_supported(), "the kernel has no Landlock");
         let root = tempfile::tempdir().unwrap();
         let prefix = root.path().canonicalize().unwrap();
         for file in ["bin/tool", "data/admin-token", "data/cache/object", "data/push/file"] {

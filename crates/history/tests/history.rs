@@ -218,12 +218,13 @@ fn corrupt(path: &Path, offset: usize, bits: u8) {
 
 /// Returns the offsets of all non-zero bytes in a file.
 fn nonzero_offsets(path: &Path) -> Vec<usize> {
-    fs::read(path)
-        .unwrap()
-        .iter()
-        .enumerate()
-        .filter(|(_, byte)| **byte != 0)
-        .map(|(offset, _)| offset)
+    const EMPTY_BLOCK: [u8; 512] = [0; 512];
+    let bytes = fs::read(path).unwrap();
+    // Most of the file is empty, and an unoptimised loop over all of its bytes is slow.
+    let blocks = bytes.chunks(EMPTY_BLOCK.len()).enumerate().filter(|(_, block)| **block != EMPTY_BLOCK);
+    blocks
+        .flat_map(|(index, block)| (index * EMPTY_BLOCK.len()..).take(block.len()))
+        .filter(|offset| bytes[*offset] != 0)
         .collect()
 }
 

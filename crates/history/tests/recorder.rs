@@ -14,6 +14,8 @@ use tokio_util::sync::CancellationToken;
 
 const E1: EnvironmentId = EnvironmentId(1);
 const R3: ReleaseId = ReleaseId(3);
+/// Only guards against a hang, so it is far longer than any wait on a busy machine.
+const HANG_TIMEOUT: Duration = Duration::from_secs(120);
 
 fn report(counter_epoch: u64, requests: u64) -> EdgeReport {
     let traffic = Traffic { requests, ..Traffic::default() };
@@ -37,7 +39,7 @@ async fn wait_for_total(history: &History, requests: u64) {
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
     };
-    let result = tokio::time::timeout(Duration::from_secs(30), poll_future).await;
+    let result = tokio::time::timeout(HANG_TIMEOUT, poll_future).await;
     assert!(result.is_ok(), "{} requests, expected {requests}", total_requests(history));
 }
 
@@ -60,7 +62,7 @@ async fn records_counts_of_two_edges_across_restart() {
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
     };
-    tokio::time::timeout(Duration::from_secs(30), wait_for_series).await.unwrap();
+    tokio::time::timeout(HANG_TIMEOUT, wait_for_series).await.unwrap();
     assert_eq!(total_requests(&history), 0);
     report_tx.send_replace(report(7, 1_030));
     wait_for_total(&history, 30).await;

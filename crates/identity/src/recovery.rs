@@ -182,11 +182,8 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "needs age"]
     fn interoperates_with_age_tool() {
-        if Command::new("age").arg("--version").output().is_err() {
-            let _ = writeln!(std::io::stderr(), "skipped: interoperates_with_age_tool: age is not installed");
-            return;
-        }
         let (secret, dir) = (RecoverySecret::random(), tempfile::tempdir().unwrap());
         let key_path = dir.path().join("key");
         std::fs::write(&key_path, secret.reveal() + "\n").unwrap();
@@ -196,7 +193,7 @@ mod tests {
                 .stdin(Stdio::piped())
                 .stdout(Stdio::piped())
                 .spawn()
-                .unwrap();
+                .expect("age is installed");
             let (mut stdin, input) = (age.stdin.take().unwrap(), input.to_vec());
             let writer = std::thread::spawn(move || stdin.write_all(&input));
             let output = age.wait_with_output().unwrap();

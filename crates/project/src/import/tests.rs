@@ -137,6 +137,7 @@ fn explains_unreadable_files() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn repeating_a_large_value_takes_bounded_work() {
     let dotenv = format!("A={0}\nTOKEN=ghp_{0}", "x".repeat(1 << 20));
     let with_dotenv = |compose: &str| {

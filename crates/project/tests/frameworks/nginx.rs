@@ -1,4 +1,4 @@
-//! Tests the generated configuration against a real nginx. The tests are skipped if nginx is not installed.
+//! Tests the generated configuration against a real nginx.
 
 use std::fs;
 use std::io::{Read, Write};
@@ -21,14 +21,11 @@ struct Site {
 }
 
 impl Site {
-    fn serve(source: Files<'_>, output_paths: &[&str]) -> Option<Self> {
-        let Some(program) =
-            ["nginx", "/usr/sbin/nginx"].into_iter().find(|p| Command::new(p).arg("-v").output().is_ok())
-        else {
-            // The test harness would capture `eprintln!`.
-            let _ = writeln!(std::io::stderr(), "skipped: static_sites: nginx is not installed");
-            return None;
-        };
+    fn serve(source: Files<'_>, output_paths: &[&str]) -> Self {
+        let program = ["nginx", "/usr/sbin/nginx"]
+            .into_iter()
+            .find(|p| Command::new(p).arg("-v").output().is_ok())
+            .expect("nginx is installed");
         let paths: Vec<String> = output_paths.iter().map(|path| format!("dist{path}")).collect();
         let built_files: Vec<_> =
             paths.iter().map(String::as_str).zip(output_paths.iter().copied()).collect();
@@ -67,7 +64,7 @@ impl Site {
             assert!(site.nginx.try_wait().unwrap().is_none(), "{server_block}");
             std::thread::sleep(Duration::from_millis(20));
         }
-        Some(site)
+        site
     }
 
     fn assert_response(&self, path: &str, header: &str, status: u16, cache_control: &str, body: &str) {
@@ -94,6 +91,7 @@ impl Drop for Site {
 }
 
 #[test]
+#[ignore = "needs nginx"]
 fn spa_caches_hashed_files_and_serves_client_routes() {
     let hashed_paths =
         ["/assets/index-BxY1_a-c.js", "/assets/a-abcdefgh.svg", "/static/js/main.1a2b3c4d.chunk.js"];
@@ -106,10 +104,7 @@ fn spa_caches_hashed_files_and_serves_client_routes() {
         "static/assets/logo-original.png",
     ];
     let source = [&public_files.map(|path| (path, ""))[..], &[VITE_PACKAGE]].concat();
-    let Some(site) = Site::serve(&source, &[&hashed_paths[..], &unhashed_paths, &["/.secret"]].concat())
-    else {
-        return;
-    };
+    let site = Site::serve(&source, &[&hashed_paths[..], &unhashed_paths, &["/.secret"]].concat());
     hashed_paths.iter().for_each(|path| site.assert_response(path, "", 200, IMMUTABLE_CACHE_CONTROL, path));
     unhashed_paths.iter().for_each(|path| site.assert_response(path, "", 200, "no-cache", path));
     for path in ["/", "/about", "/users/jane.doe", "/v/1.2.3", "/assets/42", "/u/jane@example.com"] {
@@ -132,6 +127,7 @@ fn spa_caches_hashed_files_and_serves_client_routes() {
 }
 
 #[test]
+#[ignore = "needs nginx"]
 fn names_that_only_resemble_a_hash_are_not_immutable() {
     let hashed_paths = ["/assets/index-BxY1_a-c.js", "/_astro/a.B1.css", "/_app/immutable/chunks/Dx1.js"];
     let unhashed_paths = [
@@ -146,11 +142,7 @@ fn names_that_only_resemble_a_hash_are_not_immutable() {
     ];
     let custom_vite_files = [VITE_PACKAGE, ("vite.config.js", "entryFileNames: 'assets/[name].js'")];
     for source in [&[("index.html", "")][..], &custom_vite_files] {
-        let Some(site) =
-            Site::serve(source, &[&hashed_paths[..], &unhashed_paths, &["/index.html"]].concat())
-        else {
-            return;
-        };
+        let site = Site::serve(source, &[&hashed_paths[..], &unhashed_paths, &["/index.html"]].concat());
         hashed_paths
             .iter()
             .for_each(|path| site.assert_response(path, "", 200, IMMUTABLE_CACHE_CONTROL, path));
@@ -162,12 +154,10 @@ fn names_that_only_resemble_a_hash_are_not_immutable() {
 }
 
 #[test]
+#[ignore = "needs nginx"]
 fn site_with_a_base_path_is_served_there_too() {
     let source = [VITE_PACKAGE, ("vite.config.js", "export default { base: '/shop/' }")];
-    let Some(site) = Site::serve(&source, &["/index.html", "/assets/index-BxY1_a-c.js", "/shop/own.txt"])
-    else {
-        return;
-    };
+    let site = Site::serve(&source, &["/index.html", "/assets/index-BxY1_a-c.js", "/shop/own.txt"]);
     for path in ["/", "/shop/", "/shop/cart"] {
         site.assert_response(path, "", 200, "no-cache", "/index.html");
     }

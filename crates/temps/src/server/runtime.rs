@@ -411,7 +411,7 @@ mod tests {
         assert!(error.contains("install and start Docker"), "{error}");
     }
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn waits_for_hung_engine_only_if_docker_is_required() {
         let dir = tempfile::tempdir().unwrap();
         let socket = dir.path().join("docker.sock");
@@ -433,7 +433,7 @@ mod tests {
 
     #[tokio::test]
     #[ignore = "started by tests/engines/run"]
-    async fn only_nodes_that_already_run_on_podman_use_it() {
+    async fn only_nodes_that_already_run_on_podman_use_it_subprocess() {
         let socket = std::env::var("TEMPS_PODMAN").expect("the socket of Podman");
         for (runtime, saved, expected) in [
             ("docker", None, None),
