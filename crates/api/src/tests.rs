@@ -27,5 +27,6 @@ mod scrape;
 mod secrets;
 mod sessions;
 mod settings;
+mod timers;
 mod views;
 mod watch;

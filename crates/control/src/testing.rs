@@ -1,12 +1,24 @@
 //! Test fixtures: an in-memory ledger and an encryption key.
 
 use std::sync::{Arc, LazyLock};
+use std::time::Duration;
 
 use temps_core::command::{Command, NewNode};
 use temps_core::model::{ClusterState, NodeId};
 use temps_identity::NodeIdentity;
 use temps_identity::seal::Seal;
 use temps_ledger::{Ledger, MemoryLedger, Proposal};
+use tokio::net::TcpSocket;
+
+/// Only guards against a hang, so it is far longer than any wait on a busy machine.
+pub(crate) const HANG_TIMEOUT: Duration = Duration::from_secs(120);
+
+/// Returns a socket that refuses connections, and keeps other tests from listening on its port.
+pub(crate) fn closed_port() -> TcpSocket {
+    let socket = TcpSocket::new_v4().unwrap();
+    socket.bind(([127, 0, 0, 1], 0).into()).unwrap();
+    socket
+}
 
 pub(crate) async fn write(ledger: &MemoryLedger, command: Command) {
     let receipt = ledger.propose(Proposal { key: None, actor: "test".to_owned(), command }).await.unwrap();

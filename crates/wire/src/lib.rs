@@ -10,6 +10,8 @@ pub mod peers;
 pub mod proto;
 pub mod serve;
 pub mod states;
+#[cfg(test)]
+mod testing;
 mod text;
 pub mod wording;
 

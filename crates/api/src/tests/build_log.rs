@@ -1,5 +1,3 @@
-use std::time::Duration;
-
 use temps_core::command::{Action, Command, Observation};
 use temps_core::model::{Artifact, ArtifactKind, DeploymentId, NodeId};
 use temps_wire::client::ClientError;
@@ -8,8 +6,7 @@ use tokio::time::timeout;
 use tonic::Streaming;
 
 use super::cluster::{Cluster, deploy, deploy_build, digest};
-
-const TIMEOUT: Duration = Duration::from_secs(10);
+use super::timers::HANG_TIMEOUT;
 
 /// Creates a deployment and assigns its build to `node`.
 async fn start_build(cluster: &Cluster, node: u64) -> DeploymentId {
@@ -42,7 +39,7 @@ async fn open_log(
 }
 
 async fn next_line(lines: &mut Streaming<LogLine>) -> Option<String> {
-    let line = timeout(TIMEOUT, lines.message()).await.unwrap().unwrap()?;
+    let line = timeout(HANG_TIMEOUT, lines.message()).await.unwrap().unwrap()?;
     assert_eq!(line.instance, "");
     Some(format!("{} {}", line.node, String::from_utf8_lossy(&line.text)))
 }

@@ -4,8 +4,6 @@ mod logs_page;
 mod nodes;
 mod previews;
 
-use std::time::{Duration, Instant};
-
 use bytes::Bytes;
 use http::HeaderMap;
 use http_body_util::BodyExt;
@@ -18,6 +16,7 @@ use temps_wire::proto::DeployRequest;
 use super::cluster::{self, Cluster, deploy, deploy_request, digest, put_bundle};
 use super::http::{TestRequest, TestResponse, send, send_to_node};
 use super::logs;
+use super::timers::without_timers;
 
 /// A minimal browser that holds a session cookie.
 pub(super) struct Browser<'a> {
@@ -359,7 +358,6 @@ async fn pages_warn_and_are_read_only_without_quorum() {
     let browser = Browser::sign_in(&cluster).await;
     let token = browser.csrf_token("/projects/shop/production").await;
     cluster.nodes[0].ledger.lose_quorum();
-    let start = Instant::now();
     for path in [
         "/",
         "/projects/shop/production",
@@ -372,11 +370,10 @@ async fn pages_warn_and_are_read_only_without_quorum() {
         "/domains",
         "/notifications",
     ] {
-        let page = browser.get(path).await;
+        let page = without_timers(browser.get(path)).await;
         assert_eq!(page.status, 200, "{path}: {}", page.text);
         assert!(page.text.contains("No quorum: data may be stale"), "{path}: {}", page.text);
     }
-    assert!(start.elapsed() < Duration::from_secs(5), "{:?}", start.elapsed());
     // These pages need a quorum, because permissions may have changed on other nodes.
     for path in ["/access", "/audit"] {
         assert_eq!(browser.get(path).await.status, 503, "{path}");

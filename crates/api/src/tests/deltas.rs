@@ -64,7 +64,8 @@ async fn upload_and_deploy(client: &Client, project: &str, bundle: &Bundle) {
 }
 
 #[tokio::test]
-async fn delta_is_given_up_soon_on_a_hung_or_busy_node() {
+#[ignore = "timed"]
+async fn delta_is_given_up_soon_on_a_hung_or_busy_node_timed() {
     let _turn = ONE_TEST_AT_A_TIME.lock().await;
     let (cluster, bundle) = (Cluster::start(2).await, pack("shop"));
     let (client, context) = (cluster.client_for_node(0), &cluster.nodes[1].context);

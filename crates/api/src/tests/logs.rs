@@ -1,5 +1,3 @@
-use std::time::Duration;
-
 use temps_core::command::{Action, Command, Observation};
 use temps_core::model::{DeploymentId, EnvironmentId, Exit, InstanceId, NodeId, ObservedState, ReleaseId};
 use temps_ledger::Ledger;
@@ -9,8 +7,7 @@ use tokio::time::timeout;
 use tonic::Streaming;
 
 use super::cluster::{Cluster, deploy};
-
-const TIMEOUT: Duration = Duration::from_secs(10);
+use super::timers::HANG_TIMEOUT;
 
 /// Starts an instance of deployment #1 on `node` and reports it as starting.
 pub(super) async fn start_instance(cluster: &Cluster, slot: u32, node: u64) {
@@ -114,13 +111,13 @@ async fn reads_exited_instance_logs_by_instance_and_deployment() {
 }
 
 async fn next_line(lines: &mut Streaming<LogLine>) -> String {
-    let line = timeout(TIMEOUT, lines.message()).await.unwrap().unwrap().unwrap();
+    let line = timeout(HANG_TIMEOUT, lines.message()).await.unwrap().unwrap().unwrap();
     format!("{} {} {}", line.instance, line.node, String::from_utf8_lossy(&line.text))
 }
 
 async fn remaining_lines(mut lines: Streaming<LogLine>) -> Vec<String> {
     let mut texts = Vec::new();
-    while let Some(line) = timeout(TIMEOUT, lines.message()).await.unwrap().unwrap() {
+    while let Some(line) = timeout(HANG_TIMEOUT, lines.message()).await.unwrap().unwrap() {
         texts.push(String::from_utf8(line.text.to_vec()).unwrap());
     }
     texts

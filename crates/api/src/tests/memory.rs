@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::io;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -30,6 +30,8 @@ pub(super) struct NodeLedger {
     leadership: watch::Sender<Leadership>,
     has_lost_quorum: AtomicBool,
     is_isolated: AtomicBool,
+    hung_barriers: AtomicU64,
+    clock_offset: AtomicU64,
 }
 
 impl NodeLedger {
@@ -41,6 +43,8 @@ impl NodeLedger {
             leadership,
             has_lost_quorum: AtomicBool::new(false),
             is_isolated: AtomicBool::new(false),
+            hung_barriers: AtomicU64::new(0),
+            clock_offset: AtomicU64::new(0),
         }
     }
 
@@ -52,6 +56,14 @@ impl NodeLedger {
     /// Simulates a leader that has not yet noticed the loss of its quorum, so read barriers hang.
     pub(super) fn isolate(&self) {
         self.is_isolated.store(true, Ordering::SeqCst);
+    }
+
+    pub(super) fn hung_barriers(&self) -> u64 {
+        self.hung_barriers.load(Ordering::SeqCst)
+    }
+
+    pub(super) fn advance_clock(&self, millis: Millis) {
+        self.clock_offset.fetch_add(millis, Ordering::SeqCst);
     }
 
     fn check_quorum(&self) -> Result<(), LedgerError> {
@@ -86,6 +98,7 @@ impl Ledger for NodeLedger {
     async fn barrier(&self) -> Result<Index, LedgerError> {
         self.check_quorum()?;
         if self.is_isolated.load(Ordering::SeqCst) {
+            self.hung_barriers.fetch_add(1, Ordering::SeqCst);
             std::future::pending::<()>().await;
         }
         self.log.barrier().await
@@ -96,7 +109,7 @@ impl Ledger for NodeLedger {
     }
 
     fn now(&self) -> Millis {
-        self.log.now()
+        self.log.now() + self.clock_offset.load(Ordering::SeqCst)
     }
 }
 

@@ -165,6 +165,17 @@ async fn confirms_dangerous_action_without_javascript() {
 
 #[tokio::test]
 async fn isolated_leader_serves_pages_promptly_and_avoids_404() {
+    load_page_from_isolated_leader().await;
+}
+
+#[tokio::test]
+#[ignore = "timed"]
+async fn isolated_leader_serves_pages_promptly_and_avoids_404_timed() {
+    let elapsed = load_page_from_isolated_leader().await;
+    assert!(elapsed < Duration::from_millis(3_900), "took {elapsed:?}");
+}
+
+async fn load_page_from_isolated_leader() -> Duration {
     let cluster = Cluster::start(1).await;
     deploy(&cluster.client(), "v1").await;
     let browser = Browser::sign_in(&cluster).await;
@@ -172,10 +183,12 @@ async fn isolated_leader_serves_pages_promptly_and_avoids_404() {
     let start = Instant::now();
     let page = browser.get(ENVIRONMENT_PATH).await;
     assert!(page.status == 200 && page.text.contains("No quorum"), "{}", page.text);
+    let elapsed = start.elapsed();
     // The page waits for only one two-second quorum check, regardless of how many reads it makes.
-    assert!(start.elapsed() < Duration::from_millis(3_900), "{:?}", start.elapsed());
+    assert_eq!(cluster.nodes[0].ledger.hung_barriers(), 1);
     let missing_page = browser.get("/deployments/99").await;
     assert!(missing_page.status == 503 && missing_page.text.contains("no quorum"), "{}", missing_page.text);
+    elapsed
 }
 
 #[tokio::test]
@@ -183,7 +196,7 @@ async fn busy_stream_closes_when_token_expires() {
     let cluster = Cluster::start(1).await;
     let client = cluster.client();
     let create_call = client.call(|mut api| async move {
-        let (name, role, ttl_ms) = ("brief".to_owned(), "viewer".to_owned(), 1_000);
+        let (name, role, ttl_ms) = ("brief".to_owned(), "viewer".to_owned(), 3_600_000);
         api.create_token(CreateTokenRequest { name, role, ttl_ms, ..CreateTokenRequest::default() }).await
     });
     let new_token = create_call.await.unwrap();
@@ -194,9 +207,12 @@ async fn busy_stream_closes_when_token_expires() {
         .authenticate(Credentials::from_request(&request).unwrap(), temps_core::model::Role::Viewer)
         .await
         .unwrap();
+    tokio::time::pause();
     let ticks = endless_ticks(Duration::from_millis(20));
     let mut stream = context.stream_while_authorized(&caller, ticks);
-    let start = Instant::now();
+    stream.next().await.unwrap().unwrap();
+    cluster.nodes[0].ledger.advance_clock(3_600_000);
+    let start = tokio::time::Instant::now();
     let error = loop {
         match stream.next().await.expect("the stream ends with an error status") {
             Ok(()) => assert!(start.elapsed() < Duration::from_secs(10), "the stream outlived its token"),

@@ -1,5 +1,4 @@
 use std::sync::Mutex;
-use std::time::{Duration, Instant};
 
 use temps_ledger::Ledger;
 use temps_wire::client::{Api, Client, ClientError};
@@ -9,6 +8,7 @@ use temps_wire::proto::{
 };
 
 use super::cluster::{Cluster, deploy};
+use super::timers::without_timers;
 
 #[tokio::test]
 async fn serves_reads_and_rejects_writes_without_quorum() {
@@ -27,20 +27,13 @@ async fn serves_reads_and_rejects_writes_without_quorum() {
     }
 
     let client = cluster.client_for_node(0);
-    let start = Instant::now();
-    let status = client
-        .call(|mut api| async move { api.cluster_status(ClusterStatusRequest {}).await })
-        .await
-        .unwrap();
+    let status = without_timers(client.send(&ClusterStatusRequest {}, Api::cluster_status)).await.unwrap();
     assert!(!status.quorum);
     assert_eq!((status.leader, status.nodes.len(), status.index), (None, 2, healthy_status.index));
-    let nodes =
-        client.call(|mut api| async move { api.list_nodes(ListNodesRequest {}).await }).await.unwrap();
+    let nodes = without_timers(client.send(&ListNodesRequest {}, Api::list_nodes)).await.unwrap();
     assert!(nodes.nodes.iter().all(|node| !node.leader && node.status == "up"));
-    let status =
-        client.call(|mut api| async move { api.status(StatusRequest::default()).await }).await.unwrap();
+    let status = without_timers(client.send(&StatusRequest::default(), Api::status)).await.unwrap();
     assert_eq!(status.environments[0].project, "shop");
-    assert!(start.elapsed() < Duration::from_secs(5), "{:?}", start.elapsed());
 
     let write_call = client.call(|mut api| async move {
         api.create_project(CreateProjectRequest { name: "x".to_owned() }).await

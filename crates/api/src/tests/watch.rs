@@ -1,5 +1,3 @@
-use std::time::Duration;
-
 use futures_util::StreamExt;
 use temps_core::command::Command;
 use temps_core::model::DeploymentId;
@@ -8,23 +6,22 @@ use temps_wire::proto::EventId;
 use tokio::time::timeout;
 
 use super::cluster::{Cluster, deploy};
-
-const TIMEOUT: Duration = Duration::from_secs(10);
+use super::timers::HANG_TIMEOUT;
 
 #[tokio::test]
 async fn watch_yields_each_event_once_and_ends_with_deployment() {
     let cluster = Cluster::start(1).await;
     let number = deploy(&cluster.client(), "v1").await;
     let mut event_stream = cluster.client().watch_deployment(number, None);
-    let first_event = timeout(TIMEOUT, event_stream.next()).await.unwrap().unwrap().unwrap();
+    let first_event = timeout(HANG_TIMEOUT, event_stream.next()).await.unwrap().unwrap().unwrap();
     assert_eq!((first_event.kind.as_str(), first_event.deployment), ("accepted", Some(number)));
 
     // Unrelated log entries wake the watcher but produce no events.
     cluster.write(Command::CreateProject { name: "other".to_owned() }).await;
     cluster.write(Command::Cancel { deployment: DeploymentId(number) }).await;
-    let last_event = timeout(TIMEOUT, event_stream.next()).await.unwrap().unwrap().unwrap();
+    let last_event = timeout(HANG_TIMEOUT, event_stream.next()).await.unwrap().unwrap().unwrap();
     assert_eq!((last_event.kind.as_str(), last_event.text.as_str()), ("ended", "Cancelled."));
-    assert!(timeout(TIMEOUT, event_stream.next()).await.unwrap().is_none());
+    assert!(timeout(HANG_TIMEOUT, event_stream.next()).await.unwrap().is_none());
 
     let remaining_events: Vec<_> = cluster.client().watch_deployment(number, first_event.id).collect().await;
     assert_eq!(remaining_events, [Ok(last_event.clone())]);
@@ -40,11 +37,11 @@ async fn watch_resumes_on_another_node() {
     let number = deploy(&cluster.client(), "v1").await;
     let client = cluster.client();
     let mut event_stream = client.watch_deployment(number, None);
-    let first_event = timeout(TIMEOUT, event_stream.next()).await.unwrap().unwrap().unwrap();
+    let first_event = timeout(HANG_TIMEOUT, event_stream.next()).await.unwrap().unwrap().unwrap();
     assert_eq!(first_event.kind, "accepted");
     cluster.nodes[0].stop().await;
     cluster.write(Command::Cancel { deployment: DeploymentId(number) }).await;
-    let remaining_events: Vec<_> = timeout(TIMEOUT, event_stream.collect()).await.unwrap();
+    let remaining_events: Vec<_> = timeout(HANG_TIMEOUT, event_stream.collect()).await.unwrap();
     let kinds: Vec<_> = remaining_events.into_iter().map(|event| event.unwrap().kind).collect();
     assert_eq!(kinds, ["ended"]);
     assert_eq!(client.endpoint(), Some(cluster.nodes[1].address.as_str()));
@@ -59,7 +56,7 @@ async fn watch_fails_for_unknown_deployment_or_unreachable_cluster() {
     let mut event_stream = cluster.client().watch_deployment(number, None);
     event_stream.next().await.unwrap().unwrap();
     cluster.nodes[0].stop().await;
-    let result = timeout(TIMEOUT, event_stream.next()).await.unwrap().unwrap();
+    let result = timeout(HANG_TIMEOUT, event_stream.next()).await.unwrap().unwrap();
     assert!(matches!(result, Err(ClientError::Unreachable { .. })), "{result:?}");
     assert!(event_stream.next().await.is_none());
 }

@@ -34,7 +34,7 @@ use temps_wire::proto::{Deployment, DeploymentDetail, Event, EventId};
 
 use super::{Commands, Console, finish};
 use crate::exit::Failure;
-use crate::screen::testing::screen;
+use crate::screen::testing::{CapturedOutput, screen};
 use crate::screen::{OutputFormat, OutputOptions, TtyFlags};
 use crate::settings::{EnvVars, GlobalArgs, Settings};
 use fake_cluster::{ClusterHandle, FakeCluster};
@@ -64,6 +64,8 @@ struct TestUser {
     is_terminal: bool,
     stdin: String,
     logged_in: bool,
+    /// How long a command retries a failed call.
+    patience: &'static str,
 }
 
 impl TestUser {
@@ -73,7 +75,14 @@ impl TestUser {
 
     fn with_cluster(cluster_handle: ClusterHandle) -> Self {
         let home = tempfile::tempdir().unwrap();
-        Self { home, cluster_handle, is_terminal: false, stdin: String::new(), logged_in: true }
+        Self {
+            home,
+            cluster_handle,
+            is_terminal: false,
+            stdin: String::new(),
+            logged_in: true,
+            patience: "2s",
+        }
     }
 
     fn dir(&self) -> &Path {
@@ -96,6 +105,11 @@ impl TestUser {
 
     /// Runs a command whose arguments may contain spaces.
     async fn run_args(&self, args: &[&str]) -> CliOutput {
+        self.run_beside(args, async |_| {}).await
+    }
+
+    /// Runs a command together with `observer`, which receives the command's stderr.
+    async fn run_beside(&self, args: &[&str], observer: impl AsyncFnOnce(CapturedOutput)) -> CliOutput {
         let args = std::iter::once("temps").chain(args.iter().copied());
         let cli = Cli::try_parse_from(args).unwrap();
         let config_path = self.dir().join("config/config.toml").display().to_string();
@@ -105,9 +119,12 @@ impl TestUser {
                 ("TEMPS_CONFIG", config_path.as_str()),
                 ("TEMPS_ENDPOINTS", &endpoints),
                 ("TEMPS_TOKEN", &self.cluster_handle.token),
-                ("TEMPS_PATIENCE", "2s"),
+                ("TEMPS_PATIENCE", self.patience),
             ]),
-            false => EnvVars::from_pairs([("TEMPS_CONFIG", config_path.as_str()), ("TEMPS_PATIENCE", "2s")]),
+            false => EnvVars::from_pairs([
+                ("TEMPS_CONFIG", config_path.as_str()),
+                ("TEMPS_PATIENCE", self.patience),
+            ]),
         };
         let is_tty = TtyFlags { stdin: self.is_terminal, stdout: self.is_terminal, stderr: self.is_terminal };
         let format = if cli.globals.json { OutputFormat::Json } else { OutputFormat::Text };
@@ -115,10 +132,18 @@ impl TestUser {
             screen(&self.stdin, OutputOptions { is_tty, format, ..OutputOptions::default() });
         let settings = Settings::load(cli.globals, variables).unwrap();
         let mut console = Console::new(settings, screen, self.dir().to_owned());
-        let result: Result<_, Failure> = console.execute(cli.words, Cli::command()).await;
+        let command = Box::pin(console.execute(cli.words, Cli::command()));
+        let (result, ()): (Result<_, Failure>, ()) = tokio::join!(command, observer(stderr.clone()));
         let code = finish(&mut console.screen, result).number();
         CliOutput { code, stdout: stdout.text(), stderr: stderr.text() }
     }
+}
+
+/// Returns a socket that refuses connections, and keeps other tests from listening on its port.
+fn closed_port() -> tokio::net::TcpSocket {
+    let socket = tokio::net::TcpSocket::new_v4().unwrap();
+    socket.bind(([127, 0, 0, 1], 0).into()).unwrap();
+    socket
 }
 
 /// Builds an event whose timestamp is 14:31:00 plus `index` seconds.

@@ -12,9 +12,7 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 use super::directory::{MAX_BACKUPS, save};
 use super::{BackupSaver, DailyBackups, file_name};
 use crate::Duty;
-use crate::testing::write;
-
-const TIMEOUT: Duration = Duration::from_secs(60);
+use crate::testing::{HANG_TIMEOUT, write};
 
 async fn start_saver() -> (Arc<MemoryLedger>, DropGuard) {
     let ledger = Arc::new(MemoryLedger::new(NodeId(1), ClusterState::default()));
@@ -49,7 +47,7 @@ async fn wait_for_destination(
     let mut changes = ledger.changes();
     let wait_future =
         changes.wait_for(|_| ledger.state().backup_destinations.get(name).is_some_and(&predicate));
-    tokio::time::timeout(TIMEOUT, wait_future)
+    tokio::time::timeout(HANG_TIMEOUT, wait_future)
         .await
         .expect("timed out waiting for the destination")
         .expect("the ledger should still be running");

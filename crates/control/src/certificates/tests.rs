@@ -20,7 +20,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::{CertificateManager, backoff};
 use crate::Duty;
-use crate::testing::{seal, write};
+use crate::testing::{HANG_TIMEOUT, seal, write};
 
 const DAY: Millis = 24 * 60 * 60 * 1_000;
 const RATE_LIMITED_NAME: &str = "limited.example.com";
@@ -240,7 +240,7 @@ async fn schedules_renewal_in_suggested_window() {
         let renew_at = ledger.state().tls.certificates[&CertificateId(1)].renew_at;
         renew_at >= start_time + 9 * DAY && renew_at <= start_time + 13 * DAY
     });
-    tokio::time::timeout(Duration::from_secs(20), wait_for_reschedule).await.unwrap().unwrap();
+    tokio::time::timeout(HANG_TIMEOUT, wait_for_reschedule).await.unwrap().unwrap();
     assert_eq!(server.renewal_queries.recv().await.unwrap(), format!("/renewal/{id}"));
     assert!(server.orders.try_recv().is_err(), "renewal is not due yet");
     shutdown.cancel();
@@ -251,18 +251,18 @@ async fn renews_immediately_when_window_has_passed() {
     let mut server = MockAcmeServer::start((-2, -1)).await;
     let (ledger, id) = cluster_with_certificate(&server, "shop.example.com").await;
     let shutdown = start_manager(&ledger);
-    let order = tokio::time::timeout(Duration::from_secs(20), server.orders.recv()).await.unwrap().unwrap();
+    let order = tokio::time::timeout(HANG_TIMEOUT, server.orders.recv()).await.unwrap().unwrap();
     assert_eq!(order["replaces"], json!(id));
     assert_eq!(order["identifiers"][0]["value"], json!("shop.example.com"));
     // The order is retried without `replaces`, in case the server has forgotten the old certificate.
-    let order = tokio::time::timeout(Duration::from_secs(20), server.orders.recv()).await.unwrap().unwrap();
+    let order = tokio::time::timeout(HANG_TIMEOUT, server.orders.recv()).await.unwrap().unwrap();
     assert_eq!(order["replaces"], Value::Null);
     let mut changes = ledger.changes();
     let wait_for_failure = changes.wait_for(|_| {
         let state = ledger.state();
         state.tls.orders.get("shop.example.com").is_some_and(|order| order.failure.is_some())
     });
-    tokio::time::timeout(Duration::from_secs(20), wait_for_failure).await.unwrap().unwrap();
+    tokio::time::timeout(HANG_TIMEOUT, wait_for_failure).await.unwrap().unwrap();
     let state = ledger.state();
     assert_eq!(state.tls.orders["shop.example.com"].failure.as_deref(), Some("not today"));
     assert_eq!(state.tls.certificates.len(), 1, "the old certificate stays in use");
@@ -275,10 +275,7 @@ async fn tries_tls_challenge_when_http_challenge_fails_at_once() {
     let (ledger, _) = cluster_with_certificate(&server, UNREACHABLE_NAME).await;
     let (shutdown, mut changes) = (start_manager(&ledger), ledger.changes());
     let failure = || ledger.state().tls.orders.get(UNREACHABLE_NAME)?.failure.clone();
-    tokio::time::timeout(Duration::from_secs(20), changes.wait_for(|_| failure().is_some()))
-        .await
-        .unwrap()
-        .unwrap();
+    tokio::time::timeout(HANG_TIMEOUT, changes.wait_for(|_| failure().is_some())).await.unwrap().unwrap();
     assert!(failure().unwrap().contains("TLS challenge failed: connection refused"), "{:?}", failure());
     shutdown.cancel();
 }
@@ -290,7 +287,7 @@ async fn retries_when_rate_limit_ends() {
     let (start_time, shutdown) = (wall_clock(), start_manager(&ledger));
     let mut changes = ledger.changes();
     let wait_for_failure = changes.wait_for(|_| !ledger.state().tls.orders.is_empty());
-    tokio::time::timeout(Duration::from_secs(20), wait_for_failure).await.unwrap().unwrap();
+    tokio::time::timeout(HANG_TIMEOUT, wait_for_failure).await.unwrap().unwrap();
     let order = ledger.state().tls.orders[RATE_LIMITED_NAME].clone();
     assert_eq!(order.failure.as_deref(), Some("not today"));
     assert!((start_time + 90_000..=wall_clock() + 90_000).contains(&order.retry_at), "{order:?}");

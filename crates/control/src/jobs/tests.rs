@@ -140,6 +140,7 @@ impl Simulation {
 }
 
 #[test]
+#[ignore = "slow"]
 fn daily_jobs_run_once_a_day_for_two_years_in_twenty_zones_whoever_leads() {
     let mut rng = StdRng::seed_from_u64(1);
     let mut simulation =

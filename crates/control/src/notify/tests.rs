@@ -17,17 +17,15 @@ use temps_core::model::{
 };
 use temps_identity::seal::CHANNEL_PURPOSE;
 use temps_ledger::{Leadership, Ledger, LedgerError, MemoryLedger, Proposal};
-use tokio::net::TcpListener;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
 use super::{Notifier, backoff, redact, sign};
 use crate::Duty;
-use crate::testing::{new_node_request, seal};
+use crate::testing::{HANG_TIMEOUT, closed_port, new_node_request, seal};
 use receivers::{SmtpServer, WebhookServer, tls_config};
 
-const TIMEOUT: Duration = Duration::from_secs(60);
 const SIGNING_KEY: &str = "whsec_MfKQ9r8GKYqrTwjUPD8ILPZIo2LaLaSw";
 
 /// One node's view of a shared log.
@@ -137,7 +135,10 @@ impl TestCluster {
     async fn wait_for(&self, name: &str, predicate: impl Fn(&Channel) -> bool) -> Channel {
         let mut changes = self.ledger.changes();
         let wait_future = changes.wait_for(|_| predicate(&self.channel(name)));
-        tokio::time::timeout(TIMEOUT, wait_future).await.expect("timed out waiting for the channel").unwrap();
+        tokio::time::timeout(HANG_TIMEOUT, wait_future)
+            .await
+            .expect("timed out waiting for the channel")
+            .unwrap();
         self.channel(name)
     }
 
@@ -286,7 +287,8 @@ async fn never_connects_to_private_address() {
 #[tokio::test]
 async fn redacts_secrets_from_failures() {
     let cluster = TestCluster::new().await;
-    let closed_addr = TcpListener::bind("127.0.0.1:0").await.unwrap().local_addr().unwrap();
+    let closed_socket = closed_port();
+    let closed_addr = closed_socket.local_addr().unwrap();
     cluster.add_webhook("dead", &format!("http://{closed_addr}/CANARY-7f3a91?key=CANARY-7f3a91")).await;
     let echo_server = WebhookServer::start(|_| (404, "no hook at /CANARY-7f3a91/b")).await;
     cluster.add_webhook("echo", &format!("http://{}/CANARY-7f3a91/b", echo_server.address)).await;

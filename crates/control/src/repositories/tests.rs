@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU16, Ordering};
 use std::sync::{Arc, Mutex};
-use std::time::Duration;
 
 use async_trait::async_trait;
 use serde_json::{Value, json};
@@ -18,7 +17,7 @@ use crate::Duty;
 use crate::forge::tests::old_format::OldFormatLedger;
 use crate::forge::tests::{bitbucket_pull, connect, deploy, github_pull, respond, token};
 use crate::mock::MockHttpServer;
-use crate::testing::{bootstrap_ledger, seal, write};
+use crate::testing::{HANG_TIMEOUT, bootstrap_ledger, seal, write};
 
 /// Serves the branches `main` and `checkout`, or nothing if `main` is at `empty`. Fails to deploy `broken`,
 /// refuses `invalid`, skips `skipped`, and deploys `delayed` only on request. Of several tags it chooses the first.
@@ -208,7 +207,7 @@ async fn polls_at_once_after_each_connect() {
         write(&fixture.ledger, connect(Forge::Github, &mock, &token(wrong_token))).await;
         let mut changes = fixture.ledger.changes();
         let polled = changes.wait_for(|_| fixture.repository().failure.is_some());
-        tokio::time::timeout(Duration::from_secs(20), polled).await.unwrap().unwrap();
+        tokio::time::timeout(HANG_TIMEOUT, polled).await.unwrap().unwrap();
         assert_eq!(fixture.repository().failure.unwrap(), format!("{wrong_token} is refused"));
     }
     task.abort();

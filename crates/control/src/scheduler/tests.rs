@@ -13,7 +13,7 @@ use temps_ledger::Ledger;
 use tokio_util::sync::CancellationToken;
 
 use super::{AUTO_UPGRADE_DELAY, Scheduler};
-use crate::testing::{bootstrap_ledger, write};
+use crate::testing::{HANG_TIMEOUT, bootstrap_ledger, write};
 use crate::{Duty, LivenessMonitor, lease};
 
 #[tokio::test]
@@ -41,7 +41,7 @@ async fn drives_deployment_to_completion() {
 
     let mut changes = ledger.changes();
     let wait_for_instance = changes.wait_for(|_| !ledger.state().instances.is_empty());
-    tokio::time::timeout(Duration::from_secs(5), wait_for_instance).await.unwrap().unwrap();
+    tokio::time::timeout(HANG_TIMEOUT, wait_for_instance).await.unwrap().unwrap();
     let ready_report = Observation::Instance {
         instance: InstanceId(1),
         observed: ObservedState::Ready,
@@ -58,13 +58,13 @@ async fn drives_deployment_to_completion() {
     }
     // The edge can acknowledge the new route only after the instance has been added to routing.
     let wait_for_routing = changes.wait_for(|_| ledger.state().instances[&InstanceId(1)].admitted.is_some());
-    tokio::time::timeout(Duration::from_secs(5), wait_for_routing).await.unwrap().unwrap();
+    tokio::time::timeout(HANG_TIMEOUT, wait_for_routing).await.unwrap().unwrap();
     write(&ledger, Command::Report { node: NodeId(1), boot: 1, seq: 3, observations: vec![applied_report] })
         .await;
 
     let wait_for_completion =
         changes.wait_for(|_| ledger.state().deployments.values().all(|d| d.phase.is_terminal()));
-    tokio::time::timeout(Duration::from_secs(5), wait_for_completion).await.unwrap().unwrap();
+    tokio::time::timeout(HANG_TIMEOUT, wait_for_completion).await.unwrap().unwrap();
     let phases: Vec<_> = ledger.state().deployments.values().map(|d| d.phase).collect();
     assert_eq!(phases, [Phase::Succeeded]);
     shutdown.cancel();
@@ -93,7 +93,7 @@ async fn liveness_is_recorded_while_the_planner_is_busy() {
     static PLANNING: (Mutex<bool>, Condvar) = (Mutex::new(false), Condvar::new());
     fn slow_planner(_: &ClusterState, _: Millis) -> Plan {
         let (others_ran, condvar) = &PLANNING;
-        let (others_ran, timeout) = (others_ran.lock().unwrap(), Duration::from_secs(10));
+        let (others_ran, timeout) = (others_ran.lock().unwrap(), HANG_TIMEOUT);
         let result = condvar.wait_timeout_while(others_ran, timeout, |ran| !*ran).unwrap();
         assert!(*result.0, "planning blocked the other tasks");
         Plan::default()

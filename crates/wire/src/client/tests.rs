@@ -1,12 +1,13 @@
 use std::time::{Duration, Instant};
 
 use temps_core::model::NodeId;
-use tokio::net::TcpListener;
+use tokio::net::{TcpListener, TcpSocket};
 use tonic::service::Routes;
 
 use super::{Client, ClientError, join};
 use crate::proto::{JoinRequest, WhoAmIRequest};
 use crate::serve::serve;
+use crate::testing::without_timers;
 use temps_identity::NodeIdentity;
 use temps_identity::token::{ApiToken, JoinToken};
 
@@ -20,9 +21,11 @@ async fn start_server(identity: NodeIdentity) -> String {
     address
 }
 
-/// Returns an address that nothing listens on.
-async fn unused_address() -> String {
-    TcpListener::bind("127.0.0.1:0").await.unwrap().local_addr().unwrap().to_string()
+/// Returns an address that refuses connections, and the socket that keeps other tests from using it.
+fn unused_address() -> (String, TcpSocket) {
+    let socket = TcpSocket::new_v4().unwrap();
+    socket.bind(([127, 0, 0, 1], 0).into()).unwrap();
+    (socket.local_addr().unwrap().to_string(), socket)
 }
 
 fn identity_and_token() -> (NodeIdentity, ApiToken) {
@@ -38,7 +41,7 @@ async fn who_am_i_error(client: &Client) -> ClientError {
 #[tokio::test]
 async fn uses_and_remembers_working_endpoint() {
     let (identity, token) = identity_and_token();
-    let (dead_address, live_address) = (unused_address().await, start_server(identity).await);
+    let ((dead_address, _socket), live_address) = (unused_address(), start_server(identity).await);
     let client = Client::new(vec![dead_address, format!("https://{live_address}/")], &token);
     assert!(matches!(who_am_i_error(&client).await, ClientError::Other { .. }), "the live node must respond");
     assert!(client.endpoint().unwrap().contains(&live_address));
@@ -46,6 +49,17 @@ async fn uses_and_remembers_working_endpoint() {
 
 #[tokio::test]
 async fn skips_hanging_endpoint() {
+    call_past_hanging_endpoint().await;
+}
+
+#[tokio::test]
+#[ignore = "timed"]
+async fn skips_hanging_endpoint_timed() {
+    let elapsed = call_past_hanging_endpoint().await;
+    assert!(elapsed < Duration::from_secs(8), "took {elapsed:?}");
+}
+
+async fn call_past_hanging_endpoint() -> Duration {
     let (identity, token) = identity_and_token();
     // The kernel accepts connections on this socket, but nothing ever responds.
     let hung_listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
@@ -57,8 +71,9 @@ async fn skips_hanging_endpoint() {
         matches!(who_am_i_error(&client).await, ClientError::Other { .. }),
         "the second node must respond"
     );
-    assert!(started.elapsed() < Duration::from_secs(8), "{:?}", started.elapsed());
+    let elapsed = started.elapsed();
     assert_eq!(client.endpoint(), Some(live_address.as_str()));
+    elapsed
 }
 
 #[tokio::test]
@@ -66,22 +81,21 @@ async fn rejects_foreign_cluster_without_retrying() {
     let (_, token) = identity_and_token();
     let (other_identity, _) = identity_and_token();
     let client = Client::new(vec![start_server(other_identity.clone()).await], &token);
-    let started = Instant::now();
-    let error = who_am_i_error(&client).await;
+    let error = without_timers(who_am_i_error(&client)).await;
     assert!(
         matches!(&error, ClientError::Unauthenticated { message } if message.contains("another cluster")),
         "{error}"
     );
     let token = JoinToken::random(token.fingerprint());
-    let error = join(&start_server(other_identity).await, &token, JoinRequest::default()).await.unwrap_err();
+    let address = start_server(other_identity).await;
+    let error = without_timers(join(&address, &token, JoinRequest::default())).await.unwrap_err();
     assert!(matches!(error, ClientError::Unauthenticated { .. }), "{error}");
-    assert!(started.elapsed() < Duration::from_secs(5));
 }
 
 #[tokio::test]
 async fn unreachable_error_includes_address() {
     let (_, token) = identity_and_token();
-    let address = unused_address().await;
+    let (address, _socket) = unused_address();
     let client = Client::new(vec![address.clone()], &token).with_retry_timeout(Duration::from_millis(300));
     let error = who_am_i_error(&client).await;
     assert!(matches!(&error, ClientError::Unreachable { message } if message.contains(&address)), "{error}");

@@ -1,6 +1,6 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use rcgen::{CertificateParams, KeyPair};
 use rustls::ClientConfig;
@@ -27,6 +27,7 @@ use crate::peers::Peers;
 use crate::proto::join_client::JoinClient;
 use crate::proto::join_server::{Join, JoinServer};
 use crate::proto::{BuildLinesRequest, JoinRequest, JoinResponse};
+use crate::testing::{HANG_TIMEOUT, without_timers};
 
 /// Service that responds with the calling node's ID.
 struct NodeIdEchoService;
@@ -75,11 +76,11 @@ async fn call_join(server: &Server, name: &str, tls: Arc<ClientConfig>) -> Resul
         address: server.address.to_string(),
         server_name: name.to_owned(),
         tls: Ok(tls),
-        timeout: Duration::from_secs(5),
+        timeout: HANG_TIMEOUT,
         keys: NodeKeys::default(),
         next_ca: Arc::default(),
     };
-    let mut client = JoinClient::new(dialer.channel(Duration::from_secs(5)));
+    let mut client = JoinClient::new(dialer.channel(HANG_TIMEOUT));
     Ok(client.join(JoinRequest::default()).await?.into_inner().node)
 }
 
@@ -219,10 +220,8 @@ async fn idle_connections_do_not_block_others() {
     for _ in 0..100 {
         idle_connections.push(TcpStream::connect(server.address).await.unwrap());
     }
-    let started = Instant::now();
     let pinned_tls = pinned_client_config(node1.ca_fingerprint().unwrap()).unwrap();
-    call_join(&server, CLUSTER_DNS_NAME, pinned_tls).await.unwrap();
-    assert!(started.elapsed() < Duration::from_secs(4), "{:?}", started.elapsed());
+    without_timers(call_join(&server, CLUSTER_DNS_NAME, pinned_tls)).await.unwrap();
 }
 
 #[tokio::test]
@@ -256,7 +255,7 @@ async fn peers_reconnect_after_node_restart() {
         )
         .await
     });
-    let deadline = Instant::now() + Duration::from_secs(10);
+    let deadline = Instant::now() + HANG_TIMEOUT;
     while probe().await != Code::Unimplemented {
         assert!(Instant::now() < deadline, "did not reconnect to the node");
     }

@@ -1,7 +1,6 @@
 //! Tests for the domains, notifications, access and audit log pages.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use sha2::{Digest, Sha256};
 use temps_core::command::{AcmeUpdate, Command, DeliveryAttempt, DeliveryFailure, NotifyCommand};
@@ -120,7 +119,7 @@ async fn shows_account_status_and_token_expiry() {
     let fields = [("name", "ci"), ("role", "deployer"), ("projects", "shop"), ("expires", "12h")];
     let secret_page = user.submit("/access/create-token", &fields).await.text;
     assert_contains(&secret_page, &["Token ci (deployer in shop), valid for 12h"]);
-    tokio::time::sleep(Duration::from_millis(10)).await;
+    cluster.nodes[0].ledger.advance_clock(10);
     let page = user.page("/access").await;
     assert_contains(
         &page,

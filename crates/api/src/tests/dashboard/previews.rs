@@ -1,7 +1,5 @@
 //! Tests for connected repositories, their webhooks and the previews page.
 
-use std::time::Duration;
-
 use temps_core::command::{Command, Lifecycle, RepositoryCommand};
 use temps_core::model::PullRequest;
 use temps_ledger::Ledger;
@@ -13,6 +11,7 @@ use super::super::http::{TestRequest, send};
 use super::lists::{DashboardUser, assert_contains};
 use crate::auth::caller::Caller;
 use crate::operations::Operations;
+use crate::tests::timers::HANG_TIMEOUT;
 
 async fn connect_repository(cluster: &Cluster) -> ConnectRepositoryResponse {
     let request = ConnectRepositoryRequest {
@@ -51,7 +50,7 @@ async fn webhook_with_valid_secret_triggers_poll() {
     assert!(poll_request_count() < 6, "a burst of webhooks must not trigger a poll for each");
     let mut changes = cluster.log.changes();
     let postponed_poll = changes.wait_for(|_| poll_request_count() > 1);
-    timeout(Duration::from_secs(20), postponed_poll).await.expect("the later webhooks were dropped").unwrap();
+    timeout(HANG_TIMEOUT, postponed_poll).await.expect("the later webhooks were dropped").unwrap();
     assert!(connection.webhook_url.ends_with("/hooks/shop") && !connection.webhook_url.contains("NODE"));
     let state = format!("{:?}", cluster.log.state());
     assert!(

@@ -171,7 +171,7 @@ async fn interrupt_detaches_and_prints_next_steps() {
     let options = FollowOptions {
         number: 42,
         mode: EventOutput::Text,
-        timeout: Duration::from_secs(60),
+        timeout: Duration::from_secs(3_600),
         until_live: false,
         show_build_log: false,
         site: None,
@@ -216,7 +216,8 @@ async fn deploying_live_release_is_a_no_op() {
 
 #[tokio::test]
 async fn maps_cluster_refusals_to_exit_codes() {
-    let user = user_with_app().await;
+    let mut user = user_with_app().await;
+    user.patience = "1h";
     for (status, code, expected) in [
         (Status::already_exists("deployment #41 is under way"), 6, "error: deployment #41 is under way"),
         (Status::permission_denied("a viewer may not deploy"), 7, "error: a viewer may not deploy"),
@@ -236,6 +237,7 @@ async fn maps_cluster_refusals_to_exit_codes() {
     assert_eq!(changes.len(), 2);
     assert_eq!(changes[0], changes[1]);
     // A longer outage exhausts the retries.
+    user.patience = "500ms";
     user.cluster().queued_errors = vec![Status::unavailable("no leader"); 50];
     assert_eq!(user.run("deployments rollback -y -p my-app").await.code, 8);
 }
@@ -243,7 +245,8 @@ async fn maps_cluster_refusals_to_exit_codes() {
 #[tokio::test]
 async fn unreachable_cluster_exits_with_code_8() {
     let mut user = user_with_app().await;
-    let closed_addr = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap().local_addr().unwrap();
+    let closed_socket = super::closed_port();
+    let closed_addr = closed_socket.local_addr().unwrap();
     user.cluster_handle.endpoints = vec![closed_addr.to_string()];
     let output = user.run("deploy -y").await;
     assert_eq!(output.code, 8, "{output:?}");

@@ -1,8 +1,11 @@
+use std::time::{Duration, Instant};
+
 use serde_json::{Value, json};
 use temps_core::model::EventKind;
 use temps_wire::proto::{Deployment, EnvironmentStatus, Node, StageDurations};
 
 use super::{TestUser, detail, event};
+use crate::screen::testing::CapturedOutput;
 
 const LIVE_LINES: &str = "\
 r7 is live at http://my-app.localhost:8081/ after 26s
@@ -44,7 +47,17 @@ async fn user_with_live_release(phase: &str) -> TestUser {
 #[tokio::test]
 async fn prints_url_when_release_goes_live_and_keeps_watching() {
     let user = user_with_live_release("watching").await;
-    let output = user.run("deploy -y --timeout 3s").await;
+    let time_out_once_live = async |stderr: CapturedOutput| {
+        let start = Instant::now();
+        while !stderr.text().contains(LIVE_LINES) {
+            assert!(start.elapsed() < Duration::from_secs(120), "{}", stderr.text());
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
+        tokio::time::pause();
+        tokio::time::advance(Duration::from_secs(3_600)).await;
+        tokio::time::resume();
+    };
+    let output = user.run_beside(&["deploy", "-y", "--timeout", "1h"], time_out_once_live).await;
     assert!(output.code == 5 && output.stderr.contains(LIVE_LINES), "{output:?}");
     assert!(user.cluster().deploys[0].upload_ms.is_some());
 }

@@ -67,8 +67,8 @@ async fn fails_over_to_cached_nodes_when_login_node_is_down() {
     assert_eq!(output.code, 0, "{output:?}");
 
     // Simulate a dead node by replacing its endpoint with a closed port.
-    let closed_addr =
-        tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap().local_addr().unwrap().to_string();
+    let closed_socket = super::closed_port();
+    let closed_addr = closed_socket.local_addr().unwrap().to_string();
     let config_path = user.dir().join("config/config.toml");
     let text = std::fs::read_to_string(&config_path).unwrap();
     std::fs::write(&config_path, text.replace(&endpoints[0], &closed_addr)).unwrap();

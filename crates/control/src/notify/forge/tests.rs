@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Duration;
 
 use serde_json::{Value, json};
 use temps_core::command::{Action, Command, DeliveryAttempt, DeliveryFailure, Lifecycle, NotifyCommand};
@@ -13,7 +12,7 @@ use tokio_util::sync::CancellationToken;
 use crate::forge::tests::old_format::OldFormatLedger;
 use crate::forge::tests::{connect, deploy, respond, token};
 use crate::mock::MockHttpServer;
-use crate::testing::{bootstrap_ledger, seal, write};
+use crate::testing::{HANG_TIMEOUT, bootstrap_ledger, seal, write};
 use crate::{Duty, Notifier};
 
 async fn plan(ledger: &MemoryLedger, action: Action) {
@@ -34,7 +33,7 @@ async fn notify_until(ledger: &Arc<impl Ledger>, is_done: impl Fn(&Channel) -> b
     let mut changes = ledger.changes();
     tokio::select! {
         () = notifier.run(CancellationToken::new()) => panic!("the notifier stopped"),
-        () = tokio::time::sleep(Duration::from_secs(60)) => panic!("timed out: {:?}", channel()),
+        () = tokio::time::sleep(HANG_TIMEOUT) => panic!("timed out: {:?}", channel()),
         _ = changes.wait_for(|_| is_done(&channel())) => {}
     }
     channel()

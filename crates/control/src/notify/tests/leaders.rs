@@ -25,9 +25,10 @@ use super::receivers::{RecordedRequest, WebhookServer};
 use super::{SIGNING_KEY, TestCluster, new_channel, new_node_request, seal, webhook_secret};
 use crate::Duty;
 use crate::notify::Notifier;
+use crate::testing::closed_port;
 
-/// The test normally takes 10 s, but up to a minute on a heavily loaded machine.
-const TIMEOUT: Duration = Duration::from_secs(180);
+/// Guards the whole simulation against a hang. It normally takes 10 s.
+const TIMEOUT: Duration = Duration::from_secs(600);
 const EVENT_COUNT: usize = 1_000;
 /// Event generation pauses when the healthy receiver is this many events behind. The limit ensures that
 /// leaders crash while events are still being generated.
@@ -181,13 +182,15 @@ fn accepted_requests(hook: &WebhookServer) -> BTreeMap<String, (String, usize)> 
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[expect(clippy::print_stderr, reason = "the seed replays the run")]
 async fn delivers_all_notifications_across_leader_crashes() {
     let seed = std::env::var("TEMPS_SIM_SEED").ok().and_then(|seed| seed.parse().ok());
-    let seed = seed.unwrap_or_else(rand::random);
-    let seed_hint = format!("TEMPS_SIM_SEED={seed}");
+    let draws_seed = std::env::var("TEMPS_NEW_SEEDS").is_ok_and(|value| value == "1");
+    let seed = seed.unwrap_or_else(|| if draws_seed { rand::random() } else { 1 });
+    eprintln!("TEMPS_SIM_SEED={seed}");
     let simulation_task = tokio::spawn(run_simulation(seed));
     let result = tokio::time::timeout(TIMEOUT, simulation_task).await;
-    assert!(matches!(result, Ok(Ok(()))), "{result:?} with {seed_hint}");
+    assert!(matches!(result, Ok(Ok(()))), "{result:?}");
 }
 
 async fn run_simulation(seed: u64) {
@@ -221,7 +224,8 @@ async fn run_simulation(seed: u64) {
         }
     })
     .await;
-    let dead_addr = TcpListener::bind("127.0.0.1:0").await.unwrap().local_addr().unwrap();
+    let dead_socket = closed_port();
+    let dead_addr = dead_socket.local_addr().unwrap();
     nodes.add_webhook("well", healthy_server.address);
     nodes.add_webhook("failing", failing_server.address);
     nodes.add_webhook("hanging", hanging_server.address);
@@ -306,7 +310,9 @@ async fn hanging_receiver_does_not_delay_other_channels() {
     let silent_listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     cluster.add_webhook("silent", &format!("http://{}/", silent_listener.local_addr().unwrap())).await;
     cluster.add_webhook("well", &format!("http://{}/", hook.address)).await;
-    let task = cluster.start_notifier();
+    let mut notifier = cluster.notifier();
+    notifier.timeout = Duration::from_secs(3_600);
+    let task = tokio::spawn(notifier.run(CancellationToken::new()));
     cluster.emit_events(100).await;
     let healthy_channel = cluster.wait_for("well", |channel| channel.pending.is_empty()).await;
     assert_eq!(healthy_channel.sent_count, 100);

@@ -90,8 +90,6 @@ async fn bad_responses_use_bounded_resources() {
     const OK_STATUS_LINE: &str = "HTTP/1.1 200 OK\r\n";
     const NO_ERROR: &str = "";
     const TIMEOUT_ERROR: &str = "the request timed out";
-    // Allows for the socket buffers plus the client's read limit for response headers.
-    const MAX_BYTES_SENT: usize = 16 << 20;
     let cases = [
         ("nothing", "", ResponseEnding::Close, "ended unexpectedly"),
         ("silence", "", ResponseEnding::Stall, TIMEOUT_ERROR),
@@ -140,24 +138,33 @@ async fn bad_responses_use_bounded_resources() {
             "the server returned 101",
         ),
     ];
+    let (hanging, ending) = cases.into_iter().partition(|case| case.3 == TIMEOUT_ERROR);
+    assert_deliveries(hanging, Duration::from_secs(1)).await;
+    assert_deliveries(ending, Duration::from_secs(3_600)).await;
+}
+
+/// Each case has a name, the start and the ending of the response, and the expected error, which may be empty.
+async fn assert_deliveries(cases: Vec<(&str, &'static str, ResponseEnding, &str)>, timeout: Duration) {
+    // Allows for the socket buffers plus the client's read limit for response headers.
+    const MAX_BYTES_SENT: usize = 16 << 20;
     let cluster = TestCluster::new().await;
     let mut receivers = Vec::new();
-    for (name, response, tail, _) in cases {
+    for &(name, response, tail, _) in &cases {
         let receiver = RawServer::start(response, tail).await;
         cluster.add_webhook(name, &format!("http://{}/", receiver.address)).await;
         receivers.push(receiver);
     }
     let mut notifier = cluster.notifier();
-    notifier.timeout = Duration::from_secs(3);
+    notifier.timeout = timeout;
     let task = tokio::spawn(notifier.run(CancellationToken::new()));
     cluster.emit_events(1).await;
     for ((name, _, _, expected), receiver) in cases.into_iter().zip(receivers) {
         let channel =
             cluster.wait_for(name, |channel| channel.sent_count > 0 || channel.last_failure.is_some()).await;
         match channel.last_failure {
-            None => assert_eq!(expected, NO_ERROR, "{name}: delivery should have failed"),
+            None => assert!(expected.is_empty(), "{name}: delivery should have failed"),
             Some(failure) => {
-                assert!(expected != NO_ERROR && failure.reason.contains(expected), "{name}: {failure:?}");
+                assert!(!expected.is_empty() && failure.reason.contains(expected), "{name}: {failure:?}");
                 assert!(failure.reason.len() < 200, "{name}: {failure:?}");
             }
         }
