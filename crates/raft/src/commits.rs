@@ -94,13 +94,13 @@ mod tests {
         stream::iter((1..=count).flat_map(write).collect::<Vec<_>>())
     }
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn sends_commits_immediately_when_not_busy() {
         let requests = piggyback_commits(sequential_writes(3).chain(stream::pending()), LONG_WAIT);
         assert_eq!(requests.take(6).count().now_or_never(), Some(6));
     }
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn busy_log_piggybacks_commits_on_entries() {
         let requests: Vec<_> = piggyback_commits(sequential_writes(100), LONG_WAIT).collect().await;
         assert!(
@@ -110,7 +110,7 @@ mod tests {
         assert_eq!(requests.last().unwrap().leader_commit, Some(log_id(100)));
     }
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn sends_last_commit_when_no_entries_follow() {
         let requests = piggyback_commits(sequential_writes(100).chain(stream::pending()), PIGGYBACK_WINDOW);
         let last_commit_sent =

@@ -19,6 +19,9 @@ use crate::store::StoreKey;
 use crate::transport::{Peer, Transport, TransportError};
 use crate::types::{Member, SharedEntry};
 
+/// Only guards against a hang, so it is far longer than any wait on a busy machine.
+const HANG_TIMEOUT: Duration = Duration::from_secs(120);
+
 struct UnreachableTransport;
 
 #[async_trait]
@@ -67,8 +70,7 @@ async fn create_project(node: &RaftLedger, name: &str) -> Result<(), LedgerError
 
 async fn wait_for_fatal_error(node: &RaftLedger) -> String {
     let mut fatal_error_rx = node.watch_fatal_error();
-    let reason =
-        tokio::time::timeout(Duration::from_secs(10), fatal_error_rx.wait_for(Option::is_some)).await;
+    let reason = tokio::time::timeout(HANG_TIMEOUT, fatal_error_rx.wait_for(Option::is_some)).await;
     reason.expect("the node stops").unwrap().clone().unwrap()
 }
 
@@ -108,7 +110,7 @@ async fn store_failure_stops_node_with_reason() {
     let directory = tempfile::tempdir().unwrap();
     let node = bootstrapped_node(directory.path()).await;
     node.inner.raft.trigger().snapshot().await.unwrap();
-    let metrics_waiter = node.inner.raft.wait(Some(Duration::from_secs(10)));
+    let metrics_waiter = node.inner.raft.wait(Some(HANG_TIMEOUT));
     metrics_waiter.metrics(|m| m.snapshot.is_some(), "a snapshot").await.unwrap();
     node.inner.disk.upgrade().unwrap().corrupt("snapshot", b"about", 12);
     create_project(&node, "shop").await.unwrap();
@@ -154,14 +156,14 @@ async fn new_leader_completes_membership_change() {
         Membership::<u64, Member>::new(joint_config, std::collections::BTreeMap::from([(1, member)]))
             .unwrap();
     node.inner.raft.append_membership(joint_membership, openraft::EntryPayload::Blank, []).await.unwrap();
-    let metrics_waiter = node.inner.raft.wait(Some(Duration::from_secs(10)));
+    let metrics_waiter = node.inner.raft.wait(Some(HANG_TIMEOUT));
     metrics_waiter
         .metrics(|m| super::membership::is_joint(&m.membership_config), "joint consensus")
         .await
         .unwrap();
     node.shutdown().await;
     let node = open(directory.path()).await.unwrap();
-    let metrics_waiter = node.inner.raft.wait(Some(Duration::from_secs(10)));
+    let metrics_waiter = node.inner.raft.wait(Some(HANG_TIMEOUT));
     metrics_waiter
         .metrics(|m| m.state.is_leader() && !super::membership::is_joint(&m.membership_config), "done")
         .await

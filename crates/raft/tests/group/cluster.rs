@@ -17,8 +17,8 @@ use tokio::time::Instant;
 
 use crate::net::{SimNetwork, SimTransport, address};
 
-/// How long a test waits for an expected condition.
-pub(crate) const TIMEOUT: Duration = Duration::from_secs(20);
+/// Only guards against a hang, so it is far longer than any wait on a busy machine.
+pub(crate) const HANG_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Longer election timeouts than the default, because shared test machines stall.
 pub(crate) const TIMINGS: Timings = Timings {
@@ -27,12 +27,22 @@ pub(crate) const TIMINGS: Timings = Timings {
     election_timeout_max: Duration::from_millis(600),
 };
 
+/// Keeps a stall of the machine from causing an election: the maximum is also the leader's lease. The minimum stays
+/// short, because it determines how soon a lost message is sent again.
+pub(crate) const NO_ELECTIONS: Timings = Timings {
+    election_timeout_min: Duration::from_secs(2),
+    election_timeout_max: Duration::from_secs(3_600),
+    ..TIMINGS
+};
+
 /// Snapshot rules that take snapshots frequently and keep no compacted log entries.
 pub(crate) const FREQUENT_SNAPSHOTS: SnapshotSettings =
     SnapshotSettings { interval: 50, retained_entries: 0 };
 
 pub(crate) struct Cluster {
     pub(crate) net: Arc<SimNetwork>,
+    /// Applies to the nodes that start from now on.
+    pub(crate) timings: Timings,
     directory: TempDir,
     snapshots: SnapshotSettings,
     nodes: BTreeMap<u64, Node>,
@@ -49,8 +59,18 @@ impl Cluster {
     }
 
     pub(crate) async fn with_snapshots(count: u64, snapshots: SnapshotSettings) -> Self {
+        Self::with_settings(count, snapshots, TIMINGS).await
+    }
+
+    /// Returns a cluster whose leader changes only if it hands over.
+    pub(crate) async fn without_elections(count: u64) -> Self {
+        Self::with_settings(count, SnapshotSettings::default(), NO_ELECTIONS).await
+    }
+
+    pub(crate) async fn with_settings(count: u64, snapshots: SnapshotSettings, timings: Timings) -> Self {
         let directory = tempfile::tempdir().expect("a temporary directory");
-        let mut cluster = Self { net: SimNetwork::seeded(7), directory, snapshots, nodes: BTreeMap::new() };
+        let mut cluster =
+            Self { net: SimNetwork::seeded(7), timings, directory, snapshots, nodes: BTreeMap::new() };
         cluster.start(1).await.expect("the first node opens");
         cluster.node(1).bootstrap("test", bootstrap_command()).await.expect("the cluster bootstraps");
         for id in 2..=count {
@@ -70,7 +90,7 @@ impl Cluster {
 
     /// Starts a node, retrying until its previously killed process has released the store.
     pub(crate) async fn start(&mut self, id: u64) -> Result<(), OpenError> {
-        let deadline = Instant::now() + TIMEOUT;
+        let deadline = Instant::now() + HANG_TIMEOUT;
         loop {
             match self.open(id).await {
                 Err(OpenError::Store { reason, .. })
@@ -94,7 +114,7 @@ impl Cluster {
             node: NodeId(id),
             address: address(id),
             data_dir: self.data_dir(id),
-            timings: TIMINGS,
+            timings: self.timings,
             snapshots: self.snapshots,
             transport: Arc::new(SimTransport { net: Arc::clone(&self.net), from: id }),
         };
@@ -141,12 +161,17 @@ impl Cluster {
 
     /// Waits until all running nodes agree on a running leader, and returns the leader's ID.
     pub(crate) async fn leader(&self) -> u64 {
+        self.leader_among(&self.ids()).await
+    }
+
+    /// Waits until the nodes `ids` agree that one of them leads, and returns its ID.
+    pub(crate) async fn leader_among(&self, ids: &[u64]) -> u64 {
         let mut leader = 0;
         eventually("all nodes agree on a running leader", || {
-            let mut leaders = self.nodes.values().map(|node| node.ledger.leadership().borrow().leader);
+            let mut leaders = ids.iter().map(|id| self.node(*id).leadership().borrow().leader);
             let first = leaders.next().flatten();
             leader = first.map_or(0, |id| id.0);
-            self.nodes.contains_key(&leader) && leaders.all(|other| other == first)
+            ids.contains(&leader) && leaders.all(|other| other == first)
         })
         .await;
         leader
@@ -197,7 +222,7 @@ impl Drop for Cluster {
 }
 
 fn wait_until_unlocked(lock_file: &Path) {
-    let deadline = std::time::Instant::now() + TIMEOUT;
+    let deadline = std::time::Instant::now() + HANG_TIMEOUT;
     while let Ok(file) = File::open(lock_file)
         && file.try_lock().is_err()
         && std::time::Instant::now() < deadline
@@ -208,9 +233,9 @@ fn wait_until_unlocked(lock_file: &Path) {
 
 /// Polls until `condition` is true, and panics on timeout.
 pub(crate) async fn eventually(description: &str, mut condition: impl FnMut() -> bool) {
-    let deadline = Instant::now() + TIMEOUT;
+    let deadline = Instant::now() + HANG_TIMEOUT;
     while !condition() {
-        assert!(Instant::now() < deadline, "condition not met within {TIMEOUT:?}: {description}");
+        assert!(Instant::now() < deadline, "condition not met within {HANG_TIMEOUT:?}: {description}");
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
 }

@@ -33,8 +33,8 @@ pub(crate) async fn open(data_dir: &Path) -> RaftLedger {
 /// Not a test: the child process that the test below kills.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "started by the test below"]
-async fn child_that_writes() {
-    let Ok(data_dir) = std::env::var(DATA_DIR_VAR) else { return };
+async fn child_that_writes_subprocess() {
+    let data_dir = std::env::var(DATA_DIR_VAR).expect("the parent test names the directory");
     let node = open(Path::new(&data_dir)).await;
     node.bootstrap("test", bootstrap_command()).await.unwrap();
     let first_number = node.state().projects.len();
@@ -50,7 +50,7 @@ async fn acknowledged_writes_survive_process_kill() {
     let directory = tempfile::tempdir().unwrap();
     for round in 0..4 {
         let mut child = Command::new(std::env::current_exe().unwrap())
-            .args(["crash::child_that_writes", "--exact", "--ignored", "--nocapture"])
+            .args(["crash::child_that_writes_subprocess", "--exact", "--ignored", "--nocapture"])
             .env(DATA_DIR_VAR, directory.path())
             .stdout(Stdio::piped())
             .stderr(Stdio::null())

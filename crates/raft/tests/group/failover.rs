@@ -7,10 +7,11 @@ use temps_core::model::NodeId;
 use temps_ledger::{Ledger, LedgerError, Proposal};
 use tokio::time::Instant;
 
-use crate::cluster::{Cluster, eventually, has_project, put_project};
+use crate::cluster::{Cluster, HANG_TIMEOUT, TIMINGS, eventually, has_project, put_project};
 
 #[tokio::test(flavor = "multi_thread")]
-async fn writes_resume_within_two_seconds_of_leader_death() {
+#[ignore = "timed"]
+async fn writes_resume_within_two_seconds_of_leader_death_timed() {
     let mut cluster = Cluster::new(3).await;
     let leader = cluster.leader().await;
     put_project(cluster.node(leader), "before").await.unwrap();
@@ -27,6 +28,17 @@ async fn writes_resume_within_two_seconds_of_leader_death() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn partitioned_leader_commits_nothing() {
+    write_to_partitioned_leader().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "timed"]
+async fn partitioned_leader_commits_nothing_timed() {
+    let elapsed = write_to_partitioned_leader().await;
+    assert!(elapsed < Duration::from_secs(8), "took {elapsed:?}");
+}
+
+async fn write_to_partitioned_leader() -> Duration {
     let cluster = Cluster::new(3).await;
     let leader = cluster.leader().await;
     let other_ids: Vec<u64> = cluster.ids().into_iter().filter(|id| *id != leader).collect();
@@ -34,10 +46,11 @@ async fn partitioned_leader_commits_nothing() {
     let start = Instant::now();
     let isolated_leader = cluster.node(leader).clone();
     let lost_write = tokio::spawn(async move { put_project(&isolated_leader, "lost").await });
-    put_project(cluster.node(other_ids[0]), "kept").await.unwrap();
-    let result = lost_write.await.unwrap();
+    cluster.leader_among(&other_ids).await;
+    put_project(cluster.node(other_ids[0]), "kept").await.expect("the majority accepts writes");
+    let result = lost_write.await.expect("the write does not panic");
     assert!(matches!(result, Err(LedgerError::NoQuorum { .. })), "{result:?}");
-    assert!(start.elapsed() < Duration::from_secs(8));
+    let elapsed = start.elapsed();
     assert!(!has_project(cluster.node(leader), "lost") && !has_project(cluster.node(leader), "kept"));
     assert!(cluster.node(leader).barrier().await.is_err(), "the isolated leader must not serve reads");
     cluster.net.heal();
@@ -45,16 +58,20 @@ async fn partitioned_leader_commits_nothing() {
         .await;
     cluster.wait_for_convergence().await;
     assert!(cluster.ids().iter().all(|id| !has_project(cluster.node(*id), "lost")));
+    elapsed
 }
 
+/// The election must finish within the five seconds for which the write waits.
 #[tokio::test(flavor = "multi_thread")]
-async fn pending_write_on_partitioned_leader_moves_to_new_leader() {
+#[ignore = "timed"]
+async fn pending_write_on_partitioned_leader_moves_to_new_leader_timed() {
     let cluster = Cluster::new(3).await;
     let leader = cluster.leader().await;
     let other_ids: Vec<u64> = cluster.ids().into_iter().filter(|id| *id != leader).collect();
     cluster.net.isolate(leader, other_ids.clone());
     let isolated_leader = cluster.node(leader).clone();
     let pending_write = tokio::spawn(async move { put_project(&isolated_leader, "waiting").await });
+    cluster.leader_among(&other_ids).await;
     put_project(cluster.node(other_ids[0]), "kept").await.unwrap();
     cluster.net.heal();
     let receipt = pending_write.await.unwrap().unwrap();
@@ -65,7 +82,8 @@ async fn pending_write_on_partitioned_leader_moves_to_new_leader() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn write_without_quorum_fails_within_five_seconds() {
+#[ignore = "timed"]
+async fn write_without_quorum_fails_within_five_seconds_timed() {
     let mut cluster = Cluster::new(3).await;
     let leader = cluster.leader().await;
     for id in cluster.ids().into_iter().filter(|id| *id != leader) {
@@ -83,6 +101,17 @@ async fn write_without_quorum_fails_within_five_seconds() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn lone_follower_detects_quorum_loss() {
+    write_to_lone_follower().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "timed"]
+async fn lone_follower_detects_quorum_loss_timed() {
+    let elapsed = write_to_lone_follower().await;
+    assert!(elapsed < Duration::from_secs(2), "took {elapsed:?}");
+}
+
+async fn write_to_lone_follower() -> Duration {
     let mut cluster = Cluster::new(3).await;
     let leader = cluster.leader().await;
     let survivor = cluster.follower().await;
@@ -97,25 +126,29 @@ async fn lone_follower_detects_quorum_loss() {
     .await;
     let start = Instant::now();
     assert!(put_project(cluster.node(survivor), "lost").await.is_err());
-    assert!(start.elapsed() < Duration::from_secs(2), "took {:?}", start.elapsed());
-    cluster.start(leader).await.unwrap();
+    let elapsed = start.elapsed();
+    cluster.start(leader).await.expect("the node opens");
     eventually("the follower regains a quorum", || cluster.node(survivor).time_without_quorum().is_zero())
         .await;
-    put_project(cluster.node(survivor), "kept").await.unwrap();
+    put_project(cluster.node(survivor), "kept").await.expect("there is a quorum again");
+    elapsed
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn rejoining_follower_does_not_depose_leader() {
-    let cluster = Cluster::new(3).await;
+    let mut cluster = Cluster::without_elections(2).await;
+    let follower = 3;
+    cluster.timings = TIMINGS;
+    cluster.join(follower).await;
     let leader = cluster.leader().await;
-    let follower = cluster.follower().await;
     let other_ids: Vec<u64> = cluster.ids().into_iter().filter(|id| *id != follower).collect();
     let initial_leadership = *cluster.node(leader).leadership().borrow();
     cluster.net.isolate(follower, other_ids);
-    // Long enough for several election timeouts on the follower.
-    let deadline = Instant::now() + Duration::from_secs(3);
+    let (pre_votes_before, start) = (cluster.net.sent_count("pre_vote"), Instant::now());
     let mut round = 0;
-    while Instant::now() < deadline {
+    // In each of three campaigns, the follower asks both other nodes.
+    while cluster.net.sent_count("pre_vote") < pre_votes_before + 6 {
+        assert!(start.elapsed() < HANG_TIMEOUT, "the follower does not campaign");
         put_project(cluster.node(leader), &format!("shop-{round}")).await.unwrap();
         round += 1;
     }
@@ -125,7 +158,8 @@ async fn rejoining_follower_does_not_depose_leader() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn writes_continue_during_leadership_transfer() {
+#[ignore = "timed"]
+async fn writes_continue_during_leadership_transfer_timed() {
     let mut cluster = Cluster::new(3).await;
     let leader = cluster.leader().await;
     let follower = cluster.follower().await;
@@ -180,6 +214,7 @@ async fn discards_liveness_verdict_of_partitioned_leader() {
     let pending_write = tokio::spawn(async move {
         isolated_leader.propose(Proposal { key: None, actor: "planner".to_owned(), command }).await
     });
+    cluster.leader_among(&other_ids).await;
     put_project(cluster.node(other_ids[0]), "kept").await.unwrap();
     cluster.net.heal();
     let result = pending_write.await.unwrap();

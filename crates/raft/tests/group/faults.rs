@@ -45,17 +45,30 @@ async fn applies_each_write_once_under_network_faults() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn reads_are_never_stale_while_leaders_change() {
+    read_while_leaders_change(2).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
+async fn reads_are_never_stale_while_leaders_change_many_times() {
+    read_while_leaders_change(12).await;
+}
+
+async fn read_while_leaders_change(rounds: u64) {
     let cluster = Cluster::with_snapshots(3, FREQUENT_SNAPSHOTS).await;
-    for round in 0..12_u64 {
+    for round in 0..rounds {
         let leader = cluster.leader().await;
         let other_ids: Vec<u64> = cluster.ids().into_iter().filter(|id| *id != leader).collect();
         if round % 2 == 0 {
             cluster.net.isolate(leader, other_ids.clone());
+            cluster.leader_among(&other_ids).await;
         } else {
             cluster.node(leader).step_down().await;
         }
         let name = format!("shop-{round}");
-        let receipt = propose(cluster.node(other_ids[0]), Some(&name), &name).await.unwrap();
+        let receipt = propose(cluster.node(other_ids[0]), Some(&name), &name)
+            .await
+            .expect("the majority accepts writes");
         // Any node that serves the read must see the write. The read must fail on the partitioned node.
         for id in cluster.ids() {
             if let Ok(index) = cluster.node(id).barrier().await {

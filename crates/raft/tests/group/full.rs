@@ -1,22 +1,22 @@
 //! Tests nodes whose disks are full.
 
-use std::time::Duration;
+use std::time::Instant;
 
 use temps_core::model::NodeId;
 use temps_ledger::Ledger;
 use temps_raft::wait_for_disk_space;
 
-use crate::cluster::{Cluster, bootstrap_command, eventually, has_project, put_project};
+use crate::cluster::{Cluster, HANG_TIMEOUT, bootstrap_command, eventually, has_project, put_project};
 use crate::crash;
 use crate::small_disk::SmallDisk;
 
 const MIB: u64 = 1 << 20;
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs root"]
 async fn single_node_reports_full_disk_and_recovers() {
     let directory = tempfile::tempdir().unwrap();
-    let test_name = "single_node_reports_full_disk_and_recovers";
-    let Some(disk) = SmallDisk::mount(test_name, directory.path(), 96) else { return };
+    let disk = SmallDisk::mount(directory.path(), 96);
     let node = crash::open(directory.path()).await;
     node.bootstrap("test", bootstrap_command()).await.unwrap();
     put_project(&node, "before").await.unwrap();
@@ -32,10 +32,10 @@ async fn single_node_reports_full_disk_and_recovers() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs root"]
 async fn full_disk_stops_neither_cluster_nor_node() {
     let mut cluster = Cluster::new(2).await;
-    let test_name = "full_disk_stops_neither_cluster_nor_node";
-    let Some(disk) = SmallDisk::mount(test_name, &cluster.data_dir(3), 96) else { return };
+    let disk = SmallDisk::mount(&cluster.data_dir(3), 96);
     cluster.join(3).await;
     while cluster.leader().await != 3 {
         cluster.node(cluster.leader().await).step_down().await;
@@ -47,8 +47,13 @@ async fn full_disk_stops_neither_cluster_nor_node() {
 
     let error = put_project(cluster.node(3), "unread").await.expect_err("the disk of n3 is full").to_string();
     assert!(error.contains("the disk of /") && error.contains("is full"), "{error}");
-    let since_contact = cluster.node(leader).time_since_contact()[&NodeId(3)];
-    assert!(since_contact < Duration::from_secs(1), "no contact with n3 for {since_contact:?}");
+    let refused_at = Instant::now();
+    eventually("n3 still responds to the leader", || {
+        let since_refusal = refused_at.elapsed();
+        let mut contacts = [1, 2].into_iter().map(|id| cluster.node(id).time_since_contact());
+        contacts.any(|ages| ages.get(&NodeId(3)).is_some_and(|age| *age < since_refusal))
+    })
+    .await;
     assert!(!has_project(cluster.node(3), "elsewhere"));
 
     disk.remove_filler();
@@ -58,9 +63,10 @@ async fn full_disk_stops_neither_cluster_nor_node() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn startup_waits_for_disk_space() {
     let directory = tempfile::tempdir().unwrap();
-    let Some(disk) = SmallDisk::mount("startup_waits_for_disk_space", directory.path(), 32) else { return };
+    let disk = SmallDisk::mount(directory.path(), 32);
     wait_for_disk_space(directory.path()).await;
     disk.fill(0);
     let wait_task = tokio::spawn({
@@ -70,8 +76,5 @@ async fn startup_waits_for_disk_space() {
     tokio::task::yield_now().await;
     assert!(!wait_task.is_finished());
     disk.remove_filler();
-    tokio::time::timeout(Duration::from_secs(20), wait_task)
-        .await
-        .expect("the wait ends once space is freed")
-        .unwrap();
+    tokio::time::timeout(HANG_TIMEOUT, wait_task).await.expect("the wait ends once space is freed").unwrap();
 }

@@ -25,7 +25,8 @@ use tonic::service::Routes;
 use tonic::transport::{Endpoint, Uri};
 
 use crate::cluster::{
-    FREQUENT_SNAPSHOTS, TIMINGS, bootstrap_command, create_project_command, eventually, has_project, propose,
+    FREQUENT_SNAPSHOTS, NO_ELECTIONS, bootstrap_command, create_project_command, eventually, has_project,
+    propose,
 };
 
 fn issue_identity(founder: &NodeIdentity, node: u64) -> NodeIdentity {
@@ -43,7 +44,7 @@ async fn start_node(directory: &TempDir, identity: &NodeIdentity, node: u64) -> 
         node: NodeId(node),
         address: address.clone(),
         data_dir: directory.path().join(node.to_string()),
-        timings: TIMINGS,
+        timings: NO_ELECTIONS,
         snapshots: FREQUENT_SNAPSHOTS,
         transport: Arc::new(GrpcTransport::new(Peers::new(identity))),
     };

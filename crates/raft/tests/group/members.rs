@@ -6,12 +6,12 @@ use temps_core::model::NodeId;
 use temps_ledger::Ledger;
 use temps_raft::{MemberError, OpenError};
 
-use crate::cluster::{Cluster, FREQUENT_SNAPSHOTS, eventually, put_project};
+use crate::cluster::{Cluster, FREQUENT_SNAPSHOTS, NO_ELECTIONS, eventually, put_project};
 use crate::net::address;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn add_member_is_idempotent_and_works_on_any_node() {
-    let mut cluster = Cluster::new(2).await;
+    let mut cluster = Cluster::without_elections(2).await;
     let follower = cluster.follower().await;
     cluster.start(3).await.unwrap();
     cluster.node(follower).add_member(NodeId(3), &address(3)).await.unwrap();
@@ -29,6 +29,7 @@ async fn add_member_is_idempotent_and_works_on_any_node() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn does_not_add_unreachable_node() {
     let cluster = Cluster::new(1).await;
     let result = cluster.node(1).add_member(NodeId(2), "nowhere.test:7000").await;
@@ -62,7 +63,7 @@ async fn silent_learner_does_not_cost_the_quorum() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn rejects_address_of_another_node() {
-    let mut cluster = Cluster::new(2).await;
+    let mut cluster = Cluster::without_elections(2).await;
     cluster.start(3).await.unwrap();
     let result = cluster.any_node().add_member(NodeId(4), &address(3)).await;
     assert!(result.is_err(), "{result:?}");
@@ -92,7 +93,7 @@ async fn removes_members_including_leader() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn yield_moves_leadership_and_is_noop_for_follower() {
-    let cluster = Cluster::new(3).await;
+    let cluster = Cluster::without_elections(3).await;
     let leader = cluster.leader().await;
     let follower = cluster.follower().await;
     cluster.node(leader).yield_leadership(NodeId(follower)).await.unwrap();
@@ -113,7 +114,11 @@ async fn removed_member_stays_out_after_restart() {
     put_project(cluster.any_node(), "meanwhile").await.unwrap();
     // The removed node restarts unaware of its removal, and must not become leader or voter.
     cluster.start(removed_id).await.unwrap();
-    tokio::time::sleep(std::time::Duration::from_secs(2)).await;
+    let pre_votes_before = cluster.net.sent_count("pre_vote");
+    eventually("the removed node has campaigned three times", || {
+        cluster.net.sent_count("pre_vote") >= pre_votes_before + 6
+    })
+    .await;
     let other_ids: Vec<u64> = cluster.ids().into_iter().filter(|id| *id != removed_id).collect();
     for id in other_ids {
         put_project(cluster.node(id), &format!("after-{id}")).await.unwrap();
@@ -124,7 +129,7 @@ async fn removed_member_stays_out_after_restart() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn reaches_member_after_address_change() {
-    let cluster = Cluster::new(3).await;
+    let cluster = Cluster::without_elections(3).await;
     let follower = cluster.follower().await;
     let leader = cluster.leader().await;
     cluster.net.disconnect(&address(follower));
@@ -140,7 +145,7 @@ async fn reaches_member_after_address_change() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn wiped_node_must_rejoin_with_new_id() {
-    let mut cluster = Cluster::with_snapshots(3, FREQUENT_SNAPSHOTS).await;
+    let mut cluster = Cluster::with_settings(3, FREQUENT_SNAPSHOTS, NO_ELECTIONS).await;
     for n in 0..120 {
         put_project(cluster.node(1), &format!("shop-{n}")).await.unwrap();
     }

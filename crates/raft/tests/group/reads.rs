@@ -11,7 +11,7 @@ use crate::cluster::{Cluster, TIMINGS, eventually, has_project, put_project};
 /// that starts later.
 #[tokio::test(flavor = "multi_thread")]
 async fn stale_responses_do_not_confirm_later_read() {
-    let cluster = Cluster::new(3).await;
+    let cluster = Cluster::without_elections(3).await;
     cluster.wait_for_convergence().await;
     let id = cluster.leader().await;
     let leader = cluster.node(id).clone();

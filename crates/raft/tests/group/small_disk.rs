@@ -1,7 +1,7 @@
 //! A small tmpfs that tests can fill up.
 
 use std::fs::File;
-use std::io::{Read, Write};
+use std::io::Read;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -11,18 +11,14 @@ pub(crate) struct SmallDisk {
 }
 
 impl SmallDisk {
-    /// Mounts a tmpfs of `mib` MiB at `path`. Prints a skip message and returns `None` if mounting is not
-    /// permitted.
-    pub(crate) fn mount(test_name: &str, path: &Path, mib: u32) -> Option<Self> {
+    /// Mounts a tmpfs of `mib` MiB at `path`.
+    pub(crate) fn mount(path: &Path, mib: u32) -> Self {
         std::fs::create_dir_all(path).expect("a directory");
         let size = format!("size={mib}m");
         let output = Command::new("mount").args(["-t", "tmpfs", "-o", &size, "tmpfs"]).arg(path).output();
-        if output.is_ok_and(|output| output.status.success()) {
-            return Some(Self { path: path.to_owned() });
-        }
-        // If stderr is closed, there is nowhere to report the error.
-        let _ = writeln!(std::io::stderr(), "skipped: {test_name}: need root to mount a small disk");
-        None
+        let output = output.expect("mount is installed");
+        assert!(output.status.success(), "mounting a tmpfs needs root with CAP_SYS_ADMIN: {output:?}");
+        Self { path: path.to_owned() }
     }
 
     fn filler_path(&self) -> PathBuf {

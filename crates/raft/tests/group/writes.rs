@@ -10,7 +10,7 @@ use crate::cluster::{Cluster, bootstrap_command, eventually, has_project, propos
 
 #[tokio::test(flavor = "multi_thread")]
 async fn write_is_visible_locally_at_once_and_replicates() {
-    let cluster = Cluster::new(3).await;
+    let cluster = Cluster::without_elections(3).await;
     for (i, id) in cluster.ids().into_iter().enumerate() {
         let name = format!("shop-{id}");
         let receipt = put_project(cluster.node(id), &name).await.unwrap();
@@ -42,7 +42,7 @@ async fn bootstrap_is_idempotent() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn idempotency_key_applies_once_across_nodes() {
-    let cluster = Cluster::new(3).await;
+    let cluster = Cluster::without_elections(3).await;
     let first = propose(cluster.node(2), Some("key-1"), "shop").await.unwrap();
     let second_receipt = propose(cluster.node(3), Some("key-1"), "shop").await.unwrap();
     let third_receipt = propose(cluster.node(1), Some("key-1"), "another").await.unwrap();
@@ -53,7 +53,7 @@ async fn idempotency_key_applies_once_across_nodes() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn rejected_command_returns_receipt() {
-    let cluster = Cluster::new(3).await;
+    let cluster = Cluster::without_elections(3).await;
     let follower = cluster.follower().await;
     let receipt = put_project(cluster.node(follower), "Not A Name!").await.unwrap();
     assert!(receipt.result().is_err(), "{receipt:?}");
@@ -61,7 +61,7 @@ async fn rejected_command_returns_receipt() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn barrier_sees_writes_acknowledged_on_other_nodes() {
-    let cluster = Cluster::new(3).await;
+    let cluster = Cluster::without_elections(3).await;
     for round in 0..30 {
         let (writer, reader) = (round % 3 + 1, (round + 1) % 3 + 1);
         let name = format!("shop-{round}");
@@ -74,7 +74,7 @@ async fn barrier_sees_writes_acknowledged_on_other_nodes() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn concurrent_writers_get_distinct_receipts() {
-    let cluster = Cluster::new(3).await;
+    let cluster = Cluster::without_elections(3).await;
     let writers = (0..90_u64).map(|n| {
         let node = cluster.node(n % 3 + 1).clone();
         tokio::spawn(async move { put_project(&node, &format!("shop-{n}")).await.unwrap().result().unwrap() })
@@ -101,7 +101,7 @@ async fn change_watcher_reports_applied_index() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn leader_tracks_time_since_contact() {
-    let mut cluster = Cluster::new(3).await;
+    let mut cluster = Cluster::without_elections(3).await;
     let leader = cluster.leader().await;
     let follower_ids: Vec<u64> = cluster.ids().into_iter().filter(|id| *id != leader).collect();
     assert!(

@@ -6,6 +6,8 @@ use std::sync::Arc;
 
 use openraft::RaftLogReader;
 use openraft::storage::{RaftLogStorage, RaftLogStorageExt};
+use rand::rngs::StdRng;
+use rand::{RngCore, SeedableRng};
 
 use super::super::snapshot::MAX_WAL_SNAPSHOT_BYTES;
 use super::super::{LogStore, SnapshotStore};
@@ -34,7 +36,8 @@ async fn write_until_full(path: &Path, acked: &mut AckedWrites) -> io::Result<()
         let meta = SnapshotMeta { last_log_id, ..SnapshotMeta::default() };
         // Use random bytes, because the data is compressed before it is written.
         let length = if acked.term.is_multiple_of(2) { MAX_WAL_SNAPSHOT_BYTES + 1 } else { 300_000 };
-        let noise: Vec<u8> = (0..length).map(|_| rand::random()).collect();
+        let mut noise = vec![0; length];
+        StdRng::seed_from_u64(acked.term).fill_bytes(&mut noise);
         snapshots.save(&meta, &noise)?;
         acked.snapshot = acked.entries;
     }
@@ -56,10 +59,10 @@ async fn assert_writes_persisted(path: &Path, acked: &AckedWrites) {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn full_disk_loses_no_acknowledged_writes() {
     let directory = tempfile::tempdir().unwrap();
-    let test_name = "full_disk_loses_no_acknowledged_writes";
-    let Some(disk) = SmallDisk::mount(test_name, directory.path(), 48) else { return };
+    let disk = SmallDisk::mount(directory.path(), 48);
     let path = directory.path().join("raft");
     let mut acked = AckedWrites::default();
     for round in 0..4 {
