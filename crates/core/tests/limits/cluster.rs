@@ -1,5 +1,6 @@
 //! A cluster of three nodes that measures each step that a server takes.
 
+use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -22,6 +23,11 @@ static ALLOCATOR: Cap<MiMalloc> = Cap::new(MiMalloc, 256 << 20);
 
 /// The limit for one step. It is the thread's CPU time, so other load on the machine does not count.
 const MAX_CPU_TIME: Duration = Duration::from_secs(1);
+
+thread_local! {
+    /// Whether the test limits CPU time, which depends on the machine, as well as allocations.
+    pub(crate) static IS_TIMED: Cell<bool> = const { Cell::new(false) };
+}
 
 /// Lets one test run at a time, because all threads share the allocator's counters and its limit.
 pub(crate) fn run_alone() -> MutexGuard<'static, ()> {
@@ -133,7 +139,7 @@ impl Cluster {
         let cost = self.costs.entry(step).or_default();
         cost.allocated_bytes = cost.allocated_bytes.max(ALLOCATOR.total_allocated() - allocated_before);
         cost.cpu_time = cost.cpu_time.max(cpu_time() - started_at);
-        assert!(cost.cpu_time < MAX_CPU_TIME, "{step} took {cost:?}");
+        assert!(!IS_TIMED.get() || cost.cpu_time < MAX_CPU_TIME, "{step} took {cost:?}");
         result
     }
 }

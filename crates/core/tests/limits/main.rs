@@ -6,11 +6,12 @@
 mod cluster;
 mod lists;
 mod schema;
+mod timed;
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use cluster::{Cluster, run_alone};
+use cluster::{Cluster, IS_TIMED, run_alone};
 use lists::{LISTS, WRITTEN_BY_NODES, fill, names, processes, request};
 use proptest::prelude::{ProptestConfig, any, proptest};
 use rand::SeedableRng;
@@ -235,8 +236,7 @@ fn assert_linear(run: impl Fn(usize) -> Cluster) {
             large.allocated_bytes <= 16 * small.allocated_bytes + (64 << 10),
             "{step} allocates too much"
         );
-        // A virtual machine's pauses count as CPU time. Unlike slow code, they do not recur in the same step.
         let limit = 30 * small.cpu_time.max(Duration::from_millis(10));
-        assert!(large.cpu_time <= limit || run(10).costs[step].cpu_time <= limit, "{step} takes too long");
+        assert!(!IS_TIMED.get() || large.cpu_time <= limit, "{step} takes too long");
     }
 }
