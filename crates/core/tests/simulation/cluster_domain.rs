@@ -12,7 +12,7 @@ const DOMAINS: [&str; 4] = ["localhost", "a.test", "b.test", "shop.a.test"];
 
 #[test]
 fn changes_never_move_or_drop_a_host() {
-    for seed in seeds(40) {
+    for seed in seeds(0..40) {
         let mut world = World::new(seed, 3);
         for _ in 0..40 {
             let mut expected = names(&world.state);

@@ -2,7 +2,7 @@
 //! faults and checks that the cluster converges.
 //!
 //! `TEMPS_SIM_SEED=7` replays one seed. `TEMPS_SIM_SEEDS=5000` runs the seeds below 5000, from
-//! `TEMPS_SIM_FIRST_SEED` on.
+//! `TEMPS_SIM_FIRST_SEED` on. `TEMPS_NEW_SEEDS=1` replaces the fixed seeds by as many random ones.
 #![allow(clippy::unwrap_used, clippy::panic, clippy::print_stderr, missing_docs)]
 
 mod bad_days;
@@ -10,7 +10,11 @@ mod bad_days;
 mod cluster_domain;
 #[cfg(test)]
 mod drain;
+mod order;
+mod volume_moves;
 mod world;
+
+use std::ops::Range;
 
 use proptest::prelude::{ProptestConfig, Strategy as _, any, proptest};
 use rand::Rng;
@@ -36,17 +40,31 @@ fn env_number(name: &str, default: u64) -> u64 {
     std::env::var(name).ok().and_then(|v| v.parse().ok()).unwrap_or(default)
 }
 
-fn seeds(default_count: u64) -> std::ops::Range<u64> {
-    match env_number("TEMPS_SIM_SEED", u64::MAX) {
-        u64::MAX => env_number("TEMPS_SIM_FIRST_SEED", 0)..env_number("TEMPS_SIM_SEEDS", default_count),
-        seed => seed..seed + 1,
+fn seeds(fixed: Range<u64>) -> Range<u64> {
+    let seed = env_number("TEMPS_SIM_SEED", u64::MAX);
+    if seed != u64::MAX {
+        return seed..seed + 1;
     }
+    let offset = if env_number("TEMPS_NEW_SEEDS", 0) == 1 { u64::from(rand::random::<u32>()) } else { 0 };
+    let start = offset + env_number("TEMPS_SIM_FIRST_SEED", fixed.start);
+    let end = offset + env_number("TEMPS_SIM_SEEDS", fixed.end);
+    eprintln!("TEMPS_SIM_FIRST_SEED={start} TEMPS_SIM_SEEDS={end}");
+    start..end
 }
 
 #[test]
 fn converges_after_random_faults() {
-    let seeds = seeds(500);
-    let seed_count = seeds.end - seeds.start;
+    check_convergence(seeds(0..25));
+}
+
+#[test]
+#[ignore = "slow"]
+fn converges_after_random_faults_with_more_seeds() {
+    check_convergence(seeds(25..500));
+}
+
+fn check_convergence(seeds: Range<u64>) {
+    let seed_count = seeds.end.saturating_sub(seeds.start);
     let (mut stale_plans, mut replaced_nodes, mut drained_nodes, mut redeployments) = (0, 0, 0, 0);
     let mut phase_counts = std::collections::BTreeMap::<&str, u64>::new();
     for seed in seeds {
@@ -383,7 +401,17 @@ fn newest_of_three_deployments_wins() {
 
 #[test]
 fn arbitrary_commands_never_panic() {
-    for seed in 0..300 {
+    apply_arbitrary_commands(seeds(0..50));
+}
+
+#[test]
+#[ignore = "slow"]
+fn arbitrary_commands_never_panic_with_more_seeds() {
+    apply_arbitrary_commands(seeds(50..300));
+}
+
+fn apply_arbitrary_commands(seeds: Range<u64>) {
+    for seed in seeds {
         let mut world = World::new(seed, 3);
         world.deploy(spec(2, 1, 0), Behaviour::Good);
         let mut state = world.state.clone();

@@ -16,8 +16,18 @@ use self::day::Day;
 
 #[test]
 fn working_release_serves_after_a_bad_day() {
+    check_days(crate::seeds(0..15));
+}
+
+#[test]
+#[ignore = "slow"]
+fn working_release_serves_after_a_bad_day_with_more_seeds() {
+    check_days(crate::seeds(15..150));
+}
+
+fn check_days(seeds: std::ops::Range<u64>) {
     let mut seeds_by_violation = BTreeMap::<String, Vec<u64>>::new();
-    for seed in crate::seeds(150) {
+    for seed in seeds {
         if let Err(violation) = run(seed) {
             seeds_by_violation.entry(violation).or_default().push(seed);
         }
@@ -42,7 +52,7 @@ fn run(seed: u64) -> Result<(), String> {
         day.finish()
     }))
     .unwrap_or_else(|_| Err("panic".to_owned()));
-    if result.is_err() && crate::seeds(0).count() == 1 {
+    if result.is_err() && crate::env_number("TEMPS_SIM_SEED", u64::MAX) == seed {
         eprintln!("{}{:?}", day.timeline(), waits::all(day.state(), day.world.now));
     }
     result
