@@ -9,8 +9,8 @@ use temps_edge::{EdgeConfig, EdgeError};
 use tokio::io::AsyncWriteExt;
 
 use crate::support::{
-    App, Authority, Client, Edge, EdgeBuilder, HOST, LoadGenerator, choice, config_in, get, table, target,
-    wait_until,
+    App, Authority, Client, Edge, EdgeBuilder, HOST, LoadGenerator, TIMEOUT, choice, config_in, get, table,
+    target, wait_until,
 };
 
 /// Parses the complete lines logged so far.
@@ -80,7 +80,10 @@ async fn logs_request_details_and_serving_instance() {
         assert!(time.len() == 24 && time.ends_with('Z') && time.as_bytes()[19] == b'.', "{time}");
         let (first_byte, duration) =
             (entry["first_byte_ms"].as_f64().unwrap(), entry["duration_ms"].as_f64().unwrap());
-        assert!(0.0 < first_byte && first_byte <= duration && duration < 20_000.0, "{first_byte} {duration}");
+        assert!(
+            0.0 < first_byte && first_byte <= duration && duration < TIMEOUT.as_secs_f64() * 1e3,
+            "{first_byte} {duration}"
+        );
         for variable_field in ["time", "request_id", "first_byte_ms", "duration_ms"] {
             entry.as_object_mut().unwrap().remove(variable_field);
         }

@@ -1,6 +1,5 @@
 //! Tests of blackholed addresses, where connection attempts are dropped instead of refused.
 
-use std::io::Write;
 use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::time::{Duration, Instant};
 
@@ -8,7 +7,9 @@ use socket2::{Domain, Socket, Type};
 use temps_core::model::{Endpoint, InstanceId, ReleaseId};
 use temps_core::routing::table::Target;
 
-use crate::support::{App, Client, Edge, HOST, LoadGenerator, choice, get, table, target, wait_until};
+use crate::support::{
+    App, Client, Edge, HOST, LoadGenerator, TIMEOUT, choice, get, table, target, wait_until,
+};
 
 /// Maximum time that a blackholed address may delay a request, even on a busy machine. Shorter than the
 /// kernel's connect timeout.
@@ -21,9 +22,7 @@ struct Blackhole {
 }
 
 impl Blackhole {
-    /// Returns `None` and prints a skip message if the kernel keeps accepting connections despite the full
-    /// backlog.
-    fn listen(test_name: &str) -> Option<Self> {
+    fn listen() -> Self {
         let socket = Socket::new(Domain::IPV4, Type::STREAM, None).unwrap();
         socket.bind(&"127.0.0.1:0".parse::<SocketAddr>().unwrap().into()).unwrap();
         socket.listen(0).unwrap();
@@ -33,14 +32,10 @@ impl Blackhole {
         for _ in 0..16 {
             match TcpStream::connect_timeout(&address, Duration::from_millis(300)) {
                 Ok(stream) => queued_streams.push(stream),
-                Err(_) => return Some(Self { listener, _queued_streams: queued_streams }),
+                Err(_) => return Self { listener, _queued_streams: queued_streams },
             }
         }
-        let _ = writeln!(
-            std::io::stderr(),
-            "skipped: {test_name}: a full accept queue drops no connections on this kernel"
-        );
-        None
+        panic!("this test needs a kernel that drops connections when the accept queue is full");
     }
 
     fn target(&self, instance: u64) -> Target {
@@ -74,9 +69,17 @@ impl Blackhole {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn blackholed_instance_delays_requests_but_fails_none() {
-    let Some(blackhole) = Blackhole::listen("blackholed_instance_delays_requests_but_fails_none") else {
-        return;
-    };
+    check_blackholed_instance(TIMEOUT).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "timed"]
+async fn blackholed_instance_delays_requests_but_fails_none_timed() {
+    check_blackholed_instance(MAX_DELAY).await;
+}
+
+async fn check_blackholed_instance(time_limit: Duration) {
+    let blackhole = Blackhole::listen();
     let edge = Edge::start_single().await;
     let healthy_app = App::start("lives").await;
     edge.apply_table(
@@ -88,7 +91,7 @@ async fn blackholed_instance_delays_requests_but_fails_none() {
         let start = Instant::now();
         assert_eq!(get(edge.http, HOST, "/").await.text(), "lives");
         assert_eq!(Client::connect(edge.http).await.post(HOST, "/", "hello").await.text(), "5");
-        assert!(start.elapsed() < 2 * MAX_DELAY, "{:?}", start.elapsed());
+        assert!(start.elapsed() < 2 * time_limit, "{:?}", start.elapsed());
     }
     let load = LoadGenerator::start(&[edge.http], 8, "/slow?1");
     wait_until("the load continues", || load.total() > 400).await;
@@ -101,14 +104,13 @@ async fn blackholed_instance_delays_requests_but_fails_none() {
     let start = Instant::now();
     let response = get(edge.http, HOST, "/").await;
     assert_eq!(response.status, 503, "{}", response.text());
-    assert!(start.elapsed() < MAX_DELAY, "{:?}", start.elapsed());
+    assert!(start.elapsed() < time_limit, "{:?}", start.elapsed());
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn pending_connect_to_exited_instance_sends_nothing() {
-    let Some(blackhole) = Blackhole::listen("pending_connect_to_exited_instance_sends_nothing") else {
-        return;
-    };
+#[ignore = "timed"]
+async fn pending_connect_to_exited_instance_sends_nothing_timed() {
+    let blackhole = Blackhole::listen();
     let edge = Edge::start_single().await;
     let healthy_app = App::start("lives").await;
     edge.apply_table(1, table(vec![choice(1, 1, 1)], vec![blackhole.target(1)], &[])).await;
@@ -121,6 +123,7 @@ async fn pending_connect_to_exited_instance_sends_nothing() {
             })
         })
         .collect();
+    // The new table must arrive before the edge's fixed connect timeout.
     wait_until("all requests are connecting", || edge.in_flight(1) == 4).await;
     edge.apply_table(2, table(vec![choice(1, 1, 1)], vec![target(2, 1, &healthy_app)], &[])).await;
     // Another process now owns the address and accepts connections.

@@ -48,7 +48,8 @@ async fn relay(mut reader: OwnedReadHalf, mut writer: OwnedWriteHalf, mut up: wa
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn silent_link_gets_no_new_requests_but_keeps_in_flight_ones() {
+#[ignore = "timed"]
+async fn silent_link_gets_no_new_requests_but_keeps_in_flight_ones_timed() {
     let authority = Authority::new();
     let ingress = EdgeBuilder { workers: 1, ..EdgeBuilder::node(1) }.start(&authority).await;
     let (partitioned_edge, healthy_edge) =

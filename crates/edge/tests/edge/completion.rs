@@ -11,7 +11,7 @@ use crate::support::frames::{
     DATA, END_HEADERS, END_STREAM, FrameClient, GO_AWAY, HEADERS, PING, RESET, SETTINGS, encode_frame,
 };
 use crate::support::{
-    App, Authority, Client, Edge, EdgeBuilder, HOST, choice, table, target, wait_until, with_timeout,
+    App, Authority, Client, Edge, EdgeBuilder, HOST, TIMEOUT, choice, table, target, wait_until, with_timeout,
 };
 use crate::takeover::spawn_successor;
 
@@ -133,8 +133,8 @@ async fn applies_backpressure_to_unread_uploads() {
 
 /// Reads frames until a stopping edge closes the connection. Returns the last stream id of each GOAWAY, the
 /// completed streams and the reset streams.
-async fn read_until_shutdown(client: &mut FrameClient) -> (Vec<u32>, Vec<u32>, Vec<u32>) {
-    let slow_request = b"\x82\x86\x04\x09/slow?900\x41\x06a.test";
+async fn read_until_shutdown(client: &mut FrameClient, app: &App) -> (Vec<u32>, Vec<u32>, Vec<u32>) {
+    let slow_request = b"\x82\x86\x04\x05/hold\x41\x06a.test";
     let (mut last_stream_ids, mut completed_streams, mut reset_streams) =
         (Vec::new(), Vec::new(), Vec::new());
     while let Some(incoming_frame) = with_timeout("reading a frame", client.next()).await {
@@ -148,6 +148,8 @@ async fn read_until_shutdown(client: &mut FrameClient) -> (Vec<u32>, Vec<u32>, V
                         .send(&encode_frame(HEADERS, END_STREAM | END_HEADERS, 101, slow_request))
                         .await
                         .unwrap();
+                } else {
+                    app.release();
                 }
             }
             PING if incoming_frame.flags == 0 => {
@@ -172,7 +174,7 @@ async fn http2_shutdown_completes_streams_accepted_by_goaway() {
         let app = App::start("app").await;
         edge.apply_table(1, table(vec![choice(1, 1, 1)], vec![target(1, 1, &app)], &[])).await;
         let mut client = FrameClient::connect(edge.http).await;
-        let slow_request = b"\x82\x86\x04\x09/slow?900\x41\x06a.test";
+        let slow_request = b"\x82\x86\x04\x05/hold\x41\x06a.test";
         for stream in [1, 3, 5, 7, 9] {
             client
                 .send(&encode_frame(HEADERS, END_STREAM | END_HEADERS, stream, slow_request))
@@ -185,9 +187,10 @@ async fn http2_shutdown_completes_streams_accepted_by_goaway() {
             edge.thread = Some(spawn_successor(&edge));
         } else {
             let link = edge.link.take().unwrap();
-            tokio::spawn(link.stop(Duration::from_secs(5)));
+            tokio::spawn(link.stop(TIMEOUT));
         }
-        let (last_stream_ids, completed_streams, reset_streams) = read_until_shutdown(&mut client).await;
+        let (last_stream_ids, completed_streams, reset_streams) =
+            read_until_shutdown(&mut client, &app).await;
         assert_eq!(
             last_stream_ids[0],
             i32::MAX as u32,

@@ -11,7 +11,7 @@ use temps_core::model::EnvironmentId;
 use temps_core::routing::table::{ByEnvironment, Route, Table};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
-use crate::support::{App, Authority, Client, Edge, EdgeBuilder, choice, table, target};
+use crate::support::{App, Authority, Client, Edge, EdgeBuilder, TIMEOUT, choice, table, target};
 
 mod cases;
 
@@ -112,25 +112,28 @@ async fn send_case(edge: &Edge, n: usize, case: &Case) -> String {
     let mut client = Client::connect(edge.http).await;
     // The edge may reject the request before all of it is written.
     let _ = client.stream.write_all(&bytes).await;
-    let (mut text, mut buf, mut closed) = (Vec::new(), [0; 4096], false);
-    while let Ok(result) = tokio::time::timeout(IDLE_TIMEOUT, client.stream.read(&mut buf)).await {
-        match result {
-            Ok(1..) => text.extend(&buf[..result.unwrap()]),
-            Ok(0) | Err(_) => {
-                closed = true;
-                break;
+    let (mut bytes, mut buf) = (Vec::new(), [0; 4096]);
+    loop {
+        let mut statuses = parse_statuses(&bytes);
+        let expects_more = statuses.len() < case.statuses.split_whitespace().count();
+        let timeout = if expects_more { TIMEOUT } else { IDLE_TIMEOUT };
+        match tokio::time::timeout(timeout, client.stream.read(&mut buf)).await {
+            Ok(Ok(n @ 1..)) => bytes.extend(&buf[..n]),
+            result => {
+                statuses.extend(result.is_ok().then(|| "end".to_owned()));
+                return statuses.join(" ");
             }
         }
     }
-    let text = String::from_utf8_lossy(&text).into_owned();
-    let parse_status = |line: &str| line.strip_prefix("HTTP/1.").map(|rest| rest[2..5].to_owned());
-    let mut statuses: Vec<String> =
-        text.split("\r\n").filter_map(|line| parse_status(line.trim_start_matches("ok"))).collect();
-    statuses.extend(closed.then(|| "end".to_owned()));
-    statuses.join(" ")
 }
 
-/// Idle time after which no more responses are expected.
+fn parse_statuses(responses: &[u8]) -> Vec<String> {
+    let parse_status =
+        |line: &str| Some(line.trim_start_matches("ok").strip_prefix("HTTP/1.")?.get(2..5)?.to_owned());
+    String::from_utf8_lossy(responses).split("\r\n").filter_map(parse_status).collect()
+}
+
+/// How long to watch for surplus responses after the expected ones.
 const IDLE_TIMEOUT: Duration = Duration::from_millis(1_500);
 
 async fn run_cases(edge: &Edge, recorders: &[RecordingApp], label: &str) -> Vec<String> {

@@ -1,9 +1,5 @@
 //! Tests of which failures count against a release, and which ones clients see.
 
-use std::sync::Arc;
-
-use tokio::sync::Notify;
-
 use crate::support::{
     App, Authority, Client, Edge, EdgeBuilder, HOST, choice, get, table, target, wait_until,
 };
@@ -59,15 +55,10 @@ async fn failures_of_stopping_instance_do_not_count_against_release() {
     let authority = Authority::new();
     let (ingress, app_edge) =
         (EdgeBuilder::node(1).start(&authority).await, EdgeBuilder::node(2).start(&authority).await);
-    let close_signal = Arc::new(Notify::new());
-    let app_close_signal = Arc::clone(&close_signal);
-    let app = App::with_script("stopped", move |mut conn| {
-        let app_close_signal = Arc::clone(&app_close_signal);
-        async move {
-            conn.read_head().await;
-            conn.send("HTTP/1.1 200 OK\r\nContent-Length: 10\r\n\r\nhalf").await;
-            app_close_signal.notified().await;
-        }
+    let app = App::with_script("stopped", |mut conn| async move {
+        conn.read_head().await;
+        conn.send("HTTP/1.1 200 OK\r\nContent-Length: 10\r\n\r\nhalf").await;
+        conn.wait_for_release().await;
     })
     .await;
     let ingress_table = |weight| table(vec![choice(1, 2, weight)], vec![], &[&app_edge]);
@@ -85,7 +76,7 @@ async fn failures_of_stopping_instance_do_not_count_against_release() {
     }
     app_edge.apply_table(2, app_edge_table(true)).await;
     app_edge.apply_table(3, table(vec![], vec![], &[&ingress])).await;
-    close_signal.notify_waiters();
+    app.release();
     wait_until("both failures are counted", || {
         ingress.traffic().failed() == 1 && app_edge.traffic().failed() == 1
     })
@@ -100,7 +91,7 @@ async fn client_abort_counts_as_neither_request_nor_failure() {
     let app = App::start("app").await;
     edge.apply_table(1, table(vec![choice(1, 1, 1)], vec![target(1, 1, &app)], &[])).await;
     let mut client = Client::connect(edge.http).await;
-    client.send(format!("GET /slow?60000 HTTP/1.1\r\nHost: {HOST}\r\n\r\n")).await;
+    client.send(format!("GET /hold HTTP/1.1\r\nHost: {HOST}\r\n\r\n")).await;
     wait_until("the request is in flight", || edge.in_flight(1) == 1).await;
     drop(client);
     wait_until("the abort is counted", || edge.release_counts(1).aborted == 1).await;

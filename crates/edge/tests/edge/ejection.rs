@@ -2,12 +2,13 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU16, Ordering};
+use std::time::Instant;
 
 use temps_core::model::ReleaseId;
 use temps_core::routing::table::StickyCookie;
 
 use crate::support::{
-    App, Authority, Client, Edge, EdgeBuilder, HOST, choice, get, route_mut, table, target, wait_until,
+    App, Authority, Client, Edge, EdgeBuilder, HOST, TIMEOUT, choice, route_mut, table, target, wait_until,
 };
 
 /// Starts an application whose response status the test can change. Status 0 resets the connection.
@@ -39,6 +40,13 @@ async fn count_failures(edge: &Edge, n: usize) -> usize {
     failure_count
 }
 
+/// Asserts that an instance got `threshold` requests, and after them only probes. An ejection lasts at least a second.
+#[track_caller]
+fn assert_ejected_after(threshold: u64, app: &App, start: Instant) {
+    let (count, elapsed) = (app.request_count() as u64, start.elapsed());
+    assert!((threshold..=threshold + elapsed.as_secs()).contains(&count), "{count} requests in {elapsed:?}");
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn ejects_failing_instance_and_probes_until_it_recovers() {
     for status in [504, 0] {
@@ -50,17 +58,16 @@ async fn ejects_failing_instance_and_probes_until_it_recovers() {
             table(vec![choice(1, 1, 1)], vec![target(1, 1, &failing_app), target(2, 1, &healthy_app)], &[]),
         )
         .await;
+        let start = Instant::now();
         let failure_count = count_failures(&edge, 30).await;
         // A reset request is retried on the other instance, but a 504 is passed on to the client.
-        assert_eq!(failure_count, if status == 0 { 0 } else { 5 }, "with {status}");
+        assert_eq!(failure_count, if status == 0 { 0 } else { failing_app.request_count() }, "with {status}");
         let attempt_count = failing_app.request_count();
-        assert_eq!(attempt_count, if status == 0 { 3 } else { 5 }, "with {status}");
+        assert_ejected_after(if status == 0 { 3 } else { 5 }, &failing_app, start);
         app_status.store(200, Ordering::SeqCst);
-        let mut rounds = 0;
         while failing_app.request_count() < attempt_count + 20 {
             assert_eq!(count_failures(&edge, 10).await, 0);
-            rounds += 1;
-            assert!(rounds < 100_000, "the instance never returned to rotation");
+            assert!(start.elapsed() < TIMEOUT, "the instance never returned to rotation");
         }
     }
 }
@@ -75,8 +82,9 @@ async fn ejects_failing_instance_for_forwarded_requests() {
     ingress.apply_table(1, table(vec![choice(1, 2, 1)], vec![], &[&app_edge])).await;
     let local_targets = vec![target(1, 1, &failing_app), target(2, 1, &healthy_app)];
     app_edge.apply_table(1, table(vec![choice(1, 2, 1)], local_targets, &[&ingress])).await;
-    assert_eq!(count_failures(&ingress, 30).await, 5);
-    assert_eq!(failing_app.request_count(), 5);
+    let start = Instant::now();
+    assert_eq!(count_failures(&ingress, 30).await, failing_app.request_count());
+    assert_ejected_after(5, &failing_app, start);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -108,7 +116,7 @@ async fn application_errors_and_client_aborts_do_not_cause_ejection() {
     for _ in 0..8 {
         let count_before = slow_app.request_count() + healthy_app.request_count();
         let mut client = Client::connect(edge.http).await;
-        client.send(format!("GET /slow?60000 HTTP/1.1\r\nHost: {HOST}\r\n\r\n")).await;
+        client.send(format!("GET /hold HTTP/1.1\r\nHost: {HOST}\r\n\r\n")).await;
         wait_until("the request arrives", || {
             slow_app.request_count() + healthy_app.request_count() > count_before
         })
@@ -164,11 +172,13 @@ async fn sticky_client_keeps_its_release_when_an_instance_is_ejected() {
     });
     edge.apply_table(1, table).await;
     let mut client = Client::connect(edge.http).await;
+    let start = Instant::now();
     for _ in 0..30 {
         client.send(format!("GET / HTTP/1.1\r\nHost: {HOST}\r\nCookie: id=7\r\n\r\n")).await;
         assert_eq!(client.read_response().await.text(), "new");
     }
-    assert_eq!((failing_app.request_count(), old_app.request_count()), (3, 0));
+    assert_ejected_after(3, &failing_app, start);
+    assert_eq!(old_app.request_count(), 0);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -181,8 +191,11 @@ async fn uses_another_node_when_all_local_instances_fail() {
     let backends = || vec![choice(1, 1, 1), choice(1, 2, 1)];
     edge2.apply_table(1, table(backends(), vec![target(2, 1, &healthy_app)], &[&edge1])).await;
     edge1.apply_table(1, table(backends(), vec![target(1, 1, &failing_app)], &[&edge2])).await;
-    assert_eq!(count_failures(&edge1, 30).await, 5);
-    assert_eq!(get(edge1.http, HOST, "/").await.text(), "good");
+    let start = Instant::now();
+    // The ejection also applies to a new connection.
+    let failure_count = count_failures(&edge1, 30).await + count_failures(&edge1, 1).await;
+    assert_eq!(failure_count, failing_app.request_count());
+    assert_ejected_after(5, &failing_app, start);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -191,11 +204,14 @@ async fn new_instance_gets_slow_start() {
     let (old_app, new_app) = (App::start("old").await, App::start("new").await);
     edge.apply_table(1, table(vec![choice(1, 1, 1)], vec![target(1, 1, &old_app)], &[])).await;
     let targets = vec![target(1, 1, &old_app), target(2, 1, &new_app)];
+    let start = Instant::now();
     edge.apply_table(2, table(vec![choice(1, 1, 2)], targets, &[])).await;
     assert_eq!(count_failures(&edge, 100).await, 0);
-    let request_count = new_app.request_count();
+    let request_count = new_app.request_count() as u64;
+    // Its share grows with time.
+    let max_count = 25 + 8 * start.elapsed().as_secs();
     assert!(
-        (1..=25).contains(&request_count),
+        (1..=max_count).contains(&request_count),
         "the new instance got {request_count} of the first 100 requests"
     );
 }

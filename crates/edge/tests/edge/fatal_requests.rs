@@ -28,7 +28,9 @@ async fn crashable_app(name: &str) -> App {
                 };
                 match head {
                     Some(head) if head.path == "/end" => {
-                        app_accept_task.get().unwrap().abort();
+                        let accept_task = app_accept_task.get().unwrap();
+                        accept_task.abort();
+                        wait_until("the listener is closed", || accept_task.is_finished()).await;
                         crashed.send_replace(true);
                         return conn.reset();
                     }

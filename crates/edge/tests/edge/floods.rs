@@ -31,8 +31,8 @@ async fn limits_concurrent_streams() {
     let settings = client.next_of_kind(SETTINGS).await.unwrap();
     let max_streams = settings.payload.chunks(6).find(|setting| setting[..2] == [0, 3]).unwrap();
     assert_eq!(max_streams[2..], 100_u32.to_be_bytes());
-    // Request `/slow?9999`, so that no stream finishes during the test.
-    let slow_request = b"\x82\x86\x04\x0a/slow?9999\x41\x06a.test";
+    // Request `/hold`, so that no stream finishes during the test.
+    let slow_request = b"\x82\x86\x04\x05/hold\x41\x06a.test";
     for n in 0..=100 {
         client.send(&encode_frame(HEADERS, END_STREAM | END_HEADERS, 2 * n + 1, slow_request)).await.unwrap();
     }
@@ -67,7 +67,7 @@ async fn rapid_reset_closes_connection() {
 async fn resetting_streams_one_by_one_closes_connection() {
     let (edge, app) = fixture().await;
     let mut client = FrameClient::connect(edge.http).await;
-    let slow_request = b"\x82\x86\x04\x0a/slow?9999\x41\x06a.test";
+    let slow_request = b"\x82\x86\x04\x05/hold\x41\x06a.test";
     let mut streams_started = 0;
     let go_away = 'flood: {
         for n in 0..10_000_u32 {

@@ -12,7 +12,9 @@ use temps_edge::Limits;
 use crate::support::http2::{
     connect, header_lines, http2_target, read_body_text, read_chunk, read_trailers, send_chunk, start_app,
 };
-use crate::support::{App, Authority, Edge, EdgeBuilder, choice, table, wait_until, with_timeout};
+use crate::support::{
+    App, Authority, Edge, EdgeBuilder, choice, patient_limits, table, wait_until, with_timeout,
+};
 
 type Log = Arc<Mutex<Vec<String>>>;
 
@@ -87,7 +89,7 @@ async fn handle_call(request: Request<RecvStream>, mut respond: SendResponse<Byt
         "/breaks" => {
             let mut body = respond.send_response(response_builder().body(()).unwrap(), false).unwrap();
             send_chunk(&mut body, "half");
-            tokio::time::sleep(Duration::from_millis(50)).await;
+            wait_until("the client has the data", || log.lock().unwrap().last().unwrap() == "received").await;
             body.send_reset(Reason::INTERNAL_ERROR);
         }
         _ => {
@@ -99,9 +101,11 @@ async fn handle_call(request: Request<RecvStream>, mut respond: SendResponse<Byt
 }
 
 async fn start_edge_pair(app: &App) -> [Edge; 2] {
+    start_edge_pair_with(app, patient_limits()).await
+}
+
+async fn start_edge_pair_with(app: &App, limits: Limits) -> [Edge; 2] {
     let authority = Authority::new();
-    // Use a short body timeout, which must not close an idle bidirectional stream.
-    let limits = Limits { body_timeout: Duration::from_millis(500), ..Limits::default() };
     let app_edge = EdgeBuilder { limits, ..EdgeBuilder::node(1) }.start(&authority).await;
     let ingress = EdgeBuilder { limits, ..EdgeBuilder::node(2) }.start(&authority).await;
     app_edge.apply_table(1, table(vec![choice(1, 1, 1)], vec![http2_target(1, 1, app)], &[&ingress])).await;
@@ -176,7 +180,8 @@ async fn proxies_unary_and_streaming_calls() {
 #[tokio::test(flavor = "multi_thread")]
 async fn bidirectional_stream_may_idle_past_body_timeout() {
     let app = grpc_app(&Log::default()).await;
-    for edge in start_edge_pair(&app).await {
+    let limits = Limits { body_timeout: Duration::from_millis(500), ..patient_limits() };
+    for edge in start_edge_pair_with(&app, limits).await {
         let mut client = connect(edge.http).await;
         let (response, mut body) = client.send_request(grpc_request("/talk"), false).unwrap();
         tokio::time::sleep(Duration::from_millis(1_200)).await;
@@ -202,6 +207,7 @@ async fn propagates_stream_resets_in_both_directions() {
         let (response, _) = client.send_request(grpc_request("/breaks"), true).unwrap();
         let mut response = with_timeout("waiting for the response", response).await.unwrap();
         assert_eq!(read_chunk(response.body_mut()).await.unwrap(), "half");
+        log.lock().unwrap().push("received".to_owned());
         let result = with_timeout("waiting for the reset", response.body_mut().data()).await;
         assert!(result.unwrap().is_err(), "a truncated response should be an error");
         wait_until("the reset is counted", || edges[0].release_counts(1).reset == n as u64 + 1).await;

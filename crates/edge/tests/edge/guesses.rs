@@ -10,7 +10,7 @@ use temps_core::routing::table::Guard;
 use crate::guards::{AUTH_HEADER, LOGIN_HASH};
 use crate::logins::start_protected;
 use crate::route_options::get_with_headers;
-use crate::support::{App, Client, Edge, choice, route_mut, table, target};
+use crate::support::{App, Client, Edge, TIMEOUT, choice, route_mut, table, target};
 
 /// Alternates between passwords and cookies.
 fn wrong_login(n: usize) -> String {
@@ -27,6 +27,16 @@ async fn log_in(client: &mut Client) -> u16 {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn guesses_are_slowed_while_visitors_with_the_password_pass() {
+    check_guesses_are_slowed(TIMEOUT).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "timed"]
+async fn guesses_are_slowed_while_visitors_with_the_password_pass_timed() {
+    check_guesses_are_slowed(Duration::from_secs(20)).await;
+}
+
+async fn check_guesses_are_slowed(time_limit: Duration) {
     let app = App::start("app").await;
     let [edge, _other_edge] = &start_protected(&app, LOGIN_HASH, false).await;
     for _ in 0..100 {
@@ -36,7 +46,7 @@ async fn guesses_are_slowed_while_visitors_with_the_password_pass() {
     for n in 0..22 {
         assert_eq!(get_with_headers(edge, "/api", &wrong_login(n)).await.status, 401);
     }
-    assert!((Duration::from_secs(2)..Duration::from_secs(20)).contains(&started.elapsed()));
+    assert!((Duration::from_secs(2)..time_limit).contains(&started.elapsed()));
     let mut neighbour = Client::connect(edge.http).await;
     assert_eq!(log_in(&mut neighbour).await, 200);
     let known_clients = ["User-Agent: browser", "X-Forwarded-For: 192.0.2.7"]

@@ -1,9 +1,7 @@
 //! Tests of the edge's health endpoint for external load balancers.
 
-use std::time::Duration;
-
 use crate::support::{
-    App, Authority, Client, Edge, EdgeBuilder, HOST, choice, get, table, target, wait_until,
+    App, Authority, Client, Edge, EdgeBuilder, HOST, TIMEOUT, choice, get, table, target, wait_until,
 };
 
 const HEALTH_PATH: &str = "/.well-known/temps/health";
@@ -41,12 +39,12 @@ async fn health_check_fails_while_edge_is_stopping() {
     let app = App::start("app").await;
     edge.apply_table(1, table(vec![choice(1, 1, 1)], vec![target(1, 1, &app)], &[])).await;
     let mut busy_client = Client::connect(edge.http).await;
-    busy_client.send(format!("GET /slow?2000 HTTP/1.1\r\nHost: {HOST}\r\n\r\n")).await;
+    busy_client.send(format!("GET /hold HTTP/1.1\r\nHost: {HOST}\r\n\r\n")).await;
     wait_until("the request is in flight", || edge.in_flight(1) == 1).await;
     let mut balancer = Client::connect(edge.http).await;
     assert_eq!(balancer.get("10.0.0.1", HEALTH_PATH).await.status, 200);
     let link = edge.link.take().unwrap();
-    let stop_task = tokio::spawn(link.stop(Duration::from_secs(10)));
+    let stop_task = tokio::spawn(link.stop(TIMEOUT));
     let response = loop {
         let response = balancer.get("10.0.0.1", HEALTH_PATH).await;
         if response.status != 200 {
@@ -54,6 +52,7 @@ async fn health_check_fails_while_edge_is_stopping() {
         }
     };
     assert_eq!((response.status, response.header("connection")), (503, Some("close")));
+    app.release();
     assert_eq!(busy_client.read_response().await.text(), "app", "the in-flight request should finish");
     stop_task.await.unwrap();
     edge.stop().await;

@@ -39,9 +39,10 @@ async fn shutdown_completes_in_flight_streams() {
 
     let mut streams = JoinSet::new();
     for _ in 0..50 {
-        streams.spawn(fetch(sender.clone(), "http://a.test/slow?800".to_owned()));
+        streams.spawn(fetch(sender.clone(), "http://a.test/hold".to_owned()));
     }
     wait_until("all requests arrive", || app.request_count() >= 51).await;
+    let address = edge.http;
     let stop_task = tokio::spawn(async move {
         edge.stop().await;
     });
@@ -51,6 +52,8 @@ async fn shutdown_completes_in_flight_streams() {
         late_streams.spawn(fetch(sender.clone(), "http://a.test/slow?50".to_owned()));
         tokio::time::sleep(std::time::Duration::from_millis(10)).await;
     }
+    wait_until("the edge stops listening", || std::net::TcpStream::connect(address).is_err()).await;
+    app.release();
     while let Some(result) = with_timeout("a stream", streams.join_next()).await {
         assert_eq!(result.unwrap().unwrap(), (200, "app".to_owned()));
     }

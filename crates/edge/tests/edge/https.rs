@@ -11,7 +11,7 @@ use tokio::net::TcpStream;
 use x509_parser::prelude::{FromDer, X509Certificate};
 
 use crate::support::{
-    App, Authority, Client, Edge, EdgeBuilder, HOST, TlsClient, choice, config_in, get, handshake,
+    App, Authority, Client, Edge, EdgeBuilder, HOST, TIMEOUT, TlsClient, choice, config_in, get, handshake,
     handshake_without_sni, peer_certificate, route_mut, table, target, wait_until, with_timeout,
 };
 
@@ -22,7 +22,7 @@ impl Edge {
         self.link.as_ref().unwrap().set_certificates(certificate_set);
         for certificate in certificates {
             let host = certificate.names[0].replace('*', "www");
-            let deadline = tokio::time::Instant::now() + Duration::from_secs(20);
+            let deadline = tokio::time::Instant::now() + TIMEOUT;
             loop {
                 let result = handshake(self.https, authority, &host, &["http/1.1"]).await;
                 if result.is_ok_and(|stream| matches_certificate(&peer_certificate(&stream), certificate)) {
@@ -271,6 +271,14 @@ async fn closes_stalled_handshake() {
             .await;
     assert!(response.is_empty());
     assert_eq!(stalled_client.read_to_end().await, b"");
+    // The edge still completes handshakes.
+    edge.install_certificates(&[&authority.server_certificate(&[HOST], 2)], &authority).await;
+
+    // The remaining clients must not depend on the short timeout.
+    let edge = EdgeBuilder::node(1).start(&authority).await;
+    edge.apply_table(1, base_table(&app)).await;
+    edge.install_certificates(&[&authority.server_certificate(&[HOST], 1)], &authority).await;
+    let _silent_stream = TcpStream::connect(edge.https).await.unwrap();
     let mut plaintext_client = Client::connect(edge.https).await;
     plaintext_client.send("GET / HTTP/1.1\r\nHost: a.test\r\n\r\n").await;
     assert!(

@@ -9,8 +9,8 @@ use temps_core::routing::table::{Route, Table, Target};
 use tokio::task::JoinHandle;
 
 use crate::support::{
-    App, Authority, Client, Edge, EdgeBuilder, HOST, LoadGenerator, choice, get, route_mut, table, target,
-    wait_until, with_timeout,
+    App, Authority, Client, Edge, EdgeBuilder, HOST, LoadGenerator, TIMEOUT, choice, get, route_mut, table,
+    target, wait_until, with_timeout,
 };
 
 /// Maximum time for a request to fail over once the edge knows that its instance has exited. Allows for a
@@ -58,14 +58,28 @@ fn spawn_request(edge: &Edge, method: &'static str) -> JoinHandle<(u16, String)>
     })
 }
 
-async fn expect_failover(request: JoinHandle<(u16, String)>, start: Instant) -> (u16, String) {
+async fn expect_failover(
+    request: JoinHandle<(u16, String)>,
+    start: Instant,
+    time_limit: Duration,
+) -> (u16, String) {
     let response = with_timeout("waiting for a response after the instance exited", request).await.unwrap();
-    assert!(start.elapsed() < MAX_FAILOVER_TIME, "after {:?}: {response:?}", start.elapsed());
+    assert!(start.elapsed() < time_limit, "after {:?}: {response:?}", start.elapsed());
     response
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn pending_requests_fail_over_when_instance_exits() {
+    check_local_failover(TIMEOUT).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "timed"]
+async fn pending_requests_fail_over_when_instance_exits_timed() {
+    check_local_failover(MAX_FAILOVER_TIME).await;
+}
+
+async fn check_local_failover(time_limit: Duration) {
     // Test both new and reused connections.
     for reuse_connections in [false, true] {
         let edge = Edge::start_single().await;
@@ -86,10 +100,10 @@ async fn pending_requests_fail_over_when_instance_exits() {
         let start = Instant::now();
         edge.apply_table(2, table_with_targets(vec![target(2, 1, &healthy_app)])).await;
         for get in get_tasks {
-            assert_eq!(expect_failover(get, start).await, (200, "lives".to_owned()));
+            assert_eq!(expect_failover(get, start, time_limit).await, (200, "lives".to_owned()));
         }
         for post in post_tasks {
-            let (status, text) = expect_failover(post, start).await;
+            let (status, text) = expect_failover(post, start, time_limit).await;
             assert_eq!(status, 502, "{text}");
             assert!(text.contains(HOST) && text.contains("the instance exited"), "{text}");
         }
@@ -286,6 +300,16 @@ async fn restarted_instance_does_not_reuse_old_connections() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn forwarded_request_fails_over_to_third_node() {
+    check_forwarded_failover(TIMEOUT).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "timed"]
+async fn forwarded_request_fails_over_to_third_node_timed() {
+    check_forwarded_failover(MAX_FAILOVER_TIME).await;
+}
+
+async fn check_forwarded_failover(time_limit: Duration) {
     let authority = Authority::new();
     let edges = [
         EdgeBuilder::node(1).start(&authority).await,
@@ -304,8 +328,8 @@ async fn forwarded_request_fails_over_to_third_node() {
     wait_until("both requests are pending", || exiting_app.request_count() == 2).await;
     let start = Instant::now();
     edge2.apply_table(2, table(backends, vec![], &[edge1, edge3])).await;
-    assert_eq!(expect_failover(get, start).await, (200, "lives".to_owned()));
-    let (status, text) = expect_failover(post, start).await;
+    assert_eq!(expect_failover(get, start, time_limit).await, (200, "lives".to_owned()));
+    let (status, text) = expect_failover(post, start, time_limit).await;
     assert_eq!(status, 502, "{text}");
     assert!(text.contains("the instance exited"), "{text}");
     assert_eq!((exiting_app.request_count(), healthy_app.request_count()), (2, 1));

@@ -5,14 +5,17 @@ use std::time::{Duration, Instant};
 use temps_edge::Limits;
 use tokio::io::AsyncWriteExt;
 
-use crate::support::{App, Authority, Client, EdgeBuilder, HOST, choice, get, table, target, wait_until};
+use crate::support::{
+    App, Authority, Client, EdgeBuilder, HOST, choice, get, patient_limits, table, target, wait_until,
+};
 
 #[tokio::test(flavor = "multi_thread")]
-async fn closes_slow_and_idle_connections() {
+#[ignore = "timed"]
+async fn closes_slow_and_idle_connections_timed() {
     let limits = Limits {
         head_timeout: Duration::from_secs(1),
         idle_timeout: Duration::from_secs(3),
-        ..Limits::default()
+        ..patient_limits()
     };
     let edge = EdgeBuilder { limits, ..EdgeBuilder::node(1) }.start(&Authority::new()).await;
     let app = App::start("app").await;
@@ -102,17 +105,19 @@ async fn accepts_large_heads_and_rejects_oversized_ones() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn connection_limit_evicts_only_idle_connections() {
-    let limits = Limits { max_connections: 20, ..Limits::default() };
+    let limits = Limits { max_connections: 20, ..patient_limits() };
     let edge = EdgeBuilder { limits, workers: 1, ..EdgeBuilder::node(1) }.start(&Authority::new()).await;
     let app = App::start("app").await;
     edge.apply_table(1, table(vec![choice(1, 1, 1)], vec![target(1, 1, &app)], &[])).await;
+    let mut silent_clients = vec![Client::connect(edge.http).await];
     let mut idle_client = Client::connect(edge.http).await;
     idle_client.get(HOST, "/").await;
+    // The edge measures idle time in ticks of 250 ms, and these two connections must be the oldest.
+    tokio::time::sleep(Duration::from_millis(750)).await;
     let mut busy_client = Client::connect(edge.http).await;
-    busy_client.send(format!("GET /slow?4000 HTTP/1.1\r\nHost: {HOST}\r\n\r\n")).await;
+    busy_client.send(format!("GET /hold HTTP/1.1\r\nHost: {HOST}\r\n\r\n")).await;
     wait_until("the request is in flight", || edge.in_flight(1) == 1).await;
     // Open more connections than the limit allows, and send nothing on them.
-    let mut silent_clients = Vec::new();
     for _ in 0..60 {
         silent_clients.push(Client::connect(edge.http).await);
     }
@@ -121,24 +126,25 @@ async fn connection_limit_evicts_only_idle_connections() {
     }
     assert!(idle_client.read_to_end().await.is_empty(), "the longest-idle connection should be evicted");
     assert!(silent_clients[0].read_to_end().await.is_empty());
+    app.release();
     assert_eq!(busy_client.read_response().await.text(), "app", "a busy connection should not be evicted");
     drop(silent_clients);
 
+    app.hold();
+    let earlier_count = app.request_count();
     let mut busy_clients = Vec::new();
     for _ in 0..20 {
         let mut client = Client::connect(edge.http).await;
-        client.send(format!("GET /slow?2000 HTTP/1.1\r\nHost: {HOST}\r\n\r\n")).await;
+        client.send(format!("GET /hold HTTP/1.1\r\nHost: {HOST}\r\n\r\n")).await;
         busy_clients.push(client);
+        wait_until("the request arrives", || app.request_count() == earlier_count + busy_clients.len()).await;
     }
-    wait_until("all requests are in flight", || edge.in_flight(1) >= 19).await;
     let mut excess_client = Client::connect(edge.http).await;
     assert!(excess_client.read_to_end().await.is_empty(), "a connection over the limit should be closed");
-    let mut success_count = 0;
+    app.release();
     for client in &mut busy_clients {
-        success_count +=
-            usize::from(client.try_read_response().await.is_some_and(|response| response.status == 200));
+        assert_eq!(client.read_response().await.status, 200);
     }
-    assert!(success_count >= 19, "{success_count}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -148,7 +154,7 @@ async fn client_disconnect_is_not_counted_as_failure() {
     edge.apply_table(1, table(vec![choice(1, 1, 1)], vec![target(1, 1, &app)], &[])).await;
     for n in 1..=5 {
         let mut client = Client::connect(edge.http).await;
-        client.send(format!("GET /slow?60000 HTTP/1.1\r\nHost: {HOST}\r\n\r\n")).await;
+        client.send(format!("GET /hold HTTP/1.1\r\nHost: {HOST}\r\n\r\n")).await;
         wait_until("the request arrives", || app.request_count() == n).await;
         wait_until("the request is in flight", || edge.in_flight(1) == 1).await;
         drop(client);

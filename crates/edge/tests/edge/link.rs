@@ -1,15 +1,15 @@
 //! The link between server and edge: reconnecting after a server restart, and restarting an edge that exits.
 
 use std::path::Path;
-use std::process::Command;
-use std::time::Duration;
 
+use rustix::process::{Pid, Signal, kill_process};
 use temps_core::model::{EnvironmentId, NodeId};
 use temps_core::routing::table::{Route, Table};
 use temps_edge::{Link, LinkOptions, Listen};
 
 use crate::support::{
-    App, Authority, Client, Edge, HOST, LoadGenerator, choice, config_in, get, table, target, wait_until,
+    App, Authority, Client, Edge, HOST, LoadGenerator, TIMEOUT, choice, config_in, get, reserve_port, table,
+    target, wait_until, with_timeout,
 };
 
 #[tokio::test(flavor = "multi_thread")]
@@ -37,13 +37,16 @@ async fn edge_keeps_serving_without_server_and_reconnects() {
     edge.stop().await;
 }
 
+fn send_signal(pid: u32, signal: Signal) {
+    kill_process(Pid::from_raw(pid.try_into().unwrap()).unwrap(), signal).unwrap();
+}
+
 /// Not a real test: the entry point of the edge child process that the next test spawns.
 #[test]
 #[ignore = "started by another test"]
-fn edge_process() {
-    let Some(directory) = std::env::args().find_map(|a| a.strip_prefix("dir=").map(str::to_owned)) else {
-        return;
-    };
+fn edge_process_subprocess() {
+    let directory =
+        std::env::args().find_map(|a| a.strip_prefix("dir=").map(str::to_owned)).expect("dir=PATH");
     let port = std::fs::read_to_string(Path::new(&directory).join("port")).unwrap();
     let mut config = config_in(directory.into());
     config.http = vec![Listen::Address(format!("127.0.0.1:{port}").parse().unwrap())];
@@ -56,17 +59,15 @@ fn edge_process() {
 async fn spawned_edge_outlives_server_and_restarts_after_exit() {
     let directory = tempfile::tempdir().unwrap();
     Authority::new().write_node_identity(1, &directory.path().join("identity"));
-    let port = {
-        let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
-        listener.local_addr().unwrap().port()
-    };
+    let reservation = reserve_port();
+    let port = reservation.local_addr().unwrap().port();
     std::fs::write(directory.path().join("port"), port.to_string()).unwrap();
     let address = std::net::SocketAddr::from(([127, 0, 0, 1], port));
     let dir_argument = format!("dir={}", directory.path().display());
     let options = LinkOptions {
         data_dir: directory.path().to_owned(),
         program: std::env::current_exe().unwrap(),
-        args: ["link::edge_process", "--exact", "--ignored", "--nocapture", &dir_argument, "--"]
+        args: ["link::edge_process_subprocess", "--exact", "--ignored", "--nocapture", &dir_argument, "--"]
             .map(Into::into)
             .into(),
         sockets: Default::default(),
@@ -95,7 +96,7 @@ async fn spawned_edge_outlives_server_and_restarts_after_exit() {
     assert_eq!(reports.borrow().pid, first_pid);
 
     // A killed edge is restarted, and loads its routing table from disk before the server sends one.
-    assert!(Command::new("kill").args(["-9", &first_pid.to_string()]).status().unwrap().success());
+    send_signal(first_pid, Signal::KILL);
     wait_until("a second edge serves", || reports.borrow().pid != first_pid && reports.borrow().version == 1)
         .await;
     assert_eq!(get(address, HOST, "/").await.text(), "app");
@@ -113,15 +114,23 @@ async fn spawned_edge_outlives_server_and_restarts_after_exit() {
     // On SIGTERM the edge finishes its requests and exits, and a new edge starts immediately.
     let third_pid = reports.borrow().pid;
     let mut slow_client = Client::connect(address).await;
-    slow_client.send(format!("GET /slow?500 HTTP/1.1\r\nHost: {HOST}\r\n\r\n")).await;
-    wait_until("the request is in flight", || !reports.borrow().in_flight.is_empty()).await;
-    assert!(Command::new("kill").args(["-HUP", &third_pid.to_string()]).status().unwrap().success());
-    assert!(Command::new("kill").args(["-TERM", &third_pid.to_string()]).status().unwrap().success());
+    slow_client.send(format!("GET /hold HTTP/1.1\r\nHost: {HOST}\r\n\r\n")).await;
+    wait_until("the request is in flight", || app.requests().iter().any(|head| head.path == "/hold")).await;
+    let mut probe_client = Client::connect(address).await;
+    probe_client.get(HOST, "/").await;
+    send_signal(third_pid, Signal::HUP);
+    send_signal(third_pid, Signal::TERM);
+    // A stopping edge asks its clients to reconnect.
+    with_timeout("waiting for the shutdown", async {
+        while probe_client.get(HOST, "/").await.header("connection") != Some("close") {}
+    })
+    .await;
+    app.release();
     assert_eq!(slow_client.read_response().await.text(), "app");
     wait_until("a fourth edge serves", || reports.borrow().pid != third_pid && reports.borrow().version == 1)
         .await;
     assert_eq!(get(address, HOST, "/").await.text(), "app");
-    link.stop(Duration::from_secs(10)).await;
+    link.stop(TIMEOUT).await;
     wait_until("the edge has exited", || std::net::TcpStream::connect(address).is_err()).await;
 }
 

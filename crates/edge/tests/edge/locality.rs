@@ -24,12 +24,14 @@ async fn prefers_local_node_until_it_is_busier() {
     for _ in 0..20 {
         let (address, count_before) =
             (local_edge.http, local_app.request_count() + remote_app.request_count());
-        requests.spawn(async move { get(address, HOST, "/slow?1000").await.text() });
+        requests.spawn(async move { get(address, HOST, "/hold").await.text() });
         wait_until("the request arrives", || {
             local_app.request_count() + remote_app.request_count() > count_before
         })
         .await;
     }
+    local_app.release();
+    remote_app.release();
     let responses = with_timeout("waiting for all responses", requests.join_all()).await;
     let local_count = responses.iter().filter(|body| *body == "here").count();
     assert!((8..=14).contains(&local_count), "{local_count} of 20 requests were served locally");

@@ -5,8 +5,8 @@ use temps_core::routing::table::Table;
 use tokio::io::AsyncWriteExt;
 
 use crate::support::{
-    App, Authority, Client, EdgeBuilder, HOST, choice, get, route_mut, table, target, wait_until,
-    with_timeout,
+    App, Authority, Client, EdgeBuilder, HOST, choice, get, patient_limits, route_mut, table, target,
+    wait_until, with_timeout,
 };
 
 fn with_maintenance(mut table: Table, message: Option<&str>) -> Table {
@@ -37,7 +37,7 @@ async fn serves_maintenance_page_and_finishes_in_flight_requests() {
             .await;
         assert_eq!(tunnel.read_head().await.unwrap().status, 101);
         tunnel.read_until(b"hello app\n").await.unwrap();
-        slow_client.send(format!("GET /slow?500 HTTP/1.1\r\nHost: {HOST}\r\n\r\n")).await;
+        slow_client.send(format!("GET /hold HTTP/1.1\r\nHost: {HOST}\r\n\r\n")).await;
         clients.push((tunnel, slow_client));
     }
     wait_until("all requests arrive", || app.request_count() == 4).await;
@@ -69,6 +69,7 @@ async fn serves_maintenance_page_and_finishes_in_flight_requests() {
         "ACME challenges should bypass maintenance"
     );
 
+    app.release();
     for (tunnel, slow_client) in &mut clients {
         tunnel.stream.write_all(b"ping").await.unwrap();
         with_timeout("the echo", tunnel.read_until(b"ping")).await.unwrap();
@@ -91,9 +92,8 @@ async fn serves_maintenance_page_and_finishes_in_flight_requests() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn queued_request_gets_maintenance_page() {
-    let edge = EdgeBuilder { limits: temps_edge::Limits::default(), ..EdgeBuilder::node(1) }
-        .start(&Authority::new())
-        .await;
+    let edge =
+        EdgeBuilder { limits: patient_limits(), ..EdgeBuilder::node(1) }.start(&Authority::new()).await;
     edge.apply_table(1, table(vec![], vec![], &[])).await;
     let mut client = Client::connect(edge.http).await;
     client.send(format!("GET / HTTP/1.1\r\nHost: {HOST}\r\n\r\n")).await;

@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::sync::watch;
 use tokio::task::JoinSet;
 
 use crate::support::frames::{
@@ -12,26 +13,27 @@ use crate::support::frames::{
 };
 use crate::support::http2::{http2_target, read_body_text, send_text, start_app};
 use crate::support::{
-    App, Authority, Client, Edge, EdgeBuilder, HOST, choice, get, table, target, wait_until, with_timeout,
+    App, Authority, Client, Edge, EdgeBuilder, HOST, TIMEOUT, choice, get, table, target, wait_until,
+    with_timeout,
 };
 
-/// Starts an HTTP/2 application and returns it with its request counter. The application responds with the
-/// length of the request body, or with its own name if there is no body. `/slow?MS` delays the response.
-async fn http2_app(name: &'static str, max_streams: u32) -> (App, Arc<AtomicUsize>) {
-    let count = Arc::new(AtomicUsize::new(0));
-    let counter = Arc::clone(&count);
+/// Starts an HTTP/2 application that responds with the length of the request body, or with its own name if there is no
+/// body. Requests for `/hold` subscribe to the returned flag, and wait until it is set.
+async fn http2_app(name: &'static str, max_streams: u32) -> (App, watch::Sender<bool>) {
+    let gate = watch::Sender::new(false);
+    let app_gate = gate.clone();
     let app = start_app(name, max_streams, move |mut request, respond| {
-        counter.fetch_add(1, Ordering::SeqCst);
+        let gate = app_gate.clone();
         async move {
             let body = read_body_text(request.body_mut()).await;
-            if let Some(ms) = request.uri().path_and_query().unwrap().as_str().strip_prefix("/slow?") {
-                tokio::time::sleep(Duration::from_millis(ms.parse().unwrap())).await;
+            if request.uri().path() == "/hold" {
+                gate.subscribe().wait_for(|is_open| *is_open).await.unwrap();
             }
             send_text(respond, &if body.is_empty() { name.to_owned() } else { body.len().to_string() });
         }
     })
     .await;
-    (app, count)
+    (app, gate)
 }
 
 /// Starts an edge with one worker, so that the number of upstream connections is predictable.
@@ -43,15 +45,16 @@ async fn single_worker_edge(app: &App) -> Edge {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn many_requests_share_few_connections() {
-    let (app, _) = http2_app("two", 10).await;
+    let (app, gate) = http2_app("two", 10).await;
     let edge = single_worker_edge(&app).await;
     let address = edge.http;
     let mut requests = JoinSet::new();
     for _ in 0..60 {
-        requests.spawn(async move { get(address, HOST, "/slow?700").await.text() });
+        requests.spawn(async move { get(address, HOST, "/hold").await.text() });
     }
-    wait_until("all requests are in flight", || edge.in_flight(1) == 60).await;
+    wait_until("all requests are in flight", || edge.in_flight(1) == 60 && gate.receiver_count() == 60).await;
     assert_eq!(app.connection_count(), 6, "each connection should be filled to the stream limit");
+    gate.send_replace(true);
     while let Some(response) = with_timeout("waiting for a response", requests.join_next()).await {
         assert_eq!(response.unwrap(), "two");
     }
@@ -118,12 +121,12 @@ async fn http1_only_application_gets_no_http2_request() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn streams_stay_in_flight_until_they_finish() {
-    let ((old_app, _), (new_app, _)) = (http2_app("old", 100).await, http2_app("new", 100).await);
+    let ((old_app, gate), (new_app, _)) = (http2_app("old", 100).await, http2_app("new", 100).await);
     let edge = single_worker_edge(&old_app).await;
     let address = edge.http;
     let mut requests = JoinSet::new();
     for _ in 0..5 {
-        requests.spawn(async move { get(address, HOST, "/slow?800").await.text() });
+        requests.spawn(async move { get(address, HOST, "/hold").await.text() });
     }
     wait_until("all requests are in flight", || edge.in_flight(1) == 5).await;
     let mut draining_target = http2_target(1, 1, &old_app);
@@ -135,6 +138,7 @@ async fn streams_stay_in_flight_until_they_finish() {
     .await;
     assert_eq!(get(address, HOST, "/").await.text(), "new");
     assert_eq!(edge.in_flight(1), 5);
+    gate.send_replace(true);
     while let Some(response) = with_timeout("waiting for a response", requests.join_next()).await {
         assert_eq!(response.unwrap(), "old");
     }
@@ -144,19 +148,29 @@ async fn streams_stay_in_flight_until_they_finish() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn pending_stream_fails_over_when_instance_exits() {
-    let ((exiting_app, counter), (replacement, _)) =
+    check_stream_failover(TIMEOUT).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "timed"]
+async fn pending_stream_fails_over_when_instance_exits_timed() {
+    check_stream_failover(Duration::from_secs(10)).await;
+}
+
+async fn check_stream_failover(time_limit: Duration) {
+    let ((exiting_app, gate), (replacement, _)) =
         (http2_app("gone", 100).await, http2_app("next", 100).await);
     let edge = single_worker_edge(&exiting_app).await;
     let mut client = Client::connect(edge.http).await;
-    client.send(format!("GET /slow?60000 HTTP/1.1\r\nHost: {HOST}\r\n\r\n")).await;
-    wait_until("the request arrives", || counter.load(Ordering::SeqCst) == 1).await;
+    client.send(format!("GET /hold HTTP/1.1\r\nHost: {HOST}\r\n\r\n")).await;
+    wait_until("the request arrives", || gate.receiver_count() == 1).await;
     let start = Instant::now();
     edge.apply_table(2, table(vec![choice(2, 1, 1)], vec![http2_target(2, 2, &replacement)], &[])).await;
     wait_until("the old connection is closed", || exiting_app.open_connections() == 0).await;
     // The new instance is also slow to respond, so the retried request shows as in flight there.
     wait_until("the request moves to the new instance", || edge.in_flight(2) == 1 && edge.in_flight(1) == 0)
         .await;
-    assert!(start.elapsed() < Duration::from_secs(10));
+    assert!(start.elapsed() < time_limit);
 }
 
 /// Starts a raw HTTP/2 application that calls `script` with the connection index and stream id of each

@@ -18,13 +18,14 @@ async fn give_up(edge: &Edge, request_line: &str, rest: &str, millis: u64) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn long_wait_is_a_failure_but_a_cancellation_or_a_slow_upload_is_not() {
+#[ignore = "timed"]
+async fn long_wait_is_a_failure_but_a_cancellation_or_a_slow_upload_is_not_timed() {
     let app = App::start("app").await;
     let edges = Edge::start_pair(target(1, 1, &app)).await;
     let visit = async |edge: &Edge| {
         tokio::join!(
-            give_up(edge, "GET /slow?60000", "", 6_000),
-            give_up(edge, "GET /slow?60000", "", 500),
+            give_up(edge, "GET /hold", "", 6_000),
+            give_up(edge, "GET /hold", "", 500),
             give_up(edge, "POST /", "Content-Length: 100\r\n\r\nslow", 6_000),
             get(edge.http, HOST, "/fail"),
             wait_until("two requests are left", || (edge.traffic().accepted, pending(edge.traffic()))
@@ -50,7 +51,8 @@ async fn long_wait_is_a_failure_but_a_cancellation_or_a_slow_upload_is_not() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn abandoned_long_poll_is_harmless() {
+#[ignore = "timed"]
+async fn abandoned_long_poll_is_harmless_timed() {
     let app = App::start("app").await;
     let [app_edge, ingress] = Edge::start_pair(target(1, 1, &app)).await;
     assert_eq!(get(ingress.http, HOST, "/slow?6000").await.status, 200);
@@ -67,7 +69,8 @@ async fn abandoned_long_poll_is_harmless() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn page_that_hangs_after_its_head_is_a_failure_but_a_quiet_stream_is_not() {
+#[ignore = "timed"]
+async fn page_that_hangs_after_its_head_is_a_failure_but_a_quiet_stream_is_not_timed() {
     let app = App::with_script("half", |mut conn| async move {
         let framing = match conn.read_head().await.unwrap().path.as_str() {
             "/page" => "Content-Type: text/html\r\nTransfer-Encoding: chunked\r\n\r\n1\r\n<\r\n",
@@ -102,7 +105,7 @@ async fn page_that_hangs_after_its_head_is_a_failure_but_a_quiet_stream_is_not()
 async fn event_stream_without_a_first_event_is_harmless() {
     let app = App::start("app").await;
     let [edge, _] = Edge::start_pair(target(1, 1, &app)).await;
-    give_up(&edge, "GET /slow?60000", "Accept: text/event-stream\r\n", 5_000).await;
+    give_up(&edge, "GET /hold", "Accept: text/event-stream\r\n", 5_000).await;
     wait_until("it is counted as cancelled", || edge.traffic().cancelled == 1).await;
     assert_eq!(edge.traffic().errors(), 0);
 }

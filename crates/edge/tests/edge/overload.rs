@@ -1,11 +1,14 @@
 //! The concurrency limit, the response timeout and buffered uploads.
 
+use std::time::Duration;
+
 use temps_core::model::RequestLimits;
 use temps_core::routing::table::Target;
 
-use crate::support::{App, Client, Edge, HOST, choice, get, route_mut, table, target, wait_until};
+use crate::support::{App, Client, Edge, HOST, HOUR, choice, get, route_mut, table, target, wait_until};
 
-fn one_at_a_time(app: &App, queue_timeout: u64) -> Target {
+fn one_at_a_time(app: &App, queue_timeout: Duration) -> Target {
+    let queue_timeout = queue_timeout.as_millis().try_into().unwrap();
     let limits = RequestLimits {
         concurrency: Some(1),
         queue_timeout: Some(queue_timeout),
@@ -23,9 +26,9 @@ async fn begin(edge: &Edge, path: &str) -> Client {
 #[tokio::test(flavor = "multi_thread")]
 async fn queue_keeps_the_order_and_drops_departed_clients() {
     let app = App::start("app").await;
-    let edges = Edge::start_pair(one_at_a_time(&app, 60_000)).await;
+    let edges = Edge::start_pair(one_at_a_time(&app, HOUR)).await;
     let mut clients = Vec::new();
-    for (n, path) in ["/slow?60000", "/a", "/b", "/left", "/left"].into_iter().enumerate() {
+    for (n, path) in ["/hold", "/a", "/b", "/left", "/left"].into_iter().enumerate() {
         clients.push(begin(&edges[n % 2], path).await);
         wait_until("the request has arrived", || edges[0].in_flight(1) == n as u64 + 1).await;
     }
@@ -36,14 +39,14 @@ async fn queue_keeps_the_order_and_drops_departed_clients() {
     for client in &mut clients {
         assert_eq!(client.read_response().await.status, 200);
     }
-    assert_eq!(app.requests().iter().map(|head| &head.path).collect::<Vec<_>>(), ["/slow?60000", "/a", "/b"]);
+    assert_eq!(app.requests().iter().map(|head| &head.path).collect::<Vec<_>>(), ["/hold", "/a", "/b"]);
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn request_that_waits_too_long_gets_503_and_never_runs() {
     let app = App::start("app").await;
-    let edges = Edge::start_pair(one_at_a_time(&app, 200)).await;
-    let _report = begin(&edges[0], "/slow?60000").await;
+    let edges = Edge::start_pair(one_at_a_time(&app, Duration::from_millis(200))).await;
+    let _report = begin(&edges[0], "/hold").await;
     wait_until("the instance is busy", || app.request_count() == 1).await;
     for edge in &edges {
         let mut client = Client::connect(edge.http).await;
@@ -70,25 +73,30 @@ async fn response_keeps_its_slot_while_the_instance_works_but_not_for_a_client_t
         }
     });
     let app = app.await;
-    let edges = Edge::start_pair(one_at_a_time(&app, 4_000)).await;
-    for edge in &edges {
-        for (path, status) in [("/large", 200), ("/working", 503)] {
-            let mut client = begin(edge, path).await;
-            client.read_head().await.unwrap();
-            assert_eq!(get(edge.http, HOST, "/").await.status, status, "beside {path}");
-        }
-    }
+    let cases = [("/large", HOUR, 200), ("/working", Duration::from_secs(4), 503)];
+    let cases = [0, 1].into_iter().flat_map(|entry| cases.map(|case| (entry, case)));
+    futures_util::future::join_all(cases.map(async |(entry, (path, queue_timeout, status))| {
+        let edges = Edge::start_pair(one_at_a_time(&app, queue_timeout)).await;
+        let mut client = begin(&edges[entry], path).await;
+        client.read_head().await.unwrap();
+        assert_eq!(get(edges[entry].http, HOST, "/").await.status, status, "beside {path}");
+        drop(client);
+        wait_until("the client has left", || edges[0].in_flight(1) == 0).await;
+        assert_eq!(get(edges[entry].http, HOST, "/").await.status, 200, "after {path}");
+    }))
+    .await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn response_timeout_gives_504_but_spares_a_slow_upload() {
+#[ignore = "timed"]
+async fn response_timeout_gives_504_but_spares_a_slow_upload_timed() {
     let app = App::start("app").await;
     let limits = RequestLimits { response_timeout: Some(1_000), ..RequestLimits::default() };
     let edges = Edge::start_pair(Target { limits, ..target(1, 1, &app) }).await;
     let mut uploader = Client::connect(edges[1].http).await;
     uploader.send(format!("POST / HTTP/1.1\r\nHost: {HOST}\r\nContent-Length: 2\r\n\r\na")).await;
     for edge in &edges {
-        assert_eq!(get(edge.http, HOST, "/slow?60000").await.status, 504);
+        assert_eq!(get(edge.http, HOST, "/hold").await.status, 504);
         wait_until("the timeout is counted", || edge.traffic().unanswered == 1).await;
     }
     uploader.send("b").await;
@@ -106,7 +114,7 @@ async fn buffered_upload_occupies_no_instance_and_arrives_whole() {
         }
     });
     let (edge, app) = (Edge::start_single().await, echo.await);
-    let mut routes = table(vec![choice(1, 1, 1)], vec![one_at_a_time(&app, 2_000)], &[]);
+    let mut routes = table(vec![choice(1, 1, 1)], vec![one_at_a_time(&app, HOUR)], &[]);
     route_mut(&mut routes).options.buffer_uploads = true;
     edge.apply_table(1, routes).await;
     let mut uploader = Client::connect(edge.http).await;

@@ -8,14 +8,17 @@ use hyper::client::conn::http2;
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use temps_edge::Limits;
 
-use crate::support::{App, Authority, Client, Edge, EdgeBuilder, HOST, choice, table, target, with_timeout};
+use crate::support::{
+    App, Authority, Client, Edge, EdgeBuilder, HOST, HOUR, choice, patient_limits, table, target,
+    with_timeout,
+};
 
 const V1_HEADER: &str = "PROXY TCP4 192.0.2.7 198.51.100.1 40000 80\r\n";
 const V2_SIGNATURE: &[u8] = b"\r\n\r\n\0\r\nQUIT\n";
 
 /// Starts an edge that expects the PROXY protocol from a load balancer at 127.0.0.2.
-async fn start_edge() -> (Edge, App) {
-    let limits = Limits { head_timeout: Duration::from_millis(500), ..Limits::default() };
+async fn start_edge(head_timeout: Duration) -> (Edge, App) {
+    let limits = Limits { head_timeout, ..patient_limits() };
     let builder = EdgeBuilder { limits, ..EdgeBuilder::node(1) };
     let builder = EdgeBuilder { trusted_proxies: vec!["192.0.2.8".parse().unwrap()], ..builder };
     let builder = EdgeBuilder { proxy_protocol: vec!["127.0.0.2/31".parse().unwrap()], ..builder };
@@ -36,7 +39,7 @@ fn v2_header(command: u8, source: [u8; 4]) -> Vec<u8> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn takes_client_address_from_proxy_header() {
-    let (edge, app) = start_edge().await;
+    let (edge, app) = start_edge(HOUR).await;
     let request = format!("GET / HTTP/1.1\r\nHost: {HOST}\r\nX-Forwarded-For: 10.0.0.1\r\n\r\n").into_bytes();
     for (header, expected) in [
         (V1_HEADER.as_bytes().to_vec(), "192.0.2.7"),
@@ -67,7 +70,7 @@ async fn takes_client_address_from_proxy_header() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn accepts_http2_after_proxy_header() {
-    let (edge, app) = start_edge().await;
+    let (edge, app) = start_edge(HOUR).await;
     let mut client = connect_as_balancer(&edge).await;
     client.send(V1_HEADER).await;
     let io = TokioIo::new(client.stream);
@@ -83,14 +86,17 @@ async fn accepts_http2_after_proxy_header() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn closes_balancer_connection_without_valid_header() {
-    let (edge, app) = start_edge().await;
+    let (edge, app) = start_edge(HOUR).await;
     let request = format!("GET / HTTP/1.1\r\nHost: {HOST}\r\n\r\n");
     for header in ["", "proxy UNKNOWN\r\n", "PROXY TCP4 192.0.2.7\r\n", "PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"] {
         let mut client = connect_as_balancer(&edge).await;
         client.send(format!("{header}{request}")).await;
         assert_eq!(String::from_utf8_lossy(&client.read_to_end().await), "", "{header}");
     }
+    assert_eq!(app.request_count(), 0);
+
     // The head timeout closes connections that stall in or after the PROXY header.
+    let (edge, app) = start_edge(Duration::from_millis(500)).await;
     for prefix in ["", "PROXY TC", V1_HEADER] {
         let mut client = connect_as_balancer(&edge).await;
         client.send(prefix).await;
@@ -101,7 +107,7 @@ async fn closes_balancer_connection_without_valid_header() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn rejects_proxy_header_from_other_addresses() {
-    let (edge, app) = start_edge().await;
+    let (edge, app) = start_edge(HOUR).await;
     let mut client = Client::connect(edge.http).await;
     client.send(format!("{V1_HEADER}GET / HTTP/1.1\r\nHost: {HOST}\r\n\r\n")).await;
     assert_eq!(client.read_response().await.status, 400);

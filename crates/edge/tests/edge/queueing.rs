@@ -9,7 +9,8 @@ use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 use crate::support::{
-    App, Authority, Client, Edge, EdgeBuilder, HOST, choice, get, table, target, wait_until, with_timeout,
+    App, Authority, Client, Edge, EdgeBuilder, HOST, HOUR, TIMEOUT, choice, get, patient_limits, table,
+    target, wait_until, with_timeout,
 };
 
 /// Maximum number of queued requests per environment and worker.
@@ -21,13 +22,13 @@ async fn edge_with_wait_timeout(
     authority: &Authority,
     wait_timeout: Duration,
 ) -> Edge {
-    let limits = Limits { wait_timeout, ..Limits::default() };
+    let limits = Limits { wait_timeout, ..patient_limits() };
     EdgeBuilder { workers, limits, ..EdgeBuilder::node(node) }.start(authority).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn queues_request_until_instance_is_ready() {
-    let edge = edge_with_wait_timeout(1, 1, &Authority::new(), Duration::from_secs(20)).await;
+    let edge = edge_with_wait_timeout(1, 1, &Authority::new(), HOUR).await;
     let (dead_app, ready_app) = (App::start("gone").await, App::start("next").await);
     dead_app.stop_listening().await;
     // At first there is no instance. Later there is one, but it refuses connections.
@@ -37,7 +38,10 @@ async fn queues_request_until_instance_is_ready() {
     get_client.send(format!("GET / HTTP/1.1\r\nHost: {HOST}\r\n\r\n")).await;
     post_client.send(format!("POST / HTTP/1.1\r\nHost: {HOST}\r\nContent-Length: 5\r\n\r\nhello")).await;
     edge.apply_table(2, table(vec![choice(1, 1, 1)], vec![target(1, 1, &dead_app)], &[])).await;
-    tokio::time::sleep(Duration::from_millis(300)).await;
+    wait_until("both requests wait after a refusal", || {
+        edge.traffic().accepted == 2 && edge.release_counts(1).refused > 0
+    })
+    .await;
     edge.apply_table(3, table(vec![choice(2, 1, 1)], vec![target(2, 2, &ready_app)], &[])).await;
     let (get_response, post_response) = (get_client.read_response().await, post_client.read_response().await);
     assert_eq!((get_response.status, get_response.text().as_str()), (200, "next"));
@@ -49,7 +53,7 @@ async fn queues_request_until_instance_is_ready() {
 #[tokio::test(flavor = "multi_thread")]
 async fn forwarded_request_waits_on_entry_node() {
     let authority = Authority::new();
-    let ingress = edge_with_wait_timeout(1, 1, &authority, Duration::from_secs(20)).await;
+    let ingress = edge_with_wait_timeout(1, 1, &authority, HOUR).await;
     let app_edge = EdgeBuilder::node(2).start(&authority).await;
     let app = App::start("far").await;
     app_edge.apply_table(1, table(vec![], vec![], &[&ingress])).await;
@@ -57,7 +61,7 @@ async fn forwarded_request_waits_on_entry_node() {
     ingress.apply_table(1, table(vec![choice(1, 2, 1)], vec![], &[&app_edge])).await;
     let mut client = Client::connect(ingress.http).await;
     client.send(format!("POST / HTTP/1.1\r\nHost: {HOST}\r\nContent-Length: 5\r\n\r\nhello")).await;
-    tokio::time::sleep(Duration::from_millis(300)).await;
+    wait_until("the request waits", || ingress.traffic().accepted == 1).await;
     app_edge.apply_table(2, table(vec![choice(1, 2, 1)], vec![target(1, 1, &app)], &[&ingress])).await;
     let response = client.read_response().await;
     assert_eq!((response.status, response.text().as_str()), (200, "5"));
@@ -66,6 +70,16 @@ async fn forwarded_request_waits_on_entry_node() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn queued_request_times_out() {
+    check_wait_timeout(TIMEOUT).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "timed"]
+async fn queued_request_times_out_timed() {
+    check_wait_timeout(Duration::from_millis(5_700)).await;
+}
+
+async fn check_wait_timeout(time_limit: Duration) {
     let timeout = Duration::from_millis(700);
     let edge = edge_with_wait_timeout(1, 1, &Authority::new(), timeout).await;
     edge.apply_table(1, table(vec![], vec![], &[])).await;
@@ -73,13 +87,13 @@ async fn queued_request_times_out() {
     let response = get(edge.http, HOST, "/").await;
     assert_eq!((response.status, response.header("retry-after")), (503, Some("1")));
     let elapsed = start.elapsed();
-    assert!(elapsed >= timeout && elapsed < timeout + Duration::from_secs(5), "{elapsed:?}");
+    assert!(elapsed >= timeout && elapsed < time_limit, "{elapsed:?}");
     wait_until("the shed request is counted", || edge.traffic().shed == 1).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn sheds_requests_when_queue_is_full() {
-    let edge = edge_with_wait_timeout(1, 1, &Authority::new(), Duration::from_secs(60)).await;
+    let edge = edge_with_wait_timeout(1, 1, &Authority::new(), HOUR).await;
     let app = App::start("a").await;
     edge.apply_table(1, table(vec![], vec![], &[])).await;
     let address = edge.http;
@@ -91,15 +105,9 @@ async fn sheds_requests_when_queue_is_full() {
     assert_eq!((first_status, requests.len()), (503, MAX_QUEUED));
     // A client that disconnects frees its queue slot once the edge notices.
     handles.iter().find(|handle| !handle.is_finished()).unwrap().abort();
-    let deadline = Instant::now() + Duration::from_secs(20);
-    loop {
-        let late_request = requests.spawn(request());
-        tokio::time::sleep(Duration::from_millis(200)).await;
-        if !late_request.is_finished() {
-            break;
-        }
-        assert!(Instant::now() < deadline, "the disconnected client still holds its queue slot");
-    }
+    wait_until("the edge notices", || edge.traffic().cancelled == 1).await;
+    requests.spawn(request());
+    wait_until("the late request arrives", || edge.traffic().accepted == MAX_QUEUED as u64 + 2).await;
     edge.apply_table(2, table(vec![choice(1, 1, 1)], vec![target(1, 1, &app)], &[])).await;
     let mut success_count = 0;
     while let Some(result) = with_timeout("waiting for a response", requests.join_next()).await {
@@ -110,7 +118,7 @@ async fn sheds_requests_when_queue_is_full() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn each_environment_has_its_own_queue() {
-    let edge = edge_with_wait_timeout(1, 1, &Authority::new(), Duration::from_secs(60)).await;
+    let edge = edge_with_wait_timeout(1, 1, &Authority::new(), HOUR).await;
     let app = App::start("a").await;
     let with_two_environments = |other_table: Table| {
         let mut merged_table = table(vec![], vec![], &[]);

@@ -7,7 +7,8 @@ use tokio::io::AsyncWriteExt;
 use tokio::net::{TcpSocket, TcpStream};
 
 use crate::support::{
-    App, Authority, Client, Edge, EdgeBuilder, HOST, choice, get, table, target, wait_until, with_timeout,
+    App, Authority, Client, Edge, EdgeBuilder, HOST, choice, get, patient_limits, table, target, wait_until,
+    with_timeout,
 };
 
 /// Starts two edges with these limits: node 1 runs the application, and node 2 forwards to node 1.
@@ -21,9 +22,10 @@ async fn start_edge_pair(limits: Limits, app: &App) -> [Edge; 2] {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn allows_slow_body_and_times_out_stalled_body() {
+#[ignore = "timed"]
+async fn allows_slow_body_and_times_out_stalled_body_timed() {
     let app = App::start("app").await;
-    let limits = Limits { body_timeout: Duration::from_secs(1), ..Limits::default() };
+    let limits = Limits { body_timeout: Duration::from_secs(1), ..patient_limits() };
     let [app_edge, ingress] = start_edge_pair(limits, &app).await;
     let framings = ["Content-Length: 6\r\n\r\n", "Transfer-Encoding: chunked\r\n\r\n2\r\n"];
     let cases = [&app_edge, &ingress].into_iter().flat_map(|edge| framings.map(|framing| (edge, framing)));
@@ -79,7 +81,7 @@ async fn body_timeout_ignores_idle_streams_and_blocked_uploads() {
         }
     })
     .await;
-    let limits = Limits { body_timeout: Duration::from_secs(1), ..Limits::default() };
+    let limits = Limits { body_timeout: Duration::from_secs(1), ..patient_limits() };
     for edge in start_edge_pair(limits, &app).await {
         let mut events_client = Client::connect(edge.http).await;
         events_client.send(format!("GET /events HTTP/1.1\r\nHost: {HOST}\r\n\r\n")).await;
@@ -115,7 +117,8 @@ async fn small_buffer_client(edge: &Edge) -> Client {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn serves_slow_reader_and_disconnects_non_reader() {
+#[ignore = "timed"]
+async fn serves_slow_reader_and_disconnects_non_reader_timed() {
     let app = App::with_script("endless", |mut conn| async move {
         conn.read_head().await;
         conn.send("HTTP/1.1 200 OK\r\nContent-Length: 1000000000\r\n\r\n").await;
@@ -123,7 +126,7 @@ async fn serves_slow_reader_and_disconnects_non_reader() {
         while conn.send(&chunk).await.is_some() {}
     })
     .await;
-    let limits = Limits { body_timeout: Duration::from_secs(2), ..Limits::default() };
+    let limits = Limits { body_timeout: Duration::from_secs(2), ..patient_limits() };
     let [app_edge, ingress] = start_edge_pair(limits, &app).await;
     let mut slow_client = small_buffer_client(&app_edge).await;
     let stalled_clients = [small_buffer_client(&app_edge).await, small_buffer_client(&ingress).await];
@@ -150,7 +153,7 @@ async fn connect_from(n: u8, edge: &Edge) -> Client {
 #[tokio::test(flavor = "multi_thread")]
 async fn limits_connections_per_address() {
     let app = App::start("app").await;
-    let limits = Limits { max_per_address: 3, ..Limits::default() };
+    let limits = Limits { max_per_address: 3, ..patient_limits() };
     let edge = EdgeBuilder { limits, ..EdgeBuilder::node(1) }.start(&Authority::new()).await;
     edge.apply_table(1, table(vec![choice(1, 1, 1)], vec![target(1, 1, &app)], &[])).await;
     let mut tunnel = connect_from(1, &edge).await;
@@ -205,10 +208,11 @@ async fn measure_p99_latencies(first: &Edge, second: &Edge) -> [Duration; 2] {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn slowloris_connections_do_not_delay_other_clients() {
+#[ignore = "timed"]
+async fn slowloris_connections_do_not_delay_other_clients_timed() {
     let app = App::start("app").await;
     let start_edge = async || {
-        let limits = Limits { max_per_address: 10_000, ..Limits::default() };
+        let limits = Limits { max_per_address: 10_000, ..patient_limits() };
         let edge = EdgeBuilder { limits, ..EdgeBuilder::node(1) }.start(&Authority::new()).await;
         edge.apply_table(1, table(vec![choice(1, 1, 1)], vec![target(1, 1, &app)], &[])).await;
         edge

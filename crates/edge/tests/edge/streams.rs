@@ -1,9 +1,10 @@
 //! Tests of streaming bodies in both directions, and of protocol upgrades.
 
-use std::time::{Duration, Instant};
+use std::sync::Arc;
 
 use temps_core::routing::table::Route;
 use tokio::io::AsyncWriteExt;
+use tokio::sync::Semaphore;
 
 use crate::support::{
     App, Authority, Client, Edge, EdgeBuilder, HOST, choice, route_mut, table, target, wait_until,
@@ -32,17 +33,22 @@ pub(crate) async fn start_edge_pair_with(app: &App, edit_route: impl Fn(&mut Rou
 
 #[tokio::test(flavor = "multi_thread")]
 async fn streams_server_sent_events_without_buffering() {
-    let app = App::with_script("events", |mut conn| async move {
-        while conn.read_head().await.is_some() {
-            conn
-                .send("HTTP/1.1 200 OK\r\nContent-Type: text/event-stream;charset=UTF-8\r\nTransfer-Encoding: chunked\r\n\r\n")
-                .await;
-            tokio::time::sleep(Duration::from_millis(300)).await;
-            for n in 0..3 {
-                conn.send(&format!("9\r\ndata: {n}\n\n\r\n")).await;
-                tokio::time::sleep(Duration::from_millis(300)).await;
+    // The application sends each part only when the client has the one before, so buffering would hang.
+    let permits = Arc::new(Semaphore::new(0));
+    let app_permits = Arc::clone(&permits);
+    let app = App::with_script("events", move |mut conn| {
+        let permits = Arc::clone(&app_permits);
+        async move {
+            while conn.read_head().await.is_some() {
+                conn.send("HTTP/1.1 200 OK\r\nContent-Type: text/event-stream;charset=UTF-8\r\n").await;
+                conn.send("Transfer-Encoding: chunked\r\n\r\n").await;
+                for n in 0..3 {
+                    permits.acquire().await.unwrap().forget();
+                    conn.send(&format!("9\r\ndata: {n}\n\n\r\n")).await;
+                }
+                permits.acquire().await.unwrap().forget();
+                conn.send("0\r\n\r\n").await;
             }
-            conn.send("0\r\n\r\n").await;
         }
     })
     .await;
@@ -50,18 +56,16 @@ async fn streams_server_sent_events_without_buffering() {
         let mut client = Client::connect(edge.http).await;
         client.send(format!("GET / HTTP/1.1\r\nHost: {HOST}\r\n\r\n")).await;
         let head = client.read_head().await.unwrap();
-        let start = Instant::now();
         assert_eq!(head.header("content-type"), Some("text/event-stream;charset=UTF-8"));
         assert_eq!(head.header("content-length"), None);
-        for n in 0..3_u32 {
+        for n in 0..3 {
+            permits.add_permits(1);
             assert_eq!(client.read_chunk().await.unwrap(), format!("data: {n}\n\n").into_bytes());
-            let elapsed = start.elapsed();
-            // Each event must arrive before the next is sent, which proves that the edge does not buffer.
-            assert!(elapsed < Duration::from_millis(300) * (n + 2), "event {n} after {elapsed:?}");
-            assert!(elapsed > Duration::from_millis(100) * (n + 1), "event {n} after {elapsed:?}");
         }
+        permits.add_permits(1);
         assert!(client.read_chunk().await.unwrap().is_empty());
         client.read_until(b"\r\n").await.unwrap();
+        permits.add_permits(4);
         assert_eq!(client.get(HOST, "/").await.status, 200, "the connection should be reusable");
     }
 }

@@ -173,7 +173,8 @@ async fn rollout_across_three_nodes_fails_no_request() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn table_ack_waits_for_requests_in_transit() {
+#[ignore = "timed"]
+async fn table_ack_waits_for_requests_in_transit_timed() {
     let authority = Authority::new();
     // A single worker reads client requests in the order they were sent.
     let ingress = EdgeBuilder { workers: 1, ..EdgeBuilder::node(1) }.start(&authority).await;

@@ -129,7 +129,7 @@ async fn cancels_request_of_client_that_has_left() {
     let edges = start_edge_pair(&app).await;
     for (edge, headers) in edges.iter().flat_map(|edge| SERVER_HEADERS.map(|headers| (edge, headers))) {
         let mut client = Client::connect(edge.http).await;
-        client.send(format!("GET /slow?60000 HTTP/1.1\r\nHost: {HOST}\r\n{headers}\r\n")).await;
+        client.send(format!("GET /hold HTTP/1.1\r\nHost: {HOST}\r\n{headers}\r\n")).await;
         wait_until("the request is in flight", || edges[0].in_flight(1) == 1).await;
         drop(client);
         wait_until("the request is cancelled", || edges[0].in_flight(1) == 0).await;

@@ -1,10 +1,12 @@
 //! Truncated responses: the client receives everything that the application sent, and can tell that the
 //! response is incomplete.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use temps_core::routing::table::Protocol;
 use tokio::net::TcpSocket;
+use tokio::sync::Notify;
 
 use crate::streams::start_edge_pair;
 use crate::support::{
@@ -34,7 +36,7 @@ async fn truncating_app() -> App {
 const LARGE_BODY_BYTES: usize = 9_000_000;
 
 /// Sends a GET over HTTP/2. Returns the status, the body, and whether the stream finished without an error.
-async fn get_http2(edge: &Edge, path: &str) -> (u16, String, bool) {
+async fn get_http2(edge: &Edge, path: &str, on_data: impl Fn()) -> (u16, String, bool) {
     let mut sender = http2::connect(edge.http).await;
     let request = http::Request::get(format!("http://{HOST}{path}")).body(()).unwrap();
     let (response, _) = sender.send_request(request, true).unwrap();
@@ -42,7 +44,10 @@ async fn get_http2(edge: &Edge, path: &str) -> (u16, String, bool) {
     let mut text = String::new();
     loop {
         match with_timeout("reading a body chunk", response.body_mut().data()).await {
-            Some(Ok(bytes)) => text.push_str(std::str::from_utf8(&bytes).unwrap()),
+            Some(Ok(bytes)) => {
+                text.push_str(std::str::from_utf8(&bytes).unwrap());
+                on_data();
+            }
             Some(Err(_)) => return (response.status().as_u16(), text, false),
             None => return (response.status().as_u16(), text, true),
         }
@@ -63,7 +68,7 @@ async fn delivers_partial_response_through_any_node() {
                 let is_expected = text.starts_with("HTTP/1.1 200 OK\r\n") && text.ends_with(suffix);
                 assert!(is_expected, "{path}, round {round}, through {name}: {text:?}");
                 let body = if path == "/head" { "" } else { "half" };
-                let http2_response = get_http2(&edge, path).await;
+                let http2_response = get_http2(&edge, path, || ()).await;
                 assert_eq!(
                     http2_response,
                     (200, body.to_owned(), false),
@@ -97,12 +102,17 @@ async fn slow_reader_gets_all_bytes_of_truncated_response() {
 /// An HTTP/2 application truncates a response by resetting the stream, and keeps the connection open.
 #[tokio::test(flavor = "multi_thread")]
 async fn delivers_data_before_stream_reset() {
-    let app = http2::start_app("resets", 100, |_, mut respond| async move {
-        let mut body = respond.send_response(http::Response::new(()), false).unwrap();
-        http2::send_chunk(&mut body, "half");
-        // Let the edge receive the data first, because a reset would discard it.
-        tokio::time::sleep(Duration::from_millis(50)).await;
-        body.send_reset(h2::Reason::INTERNAL_ERROR);
+    let has_data = Arc::new(Notify::new());
+    let app_has_data = Arc::clone(&has_data);
+    let app = http2::start_app("resets", 100, move |_, mut respond| {
+        let has_data = Arc::clone(&app_has_data);
+        async move {
+            let mut body = respond.send_response(http::Response::new(()), false).unwrap();
+            http2::send_chunk(&mut body, "half");
+            // Let the client receive the data first, because a reset would discard it.
+            has_data.notified().await;
+            body.send_reset(h2::Reason::INTERNAL_ERROR);
+        }
     })
     .await;
     let authority = Authority::new();
@@ -114,7 +124,7 @@ async fn delivers_data_before_stream_reset() {
     ingress.apply_table(1, table(vec![choice(1, 1, 1)], vec![], &[&app_edge])).await;
     for edge in [&app_edge, &ingress] {
         for _ in 0..10 {
-            assert_eq!(get_http2(edge, "/").await, (200, "half".to_owned(), false));
+            assert_eq!(get_http2(edge, "/", || has_data.notify_one()).await, (200, "half".to_owned(), false));
         }
     }
 }

@@ -1,9 +1,9 @@
 //! Fuzzes host and path lookup against a slow, simple reference implementation.
 //!
-//! `TEMPS_FUZZ_SECONDS` sets the duration (default 1) and `TEMPS_FUZZ_SEED` the seed (default: from the
-//! clock).
+//! The inputs are fixed, unless `TEMPS_FUZZ_SEED` or `TEMPS_SIM_SEED` sets the seed, or `TEMPS_NEW_SEEDS=1` draws one.
+//! `TEMPS_FUZZ_SECONDS` sets a minimum duration.
 
-use std::time::{Duration, Instant, SystemTime};
+use std::time::{Duration, Instant};
 
 use http::Request;
 use temps_core::model::EnvironmentId;
@@ -11,6 +11,8 @@ use temps_core::routing::table::{Route, Table};
 
 use super::tests::{compiler, route};
 use crate::client::requested_host::RequestedHost;
+
+const MIN_REQUESTS: u64 = 30_000;
 
 /// A deterministic random number generator (xorshift64*).
 struct Rng(u64);
@@ -65,16 +67,18 @@ fn reference_lookup(table: &Table, host: &str, path: &str) -> Option<(Environmen
 #[test]
 fn lookup_matches_reference_implementation() {
     let env_number = |name: &str| std::env::var(name).ok().map(|value| value.parse::<u64>().unwrap());
-    let clock_nanos = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap().subsec_nanos();
-    let seed = env_number("TEMPS_FUZZ_SEED").unwrap_or_else(|| clock_nanos.into());
-    let deadline = Instant::now() + Duration::from_secs(env_number("TEMPS_FUZZ_SECONDS").unwrap_or(1));
+    let default_seed =
+        if env_number("TEMPS_NEW_SEEDS") == Some(1) { rand::random::<u32>().into() } else { 1 };
+    let seed = env_number("TEMPS_FUZZ_SEED").or_else(|| env_number("TEMPS_SIM_SEED")).unwrap_or(default_seed);
+    println!("TEMPS_FUZZ_SEED={seed}");
+    let deadline = Instant::now() + Duration::from_secs(env_number("TEMPS_FUZZ_SECONDS").unwrap_or(0));
     let mut rng = Rng(seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1);
     let mut total = 0_u64;
     let mut matched_count = 0_u64;
     let mut rejected_count = 0_u64;
     let mut compiler = compiler();
     let mut table = Table::default();
-    while Instant::now() < deadline || total == 0 {
+    while Instant::now() < deadline || total < MIN_REQUESTS {
         // Change one environment at a time, often keeping its hosts. `hsts` serves as a route marker.
         let id = EnvironmentId(1 + rng.next_below(6) as u64);
         if rng.next_below(2) == 0 {

@@ -1,11 +1,11 @@
 //! Fuzz test: whatever bytes a client sends, the application receives only unambiguous requests, and the
 //! client gets a response to each of them.
 //!
-//! `TEMPS_FUZZ_SECONDS` sets the duration (default 2). `TEMPS_FUZZ_SEED` sets the seed (default: derived from
-//! the clock).
+//! The inputs are fixed, unless `TEMPS_FUZZ_SEED` or `TEMPS_SIM_SEED` sets the seed, or `TEMPS_NEW_SEEDS=1` draws one.
+//! `TEMPS_FUZZ_SECONDS` sets a minimum duration.
 
 use std::sync::{Arc, Mutex};
-use std::time::{Duration, Instant, SystemTime};
+use std::time::{Duration, Instant};
 
 use temps_core::model::EnvironmentId;
 use temps_core::routing::table::{ByEnvironment, Route, Table};
@@ -13,7 +13,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use self::mutate::{Rng, mutate, shrink};
 use crate::corpus::CASES;
-use crate::support::{App, Authority, Client, Edge, EdgeBuilder, choice, table, target};
+use crate::support::{App, Authority, Client, Edge, EdgeBuilder, TIMEOUT, choice, table, target};
 use parser::{ParseStatus, expects_continue, find_bytes, parse_request};
 
 mod mutate;
@@ -123,9 +123,15 @@ impl FuzzLane {
                 Ok(_) => break,
                 // On a busy machine, outstanding responses may need more time.
                 Err(_) if timeout == IDLE_TIMEOUT && self.find_violation(&responses).is_some() => {
-                    timeout = IDLE_TIMEOUT * 3
+                    timeout = TIMEOUT
                 }
-                Err(_) => break,
+                // The edge probably waits for the rest of a request. If it is only slow, its work must not count
+                // towards the next input.
+                Err(_) => {
+                    let _ = client.stream.shutdown().await;
+                    responses.extend(client.read_to_end().await);
+                    break;
+                }
             }
         }
         self.find_violation(&responses)
@@ -191,10 +197,10 @@ fn env_u64(name: &str) -> Option<u64> {
 #[allow(clippy::print_stdout)]
 #[tokio::test(flavor = "multi_thread")]
 async fn mutated_requests_cannot_smuggle_a_request() {
-    let seconds = env_u64("TEMPS_FUZZ_SECONDS").unwrap_or(2);
-    let now_micros = || SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap().as_micros();
-    let seed =
-        env_u64("TEMPS_FUZZ_SEED").unwrap_or_else(|| u64::try_from(now_micros() % 1_000_000_000).unwrap());
+    let seconds = env_u64("TEMPS_FUZZ_SECONDS").unwrap_or(0);
+    let default_seed = if env_u64("TEMPS_NEW_SEEDS") == Some(1) { rand::random::<u32>().into() } else { 1 };
+    let seed = env_u64("TEMPS_FUZZ_SEED").or_else(|| env_u64("TEMPS_SIM_SEED")).unwrap_or(default_seed);
+    println!("TEMPS_FUZZ_SEED={seed}");
     let seeds: Vec<&[u8]> = CASES.iter().map(|case| case.request).collect();
     let (lanes, ingress, app_edge) = start_lanes().await;
     let deadline = Instant::now() + Duration::from_secs(seconds);
@@ -202,7 +208,6 @@ async fn mutated_requests_cannot_smuggle_a_request() {
         let edge = if n % 2 == 0 { &ingress } else { &app_edge };
         let mut rng = Rng::new(seed.wrapping_mul(1_000) + n as u64);
         let (mut iterations, mut request_count) = (0_u64, 0_usize);
-        // Every lane runs some inputs, however busy the machine is.
         while Instant::now() < deadline || iterations < MIN_ITERATIONS {
             let bytes = mutate(&mut rng, &seeds);
             iterations += 1;

@@ -6,7 +6,8 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::{TcpListener, TcpStream};
+use tokio::net::{TcpListener, TcpSocket, TcpStream};
+use tokio::sync::watch;
 use tokio::task::{AbortHandle, JoinHandle};
 
 pub(crate) struct App {
@@ -14,6 +15,9 @@ pub(crate) struct App {
     pub(crate) address: SocketAddr,
     log: Arc<RequestLog>,
     task: JoinHandle<()>,
+    is_released: watch::Sender<bool>,
+    /// Keeps other tests from getting the port after the listener has closed.
+    _reservation: TcpSocket,
 }
 
 #[derive(Default)]
@@ -52,6 +56,7 @@ pub(crate) struct AppConnection {
     buffer: Vec<u8>,
     /// Trailer lines received after chunked bodies.
     pub(crate) trailers: Vec<String>,
+    is_released: watch::Receiver<bool>,
     log: Arc<RequestLog>,
 }
 
@@ -68,8 +73,10 @@ impl App {
         F: Future<Output = ()> + Send + 'static,
         S: Fn(AppConnection) -> F + Send + 'static,
     {
-        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let address = listener.local_addr().unwrap();
+        let reservation = reserve_port();
+        let address = reservation.local_addr().unwrap();
+        let listener = TcpListener::bind(address).await.unwrap();
+        let (is_released, release_rx) = watch::channel(false);
         let log = Arc::new(RequestLog::default());
         let task_log = Arc::clone(&log);
         let task = tokio::spawn(async move {
@@ -79,10 +86,16 @@ impl App {
                 task_log.total_connections.fetch_add(1, Ordering::SeqCst);
                 task_log.open_connections.fetch_add(1, Ordering::SeqCst);
                 let log = Arc::clone(&task_log);
-                tokio::spawn(script(AppConnection { stream, buffer: Vec::new(), trailers: Vec::new(), log }));
+                tokio::spawn(script(AppConnection {
+                    stream,
+                    buffer: Vec::new(),
+                    trailers: Vec::new(),
+                    is_released: release_rx.clone(),
+                    log,
+                }));
             }
         });
-        Self { name: name.to_owned(), address, log, task }
+        Self { name: name.to_owned(), address, log, task, is_released, _reservation: reservation }
     }
 
     /// Starts an application with the default behaviour of [`AppConnection::serve`].
@@ -93,6 +106,16 @@ impl App {
             async move { while conn.serve(&app_name).await.is_some() {} }
         })
         .await
+    }
+
+    /// Lets current and future requests for `/hold` finish.
+    pub(crate) fn release(&self) {
+        self.is_released.send_replace(true);
+    }
+
+    /// Undoes [`Self::release`].
+    pub(crate) fn hold(&self) {
+        self.is_released.send_replace(false);
     }
 
     pub(crate) fn requests(&self) -> Vec<RequestHead> {
@@ -194,14 +217,19 @@ impl AppConnection {
         self.send(&format!("HTTP/1.1 {status}\r\nContent-Length: {length}\r\n\r\n{body}")).await
     }
 
+    /// Waits for [`App::release`]. Returns `None` if the application is dropped first.
+    pub(crate) async fn wait_for_release(&mut self) -> Option<()> {
+        self.is_released.wait_for(|is_released| *is_released).await.ok().map(drop)
+    }
+
     /// Closes the connection with a TCP reset.
     pub(crate) fn reset(self) {
         set_zero_linger(&self.stream);
     }
 
     /// Serves one request. An upgrade request becomes an echo tunnel, `/slow?MS` responds after a delay,
-    /// `/head` returns the raw request head and `/fail` returns a 500. Any other request gets the length of
-    /// its body, or the application's name if it has no body.
+    /// `/hold` after [`App::release`], `/head` returns the raw request head and `/fail` returns a 500. Any other
+    /// request gets the length of its body, or the application's name if it has no body.
     pub(crate) async fn serve(&mut self, name: &str) -> Option<()> {
         let head = self.read_head().await?;
         if let Some(protocol) = head.header("upgrade") {
@@ -219,6 +247,9 @@ impl AppConnection {
         if let Some(ms) = head.path.strip_prefix("/slow?") {
             tokio::time::sleep(Duration::from_millis(ms.parse().unwrap())).await;
         }
+        if head.path == "/hold" {
+            self.wait_for_release().await?;
+        }
         match head.path.as_str() {
             "/head" => self.respond("200 OK", &head.raw).await,
             "/fail" => self.respond("500 Oops", "").await,
@@ -227,6 +258,15 @@ impl AppConnection {
             _ => self.respond("200 OK", name).await,
         }
     }
+}
+
+/// Binds a port without listening. A listener can still bind it by its number, but the kernel assigns it
+/// to no other socket.
+pub(crate) fn reserve_port() -> TcpSocket {
+    let socket = TcpSocket::new_v4().unwrap();
+    socket.set_reuseaddr(true).unwrap();
+    socket.bind(([127, 0, 0, 1], 0).into()).unwrap();
+    socket
 }
 
 fn set_zero_linger(stream: &TcpStream) {

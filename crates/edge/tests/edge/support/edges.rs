@@ -1,7 +1,8 @@
 //! Edges that run in threads of the test process, each controlled through a server `Link`.
 
 use std::collections::BTreeMap;
-use std::net::{SocketAddr, TcpListener};
+use std::io::{self, Write};
+use std::net::{Shutdown, SocketAddr, TcpListener};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -16,7 +17,7 @@ use temps_core::routing::table::{Backend, EdgeReport, Peer, Route, Table, Target
 use temps_edge::{EdgeConfig, EdgeError, Limits, Link, LinkOptions, Listen, Network};
 use tokio::net::UnixStream;
 
-use super::{App, Authority, TIMEOUT, wait_until};
+use super::{App, Authority, HOUR, TIMEOUT, wait_until};
 
 /// The host name that most tests use.
 pub(crate) const HOST: &str = "a.test";
@@ -44,10 +45,33 @@ pub(crate) struct EdgeBuilder {
     pub(crate) https_public_port: Option<u16>,
 }
 
+/// Stops whichever edge runs in a directory. Edges that outlive their tests would slow down all later ones.
+struct StopOnDrop(Arc<TempDir>);
+
+impl StopOnDrop {
+    fn stop(&self) -> io::Result<()> {
+        let mut stream = std::os::unix::net::UnixStream::connect(EdgeConfig::socket_path(self.0.path()))?;
+        for message in [r#""hello""#, r#"{"shutdown":{"grace_ms":0}}"#] {
+            stream.write_all(&u32::try_from(message.len()).unwrap().to_be_bytes())?;
+            stream.write_all(message.as_bytes())?;
+        }
+        stream.shutdown(Shutdown::Write)?;
+        stream.set_read_timeout(Some(TIMEOUT))?;
+        io::copy(&mut stream, &mut io::sink()).map(drop)
+    }
+}
+
+impl Drop for StopOnDrop {
+    fn drop(&mut self) {
+        // The test may have stopped the edge itself.
+        let _ = self.stop();
+    }
+}
+
 impl EdgeBuilder {
     pub(crate) fn node(node: u64) -> Self {
         // A short timeout speeds up tests in which no instance is available.
-        let limits = Limits { wait_timeout: Duration::from_millis(200), ..Limits::default() };
+        let limits = Limits { wait_timeout: Duration::from_millis(200), ..patient_limits() };
         Self {
             node,
             workers: 2,
@@ -88,7 +112,25 @@ impl EdgeBuilder {
         };
         edge.wait_for_socket().await;
         edge.connect();
+        // The edge lives as long as the test's runtime, because its peers may need it after `Edge` is dropped.
+        let guard = StopOnDrop(Arc::clone(&edge.directory));
+        tokio::spawn(async move {
+            let _guard = guard;
+            std::future::pending::<()>().await;
+        });
         edge
+    }
+}
+
+/// Returns limits whose timeouts neither hit a slow test nor rescue a stuck edge.
+pub(crate) fn patient_limits() -> Limits {
+    Limits {
+        head_timeout: HOUR,
+        idle_timeout: HOUR,
+        body_timeout: HOUR,
+        wait_timeout: HOUR,
+        drain_timeout: HOUR,
+        ..Limits::default()
     }
 }
 
@@ -104,7 +146,7 @@ pub(crate) fn config_in(directory: PathBuf) -> EdgeConfig {
         data_dir: directory,
         workers: 2,
         takeover: None,
-        limits: Limits::default(),
+        limits: patient_limits(),
         fingerprint: 0,
         trusted_proxies: Vec::new(),
         proxy_protocol: Vec::new(),
@@ -201,7 +243,7 @@ impl Edge {
     /// Stops the edge gracefully and waits for its thread to exit.
     pub(crate) async fn stop(&mut self) {
         if let Some(link) = self.link.take() {
-            link.stop(Duration::from_secs(5)).await;
+            link.stop(TIMEOUT).await;
         }
         let thread = self.thread.take().unwrap();
         wait_until("the edge exits", || thread.is_finished()).await;

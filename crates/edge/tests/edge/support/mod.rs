@@ -11,15 +11,19 @@ mod tls;
 
 use std::time::Duration;
 
-pub(crate) use app::{App, RequestHead};
+pub(crate) use app::{App, RequestHead, reserve_port};
 pub(crate) use client::{Client, Response, get};
-pub(crate) use edges::{Edge, EdgeBuilder, HOST, choice, config_in, route_mut, table, target};
+pub(crate) use edges::{
+    Edge, EdgeBuilder, HOST, choice, config_in, patient_limits, route_mut, table, target,
+};
 pub(crate) use identity::Authority;
 pub(crate) use load::LoadGenerator;
 pub(crate) use tls::{TlsClient, acme_handshake, handshake, handshake_without_sni, peer_certificate};
 
-/// Timeout for any single test step, generous enough for a busy machine.
-pub(crate) const TIMEOUT: Duration = Duration::from_secs(20);
+/// Timeout for any single test step. It only guards against hangs.
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(60);
+/// For timeouts that must not expire.
+pub(crate) const HOUR: Duration = Duration::from_secs(3_600);
 
 /// Polls until `condition` holds. Panics after [`TIMEOUT`].
 pub(crate) async fn wait_until(description: &str, mut condition: impl FnMut() -> bool) {
