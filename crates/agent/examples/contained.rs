@@ -6,6 +6,7 @@
 //!   set.
 //! - `ignore` ignores SIGTERM.
 //! - `finish MS` exits `MS` milliseconds after SIGTERM.
+//! - `hold` prints a line for each SIGTERM, and exits on SIGUSR1.
 //! - `flood MB` prints `MB` megabytes.
 //! - `eat` allocates memory until it is killed.
 //! - `add FILE` appends a line to the file and prints the file.
@@ -40,6 +41,7 @@ fn run(args: &[&str]) -> io::Result<ExitCode> {
         [_, "serve"] => serve(),
         [_, "ignore"] => ignore_sigterm(),
         [_, "finish", ms] => exit_after_signal(ms.parse().unwrap_or(0)),
+        [_, "hold"] => hold_until_sigusr1(),
         [_, "flood", mb] => flood_stdout(mb.parse().unwrap_or(0)),
         [_, "eat"] => exhaust_memory(),
         [_, "say", code, words @ ..] => {
@@ -116,6 +118,17 @@ fn exit_after_signal(ms: u64) -> io::Result<ExitCode> {
     let signal = signals.wait()?;
     print(&format!("got {signal}\n"))?;
     std::thread::sleep(Duration::from_millis(ms));
+    print("job done\n")?;
+    Ok(ExitCode::SUCCESS)
+}
+
+fn hold_until_sigusr1() -> io::Result<ExitCode> {
+    let signals = SigSet::from_iter([Signal::SIGTERM, Signal::SIGUSR1]);
+    signals.thread_block()?;
+    print("ready\n")?;
+    while signals.wait()? == Signal::SIGTERM {
+        print("got SIGTERM\n")?;
+    }
     print("job done\n")?;
     Ok(ExitCode::SUCCESS)
 }

@@ -1,7 +1,7 @@
 //! The application and supervisor binary for this crate's tests.
 //!
 //! `supervise DIR` behaves like the server's subcommand of that name. `serve` serves HTTP on `$PORT`,
-//! configured by `$STATUS`, `$LOCATION`, `$ONLY_HOST`, `$START_MS` and `$EXIT_MS`. `dump FILE` writes the
+//! configured by `$STATUS`, `$LOCATION`, `$ONLY_HOST`, `$START_MS` and `$EXIT_FILE`. `dump FILE` writes the
 //! environment to a file as JSON.
 
 use std::collections::BTreeMap;
@@ -44,9 +44,11 @@ fn env_number(name: &str) -> Option<u64> {
 }
 
 fn serve() -> io::Result<()> {
-    if let Some(ms) = env_number("EXIT_MS") {
+    if let Some(file) = std::env::var_os("EXIT_FILE") {
         std::thread::spawn(move || {
-            std::thread::sleep(Duration::from_millis(ms));
+            while !Path::new(&file).exists() {
+                std::thread::sleep(Duration::from_millis(20));
+            }
             let _ = writeln!(io::stderr(), "giving up");
             std::process::exit(3);
         });

@@ -102,14 +102,15 @@ fn make_writable(path: &Path) -> io::Result<()> {
 #[cfg(test)]
 mod tests {
     use std::sync::mpsc;
-    use std::time::Duration;
+
+    use crate::testing::WAIT_TIMEOUT;
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
     async fn blocking_io_does_not_stall_other_tasks() {
         let task = tokio::spawn(async {
             let (tx, rx) = mpsc::channel();
             tokio::spawn(async move { tx.send(()) });
-            super::blocking_io(|| rx.recv_timeout(Duration::from_secs(20)))
+            super::blocking_io(|| rx.recv_timeout(WAIT_TIMEOUT))
         });
         assert_eq!(task.await.expect("no panic"), Ok(()));
     }

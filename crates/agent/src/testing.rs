@@ -3,12 +3,16 @@
 pub(crate) mod fakes;
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use temps_core::model::{
     Artifact, DesiredState, EnvironmentId, Health, Instance, InstanceId, NodeId, ObservedState, ProcessSpec,
     ReleaseId,
 };
 use temps_core::nodes::assignment::{Assignment, InstanceTask};
+
+/// Only guards against hangs.
+pub(crate) const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Returns a fake digest: `name` padded with zeros.
 pub(crate) fn digest(name: &str) -> String {

@@ -142,14 +142,13 @@ mod tests {
     use super::{Confinement, unavailable_reason};
 
     #[test]
+    #[ignore = "needs Landlock"]
     fn confined_process_can_access_everything_except_node_data() {
         let tmp = tempfile::tempdir().unwrap();
         let root = fs::canonicalize(tmp.path()).unwrap();
         let data_dir = root.join("data");
         let reason = unavailable_reason(&data_dir).unwrap_or_default();
-        if reason.contains("Landlock") {
-            return;
-        }
+        assert!(!reason.contains("Landlock"), "{reason}");
         assert!(reason.contains(" can write to "), "temporary directories are world-writable: {reason}");
         for (file, text) in [
             ("data/identity/node.key", "KEY"),

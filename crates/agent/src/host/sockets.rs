@@ -193,19 +193,29 @@ mod tests {
         );
     }
 
+    fn own_pid() -> i32 {
+        i32::try_from(std::process::id()).expect("the PID fits in i32")
+    }
+
+    fn assert_listener_is_found(bind_address: &str) {
+        let listener = TcpListener::bind(bind_address).expect("the machine has this loopback address");
+        let address = listener.local_addr().expect("local address");
+        let socket = listening_sockets(own_pid()).into_iter().find(|(socket, _)| *socket == address);
+        let (_, inode) = socket.expect("the listener is listed");
+        assert!(socket_inodes(own_pid()).contains(&inode), "{address}");
+    }
+
+    #[test]
+    #[ignore = "needs IPv6"]
+    fn parses_proc_net_table_of_ipv6() {
+        assert_listener_is_found("[::1]:0");
+    }
+
     #[test]
     fn parses_proc_net_tables() {
-        let pid = i32::try_from(std::process::id()).expect("the PID fits in i32");
-        for bind_address in ["127.0.0.1:0", "[::1]:0"] {
-            // Not every machine has both IPv4 and IPv6.
-            let Ok(listener) = TcpListener::bind(bind_address) else { continue };
-            let address = listener.local_addr().expect("local address");
-            let socket = listening_sockets(pid).into_iter().find(|(socket, _)| *socket == address);
-            let (_, inode) = socket.expect("the listener is listed");
-            assert!(socket_inodes(pid).contains(&inode), "{address}");
-        }
+        assert_listener_is_found("127.0.0.1:0");
         assert!(
-            namespace_listeners(pid, "192.0.2.77".parse().expect("an address")).is_empty(),
+            namespace_listeners(own_pid(), "192.0.2.77".parse().expect("an address")).is_empty(),
             "the address belongs to another namespace"
         );
         let established_row =

@@ -21,7 +21,7 @@ use crate::local::LifecycleStage;
 use crate::runtime::{RunInfo, RunState};
 use crate::store::Store;
 use crate::testing::fakes::{FakeBuilder, FakeLedger, FakeRuntime, StalledPeers};
-use crate::testing::{digest, instance_task};
+use crate::testing::{WAIT_TIMEOUT, digest, instance_task};
 use crate::view::LocalView;
 
 const I7: InstanceId = InstanceId(7);
@@ -116,7 +116,7 @@ impl Harness {
 
     /// Drives the reconciler until the condition holds.
     async fn run_until(&mut self, description: &str, condition: impl Fn(&Self) -> bool) {
-        let deadline = Instant::now() + Duration::from_secs(20);
+        let deadline = Instant::now() + WAIT_TIMEOUT;
         while !condition(self) {
             assert!(
                 Instant::now() < deadline,

@@ -1,33 +1,31 @@
 //! Command health checks in containers.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use temps_agent::runtime::Runtime;
 
-use crate::support::{I7, set_variable, with_engine};
-
-const TIMEOUT: Duration = Duration::from_secs(10);
+use crate::support::{I7, WAIT_TIMEOUT, set_variable, with_engine};
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs Docker"]
 async fn check_runs_in_container_and_reports_failure() {
-    with_engine("check_runs_in_container_and_reports_failure", |fixture| async move {
+    with_engine(|fixture| async move {
         let runtime = fixture.runtime();
         let mut job = fixture.job(I7, "/app wait");
         set_variable(&mut job, "COLOUR", "red");
         runtime.start(&job).await.expect("started");
-        assert_eq!(runtime.check(I7, "/app say 0 fine", TIMEOUT).await, Ok(()));
-        let result = runtime.check(I7, "/app say 0 fine; /app say 3 the queue is stuck", TIMEOUT).await;
+        assert_eq!(runtime.check(I7, "/app say 0 fine", WAIT_TIMEOUT).await, Ok(()));
+        let result = runtime.check(I7, "/app say 0 fine; /app say 3 the queue is stuck", WAIT_TIMEOUT).await;
         assert_eq!(result, Err("exit code 3: the queue is stuck".to_owned()));
         // The check command inherits the instance's environment variables.
-        let result = runtime.check(I7, "/app dump; /app say 1", TIMEOUT).await;
+        let result = runtime.check(I7, "/app dump; /app say 1", WAIT_TIMEOUT).await;
         assert_eq!(result.map_err(|e| e.starts_with("exit code 1")), Err(true));
-        let error = runtime.check(I7, "/missing", TIMEOUT).await.expect_err("no such program");
+        let error = runtime.check(I7, "/missing", WAIT_TIMEOUT).await.expect_err("no such program");
         assert!(error.contains("/missing"), "{error}");
 
-        let start = Instant::now();
-        let result = runtime.check(I7, "/app wait", Duration::from_secs(1)).await;
+        let check = runtime.check(I7, "/app wait", Duration::from_secs(1));
+        let result = tokio::time::timeout(WAIT_TIMEOUT, check).await.expect("the check returns");
         assert_eq!(result, Err("timed out after 1s".to_owned()));
-        assert!(start.elapsed() < Duration::from_secs(10));
         crate::support::wait_until("the timed-out command is killed", || async {
             let top_response =
                 fixture.docker.top_processes(&fixture.container_name(I7), None).await.expect("processes");
@@ -40,12 +38,12 @@ async fn check_runs_in_container_and_reports_failure() {
 
         runtime.stop(I7, Duration::ZERO).await.expect("stopped");
         assert_eq!(
-            runtime.check(I7, "/app say 0", TIMEOUT).await,
+            runtime.check(I7, "/app say 0", WAIT_TIMEOUT).await,
             Err("the instance is not running".to_owned())
         );
         runtime.remove(I7).await.expect("removed");
         assert_eq!(
-            runtime.check(I7, "/app say 0", TIMEOUT).await,
+            runtime.check(I7, "/app say 0", WAIT_TIMEOUT).await,
             Err("the instance's container no longer exists".to_owned())
         );
     })

@@ -10,8 +10,9 @@ use crate::common::awkward_values;
 use crate::support::{EXPOSED_PORT, I7, log_text, set_variable, wait_for_exit, with_engine};
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs Docker"]
 async fn passes_variables_byte_for_byte() {
-    with_engine("passes_variables_byte_for_byte", |fixture| async move {
+    with_engine(|fixture| async move {
         let runtime = fixture.runtime();
         let mut job = fixture.job(I7, "/app dump");
         let values = awkward_values();
@@ -52,8 +53,9 @@ async fn passes_variables_byte_for_byte() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs Docker"]
 async fn container_runs_with_restricted_privileges_and_limits() {
-    with_engine("container_runs_with_restricted_privileges_and_limits", |fixture| async move {
+    with_engine(|fixture| async move {
         let runtime = fixture.runtime();
         let mut job = fixture.job(I7, "");
         job.task.process.memory = Some(64 * 1024 * 1024);
@@ -137,8 +139,9 @@ async fn container_runs_with_restricted_privileges_and_limits() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs Docker"]
 async fn uses_configured_or_exposed_port() {
-    with_engine("uses_configured_or_exposed_port", |fixture| async move {
+    with_engine(|fixture| async move {
         let runtime = fixture.runtime();
         for (configured_port, expected_port) in [(Some(9000), 9000), (None, EXPOSED_PORT)] {
             let mut job = fixture.job(I7, "/app serve");

@@ -14,12 +14,13 @@ use temps_agent::runtime::docker::{Engine, Limitation};
 use temps_agent::runtime::{RunState, Runtime, StartError};
 use temps_core::model::InstanceId;
 
+use crate::shared_engine::unique_id;
 use crate::support::{
-    I7, STOP_GRACE, listed_exit, log_text, report_skipped_test, run_on_engine, run_state, wait_until,
+    I7, STOP_GRACE, WAIT_TIMEOUT, listed_exit, log_text, run_on_engine, run_state, wait_until,
 };
 
 /// A Docker daemon that belongs to one test.
-struct PrivateEngine {
+pub(crate) struct PrivateEngine {
     dir: tempfile::TempDir,
     namespace: String,
     live_restore: bool,
@@ -33,36 +34,30 @@ fn run_quietly(program: &str, arguments: &[&str]) -> bool {
 }
 
 impl PrivateEngine {
-    /// Starts a private engine. If this machine cannot run an engine, prints the reason and returns `None`.
-    async fn start(name: &str, number: u32, live_restore: bool) -> Option<Self> {
-        let namespace = format!("te{}-{number}", std::process::id());
-        if !nix::unistd::geteuid().is_root() || !run_quietly("dockerd", &["--version"]) {
-            report_skipped_test(name, "cannot start an engine: dockerd is missing or this user is not root");
-            return None;
-        }
-        if !run_quietly("ip", &["netns", "add", &namespace]) {
-            report_skipped_test(name, "cannot start an engine: no network namespace can be made");
-            return None;
-        }
+    pub(crate) async fn start(live_restore: bool) -> Self {
+        let namespace = format!("te{}", unique_id());
+        assert!(nix::unistd::geteuid().is_root(), "this test needs root");
+        assert!(run_quietly("dockerd", &["--version"]), "this test needs dockerd");
+        assert!(run_quietly("ip", &["netns", "add", &namespace]), "this test needs `ip netns add`");
         run_quietly(
             "nsenter",
             &[&format!("--net=/var/run/netns/{namespace}"), "ip", "link", "set", "lo", "up"],
         );
         let dir = tempfile::Builder::new().prefix("engine").tempdir().expect("a directory");
         let mut engine = Self { dir, namespace, live_restore, rootless: false, daemon: None };
-        engine.start_daemon(number).await;
-        Some(engine)
+        engine.start_daemon().await;
+        engine
     }
 
     fn path(&self, name: &str) -> PathBuf {
         self.dir.path().join(name)
     }
 
-    fn engine(&self) -> Engine {
+    pub(crate) fn engine(&self) -> Engine {
         Engine::new(self.path("sock"))
     }
 
-    async fn start_daemon(&mut self, number: u32) {
+    async fn start_daemon(&mut self) {
         let log = File::options().append(true).create(true).open(self.path("log")).expect("a log");
         let path_flag = |name: &str, value: &Path| format!("--{name}={}", value.display());
         let mut daemon_command = Command::new("nsenter");
@@ -73,8 +68,8 @@ impl PrivateEngine {
             .arg(path_flag("exec-root", &self.path("exec")))
             .arg(path_flag("pidfile", &self.path("pid")))
             .arg(format!("--host=unix://{}", self.path("sock").display()))
-            .arg(format!("--bip=172.{}.0.1/24", 24 + number))
-            .arg(format!("--default-address-pool=base=10.{}.0.0/16,size=24", 200 + number))
+            // No other engine gives this address to the host, which is how the other namespace is detected.
+            .arg("--bip=10.204.77.1/24")
             .arg(format!("--containerd-namespace={}", self.namespace))
             .arg(format!("--containerd-plugins-namespace={}-plugins", self.namespace))
             .stdout(log.try_clone().expect("a log"))
@@ -183,9 +178,9 @@ impl Drop for PrivateEngine {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn hung_engine_does_not_fail_instances() {
-    const TEST_NAME: &str = "hung_engine_does_not_fail_instances";
-    let Some(private_engine) = PrivateEngine::start(TEST_NAME, 1, true).await else { return };
+#[ignore = "timed"]
+async fn hung_engine_does_not_fail_instances_timed() {
+    let private_engine = PrivateEngine::start(true).await;
     let private_engine = Arc::new(private_engine);
     let engine = Arc::new(private_engine.engine());
     let docker = engine.docker().await.expect("the engine responds");
@@ -244,9 +239,9 @@ async fn hung_engine_does_not_fail_instances() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs root and Docker"]
 async fn containers_survive_engine_restart_with_live_restore() {
-    const TEST_NAME: &str = "containers_survive_engine_restart_with_live_restore";
-    let Some(private_engine) = PrivateEngine::start(TEST_NAME, 2, true).await else { return };
+    let private_engine = PrivateEngine::start(true).await;
     let private_engine = Arc::new(tokio::sync::Mutex::new(private_engine));
     let engine = Arc::new(private_engine.lock().await.engine());
     let docker = engine.docker().await.expect("the engine responds");
@@ -270,11 +265,9 @@ async fn containers_survive_engine_restart_with_live_restore() {
                 "a restarted server should also count the instance as running"
             );
             assert!(runtime.problem().await.is_some());
-            engine_guard.start_daemon(2).await;
+            engine_guard.start_daemon().await;
             // The runtime signals a change when the engine becomes available again.
-            tokio::time::timeout(Duration::from_secs(10), runtime.changed())
-                .await
-                .expect("a change is reported");
+            tokio::time::timeout(WAIT_TIMEOUT, runtime.changed()).await.expect("a change is reported");
             let Some(RunState::Running(run_after_restart)) = run_state(&runtime, I7).await else {
                 unreachable!("the container is running")
             };
@@ -292,9 +285,9 @@ async fn containers_survive_engine_restart_with_live_restore() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs root and Docker"]
 async fn exit_caused_by_engine_restart_is_not_a_crash() {
-    const TEST_NAME: &str = "exit_caused_by_engine_restart_is_not_a_crash";
-    let Some(private_engine) = PrivateEngine::start(TEST_NAME, 3, false).await else { return };
+    let private_engine = PrivateEngine::start(false).await;
     let private_engine = Arc::new(tokio::sync::Mutex::new(private_engine));
     let engine = Arc::new(private_engine.lock().await.engine());
     let docker = engine.docker().await.expect("the engine responds");
@@ -318,8 +311,8 @@ async fn exit_caused_by_engine_restart_is_not_a_crash() {
             };
             let mut engine_guard = engine_handle.lock().await;
             engine_guard.stop_daemon(signal);
-            engine_guard.start_daemon(3).await;
-            let result = tokio::time::timeout(Duration::from_secs(60), wait_task).await;
+            engine_guard.start_daemon().await;
+            let result = tokio::time::timeout(WAIT_TIMEOUT, wait_task).await;
             let (exit, slow_exit) = result.expect("both containers exited").expect("no panic");
             assert!(slow_exit.external_cause, "{signal}: {slow_exit:?}");
             assert!(exit.external_cause && !exit.is_crash(), "{signal}: {exit:?}");
@@ -333,7 +326,7 @@ async fn exit_caused_by_engine_restart_is_not_a_crash() {
         drop(runtime);
         let mut engine_guard = engine_handle.lock().await;
         engine_guard.stop_daemon(Signal::SIGTERM);
-        engine_guard.start_daemon(3).await;
+        engine_guard.start_daemon().await;
         let runtime = fixture.runtime();
         let exit = listed_exit(&runtime, id).await.expect("the container exited");
         assert!(exit.external_cause, "{exit:?}");
@@ -343,9 +336,9 @@ async fn exit_caused_by_engine_restart_is_not_a_crash() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs root and Docker"]
 async fn limitation_is_detected_again_after_a_restart() {
-    const TEST_NAME: &str = "limitation_is_detected_again_after_a_restart";
-    let Some(mut private_engine) = PrivateEngine::start(TEST_NAME, 4, false).await else { return };
+    let mut private_engine = PrivateEngine::start(false).await;
     let engine = private_engine.engine();
     assert_eq!(
         Limitation::detect(&engine).await.expect("the engine responds"),
@@ -354,6 +347,6 @@ async fn limitation_is_detected_again_after_a_restart() {
     private_engine.stop_daemon(Signal::SIGTERM);
     Limitation::detect(&engine).await.expect_err("the engine is down");
     private_engine.rootless = true;
-    private_engine.start_daemon(4).await;
+    private_engine.start_daemon().await;
     assert_eq!(Limitation::detect(&engine).await.expect("the engine responds"), Some(Limitation::Rootless));
 }

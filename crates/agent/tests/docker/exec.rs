@@ -45,8 +45,9 @@ async fn count_command_containers(fixture: &Fixture) -> usize {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs Docker"]
 async fn runs_command_in_instance_and_as_one_off() {
-    with_engine("runs_command_in_instance_and_as_one_off", |fixture| async move {
+    with_engine(|fixture| async move {
         let runtime = fixture.runtime();
         let mut job = fixture.job(I7, "/app wait");
         set_variable(&mut job, "COLOUR", "red");
@@ -66,8 +67,9 @@ async fn runs_command_in_instance_and_as_one_off() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs Docker"]
 async fn removes_abandoned_command_containers() {
-    with_engine("removes_abandoned_command_containers", |fixture| async move {
+    with_engine(|fixture| async move {
         let runtime = fixture.runtime();
         let job = fixture.job(I7, "/app wait");
         let (command, mut output_rx) = new_exec("/app wait", false, stream::pending().boxed());

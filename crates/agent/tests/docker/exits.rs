@@ -9,8 +9,9 @@ use temps_core::model::Exit;
 use crate::support::{Fixture, I7, listed_exit, run_state, wait_for_exit, with_engine};
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs Docker"]
 async fn reports_application_exit_code() {
-    with_engine("reports_application_exit_code", |fixture| async move {
+    with_engine(|fixture| async move {
         let runtime = fixture.runtime();
         runtime.start(&fixture.job(I7, "/app say 3 no database")).await.expect("started");
         let exit = wait_for_exit(&runtime, I7).await;
@@ -25,8 +26,9 @@ async fn reports_application_exit_code() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs Docker"]
 async fn error_names_missing_command() {
-    with_engine("error_names_missing_command", |fixture| async move {
+    with_engine(|fixture| async move {
         let runtime = fixture.runtime();
         let output = match runtime.start(&fixture.job(I7, "/missing")).await {
             Ok(_) => wait_for_exit(&runtime, I7).await.log_tail.join("\n"),
@@ -39,8 +41,9 @@ async fn error_names_missing_command() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs Docker"]
 async fn reports_out_of_memory() {
-    with_engine("reports_out_of_memory", |fixture| async move {
+    with_engine(|fixture| async move {
         let runtime = fixture.runtime();
         let mut job = fixture.job(I7, "/app eat");
         job.task.process.memory = Some(64 * 1024 * 1024);
@@ -87,8 +90,9 @@ fn assert_external_cause(exit: &Exit, expected: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs Docker"]
 async fn external_removal_is_not_a_crash() {
-    with_engine("external_removal_is_not_a_crash", |fixture| async move {
+    with_engine(|fixture| async move {
         let exit_future = exit_after_action(&fixture, "/app wait", |name| async {
             let options = RemoveContainerOptionsBuilder::new().force(true).build();
             fixture.docker.remove_container(&{ name }, Some(options)).await.expect("removed");
@@ -99,8 +103,9 @@ async fn external_removal_is_not_a_crash() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs Docker"]
 async fn external_restart_is_not_a_crash() {
-    with_engine("external_restart_is_not_a_crash", |fixture| async move {
+    with_engine(|fixture| async move {
         let exit_future = exit_after_action(&fixture, "/app finish 0", |name| async {
             fixture.docker.restart_container(&{ name }, None).await.expect("restarted");
         });
@@ -110,8 +115,9 @@ async fn external_restart_is_not_a_crash() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs Docker"]
 async fn external_stop_is_not_a_crash() {
-    with_engine("external_stop_is_not_a_crash", |fixture| async move {
+    with_engine(|fixture| async move {
         let exit_future = exit_after_action(&fixture, "/app ignore", |name| async {
             let options = StopContainerOptionsBuilder::new().t(1).build();
             fixture.docker.stop_container(&{ name }, Some(options)).await.expect("stopped");
@@ -122,8 +128,9 @@ async fn external_stop_is_not_a_crash() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs Docker"]
 async fn external_kill_is_not_a_crash_unless_signal_is_harmless() {
-    with_engine("external_kill_is_not_a_crash_unless_signal_is_harmless", |fixture| async move {
+    with_engine(|fixture| async move {
         let send_signal = |name: String, send_signal: &'static str| {
             let docker = fixture.docker.clone();
             async move {
@@ -141,8 +148,9 @@ async fn external_kill_is_not_a_crash_unless_signal_is_harmless() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs Docker"]
 async fn detects_external_changes_made_while_server_was_down() {
-    with_engine("detects_external_changes_made_while_server_was_down", |fixture| async move {
+    with_engine(|fixture| async move {
         let runtime = fixture.runtime();
         fixture.start_and_wait_ready(&runtime, "/app wait").await;
         drop(runtime);

@@ -1,6 +1,7 @@
 //! Tests with unmanaged or leftover containers and networks on the same engine.
 
 use std::collections::HashMap;
+use std::sync::Arc;
 
 use bollard::models::{ContainerCreateBody, NetworkCreateRequest};
 use bollard::query_parameters::{CreateContainerOptionsBuilder, RemoveContainerOptionsBuilder};
@@ -8,10 +9,8 @@ use temps_agent::runtime::docker::DockerRuntime;
 use temps_agent::runtime::{InstanceJob, RunInfo, RunState, Runtime, StartError};
 use temps_core::model::InstanceId;
 
-use crate::support::{Fixture, I7, run_state, wait_for_line, with_engine};
-
-/// Held by tests that create networks directly, because one of them exhausts the engine's address pools.
-static ADDRESS_POOLS: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
+use crate::engine::PrivateEngine;
+use crate::support::{Fixture, I7, WAIT_TIMEOUT, run_on_engine, run_state, wait_for_line, with_engine};
 
 /// Creates a container directly, bypassing the runtime.
 async fn create_container(fixture: &Fixture, name: &str, labels: &[(&str, &str)]) -> String {
@@ -28,8 +27,9 @@ async fn create_container(fixture: &Fixture, name: &str, labels: &[(&str, &str)]
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs Docker"]
 async fn replaces_leftover_unstarted_container() {
-    with_engine("replaces_leftover_unstarted_container", |fixture| async move {
+    with_engine(|fixture| async move {
         let managed_labels = [("cluster", fixture.cluster.as_str()), ("node", "n1"), ("instance", "i7")];
         let leftover_id = create_container(&fixture, &fixture.container_name(I7), &managed_labels).await;
         let runtime = fixture.runtime();
@@ -49,8 +49,9 @@ async fn replaces_leftover_unstarted_container() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs Docker"]
 async fn adopts_container_without_start_record() {
-    with_engine("adopts_container_without_start_record", |fixture| async move {
+    with_engine(|fixture| async move {
         let runtime = fixture.runtime();
         let run_info = fixture.start_and_wait_ready(&runtime, "/app wait").await;
         drop(runtime);
@@ -69,8 +70,9 @@ async fn adopts_container_without_start_record() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs Docker"]
 async fn reports_and_keeps_foreign_container_with_same_name() {
-    with_engine("reports_and_keeps_foreign_container_with_same_name", |fixture| async move {
+    with_engine(|fixture| async move {
         let runtime = fixture.runtime();
         let foreign_labels = [("cluster", "ffffffffffff"), ("node", "n1"), ("instance", "i7")];
         for labels in [&[][..], &foreign_labels] {
@@ -95,8 +97,9 @@ async fn reports_and_keeps_foreign_container_with_same_name() {
 use futures_util::StreamExt;
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs Docker"]
 async fn ignores_containers_of_other_nodes_and_copies() {
-    with_engine("ignores_containers_of_other_nodes_and_copies", |fixture| async move {
+    with_engine(|fixture| async move {
         let cluster = fixture.cluster.as_str();
         create_container(
             &fixture,
@@ -128,8 +131,9 @@ async fn start_with_retry(runtime: &DockerRuntime, job: &InstanceJob) -> RunInfo
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs Docker"]
 async fn concurrent_starts_share_one_network() {
-    with_engine("concurrent_starts_share_one_network", |fixture| async move {
+    with_engine(|fixture| async move {
         let runtime = fixture.runtime();
         let jobs = [7, 8, 9, 10].map(|id| fixture.job(InstanceId(id), "/app wait"));
         let (a, b, c, d) = tokio::join!(
@@ -154,9 +158,9 @@ async fn concurrent_starts_share_one_network() {
 
 /// The engine cannot start a container in a network whose name is ambiguous.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs Docker"]
 async fn removes_duplicate_project_network() {
-    let _pools = ADDRESS_POOLS.lock().await;
-    with_engine("removes_duplicate_project_network", |fixture| async move {
+    with_engine(|fixture| async move {
         let name = format!("temps-{}-n1-shop.production", fixture.cluster);
         for _ in 0..2 {
             let labels =
@@ -177,9 +181,9 @@ async fn removes_duplicate_project_network() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs Docker"]
 async fn refuses_foreign_network() {
-    let _pools = ADDRESS_POOLS.lock().await;
-    with_engine("refuses_foreign_network", |fixture| async move {
+    with_engine(|fixture| async move {
         let name = format!("temps-{}-n1-shop.production", fixture.cluster);
         let request = NetworkCreateRequest { name: name.clone(), ..NetworkCreateRequest::default() };
         fixture.docker.create_network(request).await.expect("created");
@@ -190,8 +194,9 @@ async fn refuses_foreign_network() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs Docker"]
 async fn detects_lost_address() {
-    with_engine("detects_lost_address", |fixture| async move {
+    with_engine(|fixture| async move {
         let runtime = fixture.runtime();
         fixture.start_and_wait_ready(&runtime, "/app serve").await;
         // Consume the pending change notifications.
@@ -202,9 +207,7 @@ async fn detects_lost_address() {
             force: Some(true),
         };
         fixture.docker.disconnect_network(&network_name, request).await.expect("disconnected");
-        tokio::time::timeout(std::time::Duration::from_secs(10), runtime.changed())
-            .await
-            .expect("a change is reported");
+        tokio::time::timeout(WAIT_TIMEOUT, runtime.changed()).await.expect("a change is reported");
         let Some(RunState::Running(run_info)) = run_state(&runtime, I7).await else {
             unreachable!("the container is running")
         };
@@ -214,11 +217,15 @@ async fn detects_lost_address() {
     .await;
 }
 
-/// The engine's default address pools cover only about thirty networks.
+/// The engine's default address pools cover only about thirty networks. Exhausting those of the shared engine would
+/// fail other tests.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs root and Docker"]
 async fn creates_network_when_default_pools_are_exhausted() {
-    let _pools = ADDRESS_POOLS.lock().await;
-    with_engine("creates_network_when_default_pools_are_exhausted", |fixture| async move {
+    let private_engine = PrivateEngine::start(false).await;
+    let engine = Arc::new(private_engine.engine());
+    let docker = engine.docker().await.expect("the engine responds");
+    run_on_engine(docker, engine, |fixture| async move {
         let mut other_networks = Vec::new();
         // Exhaust the engine's address pools. Fewer than 40 networks are enough.
         for n in 0..40 {

@@ -1,23 +1,22 @@
 //! Container logs.
 
-use std::time::Duration;
-
 use futures_util::{StreamExt, TryStreamExt};
 use temps_agent::logs::{LogLine, Source, Until};
 use temps_agent::runtime::Runtime;
 use temps_core::model::InstanceId;
 
-use crate::support::{I7, STOP_GRACE, find_instance, log_text, wait_for_exit, with_engine};
+use crate::support::{I7, STOP_GRACE, WAIT_TIMEOUT, find_instance, log_text, wait_for_exit, with_engine};
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs Docker"]
 async fn follows_log_until_instance_exits() {
-    with_engine("follows_log_until_instance_exits", |fixture| async move {
+    with_engine(|fixture| async move {
         let runtime = fixture.runtime();
         fixture.start_and_wait_ready(&runtime, "/app finish 100").await;
         let log_stream = runtime.logs(I7, 10, Until::Exited);
         let collect_task = tokio::spawn(log_stream.try_collect::<Vec<LogLine>>());
         runtime.stop(I7, STOP_GRACE).await.expect("stopped");
-        let result = tokio::time::timeout(Duration::from_secs(20), collect_task).await;
+        let result = tokio::time::timeout(WAIT_TIMEOUT, collect_task).await;
         let lines = result.expect("the stream closes").expect("no panic").expect("readable");
         let texts: Vec<&[u8]> = lines.iter().map(|line| &line.bytes[..]).collect();
         assert_eq!(texts, [&b"ready"[..], b"got SIGTERM", b"job done"]);
@@ -47,8 +46,9 @@ async fn follows_log_until_instance_exits() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs Docker"]
 async fn log_rotation_keeps_newest_lines_in_three_files() {
-    with_engine("log_rotation_keeps_newest_lines_in_three_files", |fixture| async move {
+    with_engine(|fixture| async move {
         let runtime = fixture.runtime();
         runtime.start(&fixture.job(I7, "/app flood 40")).await.expect("started");
         let exit = wait_for_exit(&runtime, I7).await;

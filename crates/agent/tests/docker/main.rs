@@ -10,6 +10,8 @@ mod exits;
 mod logs;
 
 mod foreign;
+#[path = "../common/shared_engine.rs"]
+mod shared_engine;
 mod stop;
 mod support;
 mod volumes;

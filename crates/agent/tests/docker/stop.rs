@@ -2,15 +2,20 @@
 
 use std::time::{Duration, Instant};
 
+use bollard::query_parameters::KillContainerOptionsBuilder;
 use temps_agent::runtime::Runtime;
 
 use crate::support::{
-    I7, STOP_GRACE, listed_exit, log_text, run_state, wait_for_exit, wait_for_line, with_engine,
+    I7, STOP_GRACE, WAIT_TIMEOUT, listed_exit, log_text, run_state, wait_for_exit, wait_for_line, wait_until,
+    with_engine,
 };
 
+const HOUR: Duration = Duration::from_secs(3_600);
+
 #[tokio::test(flavor = "multi_thread")]
-async fn kills_after_grace_period_without_reporting_crash() {
-    with_engine("kills_after_grace_period_without_reporting_crash", |fixture| async move {
+#[ignore = "timed"]
+async fn kills_after_grace_period_without_reporting_crash_timed() {
+    with_engine(|fixture| async move {
         let runtime = fixture.runtime();
         fixture.start_and_wait_ready(&runtime, "/app ignore").await;
         let start = Instant::now();
@@ -31,23 +36,32 @@ async fn kills_after_grace_period_without_reporting_crash() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs Docker"]
 async fn slow_shutdown_gets_grace_period_and_one_signal() {
-    with_engine("slow_shutdown_gets_grace_period_and_one_signal", |fixture| async move {
+    with_engine(|fixture| async move {
         let runtime = fixture.runtime();
-        fixture.start_and_wait_ready(&runtime, "/app finish 3000").await;
-        let start = Instant::now();
-        let stop_future = runtime.stop(I7, Duration::from_secs(120));
+        fixture.start_and_wait_ready(&runtime, "/app hold").await;
+        let signal_is_recorded = async {
+            wait_for_line(&runtime, I7, "got SIGTERM").await;
+            let record = fixture.data_dir().join("containers/i7/signalled");
+            wait_until("the signal is recorded", || tokio::fs::metadata(&record)).await;
+        };
         // Simulate a server that exits while stopping the instance. The next server completes the stop.
-        assert!(
-            tokio::time::timeout(Duration::from_secs(1), stop_future).await.is_err(),
-            "the container stopped too early"
-        );
-        wait_for_line(&runtime, I7, "got SIGTERM").await;
+        tokio::select! {
+            result = runtime.stop(I7, HOUR) => unreachable!("the container stopped too early: {result:?}"),
+            () = signal_is_recorded => {}
+        }
         drop(runtime);
         let runtime = fixture.runtime();
-        runtime.stop(I7, Duration::from_secs(120)).await.expect("stopped");
-        let elapsed = start.elapsed();
-        assert!(elapsed >= Duration::from_secs(3) && elapsed < Duration::from_secs(20), "{elapsed:?}");
+        let mut stop_future = runtime.stop(I7, HOUR);
+        let early_result = tokio::time::timeout(Duration::from_secs(2), &mut stop_future).await;
+        assert!(early_result.is_err(), "the container stopped too early");
+        let options = KillContainerOptionsBuilder::new().signal("SIGUSR1").build();
+        fixture.docker.kill_container(&fixture.container_name(I7), Some(options)).await.expect("signalled");
+        tokio::time::timeout(WAIT_TIMEOUT, stop_future)
+            .await
+            .expect("no wait for the grace period")
+            .expect("stopped");
         let exit = wait_for_exit(&runtime, I7).await;
         assert_eq!((exit.code, exit.requested, exit.killed_after_grace), (Some(0), true, false), "{exit:?}");
         assert_eq!(log_text(&runtime, I7).await, ["ready", "got SIGTERM", "job done"]);
@@ -57,8 +71,9 @@ async fn slow_shutdown_gets_grace_period_and_one_signal() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs Docker"]
 async fn sends_configured_stop_signal() {
-    with_engine("sends_configured_stop_signal", |fixture| async move {
+    with_engine(|fixture| async move {
         let runtime = fixture.runtime();
         let mut job = fixture.job(I7, "/app finish 0");
         job.task.process.stop_signal = Some("SIGUSR1".to_owned());
@@ -71,13 +86,15 @@ async fn sends_configured_stop_signal() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs Docker"]
 async fn stop_signal_reaches_children_of_shell() {
-    with_engine("stop_signal_reaches_children_of_shell", |fixture| async move {
+    with_engine(|fixture| async move {
         let runtime = fixture.runtime();
         fixture.start_and_wait_ready(&runtime, "/app say 0 begins; /app finish 0; /app wait").await;
-        let start = Instant::now();
-        runtime.stop(I7, Duration::from_secs(30)).await.expect("stopped");
-        assert!(start.elapsed() < Duration::from_secs(15), "{:?}", start.elapsed());
+        tokio::time::timeout(WAIT_TIMEOUT, runtime.stop(I7, HOUR))
+            .await
+            .expect("no wait for the grace period")
+            .expect("stopped");
         let exit = wait_for_exit(&runtime, I7).await;
         assert!(exit.requested && !exit.killed_after_grace, "{exit:?}");
         // The engine may write the last lines a little later.
@@ -92,8 +109,9 @@ async fn stop_signal_reaches_children_of_shell() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs Docker"]
 async fn refuses_to_remove_running_container() {
-    with_engine("refuses_to_remove_running_container", |fixture| async move {
+    with_engine(|fixture| async move {
         let runtime = fixture.runtime();
         let run_info = fixture.start_and_wait_ready(&runtime, "/app wait").await;
         let error = runtime.remove(I7).await.expect_err("the container is running");

@@ -2,11 +2,10 @@
 
 use std::collections::HashMap;
 use std::future::Future;
-use std::io::{self, Write};
+use std::io;
 use std::panic::resume_unwind;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -28,16 +27,15 @@ use temps_core::nodes::assignment::InstanceTask;
 
 pub(crate) use crate::common::wait_until;
 use crate::common::web_task;
+use crate::shared_engine::{engine_socket, unique_id};
 
-pub(crate) const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
+/// Only guards against hangs.
+pub(crate) const WAIT_TIMEOUT: Duration = Duration::from_secs(120);
 pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(50);
 pub(crate) const NODE: NodeId = NodeId(1);
 pub(crate) const I7: InstanceId = InstanceId(7);
-pub(crate) const STOP_GRACE: Duration = Duration::from_secs(10);
-/// Returns the engine's socket: `$TEMPS_ENGINE` if set, otherwise the local Docker socket.
-fn engine_socket() -> PathBuf {
-    std::env::var_os("TEMPS_ENGINE").map_or_else(|| PathBuf::from("/var/run/docker.sock"), PathBuf::from)
-}
+pub(crate) const STOP_GRACE: Duration = WAIT_TIMEOUT;
+
 /// The port that the test image exposes.
 pub(crate) const EXPOSED_PORT: u16 = 3000;
 
@@ -75,21 +73,11 @@ pub(crate) struct Fixture {
     dir: Arc<tempfile::TempDir>,
 }
 
-/// Runs a test against this machine's engine and cleans up afterwards.
-pub(crate) async fn with_engine<F: Future<Output = ()> + Send + 'static>(
-    name: &str,
-    test: impl FnOnce(Fixture) -> F,
-) {
+/// Runs a test against the shared engine and cleans up afterwards.
+pub(crate) async fn with_engine<F: Future<Output = ()> + Send + 'static>(test: impl FnOnce(Fixture) -> F) {
     let engine = Arc::new(Engine::new(engine_socket()));
-    match engine.docker().await {
-        Ok(docker) => run_on_engine(docker, engine, test).await,
-        Err(error) => report_skipped_test(name, &error.to_string()),
-    }
-}
-
-/// Reports a skipped test directly on stderr, bypassing the test runner's output capture.
-pub(crate) fn report_skipped_test(name: &str, reason: &str) {
-    let _ = writeln!(io::stderr(), "skipped: {name}: {reason}");
+    let docker = engine.docker().await.expect("the engine in DOCKER_HOST responds");
+    run_on_engine(docker, engine, test).await;
 }
 
 /// Runs a test against the given engine and cleans up afterwards.
@@ -98,16 +86,14 @@ pub(crate) async fn run_on_engine<F: Future<Output = ()> + Send + 'static>(
     engine: Arc<Engine>,
     test: impl FnOnce(Fixture) -> F,
 ) {
-    static NEXT_ID: AtomicU64 = AtomicU64::new(0);
-    let number = u64::from(std::process::id()) << 16 | NEXT_ID.fetch_add(1, Ordering::Relaxed);
-    let cluster = format!("{number:012x}");
+    let cluster = unique_id();
     let image = import_image(&docker, &cluster, "root").await;
     let dir = Arc::new(tempfile::tempdir().expect("a directory"));
     let fixture = Fixture { docker: docker.clone(), engine: Arc::clone(&engine), cluster, image, dir };
     let result = tokio::spawn(test(fixture.clone())).await;
     // Reconnect in case the engine was restarted. The timeout covers a hung engine.
     let docker = engine.docker().await.unwrap_or(docker);
-    let _ = tokio::time::timeout(Duration::from_secs(60), clean_up(&docker, &fixture)).await;
+    let _ = tokio::time::timeout(WAIT_TIMEOUT, clean_up(&docker, &fixture)).await;
     if let Err(error) = result {
         resume_unwind(error.into_panic());
     }
@@ -233,11 +219,9 @@ pub(crate) fn set_variable(job: &mut InstanceJob, name: &str, value: &str) {
     job.task.variables.insert(name.to_owned(), Redacted(value.to_owned()));
 }
 
-/// Calls [`Runtime::wait`] with a one-minute timeout.
+/// Calls [`Runtime::wait`] with a guard against hangs.
 pub(crate) async fn wait_for_exit(runtime: &DockerRuntime, id: InstanceId) -> Exit {
-    tokio::time::timeout(Duration::from_secs(60), runtime.wait(id))
-        .await
-        .expect("the instance exits within a minute")
+    tokio::time::timeout(WAIT_TIMEOUT, runtime.wait(id)).await.expect("the instance exits")
 }
 
 pub(crate) async fn read_log(runtime: &DockerRuntime, id: InstanceId) -> Vec<LogLine> {

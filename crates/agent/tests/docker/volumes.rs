@@ -16,8 +16,9 @@ async fn append_line(fixture: &Fixture, instance: u64, volume: &str) -> (Exit, V
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs Docker"]
 async fn image_user_can_write_to_new_volume() {
-    with_engine("image_user_can_write_to_new_volume", |fixture| async move {
+    with_engine(|fixture| async move {
         for (instance, user) in (1..).step_by(2).zip(["web", "1001", "1002:1002", "root"]) {
             let fixture = fixture.as_user(user).await;
             let volume = format!("v{instance}");

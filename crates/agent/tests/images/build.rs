@@ -1,7 +1,6 @@
 //! Builds that succeed, fail, time out or are cancelled.
 
 use std::collections::BTreeSet;
-use std::time::Duration;
 
 use futures_util::StreamExt;
 use temps_agent::build::{Build, BuildError};
@@ -9,7 +8,7 @@ use temps_agent::logs::Until;
 use temps_agent::runtime::docker::ImageSource;
 use temps_core::model::{ArtifactKind, DeploymentId, NodeId, Redacted, Source};
 
-use crate::support::{Fixture, image_id, wait_until};
+use crate::support::{Fixture, HOUR_MS, WAIT_TIMEOUT, image_id, wait_until};
 
 fn expect_failure(result: Result<temps_core::model::Artifact, BuildError>) -> (String, Vec<String>) {
     match result {
@@ -19,8 +18,9 @@ fn expect_failure(result: Result<temps_core::model::Artifact, BuildError>) -> (S
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs Docker"]
 async fn builds_image_from_directory() {
-    let Some(fixture) = Fixture::new("builds_image_from_directory").await else { return };
+    let fixture = Fixture::new().await;
     let dockerfile =
         format!("FROM scratch\nCOPY tool /\nRUN [\"/tool\", \"{}\"]\nCMD [\"/tool\"]\n", fixture.cluster);
     let image = fixture.build(42, &[("Dockerfile", dockerfile.as_bytes())]).await.expect("built");
@@ -48,8 +48,9 @@ async fn builds_image_from_directory() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs Docker"]
 async fn failed_build_names_step_and_keeps_log() {
-    let Some(fixture) = Fixture::new("failed_build_names_step_and_keeps_log").await else { return };
+    let fixture = Fixture::new().await;
     let dockerfile = b"FROM scratch\nCOPY tool /\nRUN [\"/tool\", \"exit\", \"3\"]\n";
     let (reason, tail) = expect_failure(fixture.build(7, &[("Dockerfile", dockerfile)]).await);
     assert_eq!(reason, "the step `RUN [\"/tool\", \"exit\", \"3\"]` failed with exit code 3");
@@ -89,8 +90,9 @@ async fn failed_build_names_step_and_keeps_log() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs Docker"]
 async fn cancelled_build_stops_its_steps() {
-    let Some(fixture) = Fixture::new("cancelled_build_stops_its_steps").await else { return };
+    let fixture = Fixture::new().await;
     let step_command = format!("sleep {}", fixture.cluster);
     let dockerfile =
         format!("FROM scratch\nCOPY tool /\nRUN [\"/tool\", \"sleep\", \"{}\"]\n", fixture.cluster);
@@ -134,8 +136,9 @@ fn sleeping_dockerfile(fixture: &Fixture) -> String {
 /// Uses newer Dockerfile features. The frontend image in the `# syntax=` line is unreachable, as in a cluster
 /// without internet access.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs Docker"]
 async fn step_can_mount_secret_and_cache() {
-    let Some(fixture) = Fixture::new("step_can_mount_secret_and_cache").await else { return };
+    let fixture = Fixture::new().await;
     let dockerfile = b"# syntax=127.0.0.1:1/docker/dockerfile:1\nFROM scratch\nCOPY --chmod=755 tool /\n\
         RUN --mount=type=secret,id=TOKEN [\"/tool\", \"print\", \"/run/secrets/TOKEN\"]\n\
         RUN --mount=type=cache,target=/cache [\"/tool\"]\n";
@@ -153,8 +156,9 @@ async fn step_can_mount_secret_and_cache() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs Docker"]
 async fn pruned_build_leaves_nothing_behind() {
-    let Some(fixture) = Fixture::new("pruned_build_leaves_nothing_behind").await else { return };
+    let fixture = Fixture::new().await;
     let marker = fixture.cluster.clone();
     // Add a layer that contains the cluster name, so that no other test shares that layer.
     let dockerfile = format!("FROM scratch\nCOPY own /\nCOPY tool /\nENV X {marker}\n");
@@ -179,8 +183,9 @@ async fn pruned_build_leaves_nothing_behind() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs Docker"]
 async fn corrupt_source_is_fetched_again() {
-    let Some(fixture) = Fixture::new("corrupt_source_is_fetched_again").await else { return };
+    let fixture = Fixture::new().await;
     let task = fixture.build_task(&[("Dockerfile", b"FROM scratch\nCOPY tool /\n")]).await;
     let Source::Build { context, .. } = &task.source else { panic!("expected a build source") };
     std::fs::write(fixture.store.path(&context.digest), b"damaged").expect("written");
@@ -206,7 +211,7 @@ async fn corrupt_source_is_fetched_again() {
     let source = Source::Build {
         context,
         dockerfile: "Dockerfile".to_owned(),
-        timeout: 60_000,
+        timeout: HOUR_MS,
         options: Default::default(),
     };
     expect_failure(fixture.builder.build(DeploymentId(2), &fixture.task_for(source), &drop).await);
@@ -218,15 +223,13 @@ async fn build_error_is_transient_without_engine() {
     let source = Source::Image { reference: "a".to_owned(), id: "b".to_owned(), node: NodeId(1) };
     let task = fixture.task_for(source);
     let build_future = fixture.builder.build(DeploymentId(1), &task, &drop);
-    let result = tokio::time::timeout(Duration::from_secs(20), build_future)
-        .await
-        .expect("the build returns promptly");
+    let result = tokio::time::timeout(WAIT_TIMEOUT, build_future).await.expect("the build returns promptly");
     assert!(matches!(&result, Err(BuildError::Transient(_))), "{result:?}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "started by tests/engines/run"]
-async fn build_on_podman_warns_about_the_legacy_builder() {
+async fn build_on_podman_warns_about_the_legacy_builder_subprocess() {
     let socket = std::env::var("TEMPS_PODMAN").expect("the socket of Podman");
     let fixture = Fixture::connect(std::path::Path::new(&socket)).await;
     let dockerfile = b"FROM scratch\nCOPY missing /\n";

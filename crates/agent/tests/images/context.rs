@@ -6,7 +6,7 @@ use tar::{Builder, EntryType, Header};
 use temps_agent::build::Build;
 use temps_core::model::{Artifact, DeploymentId, Source};
 
-use crate::support::Fixture;
+use crate::support::{Fixture, HOUR_MS};
 
 /// An archive entry: its type, its path, and its content or link target.
 type TarEntry<'a> = (EntryType, &'a str, &'a str);
@@ -32,9 +32,10 @@ async fn store_context(fixture: &Fixture, entries: &[TarEntry<'_>]) -> Artifact 
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs Docker"]
 async fn context_cannot_access_host_files() {
     use EntryType::{Link, Regular, Symlink};
-    let Some(fixture) = Fixture::new("a_context_reaches_no_file_of_the_node").await else { return };
+    let fixture = Fixture::new().await;
     let host_dir = tempfile::tempdir_in("/tmp").expect("a directory");
     let directory = host_dir.path().to_str().expect("valid UTF-8");
     let host_file = format!("{directory}/planted");
@@ -65,7 +66,7 @@ async fn context_cannot_access_host_files() {
     ];
     for (deployment, entries) in (1..).zip(contexts) {
         let (context, dockerfile) = (store_context(&fixture, entries).await, "Dockerfile".to_owned());
-        let source = Source::Build { context, dockerfile, timeout: 60_000, options: Default::default() };
+        let source = Source::Build { context, dockerfile, timeout: HOUR_MS, options: Default::default() };
         let result = fixture.builder.build(DeploymentId(deployment), &fixture.task_for(source), &drop).await;
         assert!(result.is_err(), "the build of {entries:?} should fail");
         assert_eq!(std::fs::read_to_string(&host_file).expect("read"), content, "{entries:?}");

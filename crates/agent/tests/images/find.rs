@@ -40,10 +40,9 @@ async fn add_foreign_tag(fixture: &mut Fixture, id: &str, tag: &str) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs Docker"]
 async fn resolves_reference_to_current_image_id() {
-    let Some(mut fixture) = Fixture::new("resolves_reference_to_current_image_id").await else {
-        return;
-    };
+    let mut fixture = Fixture::new().await;
     let [old_image, new_image] = [build_image(&fixture, "old").await, build_image(&fixture, "new").await];
     let name = add_foreign_tag(&mut fixture, image_id(&old_image), "latest").await;
     let find_image = |reference: String, pull| {
@@ -95,8 +94,9 @@ async fn resolves_reference_to_current_image_id() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs Docker"]
 async fn sweep_removes_only_own_unused_images() {
-    let Some(mut fixture) = Fixture::new("sweep_removes_only_own_unused_images").await else { return };
+    let mut fixture = Fixture::new().await;
     let [kept_image, unused_image, used_image, tagged_image] = [
         build_image(&fixture, "kept").await,
         build_image(&fixture, "gone").await,
@@ -108,7 +108,7 @@ async fn sweep_removes_only_own_unused_images() {
         CreateContainerOptions { name: Some(format!("stranger-{}", fixture.cluster)), ..Default::default() };
     let body = ContainerCreateBody { image: Some(image_id(&used_image).to_owned()), ..Default::default() };
     let container_id = fixture.docker.create_container(Some(options), body).await.expect("created").id;
-    let other_cluster = Fixture::new("another cluster").await.expect("the engine responds");
+    let other_cluster = Fixture::new().await;
     let other_image = build_image(&other_cluster, "others").await;
 
     fixture.images.prune_images(&BTreeSet::from([kept_image.digest.clone()])).await.expect("swept");
@@ -136,10 +136,9 @@ async fn sweep_removes_only_own_unused_images() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs Docker"]
 async fn release_image_has_no_guessable_name() {
-    let Some(fixture) = Fixture::new("release_image_has_no_guessable_name").await else {
-        return;
-    };
+    let fixture = Fixture::new().await;
     let artifact = build_image(&fixture, "private").await;
     let (id, tag) = (image_id(&artifact), fixture.images.tag_for(&artifact.digest));
     for length in [4, 12, 63] {

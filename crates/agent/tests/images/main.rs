@@ -1,5 +1,4 @@
-//! Tests that move images between a real engine and the artifact store. If no engine is available, each test
-//! reports that it was skipped.
+//! Tests that move images between a real engine and the artifact store.
 
 mod build;
 mod context;
@@ -7,5 +6,7 @@ mod find;
 mod nextjs;
 mod patch;
 mod power_loss;
+#[path = "../common/shared_engine.rs"]
+mod shared_engine;
 mod support;
 mod transfer;

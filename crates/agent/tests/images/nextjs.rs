@@ -6,10 +6,9 @@ use temps_core::model::{DeploymentId, Redacted};
 use crate::support::{Fixture, image_id};
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs Docker"]
 async fn deployment_id_derives_from_source_unless_user_sets_it() {
-    let Some(fixture) = Fixture::new("deployment_id_derives_from_source_unless_user_sets_it").await else {
-        return;
-    };
+    let fixture = Fixture::new().await;
     let build_and_read_id = async |arg_default: &str, source: &str, variable: Option<&str>| {
         let dockerfile = format!(
             "FROM scratch\nCOPY tool /\nARG NEXT_DEPLOYMENT_ID{arg_default}\nENV ID=$NEXT_DEPLOYMENT_ID\n\

@@ -38,7 +38,7 @@ impl Versions<'_> {
     /// `later` runs after the times are set. Checks the imported image's files, and returns how many patches it has.
     async fn import(&mut self, change: &str, later: &str) -> usize {
         let dockerfile = DOCKERFILE.replace("CHANGE", change).replace("LATER", later);
-        let busybox = std::fs::read("/bin/busybox").expect("installed by scripts/setup");
+        let busybox = std::fs::read("/bin/busybox").expect("this test needs a static /bin/busybox");
         let files = [
             ("Dockerfile", dockerfile.as_bytes()),
             ("busybox", &busybox),
@@ -136,10 +136,8 @@ pub(crate) async fn check_patches(builder: &Fixture, runner: &Fixture) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs Docker"]
 async fn patched_image_has_the_files_of_the_built_image() {
-    let test_name = "patched_image_has_the_files_of_the_built_image";
-    let (Some(builder), Some(runner)) = (Fixture::new(test_name).await, Fixture::new(test_name).await) else {
-        return;
-    };
+    let (builder, runner) = (Fixture::new().await, Fixture::new().await);
     check_patches(&builder, &runner).await;
 }

@@ -1,7 +1,6 @@
 //! Images whose files a power loss has left empty in the engine.
 
 use std::fs;
-use std::io::{self, Write};
 use std::path::PathBuf;
 use std::process::Command;
 
@@ -42,14 +41,11 @@ async fn top_layer(fixture: &Fixture, image: &Artifact) -> Option<PathBuf> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs root and Docker"]
 async fn image_with_empty_files_is_imported_again() {
-    const NAME: &str = "image_with_empty_files_is_imported_again";
-    let Some(fixture) = Fixture::new(NAME).await else { return };
+    let fixture = Fixture::new().await;
     let image = import(&fixture, "hello").await;
-    let Some(layer) = top_layer(&fixture, &image).await else {
-        return writeln!(io::stderr(), "skipped: {NAME}: changing layers requires root and overlay2")
-            .expect("written");
-    };
+    let layer = top_layer(&fixture, &image).await.expect("changing layers needs root and overlay2");
     let page = async || fs::read_to_string(top_layer(&fixture, &image).await.expect("a layer").join("page"));
 
     // The engine notices this damage, when it is asked for the image.

@@ -1,11 +1,10 @@
-//! Fixture for image tests: one node of an isolated cluster on the machine's engine.
+//! Fixture for image tests: one node of an isolated cluster on the shared engine.
 
 use std::collections::{BTreeSet, HashMap};
-use std::io::Write;
+use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bollard::Docker;
@@ -20,10 +19,12 @@ use temps_agent::store::Store;
 use temps_core::model::{Artifact, ArtifactKind, DeploymentId, NodeId, ReleaseId, Source};
 use temps_core::nodes::assignment::BuildTask;
 
-/// Returns the engine's socket: `$TEMPS_ENGINE` if set, otherwise the local Docker socket.
-fn engine_socket() -> PathBuf {
-    std::env::var_os("TEMPS_ENGINE").map_or_else(|| PathBuf::from("/var/run/docker.sock"), PathBuf::from)
-}
+use crate::shared_engine::{engine_socket, unique_id};
+
+/// Only guards against hangs.
+pub(crate) const WAIT_TIMEOUT: Duration = Duration::from_secs(120);
+/// For timeouts that must not expire.
+pub(crate) const HOUR_MS: u64 = 3_600_000;
 
 /// Source of a small program to run in `FROM scratch` images.
 const TOOL_SOURCE: &str = r#"
@@ -41,28 +42,23 @@ fn main() {
 }
 "#;
 
-/// Returns the statically linked program, compiling it on first use.
-fn tool_binary() -> Option<&'static [u8]> {
-    static BINARY: OnceLock<Option<Vec<u8>>> = OnceLock::new();
-    let binary = BINARY.get_or_init(|| {
-        let dir = tempfile::tempdir().ok()?;
-        let (source, program) = (dir.path().join("tool.rs"), dir.path().join("tool"));
-        std::fs::write(&source, TOOL_SOURCE).ok()?;
+/// Returns the statically linked program. The first test that needs it compiles it for all others.
+fn tool_binary() -> Vec<u8> {
+    let dir = Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("tool-{:x}", Sha256::digest(TOOL_SOURCE)));
+    std::fs::create_dir_all(&dir).expect("a directory");
+    let lock = File::open(&dir).expect("opened");
+    lock.lock().expect("locked");
+    let [source, unfinished, program] = ["tool.rs", "unfinished", "tool"].map(|name| dir.join(name));
+    if !program.exists() {
+        std::fs::write(&source, TOOL_SOURCE).expect("written");
         let mut rustc = Command::new("rustc");
-        rustc.args([
-            "--edition",
-            "2024",
-            "-C",
-            "target-feature=+crt-static",
-            "-C",
-            "strip=symbols",
-            "-O",
-            "-o",
-        ]);
-        let output = rustc.arg(&program).arg(&source).output().ok()?;
-        output.status.success().then(|| std::fs::read(program).ok())?
-    });
-    binary.as_deref()
+        rustc.args(["--edition=2024", "-Ctarget-feature=+crt-static", "-Cstrip=symbols", "-O", "-o"]);
+        let output = rustc.arg(&unfinished).arg(&source).output().expect("this test needs rustc");
+        let errors = String::from_utf8_lossy(&output.stderr);
+        assert!(output.status.success(), "this test needs a static C library: {errors}");
+        std::fs::rename(unfinished, &program).expect("renamed");
+    }
+    std::fs::read(program).expect("read")
 }
 
 /// A test node with its store, images and builder.
@@ -76,23 +72,12 @@ pub(crate) struct Fixture {
     pub(crate) builder: Arc<DockerBuilder>,
     /// Images that Temps does not manage, to be removed when the fixture is dropped.
     pub(crate) foreign_images: Vec<String>,
+    has_engine: bool,
 }
 
 impl Fixture {
-    /// Creates a fixture. If the test cannot run on this machine, reports it as skipped and returns `None`.
-    pub(crate) async fn new(test_name: &str) -> Option<Self> {
-        let engine = Arc::new(Engine::new(engine_socket()));
-        let skip_reason = match (engine.ping().await, tool_binary()) {
-            (Ok(()), Some(_)) => None,
-            (Err(error), _) => Some(error.to_string()),
-            (Ok(()), None) => Some("cannot compile a statically linked program".to_owned()),
-        };
-        if let Some(reason) = skip_reason {
-            writeln!(std::io::stderr(), "skipped: {test_name}: {reason}").expect("written");
-            return None;
-        }
-        let fixture = Self::with_engine(engine.clone(), engine.docker().await.expect("the engine responds"));
-        Some(fixture)
+    pub(crate) async fn new() -> Self {
+        Self::connect(&engine_socket()).await
     }
 
     /// Creates a fixture for the engine at `socket`, which must be running.
@@ -112,13 +97,13 @@ impl Fixture {
         let engine = Arc::new(Engine::new(socket.to_owned()));
         let docker = Docker::connect_with_http("127.0.0.1:9", 1, bollard::API_DEFAULT_VERSION)
             .expect("creating a client does not connect");
-        Self::with_engine(engine, docker)
+        let mut fixture = Self::with_engine(engine, docker);
+        fixture.has_engine = false;
+        fixture
     }
 
     fn with_engine(engine: Arc<Engine>, docker: Docker) -> Self {
-        static NEXT_ID: AtomicU64 = AtomicU64::new(0);
-        let number = u64::from(std::process::id()) << 16 | NEXT_ID.fetch_add(1, Ordering::Relaxed);
-        let cluster = format!("{:012x}", number | 0xa300_0000_0000);
+        let cluster = unique_id();
         let dir = tempfile::tempdir().expect("a directory");
         let store = Arc::new(Store::open(dir.path().join("artifacts")).expect("opened"));
         let node = NodeId(1);
@@ -138,12 +123,13 @@ impl Fixture {
             images,
             builder: Arc::new(builder),
             foreign_images: Vec::new(),
+            has_engine: true,
         }
     }
 
     /// Opens a new image manager, as a server would whose machine had lost power while it imported `image`.
     pub(crate) fn reopen_during_import(&self, image: &Artifact) -> ImageManager {
-        let (dir, engine) = (self.dir.path(), Arc::new(Engine::new(engine_socket())));
+        let (dir, engine) = (self.dir.path(), Arc::new(Engine::new(self.docker_socket.clone())));
         let tag = self.images.tag_for(&image.digest);
         let import = serde_json::json!({ "tag": tag, "image_id": image_id(image), "layers": [] });
         let records = serde_json::json!({ "1": { "boot_id": "earlier", "operation": { "import": import } } });
@@ -153,7 +139,7 @@ impl Fixture {
 
     /// Opens a new builder, as a restarted server would.
     pub(crate) fn reopen_builder(&self) -> DockerBuilder {
-        let engine = Arc::new(Engine::new(engine_socket()));
+        let engine = Arc::new(Engine::new(self.docker_socket.clone()));
         let (images, store, logs) = (self.images.clone(), self.store.clone(), self.dir.path().join("builds"));
         DockerBuilder::new(engine, images, store, logs, &self.cluster, NodeId(1), cluster_keys())
             .expect("opened")
@@ -169,7 +155,7 @@ impl Fixture {
     pub(crate) async fn store_context(&self, files: &[(&str, &[u8])]) -> Artifact {
         let mut archive = tar::Builder::new(zstd::Encoder::new(Vec::new(), 3).expect("an encoder"));
         // Make the layer unique, because a layer shared with another test could not be removed.
-        let tool_bytes = [tool_binary().expect("compiled"), self.cluster.as_bytes()].concat();
+        let tool_bytes = [tool_binary().as_slice(), self.cluster.as_bytes()].concat();
         for (name, content) in files.iter().chain(&[("tool", &*tool_bytes)]) {
             let mut header = tar::Header::new_gnu();
             header.set_mode(0o755);
@@ -189,7 +175,7 @@ impl Fixture {
     pub(crate) async fn build_task(&self, files: &[(&str, &[u8])]) -> BuildTask {
         let context = self.store_context(files).await;
         let dockerfile = "Dockerfile".to_owned();
-        self.task_for(Source::Build { context, dockerfile, timeout: 60_000, options: Default::default() })
+        self.task_for(Source::Build { context, dockerfile, timeout: HOUR_MS, options: Default::default() })
     }
 
     pub(crate) fn task_for(&self, source: Source) -> BuildTask {
@@ -269,6 +255,9 @@ async fn images_with_label(docker: &Docker, label: &str, value: &str) -> Vec<Str
 
 impl Drop for Fixture {
     fn drop(&mut self) {
+        if !self.has_engine {
+            return;
+        }
         let (docker, cluster, foreign_images) =
             (self.docker.clone(), self.cluster.clone(), self.foreign_images.clone());
         let builder = self.reopen_builder();
@@ -289,9 +278,9 @@ impl Drop for Fixture {
     }
 }
 
-/// Polls until `check` returns `true`. Panics after a minute.
+/// Polls until `check` returns `true`. Panics after [`WAIT_TIMEOUT`].
 pub(crate) async fn wait_until<F: Future<Output = bool>>(description: &str, mut check: impl FnMut() -> F) {
-    let deadline = Instant::now() + Duration::from_secs(60);
+    let deadline = Instant::now() + WAIT_TIMEOUT;
     while !check().await {
         assert!(Instant::now() < deadline, "{description}: timed out");
         tokio::time::sleep(Duration::from_millis(50)).await;

@@ -3,7 +3,6 @@
 use std::collections::BTreeSet;
 use std::io;
 use std::sync::{Arc, Mutex};
-use std::time::Duration;
 
 use async_trait::async_trait;
 use bollard::query_parameters::TagImageOptions;
@@ -14,7 +13,7 @@ use temps_agent::runtime::docker::ImageSource;
 use temps_agent::store::{ByteStream, Fetch, Store};
 use temps_core::model::{Artifact, NodeId};
 
-use crate::support::{Fixture, image_id, random_bytes, wait_until};
+use crate::support::{Fixture, WAIT_TIMEOUT, image_id, random_bytes, wait_until};
 
 const MIB: usize = 1024 * 1024;
 
@@ -31,8 +30,9 @@ async fn build_two_images(fixture: &Fixture, seed: u64) -> [Artifact; 2] {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs Docker"]
 async fn removed_image_is_restored_from_store() {
-    let Some(fixture) = Fixture::new("removed_image_is_restored_from_store").await else { return };
+    let fixture = Fixture::new().await;
     let [image1, image2] = build_two_images(&fixture, 1).await;
     let tag = fixture.images.tag_for(&image1.digest);
     assert!(fixture.has_image(&tag).await, "a built image is tagged");
@@ -54,10 +54,9 @@ async fn removed_image_is_restored_from_store() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs Docker"]
 async fn shared_layers_are_stored_once_and_survive_deletion() {
-    let Some(fixture) = Fixture::new("shared_layers_are_stored_once_and_survive_deletion").await else {
-        return;
-    };
+    let fixture = Fixture::new().await;
     let [image1, image2] = build_two_images(&fixture, 2).await;
     let [chunks1, chunks2] = [&image1, &image2].map(|image| fixture.chunk_digests(image));
     let (chunks1, chunks2): (BTreeSet<_>, BTreeSet<_>) =
@@ -115,13 +114,9 @@ impl Fetch for FakePeers {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs Docker"]
 async fn fetches_only_missing_chunks_from_two_nodes() {
-    let test_name = "fetches_only_missing_chunks_from_two_nodes";
-    let (Some(remote_node), Some(local_node)) =
-        (Fixture::new(test_name).await, Fixture::new(test_name).await)
-    else {
-        return;
-    };
+    let (remote_node, local_node) = (Fixture::new().await, Fixture::new().await);
     let [image1, image2] = build_two_images(&remote_node, 3).await;
     for image in [&image1, &image2] {
         remote_node.remove_image(image_id(image)).await;
@@ -189,30 +184,25 @@ async fn check_shared_layer_is_not_moved_again(builder: &Fixture, runner: &Fixtu
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs Docker"]
 async fn shared_layer_is_neither_exported_nor_imported_again() {
-    let test_name = "shared_layer_is_neither_exported_nor_imported_again";
-    let (Some(builder), Some(runner)) = (Fixture::new(test_name).await, Fixture::new(test_name).await) else {
-        return;
-    };
+    let (builder, runner) = (Fixture::new().await, Fixture::new().await);
     check_shared_layer_is_not_moved_again(&builder, &runner, &random_bytes(5, 3 * MIB)).await;
 }
 
 /// A large first image is read from the engine's archive, which the engine does not remember.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs Docker"]
 async fn large_shared_layer_is_not_exported_again() {
-    let test_name = "large_shared_layer_is_not_exported_again";
-    let (Some(builder), Some(runner)) = (Fixture::new(test_name).await, Fixture::new(test_name).await) else {
-        return;
-    };
+    let (builder, runner) = (Fixture::new().await, Fixture::new().await);
     let base_layer = [random_bytes(7, 3 * MIB), vec![0; 50 * MIB]].concat();
     check_shared_layer_is_not_moved_again(&builder, &runner, &base_layer).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs Docker"]
 async fn new_layer_with_the_size_of_a_known_layer_is_exported() {
-    let Some(fixture) = Fixture::new("new_layer_with_the_size_of_a_known_layer_is_exported").await else {
-        return;
-    };
+    let fixture = Fixture::new().await;
     let (a, b) = (vec![1; 50 * MIB], vec![2; 50 * MIB]);
     for (deployment, steps) in [(1, "COPY a /"), (2, "COPY a /\nCOPY b /")] {
         let dockerfile = format!("FROM scratch\n{steps}\n");
@@ -226,11 +216,9 @@ async fn new_layer_with_the_size_of_a_known_layer_is_exported() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs Docker"]
 async fn unnamed_image_of_an_operator_is_exported_whole_and_kept() {
-    let test_name = "unnamed_image_of_an_operator_is_exported_whole_and_kept";
-    let (Some(operator), Some(node)) = (Fixture::new(test_name).await, Fixture::new(test_name).await) else {
-        return;
-    };
+    let (operator, node) = (Fixture::new().await, Fixture::new().await);
     let [image, other_image] = build_two_images(&operator, 6).await;
     // Moving the only tag leaves the image without a name.
     let tag = operator.images.tag_for(&image.digest);
@@ -246,13 +234,9 @@ async fn unnamed_image_of_an_operator_is_exported_whole_and_kept() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs Docker"]
 async fn corrupt_chunk_never_reaches_engine() {
-    let test_name = "corrupt_chunk_never_reaches_engine";
-    let (Some(remote_node), Some(local_node)) =
-        (Fixture::new(test_name).await, Fixture::new(test_name).await)
-    else {
-        return;
-    };
+    let (remote_node, local_node) = (Fixture::new().await, Fixture::new().await);
     let [image, _] = build_two_images(&remote_node, 4).await;
     let peers = FakePeers::new(&remote_node, 0);
     let source_nodes = [NodeId(3)];
@@ -301,7 +285,7 @@ async fn missing_or_hung_engine_is_reported_as_unavailable() {
     let socket = dir.path().join("engine.sock");
     let _listener = std::os::unix::net::UnixListener::bind(&socket).expect("bound");
     let hung_fixture = Fixture::with_socket(&socket);
-    let load_future = tokio::time::timeout(Duration::from_secs(60), hung_fixture.images.ensure(&image));
+    let load_future = tokio::time::timeout(WAIT_TIMEOUT, hung_fixture.images.ensure(&image));
     let result = load_future.await.expect("the call returns in time");
     assert!(matches!(&result, Err(StartError::Unavailable(_))), "{result:?}");
     let bundle = Artifact { kind: temps_core::model::ArtifactKind::Bundle, ..image };
@@ -312,13 +296,12 @@ async fn missing_or_hung_engine_is_reported_as_unavailable() {
 /// the containerd image store. The image must be identical on both.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "started by tests/engines/run"]
-async fn an_image_travels_between_engines_of_two_kinds() {
-    let test_name = "an_image_travels_between_engines_of_two_kinds";
+async fn an_image_travels_between_engines_of_two_kinds_subprocess() {
     let socket = std::env::var("TEMPS_OTHER_ENGINE").expect("the socket of another engine");
     let socket = std::path::Path::new(&socket);
     for (seed, remote_node, local_node) in [
-        (7, Fixture::new(test_name).await.expect("an engine"), Fixture::connect(socket).await),
-        (8, Fixture::connect(socket).await, Fixture::new(test_name).await.expect("an engine")),
+        (7, Fixture::new().await, Fixture::connect(socket).await),
+        (8, Fixture::connect(socket).await, Fixture::new().await),
     ] {
         let [image, _] = build_two_images(&remote_node, seed).await;
         let peers = FakePeers::new(&remote_node, 0);
@@ -345,7 +328,7 @@ async fn an_image_travels_between_engines_of_two_kinds() {
         check_shared_layer_is_not_moved_again(&remote_node, &local_node, &random_bytes(seed + 10, 3 * MIB))
             .await;
     }
-    let builder = Fixture::new(test_name).await.expect("an engine");
+    let builder = Fixture::new().await;
     crate::patch::check_patches(&builder, &Fixture::connect(socket).await).await;
     crate::patch::check_patches(&Fixture::connect(socket).await, &builder).await;
 }

@@ -1,15 +1,14 @@
 //! Command health checks, stop signals, and settings that local processes do not support.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use nix::sys::signal::Signal;
 use temps_agent::runtime::{InstanceJob, Runtime, StartError};
 use temps_core::model::{ArtifactKind, InstanceId, Redacted};
 
-use crate::support::{Fixture, is_alive, wait_until_true};
+use crate::support::{Fixture, HOUR_MS, WAIT_TIMEOUT, is_alive, wait_until_true};
 
 const I1: InstanceId = InstanceId(1);
-const TIMEOUT: Duration = Duration::from_secs(20);
 
 fn with_secret(mut job: InstanceJob) -> InstanceJob {
     job.task.variables.insert("TOKEN".to_owned(), Redacted("a b\n$c".to_owned()));
@@ -27,10 +26,10 @@ async fn check_uses_instance_directory_and_variables_even_after_restart() {
          && test \"$PORT\" = {}",
         port.expect("a port")
     );
-    runtime.check(I1, &command, TIMEOUT).await.expect("the check passes");
-    fixture.runtime().check(I1, &command, TIMEOUT).await.expect("the check passes");
-    runtime.stop(I1, TIMEOUT).await.expect("stopped");
-    assert_eq!(runtime.check(I1, "true", TIMEOUT).await, Err("the instance is not running".to_owned()));
+    runtime.check(I1, &command, WAIT_TIMEOUT).await.expect("the check passes");
+    fixture.runtime().check(I1, &command, WAIT_TIMEOUT).await.expect("the check passes");
+    runtime.stop(I1, WAIT_TIMEOUT).await.expect("stopped");
+    assert_eq!(runtime.check(I1, "true", WAIT_TIMEOUT).await, Err("the instance is not running".to_owned()));
 }
 
 #[tokio::test]
@@ -45,9 +44,9 @@ async fn failed_check_reports_exit_status_and_last_line() {
         // Large output does not block the check.
         ("yes | head -c 1000000; echo; echo end; exit 1", "the check failed with exit code 1: end"),
     ] {
-        assert_eq!(runtime.check(I1, command, TIMEOUT).await, Err(expected.to_owned()), "{command}");
+        assert_eq!(runtime.check(I1, command, WAIT_TIMEOUT).await, Err(expected.to_owned()), "{command}");
     }
-    runtime.stop(I1, TIMEOUT).await.expect("stopped");
+    runtime.stop(I1, WAIT_TIMEOUT).await.expect("stopped");
 }
 
 #[tokio::test]
@@ -61,23 +60,35 @@ async fn timed_out_check_kills_its_process_group() {
     };
     let background_sleep_command =
         |name: &str| format!("sleep 1000 & echo $! >{}/{name}", fixture.dir.path().display());
-    let start = Instant::now();
+    let wait_for_pid = async |name: &str| {
+        let file = fixture.dir.path().join(name);
+        wait_until_true("the PID is written", || file.metadata().is_ok_and(|file| file.len() > 0)).await;
+    };
+    let hour = Duration::from_millis(HOUR_MS);
     let command = format!("{}; sleep 1000", background_sleep_command("slow"));
-    let result = runtime.check(I1, &command, Duration::from_millis(500)).await;
-    assert_eq!(result, Err("the check timed out after 500ms".to_owned()));
-    assert!(start.elapsed() < Duration::from_secs(5), "{:?}", start.elapsed());
+    let skip_to_timeout = async {
+        wait_for_pid("slow").await;
+        tokio::time::pause();
+        tokio::time::advance(hour).await;
+        tokio::time::resume();
+    };
+    let check = tokio::time::timeout(hour + WAIT_TIMEOUT, runtime.check(I1, &command, hour));
+    let (result, ()) = tokio::join!(check, skip_to_timeout);
+    assert_eq!(result, Ok(Err("the check timed out after 1h".to_owned())));
     wait_until_true("the process has exited", || !is_alive(read_pid("slow"))).await;
 
     // Background processes are killed too, and do not delay the result.
-    runtime.check(I1, &background_sleep_command("left"), TIMEOUT).await.expect("the check passes");
+    runtime.check(I1, &background_sleep_command("left"), WAIT_TIMEOUT).await.expect("the check passes");
     wait_until_true("the process has exited", || !is_alive(read_pid("left"))).await;
 
     // Background processes are also killed if the caller drops the check's future.
     let command = background_sleep_command("given-up") + "; sleep 1000";
-    let result = tokio::time::timeout(Duration::from_millis(500), runtime.check(I1, &command, TIMEOUT)).await;
-    assert!(result.is_err());
+    tokio::select! {
+        result = runtime.check(I1, &command, hour) => unreachable!("the check never exits: {result:?}"),
+        () = wait_for_pid("given-up") => {}
+    }
     wait_until_true("the process has exited", || !is_alive(read_pid("given-up"))).await;
-    runtime.stop(I1, TIMEOUT).await.expect("stopped");
+    runtime.stop(I1, WAIT_TIMEOUT).await.expect("stopped");
 }
 
 #[tokio::test]
@@ -92,7 +103,7 @@ async fn sends_configured_stop_signal() {
         wait_until_true("the trap is installed", || log.exists()).await;
         // Stop the instance from a new server process, not the one that started the instance.
         let runtime = fixture.runtime();
-        runtime.stop(InstanceId(id), TIMEOUT).await.expect("stopped");
+        runtime.stop(InstanceId(id), WAIT_TIMEOUT).await.expect("stopped");
         let exit = runtime.wait(InstanceId(id)).await;
         assert_eq!((exit.code, exit.requested, exit.killed_after_grace), (Some(7), true, false), "{name}");
     }

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 use std::io;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -28,6 +28,8 @@ use crate::support::{Fixture, NODE, artifact, bundle, wait_until, wait_until_tru
 pub(crate) struct TestLedger {
     pub(crate) inner: MemoryLedger,
     pub(crate) has_quorum: AtomicBool,
+    /// The planner does nothing while an instance matches this condition.
+    pub(crate) holds_planner: OnceLock<fn(&Instance) -> bool>,
     leadership: watch::Sender<Leadership>,
 }
 
@@ -117,6 +119,7 @@ impl Cluster {
         let ledger = Arc::new(TestLedger {
             inner: MemoryLedger::new(NODE, ClusterState::default()),
             has_quorum: AtomicBool::new(true),
+            holds_planner: OnceLock::new(),
             leadership: watch::Sender::new(Leadership { term: 1, leader: Some(NODE) }),
         });
         let fixture = Fixture::new();
@@ -285,7 +288,8 @@ async fn run_planner(ledger: Arc<TestLedger>) {
     loop {
         let state = ledger.state();
         let actions = plan(&state, ledger.now()).actions;
-        if actions.is_empty() {
+        let is_held = ledger.holds_planner.get().is_some_and(|holds| state.instances.values().any(holds));
+        if is_held || actions.is_empty() {
             tokio::time::sleep(Duration::from_millis(20)).await;
             continue;
         }

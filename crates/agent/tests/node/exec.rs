@@ -1,7 +1,5 @@
 //! Interactive commands with the process runtime.
 
-use std::time::Duration;
-
 use bytes::Bytes;
 use futures_util::stream::{self, BoxStream, StreamExt};
 use temps_agent::runtime::exec::{Exec, ExecTarget, Input, Output, Terminal, WindowSize};
@@ -11,7 +9,7 @@ use temps_core::model::{InstanceId, Redacted};
 use tokio::sync::mpsc;
 
 use crate::common::run_to_exit;
-use crate::support::{Fixture, is_alive, wait_until_true};
+use crate::support::{Fixture, WAIT_TIMEOUT, is_alive, wait_until_true};
 
 const I1: InstanceId = InstanceId(1);
 
@@ -49,7 +47,7 @@ async fn command_gets_stdin_and_instance_environment() {
         run_command(&runtime, ExecTarget::Instance(I1), ("kill -TERM $$", None), stream::empty().boxed())
             .await;
     assert_eq!(killed_result.2, Some(128 + 15));
-    runtime.stop(I1, Duration::from_secs(5)).await.expect("stopped");
+    runtime.stop(I1, WAIT_TIMEOUT).await.expect("stopped");
 }
 
 #[tokio::test]
@@ -74,22 +72,25 @@ async fn terminal_has_requested_size_and_can_be_resized() {
     let size = |columns, rows| WindowSize { columns, rows };
     let terminal = Some(Terminal { kind: "vt100".to_owned(), size: size(100, 30) });
     let input = [stdin_input("a\n"), Input::Resized(size(120, 40)), stdin_input("b\n")];
-    // Delay each input chunk until the previous chunk has been read.
-    let input = stream::iter(input).then(|input| async {
-        tokio::time::sleep(Duration::from_millis(300)).await;
-        input
-    });
-    let line = "stty -echo; echo \"$TERM $(stty size)\"; read x; read y; echo \"$x$y $(stty size)\"; exit 4";
+    let flag_file = fixture.dir.path().join("flag");
+    let line = format!(
+        "stty -echo; echo \"$TERM $(stty size)\"; touch {}; read x; read y; echo \"$x$y $(stty size)\"; exit 4",
+        flag_file.display()
+    );
+    let input = stream::once(async move {
+        wait_until_true("the command has printed the first size", || flag_file.exists()).await;
+        stream::iter(input)
+    })
+    .flatten();
     let result = run_command(
         &runtime,
         ExecTarget::OneOff(&job),
-        (line, terminal),
+        (&line, terminal),
         input.chain(stream::pending()).boxed(),
     )
     .await;
     assert_eq!((result.1.as_str(), result.2), ("", Some(4)));
-    // The terminal may echo input that arrives before `stty -echo` takes effect.
-    assert!(result.0.contains("vt100 30 100\r\n") && result.0.ends_with("ab 40 120\r\n"), "{:?}", result.0);
+    assert_eq!(result.0, "vt100 30 100\r\nab 40 120\r\n");
 }
 
 #[tokio::test]

@@ -2,13 +2,12 @@
 
 use std::io::{Read, Write};
 use std::net::{TcpListener, TcpStream};
-use std::time::{Duration, Instant};
 
 use temps_core::command::Command;
 use temps_core::model::{Cause, DesiredState, Instance, ObservedState, Phase};
 
 use crate::cluster::Cluster;
-use crate::support::{NODE, SERVE_COMMAND, artifact, bundle, spec, wait_until, wait_until_true};
+use crate::support::{HOUR_MS, NODE, SERVE_COMMAND, artifact, bundle, spec, wait_until, wait_until_true};
 
 fn http_get(instance: &Instance) -> String {
     let address = &instance.endpoint.as_ref().expect("an address").address;
@@ -34,8 +33,8 @@ async fn release_goes_live_and_is_replaced_by_next() {
     assert_eq!(old_instances.len(), 2);
     for instance in &old_instances {
         assert!(http_get(instance).ends_with(&instance.id.to_string()));
-        // The first health check may have run before the application was listening.
-        assert!((2..=4).contains(&instance.attempts), "{instance:?}");
+        // Any number of health checks may have run before the application was listening.
+        assert!(instance.attempts >= 2, "{instance:?}");
     }
     // Keep one request in flight on each old instance until the test resets the counts.
     cluster.edge.send_modify(|e| e.in_flight = old_instances.iter().map(|i| (i.id, 1)).collect());
@@ -50,6 +49,13 @@ async fn release_goes_live_and_is_replaced_by_next() {
     })
     .await;
     assert!(cluster.instances().iter().all(|i| !i.drained && i.desired < DesiredState::Stop));
+    for instance in &old_instances {
+        assert_eq!(
+            cluster.state().instances[&instance.id].attempts,
+            instance.attempts,
+            "checks of a ready instance do not count"
+        );
+    }
     cluster.edge.send_modify(|e| e.in_flight.clear());
 
     let deployment = cluster.wait_until_finished(second_deployment).await;
@@ -74,6 +80,10 @@ async fn instance_with_unexpected_status_gets_no_traffic() {
     redirect_target.set_nonblocking(true).expect("non-blocking mode is set");
     let location = format!("http://{}/ok", redirect_target.local_addr().expect("bound"));
     let cluster = Cluster::new().await;
+    // The application may need longer than the short start period to listen.
+    cluster.ledger.holds_planner.get_or_init(|| {
+        |instance| instance.last_check.as_ref().is_some_and(|text| text.starts_with("connection refused"))
+    });
     for status in ["204", "301", "302", "307", "401", "404", "500"] {
         let mut spec = spec(SERVE_COMMAND, 1, &[("STATUS", status), ("LOCATION", &location)]);
         spec.health.start_period = 300;
@@ -91,12 +101,9 @@ async fn instance_with_unexpected_status_gets_no_traffic() {
 #[tokio::test]
 async fn exit_before_first_passing_check_fails_immediately() {
     let cluster = Cluster::new().await;
-    let mut failing_spec = spec("echo no database >&2; exit 1", 1, &[]);
-    failing_spec.health.start_period = 20_000;
-    let start = Instant::now();
+    let failing_spec = spec("echo no database >&2; exit 1", 1, &[]);
     let id = cluster.deploy("one", failing_spec).await;
     let deployment = cluster.wait_until_finished(id).await;
-    assert!(start.elapsed() < Duration::from_secs(3), "{:?}", start.elapsed());
     assert_eq!(deployment.phase, Phase::Failed);
     let Some(Cause::Exited { exit_reason, log_tail, .. }) = deployment.cause.as_deref() else {
         unreachable!("{:?}", deployment.cause)
@@ -121,14 +128,16 @@ async fn waits_for_slow_start() {
 #[tokio::test]
 async fn crash_after_ready_is_seen_locally_and_fails_deployment() {
     let cluster = Cluster::new().await;
-    let mut crashing_spec = spec(SERVE_COMMAND, 1, &[("EXIT_MS", "1500")]);
-    crashing_spec.rollback.watch = 60_000;
+    let exit_file = cluster.fixture.dir.path().join("exit");
+    let mut crashing_spec = spec(SERVE_COMMAND, 1, &[("EXIT_FILE", &exit_file.to_string_lossy())]);
+    crashing_spec.rollback.watch = HOUR_MS / 2;
     let id = cluster.deploy("one", crashing_spec).await;
     wait_until_true("ready", || cluster.instances().iter().any(|i| i.observed == ObservedState::Ready)).await;
     let instance_id = cluster.instances()[0].id;
     // Simulate quorum loss. Otherwise, the instance could be replaced and removed from the cluster state
     // before the test inspects it.
     cluster.ledger.set_quorum(false);
+    std::fs::write(&exit_file, b"").expect("written");
     wait_until_true("the local view shows the instance as down", || {
         cluster.view.borrow().down.contains(&instance_id)
     })

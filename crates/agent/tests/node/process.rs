@@ -10,7 +10,9 @@ use temps_agent::runtime::{RunState, Runtime, StartError};
 use temps_core::model::{InstanceId, Redacted};
 
 use crate::common::awkward_values;
-use crate::support::{Fixture, find_instance, incarnation, is_alive, kill, wait_until, wait_until_true};
+use crate::support::{
+    Fixture, WAIT_TIMEOUT, find_instance, incarnation, is_alive, kill, wait_until, wait_until_true,
+};
 
 const STOP_GRACE: Duration = Duration::from_secs(1);
 
@@ -183,7 +185,7 @@ async fn stop_allows_graceful_shutdown() {
     runtime.start(&fixture.job(1, command)).await.expect("started");
     wait_until_true("the trap is installed", || fixture.instance_dir(InstanceId(1)).join("log").exists())
         .await;
-    runtime.stop(InstanceId(1), Duration::from_secs(20)).await.expect("stopped");
+    runtime.stop(InstanceId(1), WAIT_TIMEOUT).await.expect("stopped");
     let exit = runtime.wait(InstanceId(1)).await;
     assert_eq!((exit.code, exit.requested, exit.killed_after_grace), (Some(0), true, false));
     let lines: Vec<LogLine> =
@@ -215,7 +217,7 @@ async fn grace_period_covers_child_processes() {
     runtime.start(&fixture.job(1, command)).await.expect("started");
     let home = fixture.instance_dir(InstanceId(1)).join("home");
     wait_until_true("the trap is installed", || home.join("up").exists()).await;
-    runtime.stop(InstanceId(1), Duration::from_secs(20)).await.expect("stopped");
+    runtime.stop(InstanceId(1), WAIT_TIMEOUT).await.expect("stopped");
     assert!(home.join("done").exists());
 }
 

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use nix::sys::signal::Signal;
 use temps_agent::runtime::Runtime;
-use temps_core::model::{DesiredState, InstanceId, ObservedState, Phase};
+use temps_core::model::{DesiredState, InstanceId, ObservedState, Phase, Spec};
 
 use crate::cluster::Cluster;
 use crate::support::{SERVE_COMMAND, incarnation, is_alive, kill, spec, wait_until, wait_until_true};
@@ -19,8 +19,12 @@ async fn wait_until_replaced(cluster: &Cluster, id: InstanceId) {
 }
 
 async fn cluster_with_one_instance() -> (Cluster, InstanceId) {
+    cluster_with(spec(SERVE_COMMAND, 1, &[])).await
+}
+
+async fn cluster_with(spec: Spec) -> (Cluster, InstanceId) {
     let cluster = Cluster::new().await;
-    let id = cluster.deploy("one", spec(SERVE_COMMAND, 1, &[])).await;
+    let id = cluster.deploy("one", spec).await;
     assert_eq!(cluster.wait_until_finished(id).await.phase, Phase::Succeeded, "{:?}", cluster.timeline(id));
     let instance = cluster.serving_instances()[0].id;
     (cluster, instance)
@@ -136,7 +140,9 @@ async fn missing_instance_directory_is_reported_as_exit() {
 
 #[tokio::test]
 async fn hung_application_is_seen_locally_without_quorum() {
-    let (cluster, id) = cluster_with_one_instance().await;
+    let mut impatient_spec = spec(SERVE_COMMAND, 1, &[]);
+    impatient_spec.health.timeout = 1_000;
+    let (cluster, id) = cluster_with(impatient_spec).await;
     cluster.ledger.set_quorum(false);
     let (app, _) = cluster.fixture.pids(id);
     kill(app, Signal::SIGSTOP);

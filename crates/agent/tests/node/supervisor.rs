@@ -6,7 +6,7 @@ use nix::sys::signal::Signal;
 use temps_agent::runtime::{RunState, Runtime};
 use temps_core::model::InstanceId;
 
-use crate::support::{Fixture, find_instance, incarnation, is_alive, kill, wait_until_true};
+use crate::support::{Fixture, WAIT_TIMEOUT, find_instance, incarnation, is_alive, kill, wait_until_true};
 
 const I1: InstanceId = InstanceId(1);
 
@@ -26,7 +26,7 @@ async fn supervisor_ignores_termination_signals() {
     assert!(runtime.has_incarnation(I1, &run_info.incarnation).await);
     // The application must not inherit the supervisor's signal handling, so SIGTERM must still stop the
     // application.
-    runtime.stop(I1, Duration::from_secs(20)).await.expect("stopped");
+    runtime.stop(I1, WAIT_TIMEOUT).await.expect("stopped");
     let exit = runtime.wait(I1).await;
     assert_eq!((exit.signal, exit.requested, exit.killed_after_grace), (Some(15), true, false));
 }
@@ -72,7 +72,7 @@ async fn new_server_finds_running_and_exited_instances() {
         other => unreachable!("{other:?}"),
     };
     assert!(uptime >= Duration::from_millis(200), "{uptime:?}");
-    new_runtime.stop(I1, Duration::from_secs(20)).await.expect("stopped");
+    new_runtime.stop(I1, WAIT_TIMEOUT).await.expect("stopped");
 }
 
 #[tokio::test]
@@ -94,7 +94,7 @@ async fn does_not_trust_recorded_pids_after_reboot() {
     assert!(is_alive(app) && is_alive(supervisor));
 
     std::fs::write(&file, original_json).expect("written");
-    runtime.stop(I1, Duration::from_secs(20)).await.expect("stopped");
+    runtime.stop(I1, WAIT_TIMEOUT).await.expect("stopped");
 }
 
 #[tokio::test]
@@ -123,7 +123,7 @@ async fn handles_corrupt_instance_files() {
         runtime.remove(InstanceId(id)).await.expect("removed");
     }
     assert!(incarnation(&runtime, I1).await.is_some());
-    runtime.stop(I1, Duration::from_secs(20)).await.expect("stopped");
+    runtime.stop(I1, WAIT_TIMEOUT).await.expect("stopped");
 }
 
 #[tokio::test]

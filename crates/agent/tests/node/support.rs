@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
+use std::net::TcpListener;
 use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicU16, Ordering};
 use std::time::{Duration, Instant};
 
 use sha2::{Digest, Sha256};
@@ -18,7 +18,10 @@ use temps_core::nodes::assignment::InstanceTask;
 pub(crate) use crate::common::wait_until;
 use crate::common::web_task;
 
-pub(crate) const WAIT_TIMEOUT: Duration = Duration::from_secs(30);
+/// Only guards against hangs.
+pub(crate) const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
+/// For timeouts that must not expire.
+pub(crate) const HOUR_MS: u64 = 3_600_000;
 pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(20);
 pub(crate) const NODE: NodeId = NodeId(1);
 
@@ -34,12 +37,11 @@ pub(crate) fn supervisor_command() -> (PathBuf, Vec<OsString>) {
     (testapp_path(), vec!["supervise".into()])
 }
 
-/// Returns a port range that no other test in this run uses, below the ephemeral range.
-fn port_range() -> RangeInclusive<u16> {
-    static NEXT_OFFSET: AtomicU16 = AtomicU16::new(0);
-    let base_port = 10_000 + u16::try_from(std::process::id() % 20).expect("fits in u16") * 1_000;
-    let start = base_port + NEXT_OFFSET.fetch_add(20, Ordering::Relaxed) % 980;
-    start..=start + 19
+/// Reserves a block of ports below the ephemeral range. The listener on its first port is a lock that works across
+/// processes and users.
+fn reserve_ports() -> (TcpListener, RangeInclusive<u16>) {
+    let reserve = |port: u16| Some((TcpListener::bind(("127.0.0.1", port)).ok()?, port + 1..=port + 19));
+    (10_000..12_000).step_by(20).find_map(reserve).expect("a free block of ports")
 }
 
 /// Like [`wait_until`], for a boolean condition.
@@ -67,11 +69,13 @@ pub(crate) fn artifact(bytes: &[u8]) -> Artifact {
 pub(crate) struct Fixture {
     pub(crate) dir: tempfile::TempDir,
     pub(crate) ports: RangeInclusive<u16>,
+    _ports_lock: TcpListener,
 }
 
 impl Fixture {
     pub(crate) fn new() -> Self {
-        Self { dir: tempfile::tempdir().expect("a directory"), ports: port_range() }
+        let (lock, ports) = reserve_ports();
+        Self { dir: tempfile::tempdir().expect("a directory"), ports, _ports_lock: lock }
     }
 
     pub(crate) fn data_dir(&self) -> PathBuf {
@@ -160,16 +164,16 @@ pub(crate) async fn incarnation(runtime: &impl Runtime, id: InstanceId) -> Optio
     }
 }
 
-/// Returns a spec with short timeouts for tests. `variables` are set in addition to `$APP`.
+/// Returns a spec with frequent checks, whose timeouts do not expire. `variables` are set in addition to `$APP`.
 pub(crate) fn spec(command: &str, instances: u32, variables: &[(&str, &str)]) -> Spec {
     let mut spec = Spec::default();
     let process =
         ProcessSpec { command: command.to_owned(), http: true, instances, ..ProcessSpec::default() };
     spec.processes.insert("web".to_owned(), process);
-    spec.health = Health { interval: 100, timeout: 1_000, start_period: 2_000, ..Health::default() };
-    spec.deploy.drain_timeout = 5_000;
+    spec.health = Health { interval: 100, timeout: 60_000, start_period: HOUR_MS / 2, ..Health::default() };
+    spec.deploy.drain_timeout = HOUR_MS / 2;
     spec.deploy.stop_grace = 1_000;
-    spec.deploy.deadline = 30_000;
+    spec.deploy.deadline = HOUR_MS;
     spec.rollback.watch = 200;
     spec.variables = app_variable();
     spec.variables.extend(variables.iter().map(|(k, v)| ((*k).to_owned(), Redacted((*v).to_owned()))));

@@ -9,7 +9,7 @@ use temps_core::model::{
 };
 
 use crate::cluster::Cluster;
-use crate::support::{NODE, SERVE_COMMAND, is_alive, spec, wait_until, wait_until_true};
+use crate::support::{HOUR_MS, NODE, SERVE_COMMAND, is_alive, spec, wait_until, wait_until_true};
 
 fn worker_spec(command: &str) -> Spec {
     let mut spec = spec(command, 1, &[]);
@@ -33,7 +33,6 @@ async fn worker_becomes_ready_when_check_passes() {
     edit_web_process(&mut spec_with_check, |p| {
         p.check = Some(format!("echo not yet; test -e {}", flag_file.display()))
     });
-    spec_with_check.health.start_period = 20_000;
     let id = cluster.deploy("one", spec_with_check).await;
     let last_check = wait_until("the check reports a result", || {
         let last_check = cluster.instances().first().and_then(|i| i.last_check.clone());
@@ -73,7 +72,7 @@ async fn release_command_runs_once_before_first_instance() {
         spec(&format!("{}; {SERVE_COMMAND}", command_that_appends("serve", &order_file)), 2, &[]);
     spec_with_migration.release = Some(ReleaseCommand {
         command: format!("sleep 0.3; {}", command_that_appends("migrate", &order_file)),
-        timeout: 20_000,
+        timeout: HOUR_MS / 2,
         ..ReleaseCommand::default()
     });
     let id = cluster.deploy("one", spec_with_migration).await;
@@ -96,7 +95,7 @@ async fn failed_release_command_changes_nothing_and_reports_reason() {
     let mut spec_with_migration = spec(SERVE_COMMAND, 1, &[]);
     spec_with_migration.release = Some(ReleaseCommand {
         command: "echo no such table; exit 4".to_owned(),
-        timeout: 20_000,
+        timeout: HOUR_MS / 2,
         ..ReleaseCommand::default()
     });
     let second_deployment = cluster.deploy("two", spec_with_migration).await;
@@ -114,18 +113,22 @@ async fn failed_release_command_changes_nothing_and_reports_reason() {
 async fn release_command_survives_server_restart() {
     let mut cluster = Cluster::new().await;
     let order_file = cluster.fixture.dir.path().join("order");
+    let flag_file = cluster.fixture.dir.path().join("flag");
     let mut spec_with_migration = spec(SERVE_COMMAND, 1, &[]);
     let command = format!(
-        "{}; sleep 2; {}",
+        "{}; until test -e {}; do sleep 0.05; done; {}",
         command_that_appends("begin", &order_file),
+        flag_file.display(),
         command_that_appends("end", &order_file)
     );
     spec_with_migration.release =
-        Some(ReleaseCommand { command, timeout: 20_000, ..ReleaseCommand::default() });
+        Some(ReleaseCommand { command, timeout: HOUR_MS / 2, ..ReleaseCommand::default() });
     let id = cluster.deploy("one", spec_with_migration).await;
     wait_until_true("the release command starts", || order_file.exists()).await;
     cluster.kill_agent().await;
     cluster.start_agent();
+    wait_until_true("the agent finds the command", || cluster.view.borrow().is_initialized).await;
+    std::fs::write(&flag_file, b"").expect("written");
     assert_eq!(cluster.wait_until_finished(id).await.phase, Phase::Succeeded, "{:?}", cluster.timeline(id));
     assert_eq!(std::fs::read_to_string(&order_file).expect("written"), "begin\nend\n");
 }
@@ -147,7 +150,8 @@ async fn cluster_with_lease(lease: Duration, spec: Spec) -> (Cluster, InstanceId
 }
 
 #[tokio::test]
-async fn only_exclusive_instances_stop_without_quorum() {
+#[ignore = "timed"]
+async fn only_exclusive_instances_stop_without_quorum_timed() {
     let lease = Duration::from_secs(2);
     let (cluster, id) = cluster_with_lease(lease, exclusive_spec("exec sleep 1000")).await;
     let (app, _) = cluster.fixture.pids(id);
@@ -175,11 +179,12 @@ async fn only_exclusive_instances_stop_without_quorum() {
 #[tokio::test]
 async fn server_restarted_without_quorum_stops_exclusive_instances() {
     let (mut cluster, id) =
-        cluster_with_lease(Duration::from_secs(2), exclusive_spec("exec sleep 1000")).await;
+        cluster_with_lease(Duration::from_millis(HOUR_MS), exclusive_spec("exec sleep 1000")).await;
     let (app, _) = cluster.fixture.pids(id);
     cluster.kill_agent().await;
     cluster.ledger.set_quorum(false);
-    tokio::time::sleep(Duration::from_secs(2)).await;
+    cluster.lease = Duration::from_secs(2);
+    tokio::time::sleep(cluster.lease).await;
     assert!(is_alive(app));
     cluster.start_agent();
     wait_until_true("the instance exits", || !is_alive(app)).await;

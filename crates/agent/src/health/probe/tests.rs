@@ -15,7 +15,7 @@ async fn check(address: SocketAddr, host: &str, health: &Health) -> CheckResult 
 }
 
 fn health_config() -> Health {
-    Health { path: "/up".to_owned(), timeout: 300, ..Health::default() }
+    Health { path: "/up".to_owned(), timeout: 60_000, ..Health::default() }
 }
 
 /// Starts a server that reads one request head, sends `response` and closes. The receiver yields the request
@@ -71,7 +71,8 @@ async fn each_failure_mode_has_a_distinct_message() {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
     let address = listener.local_addr().expect("local address");
     // The listener never accepts, so the kernel completes the connection but no response arrives.
-    assert_eq!(check(address, "a.test", &health_config()).await.text, "no response within 300ms");
+    let impatient = Health { timeout: 300, ..health_config() };
+    assert_eq!(check(address, "a.test", &impatient).await.text, "no response within 300ms");
     drop(listener);
     assert_eq!(
         check(address, "a.test", &health_config()).await.text,
@@ -104,17 +105,22 @@ async fn streaming_server(head: &'static [u8], chunk: &'static [u8], delay: Dura
 async fn requires_complete_body_or_enough_bytes() {
     let head = b"HTTP/1.1 200 OK\r\ncontent-length: 1000000\r\n\r\n";
     let slow_server_address = streaming_server(head, b"x", Duration::from_millis(20)).await;
-    let result = check(slow_server_address, "a.test", &health_config()).await;
+    // The server shares this thread, so the head arrives within a few turns of the event loop, however long they take.
+    let skip_to_timeout = async {
+        for _ in 0..20 {
+            tokio::time::sleep(Duration::from_millis(5)).await;
+        }
+        tokio::time::pause();
+    };
+    let health = health_config();
+    let (result, ()) = tokio::join!(check(slow_server_address, "a.test", &health), skip_to_timeout);
+    tokio::time::resume();
     assert!(!result.passed, "{result:?}");
-    assert!(
-        result.text.starts_with("answered 200, but the response did not finish within 300ms"),
-        "{result:?}"
-    );
+    assert!(result.text.starts_with("answered 200, but the response did not finish within 1m"), "{result:?}");
 
     let fast_server_address = streaming_server(head, &[b'x'; 4096], Duration::ZERO).await;
-    let long_timeout_config = Health { timeout: 10_000, ..health_config() };
     assert!(
-        check(fast_server_address, "a.test", &long_timeout_config).await.passed,
+        check(fast_server_address, "a.test", &health_config()).await.passed,
         "the check should pass after 64 KiB of the body"
     );
 
@@ -241,7 +247,6 @@ async fn grpc_server(resets_streams: bool, message: &'static [u8], status: &'sta
 
 #[tokio::test]
 async fn checks_grpc_server_with_grpc_health_protocol() {
-    let long_timeout_config = Health { timeout: 5_000, ..health_config() };
     for resets_streams in [true, false] {
         for (message, status, passed, expected) in [
             (&[0, 0, 0, 0, 2, 8, 1][..], "0", true, "SERVING"),
@@ -249,12 +254,12 @@ async fn checks_grpc_server_with_grpc_health_protocol() {
             (b"", "12", true, "UNIMPLEMENTED"),
         ] {
             let server = grpc_server(resets_streams, message, status).await;
-            let result = super::check(server, None, "a.test", &long_timeout_config, Protocol::Http2).await;
+            let result = super::check(server, None, "a.test", &health_config(), Protocol::Http2).await;
             assert_eq!(result.passed, passed, "{result:?}");
             assert!(result.text.starts_with(&format!("grpc.health.v1 answered {expected}")), "{result:?}");
         }
     }
     let server = grpc_server(true, b"", "12").await;
-    let text = check(server, "a.test", &long_timeout_config).await.text;
+    let text = check(server, "a.test", &health_config()).await.text;
     assert!(text.contains("speaks only HTTP/2; set `protocol = \"h2c\"`"), "{text}");
 }

@@ -6,13 +6,13 @@ use std::time::{Duration, Instant};
 
 use temps_core::model::{DesiredState, Exit, Health, ObservedState};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpListener;
+use tokio::net::{TcpListener, TcpSocket};
 
 use super::{Harness, I7, worker_task};
 use crate::local::LifecycleStage;
 use crate::runtime::{RunState, StartError};
 use crate::testing::fakes::run_info;
-use crate::testing::instance_task;
+use crate::testing::{WAIT_TIMEOUT, instance_task};
 
 /// Spawns a server that responds 200 to every request, and returns its address.
 async fn spawn_app() -> String {
@@ -28,8 +28,13 @@ async fn spawn_app() -> String {
     address
 }
 
-/// An address that nothing listens on.
-const UNREACHABLE_ADDRESS: &str = "127.0.0.1:1";
+/// Returns an address that refuses connections for as long as the socket exists.
+fn refusing_address() -> (TcpSocket, String) {
+    let socket = TcpSocket::new_v4().expect("a socket");
+    socket.bind(([127, 0, 0, 1], 0).into()).expect("a free port");
+    let address = socket.local_addr().expect("local address").to_string();
+    (socket, address)
+}
 
 #[tokio::test]
 async fn hung_engine_does_not_change_instance_state() {
@@ -60,11 +65,10 @@ async fn does_not_report_or_start_instances_before_first_listing() {
     harness.runtime.is_hung.store(true, Ordering::SeqCst);
     harness.assign(worker_task(DesiredState::Run, ObservedState::Ready));
     harness.reconciler.initialize();
+    harness.run_until("the node reports its own status", |h| !h.ledger.observations().is_empty()).await;
     harness.run_for(Duration::from_millis(300)).await;
     assert_eq!(harness.last_report(), None);
     assert!(!harness.view.borrow().is_initialized);
-    // The node still reports its own status.
-    assert!(!harness.ledger.observations().is_empty());
     harness.assign(worker_task(DesiredState::Run, ObservedState::Pending));
     harness.run_for(Duration::from_millis(300)).await;
     assert_eq!(harness.runtime.calls(), [] as [&str; 0]);
@@ -74,21 +78,31 @@ async fn does_not_report_or_start_instances_before_first_listing() {
 
 #[tokio::test]
 async fn new_address_is_routed_to_and_checked_immediately() {
+    check_new_address(WAIT_TIMEOUT).await;
+}
+
+#[tokio::test]
+#[ignore = "timed"]
+async fn new_address_is_routed_to_and_checked_immediately_timed() {
+    check_new_address(Duration::from_secs(2)).await;
+}
+
+async fn check_new_address(time_limit: Duration) {
+    let (_socket, dead_address) = refusing_address();
     let mut task = instance_task(DesiredState::Run, ObservedState::Starting);
-    task.health = Some(Health { interval: 50, timeout: 500, ..Health::default() });
-    let mut harness =
-        Harness::with_running_instance(task, run_info("first", Some(UNREACHABLE_ADDRESS))).await;
+    task.health = Some(Health { interval: 50, timeout: 60_000, ..Health::default() });
+    let mut harness = Harness::with_running_instance(task, run_info("first", Some(&dead_address))).await;
     harness
         .run_until("a failed check", |h| h.local_instance().is_some_and(|l| l.health.last_check.is_some()))
         .await;
-    assert_eq!(harness.view.borrow().endpoints[&I7].address, UNREACHABLE_ADDRESS);
+    assert_eq!(harness.view.borrow().endpoints[&I7].address, dead_address);
 
     let address = spawn_app().await;
     harness.runtime.set_state(I7, RunState::Running(run_info("first", Some(&address))));
     harness.runtime.notify_changed();
     let started_at = Instant::now();
     harness.run_until("new address published", |h| h.view.borrow().endpoints[&I7].address == address).await;
-    assert!(started_at.elapsed() < Duration::from_secs(2), "{:?}", started_at.elapsed());
+    assert!(started_at.elapsed() < time_limit, "{:?}", started_at.elapsed());
     harness
         .run_until("instance ready", |h| {
             h.local_instance().is_some_and(|l| l.health.observed == ObservedState::Ready)
@@ -160,10 +174,11 @@ async fn reported_exit_survives_external_restart() {
 
 #[tokio::test]
 async fn stops_incarnation_unknown_to_the_cluster() {
+    let (_socket, dead_address) = refusing_address();
     let mut task = instance_task(DesiredState::Run, ObservedState::Ready);
-    task.instance.endpoint = run_info("first", Some(UNREACHABLE_ADDRESS)).endpoint;
+    task.instance.endpoint = run_info("first", Some(&dead_address)).endpoint;
     let mut harness = Harness::new();
-    harness.runtime.set_state(I7, RunState::Running(run_info("second", Some(UNREACHABLE_ADDRESS))));
+    harness.runtime.set_state(I7, RunState::Running(run_info("second", Some(&dead_address))));
     harness.assign(task);
     harness.reconciler.initialize();
     harness.run_until("instance exited", |h| h.exit().is_some_and(|e| e.external_cause)).await;
@@ -222,6 +237,16 @@ async fn exited_instance_is_down_before_its_status_is_known() {
 
 #[tokio::test]
 async fn retries_transient_start_error_and_reports_reason() {
+    check_transient_start_error(WAIT_TIMEOUT).await;
+}
+
+#[tokio::test]
+#[ignore = "timed"]
+async fn retries_transient_start_error_and_reports_reason_timed() {
+    check_transient_start_error(Duration::from_secs(4)).await;
+}
+
+async fn check_transient_start_error(time_limit: Duration) {
     let mut harness = Harness::new();
     for _ in 0..2 {
         let error = StartError::Unavailable("the engine does not answer".to_owned());
@@ -236,7 +261,7 @@ async fn retries_transient_start_error_and_reports_reason() {
     harness
         .run_until("instance started", |h| matches!(h.local_instance(), Some(l) if l.running().is_some()))
         .await;
-    assert!(started_at.elapsed() < Duration::from_secs(4), "{:?}", started_at.elapsed());
+    assert!(started_at.elapsed() < time_limit, "{:?}", started_at.elapsed());
     harness
         .run_until("readiness reported", |h| h.last_report().is_some_and(|t| t.0 == ObservedState::Ready))
         .await;
@@ -298,7 +323,7 @@ async fn one_off_instance_skips_health_checks_and_reports_exit() {
 async fn check_command_decides_readiness_unless_engine_hangs() {
     let mut task = worker_task(DesiredState::Run, ObservedState::Starting);
     task.process.check = Some("am-i-well".to_owned());
-    let health = Health { interval: 50, timeout: 500, start_period: 0, ..Health::default() };
+    let health = Health { interval: 50, timeout: 60_000, start_period: 0, ..Health::default() };
     task.health = Some(Health { unhealthy_threshold: 2, ..health });
     let mut harness = Harness::with_running_instance(task, run_info("first", None)).await;
     harness

@@ -16,8 +16,8 @@ use temps_core::nodes::assignment::{ArtifactTask, Assignment, BuildTask};
 use super::{Harness, I7, worker_task};
 use crate::build::BuildError;
 use crate::runtime::RunState;
-use crate::testing::digest;
 use crate::testing::fakes::run_info;
+use crate::testing::{WAIT_TIMEOUT, digest};
 
 const D1: DeploymentId = DeploymentId(1);
 const D2: DeploymentId = DeploymentId(2);
@@ -30,7 +30,7 @@ fn build_task(context: &str) -> BuildTask {
     let source = Source::Build {
         context: artifact(context),
         dockerfile: "Dockerfile".to_owned(),
-        timeout: 1_000,
+        timeout: 3_600_000,
         options: Default::default(),
     };
     BuildTask {
@@ -194,6 +194,16 @@ async fn fetches_two_artifacts_at_a_time_and_cancels_unneeded_ones() {
 
 #[tokio::test]
 async fn reports_node_facts_and_runtime_problems() {
+    check_node_reports(WAIT_TIMEOUT).await;
+}
+
+#[tokio::test]
+#[ignore = "timed"]
+async fn reports_node_facts_and_runtime_problems_timed() {
+    check_node_reports(Duration::from_secs(9)).await;
+}
+
+async fn check_node_reports(time_limit: Duration) {
     let mut harness = Harness::new();
     harness.reconciler.assignment = harness.empty_assignment();
     harness.reconciler.initialize();
@@ -213,7 +223,11 @@ async fn reports_node_facts_and_runtime_problems() {
     *harness.runtime.problem.lock().unwrap_or_else(PoisonError::into_inner) = Some(problem.clone());
     let started_at = std::time::Instant::now();
     harness.run_until("problem reported", |h| h.reported_facts().is_some_and(|f| f.problem.is_some())).await;
-    assert!((3..9).contains(&started_at.elapsed().as_secs()), "{:?}", started_at.elapsed());
+    assert!(
+        (Duration::from_secs(3)..time_limit).contains(&started_at.elapsed()),
+        "{:?}",
+        started_at.elapsed()
+    );
     harness.reconciler.assignment.facts = harness.reported_facts().expect("facts were reported");
     assert_eq!(harness.reconciler.assignment.facts.problem, Some(problem));
     *harness.runtime.problem.lock().unwrap_or_else(PoisonError::into_inner) = None;
@@ -221,7 +235,8 @@ async fn reports_node_facts_and_runtime_problems() {
 }
 
 #[tokio::test]
-async fn stops_exclusive_instance_when_lease_expires() {
+#[ignore = "timed"]
+async fn stops_exclusive_instance_when_lease_expires_timed() {
     let lease = Duration::from_millis(1_500);
     let mut harness = Harness::with_lease(lease);
     let mut exclusive_task = worker_task(DesiredState::Run, ObservedState::Pending);

@@ -63,11 +63,10 @@ mod tests {
 
     use super::{PortAllocator, is_free};
 
-    /// Returns four consecutive unused ports. They are below the ephemeral range, so the OS does not assign
-    /// them to other tests.
+    /// Returns four consecutive unused ports. They are below the ephemeral range, and below the ranges of other tests.
     fn free_range() -> RangeInclusive<u16> {
-        let start = 10_000 + u16::try_from(std::process::id() % 1_000).expect("fits in u16") * 10;
-        (start..30_000).find(|p| (*p..*p + 4).all(is_free)).map(|p| p..=p + 3).expect("a free range")
+        let start = 9_000 + u16::try_from(std::process::id() % 200).expect("fits in u16") * 4;
+        (start..9_996).find(|p| (*p..*p + 4).all(is_free)).map(|p| p..=p + 3).expect("a free range")
     }
 
     #[test]

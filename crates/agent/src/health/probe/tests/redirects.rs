@@ -5,7 +5,7 @@ use temps_core::model::Health;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpListener;
 
-use super::check;
+use super::{check, health_config};
 
 /// The host and path of a request, and the status and `Location` of its response.
 type Page = (&'static str, u16, &'static str);
@@ -41,7 +41,8 @@ fn respond(pages: &[Page], head: &str) -> String {
 }
 
 async fn assert_result(pages: &[Page], health: &Health, passed: bool, text: &str) {
-    let result = check(start_site(pages, Duration::ZERO).await, "a.test", health).await;
+    let health = Health { timeout: health_config().timeout, ..health.clone() };
+    let result = check(start_site(pages, Duration::ZERO).await, "a.test", &health).await;
     assert_eq!((result.passed, result.text.as_str()), (passed, text), "{pages:?}");
 }
 
@@ -60,7 +61,7 @@ async fn follows_five_redirects_on_the_same_host() {
 
 #[tokio::test]
 async fn repeats_the_request_as_https_if_the_application_demands_it() {
-    let health = Health { path: "/up".to_owned(), ..Health::default() };
+    let health = health_config();
     let redirect = ("a.test/up", 301, "https://a.test/up");
     assert_result(
         &[redirect, ("https://a.test/up", 200, "")],
