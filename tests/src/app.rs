@@ -1,5 +1,7 @@
 //! The application under test: the sample binary with a customizable `temps.toml`.
 
+pub mod gate;
+
 use std::fs;
 use std::path::{Path, PathBuf};
 
@@ -37,8 +39,8 @@ impl App {
         app.env("VERSION", version)
     }
 
-    /// Returns the sample with shorter timings. Only the health check timeout is longer, because a healthy
-    /// application can take seconds to respond while other tests run.
+    /// Returns the sample with shorter timings. The health check timeout and the deadline are longer, because they
+    /// only guard against hangs on a busy machine. A case that waits for either sets its own.
     ///
     /// # Errors
     /// Fails if the sample's `temps.toml` cannot be read.
@@ -48,7 +50,7 @@ impl App {
             .set("health.timeout", "5s")?
             .set("health.start_period", "3s")?
             .set("deploy.stop_grace", "2s")?
-            .set("deploy.deadline", "20s")?
+            .set("deploy.deadline", "100s")?
             .set("rollback.watch", "300ms")
     }
 

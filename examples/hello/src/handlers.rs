@@ -19,7 +19,7 @@ use crate::in_flight::{BodyError, GuardedBody, RequestGuard};
 use crate::line_sender::LineSender;
 use crate::logger::Logger;
 use crate::settings::Settings;
-use crate::websocket;
+use crate::{gate, websocket};
 
 #[derive(Debug)]
 pub(crate) struct App {
@@ -31,6 +31,7 @@ pub(crate) struct App {
     error_injection_counter: AtomicU64,
     reset_injection_counter: AtomicU64,
     in_flight: Arc<AtomicU64>,
+    passed_health_gate: AtomicBool,
     received_sigterm: AtomicBool,
 }
 
@@ -45,6 +46,7 @@ impl App {
             error_injection_counter: AtomicU64::new(0),
             reset_injection_counter: AtomicU64::new(0),
             in_flight: Arc::default(),
+            passed_health_gate: AtomicBool::new(false),
             received_sigterm: AtomicBool::new(false),
         }
     }
@@ -108,6 +110,10 @@ impl App {
                 tokio::time::sleep(Duration::from_millis(delay_ms)).await;
                 text_response(StatusCode::OK, format!("slept {delay_ms} ms in {}", settings.version))
             }
+            (&Method::GET, "/held") => {
+                gate::pass(settings, "request").await;
+                text_response(StatusCode::OK, "released".to_owned())
+            }
             (&Method::GET, "/bytes") => {
                 let n = query_param(&request, "n").unwrap_or(102_400).min(1 << 30);
                 bytes_response(Bytes::from_iter((0..n).map(pattern_byte)))
@@ -132,6 +138,10 @@ impl App {
 
     async fn serve_health_check(&self, headers: &HeaderMap) -> Response<GuardedBody> {
         let settings = &self.settings;
+        if !self.passed_health_gate.load(Ordering::SeqCst) {
+            gate::pass(settings, "health").await;
+            self.passed_health_gate.store(true, Ordering::SeqCst);
+        }
         let check_number = self.health_check_count.fetch_add(1, Ordering::SeqCst);
         if let (0, Some(delay)) = (check_number, settings.first_check_delay) {
             tokio::time::sleep(delay).await;

@@ -7,6 +7,7 @@
 //! The application knows nothing about the platform that runs it, apart from `PORT` and the names passed in
 //! its environment.
 
+mod gate;
 mod handlers;
 mod in_flight;
 mod line_sender;
@@ -63,6 +64,7 @@ async fn main() {
 /// Simulates a database migration, then exits.
 async fn migrate(settings: &Settings, logger: &Logger) -> ! {
     logger.log("migration started");
+    gate::pass(settings, "command").await;
     tokio::time::sleep(settings.migrate_duration).await;
     let code = settings.migrate_exit_code;
     logger.log(&format!("migration exited with code {code}"));
@@ -109,6 +111,7 @@ async fn serve(app: &Arc<App>) -> io::Result<()> {
     let signal_loop = async move {
         while sigterm.recv().await.is_some() {
             signal_app.record_sigterm();
+            gate::pass(&signal_app.settings, "stop").await;
             match signal_app.settings.sigterm_action {
                 SigtermAction::ExitNow => std::process::exit(0),
                 SigtermAction::ExitAfter(delay) => {

@@ -22,6 +22,7 @@
 //! | `CLOSE_IDLE_MS` | closes connections that are idle for this long |
 //! | `COUNT_TO` | `address:port` that `POST /count` sends a line to |
 //! | `LOG_TO` | `address:port` that log lines are sent to, in addition to stderr |
+//! | `GATE` | `address:port` that can hold the first health check, `GET /held`, `migrate` and the exit after SIGTERM |
 //! | `FILE` | file that `POST /file` appends to and `GET /file` reads |
 //! | `SITE` | directory served instead of the usual pages; `private-*` files are marked private |
 //! | `EAT_MEMORY_AFTER_MS` | starts allocating unbounded memory after this time |
@@ -71,6 +72,7 @@ pub(crate) struct Settings {
     pub(crate) idle_timeout: Option<Duration>,
     pub(crate) side_effect_addr: Option<SocketAddr>,
     pub(crate) log_addr: Option<SocketAddr>,
+    pub(crate) gate_addr: Option<SocketAddr>,
     pub(crate) project: String,
     pub(crate) build_id: String,
     pub(crate) file: Option<PathBuf>,
@@ -115,6 +117,7 @@ impl Settings {
             idle_timeout: env_millis("CLOSE_IDLE_MS"),
             side_effect_addr: env_parse("COUNT_TO"),
             log_addr: env_parse("LOG_TO"),
+            gate_addr: env_parse("GATE"),
             project: env_string("TEMPS_PROJECT").unwrap_or_default(),
             build_id: read_build_id(),
             file: env_string("FILE").map(PathBuf::from),

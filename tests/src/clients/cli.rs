@@ -2,7 +2,7 @@
 
 use std::io::Read;
 use std::path::PathBuf;
-use std::process::{Child, Command, Stdio};
+use std::process::{Child, Command, ExitStatus, Stdio};
 use std::time::{Duration, Instant};
 
 use serde_json::Value;
@@ -22,6 +22,7 @@ pub struct Cli {
     pub home: PathBuf,
     /// Extra environment variables.
     pub variables: Vec<(String, String)>,
+    /// Guards against hangs. Like that of [`wait::find`], it is stretched while the host is overloaded.
     pub timeout: Duration,
     /// The network namespace to run in. `None` uses the namespace of the test.
     pub namespace: Option<String>,
@@ -84,20 +85,14 @@ impl Cli {
         let mut child = self.start(arguments)?;
         let stdout = spawn_reader(child.stdout.take());
         let stderr = spawn_reader(child.stderr.take());
-        let status = loop {
-            if let Some(status) = child.try_wait()? {
-                break status;
-            }
-            if started.elapsed() > self.timeout {
+        let status = match self.await_exit(&mut child) {
+            Ok(status) => status,
+            Err(error) => {
                 child.kill()?;
                 child.wait()?;
                 let error_output = stderr.join().unwrap_or_default();
-                let timeout = self.timeout;
-                return Err(TestError::new(format!(
-                    "temps {arguments:?} timed out after {timeout:?}: {error_output}"
-                )));
+                return Err(TestError::new(format!("temps {arguments:?}: {error}: {error_output}")));
             }
-            wait::sleep(Duration::from_millis(10)).inspect_err(|_| drop(child.kill()))?;
         };
         Ok(CliOutput {
             code: status.code().unwrap_or(-1),
@@ -128,6 +123,17 @@ impl Cli {
         arguments.push("--json");
         let text = self.text(&arguments)?;
         serde_json::from_str(&text).context(format!("temps {arguments:?} printed {text}"))
+    }
+
+    fn await_exit(&self, child: &mut Child) -> Result<ExitStatus> {
+        // Most commands exit within a second, so poll more often at first.
+        for _ in 0..100 {
+            if let Some(status) = child.try_wait()? {
+                return Ok(status);
+            }
+            wait::sleep(Duration::from_millis(10))?;
+        }
+        Ok(wait::find("the command to exit", self.timeout, || child.try_wait().transpose())??)
     }
 }
 
