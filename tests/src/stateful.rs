@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io::{self, Read};
+use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
@@ -14,6 +15,7 @@ use crate::cluster::Cluster;
 use crate::cluster::backend::Backend;
 use crate::cluster::deployment::{json_list, json_str};
 use crate::error::{Context, Result, TestError};
+use crate::faults::read_proc_file;
 use crate::load::{Load, RequestMix};
 use crate::machine::capture_stdout;
 use crate::parallel;
@@ -27,7 +29,7 @@ const RESTIC_IMAGE: &str = "restic/restic:0.18.1";
 const UPLOAD_BYTES: u64 = 100_000;
 
 /// Each transaction adds a row, and changes an earlier one and a counter. A copy that is not of one moment shows.
-const WRITER: &str = r#"trap 'exit 0' TERM
+const WRITER: &str = r#"trap : TERM
 {
     echo "pragma journal_mode = wal; pragma wal_autocheckpoint = 20;"
     echo "create table if not exists rows (n integer primary key, mark, filler); create table if not exists total (n);"
@@ -40,6 +42,18 @@ const WRITER: &str = r#"trap 'exit 0' TERM
     done
 } | /usr/bin/sqlite3 -cmd '.timeout 10000' /db/store.db &
 wait
+while [ -e /db/keep-writing ]; do /busybox sleep 0.1; done
+"#;
+
+/// Temps runs `restic backup` and `restic restore` through `chroot`. This one delays the exit of a command while one of
+/// its arguments is in the file of [`hold_restic`].
+const CHROOT: &str = r#"#!/bin/sh
+busybox chroot "$@" || exit
+for file in "$1"/*/relay/hold; do
+    [ -e "$file" ] && read -r word <"$file" || continue
+    case " $* " in *" $word "*) exec sh -c 'while [ -e "$1" ]; do sleep 0.1; done' restic-is-held "$file" ;; esac
+done
+exit 0
 "#;
 
 /// Starts three machines that have restic's image.
@@ -56,11 +70,30 @@ pub fn install_restic(cluster: &Cluster, node: usize) -> Result {
     // restic needs the dynamic loader, which `ldd` does not list for it.
     copy_program(Path::new("/bin/sh"), &dir.join("root"), "bin/sh")?;
     copy_program(Path::new("/bin/busybox"), &dir.join("root"), "bin/busybox")?;
-    for name in ["chroot", "cp", "rm", "sleep", "sync"] {
+    for name in ["cp", "rm", "sleep", "sync"] {
         std::os::unix::fs::symlink("busybox", dir.join("root/bin").join(name))?;
     }
+    fs::write(dir.join("root/bin/chroot"), CHROOT)?;
+    fs::set_permissions(dir.join("root/bin/chroot"), fs::Permissions::from_mode(0o755))?;
     fs::write(dir.join("Dockerfile"), "FROM scratch\nCOPY root /\nWORKDIR /tmp\n")?;
     cluster.engine(node)?.build(RESTIC_IMAGE, &dir).map(drop)
+}
+
+/// Keeps a node's restic commands that have `argument` from exiting, until the returned file is removed. The application
+/// must be the cluster's first.
+pub fn hold_restic(cluster: &Cluster, node: usize, argument: &str) -> Result<PathBuf> {
+    // restic's container mounts this directory.
+    let dir = cluster.nodes[node].dir().join("restic/e1");
+    fs::create_dir_all(&dir)?;
+    fs::write(dir.join("hold"), format!("{argument}\n"))?;
+    Ok(dir.join("hold"))
+}
+
+pub fn await_held_restic(cluster: &Cluster, node: usize) -> Result {
+    let engine = cluster.engine(node)?;
+    wait::until("restic to be held", TIMEOUT, || {
+        engine.pids().into_iter().any(|pid| read_proc_file(pid, "cmdline").contains("restic-is-held"))
+    })
 }
 
 /// Copies a program and its libraries into the tree at `root`.
@@ -201,6 +234,13 @@ impl Data {
             )?;
         }
         Ok(())
+    }
+
+    /// Makes the writer ignore SIGTERM until the returned file is removed.
+    pub fn keep_writing_after_sigterm(&self) -> Result<PathBuf> {
+        let file = self.db.join("keep-writing");
+        File::create(&file)?;
+        Ok(file)
     }
 
     /// Returns the SHA-256 of each upload.

@@ -3,6 +3,7 @@
 mod container_data;
 mod database_access;
 mod database_backups;
+mod database_image;
 mod database_import;
 mod database_limits;
 mod database_update;
@@ -17,4 +18,5 @@ mod valkey;
 mod volume_backups;
 mod volume_keys;
 mod volume_moves;
+mod volume_stages;
 mod whole_application;

@@ -1,4 +1,4 @@
-//! Volumes that leave their machine: by a drain, by a move that fails halfway, and by a restore.
+//! Volumes that leave their machine: by a drain, by a move, and by a restore.
 
 use std::fs::{self, File};
 use std::io::Write;
@@ -88,14 +88,15 @@ fn volumes_move_files_that_were_replaced_between_the_passes() -> Result {
     fs::write(old.uploads.join("tree/branch/leaf"), "leaf")?;
     // Files that are younger are left to the second pass anyway.
     wait::sleep(Duration::from_secs(61))?;
-    let id = stateful::start_task(&cluster, &["move"])?;
-    wait::until("the first pass", TIMEOUT, || {
-        !json_str(&show(&cluster)["tasks"][0], "detail").contains(STAGES[0])
-    })?;
+    let target = (old.node + 1) % 3;
+    let hold_file = stateful::hold_restic(&cluster, target, "restore")?;
+    let id = stateful::start_task(&cluster, &["move", "--to", &cluster.nodes[target].name])?;
+    stateful::await_held_restic(&cluster, target)?;
     write("other")?;
     fs::rename(old.uploads.join("tree"), old.uploads.join("renamed"))?;
     std::os::unix::fs::symlink("renamed", old.uploads.join("tree"))?;
     fs::remove_dir_all(old.uploads.join("deleted 0"))?;
+    fs::remove_file(hold_file)?;
     check_eq!(stateful::await_task(&cluster, id, TIMEOUT)?["state"], "succeeded", "the move");
     check_eq!(Data::current(&cluster)?.checksums()?, old.checksums()?, "the uploads");
     cluster.close()
@@ -163,85 +164,5 @@ fn volumes_refuse_unsafe_tasks_and_keep_owners_and_holes() -> Result {
     check!(new.node != old.node && sparse.len() == 200_000_000 && sparse.blocks() < 10_000, "{sparse:?}");
     check_eq!(fs::metadata(empty_dir(&new))?.uid(), 1_234, "the owner of the empty volume");
     drop(chrome);
-    cluster.close()
-}
-
-/// Parts of what `temps volumes show` says in each stage.
-const STAGES: [&str; 6] = [
-    "copying the volumes",
-    "filling new volumes",
-    "stopping the application",
-    "copying the last changes",
-    "applying the last changes",
-    "starting the application",
-];
-
-#[test]
-#[ignore = "needs Docker"]
-fn volumes_keep_one_writer_when_a_server_dies_at_each_stage_of_a_move() -> Result {
-    interrupt_each_stage(|cluster, node| {
-        cluster.nodes[node].kill()?;
-        cluster.nodes[node].restart()
-    })
-}
-
-#[test]
-#[ignore = "needs Docker"]
-fn volumes_keep_one_writer_when_a_machine_dies_at_each_stage_of_a_move() -> Result {
-    interrupt_each_stage(|cluster, node| {
-        cluster.nodes[node].power_off()?;
-        wait::until("the loss to be noticed", TIMEOUT, || cluster.up_node_count() == 2)?;
-        cluster.nodes[node].power_on()
-    })
-}
-
-fn interrupt_each_stage(interrupt: fn(&mut Cluster, usize) -> Result) -> Result {
-    let mut cluster = stateful::start_cluster("5s")?;
-    stateful::deploy(&cluster, &[])?;
-    let mut data = Data::current(&cluster)?;
-    data.add_uploads("first", 10_000_000)?;
-    let checksums = data.checksums()?;
-    for (index, stage) in STAGES.into_iter().enumerate() {
-        for is_source in [true, false] {
-            let (target, case) = ((data.node + 1) % 3, format!("{stage}, source: {is_source}"));
-            wait::until("all nodes to be healthy", TIMEOUT, || {
-                cluster.cli().run(&["status", "--check"]).is_ok_and(|output| output.code == 0)
-            })?;
-            let id = stateful::start_task(&cluster, &["move", "--to", &cluster.nodes[target].name])?;
-            // A short stage may pass between two polls.
-            wait::until(stage, TIMEOUT, || {
-                let task = show(&cluster)["tasks"][0].take();
-                task["state"] == "succeeded"
-                    || STAGES[index..].iter().any(|stage| json_str(&task, "detail").contains(stage))
-            })?;
-            interrupt(&mut cluster, if is_source { data.node } else { target })?;
-            let task = stateful::await_task(&cluster, id, TIMEOUT)?;
-            let current = Data::current(&cluster)?;
-            let rows = current.row_count()?;
-            wait::until("the writer to write", TIMEOUT, || {
-                current.row_count().is_ok_and(|count| count > rows)
-            })?;
-            check!(task["state"] != "succeeded" || current.node == target, "{case}: {task}");
-            check!(current.checksums()? == checksums, "{case}: the uploads differ");
-            if current != data {
-                current.check_continues(&data)?;
-            }
-            current.check_database(rows)?;
-            let containers = cluster.containers_of(PROJECT)?;
-            let writers = containers
-                .iter()
-                .filter(|c| c.container.is_running() && c.container.label("process") == "writer");
-            check_eq!(writers.count(), 1, "{case}: writers");
-            for volume in
-                json_list(&show(&cluster), "volumes").iter().filter(|volume| volume["state"] == "replaced")
-            {
-                cluster.cli().text(&["volumes", "rm", &json_str(volume, "id"), "-y"])?;
-            }
-            data = current;
-        }
-    }
-    wait::until("incomplete copies to be deleted", TIMEOUT, || {
-        (0..3).filter_map(|node| cluster.engine(node).ok()?.volumes().ok()).flatten().count() == 2
-    })?;
     cluster.close()
 }
