@@ -1,4 +1,5 @@
 //! The migrations in `tests/databases/migrations`, applied by their real tools to three copies under load.
+//! The applications send odd rows through the pool, and even rows over direct connections.
 //!
 //! With `TEMPS_MIGRATION_TOOLS="django alembic drizzle activerecord article"`, any one case runs all of them on its cluster.
 
@@ -63,21 +64,19 @@ fn try_direct_and_pooled(tool: &str) -> Result {
     let cluster = databases::start_cluster(3)?;
     databases::load_tools_image(&cluster)?;
     run(&cluster, &format!("create {DATABASE}"))?;
+    run(&cluster, &format!("link {DATABASE} --for shop --pool"))?;
     let tools = std::env::var("TEMPS_MIGRATION_TOOLS").unwrap_or_else(|_| tool.to_owned());
-    for flag in ["", "--pool"] {
-        run(&cluster, &format!("link {DATABASE} --for shop {flag}"))?;
-        for tool in tools.split_whitespace() {
-            writeln!(std::io::stderr(), "{tool} {flag}")?;
-            let mut shop = Shop { cluster: &cluster, tool, changes: String::new() };
-            let (code, output) = shop.deploy("initial")?;
-            check_eq!(code, 0, "{output}");
-            if tool == "article" {
-                expand_and_contract(&mut shop)?;
-            } else {
-                try_generated_migrations(&mut shop)?;
-            }
-            query(&cluster, DATABASE, DROP_TABLES)?;
+    for tool in tools.split_whitespace() {
+        writeln!(std::io::stderr(), "{tool}")?;
+        let mut shop = Shop { cluster: &cluster, tool, changes: String::new() };
+        let (code, output) = shop.deploy("initial")?;
+        check_eq!(code, 0, "{output}");
+        if tool == "article" {
+            expand_and_contract(&mut shop)?;
+        } else {
+            try_generated_migrations(&mut shop)?;
         }
+        query(&cluster, DATABASE, DROP_TABLES)?;
     }
     cluster.close()
 }

@@ -5,6 +5,7 @@ from sqlalchemy.orm import Session, declarative_base
 
 CHANGES = os.environ["CHANGES"].split()
 engine = create_engine(os.environ["DATABASE_URL"], pool_size=30)
+direct_engine = create_engine(os.environ["DATABASE_URL_DIRECT"], pool_size=30)
 Base = declarative_base()
 
 
@@ -38,7 +39,7 @@ if "table" in CHANGES:
 
 def application(request, respond):
     if number := request["PATH_INFO"].partition("/rows/")[2]:
-        with Session(engine) as session:
+        with Session(engine if int(number) % 2 else direct_engine) as session:
             session.add(user := User(number=int(number), name="Ada", visits=0))
             session.commit()
             user.visits += 1

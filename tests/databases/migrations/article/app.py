@@ -16,14 +16,15 @@ else:
 
 
 @contextlib.contextmanager
-def transaction():
-    with contextlib.closing(psycopg2.connect(os.environ["DATABASE_URL"])) as connection, connection:
+def transaction(variable="DATABASE_URL"):
+    with contextlib.closing(psycopg2.connect(os.environ[variable])) as connection, connection:
         yield connection.cursor()
 
 
 def application(request, respond):
     if is_visit := request["REQUEST_METHOD"] == "POST":
-        with transaction() as session:
+        number = int(request["PATH_INFO"].rpartition("/")[2])
+        with transaction("DATABASE_URL" if number % 2 else "DATABASE_URL_DIRECT") as session:
             session.execute(f"insert into users {WRITE} returning id")
             session.execute(f"select {READ} from users where id = %s", session.fetchone())
             assert session.fetchone() == ("Ada Lovelace",)

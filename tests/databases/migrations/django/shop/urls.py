@@ -5,7 +5,8 @@ from .models import User
 
 
 def visit(request, number):
-    user = User.objects.get(pk=User.objects.create(number=number, name="Ada", visits=0).pk)
+    users = User.objects.using("default" if number % 2 else "direct")
+    user = users.get(pk=users.create(number=number, name="Ada", visits=0).pk)
     user.visits += 1
     user.save()
     return HttpResponse(status=201)
