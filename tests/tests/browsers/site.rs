@@ -8,12 +8,18 @@ use std::path::Path;
 use temps_tests::error::{Result, TestError};
 
 pub(crate) const PROJECT: &str = "site";
+pub(crate) const HOLD_DIR: &str = "hold";
 
 const PYTHON: &str = "/usr/bin/python3";
 
 /// A Python static file server. It raises the listen backlog, because the default of 5 drops connections on a
-/// busy machine.
-const SERVER_SCRIPT: &str = r#"import functools, http.server, os
+/// busy machine. While the directory `HOLD` exists, only the first new instance starts to listen.
+const SERVER_SCRIPT: &str = r#"import functools, http.server, os, time
+try:
+    os.mkdir(os.environ["HOLD"] + "/first")
+except OSError:
+    while os.path.exists(os.environ["HOLD"]):
+        time.sleep(0.05)
 http.server.ThreadingHTTPServer.request_queue_size = 128
 handler = functools.partial(http.server.SimpleHTTPRequestHandler, directory="public")
 http.server.ThreadingHTTPServer(("127.0.0.1", int(os.environ["PORT"])), handler).serve_forever()
@@ -50,6 +56,7 @@ pub(crate) fn write(parent: &Path, version: &str) -> Result<String> {
     );
     fs::write(public_dir.join("index.html"), page)?;
     fs::write(dir.join("server.py"), SERVER_SCRIPT)?;
+    let hold = parent.join(HOLD_DIR);
     let settings = format!(
         r#"[processes.web]
 command = "{PYTHON} server.py"
@@ -58,9 +65,13 @@ instances = 3
 [health]
 interval = "500ms"
 timeout = "5s"
+start_period = "5m"
 
 [rollback]
 watch = "1s"
+
+[env]
+HOLD = {hold:?}
 "#
     );
     fs::write(dir.join("temps.toml"), settings)?;

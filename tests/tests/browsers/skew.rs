@@ -1,6 +1,7 @@
 //! Tests new visitors and old tabs across three deployments and a rollback, with a killed leader and a node
 //! that joins late.
 
+use std::fs;
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
@@ -52,16 +53,19 @@ fn new_visits_and_old_tabs_work_across_releases() -> Result {
 
         users.visit_during("during v2", &edges, || await_success(cluster, deploy(cluster, "v2")?))?;
         users.visit_during("during v3 with the leader killed", &edges, || {
-            let leader = cluster.leader()?;
+            let hold = cluster.root().join(site::HOLD_DIR);
+            fs::create_dir(&hold)?;
             let number = deploy(cluster, "v3")?;
-            cluster.await_deployment(number, "to shift traffic", DEPLOY_TIMEOUT, |d| {
-                d.has_event("admitted") || d.ended
-            })?;
+            cluster
+                .await_deployment(number, "to shift traffic", DEPLOY_TIMEOUT, |d| d.has_event("admitted"))?;
+            let leader = cluster.leader()?;
             cluster.nodes[leader].kill()?;
             let followers: Vec<_> = (0..3).filter(|node| *node != leader).collect();
             wait::find("another leader", DEPLOY_TIMEOUT, || {
                 cluster.leader_seen_by(&followers).filter(|new_leader| *new_leader != leader)
             })?;
+            check_eq!(cluster.deployment(number)?.count_events("admitted"), 1, "new instances at the crash");
+            fs::rename(&hold, hold.with_extension("over"))?;
             cluster.heal()?;
             await_success(cluster, number)
         })?;

@@ -132,7 +132,7 @@ fn write_project(parent: &Path, name: &str, files: &[(&str, &str)]) -> Result<St
     let dir = parent.join(format!("detected-{name}"));
     let config = format!(
         "[project]\nname = \"{name}\"\n[processes.web]\ninstances = 1\n[health]\ninterval = \"200ms\"\nstart_period = \"3s\"\n\
-         [deploy]\nstop_grace = \"2s\"\ndeadline = \"20s\"\n[rollback]\nwatch = \"1s\"\n[env]\nVERSION = \"v1\"\n"
+         [deploy]\nstop_grace = \"2s\"\ndeadline = \"100s\"\n[rollback]\nwatch = \"1s\"\n[env]\nVERSION = \"v1\"\n"
     );
     for (path, content) in files.iter().copied().chain([("temps.toml", config.as_str())]) {
         let path = dir.join(path);

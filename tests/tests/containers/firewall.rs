@@ -19,7 +19,7 @@ const SCRIPT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../packaging/temps-fi
 #[ignore = "needs Docker"]
 fn firewall_closes_the_metadata_address_and_the_ports_of_the_node() -> Result {
     // Version 0.15 lets the engine name the bridges of its networks.
-    let first_binary = paths::released_binary((0, 15)).or_else(|_| paths::temps_binary())?;
+    let first_binary = paths::released_binary((0, 15))?;
     let mut cluster = Cluster::start_n_with_binary(Backend::Docker, 1, &first_binary)?;
     let default_rules = firewall(&cluster, "print")?;
     for rule in ["ip daddr 169.254.169.254 goto refuse", "ip6 daddr fd00:ec2::254 goto refuse"] {

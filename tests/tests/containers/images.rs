@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::fs;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use temps_tests::app::App;
 use temps_tests::clients::http_client;
@@ -103,13 +103,24 @@ fn retains_images_for_rollbacks() -> Result {
         );
         let edge = cluster.nodes[1].config.edge_addr;
         check_eq!(http_client::get(edge, "kept.localhost", "/")?.version(), "v5", "before the rollback");
-        let started = Instant::now();
         let number = deployment_numbers[3].to_string();
         let output = cluster.cli().run(&["deployments", "rollback", "-p", "kept", "--to", &number, "-y"])?;
         check_eq!(output.code, 0, "rollback to a retained image: {output:#?}");
-        check!(started.elapsed() < Duration::from_secs(15), "the rollback took {:?}", started.elapsed());
         check_eq!(http_client::get(edge, "kept.localhost", "/")?.version(), "v4", "after the rollback");
         check_eq!(running_image(cluster, "kept")?, images[3], "the image after the rollback");
+        Ok(())
+    })
+}
+
+#[test]
+#[ignore = "timed"]
+fn rollback_to_a_retained_image_takes_seconds_timed() -> Result {
+    with_cluster(Backend::Docker, |cluster| {
+        for version in ["v1", "v2"] {
+            cluster.deploy_ok(&App::quick(version)?.set("processes.web.instances", 1)?)?;
+        }
+        let output = cluster.cli().run(&["deployments", "rollback", "-p", "hello", "-y"])?;
+        check!(output.code == 0 && output.elapsed < Duration::from_secs(15), "{output:#?}");
         Ok(())
     })
 }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use temps_tests::app::App;
 use temps_tests::cluster::backend::Backend;
-use temps_tests::cluster::{Cluster, with_cluster};
+use temps_tests::cluster::{Cluster, DEPLOY_TIMEOUT, with_cluster};
 use temps_tests::error::{Result, TestError};
 use temps_tests::load::{Load, RequestMix};
 use temps_tests::{check, faults, wait};
@@ -41,8 +41,8 @@ fn link_survives_redeployment_of_its_target() -> Result {
             .ok_or_else(|| TestError::new("the first node's edge is not running"))?;
         faults::sigkill(edge_pid)?;
         let edge_restarted = || cluster.nodes[0].edge_pid().is_some_and(|pid| pid != edge_pid);
-        wait::until("the edge to restart", Duration::from_secs(20), edge_restarted)?;
-        wait::until("a response through the link on the first node", Duration::from_secs(20), || {
+        wait::until("the edge to restart", DEPLOY_TIMEOUT, edge_restarted)?;
+        wait::until("a response through the link on the first node", DEPLOY_TIMEOUT, || {
             fetch_frontend(cluster, 0).is_some_and(|body| body.contains("v2"))
         })?;
         let load = Load::start(cluster.edges(), mix);
@@ -81,11 +81,11 @@ fn non_http_process_is_reachable_from_all_nodes() -> Result {
             (0..cluster.nodes.len())
                 .all(|node| fetch_frontend(cluster, node).is_some_and(|text| text.contains(version)))
         };
-        wait::until("a response from the first release on each node", Duration::from_secs(20), || {
+        wait::until("a response from the first release on each node", DEPLOY_TIMEOUT, || {
             all_nodes_serve("v1")
         })?;
         cluster.deploy_ok(&store_app("v2")?)?;
-        wait::until("a response from the second release on each node", Duration::from_secs(20), || {
+        wait::until("a response from the second release on each node", DEPLOY_TIMEOUT, || {
             all_nodes_serve("v2")
         })?;
 
@@ -95,7 +95,7 @@ fn non_http_process_is_reachable_from_all_nodes() -> Result {
         };
         cluster.deploy_ok(&two_port_store("v3")?)?;
         cluster.deploy_ok(&frontend_app("db", "store", 5433)?)?;
-        wait::until("a response from the second port on each node", Duration::from_secs(20), || {
+        wait::until("a response from the second port on each node", DEPLOY_TIMEOUT, || {
             all_nodes_serve("v3")
         })?;
 
@@ -111,7 +111,7 @@ fn non_http_process_is_reachable_from_all_nodes() -> Result {
             status.stdout.contains("cannot reach db: store does not allow links from this project"),
             "{status:?}"
         );
-        wait::until("requests through the link to fail", Duration::from_secs(20), || {
+        wait::until("requests through the link to fail", DEPLOY_TIMEOUT, || {
             fetch_frontend(cluster, 0).is_none()
         })?;
         Ok(())

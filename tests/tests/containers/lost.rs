@@ -19,13 +19,12 @@ fn builder_node(cluster: &Cluster, deployment: &Deployment) -> Result<usize> {
     cluster.node_index(event.text.rsplit(' ').next().unwrap_or_default())
 }
 
-/// A build restarts on another node if its machine fails. A rollback to an image that was built on a failed
-/// machine uses a replica of the image and serves within seconds.
+/// A build restarts on another node if its machine fails.
 #[test]
 #[ignore = "needs Docker"]
-fn build_and_rollback_survive_machine_loss() -> Result {
+fn build_survives_machine_loss() -> Result {
     let mut cluster = Cluster::start_with(Backend::Docker, 3, "3s")?;
-    let first_deployment = cluster.deploy_ok(&App::quick("v1")?)?;
+    cluster.deploy_ok(&App::quick("v1")?)?;
     let slow_build_app =
         App::quick("v2")?.with_build_step("ENV MIGRATE_MS=8000\nRUN [\"/hello\", \"migrate\"]");
     let number = cluster.deploy_detached(&slow_build_app)?;
@@ -40,7 +39,16 @@ fn build_and_rollback_survive_machine_loss() -> Result {
     check!(builder_node(&cluster, &deployment)? != lost_node, "{}", deployment.timeline());
     cluster.heal()?;
     cluster.await_settled("hello", 3, "v2")?;
+    cluster.close()
+}
 
+/// A rollback to an image that was built on a failed machine uses a replica of the image and serves within seconds.
+#[test]
+#[ignore = "timed"]
+fn rollback_survives_machine_loss_timed() -> Result {
+    let mut cluster = Cluster::start_with(Backend::Docker, 3, "3s")?;
+    let first_deployment = cluster.deploy_ok(&App::quick("v1")?)?;
+    cluster.deploy_ok(&App::quick("v2")?)?;
     let source_node = builder_node(&cluster, &first_deployment)?;
     let other_nodes: Vec<usize> = (0..3).filter(|node| *node != source_node).collect();
     cluster.nodes[source_node].power_off()?;
@@ -51,13 +59,13 @@ fn build_and_rollback_survive_machine_loss() -> Result {
             .filter(|n| n["status"] == "up")
             .count()
     };
-    wait::until("the node to be lost", Duration::from_secs(30), || up_node_count() == 2)?;
+    wait::until("the node to be lost", DEPLOY_TIMEOUT, || up_node_count() == 2)?;
     let started = Instant::now();
     let target = first_deployment.number.to_string();
     let rollback_args = ["deployments", "rollback", "-p", "hello", "--to", &target, "-y", "--detach"];
     let number = deployment_number(&cluster.cli_at(&other_nodes).json(&rollback_args)?)?;
     let edge = cluster.nodes[other_nodes[0]].config.edge_addr;
-    let time_to_first_response = wait::find("the old version to respond", Duration::from_secs(20), || {
+    let time_to_first_response = wait::find("the old version to respond", DEPLOY_TIMEOUT, || {
         let page = http_client::get(edge, "hello.localhost", "/").ok()?;
         (page.version() == "v1").then(|| started.elapsed())
     })?;

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use temps_tests::app::App;
+use temps_tests::app::gate::{Gate, Point};
 use temps_tests::cluster::backend::Backend;
 use temps_tests::cluster::engines::NodeContainer;
 use temps_tests::cluster::{Cluster, DEPLOY_TIMEOUT, with_cluster};
@@ -18,7 +19,7 @@ fn await_new_container(
     known_ids: &BTreeSet<String>,
     must_be_running: bool,
 ) -> Result<NodeContainer> {
-    let deadline = Instant::now() + Duration::from_secs(60);
+    let deadline = Instant::now() + DEPLOY_TIMEOUT;
     while Instant::now() < deadline {
         let containers = cluster.containers_of("orphan")?;
         let is_new = |c: &NodeContainer| {
@@ -38,12 +39,15 @@ fn await_new_container(
 fn killed_agent_leaves_no_orphaned_container() -> Result {
     with_cluster(Backend::Docker, |cluster| {
         cluster.deploy_ok(&App::named("orphan", "v0")?)?;
+        let gate = Gate::start(cluster)?;
         for stage in ["created", "started", "healthy"] {
             let known_ids =
                 cluster.containers_of("orphan")?.into_iter().map(|entry| entry.container.id).collect();
-            let number = cluster.deploy_detached(&App::named("orphan", stage)?)?;
+            gate.hold(stage, Point::Health);
+            let number = cluster.deploy_detached(&gate.attach(App::named("orphan", stage)?)?)?;
             let mut node = await_new_container(cluster, &known_ids, stage != "created")?.node;
             if stage == "healthy" {
+                gate.pass_one();
                 let deployment = cluster
                     .await_deployment(number, "to be healthy", DEPLOY_TIMEOUT, |d| d.has_event("healthy"))?;
                 let event = deployment.events.iter().find(|event| event.kind == "healthy");
@@ -52,6 +56,9 @@ fn killed_agent_leaves_no_orphaned_container() -> Result {
             cluster.nodes[node].kill()?;
             wait::sleep(Duration::from_secs(1))?;
             cluster.nodes[node].restart()?;
+            let held = cluster.deployment(number)?;
+            check_eq!(held.count_events("healthy"), usize::from(stage == "healthy"), "{}", held.timeline());
+            gate.release();
             let deployment = cluster.await_finished(number, DEPLOY_TIMEOUT)?;
             check_eq!(deployment.phase, "succeeded", "{stage}\n{}", deployment.timeline());
             check_eq!(deployment.count_events("starting"), 3, "{stage}\n{}", deployment.timeline());

@@ -19,7 +19,7 @@ fn partitioned_leader_commits_nothing() -> Result {
     let leader = cluster.leader()?;
     let followers: Vec<usize> = (0..3).filter(|node| *node != leader).collect();
     cluster.nodes[leader].netns()?.set_link_down()?;
-    wait::until("another leader", Duration::from_secs(20), || {
+    wait::until("another leader", DEPLOY_TIMEOUT, || {
         cluster.leader_seen_by(&followers).is_some_and(|new_leader| new_leader != leader)
     })?;
     let isolated_cli = cluster.cli_on(leader)?.with_env("TEMPS_PATIENCE", "3s");

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use temps_tests::app::App;
+use temps_tests::app::gate::{Gate, Point};
 use temps_tests::cluster::backend::Backend;
 use temps_tests::cluster::{Cluster, DEPLOY_TIMEOUT, with_cluster};
 use temps_tests::error::Result;
@@ -12,10 +13,7 @@ use temps_tests::services::log_collector::LogCollector;
 use temps_tests::{check, check_eq, wait};
 
 fn app(version: &str, logs: &LogCollector) -> Result<App> {
-    App::named("migrated", version)?
-        .set("release.command", "/hello migrate")?
-        .env("LOG_TO", &logs.address())?
-        .env("MIGRATE_MS", "2500")
+    App::named("migrated", version)?.set("release.command", "/hello migrate")?.env("LOG_TO", &logs.address())
 }
 
 /// If the leader dies while the release command runs, the next leader waits for the command instead of
@@ -26,14 +24,16 @@ fn release_command_runs_once() -> Result {
     with_cluster(Backend::Docker, |cluster| {
         let logs = LogCollector::open(cluster.host_ip())?;
         cluster.deploy_ok(&App::named("migrated", "v1")?)?;
-        let number = cluster.deploy_detached(&app("v2", &logs)?)?;
-        wait::until("the migration to begin", Duration::from_secs(60), || {
-            logs.count_matching("migration started") == 1
-        })?;
+        let gate = Gate::start(cluster)?;
+        gate.hold("v2", Point::Command);
+        let number = cluster.deploy_detached(&gate.attach(app("v2", &logs)?)?)?;
+        gate.await_held()?;
         let leader = cluster.leader()?;
         cluster.nodes[leader].kill()?;
         wait::sleep(Duration::from_secs(1))?;
-        cluster.nodes[leader].restart()?;
+        cluster.heal()?;
+        check_eq!(logs.count_matching("migration exited"), 0, "the crash missed the command");
+        gate.release();
         let deployment = cluster.await_finished(number, DEPLOY_TIMEOUT)?;
         check_eq!(deployment.phase, "succeeded", "{}", deployment.timeline());
         let lines = logs.lines();

@@ -1,13 +1,12 @@
 //! Tests the privileges, ports and environment variables of containers.
 
 use std::fs;
-use std::time::Duration;
 
 use serde_json::Value;
 use temps_tests::app::App;
 use temps_tests::clients::http_client;
 use temps_tests::cluster::backend::Backend;
-use temps_tests::cluster::with_cluster;
+use temps_tests::cluster::{DEPLOY_TIMEOUT, with_cluster};
 use temps_tests::error::Result;
 use temps_tests::{check, check_eq, wait};
 
@@ -191,7 +190,7 @@ fn variables_survive_restarts_and_manual_removal() -> Result {
         for entry in cluster.containers_of("told")? {
             cluster.engine(entry.node)?.remove(&entry.container.id)?;
         }
-        wait::until("all containers to be replaced", Duration::from_secs(30), || {
+        wait::until("all containers to be replaced", DEPLOY_TIMEOUT, || {
             cluster.containers_of("told").is_ok_and(|containers| {
                 containers.iter().filter(|entry| entry.container.is_running()).count() == 3
             })

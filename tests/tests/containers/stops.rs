@@ -23,7 +23,6 @@ fn waits_for_slow_graceful_shutdown() -> Result {
             App::named("slowly", version)?
                 .set("processes.web.instances", 1)?
                 .set("deploy.stop_grace", "40s")?
-                .set("deploy.deadline", "90s")?
                 .env("EXIT_ON_TERM", "12000")?
                 .env("LOG_TO", &logs.address())
         };
@@ -116,7 +115,7 @@ fn hung_engine_does_not_fail_deployment() -> Result {
         let engine = &cluster.nodes[1].machine()?.engine;
         let pid = engine.pid().unwrap_or_default();
         faults::freeze(pid)?;
-        let number = cluster.deploy_detached(&App::named("patient", "v2")?.set("deploy.deadline", "60s")?);
+        let number = cluster.deploy_detached(&App::named("patient", "v2")?);
         let report_result =
             wait::until("the node to report its engine problem", Duration::from_secs(30), || {
                 let nodes = cluster.cli().json(&["nodes", "list"]).unwrap_or_default();

@@ -1,7 +1,6 @@
 //! Tests that an image tag is resolved once, when the deployment is accepted.
 
 use std::collections::BTreeSet;
-use std::time::Duration;
 
 use temps_tests::app::App;
 use temps_tests::clients::http_client;
@@ -74,7 +73,7 @@ fn resolves_image_tag_once() -> Result {
 
         let output = cluster.cli().run(&["deployments", "rollback", "-p", "tagged", "-y"])?;
         check_eq!(output.code, 0, "{output:#?}");
-        wait::until("the previous build to serve", Duration::from_secs(20), || {
+        wait::until("the previous build to serve", DEPLOY_TIMEOUT, || {
             serving_builds(cluster).is_ok_and(|builds| builds == BTreeSet::from(["x".to_owned()]))
         })
     })

@@ -1,6 +1,6 @@
 //! Worker processes, which do not serve HTTP.
 
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use temps_tests::app::App;
 use temps_tests::cluster::backend::Backend;
@@ -37,7 +37,7 @@ fn worker_finishes_its_job_before_replacement_starts() -> Result {
     with_cluster(Backend::Docker, |cluster| {
         let app_log = LogCollector::open(cluster.host_ip())?;
         cluster.deploy_ok(&app("jobs", "v1", &app_log)?)?;
-        wait::until("a job", Duration::from_secs(10), || app_log.count_matching("job 2 started") > 0)?;
+        wait::until("a job", DEPLOY_TIMEOUT, || app_log.count_matching("job 2 started") > 0)?;
         let number = cluster.deploy_detached(&app("jobs", "v2", &app_log)?)?;
         let mut max_workers = 0;
         let deadline = Instant::now() + DEPLOY_TIMEOUT;
@@ -79,7 +79,7 @@ fn worker_health_follows_its_check() -> Result {
         let (output, deployment) = cluster.deploy(&unhealthy_app)?;
         check_eq!(output.code, 3, "exit code\n{}", deployment.timeline());
         check_eq!(deployment.phase, "rolled_back", "{}", deployment.timeline());
-        wait::until("the old worker", Duration::from_secs(20), || {
+        wait::until("the old worker", DEPLOY_TIMEOUT, || {
             nodes_running_worker(cluster, "judged").is_ok_and(|nodes| nodes.len() == 1)
                 && app_log
                     .lines()
@@ -103,7 +103,7 @@ fn partitioned_worker_stops_itself() -> Result {
     let initial_nodes = nodes_running_worker(&cluster, "alone")?;
     let node = *initial_nodes.first().ok_or_else(|| TestError::new("no worker runs"))?;
     cluster.nodes[node].netns()?.set_link_down()?;
-    let deadline = Instant::now() + Duration::from_secs(40);
+    let deadline = Instant::now() + DEPLOY_TIMEOUT;
     let mut worker_nodes = initial_nodes;
     // The test queries the engines over their Unix sockets, which the partition does not affect.
     while worker_nodes.is_empty() || worker_nodes.contains(&node) {
@@ -113,7 +113,7 @@ fn partitioned_worker_stops_itself() -> Result {
     }
     check_eq!(worker_nodes.len(), 1, "workers");
     cluster.heal()?;
-    wait::until("one worker", Duration::from_secs(20), || {
+    wait::until("one worker", DEPLOY_TIMEOUT, || {
         nodes_running_worker(&cluster, "alone").is_ok_and(|nodes| nodes.len() == 1)
     })?;
     cluster.close()

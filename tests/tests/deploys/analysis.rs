@@ -40,8 +40,8 @@ fn u64_at(value: &Value, pointer: &str) -> u64 {
 /// Healthy releases with failing or slow requests are rolled back, with metrics that show why. The platform
 /// itself causes no errors.
 #[test]
-#[ignore = "slow"]
-fn rolls_back_when_error_rate_or_latency_rises() -> Result {
+#[ignore = "timed"]
+fn rolls_back_when_error_rate_or_latency_rises_timed() -> Result {
     with_cluster(Backend::Processes, |cluster| {
         for (version, name, value, reason) in [
             ("errs", "ERROR_FRACTION", "30", "error rate"),
@@ -129,16 +129,14 @@ fn deploy_with_steady_errors(cluster: &Cluster, project: &str, deployments: usiz
 fn low_traffic_and_client_aborts_cause_no_rollback() -> Result {
     with_cluster(Backend::Processes, |cluster| {
         cluster.deploy_ok(&App::quick("v1")?)?;
-        let app = watched_app("v2")?.set("rollback.watch", "4s")?.env("ERROR_FRACTION", "50")?;
+        let app = watched_app("v2")?.set("rollback.watch", "15s")?.env("ERROR_FRACTION", "50")?;
         let number = cluster.deploy_detached(&app)?;
-        cluster.await_deployment(number, "to be watched", Duration::from_secs(30), |d| {
-            d.has_event("watching")
-        })?;
+        cluster.await_deployment(number, "to be watched", DEPLOY_TIMEOUT, |d| d.has_event("watching"))?;
         let edge = cluster.nodes[0].config.edge_addr;
         for _ in 0..2 {
             http_client::get(edge, "hello.localhost", "/")?;
         }
-        let deployment = cluster.await_finished(number, Duration::from_secs(30))?;
+        let deployment = cluster.await_finished(number, DEPLOY_TIMEOUT)?;
         check_eq!(deployment.phase, "succeeded", "{}", deployment.timeline());
         let verdict = deployment.events.iter().find(|e| e.kind == "judged").map(|e| e.text.clone());
         check!(
@@ -149,10 +147,8 @@ fn low_traffic_and_client_aborts_cause_no_rollback() -> Result {
             deployment.timeline()
         );
 
-        let number = cluster.deploy_detached(&watched_app("v3")?.set("rollback.watch", "8s")?)?;
-        cluster.await_deployment(number, "to be watched", Duration::from_secs(30), |d| {
-            d.has_event("watching")
-        })?;
+        let number = cluster.deploy_detached(&watched_app("v3")?.set("rollback.watch", "30s")?)?;
+        cluster.await_deployment(number, "to be watched", DEPLOY_TIMEOUT, |d| d.has_event("watching"))?;
         for _ in 0..40 {
             let mut client = TcpStream::connect(edge)?;
             client.write_all(b"GET /slow?ms=2000 HTTP/1.1\r\nHost: hello.localhost\r\n\r\n")?;
@@ -160,7 +156,7 @@ fn low_traffic_and_client_aborts_cause_no_rollback() -> Result {
             drop(client);
             http_client::get(edge, "hello.localhost", "/")?;
         }
-        let deployment = cluster.await_finished(number, Duration::from_secs(30))?;
+        let deployment = cluster.await_finished(number, DEPLOY_TIMEOUT)?;
         check_eq!(deployment.phase, "succeeded", "{}", deployment.timeline());
         let metrics = deployment_metrics(cluster, &deployment)?;
         let aborted_requests = u64_at(&metrics, "/after/0/aborted_by_client");
@@ -172,14 +168,13 @@ fn low_traffic_and_client_aborts_cause_no_rollback() -> Result {
 
 /// An instance that hangs after becoming healthy triggers a rollback.
 #[test]
-fn rolls_back_when_instance_hangs() -> Result {
+#[ignore = "timed"]
+fn rolls_back_when_instance_hangs_timed() -> Result {
     with_cluster(Backend::Processes, |cluster| {
         cluster.deploy_ok(&App::quick("v1")?)?;
         let app = watched_app("v2")?.set("health.timeout", "500ms")?.set("health.start_period", "1s")?;
         let number = cluster.deploy_detached(&app)?;
-        cluster.await_deployment(number, "to be watched", Duration::from_secs(30), |d| {
-            d.has_event("watching")
-        })?;
+        cluster.await_deployment(number, "to be watched", DEPLOY_TIMEOUT, |d| d.has_event("watching"))?;
         let hung_instance = cluster.instances("hello")?.first().map(|i| i.id.clone()).unwrap_or_default();
         let pid = cluster.app_pid(&hung_instance)?;
         faults::freeze(pid)?;

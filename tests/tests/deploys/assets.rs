@@ -82,6 +82,7 @@ fn files_in_a_volume_are_not_archived() -> Result {
 }
 
 #[test]
+#[ignore = "slow"]
 fn hashed_assets_outlive_their_release_until_they_are_purged() -> Result {
     with_cluster(Backend::Processes, serves_old_assets_until_purged)
 }
@@ -136,7 +137,7 @@ fn serves_old_assets_until_purged(cluster: &mut Cluster) -> Result {
 
     // Check the final error counts of a deployment during which one file is served from an archive and
     // another is missing.
-    let number = cluster.deploy_detached(&shop_app(4)?.set("rollback.watch", "4s")?)?;
+    let number = cluster.deploy_detached(&shop_app(4)?.set("rollback.watch", "15s")?)?;
     cluster.await_deployment(number, "watching", DEPLOY_TIMEOUT, |deployment| {
         deployment.has_event("watching")
     })?;

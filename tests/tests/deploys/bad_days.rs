@@ -20,8 +20,8 @@ fn single_instance(version: &str) -> Result<App> {
 }
 
 #[test]
-#[ignore = "slow"]
-fn open_stream_does_not_delay_a_rollback() -> Result {
+#[ignore = "timed"]
+fn open_stream_does_not_delay_a_rollback_timed() -> Result {
     with_cluster(Backend::Processes, |cluster| {
         let app = |version| single_instance(version)?.set("deploy.drain_timeout", "10m");
         cluster.deploy_ok(&app("streaming")?)?;
@@ -45,7 +45,7 @@ fn open_stream_does_not_delay_a_rollback() -> Result {
 
 /// The new release fails all requests, and its migration keeps the old one from starting.
 #[test]
-#[ignore = "slow"]
+#[ignore = "needs Chromium"]
 fn failed_rollback_is_reported_everywhere() -> Result {
     let cluster = Cluster::start(Backend::Processes)?;
     let (receiver, cli) = (WebhookReceiver::subscribe(&cluster)?, cluster.cli());

@@ -7,12 +7,10 @@ use temps_tests::app::App;
 use temps_tests::clients::http_client;
 use temps_tests::cluster::backend::Backend;
 use temps_tests::cluster::deployment::{deployment_number, json_list};
-use temps_tests::cluster::{Cluster, with_cluster};
+use temps_tests::cluster::{Cluster, DEPLOY_TIMEOUT, with_cluster};
 use temps_tests::error::Result;
 use temps_tests::load::{Load, RequestMix};
 use temps_tests::{check, check_eq, faults, wait};
-
-use crate::analysis::MAX_ROLLBACK_DELAY;
 
 /// A release that passes its health check and then crash-loops is rolled back once, with its exit code and
 /// logs.
@@ -20,19 +18,12 @@ use crate::analysis::MAX_ROLLBACK_DELAY;
 fn rolls_back_crash_looping_release_once() -> Result {
     with_cluster(Backend::Processes, |cluster| {
         cluster.deploy_ok(&App::quick("v1")?)?;
-        let app = App::quick("v2")?.set("rollback.watch", "20s")?.env("CRASH_AFTER_MS", "3000")?;
+        let app = App::quick("v2")?.set("rollback.watch", "10m")?.env("CRASH_AFTER_MS", "3000")?;
         let (output, deployment) = cluster.deploy(&app)?;
         check_eq!(output.code, 3, "exit code\n{}", deployment.timeline());
         check_eq!(deployment.phase, "rolled_back", "{}", deployment.timeline());
         check_eq!(deployment.count_events("reverting"), 1, "{}", deployment.timeline());
         check_eq!(deployment.count_events("ended"), 1, "{}", deployment.timeline());
-        // All three instances crash at about the same time, three seconds after starting.
-        check!(
-            deployment.seconds < 10.0 + MAX_ROLLBACK_DELAY.as_secs_f64(),
-            "{} s\n{}",
-            deployment.seconds,
-            deployment.timeline()
-        );
         check!(deployment.reason.contains("exit code 1"), "{}", deployment.reason);
         check!(
             deployment.log_tail.iter().any(|l| l.contains("simulated fault")),
@@ -76,7 +67,7 @@ fn replaces_crashed_instance(cluster: &mut Cluster) -> Result {
     let page = http_client::get(cluster.nodes[0].config.edge_addr, "hello.localhost", "/")?;
     let crashed_instance_id = page.header("x-instance").to_owned();
     faults::sigkill(cluster.app_pid(&crashed_instance_id)?)?;
-    wait::until("three instances without the dead one", Duration::from_secs(30), || {
+    wait::until("three instances without the dead one", DEPLOY_TIMEOUT, || {
         let instances = cluster.instances("hello").unwrap_or_default();
         instances.len() == 3 && instances.iter().all(|i| i.state == "serving" && i.id != crashed_instance_id)
     })?;

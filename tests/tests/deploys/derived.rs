@@ -35,7 +35,9 @@ fn follow_secrets_and_domains(cluster: &mut Cluster) -> Result {
         app = app.set("build.secrets", vec!["PASSWORD", "PLAIN"])?;
     }
     let (cli, dir) = (cluster.cli(), cluster.write_app(&app)?);
-    fs::copy("/bin/busybox", Path::new(&dir).join("busybox"))?;
+    if cluster.backend() == Backend::Docker {
+        fs::copy("/bin/busybox", Path::new(&dir).join("busybox"))?;
+    }
     cli.text(&["projects", "create", "derived"])?;
     cli.text(&["env", "set", "-p", "derived", "PLAIN=plain"])?;
     let refusal = cli.run(&["deploy", "-p", "derived", &dir, "-y"])?;

@@ -1,10 +1,8 @@
 //! Diagnostics for an application that fails to start: its logs and the reported reason.
 
-use std::time::Duration;
-
 use temps_tests::app::App;
 use temps_tests::cluster::backend::Backend;
-use temps_tests::cluster::{Cluster, with_cluster};
+use temps_tests::cluster::{Cluster, DEPLOY_TIMEOUT, with_cluster};
 use temps_tests::error::Result;
 use temps_tests::{check, check_eq, wait};
 
@@ -30,7 +28,7 @@ fn retains_final_logs(cluster: &mut Cluster) -> Result {
         let deployment = cluster.deployment(failed_deployment.number);
         deployment.is_ok_and(|deployment| deployment.instances.iter().all(|i| i.state == "gone"))
     };
-    wait::until("its instances are removed", Duration::from_secs(30), all_instances_removed)?;
+    wait::until("its instances are removed", DEPLOY_TIMEOUT, all_instances_removed)?;
     let number = failed_deployment.number.to_string();
     for args in [
         // The command that the failure message suggests.
@@ -52,9 +50,7 @@ fn retains_final_logs(cluster: &mut Cluster) -> Result {
 #[test]
 fn explains_why_instance_is_unreachable() -> Result {
     with_cluster(Backend::Processes, |cluster| {
-        let app = |name: &str| {
-            App::named(name, "v1")?.set("processes.web.instances", 1)?.set("health.start_period", "500ms")
-        };
+        let app = |name: &str| App::named(name, "v1")?.set("processes.web.instances", 1);
         let (output, deployment) = cluster.deploy(&app("elsewhere")?.env("OTHER_PORT", "9124")?)?;
         let reason = &deployment.reason;
         check!(reason.contains("listens on port 9124; make it listen on $PORT"), "the reason: {reason}");

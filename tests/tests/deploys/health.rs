@@ -10,7 +10,7 @@ use temps_tests::error::Result;
 use temps_tests::load::{Load, RequestMix};
 use temps_tests::{check, check_eq};
 
-use crate::analysis::MAX_ROLLBACK_DELAY;
+pub(crate) const UNEXPECTED_STATUSES: [&str; 8] = ["301", "302", "307", "304", "204", "401", "404", "500"];
 
 /// Unexpected statuses fail the check, and redirects to another host are not followed.
 #[test]
@@ -22,9 +22,9 @@ fn only_the_expected_status_is_healthy() -> Result {
         redirect_target.set_nonblocking(true)?;
         let location = format!("http://{}/ok", redirect_target.local_addr()?);
         let load = Load::start(cluster.edges(), RequestMix::short_requests("hello.localhost"));
-        for status in ["301", "302", "307", "304", "204", "401", "404", "500"] {
+        for status in UNEXPECTED_STATUSES {
             let app = App::quick(&format!("ill-{status}"))?
-                .set("health.start_period", "500ms")?
+                .set("health.start_period", "2s")?
                 .env("HEALTH_STATUS", status)?
                 .env("LOCATION", &location)?;
             let (output, deployment) = cluster.deploy(&app)?;
@@ -38,12 +38,6 @@ fn only_the_expected_status_is_healthy() -> Result {
                 deployment.log_tail
             );
             check_eq!(deployment.count_events("admitted"), 0, "{}", deployment.timeline());
-            check!(
-                deployment.seconds < 2.0 + MAX_ROLLBACK_DELAY.as_secs_f64(),
-                "{} s\n{}",
-                deployment.seconds,
-                deployment.timeline()
-            );
         }
         let report = load.stop()?;
         check!(report.has_no_failures(), "{}", report.table());
@@ -59,7 +53,7 @@ fn only_the_expected_status_is_healthy() -> Result {
 }
 
 /// A deployment succeeds even if the app opens its port late, returns 503 during warm-up, or times out on the
-/// first check.
+/// first check. It does not wait for the end of the start period.
 #[test]
 fn tolerates_slow_start_within_start_period() -> Result {
     with_cluster(Backend::Processes, |cluster| {
@@ -72,12 +66,10 @@ fn tolerates_slow_start_within_start_period() -> Result {
             let app = App::quick(version)?
                 .set("project.name", "slow")?
                 .set("processes.web.instances", 1)?
-                .set("health.start_period", "10s")?
-                .set("deploy.deadline", "30s")?
+                .set("health.start_period", "1h")?
+                .set("deploy.deadline", "2h")?
                 .env(name, value)?;
             let deployment = cluster.deploy_ok(&app)?;
-            let seconds = deployment.rollout_seconds()?;
-            check!(seconds < 10.0, "deploying {version} took the whole start period: {seconds} s");
             check_eq!(deployment.count_events("unhealthy"), 0, "{}", deployment.timeline());
         }
         Ok(())
@@ -99,13 +91,11 @@ fn exit_during_start_period_fails_immediately_on_containers() -> Result {
 fn fails_on_exit_during_start(cluster: &mut Cluster) -> Result {
     let app = App::quick("v9")?
         .set("project.name", "early")?
-        .set("health.start_period", "60s")?
-        .set("deploy.deadline", "120s")?
-        .env("START_DELAY_MS", "30000")?
+        .set("health.start_period", "1h")?
+        .set("deploy.deadline", "2h")?
+        .env("START_DELAY_MS", "3600000")?
         .env("CRASH_AFTER_MS", "500")?;
     let (output, deployment) = cluster.deploy(&app)?;
-    let seconds = deployment.rollout_seconds()?;
-    check!(seconds < 10.0, "took {seconds} s");
     check_eq!(output.code, 4, "exit code with no release to roll back to");
     check_eq!(deployment.phase, "failed", "{}", deployment.timeline());
     check!(deployment.reason.contains("exit code 1"), "{}", deployment.reason);

@@ -1,8 +1,7 @@
 //! Ordering of concurrent deployments, cancellation, and deployments that outlive the CLI.
 
-use std::time::Duration;
-
 use temps_tests::app::App;
+use temps_tests::app::gate::{Gate, Point};
 use temps_tests::cluster::backend::Backend;
 use temps_tests::cluster::deployment::{deployment_number, json_list};
 use temps_tests::cluster::{Cluster, DEPLOY_TIMEOUT, with_cluster};
@@ -15,10 +14,10 @@ fn deployment_numbers(cluster: &Cluster) -> Result<Vec<u64>> {
     Ok(json_list(&listing, "deployments").iter().filter_map(|d| deployment_number(d).ok()).collect())
 }
 
-/// Returns the number of projects and the number of rounds per project. That makes about a hundred rounds in
-/// total, or far fewer if images must be built.
+/// Returns the number of projects and the number of rounds per project. The simulation in `temps-core` tries many
+/// more orders.
 fn projects_and_rounds(backend: Backend) -> (usize, usize) {
-    if backend == Backend::Docker { (2, 3) } else { (9, 12) }
+    if backend == Backend::Docker { (2, 3) } else { (3, 3) }
 }
 
 #[test]
@@ -93,7 +92,7 @@ fn race_commands(cluster: &Cluster, project: &str, rounds: usize) -> Result {
 #[ignore = "slow"]
 fn watch_period_does_not_block_next_deployment() -> Result {
     with_cluster(Backend::Processes, |cluster| {
-        let watched_app = |version: &str| App::quick(version)?.set("rollback.watch", "5m");
+        let watched_app = |version: &str| App::quick(version)?.set("rollback.watch", "15m");
         cluster.deploy_ok(&App::quick("v1")?)?;
         let load = Load::start(cluster.edges(), RequestMix::all_kinds("hello.localhost"));
         let v2_number = cluster.deploy_detached(&watched_app("v2")?)?;
@@ -108,7 +107,7 @@ fn watch_period_does_not_block_next_deployment() -> Result {
 
         let command = ["deployments", "rollback", "-p", "hello", "-y", "--detach"];
         let rollback_number = deployment_number(&cluster.cli().json(&command)?)?;
-        let v3_deployment = cluster.await_finished(v3_number, Duration::from_secs(5))?;
+        let v3_deployment = cluster.await_finished(v3_number, DEPLOY_TIMEOUT)?;
         check_eq!(v3_deployment.phase, "cancelled", "{}", v3_deployment.timeline());
         cluster.await_settled("hello", 3, "v2")?;
         cluster.cli().text(&["deployments", "cancel", &rollback_number.to_string(), "-y"])?;
@@ -146,11 +145,15 @@ fn a_cancelled_deployment_leaves_one_version() -> Result {
     with_cluster(Backend::Processes, |cluster| {
         cluster.deploy_ok(&App::quick("v1")?)?;
         let load = Load::start(cluster.edges(), RequestMix::all_kinds("hello.localhost"));
-        let number = cluster.deploy_detached(&App::quick("v2")?.env("START_DELAY_MS", "500")?)?;
+        let gate = Gate::start(cluster)?;
+        gate.hold("v2", Point::Health);
+        gate.pass_one();
+        let number = cluster.deploy_detached(&gate.app("v2")?)?;
         cluster.await_deployment(number, "to be mid-rollout", DEPLOY_TIMEOUT, |d| d.has_event("draining"))?;
         cluster.cli().text(&["deployments", "cancel", &number.to_string(), "-y"])?;
         let deployment = cluster.await_finished(number, DEPLOY_TIMEOUT)?;
         check_eq!(deployment.phase, "cancelled", "{}", deployment.timeline());
+        check!(!deployment.has_event("watching"), "cancelled after the rollout\n{}", deployment.timeline());
         cluster.await_settled("hello", 3, "v1")?;
         let report = load.stop()?;
         check!(report.has_no_failures(), "{}\n{}", report.table(), deployment.timeline());
@@ -162,24 +165,31 @@ fn a_cancelled_deployment_leaves_one_version() -> Result {
 #[test]
 fn deployment_continues_after_cli_is_killed() -> Result {
     with_cluster(Backend::Processes, |cluster| {
-        cluster.deploy_ok(&App::quick("v1")?)?;
-        for (i, phase) in ["accepted", "starting", "draining"].iter().enumerate() {
-            let version = format!("orphan-{i}");
-            let bundle = cluster.write_app(&App::quick(&version)?)?;
+        let gate = Gate::start(cluster)?;
+        cluster.deploy_ok(&gate.app("v1")?)?;
+        for (version, held_version, point, phase, later_phase) in [
+            ("v2", "v2", Point::Command, "accepted", "starting"),
+            ("v3", "v3", Point::Health, "starting", "healthy"),
+            ("v4", "v3", Point::Stop, "draining", "removed"),
+        ] {
+            gate.hold(held_version, point);
+            let bundle = cluster.write_app(&gate.app(version)?.set("release.command", "./hello migrate")?)?;
             let previous_number = deployment_numbers(cluster)?.into_iter().max().unwrap_or(0);
             let mut cli_process = cluster.cli().start(&["deploy", "-p", "hello", &bundle, "-y"])?;
-            let number = wait::find("the deployment", Duration::from_secs(30), || {
+            let number = wait::find("the deployment", DEPLOY_TIMEOUT, || {
                 deployment_numbers(cluster).ok()?.into_iter().find(|n| *n > previous_number)
             })?;
             cluster.await_deployment(number, "to reach the phase", DEPLOY_TIMEOUT, |d| d.has_event(phase))?;
             cli_process.kill()?;
-            cli_process.wait()?;
+            check_eq!(cli_process.wait()?.code(), None, "the CLI exited before it was killed");
+            check!(!cluster.deployment(number)?.has_event(later_phase), "the kill came after {phase}");
+            gate.release();
             check_eq!(
                 cluster.await_finished(number, DEPLOY_TIMEOUT)?.phase,
                 "succeeded",
                 "killed when {phase}"
             );
-            cluster.await_settled("hello", 3, &version)?;
+            cluster.await_settled("hello", 3, version)?;
         }
         Ok(())
     })

@@ -1,7 +1,6 @@
 //! `temps deployments why`: explains why an instance was started or stopped.
 
 use std::collections::BTreeSet;
-use std::time::Duration;
 
 use temps_tests::app::App;
 use temps_tests::cluster::backend::Backend;
@@ -15,7 +14,7 @@ fn explanation(cluster: &Cluster, instance: &str) -> Result<String> {
     let first_explanation = explain_on(0)?;
     for node in 1..cluster.nodes.len() {
         let has_same_explanation = || explain_on(node).is_ok_and(|other| other == first_explanation);
-        wait::until("all nodes to give the same explanation", Duration::from_secs(10), has_same_explanation)
+        wait::until("all nodes to give the same explanation", DEPLOY_TIMEOUT, has_same_explanation)
             .context(&first_explanation)?;
     }
     Ok(first_explanation)

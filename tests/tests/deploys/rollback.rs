@@ -6,12 +6,13 @@ use std::time::{Duration, Instant};
 use temps_tests::app::App;
 use temps_tests::clients::http_client;
 use temps_tests::cluster::backend::Backend;
-use temps_tests::cluster::{Cluster, with_cluster};
+use temps_tests::cluster::{Cluster, DEPLOY_TIMEOUT, with_cluster};
 use temps_tests::error::Result;
 use temps_tests::load::{Load, RequestMix};
 use temps_tests::{check, check_eq, wait};
 
 use crate::analysis::MAX_ROLLBACK_DELAY;
+use crate::health::UNEXPECTED_STATUSES;
 
 /// Returns the instance ID and PID of every instance that responds.
 fn responding_instances(cluster: &Cluster) -> Result<BTreeSet<(String, String)>> {
@@ -38,14 +39,30 @@ fn a_failed_release_leaves_the_old_instances_alone() -> Result {
         check_eq!(output.code, 3, "exit code");
         check_eq!(deployment.phase, "rolled_back", "{}", deployment.timeline());
         check!(deployment.reason.contains("exit code 7"), "{}", deployment.reason);
-        check!(
-            deployment.seconds < MAX_ROLLBACK_DELAY.as_secs_f64(),
-            "{} s\n{}",
-            deployment.seconds,
-            deployment.timeline()
-        );
         check!(report.has_no_failures(), "{}", report.table());
         check_eq!(responding_instances(cluster)?, instances_before, "instances after the rollback");
+        Ok(())
+    })
+}
+
+#[test]
+#[ignore = "timed"]
+fn automatic_rollback_takes_seconds_timed() -> Result {
+    with_cluster(Backend::Processes, |cluster| {
+        cluster.deploy_ok(&App::quick("v1")?)?;
+        // Each fault, with the seconds that it may take to show.
+        let exits = [("EXIT_AT_ONCE", "7", 0.0), ("CRASH_AFTER_MS", "3000", 10.0)];
+        let statuses = UNEXPECTED_STATUSES.map(|status| ("HEALTH_STATUS", status, 2.0));
+        for (name, value, seconds) in statuses.into_iter().chain(exits) {
+            let app = App::quick(&format!("bad-{value}"))?
+                .set("health.start_period", "500ms")?
+                .set("rollback.watch", "20s")?
+                .env(name, value)?;
+            let (_, deployment) = cluster.deploy(&app)?;
+            check_eq!(deployment.phase, "rolled_back", "{}", deployment.timeline());
+            let limit = seconds + MAX_ROLLBACK_DELAY.as_secs_f64();
+            check!(deployment.seconds < limit, "{} s\n{}", deployment.seconds, deployment.timeline());
+        }
         Ok(())
     })
 }
@@ -85,13 +102,14 @@ fn a_release_that_fails_on_one_node_restores_only_what_was_replaced() -> Result 
 }
 
 #[test]
-fn manual_rollback_takes_seconds() -> Result {
+#[ignore = "timed"]
+fn manual_rollback_takes_seconds_timed() -> Result {
     with_cluster(Backend::Processes, manual_rollback_is_fast)
 }
 
 #[test]
-#[ignore = "needs Docker"]
-fn manual_rollback_takes_seconds_on_containers() -> Result {
+#[ignore = "timed"]
+fn manual_rollback_takes_seconds_on_containers_timed() -> Result {
     with_cluster(Backend::Docker, manual_rollback_is_fast)
 }
 
@@ -103,7 +121,7 @@ fn manual_rollback_is_fast(cluster: &mut Cluster) -> Result {
     let start = Instant::now();
     let mut cli_process =
         cluster.cli().start(&["deployments", "rollback", "-p", "hello", "-e", "production", "-y"])?;
-    let recovery_time = wait::find("the old version", Duration::from_secs(20), || {
+    let recovery_time = wait::find("the old version", DEPLOY_TIMEOUT, || {
         let page = http_client::get(edge, "hello.localhost", "/").ok()?;
         (page.version() == "v1").then(|| start.elapsed())
     })?;

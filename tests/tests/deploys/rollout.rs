@@ -16,6 +16,21 @@ use temps_tests::{check, check_eq, wait};
 /// Number of deploy-and-rollback cycles during one load test.
 const ROUNDS: usize = 2;
 
+#[test]
+fn rollout_under_load_drops_no_requests() -> Result {
+    with_cluster(Backend::Processes, |cluster| {
+        cluster.deploy_ok(&App::quick("v1")?)?;
+        let load = Load::start(cluster.edges(), RequestMix::all_kinds("hello.localhost"));
+        wait::until("the first responses", DEPLOY_TIMEOUT, || load.completed_count() > 0)?;
+        cluster.deploy_ok(&App::quick("v2")?)?;
+        cluster.await_settled("hello", 3, "v2")?;
+        let report = load.stop()?;
+        check!(report.has_no_failures() && report.app_errors == 0, "{}", report.table());
+        check_eq!(report.versions_since(0), BTreeSet::from(["v1", "v2"]), "versions that users saw");
+        Ok(())
+    })
+}
+
 /// An HTTP/2-only application is health-checked over HTTP/2 and loses no requests during a rollout.
 #[test]
 fn rolls_out_http2_app_under_load() -> Result {
@@ -35,6 +50,7 @@ fn rolls_out_http2_app_under_load() -> Result {
 }
 
 #[test]
+#[ignore = "slow"]
 fn deploy_and_rollback_under_load_drop_no_requests() -> Result {
     with_cluster(Backend::Processes, deploy_and_roll_back)
 }

@@ -5,6 +5,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use temps_tests::app::App;
+use temps_tests::app::gate::{Gate, Point};
 use temps_tests::cluster::backend::Backend;
 use temps_tests::cluster::{Cluster, with_cluster};
 use temps_tests::error::Result;
@@ -35,13 +36,17 @@ fn smoke_test_guards_the_live_release_on_containers() -> Result {
 }
 
 fn guards_the_live_release(cluster: &mut Cluster) -> Result {
-    // The test is slow enough for its server to be killed meanwhile.
-    let number =
-        cluster.deploy_detached(&tested_app(cluster, "v1", &format!("./busybox sleep 2; {REQUEST}"))?)?;
+    let gate = Gate::start(cluster)?;
+    gate.hold("v1", Point::Command);
+    let app = gate.attach(tested_app(cluster, "v1", &format!("./hello migrate; {REQUEST}"))?)?;
+    let number = cluster.deploy_detached(&app)?;
+    gate.await_held()?;
     let testing =
         cluster.await_deployment(number, "to be tested", TIMEOUT, |d| d.has_event("smoke_test_started"))?;
     let node = cluster.node_index(&testing.instances[0].node)?;
     cluster.nodes[node].kill()?;
+    check!(!testing.has_event("smoke_test_passed"), "{}", testing.timeline());
+    gate.release();
     cluster.nodes[node].restart()?;
     let first = cluster.await_finished(number, TIMEOUT)?;
     check!(first.has_event("smoke_test_passed"), "{first:?}");

@@ -43,8 +43,8 @@ fn await_close(mut socket: WebSocket<TcpStream>, edge: SocketAddr) -> Result<Ins
 }
 
 #[test]
-#[ignore = "slow"]
-fn closes_websockets_gradually_within_one_drain_timeout() -> Result {
+#[ignore = "timed"]
+fn closes_websockets_gradually_within_one_drain_timeout_timed() -> Result {
     with_cluster(Backend::Processes, |cluster| {
         let app = |version| {
             App::quick(version)?.set("deploy.drain_timeout", format!("{}s", DRAIN_TIMEOUT.as_secs()))

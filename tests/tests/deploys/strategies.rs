@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use http::Method;
 use temps_tests::app::App;
+use temps_tests::app::gate::{Gate, Point};
 use temps_tests::clients::http_client::{self, HttpClient};
 use temps_tests::cluster::backend::Backend;
 use temps_tests::cluster::deployment::Deployment;
@@ -164,10 +165,13 @@ fn a_paused_deployment_waits_after_its_step() -> Result {
     with_cluster(Backend::Processes, |cluster| {
         cluster.deploy_ok(&App::quick("v1")?)?;
         let load = Load::start(cluster.edges(), RequestMix::short_requests("hello.localhost"));
-        let number = cluster.deploy_detached(&App::quick("v2")?)?;
+        let gate = Gate::start(cluster)?;
+        gate.hold("v2", Point::Health);
+        let number = cluster.deploy_detached(&gate.app("v2")?)?;
         let id = number.to_string();
         cluster.await_deployment(number, "to begin", DEPLOY_TIMEOUT, |d| d.has_event("starting"))?;
         cluster.cli().text(&["deployments", "pause", &id])?;
+        gate.release();
         let state_at_pause = cluster.await_deployment(number, "to finish its step", DEPLOY_TIMEOUT, |d| {
             d.count_events("removed") == d.count_events("starting") && d.has_event("removed")
         })?;
@@ -180,7 +184,7 @@ fn a_paused_deployment_waits_after_its_step() -> Result {
             later_state.timeline()
         );
         check!(
-            later_state.count_events("starting") < 3,
+            later_state.count_events("starting") == 1,
             "the deployment continued while paused: {}",
             later_state.timeline()
         );

@@ -34,7 +34,9 @@ fn check_worker_finishes_its_job_behind_any_shell(cluster: &mut Cluster) -> Resu
     for (name, command) in commands {
         app = app.set(&format!("processes.{name}.command"), command)?;
     }
-    fs::copy("/bin/busybox", Path::new(&cluster.write_app(&app)?).join("busybox"))?;
+    if cluster.backend() == Backend::Docker {
+        fs::copy("/bin/busybox", Path::new(&cluster.write_app(&app)?).join("busybox"))?;
+    }
     let first = cluster.deploy_ok(&app)?;
     check_eq!(first.instances.len(), commands.len(), "{}", first.timeline());
     let summary = cluster.cli().text(&["restart", "-p", "shells", "--yes"])?;

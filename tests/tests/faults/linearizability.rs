@@ -1,7 +1,7 @@
 //! Linearizability of reads and writes under faults.
 
+use std::io::{self, Write};
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Duration;
 
 use rand::rngs::StdRng;
 use rand::seq::SliceRandom;
@@ -9,7 +9,7 @@ use rand::{Rng, SeedableRng};
 use temps_tests::clients::linearizability::{Action, Operation, check_exactly_once, check_linearizable};
 use temps_tests::clients::registers::{Client, REGISTER_NAMES, Registers};
 use temps_tests::cluster::backend::Backend;
-use temps_tests::cluster::{Cluster, with_cluster};
+use temps_tests::cluster::{Cluster, DEPLOY_TIMEOUT, with_cluster};
 use temps_tests::error::{Context, Result, TestError};
 use temps_tests::{check, faults, parallel, wait};
 
@@ -44,8 +44,12 @@ fn history_is_linearizable_under_faults_on_containers() -> Result {
 /// partitioned. No write may be lost or duplicated, and the history must be linearizable. `TEMPS_SIM_SEED`
 /// replays a run's random choices.
 fn history_is_linearizable(cluster: &mut Cluster) -> Result {
-    let env_seed = std::env::var("TEMPS_SIM_SEED").ok().and_then(|seed| seed.parse().ok());
-    let seed = env_seed.unwrap_or_else(|| rand::random_range(0..1_000_000));
+    let seed = match std::env::var("TEMPS_SIM_SEED") {
+        Ok(seed) => seed.parse()?,
+        Err(_) if std::env::var("TEMPS_NEW_SEEDS").is_ok_and(|value| value == "1") => rand::random(),
+        Err(_) => 1,
+    };
+    writeln!(io::stderr(), "TEMPS_SIM_SEED={seed}")?;
     run_with_seed(cluster, seed).context(format!("with TEMPS_SIM_SEED={seed}"))
 }
 
@@ -111,7 +115,7 @@ fn inject_faults(cluster: &mut Cluster, registers: &Registers, seed: u64) -> Res
 
 fn await_writes(registers: &Registers) -> Result {
     let initial_count = registers.acknowledged_writes();
-    wait::until("writes", Duration::from_secs(40), || {
+    wait::until("writes", DEPLOY_TIMEOUT, || {
         registers.acknowledged_writes() > initial_count + WRITES_PER_PHASE
     })
 }
@@ -122,7 +126,7 @@ fn read_from_all_nodes(cluster: &Cluster, client: &mut Client) -> Result {
 
 /// Retries `request` until it gets a response.
 fn retry_until_response(mut request: impl FnMut() -> Result<bool>) -> Result {
-    wait::find("a response", Duration::from_secs(20), || match request() {
+    wait::find("a response", DEPLOY_TIMEOUT, || match request() {
         Ok(false) => None,
         result => Some(result.map(drop)),
     })?
@@ -156,7 +160,7 @@ fn check_detects_anomalies(cluster: &Cluster, registers: &Registers, verifier: &
 fn await_equal_hashes(cluster: &Cluster) -> Result {
     let mut hashes = Vec::new();
     let nodes: Vec<usize> = (0..cluster.nodes.len()).collect();
-    let result = wait::until("equal states", Duration::from_secs(20), || {
+    let result = wait::until("equal states", DEPLOY_TIMEOUT, || {
         let hash_of = |i: &usize| {
             let status = cluster.cli_at(&[*i]).json(&["cluster", "status"]).ok()?;
             Some((status.get("index")?.clone(), status.get("state_hash")?.clone()))

@@ -10,7 +10,7 @@ use temps_tests::app::App;
 use temps_tests::clients::http_client;
 use temps_tests::cluster::backend::Backend;
 use temps_tests::cluster::node::Node;
-use temps_tests::cluster::{Cluster, with_cluster};
+use temps_tests::cluster::{Cluster, DEPLOY_TIMEOUT};
 use temps_tests::error::Result;
 use temps_tests::faults::outages::{Fault, OutageTrial};
 use temps_tests::machine::capture_stdout;
@@ -22,11 +22,9 @@ const TIMEOUT: Duration = Duration::from_secs(90);
 #[test]
 #[ignore = "needs root"]
 fn serves_traffic_during_leader_power_loss() -> Result {
-    with_cluster(Backend::Processes, |cluster| {
-        let trial_result = OutageTrial { fault: Fault::PowerLoss, on_leader: true }.run(cluster.backend())?;
-        check!(trial_result.failures.is_empty(), "{trial_result:#?}");
-        Ok(())
-    })
+    let trial_result = OutageTrial { fault: Fault::PowerLoss, on_leader: true }.run(Backend::Processes)?;
+    check!(trial_result.failures.is_empty(), "{trial_result:#?}");
+    Ok(())
 }
 
 /// A virtual IPv6 address and the DNS records in a real name server keep pointing to serving nodes during a
@@ -147,7 +145,7 @@ fn join_and_doctor_report_blocked_port() -> Result {
     let cli = cluster.cli();
     check_eq!(cli.text(&["status", "--check"])?.trim(), "ok", "a healthy cluster");
     // The node that joined last may not have started its edge yet.
-    wait::until("`temps doctor` to pass on a healthy cluster", Duration::from_secs(30), || {
+    wait::until("`temps doctor` to pass on a healthy cluster", DEPLOY_TIMEOUT, || {
         cli.text(&["doctor"]).is_ok()
     })?;
     let mut node = cluster.new_node("n4", "15s")?;

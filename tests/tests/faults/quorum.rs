@@ -7,7 +7,7 @@ use std::time::Duration;
 use temps_tests::app::App;
 use temps_tests::clients::http_client;
 use temps_tests::cluster::backend::Backend;
-use temps_tests::cluster::{Cluster, with_cluster};
+use temps_tests::cluster::{Cluster, DEPLOY_TIMEOUT, with_cluster};
 use temps_tests::error::{Result, TestError};
 use temps_tests::load::{Load, RequestMix};
 use temps_tests::{check, check_eq, faults, wait};
@@ -32,13 +32,11 @@ fn edges_keep_serving_without_quorum() -> Result {
         {
             let output = cli.run(args)?;
             check_eq!(output.code, 8, "exit code without a quorum: {output:#?}");
-            check!(output.elapsed < Duration::from_secs(10), "the write took {:?} to fail", output.elapsed);
             check!(output.stderr.contains("majority"), "the error gives no reason: {}", output.stderr);
         }
         for args in [&["deployments", "list", "-p", "hello"][..], &["status"], &["nodes", "list"]] {
             let output = cluster.cli().run(args)?;
             check_eq!(output.code, 0, "exit code of a read: {output:#?}");
-            check!(output.elapsed < Duration::from_secs(5), "the read took {:?}", output.elapsed);
             check!(output.stderr.contains("no quorum"), "no warning about stale data: {}", output.stderr);
         }
         wait::sleep(Duration::from_secs(3))?;
@@ -51,6 +49,29 @@ fn edges_keep_serving_without_quorum() -> Result {
     })
 }
 
+#[test]
+#[ignore = "timed"]
+fn commands_return_within_seconds_without_quorum_timed() -> Result {
+    with_cluster(Backend::Processes, |cluster| {
+        cluster.deploy_ok(&App::quick("v1")?)?;
+        let bundle = cluster.write_app(&App::quick("v2")?)?;
+        let leader = cluster.leader()?;
+        cluster.nodes[leader].kill()?;
+        cluster.nodes[(leader + 2) % 3].kill()?;
+        let cli = cluster.cli_at(&[(leader + 1) % 3]).with_env("TEMPS_PATIENCE", "3s");
+        for args in [&["deploy", "-p", "hello", &bundle, "-y"][..], &["env", "set", "-p", "hello", "LOST=1"]]
+        {
+            let output = cli.run(args)?;
+            check!(output.code == 8 && output.elapsed < Duration::from_secs(10), "{args:?}: {output:#?}");
+        }
+        for args in [&["deployments", "list", "-p", "hello"][..], &["status"], &["nodes", "list"]] {
+            let output = cluster.cli().run(args)?;
+            check!(output.code == 0 && output.elapsed < Duration::from_secs(5), "{args:?}: {output:#?}");
+        }
+        Ok(())
+    })
+}
+
 /// A killed edge is restarted with its routes, without needing a quorum.
 #[test]
 fn killed_edge_restarts_with_its_routes() -> Result {
@@ -59,11 +80,11 @@ fn killed_edge_restarts_with_its_routes() -> Result {
         let address = cluster.nodes[2].config.edge_addr;
         let old_pid = cluster.nodes[2].edge_pid().unwrap_or_default();
         faults::sigkill(old_pid)?;
-        wait::until("the edge to respond again", Duration::from_secs(10), || {
+        wait::until("the edge to respond again", DEPLOY_TIMEOUT, || {
             http_client::get(address, "hello.localhost", "/").is_ok_and(|page| page.version() == "v1")
         })?;
         // The edge responds before its server has recorded the new PID.
-        wait::until("the new edge's PID to be recorded", Duration::from_secs(10), || {
+        wait::until("the new edge's PID to be recorded", DEPLOY_TIMEOUT, || {
             cluster.nodes[2].edge_pid().is_some_and(|pid| pid != old_pid)
         })?;
         cluster.deploy_ok(&App::quick("v2")?)?;
@@ -82,12 +103,12 @@ fn edge_serves_before_the_log_is_replayed() -> Result {
             || http_client::get(address, "hello.localhost", "/").is_ok_and(|page| page.version() == "v1");
         node.kill()?;
         faults::sigkill(node.edge_pid().ok_or_else(|| TestError::new("the edge has no PID"))?)?;
-        wait::until("the edge to exit", Duration::from_secs(10), || !is_serving())?;
+        wait::until("the edge to exit", DEPLOY_TIMEOUT, || !is_serving())?;
         let (file, saved_file) = (node.dir().join("raft/CURRENT"), node.dir().join("CURRENT"));
         fs::rename(&file, &saved_file)?;
         check!(Command::new("mkfifo").arg(&file).status()?.success(), "mkfifo failed");
         node.restart()?;
-        let result = wait::until("the edge to serve its saved table", Duration::from_secs(30), is_serving);
+        let result = wait::until("the edge to serve its saved table", DEPLOY_TIMEOUT, is_serving);
         node.kill()?;
         fs::rename(&saved_file, &file)?;
         cluster.heal()?;

@@ -4,6 +4,7 @@ use std::path::Path;
 
 use nix::sys::signal::Signal;
 use temps_tests::app::App;
+use temps_tests::app::gate::{Gate, Point};
 use temps_tests::cluster::backend::Backend;
 use temps_tests::cluster::{Cluster, DEPLOY_TIMEOUT, node};
 use temps_tests::error::{Context, Result, TestError};
@@ -22,7 +23,7 @@ fn rolling_upgrade_from_0_7_fails_no_request() -> Result {
     upgrade_from(Backend::Processes, &paths::released_binary((0, 7))?)
 }
 
-/// Upgrades a cluster from each release since 0.15. The two before it have their own cases, which take turns.
+/// Upgrades a cluster from each release since 0.15. The two before it have their own cases.
 #[test]
 #[ignore = "needs released programs"]
 fn rolling_upgrade_fails_no_request() -> Result {
@@ -45,13 +46,25 @@ fn upgrade_from(backend: Backend, old_binary: &Path) -> Result {
     let mut cluster = Cluster::start_with_binary(backend, old_binary)?;
     cluster.deploy_ok(&App::quick("v1")?)?;
     let load = Load::start(cluster.edges(), RequestMix::all_kinds("hello.localhost"));
-    let app = App::quick("v2")?.set("rollback.watch", "20s")?;
+    let gate = Gate::start(&cluster)?;
+    gate.hold("v2", Point::Health);
+    let app = gate.app("v2")?.set("rollback.watch", "20s")?;
     let number = cluster.deploy_detached(&app)?;
 
     let leader = cluster.leader()?;
     for node in [(leader + 1) % 3, leader, (leader + 2) % 3] {
+        // Each node is upgraded during another step of the rollout.
+        gate.await_held()?;
         cluster.restart_with_binary(node, &new_binary, Signal::SIGKILL)?;
+        let deployment = cluster.deployment(number)?;
+        check!(
+            deployment.count_events("healthy") < deployment.count_events("starting"),
+            "{}",
+            deployment.timeline()
+        );
+        gate.pass_one();
     }
+    gate.release();
     let deployment = cluster.await_finished(number, DEPLOY_TIMEOUT)?;
     check_eq!(deployment.phase, "succeeded", "{}", deployment.timeline());
     cluster.restart_with_binary(leader, old_binary, Signal::SIGKILL)?;

@@ -10,7 +10,8 @@ use temps_tests::error::Result;
 
 /// Measures the time from a leader's death to the next acknowledged write.
 #[test]
-fn failover_takes_seconds() -> Result {
+#[ignore = "timed"]
+fn failover_takes_seconds_timed() -> Result {
     with_cluster(Backend::Processes, |cluster| {
         cluster.deploy_ok(&App::quick("v1")?)?;
         for n in 0..3 {
@@ -23,7 +24,6 @@ fn failover_takes_seconds() -> Result {
             check!(elapsed < Duration::from_secs(5), "the next write took {elapsed:?}");
             cluster.heal()?;
         }
-        cluster.cli().text(&["env", "rm", "-p", "hello", "AFTER"])?;
         Ok(())
     })
 }

@@ -210,7 +210,6 @@ fn orders_wildcard_certificates_with_dns_challenge() -> Result {
                 "--directory",
                 &pebble.directory_url,
             ];
-            // Other cases leave domains in the cluster.
             let zone_args = ["wild.example.com", "apps.example.com", "near.example.com", "far.example.org"]
                 .map(|zone| ["--dns-zone", zone]);
             cli.run(

@@ -3,6 +3,7 @@
 use std::time::{Duration, Instant};
 
 use temps_tests::app::App;
+use temps_tests::app::gate::{Gate, Point};
 use temps_tests::cluster::backend::Backend;
 use temps_tests::cluster::{Cluster, DEPLOY_TIMEOUT, with_cluster};
 use temps_tests::error::Result;
@@ -56,8 +57,13 @@ fn drains_node_during_rollout() -> Result {
     with_cluster(Backend::Processes, |cluster| {
         cluster.deploy_ok(&App::quick("v2")?)?;
         let load = Load::start(cluster.edges(), RequestMix::all_kinds("hello.localhost"));
-        let number = cluster.deploy_detached(&App::quick("v3")?)?;
+        let gate = Gate::start(cluster)?;
+        gate.hold("v3", Point::Health);
+        let number = cluster.deploy_detached(&gate.app("v3")?)?;
+        gate.await_held()?;
         let name = cluster.nodes[1].name.clone();
+        cluster.cli().text(&["nodes", "drain", &name, "--detach"])?;
+        gate.release();
         let output = cluster.cli().run(&["nodes", "drain", &name, "--timeout", "100s"])?;
         check_eq!(output.code, 0, "{output:#?}");
         let deployment = cluster.await_finished(number, TIMEOUT)?;

@@ -93,7 +93,7 @@ fn per_second_metrics_show_release_draining() -> Result {
     with_cluster(Backend::Processes, |cluster| {
         let app = |version: &str| {
             let app = App::named("draining", version)?;
-            app.set("deploy.drain_timeout", "30s")?.set("deploy.deadline", "60s")
+            app.set("deploy.drain_timeout", "30s")
         };
         let per_second_history = |cluster: &Cluster, node: usize| {
             cluster.cli_at(&[node]).json(&["metrics", "-p", "draining", "--since", "5m", "--step", "1s"])

@@ -155,10 +155,7 @@ fn fifty_pushes_are_deployed_once_each_while_leaders_die() -> Result {
         let environment = if name == "main" { "production" } else { name };
         branches.insert(name.clone(), environment.into());
     }
-    let app = App::named("many", "v0")?
-        .set("push.branches", branches)?
-        .set("processes.web.instances", 1)?
-        .set("deploy.deadline", "60s")?;
+    let app = App::named("many", "v0")?.set("push.branches", branches)?.set("processes.web.instances", 1)?;
     repository.commit(&app, "Begin")?;
     repository.git(&["push", "temps", "main"])?;
     let load = Load::start(cluster.edges(), RequestMix::short_requests("many.localhost"));

@@ -1,11 +1,10 @@
 //! Tests that local processes and the edge's log cannot take a node's memory or disk from it.
 
 use std::fs;
-use std::time::Duration;
 
 use temps_tests::app::App;
 use temps_tests::cluster::backend::Backend;
-use temps_tests::cluster::with_cluster;
+use temps_tests::cluster::{DEPLOY_TIMEOUT, with_cluster};
 use temps_tests::error::Result;
 use temps_tests::{check, check_eq, wait};
 
@@ -30,10 +29,9 @@ fn node_rotates_its_edge_log() -> Result {
         const BYTES: u64 = 11 << 20;
         let node = &cluster.nodes[0];
         let (log, old_log) = (node.dir().join("edge.log"), node.dir().join("edge.log.1"));
-        let stderr =
-            format!("/proc/{}/fd/2", wait::find("the edge", Duration::from_secs(30), || node.edge_pid())?);
+        let stderr = format!("/proc/{}/fd/2", wait::find("the edge", DEPLOY_TIMEOUT, || node.edge_pid())?);
         fs::OpenOptions::new().append(true).open(&log)?.set_len(BYTES)?;
-        wait::until("the edge to write to a new file", Duration::from_secs(30), || {
+        wait::until("the edge to write to a new file", DEPLOY_TIMEOUT, || {
             old_log.exists() && fs::read_link(&stderr).is_ok_and(|file| file == log)
         })?;
         check!(

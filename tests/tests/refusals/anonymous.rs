@@ -25,7 +25,6 @@ const CONNECTIONS: usize = 300;
 #[ignore = "needs curl"]
 fn anonymous_clients_hold_little_memory_and_lock_out_nobody() -> Result {
     let mut cluster = Cluster::start_with(Backend::Processes, 1, "15s")?;
-    refuses_before_the_body(&cluster)?;
     curl_gets_each_refusal(&cluster)?;
     ends_unfinished_requests(&cluster)?;
 
@@ -58,6 +57,14 @@ fn anonymous_clients_hold_little_memory_and_lock_out_nobody() -> Result {
     cluster.join(1)?;
     cluster.cli_with_role("viewer", &[])?.json(&["whoami"])?;
     drop((held, silent));
+    cluster.close()
+}
+
+#[test]
+#[ignore = "timed"]
+fn anonymous_requests_are_refused_before_their_body_timed() -> Result {
+    let cluster = Cluster::start_with(Backend::Processes, 1, "15s")?;
+    refuses_before_the_body(&cluster)?;
     cluster.close()
 }
 

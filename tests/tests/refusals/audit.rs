@@ -1,13 +1,11 @@
 //! What the audit log and the server's log keep.
 
-use std::time::Duration;
-
 use http::Method;
 use temps_tests::clients::cli::Cli;
 use temps_tests::cluster::backend::Backend;
-use temps_tests::cluster::{Cluster, with_cluster};
+use temps_tests::cluster::{Cluster, DEPLOY_TIMEOUT, with_cluster};
 use temps_tests::error::Result;
-use temps_tests::{check, check_eq, parallel, wait};
+use temps_tests::{check, check_eq, parallel, paths, wait};
 
 use crate::api::{call, connect, post_form};
 
@@ -18,6 +16,7 @@ fn count_lines(cluster: &Cluster, parts: &[&str]) -> usize {
 }
 
 #[test]
+#[ignore = "needs released programs"]
 fn busy_token_pushes_out_no_audit_entry_of_others() -> Result {
     let cluster = Cluster::start_with(Backend::Processes, 1, "15s")?;
     for project in ["bank", "shop"] {
@@ -42,15 +41,13 @@ fn busy_token_pushes_out_no_audit_entry_of_others() -> Result {
     let report = cluster.cli().json(&["audit", "--verify"])?;
     check!(report["entries"] == 5_000 && report["forgotten"] == 100, "{report}");
     check!(report["older_entries"].as_u64() > Some(1_000), "{report}");
-    let released = std::env::var("TEMPS_RELEASED").unwrap_or_default();
-    let old_clients =
-        released.split_terminator(':').map(|binary| Cli { binary: binary.into(), ..cluster.cli() });
+    let old_clients = paths::released_binaries()?.into_iter().map(|binary| Cli { binary, ..cluster.cli() });
     for cli in old_clients.chain([cluster.cli()]) {
         check_eq!(cli.json(&["audit", "--verify"])?["last_hash"], report["last_hash"], "{:?}", cli.binary);
         let listing = cli.json(&["audit", "--project", "bank"])?;
         check_eq!(listing["entries"][0]["operation"], "project create", "{listing}");
     }
-    wait::until("one line for each entry", Duration::from_secs(10), || {
+    wait::until("one line for each entry", DEPLOY_TIMEOUT, || {
         count_lines(&cluster, &["temps::audit", "variables set", "127.0.0.1"]) == 6_100
     })?;
     cluster.close()

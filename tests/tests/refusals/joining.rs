@@ -1,11 +1,10 @@
 //! Join tokens and interrupted joins.
 
 use std::collections::BTreeSet;
-use std::time::Duration;
 
 use temps_tests::app::App;
 use temps_tests::cluster::backend::Backend;
-use temps_tests::cluster::{Cluster, with_cluster};
+use temps_tests::cluster::{Cluster, DEPLOY_TIMEOUT, with_cluster};
 use temps_tests::error::Result;
 use temps_tests::{check, check_eq, wait};
 
@@ -18,7 +17,7 @@ fn join_expecting_refusal(cluster: &Cluster, name: &str, token: &str) -> Result<
     let mut node = cluster.new_node(name, LEASE)?;
     let endpoint = cluster.nodes[0].config.listen_addr.to_string();
     node.launch(&["--join", &endpoint, "--token", token])?;
-    let exit_result = wait::until("the joining node to exit", Duration::from_secs(30), || !node.is_up());
+    let exit_result = wait::until("the joining node to exit", DEPLOY_TIMEOUT, || !node.is_up());
     let log = node.log_tail(20);
     node.destroy()?;
     exit_result?;
@@ -52,17 +51,15 @@ fn a_used_join_token_is_refused() -> Result {
         let mut fourth_node = cluster.new_node("n4", LEASE)?;
         let endpoint = cluster.nodes[0].config.listen_addr.to_string();
         fourth_node.launch(&["--join", &endpoint, "--token", &token])?;
-        let join_result = wait::until("the fourth node", Duration::from_secs(30), || {
-            cluster.up_node_count() == initial_count + 1
-        });
+        let join_result =
+            wait::until("the fourth node", DEPLOY_TIMEOUT, || cluster.up_node_count() == initial_count + 1);
         let log = fourth_node.log_tail(20);
         cluster.nodes.push(fourth_node);
         join_result.map_err(|e| temps_tests::error::TestError::new(format!("{e}: {log}")))?;
 
         let mut fifth_node = cluster.new_node("n5", LEASE)?;
         fifth_node.launch(&["--join", &endpoint, "--token", &token])?;
-        let exit_result =
-            wait::until("the fifth node to exit", Duration::from_secs(30), || !fifth_node.is_up());
+        let exit_result = wait::until("the fifth node to exit", DEPLOY_TIMEOUT, || !fifth_node.is_up());
         let log = fifth_node.log_tail(20);
         fifth_node.destroy()?;
         exit_result?;
@@ -86,13 +83,13 @@ fn rejects_api_token_as_join_token() -> Result {
 /// becomes a full member, even though it restarts without `--join`.
 #[test]
 fn node_killed_during_join_still_becomes_member() -> Result {
-    let mut cluster = Cluster::start_with(Backend::Processes, 3, "3s")?;
+    let mut cluster = Cluster::start_with(Backend::Processes, 3, LEASE)?;
     let token = cluster.join_token()?;
-    let mut fourth_node = cluster.new_node("n4", "3s")?;
+    let mut fourth_node = cluster.new_node("n4", LEASE)?;
     let endpoint = cluster.nodes[0].config.listen_addr.to_string();
     fourth_node.launch(&["--join", &endpoint, "--token", &token])?;
     let node_id_file = fourth_node.dir().join("identity/node.id");
-    wait::until("the machine to receive its node ID", Duration::from_secs(30), || node_id_file.exists())?;
+    wait::until("the machine to receive its node ID", DEPLOY_TIMEOUT, || node_id_file.exists())?;
     fourth_node.kill()?;
     cluster.nodes[0].kill()?;
     cluster.nodes[0].restart()?;

@@ -24,7 +24,6 @@ fn postgres_survives_greedy_clients_and_follows_its_settings() -> Result {
     exhaust_connections(&cluster, &receiver)?;
 
     let primary = Member::with_role(&cluster, "primary")?;
-    show_while_postgres_hangs(&cluster, &primary)?;
     exhaust_memory(&cluster, &primary)?;
     receiver.await_notification("database_degraded", "ran out of memory", TIMEOUT)?;
     check_problem(&cluster, "--memory 1024M")?;
@@ -83,15 +82,21 @@ fn exhaust_connections(cluster: &Cluster, receiver: &WebhookReceiver) -> Result 
     Ok(())
 }
 
-fn show_while_postgres_hangs(cluster: &Cluster, primary: &Member) -> Result {
-    let postmaster = primary.pids(cluster, "/usr/lib/postgresql/17/bin/postgres")?;
+#[test]
+#[ignore = "timed"]
+fn postgres_is_shown_while_it_hangs_timed() -> Result {
+    let cluster = databases::start_cluster(1)?;
+    run(&cluster, &format!("create {DATABASE}"))?;
+    let primary = Member::with_role(&cluster, "primary")?;
+    let postmaster = primary.pids(&cluster, "/usr/lib/postgresql/17/bin/postgres")?;
     postmaster.iter().copied().try_for_each(faults::freeze)?;
     let began = Instant::now();
     await_database(&cluster.cli(), "the activity to be unknown", |database| {
         json_str(database, "activity_failure").contains("did not respond")
     })?;
     check!(began.elapsed() < Duration::from_secs(8), "`show` took {:?}", began.elapsed());
-    postmaster.into_iter().try_for_each(faults::thaw)
+    postmaster.into_iter().try_for_each(faults::thaw)?;
+    cluster.close()
 }
 
 fn check_problem(cluster: &Cluster, advice: &str) -> Result {

@@ -81,15 +81,12 @@ fn create_legacy_volume(
     Ok(name)
 }
 
-/// Volumes stay isolated after an upgrade from each binary in `TEMPS_RELEASED`. If it lists none, the test
-/// creates volumes in the legacy format instead.
+/// Volumes stay isolated after an upgrade from each binary in `TEMPS_RELEASED`. So do volumes in the legacy
+/// format that the test creates itself.
 #[test]
 #[ignore = "needs Docker"]
 fn isolation_of_volumes_of_an_earlier_release() -> Result {
-    match paths::released_binaries() {
-        Ok(binaries) => binaries.into_iter().try_for_each(|binary| upgrade_from(Some(binary))),
-        Err(_) => upgrade_from(None),
-    }
+    paths::released_binaries()?.into_iter().map(Some).chain([None]).try_for_each(upgrade_from)
 }
 
 fn upgrade_from(old_binary: Option<PathBuf>) -> Result {
