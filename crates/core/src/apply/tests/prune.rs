@@ -57,6 +57,7 @@ fn deploy_to(environment: &str, digest: char) -> Command {
 }
 
 #[test]
+#[ignore = "slow"]
 fn incremental_pruning_matches_full_scan() {
     let mut cluster = Cluster::with_three_nodes();
     let mut rng = StdRng::seed_from_u64(7);

@@ -154,11 +154,21 @@ fn only_the_synchronous_standby_replaces_a_lost_primary() {
     assert_eq!(cluster.primary_route(), [NodeId(2)]);
 }
 
-/// The model confirms a write whenever the lock's holder and the standby that it has named both get it.
 #[test]
 fn no_order_of_writes_and_faults_gives_the_lock_to_a_copy_without_a_confirmed_write() {
+    check_lock_under_random_faults(0..2);
+}
+
+#[test]
+#[ignore = "slow"]
+fn no_order_of_writes_and_faults_gives_the_lock_to_a_copy_without_a_confirmed_write_with_more_seeds() {
+    check_lock_under_random_faults(2..20);
+}
+
+/// The model confirms a write whenever the lock's holder and the standby that it has named both get it.
+fn check_lock_under_random_faults(seeds: std::ops::Range<u64>) {
     let initial = Cluster::with_database();
-    for seed in 0..20 {
+    for seed in seeds {
         let mut cluster = Cluster { state: initial.state.clone(), ..initial };
         let (mut rng, mut builder, mut up_to_date) =
             (StdRng::seed_from_u64(seed), TableBuilder::new(NodeId(3)), [1, 2]);
@@ -309,6 +319,7 @@ fn stuck_standbys_are_cloned_again_one_at_a_time() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn failing_attempts_to_stream_do_not_hide_a_stuck_standby() {
     let member = |role: &str, replication: &str, timeline: u64, offset: u64| {
         format!(

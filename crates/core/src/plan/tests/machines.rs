@@ -56,12 +56,18 @@ impl Cluster {
     /// Advances the clock and simulates the agent on each live node that has a working container engine.
     pub(super) fn advance(&mut self, millis: u64) {
         let end_time = self.now + millis;
+        let mut changed_at = self.now;
         loop {
-            while self.simulate_step() {}
+            while self.simulate_step() {
+                changed_at = self.now;
+            }
             if self.now >= end_time {
                 return;
             }
-            self.now = end_time.min(self.now + 1_000);
+            // Planning a database is slow and its timers are long, so the steps grow while nothing happens.
+            let max_seconds = if crate::databases::all(&self.state).next().is_some() { 10 } else { 1 };
+            let seconds = ((self.now - changed_at) / 3_000).clamp(1, max_seconds);
+            self.now = end_time.min(self.now + seconds * 1_000);
         }
     }
 
