@@ -193,7 +193,7 @@ impl Client {
             }
             if !has_warned && started.elapsed() > SLOW_CALL_THRESHOLD {
                 has_warned = true;
-                let remaining_secs = (retry_timeout - started.elapsed()).as_secs().max(1);
+                let remaining_secs = retry_timeout.saturating_sub(started.elapsed()).as_secs().max(1);
                 (self.on_warning)(&format!("{}; retrying for another {remaining_secs}s", failure.message()));
             }
             tokio::time::sleep(backoff).await;
