@@ -246,7 +246,6 @@ async fn never_connects_to_private_address() {
         format!("https://localhost:{port}/"),
         format!("https://[::ffff:127.0.0.1]:{port}/"),
         format!("https://2130706433:{port}/"),
-        "https://169.254.169.254/latest/meta-data".to_owned(),
     ];
     for url in &urls {
         cluster.add_channel_with_options(url, receiver(), webhook_secret(url), false, None).await;

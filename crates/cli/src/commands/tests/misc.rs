@@ -206,7 +206,8 @@ async fn prints_and_writes_man_pages() {
     let mode = fs::metadata(user.dir().join("new/man1/temps.1")).unwrap().permissions().mode();
     assert_eq!(mode & 0o777, 0o644);
 
-    for directory in ["kept", "kept/man1", "/proc/man1"] {
+    std::os::unix::fs::symlink("missing/man", user.dir().join("dangling")).unwrap();
+    for directory in ["kept", "kept/man1", "dangling/man1"] {
         let output = user.run(&format!("man {directory}")).await;
         assert!(
             output.code == 1 && output.stderr.starts_with("error: cannot write manual pages to "),

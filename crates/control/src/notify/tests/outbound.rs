@@ -17,7 +17,7 @@ use tokio_util::sync::CancellationToken;
 use super::receivers::WebhookServer;
 use super::{ChannelSecret, TestCluster, webhook_secret};
 use crate::Duty;
-use crate::resolve::Resolver;
+use crate::resolve::{Resolver, SystemResolver, resolve};
 
 /// The server's behavior after it has sent the start of its response.
 #[derive(Clone, Copy, Debug)]
@@ -250,17 +250,6 @@ async fn rejects_every_spelling_of_private_address() {
         "[::ffff:7f00:1]",
         "[::1]",
         "[::]",
-        // Private and link-local networks.
-        "10.0.0.1",
-        "100.64.0.1",
-        "169.254.169.254",
-        "172.16.0.1",
-        "192.168.0.1",
-        "[::ffff:a9fe:a9fe]",
-        "[64:ff9b::10.0.0.1]",
-        "[fc00::1]",
-        "[fd00:ec2::254]",
-        "[fe80::1]",
     ];
     let receiver = || Receiver::Webhook { host: "x".to_owned() };
     for host in hosts {
@@ -282,6 +271,26 @@ async fn rejects_every_spelling_of_private_address() {
     cluster.emit_events(1).await;
     cluster.wait_for("allowed", |channel| channel.sent_count > 0).await;
     task.abort();
+}
+
+/// These addresses may belong to other machines, so they go only to the check, which opens no connection.
+#[tokio::test]
+async fn rejects_private_and_link_local_networks() {
+    for host in [
+        "10.0.0.1",
+        "100.64.0.1",
+        "169.254.169.254",
+        "172.16.0.1",
+        "192.168.0.1",
+        "::ffff:a9fe:a9fe",
+        "64:ff9b::10.0.0.1",
+        "fc00::1",
+        "fd00:ec2::254",
+        "fe80::1",
+    ] {
+        let reason = resolve(&SystemResolver, host, 443, false).await.unwrap_err();
+        assert!(reason.contains("not a public address"), "{host}: {reason}");
+    }
 }
 
 /// A malicious resolver: each lookup returns the next result, and the last result repeats forever.
@@ -327,8 +336,10 @@ async fn failures_when_resolving_to(addresses: Vec<SocketAddr>, port: u16) -> [S
 async fn rejects_name_if_any_address_is_private() {
     let local_server = RawServer::start("HTTP/1.1 200 OK\r\n\r\n", ResponseEnding::Close).await;
     let port = local_server.address.port();
-    // More than `MAX_ADDRESSES` public addresses. The test never connects to them: it adds a private address
-    // to the list, so the whole lookup is rejected.
+    for reason in failures_when_resolving_to(vec![SocketAddr::from(([127, 0, 0, 1], port))], port).await {
+        assert!(reason.contains("resolves to 127.0.0.1, which is not a public address"), "{reason}");
+    }
+    // More than `MAX_ADDRESSES` public addresses. They go only to the check, which opens no connection.
     let public_ips = ["1.1.1.1", "1.0.0.1", "2606:4700:4700::1111", "2606:4700:4700::1001", "1.1.1.2"];
     for private in
         ["127.0.0.1", "::1", "::ffff:127.0.0.1", "0.0.0.0", "169.254.169.254", "fd00::1", "100.64.0.1"]
@@ -338,12 +349,12 @@ async fn rejects_name_if_any_address_is_private() {
             addresses.insert(position, private);
             let addresses =
                 addresses.into_iter().map(|ip| SocketAddr::new(ip.parse().unwrap(), port)).collect();
-            for reason in failures_when_resolving_to(addresses, port).await {
-                assert!(
-                    reason.contains(&format!("resolves to {private}, which is not a public address")),
-                    "{reason}"
-                );
-            }
+            let resolver = RebindingResolver { results: vec![addresses], lookups: AtomicUsize::new(0) };
+            let reason = resolve(&resolver, "hooks.example.com", port, false).await.unwrap_err();
+            assert!(
+                reason.contains(&format!("resolves to {private}, which is not a public address")),
+                "{reason}"
+            );
         }
     }
     assert_eq!(local_server.connections.load(Ordering::SeqCst), 0, "the notifier should not have connected");
