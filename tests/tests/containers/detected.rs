@@ -113,7 +113,8 @@ fn write_base_context(parent: &Path) -> Result<PathBuf> {
     fs::create_dir_all(&bin_dir)?;
     fs::write(dir.join("Dockerfile"), BASE_DOCKERFILE)?;
     let busybox = Path::new("/bin/busybox");
-    fs::copy(busybox, bin_dir.join("busybox")).context("/bin/busybox; scripts/setup installs it")?;
+    fs::copy(busybox, bin_dir.join("busybox"))
+        .context("/bin/busybox; `scripts/setup --docker` installs it")?;
     // Every build stage has GNU's tools. BusyBox's shell would prefer its own.
     for path in ["bin/sh", "bin/find", "bin/tar"] {
         copy_program(&Path::new("/").join(path), &dir.join("gnu"), path)?;

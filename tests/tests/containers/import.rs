@@ -41,7 +41,7 @@ fn imported_site_keeps_its_entrypoint_and_password() -> Result {
         let directory = cluster.root().join("imported");
         fs::create_dir_all(&directory)?;
         fs::copy("/bin/busybox", directory.join("busybox"))
-            .context("/bin/busybox; scripts/setup installs it")?;
+            .context("/bin/busybox; `scripts/setup --docker` installs it")?;
         for (name, content) in
             [("Dockerfile", DOCKERFILE), ("compose.yaml", COMPOSE_YAML), ("index.html", "inside")]
         {

@@ -37,11 +37,11 @@ pub(crate) fn supervisor_command() -> (PathBuf, Vec<OsString>) {
     (testapp_path(), vec!["supervise".into()])
 }
 
-/// Reserves a block of ports below the ephemeral range. The listener on its first port is a lock that works across
-/// processes and users.
+/// Reserves a block of ports below those of the black-box clusters. The listener on its first port is a lock that works
+/// across processes and users.
 fn reserve_ports() -> (TcpListener, RangeInclusive<u16>) {
     let reserve = |port: u16| Some((TcpListener::bind(("127.0.0.1", port)).ok()?, port + 1..=port + 19));
-    (10_000..12_000).step_by(20).find_map(reserve).expect("a free block of ports")
+    (4_000..5_000).step_by(20).find_map(reserve).expect("a free block of ports")
 }
 
 /// Like [`wait_until`], for a boolean condition.
