@@ -14,7 +14,10 @@ use std::time::{Duration, SystemTime};
 use bollard::Docker;
 use bollard::errors::Error as BollardError;
 use bollard::models::SystemInfo;
-use bollard::query_parameters::{ListContainersOptionsBuilder, RemoveContainerOptionsBuilder};
+use bollard::query_parameters::{
+    ListContainersOptionsBuilder, RemoveContainerOptionsBuilder, WaitContainerOptionsBuilder,
+};
+use futures_util::StreamExt;
 
 use super::api_version;
 use super::container::CLUSTER_LABEL;
@@ -164,15 +167,27 @@ impl Engine {
         }
     }
 
-    /// Kills and removes a container and its anonymous volumes. Succeeds if it is gone or is being removed.
+    /// Kills and removes a container and its anonymous volumes. Succeeds if it is gone.
     pub(super) async fn discard_container(&self, id: &str) -> Result<(), EngineError> {
         let options = RemoveContainerOptionsBuilder::new().v(true).force(true).build();
         let request =
             self.call(SLOW_TIMEOUT, |docker| async move { docker.remove_container(id, Some(options)).await });
         match request.await {
-            Err(EngineError::NotFound(_) | EngineError::Conflict(_)) => Ok(()),
+            Err(EngineError::NotFound(_)) => Ok(()),
+            // Another request is removing it, and its name is taken until that has finished.
+            Err(EngineError::Conflict(_)) => self.await_removal(id).await,
             result => result,
         }
+    }
+
+    async fn await_removal(&self, id: &str) -> Result<(), EngineError> {
+        let options = WaitContainerOptionsBuilder::new().condition("removed").build();
+        self.call(SLOW_TIMEOUT, |docker| async move {
+            // The client reports the container's exit code as an error, and also that it is already gone.
+            let _ = docker.wait_container(id, Some(options)).next().await;
+            Ok(())
+        })
+        .await
     }
 
     /// Returns the label of a cluster's containers, if the engine has any.
