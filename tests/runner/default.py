@@ -6,10 +6,11 @@ import subprocess
 import sys
 import time
 from collections import defaultdict
+from collections.abc import Callable
 from pathlib import Path
 
 from common import BUILD, SUBPROCESS_SUFFIX, call, duration, run_main
-from matching import all_tests
+from matching import Test, all_tests
 
 RESULT = re.compile(r"test ([\w:]+)(?: - should panic)? \.\.\. (ok|FAILED|ignored)")
 
@@ -18,6 +19,18 @@ def ci_filters() -> list[str]:
     """Returns the parts of names that the profile `ci` selects. This tier does not install nextest to ask it."""
     profile = Path(".config/nextest.toml").read_text(encoding="utf-8").partition("[profile.ci]")[2]
     return re.findall(r"test\(([\w:]+)\)", profile)
+
+
+def run_tests(tests: list[Test], show: Callable[[str], None]) -> bool:
+    """The crates' tests mostly wait, so they share the cores. A cluster under load needs a core of its own."""
+    cases = [test for test in tests if test.program.package == "temps-tests" and test.program.kind == "test"]
+    cargo = ["cargo", "test", "--workspace", "--locked", "--no-fail-fast"]
+    cores = min(len(os.sched_getaffinity(0)), 4)
+    skips = [f"--skip={test.name}" for test in cases]
+    suites = sorted({f"--test={test.program.target}" for test in cases})
+    crates_status = call([*cargo, "--tests", "--", f"--test-threads={2 * cores}", "--exact", *skips], show)
+    cases_status = call([*cargo, *suites, "--", f"--test-threads={cores}"], show)
+    return crates_status == cases_status == 0
 
 
 def main() -> None:
@@ -35,9 +48,7 @@ def main() -> None:
             line = f"[{len(names['ok']) + len(names['FAILED'])}/{total}] {line}"
         print(line, end="", flush=True)
 
-    # Most tests wait for much of their time.
-    os.environ.setdefault("RUST_TEST_THREADS", "4")
-    status = call(["cargo", "test", "--workspace", "--locked", "--tests", "--no-fail-fast"], show)
+    has_passed = run_tests(known, show)
 
     others = [test.name for test in known if test.ignore_reason and not test.name.endswith(SUBPROCESS_SUFFIX)]
     filters = ci_filters()
@@ -45,10 +56,10 @@ def main() -> None:
     failures = [
         *names["FAILED"],
         *(f"`scripts/test FILTER` would not find {name}" for name in sorted(seen - written)),
-        *(f"no test program has {name}; does its file lack a `mod` line?" for name in sorted(written - seen) if status == 0),
+        *(f"no test program has {name}; does its file lack a `mod` line?" for name in sorted(written - seen) if has_passed),
         *(f"the profile ci selects no test with {text}" for text in filters if not any(text in name for name in others)),
     ]
-    if status != 0 and not names["FAILED"]:
+    if not has_passed and not names["FAILED"]:
         failures.append("a test program ended early; see Cargo's error above")
     for failure in failures:
         print(f"FAILED: {failure}")
