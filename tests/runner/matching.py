@@ -81,7 +81,7 @@ def run_program(program: Program, tests: list[Test], flags: list[str]) -> bool:
     is_driver = program.target == "drivers"
     wrappers = []
     # For other users, each test reports what it lacks.
-    if (needs or program.target in ("containers", "storage")) and os.geteuid() == 0:
+    if needs and os.geteuid() == 0:
         subprocess.check_call(["tests/runner/requirements", "ci"])
     if any(test.may_run_releases for test in tests):
         wrappers.append("tests/runner/with-releases")

@@ -113,7 +113,7 @@ fn retains_images_for_rollbacks() -> Result {
 }
 
 #[test]
-#[ignore = "timed"]
+#[ignore = "needs Docker"]
 fn rollback_to_a_retained_image_takes_seconds_timed() -> Result {
     with_cluster(Backend::Docker, |cluster| {
         for version in ["v1", "v2"] {

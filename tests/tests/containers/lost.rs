@@ -44,7 +44,7 @@ fn build_survives_machine_loss() -> Result {
 
 /// A rollback to an image that was built on a failed machine uses a replica of the image and serves within seconds.
 #[test]
-#[ignore = "timed"]
+#[ignore = "needs Docker"]
 fn rollback_survives_machine_loss_timed() -> Result {
     let mut cluster = Cluster::start_with(Backend::Docker, 3, "3s")?;
     let first_deployment = cluster.deploy_ok(&App::quick("v1")?)?;

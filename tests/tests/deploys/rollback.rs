@@ -108,7 +108,7 @@ fn manual_rollback_takes_seconds_timed() -> Result {
 }
 
 #[test]
-#[ignore = "timed"]
+#[ignore = "needs Docker"]
 fn manual_rollback_takes_seconds_on_containers_timed() -> Result {
     with_cluster(Backend::Docker, manual_rollback_is_fast)
 }

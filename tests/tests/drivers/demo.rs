@@ -11,7 +11,7 @@ fn fails_no_request_timed() -> Result {
 }
 
 #[test]
-#[ignore = "timed"]
+#[ignore = "needs Docker"]
 fn fails_no_request_on_containers_timed() -> Result {
     run(env!("CARGO_BIN_EXE_demo"), &["--docker"])
 }

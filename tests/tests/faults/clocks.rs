@@ -24,7 +24,7 @@ const DEADLINE: Duration = Duration::from_secs(15);
 /// One node is an hour ahead and one an hour behind; then the leader's clock jumps. No deadline fires early
 /// or late.
 #[test]
-#[ignore = "timed"]
+#[ignore = "needs faketime"]
 fn clock_skew_does_not_affect_deadlines_timed() -> Result {
     check!(fs::exists(LIBFAKETIME)?, "the package faketime is missing");
     let mut cluster = Cluster::start_with(Backend::Processes, 3, LEASE)?;

@@ -83,7 +83,7 @@ fn exhaust_connections(cluster: &Cluster, receiver: &WebhookReceiver) -> Result 
 }
 
 #[test]
-#[ignore = "timed"]
+#[ignore = "needs Docker"]
 fn postgres_is_shown_while_it_hangs_timed() -> Result {
     let cluster = databases::start_cluster(1)?;
     run(&cluster, &format!("create {DATABASE}"))?;

@@ -31,31 +31,31 @@ const DROP_TABLES: &str =
     from pg_tables where schemaname in ('public', 'drizzle')); end $$";
 
 #[test]
-#[ignore = "timed"]
+#[ignore = "needs Docker"]
 fn migrations_of_django_fail_no_request_timed() -> Result {
     try_direct_and_pooled("django")
 }
 
 #[test]
-#[ignore = "timed"]
+#[ignore = "needs Docker"]
 fn migrations_of_alembic_fail_no_request_timed() -> Result {
     try_direct_and_pooled("alembic")
 }
 
 #[test]
-#[ignore = "timed"]
+#[ignore = "needs Docker"]
 fn migrations_of_drizzle_fail_no_request_timed() -> Result {
     try_direct_and_pooled("drizzle")
 }
 
 #[test]
-#[ignore = "timed"]
+#[ignore = "needs Docker"]
 fn migrations_of_activerecord_fail_no_request_timed() -> Result {
     try_direct_and_pooled("activerecord")
 }
 
 #[test]
-#[ignore = "timed"]
+#[ignore = "needs Docker"]
 fn migrations_expand_and_contract_only_in_order_timed() -> Result {
     try_direct_and_pooled("article")
 }

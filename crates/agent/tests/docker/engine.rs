@@ -178,7 +178,7 @@ impl Drop for PrivateEngine {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "timed"]
+#[ignore = "needs Docker"]
 async fn hung_engine_does_not_fail_instances_timed() {
     let private_engine = PrivateEngine::start(true).await;
     let private_engine = Arc::new(private_engine);

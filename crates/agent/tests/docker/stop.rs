@@ -13,7 +13,7 @@ use crate::support::{
 const HOUR: Duration = Duration::from_secs(3_600);
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "timed"]
+#[ignore = "needs Docker"]
 async fn kills_after_grace_period_without_reporting_crash_timed() {
     with_engine(|fixture| async move {
         let runtime = fixture.runtime();
