@@ -34,7 +34,7 @@ pub fn fixture(name: &str) -> String {
 
 /// Starts machines with the default timings and the stand-in for the base image.
 pub fn start_cluster(nodes: usize) -> Result<Cluster> {
-    with_base_image(|| Cluster::start_with_default_timings(Backend::Docker, nodes))
+    with_base_image(|| Cluster::start_with_shared_layers(nodes, &base_image_archive()?))
 }
 
 /// Like [`start_cluster`], with three machines whose disks lose unsynced writes.

@@ -1,14 +1,14 @@
 //! Constructors that start a cluster.
 
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use super::backend::Backend;
 use super::node::{self, Node, NodeHost};
 use super::{Cluster, START_TIMEOUT, in_parallel};
 use crate::clients::failures;
 use crate::error::{Context, Result, TestError};
-use crate::machine::{Disk, Machine, Switch, check_netns_supported, leftovers};
+use crate::machine::{Disk, Machine, Switch, check_netns_supported, leftovers, share_layers};
 use crate::{paths, wait};
 
 /// How long a silent node is still considered alive. Tests that wait for a lease to expire use a shorter
@@ -51,6 +51,19 @@ impl Cluster {
     /// Fails if the cluster does not form.
     pub fn start_with_default_timings(backend: Backend, n: usize) -> Result<Self> {
         let mut cluster = Self::prepare_nodes(backend, n, DEFAULT_LEASE)?;
+        cluster.nodes.iter().try_for_each(Node::use_default_timings)?;
+        cluster.bootstrap_and_join()?;
+        Ok(cluster)
+    }
+
+    /// Starts `n` machines with the default timings, whose engines share the layers of the image in `archive`.
+    pub(crate) fn start_with_shared_layers(n: usize, archive: &Path) -> Result<Self> {
+        let mut cluster = Self::empty(Backend::Docker)?;
+        cluster.nodes = in_parallel(1..=n, |i| {
+            let name = format!("n{i}");
+            share_layers(archive, &cluster.engine_dir(&name))?;
+            cluster.new_node(&name, DEFAULT_LEASE)
+        })?;
         cluster.nodes.iter().try_for_each(Node::use_default_timings)?;
         cluster.bootstrap_and_join()?;
         Ok(cluster)
@@ -213,6 +226,10 @@ impl Cluster {
         self.prepare_node(name, lease, None)
     }
 
+    fn engine_dir(&self, node: &str) -> PathBuf {
+        self.root.join(format!("{node}-engine"))
+    }
+
     fn prepare_node(&self, name: &str, lease: &str, disk_bytes: Option<u64>) -> Result<Node> {
         let (config, host) = match (&self.switch, self.backend) {
             (None, _) => (node::loopback_config(lease)?, NodeHost::Loopback),
@@ -221,7 +238,7 @@ impl Cluster {
                 (node::config_for_ip(network.address(), lease), NodeHost::Namespace(network))
             }
             (Some(switch), Backend::Docker) => {
-                let engine_dir = self.root.join(format!("{name}-engine"));
+                let engine_dir = self.engine_dir(name);
                 let machine = if self.has_volatile_disks {
                     Machine::start_with_volatile_disk(switch, &engine_dir, &self.root.join(name), disk_bytes)?
                 } else {

@@ -1,0 +1,48 @@
+//! The unpacked layers of large images, which new engines share instead of unpacking them again.
+
+use std::fs::{self, File};
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+
+use super::{Machine, Switch, leftovers, run};
+use crate::error::Result;
+
+/// Gives the engine that will start in `engine_dir` the image in `archive`, so that loading it unpacks nothing.
+///
+/// The files of the layers are hard links, so this does nothing if `archive` is on another file system.
+pub(crate) fn share_layers(archive: &Path, engine_dir: &Path) -> Result {
+    let data_dir = engine_dir.join("data");
+    fs::create_dir_all(&data_dir)?;
+    if fs::metadata(archive)?.dev() != fs::metadata(&data_dir)?.dev() {
+        return Ok(());
+    }
+    copy_images(&unpack_once(archive)?, &data_dir)
+}
+
+fn unpack_once(archive: &Path) -> Result<PathBuf> {
+    let unpacked = archive.with_extension("layers");
+    let lock = File::open(archive)?;
+    lock.lock()?;
+    if !unpacked.exists() {
+        let (dir, switch) = (leftovers::create_temp_dir()?, Switch::new()?);
+        let mut machine = Machine::start(&switch, &dir.path().join("layers-engine"))?;
+        let host = format!("--host=unix://{}", machine.engine.socket().display());
+        run("docker", &[&host, "load", "--quiet", "--input", &archive.to_string_lossy()])?;
+        machine.engine.stop()?;
+        let partial = dir.path().join("partial");
+        fs::create_dir(&partial)?;
+        copy_images(&machine.engine.data_dir(), &partial)?;
+        fs::rename(partial, &unpacked)?;
+    }
+    Ok(unpacked)
+}
+
+/// An engine with containerd's image store has no `overlay2`, and shares nothing.
+fn copy_images(from: &Path, to: &Path) -> Result {
+    let (layers, index) = (from.join("overlay2"), from.join("image"));
+    if layers.exists() {
+        run("cp", &["--archive", "--link", &layers.to_string_lossy(), &to.to_string_lossy()])?;
+        run("cp", &["--archive", &index.to_string_lossy(), &to.to_string_lossy()])?;
+    }
+    Ok(())
+}
