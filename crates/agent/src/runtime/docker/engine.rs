@@ -183,9 +183,15 @@ impl Engine {
     async fn await_removal(&self, id: &str) -> Result<(), EngineError> {
         let options = WaitContainerOptionsBuilder::new().condition("removed").build();
         self.call(SLOW_TIMEOUT, |docker| async move {
-            // The client reports the container's exit code as an error, and also that it is already gone.
-            let _ = docker.wait_container(id, Some(options)).next().await;
-            Ok(())
+            match docker.wait_container(id, Some(options)).next().await {
+                // The client reports the container's exit code as an error without a message.
+                Some(Err(BollardError::DockerContainerWaitError { error, .. })) if error.is_empty() => Ok(()),
+                Some(Err(BollardError::DockerContainerWaitError { error, .. })) => {
+                    Err(BollardError::DockerStreamError { error })
+                }
+                Some(Err(BollardError::DockerResponseServerError { status_code: 404, .. })) => Ok(()),
+                result => result.transpose().map(drop),
+            }
         })
         .await
     }
