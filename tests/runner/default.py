@@ -61,6 +61,8 @@ def main() -> None:
     ]
     if not has_passed and not names["FAILED"]:
         failures.append("a test program ended early; see Cargo's error above")
+    if not failures and len(names["ok"]) != total:
+        failures.append(f"{len(names['ok'])} of {total} tests ran; does a crate's test have the name of a black-box case?")
     for failure in failures:
         print(f"FAILED: {failure}")
     in_ci = sum(any(text in name for text in filters) for name in others)

@@ -14,7 +14,8 @@ from reports import Result, TestId
 
 NEXTEST = "tests/runner/nextest"
 SUITES = ["deploys", "faults", "nodes", "refusals", "browsers", "containers", "storage", "drivers"]
-PARTS = ["crates", *SUITES, "installation"]
+# The installation is first, because the other parts test the optimised program that it builds.
+PARTS = ["installation", "crates", *SUITES]
 REPORTS = Path(os.environ.get("CARGO_TARGET_DIR", "target"), "test-reports")
 # nextest writes here even if Cargo builds elsewhere.
 JUNIT_FILE = Path("target/nextest/default/junit.xml")
@@ -37,15 +38,24 @@ def list_tests() -> list[TestId]:
     ]
 
 
+def choose_program(sources: str) -> list[str]:
+    """Returns the variables that keep the program installed from these sources, or select it once it exists."""
+    installed = (REPORTS / sources / "program/temps").absolute()
+    program = os.environ.get("TEMPS_BIN") or (installed if installed.exists() else None)
+    print(f"The program under test is {program or 'the debug build'}.", flush=True)
+    return [f"TEMPS_KEEP_PROGRAM={installed}", *([f"TEMPS_BIN={program}"] if program else [])]
+
+
 def run_part(part: str, tests: list[TestId], sources: str) -> None:
     filters = [f"--filterset=binary_id(={program}) & test(={name})" for program, name in tests]
     JUNIT_FILE.unlink(missing_ok=True)
+    wrappers = ["env", *choose_program(sources), "tests/runner/with-releases", "tests/runner/with-engine"]
     try:
-        call(["tests/runner/with-releases", "tests/runner/with-engine", NEXTEST, "run", "--run-ignored=all", *filters])
+        call([*wrappers, NEXTEST, "run", "--run-ignored=all", *filters])
     finally:
-        # If the sources have changed meanwhile, it is unknown which were tested. Only `--keep` accepts such results.
+        # After a change, or with TEMPS_BIN, it is unknown which sources were tested. Only `--keep` accepts such results.
         is_unchanged = reports.hash_sources() == sources
-        reports.keep(JUNIT_FILE, REPORTS / (sources if is_unchanged else "changed"), part)
+        reports.keep(JUNIT_FILE, REPORTS / (sources if is_unchanged and not os.environ.get("TEMPS_BIN") else "unknown"), part)
     if not is_unchanged:
         sys.exit("The sources have changed during the run. To continue with its results, add --keep.")
 
@@ -74,6 +84,8 @@ def main() -> None:
     options = parser.parse_intermixed_args()
     if unknown := [part for part in options.parts if part not in PARTS]:
         parser.error(f"there is no part {unknown[0]}; the parts are: {', '.join(PARTS)}")
+    if os.environ.get("TEMPS_BIN") and not options.keep:
+        parser.error("the program in TEMPS_BIN may come from other sources; add --keep, or unset the variable")
     parts = options.parts or PARTS
 
     subprocess.check_call(["tests/runner/requirements", "all" if {"drivers", "installation"} & set(parts) else "ci"])
