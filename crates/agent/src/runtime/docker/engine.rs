@@ -167,33 +167,45 @@ impl Engine {
         }
     }
 
-    /// Kills and removes a container and its anonymous volumes. Succeeds if it is gone.
+    /// Kills and removes a container and its anonymous volumes. Succeeds if it is gone or is being removed.
     pub(super) async fn discard_container(&self, id: &str) -> Result<(), EngineError> {
+        match self.force_removal(id).await {
+            Err(EngineError::Conflict(_)) => Ok(()),
+            result => result,
+        }
+    }
+
+    /// Like [`Self::discard_container`], but waits if another request is removing the container, because its name is taken
+    /// until then. A removal can hang, so the caller must hold no lock that the start of an instance needs.
+    pub(super) async fn free_container_name(&self, name: &str) -> Result<(), EngineError> {
+        match self.force_removal(name).await {
+            Err(EngineError::Conflict(_)) => {}
+            result => return result,
+        }
+        let options = WaitContainerOptionsBuilder::new().condition("removed").build();
+        self.call(SLOW_TIMEOUT, |docker| async move {
+            let error = match docker.wait_container(name, Some(options)).next().await {
+                Some(Ok(response)) => response.error.and_then(|error| error.message).unwrap_or_default(),
+                // The client reports an exit code other than 0 as an error without a message.
+                Some(Err(BollardError::DockerContainerWaitError { error, .. })) => error,
+                None | Some(Err(BollardError::DockerResponseServerError { status_code: 404, .. })) => {
+                    return Ok(());
+                }
+                Some(Err(error)) => return Err(error),
+            };
+            if error.is_empty() { Ok(()) } else { Err(BollardError::DockerStreamError { error }) }
+        })
+        .await
+    }
+
+    async fn force_removal(&self, id: &str) -> Result<(), EngineError> {
         let options = RemoveContainerOptionsBuilder::new().v(true).force(true).build();
         let request =
             self.call(SLOW_TIMEOUT, |docker| async move { docker.remove_container(id, Some(options)).await });
         match request.await {
             Err(EngineError::NotFound(_)) => Ok(()),
-            // Another request is removing it, and its name is taken until that has finished.
-            Err(EngineError::Conflict(_)) => self.await_removal(id).await,
             result => result,
         }
-    }
-
-    async fn await_removal(&self, id: &str) -> Result<(), EngineError> {
-        let options = WaitContainerOptionsBuilder::new().condition("removed").build();
-        self.call(SLOW_TIMEOUT, |docker| async move {
-            match docker.wait_container(id, Some(options)).next().await {
-                // The client reports the container's exit code as an error without a message.
-                Some(Err(BollardError::DockerContainerWaitError { error, .. })) if error.is_empty() => Ok(()),
-                Some(Err(BollardError::DockerContainerWaitError { error, .. })) => {
-                    Err(BollardError::DockerStreamError { error })
-                }
-                Some(Err(BollardError::DockerResponseServerError { status_code: 404, .. })) => Ok(()),
-                result => result.transpose().map(drop),
-            }
-        })
-        .await
     }
 
     /// Returns the label of a cluster's containers, if the engine has any.

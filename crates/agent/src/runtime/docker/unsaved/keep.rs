@@ -162,7 +162,7 @@ impl DockerRuntime {
         image: &str,
         (volume, mount_path): (&str, &str),
     ) -> Result<(), EngineError> {
-        self.engine.discard_container(name).await?;
+        self.engine.free_container_name(name).await?;
         let mount = Mount {
             typ: Some(MountType::VOLUME),
             source: Some(volume.to_owned()),

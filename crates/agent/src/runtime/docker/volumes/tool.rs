@@ -141,8 +141,8 @@ impl DockerRuntime {
     /// # Errors
     /// Fails if the engine is unavailable.
     pub async fn remove_tool(&self, environment: EnvironmentId) -> Result<(), EngineError> {
-        self.engine.discard_container(&self.tool_name(environment)).await?;
-        self.engine.discard_container(&self.source_name(environment)).await
+        self.engine.free_container_name(&self.tool_name(environment)).await?;
+        self.engine.free_container_name(&self.source_name(environment)).await
     }
 }
 
