@@ -2,7 +2,6 @@
 //!
 //! The container needs no network, and no credentials of the cluster or of a bucket.
 
-use std::convert::Infallible;
 use std::io;
 use std::os::fd::AsRawFd;
 use std::path::Path;
@@ -12,11 +11,12 @@ use std::time::{Duration, Instant};
 use axum::body::{Body, to_bytes};
 use axum::response::{IntoResponse, Response};
 use http::{Request, StatusCode};
+use hyper::body::Incoming;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
 use temps_control::failure_reason;
-use tokio::net::UnixListener;
+use tokio::net::{UnixListener, UnixStream};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio_util::task::AbortOnDropHandle;
@@ -85,12 +85,30 @@ async fn serve(listener: UnixListener, shared: Arc<Shared>) {
     while let Ok((stream, _)) = listener.accept().await {
         while connections.try_join_next().is_some() {}
         let shared = Arc::clone(&shared);
-        let service = service_fn(move |request: Request<_>| {
+        connections.spawn(serve_connection(stream, move |request| {
             let shared = Arc::clone(&shared);
-            async move { Ok::<_, Infallible>(shared.respond(request.map(Body::new)).await) }
-        });
-        connections.spawn(http1::Builder::new().serve_connection(TokioIo::new(stream), service));
+            async move { shared.respond(request).await }
+        }));
     }
+}
+
+async fn serve_connection<F>(stream: UnixStream, respond: impl Fn(Request<Body>) -> F + Clone)
+where
+    F: Future<Output = Response>,
+{
+    let service = service_fn(move |request: Request<Incoming>| {
+        let (respond, mut request) = (respond.clone(), request.map(Body::new));
+        async move {
+            // No repository reads the empty body of the request that creates it. A response before the end of that body
+            // would close the connection while restic writes, and restic does not repeat this request.
+            if request.uri().path() == "/" {
+                to_bytes(std::mem::take(request.body_mut()), 0).await?;
+            }
+            Ok::<_, axum::Error>(respond(request).await)
+        }
+    });
+    // restic reports a broken connection.
+    let _ = http1::Builder::new().serve_connection(TokioIo::new(stream), service).await;
 }
 
 impl Shared {
@@ -125,5 +143,37 @@ impl Shared {
         }
         self.last_error.send_replace(Some(details));
         status.into_response()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
+    use tokio::net::UnixStream;
+
+    use super::serve_connection;
+    use crate::repository;
+
+    #[tokio::test]
+    async fn repository_is_created_only_after_the_end_of_the_request() {
+        let dir = tempfile::tempdir().unwrap();
+        let (mut client, server) = UnixStream::pair().unwrap();
+        let create = async move {
+            let (reader, mut writer) = client.split();
+            let mut lines = BufReader::new(reader).lines();
+            // With `Expect`, the server says when it waits for the body.
+            let head =
+                "POST /?create=true HTTP/1.1\r\nTransfer-Encoding: chunked\r\nExpect: 100-continue\r\n\r\n";
+            writer.write_all(head.as_bytes()).await.unwrap();
+            assert_eq!(lines.next_line().await.unwrap().unwrap(), "HTTP/1.1 100 Continue");
+            writer.write_all(b"0\r\n\r\n").await.unwrap();
+            assert_eq!(lines.next_line().await.unwrap().unwrap(), "");
+            assert_eq!(lines.next_line().await.unwrap().unwrap(), "HTTP/1.1 200 OK");
+        };
+        tokio::join!(
+            create,
+            serve_connection(server, |request| repository::respond(dir.path(), "", request))
+        );
+        assert!(dir.path().join("snapshots").is_dir());
     }
 }
