@@ -67,7 +67,8 @@ impl Peer for PeerService {
         request: Request<FetchArtifactRequest>,
     ) -> Result<Response<Self::FetchArtifactStream>, Status> {
         let node = self.authenticate(&request)?;
-        let FetchArtifactRequest { digest, offset, record_uploader, require_uploader } = request.into_inner();
+        let FetchArtifactRequest { digest, offset, record_uploader, require_uploader, header_only } =
+            request.into_inner();
         limits::check_digest_format(&digest)?;
         if !record_uploader.is_empty() {
             self.context.uploads.record(&digest, &record_uploader);
@@ -78,7 +79,8 @@ impl Peer for PeerService {
             )));
         }
         let artifact = self.context.artifacts.open(&digest, offset).await.map_err(|e| store_status(&e))?;
-        Ok(Response::new(transfer::throttled_chunks(&digest, artifact, self.download_semaphore(node))))
+        let chunks = transfer::throttled_chunks(&digest, artifact, self.download_semaphore(node));
+        Ok(Response::new(if header_only { chunks.take(1).boxed() } else { chunks }))
     }
 
     async fn store_artifact(

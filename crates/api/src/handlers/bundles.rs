@@ -93,7 +93,7 @@ pub(crate) async fn may_use_bundle(context: &ApiContext, caller: &Caller, digest
     any_peer_has_bundle(
         context,
         &state,
-        FetchArtifactRequest { require_uploader: uploader, ..fetch_request(digest) },
+        FetchArtifactRequest { require_uploader: uploader, ..header_request(digest) },
     )
     .await
 }
@@ -105,7 +105,7 @@ async fn exists_in_cluster(context: &ApiContext, digest: &str) -> bool {
         return true;
     }
     // The artifact lists in the cluster state may be out of date, so ask the nodes directly.
-    any_peer_has_bundle(context, &state, fetch_request(digest)).await
+    any_peer_has_bundle(context, &state, header_request(digest)).await
 }
 
 /// Queries all live peers concurrently and returns as soon as one has the bundle.
@@ -124,8 +124,8 @@ async fn any_peer_has_bundle(
     false
 }
 
-fn fetch_request(digest: &str) -> FetchArtifactRequest {
-    FetchArtifactRequest { digest: digest.to_owned(), ..FetchArtifactRequest::default() }
+fn header_request(digest: &str) -> FetchArtifactRequest {
+    FetchArtifactRequest { digest: digest.to_owned(), header_only: true, ..FetchArtifactRequest::default() }
 }
 
 fn count_replicas(state: &ClusterState, digest: &str) -> usize {
@@ -177,7 +177,8 @@ async fn copy_to_peer(
     delta: Option<&Delta>,
 ) -> ApiResult<()> {
     let record_uploader = uploader.unwrap_or_default().to_owned();
-    if peer_has_bundle(context, node, FetchArtifactRequest { record_uploader, ..fetch_request(digest) }).await
+    if peer_has_bundle(context, node, FetchArtifactRequest { record_uploader, ..header_request(digest) })
+        .await
     {
         return Ok(());
     }
@@ -202,6 +203,6 @@ async fn copy_to_peer(
 async fn peer_has_bundle(context: &ApiContext, node: &Node, request: FetchArtifactRequest) -> bool {
     let mut client = context.peers.bulk_client(node.id, &node.control_addr);
     let first_message = async { client.fetch_artifact(request).await?.into_inner().message().await };
-    // Read only the header message; dropping the stream cancels the transfer.
+    // A node before version 0.17 also sends the content, until the stream is dropped.
     matches!(tokio::time::timeout(QUERY_TIMEOUT, first_message).await, Ok(Ok(Some(_))))
 }

@@ -92,6 +92,19 @@ async fn rejects_path_as_digest() {
 }
 
 #[tokio::test]
+async fn asking_for_the_header_of_an_artifact_transfers_no_content() {
+    let cluster = Cluster::start(2).await;
+    let content = stream::iter([Ok(Bytes::from_static(b"content"))]).boxed();
+    cluster.nodes[0].artifacts.store(&digest("content"), 7, content).await.unwrap();
+    let mut client = Peers::new(&cluster.nodes[1].identity).bulk_client(NodeId(1), &cluster.nodes[0].address);
+    let request = FetchArtifactRequest { digest: digest("content"), header_only: true, ..Default::default() };
+    let mut chunks = client.fetch_artifact(request).await.unwrap().into_inner();
+    let header = chunks.message().await.unwrap().unwrap();
+    assert_eq!((header.bytes, header.data.len()), (7, 0));
+    assert!(chunks.message().await.unwrap().is_none());
+}
+
+#[tokio::test]
 async fn limits_each_peer_to_two_concurrent_artifact_reads() {
     let cluster = Cluster::start(3).await;
     // Use an artifact that is too large to fit in the connection's buffers, so that an unread stream blocks.
