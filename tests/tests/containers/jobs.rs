@@ -5,6 +5,7 @@ use std::time::{Duration, SystemTime};
 
 use serde_json::Value;
 use temps_tests::app::App;
+use temps_tests::app::gate::{Gate, Point};
 use temps_tests::cluster::backend::Backend;
 use temps_tests::cluster::deployment::json_list;
 use temps_tests::cluster::{Cluster, DEPLOY_TIMEOUT, with_cluster};
@@ -90,14 +91,16 @@ fn jobs_run_on_schedule_and_on_request_and_report_failures() -> Result {
     })
 }
 
-/// Kills the leader just before each due time, and when the run is queued, begins and exits.
+/// Kills the leader just before each due time, once the run is queued, while it is held, and after its exit.
 #[test]
 #[ignore = "needs Docker"]
 fn jobs_run_once_while_leaders_die() -> Result {
     const RUN_COUNT: usize = 3;
     let mut cluster = Cluster::start_with(Backend::Docker, 3, "15s")?;
     let log = LogCollector::open(cluster.host_ip())?;
-    let app = App::named("cron", "v1")?.env("LOG_TO", &log.address())?.env("MIGRATE_MS", "10000")?;
+    let gate = Gate::start(&cluster)?;
+    let app =
+        gate.attach(App::named("cron", "v1")?.env("LOG_TO", &log.address())?.env("MIGRATE_MS", "100")?)?;
     let second_of_minute = || SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_secs() % 60;
     wait::until("the start of a minute", DUE_TIMEOUT, || second_of_minute() < 20)?;
     cluster.deploy_ok(&with_job(app, "tick", "/hello migrate", "* * * * *")?)?;
@@ -107,14 +110,17 @@ fn jobs_run_once_while_leaders_die() -> Result {
         cluster.nodes[leader].restart()
     };
     for count in 1..=RUN_COUNT {
+        gate.hold("v1", Point::Command);
         wait::until("the due time", DUE_TIMEOUT, || second_of_minute() == 59)?;
         kill_leader(&mut cluster)?;
         wait::until("the run to be queued", DUE_TIMEOUT, || runs(&cluster, "cron", "tick").len() >= count)?;
         kill_leader(&mut cluster)?;
-        for line in ["migration started", "migration exited"] {
-            wait::until(line, DUE_TIMEOUT, || log.count_matching(line) >= count)?;
-            kill_leader(&mut cluster)?;
-        }
+        gate.await_held()?;
+        kill_leader(&mut cluster)?;
+        check_eq!(log.count_matching("migration exited"), count - 1, "finished runs when the leader died");
+        gate.release();
+        wait::until("the run to exit", DUE_TIMEOUT, || log.count_matching("migration exited") >= count)?;
+        kill_leader(&mut cluster)?;
         await_run(&cluster, "cron", "tick", u64::try_from(count)?, "succeeded")?;
     }
     cluster.cli().text(&["jobs", "pause", "tick", "-p", "cron"])?;

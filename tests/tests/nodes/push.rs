@@ -2,10 +2,10 @@
 
 use std::fs;
 use std::process::Command;
-use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use temps_tests::app::App;
+use temps_tests::app::gate::{Gate, Point};
 use temps_tests::clients::http_client::HttpClient;
 use temps_tests::clients::repository::Repository;
 use temps_tests::cluster::backend::Backend;
@@ -156,30 +156,28 @@ fn fifty_pushes_are_deployed_once_each_while_leaders_die() -> Result {
         branches.insert(name.clone(), environment.into());
     }
     let app = App::named("many", "v0")?.set("push.branches", branches)?.set("processes.web.instances", 1)?;
+    let gate = Gate::start(&cluster)?;
+    let app = gate.attach(app)?;
     repository.commit(&app, "Begin")?;
     repository.git(&["push", "temps", "main"])?;
     let load = Load::start(cluster.edges(), RequestMix::short_requests("many.localhost"));
 
     let clones = branch_names.iter().map(|name| repository.clone_as(name)).collect::<Result<Vec<_>>>()?;
-    let accepted_count = AtomicUsize::new(0);
+    gate.hold("v1", Point::Health);
     let commits = std::thread::scope(|scope| {
-        let push = |(clone, name): (&Repository, &String)| push_commits(clone, name, &app, &accepted_count);
+        let push = |(clone, name): (&Repository, &String)| push_commits(clone, name, &app);
         let threads: Vec<_> =
             clones.iter().zip(&branch_names).map(|pair| scope.spawn(move || push(pair))).collect();
-        let is_done = || threads.iter().all(std::thread::ScopedJoinHandle::is_finished);
-        loop {
-            // Wait for progress between leader kills, however slow the machine is.
-            let previous_count = accepted_count.load(Ordering::Relaxed);
-            let has_progressed =
-                || is_done() || accepted_count.load(Ordering::Relaxed) >= previous_count + CLONE_COUNT;
-            wait::until("pushes to be accepted", 3 * TIMEOUT, has_progressed)?;
-            if is_done() {
-                break;
-            }
+        // Each leader dies while a push waits for its new instance. The other clones are at any stage.
+        let kill_result: Result = (1..=PUSHES_PER_CLONE).try_for_each(|round| {
+            gate.await_held()?;
             let leader = cluster.leader()?;
             cluster.nodes[leader].kill()?;
-            cluster.heal()?;
-        }
+            gate.hold(&format!("v{}", round + 1), Point::Health);
+            cluster.heal()
+        });
+        gate.release();
+        kill_result?;
         let results = threads
             .into_iter()
             .map(|thread| thread.join().unwrap_or_else(|_| Err(TestError::new("a push thread panicked"))));
@@ -205,12 +203,7 @@ fn fifty_pushes_are_deployed_once_each_while_leaders_die() -> Result {
 
 /// Commits and pushes `PUSHES_PER_CLONE` times, retrying any push that a node failure interrupts. Returns the
 /// commit hashes.
-fn push_commits(
-    clone: &Repository,
-    branch: &str,
-    app: &App,
-    accepted_count: &AtomicUsize,
-) -> Result<Vec<String>> {
+fn push_commits(clone: &Repository, branch: &str, app: &App) -> Result<Vec<String>> {
     if branch != "main" {
         clone.git(&["checkout", "-q", "-b", branch])?;
     }
@@ -228,7 +221,6 @@ fn push_commits(
         };
         wait::until("a push to be accepted", TIMEOUT, || try_push(&mut last_error))
             .map_err(|error| TestError::new(format!("{error}: {last_error}")))?;
-        accepted_count.fetch_add(1, Ordering::Relaxed);
     }
     Ok(commits)
 }

@@ -1,7 +1,11 @@
 //! Join tokens and interrupted joins.
 
 use std::collections::BTreeSet;
+use std::fs;
 
+use nix::fcntl::{self, OFlag};
+use nix::sys::stat::Mode;
+use nix::unistd::mkfifo;
 use temps_tests::app::App;
 use temps_tests::cluster::backend::Backend;
 use temps_tests::cluster::{Cluster, DEPLOY_TIMEOUT, with_cluster};
@@ -87,11 +91,20 @@ fn node_killed_during_join_still_becomes_member() -> Result {
     let token = cluster.join_token()?;
     let mut fourth_node = cluster.new_node("n4", LEASE)?;
     let endpoint = cluster.nodes[0].config.listen_addr.to_string();
+    // RocksDB reads this file first. As a pipe, it holds the node after its admission, before it has a log.
+    let log_dir = fourth_node.dir().join("raft");
+    let pipe = log_dir.join("CURRENT");
+    fs::create_dir_all(&log_dir)?;
+    mkfifo(&pipe, Mode::S_IRWXU)?;
     fourth_node.launch(&["--join", &endpoint, "--token", &token])?;
-    let node_id_file = fourth_node.dir().join("identity/node.id");
-    wait::until("the machine to receive its node ID", DEPLOY_TIMEOUT, || node_id_file.exists())?;
+    let _writer = wait::find("the node to open its log", DEPLOY_TIMEOUT, || {
+        fcntl::open(&pipe, OFlag::O_WRONLY | OFlag::O_NONBLOCK | OFlag::O_CLOEXEC, Mode::empty()).ok()
+    })?;
+    check!(fourth_node.dir().join("identity/node.id").exists(), "the node was not admitted");
+    check!(fourth_node.is_up(), "the node was not held: {}", fourth_node.log_tail(10));
     fourth_node.kill()?;
     cluster.nodes[0].kill()?;
+    fs::remove_dir_all(log_dir)?;
     cluster.nodes[0].restart()?;
     fourth_node.restart()?;
     cluster.nodes.push(fourth_node);
