@@ -30,7 +30,7 @@ const FEATURE_CHECKS: &[fn(&Cluster) -> Result] = &[
 #[test]
 #[ignore = "needs Docker"]
 fn postgres_of_0_15_gets_the_new_image_through_an_update() -> Result {
-    let mut cluster = start_old_cluster()?;
+    let mut cluster = start_old_cluster((0, 15))?;
     databases::create_with_shop(&cluster, "--copies 3 --pool")?;
     let (url, containers) = (run(&cluster, &format!("url {DATABASE}"))?, containers_of_copies(&cluster)?);
     let (began, mut writer, old_cli) = (Instant::now(), Writer::start(&cluster), cluster.cli());

@@ -1,7 +1,7 @@
 //! The migrations in `tests/databases/migrations`, applied by their real tools to three copies under load.
 //! The applications send odd rows through the pool, and even rows over direct connections.
 //!
-//! With `TEMPS_MIGRATION_TOOLS="django alembic drizzle activerecord article"`, any one case runs all of them on its cluster.
+//! `TEMPS_MIGRATION_TOOLS="django drizzle"` selects some of the tools.
 
 use std::io::Write;
 use std::process::Stdio;
@@ -12,6 +12,8 @@ use temps_tests::databases::{self, DATABASE, TIMEOUT, Writer, fixture, query, ru
 use temps_tests::error::Result;
 use temps_tests::{check, check_eq, wait};
 
+/// The last is an expansion and a contraction in plain SQL, which must be accepted only in order.
+const TOOLS: &str = "django alembic drizzle activerecord article";
 const MAX_WAIT: Duration = Duration::from_secs(3);
 /// Each change, with what its refusal must name and advise.
 const BREAKING: [(&str, &str, &str); 4] = [
@@ -32,40 +34,12 @@ const DROP_TABLES: &str =
 
 #[test]
 #[ignore = "needs Docker"]
-fn migrations_of_django_fail_no_request_timed() -> Result {
-    try_direct_and_pooled("django")
-}
-
-#[test]
-#[ignore = "needs Docker"]
-fn migrations_of_alembic_fail_no_request_timed() -> Result {
-    try_direct_and_pooled("alembic")
-}
-
-#[test]
-#[ignore = "needs Docker"]
-fn migrations_of_drizzle_fail_no_request_timed() -> Result {
-    try_direct_and_pooled("drizzle")
-}
-
-#[test]
-#[ignore = "needs Docker"]
-fn migrations_of_activerecord_fail_no_request_timed() -> Result {
-    try_direct_and_pooled("activerecord")
-}
-
-#[test]
-#[ignore = "needs Docker"]
-fn migrations_expand_and_contract_only_in_order_timed() -> Result {
-    try_direct_and_pooled("article")
-}
-
-fn try_direct_and_pooled(tool: &str) -> Result {
+fn migrations_of_each_tool_fail_no_request_timed() -> Result {
     let cluster = databases::start_cluster(3)?;
     databases::load_tools_image(&cluster)?;
     run(&cluster, &format!("create {DATABASE}"))?;
     run(&cluster, &format!("link {DATABASE} --for shop --pool"))?;
-    let tools = std::env::var("TEMPS_MIGRATION_TOOLS").unwrap_or_else(|_| tool.to_owned());
+    let tools = std::env::var("TEMPS_MIGRATION_TOOLS").unwrap_or_else(|_| TOOLS.to_owned());
     for tool in tools.split_whitespace() {
         writeln!(std::io::stderr(), "{tool}")?;
         let mut shop = Shop { cluster: &cluster, tool, changes: String::new() };

@@ -17,14 +17,21 @@ use temps_tests::services::conda;
 use temps_tests::stateful::{self, Data};
 use temps_tests::{check, check_eq, parallel, paths};
 
-/// The log format of version 0.15.
-const OLD_LOG_FORMAT: u64 = 20;
-
-/// The old program makes every image and backup that the new one restores. No request fails at any time.
 #[test]
 #[ignore = "needs Docker"]
 fn cluster_of_0_15_keeps_its_data_through_the_upgrade() -> Result {
-    let mut cluster = start_old_cluster()?;
+    check_upgrade_from((0, 15))
+}
+
+#[test]
+#[ignore = "needs Docker"]
+fn cluster_of_0_16_keeps_its_data_through_the_upgrade() -> Result {
+    check_upgrade_from((0, 16))
+}
+
+/// The old program makes every image and backup that the new one restores. No request fails at any time.
+fn check_upgrade_from(version: (u32, u32)) -> Result {
+    let mut cluster = start_old_cluster(version)?;
     let first_deployment = deploy_two_releases(&cluster)?;
     let volume_backup = VolumeBackup::create(&cluster)?;
     databases::create_with_shop(&cluster, "--copies 3 --pool")?;
@@ -111,8 +118,8 @@ impl RestorePoint {
     }
 }
 
-pub(crate) fn start_old_cluster() -> Result<Cluster> {
-    let binary = paths::released_binary((0, 15))?;
+pub(crate) fn start_old_cluster(version: (u32, u32)) -> Result<Cluster> {
+    let binary = paths::released_binary(version)?;
     conda::find_program("restic")?;
     let archive = databases::base_image_archive()?;
     let cluster = Cluster::start_with_binary(Backend::Docker, &binary)?;
@@ -142,15 +149,16 @@ fn deploy_two_releases(cluster: &Cluster) -> Result<Deployment> {
 /// Restarts the servers as the package does, in the order follower, leader, follower, and raises the log format.
 pub(crate) fn upgrade(cluster: &mut Cluster, writer: &Writer) -> Result {
     let (binary, leader) = (paths::temps_binary()?, cluster.leader()?);
+    let old_format = cluster.log_format()?;
     for node in [(leader + 1) % 3, leader, (leader + 2) % 3] {
         cluster.restart_with_binary(node, &binary, Signal::SIGTERM)?;
         writer.await_progress()?;
         cluster.await_equal_hashes()?;
     }
     cluster.use_binary(&binary);
-    check_eq!(cluster.log_format()?, OLD_LOG_FORMAT, "the log format before the switch");
+    check_eq!(cluster.log_format()?, old_format, "the log format before the switch");
     cluster.raise_log_format()?;
-    check!(cluster.log_format()? > OLD_LOG_FORMAT, "the log format was not raised");
+    check!(cluster.log_format()? > old_format, "the log format was not raised");
     writer.await_progress()
 }
 
