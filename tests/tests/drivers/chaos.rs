@@ -2,6 +2,7 @@
 
 use std::env;
 
+use temps_tests::databases::faults;
 use temps_tests::error::Result;
 use temps_tests::faults::outages::Fault;
 
@@ -11,6 +12,12 @@ use crate::driver::{check_listed, run};
 #[ignore = "slow"]
 fn random_kills() -> Result {
     chaos(&[])
+}
+
+#[test]
+#[ignore = "needs Docker"]
+fn random_kills_on_containers() -> Result {
+    chaos(&["--docker"])
 }
 
 #[test]
@@ -31,10 +38,25 @@ fn every_event_of_a_rollback() -> Result {
     chaos(&["--at", "every-event", "--of", "rollback"])
 }
 
+/// Each fault hits each role once.
 #[test]
 #[ignore = "timed"]
 fn database_faults_timed() -> Result {
-    chaos(&["--databases"])
+    chaos(&["--databases", "--rounds", &(faults::Fault::ALL.len() * faults::ROLES.len()).to_string()])
+}
+
+/// Each of the three activities loses one machine twice, and all machines once.
+#[test]
+#[ignore = "needs Docker"]
+fn random_power_losses() -> Result {
+    chaos(&["--power", "--rounds", "9"])
+}
+
+/// However short it is, a run has every event.
+#[test]
+#[ignore = "timed"]
+fn whole_application_timed() -> Result {
+    chaos(&["--stack", "--minutes", "1"])
 }
 
 #[test]
