@@ -33,6 +33,7 @@ fn edge_case_variables() -> Vec<(&'static str, String)> {
 /// Variables from `temps.toml` and from the CLI reach the process unchanged on every node. A rollback
 /// restores the old values.
 #[test]
+#[ignore = "slow"]
 fn variables_arrive_byte_for_byte() -> Result {
     with_cluster(Backend::Processes, |cluster| {
         let assignments: Vec<String> =

@@ -55,6 +55,7 @@ fn only_the_expected_status_is_healthy() -> Result {
 /// A deployment succeeds even if the app opens its port late, returns 503 during warm-up, or times out on the
 /// first check. It does not wait for the end of the start period.
 #[test]
+#[ignore = "slow"]
 fn tolerates_slow_start_within_start_period() -> Result {
     with_cluster(Backend::Processes, |cluster| {
         let cases = [

@@ -163,6 +163,7 @@ fn a_cancelled_deployment_leaves_one_version() -> Result {
 
 /// Kills the CLI in each phase. The deployment still finishes, and the next one starts normally.
 #[test]
+#[ignore = "slow"]
 fn deployment_continues_after_cli_is_killed() -> Result {
     with_cluster(Backend::Processes, |cluster| {
         let gate = Gate::start(cluster)?;

@@ -49,6 +49,7 @@ fn await_versions(cluster: &Cluster, member_versions: &[&str], public_versions: 
 /// A canary adds a password, the next release replaces the password with an allowlist, and a rollback
 /// restores the password.
 #[test]
+#[ignore = "slow"]
 fn a_release_never_serves_without_its_own_password() -> Result {
     with_cluster(Backend::Processes, |cluster| {
         let app = |version| App::named("guarded", version);

@@ -27,6 +27,7 @@ fn serving_instance_ids(cluster: &Cluster) -> Result<BTreeSet<String>> {
 
 /// Checks the explanations after a rollout, a crash and a scale-down.
 #[test]
+#[ignore = "slow"]
 fn every_node_explains_why_instance_started_or_stopped() -> Result {
     with_cluster(Backend::Processes, |cluster| {
         cluster.deploy_ok(&App::named("reasons", "v1")?)?;

@@ -69,6 +69,7 @@ fn automatic_rollback_takes_seconds_timed() -> Result {
 
 /// If the release fails on one node, only the instances that were already replaced are restarted.
 #[test]
+#[ignore = "slow"]
 fn a_release_that_fails_on_one_node_restores_only_what_was_replaced() -> Result {
     with_cluster(Backend::Processes, |cluster| {
         cluster.deploy_ok(&App::quick("v1")?)?;

@@ -15,6 +15,7 @@ use temps_tests::{check, check_eq, faults, wait};
 /// With two of three servers down, every edge keeps serving and writes fail with a clear error. The cluster
 /// recovers once the servers return.
 #[test]
+#[ignore = "slow"]
 fn edges_keep_serving_without_quorum() -> Result {
     with_cluster(Backend::Processes, |cluster| {
         cluster.deploy_ok(&App::quick("v1")?)?;

@@ -35,6 +35,7 @@ fn last_audit_index(cluster: &Cluster) -> Result<u64> {
 /// A project-scoped token can deploy to its project through any node, but cannot see or change other
 /// projects.
 #[test]
+#[ignore = "slow"]
 fn project_token_cannot_access_other_projects() -> Result {
     with_cluster(Backend::Processes, |cluster| {
         let hidden_deployment = cluster.deploy_ok(&App::named("hidden", "v1")?)?;

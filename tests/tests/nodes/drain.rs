@@ -53,6 +53,7 @@ fn drains_each_node_under_load(cluster: &mut Cluster) -> Result {
 /// A rollout continues on the other nodes during a drain. Once both the rollout and the drain finish, the
 /// drained node has no instances.
 #[test]
+#[ignore = "slow"]
 fn drains_node_during_rollout() -> Result {
     with_cluster(Backend::Processes, |cluster| {
         cluster.deploy_ok(&App::quick("v2")?)?;

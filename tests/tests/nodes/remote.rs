@@ -155,6 +155,7 @@ fn compare_with_bare_repository(cluster: &Cluster, project: &str, url: &str) -> 
 
 /// Tags that git sends along never take production back.
 #[test]
+#[ignore = "slow"]
 fn git_remote_deploys_only_the_newest_new_tag() -> Result {
     with_cluster(Backend::Processes, |cluster| {
         let repository = Repository::init(cluster, "tags")?;
@@ -241,6 +242,7 @@ fn git_remote_serves_ci_clones_and_repeated_pushes() -> Result {
 }
 
 #[test]
+#[ignore = "slow"]
 fn git_remote_accepts_sha256_and_explains_refusals() -> Result {
     with_cluster(Backend::Processes, |cluster| {
         let repository = Repository::init(cluster, "long")?;

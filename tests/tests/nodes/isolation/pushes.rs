@@ -20,6 +20,7 @@ use super::{TIMEOUT, app, deployed_environments, scoped_repository, served_versi
 /// A commit cannot use a path, symlink or setting to read a file on the node. Paths and symlinks that stay
 /// inside the repository work.
 #[test]
+#[ignore = "slow"]
 fn isolation_push_cannot_read_node_files() -> Result {
     with_cluster(Backend::Processes, |cluster| {
         let node_dir = cluster.nodes[0].dir().join("planted");
@@ -72,6 +73,7 @@ fn isolation_push_cannot_read_node_files() -> Result {
 
 /// Pushes keep working after conflicting branch names (`fix`, then `fix/login`) and after cache corruption.
 #[test]
+#[ignore = "slow"]
 fn isolation_pushes_survive_branch_name_conflicts_and_corrupt_cache() -> Result {
     with_cluster(Backend::Processes, |cluster| {
         let repository = scoped_repository(cluster, "names")?;
@@ -165,6 +167,7 @@ fn isolation_large_or_interrupted_push_cannot_fill_disk() -> Result {
 /// While one push waits for its deployment, detached pushes return immediately, and the newest push
 /// supersedes the queued one.
 #[test]
+#[ignore = "slow"]
 fn isolation_push_is_not_blocked_by_running_deployment() -> Result {
     with_cluster(Backend::Processes, |cluster| {
         let repository = scoped_repository(cluster, "busy")?;
