@@ -16,9 +16,19 @@ NEXTEST = "tests/runner/nextest"
 SUITES = ["deploys", "faults", "nodes", "refusals", "browsers", "containers", "storage", "drivers"]
 # The installation is first, because the other parts test the optimised program that it builds.
 PARTS = ["installation", "crates", *SUITES]
+INSTALL_TEST = ("temps-tests::drivers", "installation::readme_commands_install_a_program_that_deploys")
 REPORTS = Path(os.environ.get("CARGO_TARGET_DIR", "target"), "test-reports")
 # nextest writes here even if Cargo builds elsewhere.
 JUNIT_FILE = Path("target/nextest/default/junit.xml")
+# Each of these replaces a program under test, or narrows a test.
+OVERRIDES = [
+    "HELLO_BIN", "TEMPS_BIN", "TEMPS_RELEASED", "TEMPS_MIGRATION_TOOLS", "TEMPS_SIM_SEED", "TEMPS_SIM_SEEDS", "TEMPS_SIM_SIZE",
+    "TEMPS_UPDATE_DOCS", "TEMPS_UPDATE_SCHEMA",
+]
+
+
+def overrides() -> list[str]:
+    return [name for name in OVERRIDES if name in os.environ]
 
 
 def part_of(test: TestId) -> str:
@@ -41,7 +51,9 @@ def list_tests() -> list[TestId]:
 def choose_program(sources: str) -> list[str]:
     """Returns the variables that keep the program installed from these sources, or select it once it exists."""
     installed = (REPORTS / sources / "program/temps").absolute()
-    program = os.environ.get("TEMPS_BIN") or (installed if installed.exists() else None)
+    results = reports.latest_results(REPORTS, sources)
+    is_installed = INSTALL_TEST in results and results[INSTALL_TEST].has_passed
+    program = os.environ.get("TEMPS_BIN") or (installed if is_installed else None)
     print(f"The program under test is {program or 'the debug build'}.", flush=True)
     return [f"TEMPS_KEEP_PROGRAM={installed}", *([f"TEMPS_BIN={program}"] if program else [])]
 
@@ -53,9 +65,9 @@ def run_part(part: str, tests: list[TestId], sources: str) -> None:
     try:
         call([*wrappers, NEXTEST, "run", "--run-ignored=all", *filters])
     finally:
-        # After a change, or with TEMPS_BIN, it is unknown which sources were tested. Only `--keep` accepts such results.
+        # After a change, or with an override, it is unknown what was tested. Only `--keep` accepts such results.
         is_unchanged = reports.hash_sources() == sources
-        reports.keep(JUNIT_FILE, REPORTS / (sources if is_unchanged and not os.environ.get("TEMPS_BIN") else "unknown"), part)
+        reports.keep(JUNIT_FILE, REPORTS / (sources if is_unchanged and not overrides() else "unknown"), part)
     if not is_unchanged:
         sys.exit("The sources have changed during the run. To continue with its results, add --keep.")
 
@@ -84,15 +96,15 @@ def main() -> None:
     options = parser.parse_intermixed_args()
     if unknown := [part for part in options.parts if part not in PARTS]:
         parser.error(f"there is no part {unknown[0]}; the parts are: {', '.join(PARTS)}")
-    if os.environ.get("TEMPS_BIN") and not options.keep:
-        parser.error("the program in TEMPS_BIN may come from other sources; add --keep, or unset the variable")
+    if overrides() and not options.keep:
+        parser.error(f"{overrides()[0]} changes what is tested; unset it, or add --keep to accept such results")
     parts = options.parts or PARTS
 
     subprocess.check_call(["tests/runner/requirements", "all" if {"drivers", "installation"} & set(parts) else "ci"])
     subprocess.check_call(["tests/runner/with-releases", "true"])
+    sources = reports.hash_sources()
     if not options.parts:
         subprocess.check_call(["scripts/test", "--lint"])
-    sources = reports.hash_sources()
     subprocess.check_call(BUILD)
     tests = list_tests()
     os.environ.setdefault("TEMPS_NEW_SEEDS", "1")

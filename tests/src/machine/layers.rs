@@ -1,7 +1,7 @@
 //! The unpacked layers of large images, which new engines share instead of unpacking them again.
 
 use std::fs::{self, File};
-use std::os::unix::fs::MetadataExt;
+use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
 use super::{Machine, Switch, leftovers, run};
@@ -9,12 +9,14 @@ use crate::error::Result;
 
 /// Gives the engine that will start in `engine_dir` the image in `archive`, so that loading it unpacks nothing.
 ///
-/// The files of the layers are hard links, so this does nothing if `archive` is on another file system.
+/// The files of the layers are hard links, so this does nothing if `archive` is on another mount.
 pub(crate) fn share_layers(archive: &Path, engine_dir: &Path) -> Result {
     let data_dir = engine_dir.join("data");
     fs::create_dir_all(&data_dir)?;
-    if fs::metadata(archive)?.dev() != fs::metadata(&data_dir)?.dev() {
-        return Ok(());
+    let probe = data_dir.join("link");
+    match fs::hard_link(archive, &probe) {
+        Err(error) if error.kind() == ErrorKind::CrossesDevices => return Ok(()),
+        result => result.and_then(|()| fs::remove_file(probe))?,
     }
     copy_images(&unpack_once(archive)?, &data_dir)
 }
@@ -32,6 +34,7 @@ fn unpack_once(archive: &Path) -> Result<PathBuf> {
         let partial = dir.path().join("partial");
         fs::create_dir(&partial)?;
         copy_images(&machine.engine.data_dir(), &partial)?;
+        nix::unistd::syncfs(&lock).map_err(std::io::Error::from)?;
         fs::rename(partial, &unpacked)?;
     }
     Ok(unpacked)
