@@ -36,7 +36,7 @@ fn postgres_of_0_15_gets_the_new_image_through_an_update() -> Result {
     let (began, mut writer, old_cli) = (Instant::now(), Writer::start(&cluster), cluster.cli());
     let restore_point = RestorePoint::now(&cluster, &writer)?;
 
-    upgrade(&mut cluster, &writer)?;
+    upgrade(&mut cluster, 20, &writer)?;
     await_settings(&cluster, "max_connections,reserved_connections,temp_file_limit", "200 0 -1")?;
     old_cli.text(&["databases", "connect", DATABASE, "--", "-Xc", "select"])?;
     let (shown, advice) = (

@@ -20,17 +20,17 @@ use temps_tests::{check, check_eq, parallel, paths};
 #[test]
 #[ignore = "needs Docker"]
 fn cluster_of_0_15_keeps_its_data_through_the_upgrade() -> Result {
-    check_upgrade_from((0, 15))
+    check_upgrade_from((0, 15), 20)
 }
 
 #[test]
 #[ignore = "needs Docker"]
 fn cluster_of_0_16_keeps_its_data_through_the_upgrade() -> Result {
-    check_upgrade_from((0, 16))
+    check_upgrade_from((0, 16), 21)
 }
 
 /// The old program makes every image and backup that the new one restores. No request fails at any time.
-fn check_upgrade_from(version: (u32, u32)) -> Result {
+fn check_upgrade_from(version: (u32, u32), log_format: u64) -> Result {
     let mut cluster = start_old_cluster(version)?;
     let first_deployment = deploy_two_releases(&cluster)?;
     let volume_backup = VolumeBackup::create(&cluster)?;
@@ -43,7 +43,7 @@ fn check_upgrade_from(version: (u32, u32)) -> Result {
         stateful::start_load(&cluster),
     ];
     let restore_point = RestorePoint::now(&cluster, &writer)?;
-    upgrade(&mut cluster, &writer)?;
+    upgrade(&mut cluster, log_format, &writer)?;
     parallel::both(
         || restore_point.restore(&cluster),
         || {
@@ -147,9 +147,8 @@ fn deploy_two_releases(cluster: &Cluster) -> Result<Deployment> {
 }
 
 /// Restarts the servers as the package does, in the order follower, leader, follower, and raises the log format.
-pub(crate) fn upgrade(cluster: &mut Cluster, writer: &Writer) -> Result {
+pub(crate) fn upgrade(cluster: &mut Cluster, old_format: u64, writer: &Writer) -> Result {
     let (binary, leader) = (paths::temps_binary()?, cluster.leader()?);
-    let old_format = cluster.log_format()?;
     for node in [(leader + 1) % 3, leader, (leader + 2) % 3] {
         cluster.restart_with_binary(node, &binary, Signal::SIGTERM)?;
         writer.await_progress()?;
