@@ -34,24 +34,24 @@ pub fn fixture(name: &str) -> String {
 
 /// Starts machines with the default timings and the stand-in for the base image.
 pub fn start_cluster(nodes: usize) -> Result<Cluster> {
-    with_base_image(|| Cluster::start_with_shared_layers(nodes, &base_image_archive()?))
+    with_base_image(|archive| Cluster::start_with_shared_layers(nodes, archive))
 }
 
 /// Like [`start_cluster`], with three machines whose disks lose unsynced writes.
 pub fn start_cluster_with_volatile_disks() -> Result<Cluster> {
-    let cluster = with_base_image(|| Cluster::start_with_volatile_disks(3))?;
+    let cluster = with_base_image(|_| Cluster::start_with_volatile_disks(3))?;
     cluster.sync_disks()?;
     Ok(cluster)
 }
 
 /// Like [`start_cluster`], with three machines that are set up as a package does it.
 pub fn start_cluster_with_package_defaults() -> Result<Cluster> {
-    with_base_image(|| Cluster::start_with_package_defaults(Backend::Docker))
+    with_base_image(|_| Cluster::start_with_package_defaults(Backend::Docker))
 }
 
-fn with_base_image(start: impl FnOnce() -> Result<Cluster>) -> Result<Cluster> {
+fn with_base_image(start: impl FnOnce(&Path) -> Result<Cluster>) -> Result<Cluster> {
     let archive = base_image_archive()?;
-    let cluster = start()?;
+    let cluster = start(&archive)?;
     parallel::all(cluster.nodes.len(), |node| load_base_image(&cluster, node, &archive))?;
     Ok(cluster)
 }
@@ -78,9 +78,7 @@ pub fn load_tools_image(cluster: &Cluster) -> Result {
 
 /// Runs Docker's client on the engine of a node.
 pub fn docker(cluster: &Cluster, node: usize, arguments: &[&str]) -> Result<String> {
-    let mut command = Command::new("docker");
-    command.arg(format!("--host=unix://{}", cluster.engine(node)?.socket().display())).args(arguments);
-    capture_stdout(command, "docker")
+    cluster.engine(node)?.run_client(arguments)
 }
 
 /// Returns a CLI that confirms every question, and waits as long as a build may take.

@@ -50,10 +50,7 @@ impl Cluster {
     /// # Errors
     /// Fails if the cluster does not form.
     pub fn start_with_default_timings(backend: Backend, n: usize) -> Result<Self> {
-        let mut cluster = Self::prepare_nodes(backend, n, DEFAULT_LEASE)?;
-        cluster.nodes.iter().try_for_each(Node::use_default_timings)?;
-        cluster.bootstrap_and_join()?;
-        Ok(cluster)
+        Self::prepare_nodes(backend, n, DEFAULT_LEASE)?.form_with_default_timings()
     }
 
     /// Starts `n` machines with the default timings, whose engines share the layers of the image in `archive`.
@@ -64,9 +61,7 @@ impl Cluster {
             share_layers(archive, &cluster.engine_dir(&name))?;
             cluster.new_node(&name, DEFAULT_LEASE)
         })?;
-        cluster.nodes.iter().try_for_each(Node::use_default_timings)?;
-        cluster.bootstrap_and_join()?;
-        Ok(cluster)
+        cluster.form_with_default_timings()
     }
 
     /// Starts `n` machines with the default timings, whose disks lose unsynced writes with their power.
@@ -78,9 +73,13 @@ impl Cluster {
         let mut cluster = Self::empty(Backend::Docker)?;
         cluster.has_volatile_disks = true;
         cluster.nodes = in_parallel(1..=n, |i| cluster.new_node(&format!("n{i}"), DEFAULT_LEASE))?;
-        cluster.nodes.iter().try_for_each(Node::use_default_timings)?;
-        cluster.bootstrap_and_join()?;
-        Ok(cluster)
+        cluster.form_with_default_timings()
+    }
+
+    fn form_with_default_timings(mut self) -> Result<Self> {
+        self.nodes.iter().try_for_each(Node::use_default_timings)?;
+        self.bootstrap_and_join()?;
+        Ok(self)
     }
 
     fn prepare_nodes(backend: Backend, n: usize, lease: &str) -> Result<Self> {

@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 use nix::sys::signal::Signal;
 
 use super::memory::MemoryLimit;
-use super::{net, unmount_under};
+use super::{net, run, unmount_under};
 use crate::error::{Context, Result, TestError};
 use crate::faults;
 use crate::wait;
@@ -48,6 +48,12 @@ impl Engine {
     #[must_use]
     pub fn socket(&self) -> PathBuf {
         self.dir.join("docker.sock")
+    }
+
+    /// Runs Docker's client on this engine, and returns its output.
+    pub(crate) fn run_client(&self, arguments: &[&str]) -> Result<String> {
+        let host = format!("--host=unix://{}", self.socket().display());
+        run("docker", &[&[host.as_str()], arguments].concat())
     }
 
     /// Returns the directory that holds images and containers.

@@ -28,8 +28,7 @@ fn unpack_once(archive: &Path) -> Result<PathBuf> {
     if !unpacked.exists() {
         let (dir, switch) = (leftovers::create_temp_dir()?, Switch::new()?);
         let mut machine = Machine::start(&switch, &dir.path().join("layers-engine"))?;
-        let host = format!("--host=unix://{}", machine.engine.socket().display());
-        run("docker", &[&host, "load", "--quiet", "--input", &archive.to_string_lossy()])?;
+        machine.engine.run_client(&["load", "--quiet", "--input", &archive.to_string_lossy()])?;
         machine.engine.stop()?;
         let partial = dir.path().join("partial");
         fs::create_dir(&partial)?;
