@@ -7,6 +7,7 @@ mod config;
 mod engine;
 mod exec;
 mod exits;
+mod kept;
 mod logs;
 
 mod foreign;

@@ -292,7 +292,7 @@ impl Engine {
         self.unavailable_error(format!("timed out after {} s", timeout.as_secs()))
     }
 
-    fn unavailable_error(&self, reason: String) -> EngineError {
+    pub(super) fn unavailable_error(&self, reason: String) -> EngineError {
         EngineError::Unavailable { socket: self.socket.to_string_lossy().into_owned(), reason }
     }
 }

@@ -75,6 +75,8 @@ pub(super) async fn ensure_host_names(
     for (result, name) in join_all(futures).await.into_iter().zip(&task.link_names) {
         match result {
             Err(error @ EngineError::Unavailable { .. }) => return Err(error),
+            // The engine is still removing the previous holder.
+            Err(EngineError::Conflict(reason)) => return Err(runtime.engine.unavailable_error(reason)),
             Err(error) => {
                 tracing::warn!(name, %error, "failed to set up an internal host name; containers cannot connect to that name")
             }

@@ -105,6 +105,8 @@ impl DockerRuntime {
             }
             let mut record = describe(container, &name, place(&finding.path, finding.kind));
             let _turn = self.unsaved.copy_lock.lock().await;
+            // This is not part of the copy, whose failure is final.
+            unless_refused(self.engine.free_container_name(&name).await)?;
             let result = timeout(COPY_TIMEOUT, self.copy_to_volume(container, finding, &record)).await;
             unless_refused(self.engine.discard_container(&name).await)?;
             match result.map_err(io::Error::from).flatten() {
@@ -155,14 +157,13 @@ impl DockerRuntime {
         if bytes == 0 { Err(io::ErrorKind::NotFound.into()) } else { Ok(bytes) }
     }
 
-    /// Creates a container that only mounts a volume, and is never started.
+    /// Creates a container that only mounts a volume, and is never started. Its name must be free.
     pub(in super::super) async fn create_mounting_container(
         &self,
         name: &str,
         image: &str,
         (volume, mount_path): (&str, &str),
     ) -> Result<(), EngineError> {
-        self.engine.free_container_name(name).await?;
         let mount = Mount {
             typ: Some(MountType::VOLUME),
             source: Some(volume.to_owned()),

@@ -82,6 +82,7 @@ impl DockerRuntime {
     pub async fn copy_to_tool(&self, tool: &ToolOptions<'_>, volume: &str, path: &str) -> io::Result<()> {
         let source = self.source_name(tool.environment);
         let target = self.tool_name(tool.environment);
+        self.engine.free_container_name(&source).await?;
         self.create_mounting_container(&source, tool.image, (volume, path)).await?;
         let limits = (self.free_volume_space().await?.saturating_sub(DISK_RESERVE), COPY_TIMEOUT);
         match unsaved::copy(&self.engine, (&source, path), (&target, split(path).0), limits).await? {
