@@ -77,7 +77,10 @@ pub(crate) fn sync_dir(path: &Path) -> io::Result<()> {
 }
 
 /// Removes a directory tree, including read-only directories. Succeeds if the path does not exist.
-pub(crate) fn remove_tree(path: &Path) -> io::Result<()> {
+///
+/// # Errors
+/// Fails if a file cannot be removed.
+pub fn remove_tree(path: &Path) -> io::Result<()> {
     blocking_io(|| match fs::remove_dir_all(path) {
         Err(error) if error.kind() == io::ErrorKind::PermissionDenied => {
             make_writable(path)?;

@@ -32,6 +32,7 @@ mod view;
 
 pub use crate::host::blocked_ports::log_blocked_ports;
 pub use agent::{Agent, CommandRunner, InstanceLogs};
+pub use files::remove_tree;
 pub use options::AgentOptions;
 pub use supervise::supervise;
 pub use view::{LocalRoutingTables, LocalView};

@@ -96,6 +96,12 @@ pub(crate) fn main(arguments: &DevArguments) -> Result<()> {
     for node in &mut nodes {
         node.stop();
     }
+    // Without root, dropping the directory would fail on the read-only directories of bundles.
+    if temp_dir.is_some()
+        && let Err(error) = temps_agent::remove_tree(&root)
+    {
+        writeln!(std::io::stderr(), "cannot delete the cluster's data in {}: {error}", root.display())?;
+    }
     result
 }
 

@@ -1,18 +1,18 @@
-//! Mistakes in a new node's configuration, and ports that `temps dev` finds in use.
+//! Mistakes in a new node's configuration, and the ports and files of `temps dev`.
 
 use std::fs;
 use std::io::{BufRead, BufReader};
 use std::net::TcpListener;
-use std::process::Child;
+use std::process::{Child, Command, Stdio};
 
 use nix::sys::signal::{Signal, kill};
-use nix::unistd::Pid;
+use nix::unistd::{Pid, geteuid};
 use temps_tests::app::App;
 use temps_tests::clients::cli::Cli;
 use temps_tests::clients::http_client;
 use temps_tests::cluster::backend::Backend;
 use temps_tests::cluster::node::free_addresses;
-use temps_tests::cluster::with_cluster;
+use temps_tests::cluster::{Cluster, with_cluster};
 use temps_tests::error::{Result, TestError};
 use temps_tests::{check, check_eq};
 
@@ -99,6 +99,25 @@ fn two_dev_clusters_run_at_once() -> Result {
         }
         Ok(())
     })
+}
+
+#[test]
+fn dev_cluster_deletes_its_data_without_root() -> Result {
+    let cluster = Cluster::start_with(Backend::Processes, 1, "15s")?;
+    let temp_dir = cluster.root().join("tmp");
+    fs::create_dir(&temp_dir)?;
+    let port = free_addresses::<1>()?[0].port().to_string();
+    let mut command = Command::new("setpriv");
+    if geteuid().is_root() {
+        command.arg("--bounding-set=-dac_override");
+    }
+    command.arg(cluster.cli().binary).args(["dev", "--nodes", "1", "--port", &port]);
+    let mut process = DevProcess(command.env("TMPDIR", &temp_dir).stdout(Stdio::piped()).spawn()?);
+    let (cli, _) = process.wait_until_ready(cluster.cli())?;
+    cli.text(&["deploy", &cluster.write_app(&App::quick("v1")?)?, "-y"])?;
+    drop(process);
+    check_eq!(fs::read_dir(&temp_dir)?.count(), 0, "directories that were left behind");
+    cluster.close()
 }
 
 /// A running `temps dev`, which is stopped when dropped.
