@@ -4,6 +4,7 @@ import os
 import re
 import subprocess
 import sys
+import tempfile
 import time
 from collections import defaultdict
 from collections.abc import Callable
@@ -28,7 +29,11 @@ def run_tests(tests: list[Test], show: Callable[[str], None]) -> bool:
     cores = min(len(os.sched_getaffinity(0)), 4)
     skips = [f"--skip={test.name}" for test in cases]
     suites = sorted({f"--test={test.program.target}" for test in cases})
-    crates_status = call([*cargo, "--tests", "--", f"--test-threads={2 * cores}", "--exact", *skips], show)
+    # Without root, the crates' tests leave the read-only directories of bundles behind. Python removes those too.
+    with tempfile.TemporaryDirectory(prefix="", ignore_cleanup_errors=True) as scratch:
+        Path(scratch).chmod(0o1777)
+        options = [f"--test-threads={2 * cores}", "--exact", *skips]
+        crates_status = call(["env", f"TMPDIR={scratch}", *cargo, "--tests", "--", *options], show)
     cases_status = call([*cargo, *suites, "--", f"--test-threads={cores}"], show)
     return crates_status == cases_status == 0
 

@@ -333,7 +333,7 @@ impl Cluster {
     pub fn close(mut self) -> Result {
         self.kill_all()?;
         if let Some(dir) = self.dir.take() {
-            dir.close()?;
+            leftovers::remove_tree(&dir.keep())?;
         }
         Ok(())
     }

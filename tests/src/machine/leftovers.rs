@@ -94,7 +94,15 @@ fn remove_abandoned_dir(dir: &Path) -> Result {
         }
     }
     unmount_under(&dir)?;
-    fs::remove_dir_all(&dir).context(dir.display())
+    remove_tree(&dir)
+}
+
+/// Also removes the read-only directories of bundles, which only root could remove as they are.
+pub(crate) fn remove_tree(dir: &Path) -> Result {
+    if !nix::unistd::geteuid().is_root() {
+        run("chmod", &["-R", "u+rwX", &dir.to_string_lossy()])?;
+    }
+    fs::remove_dir_all(dir).context(dir.display())
 }
 
 fn has_dead_owner(name: &str) -> bool {
