@@ -73,6 +73,20 @@ impl Round {
         Ok(())
     }
 
+    /// Counts the instances that the victim's engine was down for. Temps starts those on another node instead.
+    fn count_moved_starts(&self, cluster: &Cluster, deployment: &Deployment) -> usize {
+        if !matches!(self.fault, Fault::EngineStopped | Fault::EngineKilled) {
+            return 0;
+        }
+        let events = |kind: &'static str| deployment.events.iter().filter(move |event| event.kind == kind);
+        events("starting")
+            .filter(|start| start.node == cluster.nodes[self.victim].name)
+            .filter(|start| {
+                !events("admitted").chain(events("crashed")).any(|later| later.instance == start.instance)
+            })
+            .count()
+    }
+
     /// Describes what is wrong with the deployment's outcome, or returns `None` if it is correct.
     fn check_outcome(
         &self,
@@ -86,8 +100,8 @@ impl Round {
                 deployment.phase, deployment.reason
             ));
         }
-        let start_count = deployment.count_events("starting");
-        // Only manually removed containers may cause extra starts.
+        let start_count = deployment.count_events("starting") - self.count_moved_starts(cluster, deployment);
+        // Only manually removed containers may cause further starts.
         if !(INSTANCES..=INSTANCES + injected_fault.removed_count).contains(&start_count) {
             let removed_count = injected_fault.removed_count;
             return Some(format!(

@@ -104,6 +104,10 @@ impl PreparedFault {
         self.mode != FaultMode::Edge && self.downtime >= LONG_DOWNTIME
     }
 
+    pub(super) fn partitioned_node<'a>(&self, cluster: &'a Cluster) -> Option<&'a str> {
+        (self.mode == FaultMode::Link).then(|| cluster.nodes[self.victim].name.as_str())
+    }
+
     /// Injects the fault and returns a description of its target and duration.
     pub(super) fn inject(
         &self,

@@ -15,7 +15,7 @@ use temps_tests::wait;
 
 use super::mode::{FaultMode, PreparedFault};
 use super::scenario::{Scenario, ScenarioRun};
-use super::verify::{RoundResult, Violation};
+use super::verify::{Partition, RoundResult, Violation};
 
 /// Names of the per-row counters that the report sums over all rows.
 pub(super) const COUNTER_NAMES: [&str; 11] = [
@@ -164,6 +164,7 @@ impl ResultRow {
             run,
             instances_before: &instances_before,
             may_lose_node: fault.may_lose_node(),
+            partition: fault.partitioned_node(cluster).map(|node| Partition { node, events_before: point }),
             deployment: &deployment,
             watched_events: &watcher.events,
             exit,

@@ -19,6 +19,13 @@ pub(super) enum Violation {
     WrongOutcome(String),
 }
 
+/// A node that was cut off. Temps replaces its instances once it is unreachable, which has no event in the timeline.
+#[derive(Clone, Copy)]
+pub(super) struct Partition<'a> {
+    pub(super) node: &'a str,
+    pub(super) events_before: usize,
+}
+
 /// Everything observed about a finished deployment.
 pub(super) struct RoundResult<'a> {
     pub(super) cluster: &'a Cluster,
@@ -27,6 +34,7 @@ pub(super) struct RoundResult<'a> {
     pub(super) instances_before: &'a [Instance],
     /// Whether the fault may cause a node to be lost, even after the deployment has finished.
     pub(super) may_lose_node: bool,
+    pub(super) partition: Option<Partition<'a>>,
     pub(super) deployment: &'a Deployment,
     /// The events that the CLI printed while it followed the deployment.
     pub(super) watched_events: &'a [Event],
@@ -60,7 +68,7 @@ impl RoundResult<'_> {
             )));
         }
         let mut duplicate_starts = deployment.instances_started_twice();
-        duplicate_starts.extend(unexpected_starts(self.instances_before, deployment));
+        duplicate_starts.extend(unexpected_starts(self.instances_before, deployment, self.partition));
         if !duplicate_starts.is_empty() {
             return Some(Violation::Duplicate(duplicate_starts.join(", ")));
         }
@@ -113,10 +121,14 @@ fn node_name_from_event<'a>(event: &'a Event, change: &str) -> Option<&'a str> {
     event.text.strip_prefix("Node ")?.strip_suffix(change).map(str::trim_end).filter(|_| kind_matches)
 }
 
-/// Finds instances that were started in a slot still held by another instance on a live node. An instance's
+/// Finds instances that were started in a slot still held by another instance on a reachable node. An instance's
 /// departure is only recorded once its node acts on it, so after a node loss the replacement may appear first
 /// in the timeline.
-fn unexpected_starts(instances_before: &[Instance], deployment: &Deployment) -> Vec<String> {
+fn unexpected_starts(
+    instances_before: &[Instance],
+    deployment: &Deployment,
+    partition: Option<Partition<'_>>,
+) -> Vec<String> {
     let instances_by_id: BTreeMap<&str, &Instance> = instances_before
         .iter()
         .chain(&deployment.instances)
@@ -130,7 +142,7 @@ fn unexpected_starts(instances_before: &[Instance], deployment: &Deployment) -> 
     let all_departed_ids: BTreeSet<&str> =
         deployment.events.iter().filter(vacates_slot).map(|event| event.instance.as_str()).collect();
     let (mut departed_ids, mut lost_nodes, mut problems) = (BTreeSet::new(), BTreeSet::new(), Vec::new());
-    for event in &deployment.events {
+    for (index, event) in deployment.events.iter().enumerate() {
         let id = event.instance.as_str();
         lost_nodes.extend(node_name_from_event(event, "lost"));
         if let Some(node) = node_name_from_event(event, "returned") {
@@ -142,8 +154,11 @@ fn unexpected_starts(instances_before: &[Instance], deployment: &Deployment) -> 
             ("starting", Some(new)) => {
                 let occupants = slots.entry((new.release, new.slot)).or_default();
                 let vacating_ids = if lost_nodes.is_empty() { &departed_ids } else { &all_departed_ids };
+                let partition = partition.filter(|cut| index >= cut.events_before && cut.node != new.node);
                 let holds_slot = |old: &&&Instance| {
-                    !vacating_ids.contains(old.id.as_str()) && !lost_nodes.contains(old.node.as_str())
+                    !vacating_ids.contains(old.id.as_str())
+                        && !lost_nodes.contains(old.node.as_str())
+                        && partition.is_none_or(|cut| cut.node != old.node)
                 };
                 if let Some(occupant) = occupants.iter().find(holds_slot) {
                     problems.push(format!("{id} was started while {} still held the same slot", occupant.id));
@@ -160,7 +175,7 @@ fn unexpected_starts(instances_before: &[Instance], deployment: &Deployment) -> 
 mod tests {
     use temps_tests::cluster::deployment::{Deployment, Event, Instance};
 
-    use super::unexpected_starts;
+    use super::{Partition, unexpected_starts};
 
     fn instance(id: &str, node: &str, release: u64, slot: u64) -> Instance {
         Instance { id: id.to_owned(), node: node.to_owned(), release, slot, ..Instance::default() }
@@ -188,6 +203,10 @@ mod tests {
             (&["node_lost n3", "starting i4", "draining i1"], 0),
             (&["starting i4", "draining i1", "node_lost n3"], 1),
             (&["starting i9"], 1),
+            (&["starting i2", "partition n2", "starting i3"], 0),
+            (&["starting i2", "partition n1", "starting i3"], 1),
+            (&["starting i2", "starting i3", "partition n2"], 1),
+            (&["starting i2", "partition n2", "starting i5"], 1),
         ] {
             let deployment = Deployment {
                 events: lines.iter().copied().map(event).collect(),
@@ -195,10 +214,15 @@ mod tests {
                     instance("i2", "n2", 2, 0),
                     instance("i3", "n3", 2, 0),
                     instance("i4", "n2", 1, 0),
+                    instance("i5", "n2", 2, 0),
                 ],
                 ..Deployment::default()
             };
-            assert_eq!(unexpected_starts(&instances_before, &deployment).len(), expected_count, "{lines:?}");
+            let partition = lines.iter().enumerate().find_map(|(events_before, line)| {
+                Some(Partition { node: line.strip_prefix("partition ")?, events_before })
+            });
+            let problems = unexpected_starts(&instances_before, &deployment, partition);
+            assert_eq!(problems.len(), expected_count, "{lines:?}");
         }
     }
 }
