@@ -132,7 +132,8 @@ install_files() {
     }
     $as_root mkdir -p "$prefix" || fail "cannot create $prefix"
     # A program that runs cannot be written to, but another can take its place.
-    $as_root rm -f "$prefix/bin/temps$suffix" "$prefix/bin/git-remote-temps$suffix"
+    $as_root rm -f "$prefix/bin/temps$suffix" "$prefix/bin/git-remote-temps$suffix" ||
+        fail "cannot replace the program in $prefix; run this as its owner, or choose another --prefix"
     $as_root cp -RP "$work/files/." "$prefix/" || fail "cannot write to $prefix"
     say ''
     say "Installed $version in $prefix."
@@ -154,13 +155,20 @@ main() {
         case $1 in
             --prefix)
                 [ $# -gt 1 ] || usage
-                prefix=$2
+                case $2 in
+                    '' | /* | ?:*) prefix=$2 ;;
+                    *) prefix=$PWD/$2 ;;
+                esac
                 shift
                 ;;
             --signer)
                 [ -n "${2:-}" ] || usage
                 signer=$2
                 [ ! -f "$signer" ] || signer=$(cat "$signer")
+                case $signer in
+                    *AAAA*) ;;
+                    *) fail "--signer needs a public SSH key or its file, and $2 is neither" ;;
+                esac
                 shift
                 ;;
             --client) client=yes ;;
