@@ -91,6 +91,7 @@ def print_summary(tests: list[TestId], results: dict[TestId, Result], sources: s
 
 def main() -> None:
     parser = argparse.ArgumentParser(prog="scripts/test --all", description=__doc__, allow_abbrev=False)
+    parser.add_argument("--all", action="store_true", help=argparse.SUPPRESS)
     parser.add_argument("parts", nargs="*", metavar="PART", help=f"only these, without the lints: {', '.join(PARTS)}")
     parser.add_argument("--keep", action="store_true", help="also leave out the tests that passed before a change")
     options = parser.parse_intermixed_args()

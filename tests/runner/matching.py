@@ -111,16 +111,18 @@ def run_program(program: Program, tests: list[Test], flags: list[str]) -> bool:
 
 def main() -> None:
     parser = argparse.ArgumentParser(prog="scripts/test", allow_abbrev=False)
-    parser.add_argument("filters", nargs="+", metavar="FILTER")
+    parser.add_argument("filters", nargs="*", metavar="FILTER")
     parser.add_argument("--quick", action="store_true", help="only tests of the first tier")
     parser.add_argument("--exact", action="store_true", help="a filter is a whole name")
     parser.add_argument("--list", action="store_true", help="print the names, and run nothing")
     parser.add_argument("--nocapture", action="store_true", help="show the output of the tests")
     options = parser.parse_intermixed_args()
+    if not options.filters and not options.list:
+        parser.error("these options need a FILTER; see scripts/test --help")
     matches = [
         test
         for test in all_tests()
-        if any(test.name == text if options.exact else text in test.name for text in options.filters)
+        if any(test.name == text if options.exact else text in test.name for text in options.filters or [""])
         and not test.name.endswith(SUBPROCESS_SUFFIX)
         and not (options.quick and test.ignore_reason)
     ]
