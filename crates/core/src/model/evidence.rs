@@ -74,7 +74,7 @@ pub struct RatioPair {
 }
 
 impl RatioPair {
-    fn add(&mut self, other: Self) {
+    pub(crate) fn add(&mut self, other: Self) {
         self.new.add(other.new);
         self.old.add(other.old);
     }

@@ -12,7 +12,7 @@ use crate::model::{
 };
 use crate::nodes::assignment::instance_grace_period;
 use crate::nodes::{outage, reach};
-use crate::rollout::analysis::{Analysis, has_control_group};
+use crate::rollout::analysis::{Analysis, burst, has_control_group};
 use crate::rollout::smoke_test;
 use crate::rollout::strategy::limits;
 use crate::routing::acknowledged::is_served_by_all_edges;
@@ -52,7 +52,13 @@ pub(super) fn rollback_cause(state: &ClusterState, deployment: &Deployment, now:
     }
     let is_excused =
         failover::affects(state, deployment.environment, now) && !has_control_group(state, deployment);
-    let breach = Analysis::of_deployment(deployment, &release.spec.rollback).breach(now);
+    let mut breach = Analysis::of_deployment(deployment, &release.spec.rollback).breach(now);
+    // A burst only postpones the decision: a release that is still slow when its deployment must end is rolled back.
+    if breach.is_some()
+        && super::watch::awaits_verdict(state, deployment, deployment.watch_until.or(Some(now)), now)
+    {
+        breach = burst::breach_despite_burst(deployment, &release.spec.rollback, now);
+    }
     if breach.is_some() && !is_excused {
         return breach;
     }

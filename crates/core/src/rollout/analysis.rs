@@ -13,6 +13,8 @@
 //! baseline, the limit is about 25%. After 180 successful baseline requests, it has dropped to the configured
 //! floor.
 
+pub(crate) mod burst;
+
 use crate::model::{
     AllowedRates, Cause, ClusterState, Deployment, DeploymentTraffic, Evidence, Excused, Finding,
     LATENCY_BUCKETS, MILLION, Millis, Phase, Probation, Ratio, RatioPair, Release, ReleaseCounts, ReleaseId,

@@ -3,8 +3,9 @@
 use super::{Cluster, bundle, web_spec, with_first_release};
 use crate::command::Observation;
 use crate::model::{
-    BaselineTraffic, DeploymentId, EnvironmentId, EventKind, Excused, NodeId, ObservedState, Phase,
-    REPORT_TIMEOUT, ReleaseCounts, ReleaseId, Spec, Traffic, TrafficStats,
+    BaselineTraffic, DeploymentId, EnvironmentId, EventKind, Excused, LatencyHistogram, NodeId,
+    ObservedState, Phase, REPORT_TIMEOUT, ReleaseCounts, ReleaseId, Spec, Traffic, TrafficStats,
+    latency_bucket,
 };
 use crate::rollout::caveats::caveats;
 use crate::routing::table_builder::routes;
@@ -73,6 +74,36 @@ fn rolls_back_on_errors_after_last_step() {
     assert!(cause.starts_with("error rate 50% ("), "{cause}");
     assert!(cause.contains("previously 0% (0 of 1000); the limit is 5%"), "{cause}");
     assert_eq!(cluster.serving_ids().len(), 3, "the new instances serve until the old ones are back");
+}
+
+#[test]
+fn burst_postpones_a_latency_rollback_until_the_deployment_must_end() {
+    let responses = |count, millis| ReleaseCounts {
+        latency: LatencyHistogram([(latency_bucket(millis), count)].into()),
+        ..counts(count, 0)
+    };
+    for (latency_afterwards, expected) in [(5, Phase::Succeeded), (2_500, Phase::Reverting)] {
+        let mut spec = web_spec(3);
+        spec.rollback.watch = 60_000;
+        let mut cluster = with_first_release();
+        cluster.deploy_with_baseline(spec, 0);
+        cluster.replace_all_instances();
+        let mut new = ReleaseCounts::default();
+        let last_second = (0..80).find(|second| {
+            new.add(&match second {
+                0..10 => responses(6, 5),
+                10..40 => responses(60, 2_500),
+                _ => responses(6, latency_afterwards),
+            });
+            cluster.now += 1_000;
+            cluster.report_traffic(responses(30, 5), new.clone());
+            cluster.ack_routing_tables();
+            cluster.plan();
+            cluster.phase_of(SECOND_DEPLOY) != Phase::Watching
+        });
+        assert_eq!(cluster.phase_of(SECOND_DEPLOY), expected);
+        assert!(last_second >= Some(59), "{last_second:?}");
+    }
 }
 
 #[test]

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::{Analysis, record};
+use super::{Analysis, burst, record};
 use crate::model::{
     BaselineTraffic, Deployment, DeploymentId, DeploymentKind, EnvironmentId, Excused, Finding,
     LatencyHistogram, Millis, NodeId, Phase, ReleaseCounts, ReleaseId, RollbackRules, TrafficStats, Verdict,
@@ -44,6 +44,7 @@ impl Scenario {
             rules: RollbackRules::default(),
             totals: [1, 2, 3].map(|n| (NodeId(n), TrafficStats::default())).into(),
         };
+        sim.deployment.started_at = Some(sim.now);
         sim.tick(&ReleaseCounts::default(), &ReleaseCounts::default());
         sim
     }
@@ -67,7 +68,7 @@ impl Scenario {
     fn run_for(&mut self, n: u64, new: &ReleaseCounts, old: &ReleaseCounts) -> Option<u64> {
         (1..=n).find(|_| {
             self.tick(new, old);
-            matches!(self.finding().verdict, Verdict::Failing | Verdict::Slow | Verdict::NotFound)
+            burst::breach_despite_burst(&self.deployment, &self.rules, self.now).is_some()
         })
     }
 
@@ -238,6 +239,40 @@ fn connection_failures_count_but_client_aborts_do_not() {
     let mut sim = Scenario::with_baseline(counts(5_000, 0, 5));
     let aborted_counts = ReleaseCounts { aborted: 500, ..counts(20, 0, 5) };
     assert_eq!(sim.run_for(60, &aborted_counts, &counts(10, 0, 5)), None);
+}
+
+/// Returns a deployment whose release has promptly answered six requests a second for ten seconds.
+fn prompt_release(baseline_requests: u64) -> Scenario {
+    let mut sim = Scenario::with_baseline(counts(baseline_requests, 0, 5));
+    assert_eq!(sim.run_for(10, &counts(2, 0, 5), &no_traffic()), None);
+    sim
+}
+
+#[test]
+fn burst_that_slows_a_prompt_release_is_reported_without_a_rollback() {
+    for per_node in [5, 20] {
+        let mut sim = prompt_release(1_800);
+        assert_eq!(sim.run_for(60, &counts(per_node, 0, 2_500), &no_traffic()), None);
+        assert_eq!(sim.finding().verdict, Verdict::Slow);
+        assert_eq!(sim.run_for(600, &counts(2, 0, 5), &no_traffic()), None);
+        assert_eq!(sim.finding().verdict, Verdict::WithinLimit);
+    }
+}
+
+#[test]
+fn burst_excuses_no_bad_release() {
+    let burst = || counts(20, 0, 2_500);
+    for (case, mut sim, new, old) in [
+        ("slow from the start", Scenario::with_baseline(counts(1_800, 0, 5)), burst(), no_traffic()),
+        ("slow at the same load", prompt_release(1_800), counts(2, 0, 2_500), no_traffic()),
+        ("the load began with the deployment", prompt_release(50), counts(2, 0, 2_500), no_traffic()),
+        ("the previous release had that load", prompt_release(18_000), burst(), no_traffic()),
+        ("the previous release copes", prompt_release(1_800), burst(), counts(20, 0, 5)),
+        ("errors", prompt_release(1_800), counts(20, 10, 2_500), no_traffic()),
+        ("lost pages", prompt_release(1_800), ReleaseCounts { regressed: 10, ..burst() }, no_traffic()),
+    ] {
+        assert!(sim.run_for(10, &new, &old).is_some(), "{case}");
+    }
 }
 
 #[test]
