@@ -1,5 +1,6 @@
 //! Custom domains of environments, TLS certificates and ACME orders.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use super::{ApplyContext, ApplyResult, done, invalid, not_found, unchanged, validate};
@@ -315,18 +316,34 @@ impl ApplyContext<'_> {
         done()
     }
 
-    /// Stores a certificate. Removes expired certificates, and any certificate with the same names and origin
-    /// as the new one.
+    /// Returns the certificates that some name is still served with once `new` is stored. They stay even if they have
+    /// expired, because a name without a certificate is served over plain HTTP.
+    fn certificates_needed_beside(&self, new: &Certificate) -> BTreeSet<CertificateId> {
+        if self.version < version::FORMAT_0_17 {
+            return BTreeSet::new();
+        }
+        let certificate_for = self.state.tls.certificates_by_name();
+        let names = domains::names(self.state);
+        names
+            .keys()
+            .filter(|name| !new.covers(name))
+            .filter_map(|name| Some(certificate_for(name)?.0))
+            .collect()
+    }
+
+    /// Stores a certificate. Removes expired certificates that are not needed, and any certificate with the same names
+    /// and origin as the new one.
     fn store_certificate(&mut self, certificate: Certificate, actor: Option<String>) -> ApplyResult {
         validate_certificate(&certificate)?;
         let wall_time = self.wall_time;
+        let needed = self.certificates_needed_beside(&certificate);
         let tls = &mut self.state.tls;
         if tls.certificates.values().any(|existing| *existing == certificate) {
             return unchanged();
         }
-        Arc::make_mut(&mut tls.certificates).retain(|_, existing| {
+        Arc::make_mut(&mut tls.certificates).retain(|id, existing| {
             let is_replaced = existing.origin == certificate.origin && existing.names == certificate.names;
-            !is_replaced && existing.not_after > wall_time
+            !is_replaced && (existing.not_after > wall_time || needed.contains(id))
         });
         if tls.certificates.len() >= MAX_DOMAINS_OR_CERTS {
             return Err(invalid(format!(

@@ -191,6 +191,23 @@ fn uploaded_certificate_takes_precedence_until_it_expires() {
 }
 
 #[test]
+fn expired_certificate_stays_until_each_of_its_domains_has_another() {
+    let mut cluster = Cluster::new();
+    cluster.succeed(deploy('a', spec()));
+    for name in ["a.example", "b.example", "c.example"] {
+        cluster.write_ok(add_domain("shop", name));
+    }
+    cluster.write_ok(Command::PutCertificate(certificate(&["a.example", "b.example"], 5_000)));
+    cluster.write_ok(Command::PutCertificate(certificate(&["unused.example"], 5_000)));
+    cluster.clock = 6_000;
+    for name in ["c.example", "b.example", "a.example"] {
+        assert_eq!(cluster.certificate_of("a.example"), Some(CertificateId(1)), "before {name}");
+        cluster.write_ok(Command::PutCertificate(certificate(&[name], 50_000)));
+    }
+    assert_eq!(cluster.state.tls.certificates.keys().map(|id| id.0).collect::<Vec<_>>(), [3, 4, 5]);
+}
+
+#[test]
 fn removing_a_domain_removes_its_unused_certificate() {
     let mut cluster = Cluster::new();
     cluster.succeed(deploy('a', spec()));
