@@ -8,7 +8,7 @@ use croner::errors::CronError;
 use croner::parser::{CronParser, Seconds, Year};
 use jiff::Timestamp;
 use jiff::civil::{DateTime, date};
-use jiff::tz::{AmbiguousOffset, TimeZone};
+use jiff::tz::{AmbiguousOffset, TimeZone, TimeZoneDatabase};
 
 const MAX_EXPRESSION_BYTES: usize = 256;
 const MINUTE: u64 = 60_000;
@@ -43,10 +43,8 @@ impl Schedule {
         }
         let cron = parse_cron(expression)
             .map_err(|reason| ScheduleError::Expression { expression: expression.to_owned(), reason })?;
-        // `localtime` is a different zone on each machine.
-        let time_zone =
-            TimeZone::get(zone).ok().filter(|z| !z.is_unknown() && !zone.eq_ignore_ascii_case("localtime"));
-        let zone = time_zone.ok_or_else(|| ScheduleError::Zone(zone.chars().take(64).collect()))?;
+        let zone = find_zone(jiff::tz::db(), zone)
+            .ok_or_else(|| ScheduleError::Zone(zone.chars().take(64).collect()))?;
         Ok(Self { cron, zone })
     }
 
@@ -119,6 +117,13 @@ impl ScheduleError {
             }
         }
     }
+}
+
+/// Falls back to the bundled zones, because an upgrade of the system can remove names such as `US/Pacific`.
+fn find_zone(installed: &TimeZoneDatabase, name: &str) -> Option<TimeZone> {
+    let zone = installed.get(name).or_else(|_| TimeZoneDatabase::bundled().get(name)).ok()?;
+    // `localtime` is a different zone on each machine.
+    (!zone.is_unknown() && !name.eq_ignore_ascii_case("localtime")).then_some(zone)
 }
 
 fn parse_cron(expression: &str) -> Result<Cron, String> {

@@ -1,6 +1,7 @@
 use jiff::Timestamp;
+use jiff::tz::{TimeZoneDatabase, offset};
 
-use super::Schedule;
+use super::{Schedule, find_zone};
 
 fn millis(time: &str) -> u64 {
     time.parse::<Timestamp>().unwrap().as_millisecond().try_into().unwrap()
@@ -84,4 +85,10 @@ fn explains_common_mistakes() {
         let error = crate::Schedule::parse(expression, "UTC").unwrap_err().to_string();
         assert!(error.contains(reason), "{error}");
     }
+}
+
+#[test]
+fn zone_that_the_machine_lacks_comes_from_the_bundled_ones() {
+    let zone = find_zone(&TimeZoneDatabase::none(), "US/Pacific").unwrap();
+    assert_eq!(zone.to_offset("2027-01-01T00:00Z".parse().unwrap()), offset(-8));
 }
