@@ -28,6 +28,7 @@ const RECONCILE_INTERVAL: Duration = Duration::from_millis(250);
 pub struct Agent {
     options: AgentOptions,
     view: watch::Sender<LocalView>,
+    has_reported: watch::Sender<bool>,
 }
 
 impl Agent {
@@ -37,7 +38,11 @@ impl Agent {
     /// Fails if the data directory is unusable.
     pub fn new(options: AgentOptions) -> io::Result<Self> {
         files::create_private_dir(&options.data_dir)?;
-        Ok(Self { options, view: watch::Sender::new(LocalView::default()) })
+        Ok(Self {
+            options,
+            view: watch::Sender::new(LocalView::default()),
+            has_reported: watch::Sender::new(false),
+        })
     }
 
     /// Subscribes to the local view of this node's instances. The view updates immediately and needs no
@@ -45,6 +50,12 @@ impl Agent {
     #[must_use]
     pub fn local_view(&self) -> watch::Receiver<LocalView> {
         self.view.subscribe()
+    }
+
+    /// Becomes true once the cluster knows what happened to this node's instances while the server was not running.
+    #[must_use]
+    pub fn has_reported(&self) -> watch::Receiver<bool> {
+        self.has_reported.subscribe()
     }
 
     /// Returns a handle for reading instance logs. The handle stays valid while the agent runs.
@@ -93,6 +104,9 @@ impl Agent {
                 reconciler.handle_event(event);
             }
             reconciler.reconcile();
+            if reconciler.has_reported_everything() {
+                self.has_reported.send_replace(true);
+            }
         }
     }
 }

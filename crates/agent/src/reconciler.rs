@@ -313,6 +313,11 @@ impl Reconciler {
         if self.list_schedule.has_listed() { self.freshness } else { Freshness::MaybeStale }
     }
 
+    /// Whether the cluster has acknowledged all that the last reconciliation found, with a current assignment.
+    pub(crate) fn has_reported_everything(&self) -> bool {
+        self.freshness() == Freshness::Current && self.outbox.is_idle()
+    }
+
     fn read_cluster_state(&mut self) {
         let state = self.ledger.state();
         // The log index should never decrease. If it does, keep the newer assignment.

@@ -31,6 +31,9 @@ use crate::result::ApiResult;
 /// How long a best-effort read waits for the quorum before falling back to local state.
 const QUORUM_TIMEOUT: Duration = Duration::from_secs(2);
 
+/// How long a status waits for the first report of a node that has just started.
+const FIRST_REPORT_TIMEOUT: Duration = Duration::from_secs(1);
+
 tokio::task_local! {
     /// How long this node has been without a quorum. Set only if the current request was served from stale
     /// state.
@@ -100,6 +103,8 @@ pub struct ApiContext {
     pub refusals: Arc<RefusalLog>,
     /// The latest report from this node's edge. Holds the default value until the first report arrives.
     pub edge: watch::Receiver<EdgeReport>,
+    /// Whether this node has reported the state of its instances since its server started.
+    pub has_reported: watch::Receiver<bool>,
     /// Whether there was a quorum when the request arrived; see [`ApiContext::for_read_request`]. `None` in
     /// the shared context.
     pub has_quorum: Option<bool>,
@@ -150,6 +155,14 @@ impl ApiContext {
             let _ = STALENESS.try_with(|staleness| staleness.set(Some(self.ledger.time_without_quorum())));
         }
         StateSnapshot { state: self.ledger.state(), is_fresh }
+    }
+
+    /// Returns whether this node has reported its instances, after at most a short wait. Until then, the state shows
+    /// them as serving even if the machine has lost power.
+    pub(crate) async fn await_first_report(&self) -> bool {
+        let mut has_reported = self.has_reported.clone();
+        let report = has_reported.wait_for(|has_reported| *has_reported);
+        tokio::time::timeout(FIRST_REPORT_TIMEOUT, report).await.is_ok()
     }
 
     /// Returns the fingerprint of the newest CA, which is embedded in new tokens.

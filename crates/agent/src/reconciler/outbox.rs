@@ -85,6 +85,7 @@ impl Outbox {
         if self.in_flight_facts.is_some() || self.retry_at.is_some_and(|at| now < at) {
             return None;
         }
+        self.retry_at = None;
         // Either of these facts may end a deployment, whose receipt must then have the latest counts.
         let may_end_deployment = facts.iter().any(|fact| {
             matches!(fact.key, FactKey::Applied | FactKey::Instance(_)) && self.is_due(fact, now)
@@ -120,7 +121,6 @@ impl Outbox {
 
     /// Records that the cluster acknowledged the in-flight report.
     pub(crate) fn on_ack(&mut self, now: Instant) {
-        self.retry_at = None;
         for (key, observation) in self.in_flight_facts.take().unwrap_or_default() {
             self.acked_facts.insert(key, (observation, now));
         }
@@ -130,6 +130,11 @@ impl Outbox {
     pub(crate) fn on_failure(&mut self, now: Instant) {
         self.in_flight_facts = None;
         self.retry_at = Some(now + RETRY_DELAY);
+    }
+
+    /// Whether no report is in flight or waits for its retry.
+    pub(crate) fn is_idle(&self) -> bool {
+        self.in_flight_facts.is_none() && self.retry_at.is_none()
     }
 
     /// Whether the cluster has acknowledged an observation with this key.

@@ -7,7 +7,7 @@ use temps_core::command::Command;
 use temps_core::databases::DatabaseView;
 use temps_core::databases::routing::linked;
 use temps_core::legacy_defaults::{self, Target};
-use temps_core::model::{ClusterState, Environment, Maintenance, NodeId, Redacted, Role};
+use temps_core::model::{ClusterState, Environment, Instance, Maintenance, NodeId, Redacted, Role};
 use temps_core::nodes::capacity;
 use temps_core::workload::Workload;
 use temps_wire::proto::{
@@ -54,6 +54,7 @@ pub(crate) async fn status(
     caller: Caller,
     request: StatusRequest,
 ) -> ApiResult<StatusResponse> {
+    let has_reported = context.await_first_report().await;
     let StateSnapshot { state, is_fresh } = context.read_best_effort().await;
     let now = context.ledger.now().max(state.clock);
     let views = ViewBuilder::new(&state, now).for_caller(&caller);
@@ -79,6 +80,10 @@ pub(crate) async fn status(
     if !is_fresh {
         status.problems.push(
             "no quorum: nothing can be changed or repaired, and this status may be out of date".to_owned(),
+        );
+    } else if !has_reported && state.instances_on(context.ledger.node()).any(Instance::is_serving) {
+        status.problems.push(
+            "this status may be out of date, because the node has just started and not yet checked its instances".to_owned(),
         );
     }
     let sentence = |(text, advice): (String, String)| format!("{text}. {advice}");

@@ -48,6 +48,7 @@ pub(super) struct TestNode {
     pub(super) history: Arc<FakeHistory>,
     /// Publishes fake edge reports to the node.
     pub(super) edge_report: watch::Sender<EdgeReport>,
+    pub(super) has_reported: watch::Sender<bool>,
     stop_tx: Option<oneshot::Sender<()>>,
     server_task: JoinHandle<Result<(), TlsError>>,
 }
@@ -156,6 +157,7 @@ impl TestNode {
             (Arc::<FakeArtifacts>::default(), Arc::<FakeLogs>::default(), Arc::<FakeMembership>::default());
         let (build_logs, engine) = (Arc::<FakeBuildLogs>::default(), Arc::<FakeEngine>::default());
         let (history, edge_report) = (Arc::<FakeHistory>::default(), watch::Sender::default());
+        let has_reported = watch::Sender::new(true);
         let context = ApiContext {
             database_image: |_| b"image".to_vec(),
             ledger: Arc::clone(&ledger) as Arc<dyn Ledger>,
@@ -177,6 +179,7 @@ impl TestNode {
             refusals: Arc::default(),
             history: history.clone(),
             edge: edge_report.subscribe(),
+            has_reported: has_reported.subscribe(),
             has_quorum: None,
         };
         let (stop, stop_rx) = oneshot::channel::<()>();
@@ -200,6 +203,7 @@ impl TestNode {
             context,
             history,
             edge_report,
+            has_reported,
             stop_tx: Some(stop),
             server_task,
         }

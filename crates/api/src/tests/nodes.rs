@@ -57,6 +57,23 @@ pub(super) async fn run_instance_on(cluster: &Cluster, node: u64) {
 }
 
 #[tokio::test]
+async fn status_is_not_ok_before_a_starting_node_has_checked_its_instances() {
+    let cluster = Cluster::start(2).await;
+    run_instance_on(&cluster, 1).await;
+    for (node, has_reported, expected) in [(0, false, true), (1, false, false), (0, true, false)] {
+        cluster.nodes[node].has_reported.send_replace(has_reported);
+        let client = cluster.client_for_node(node);
+        let status = client.call(|mut api| async move { api.status(StatusRequest::default()).await }).await;
+        let problems = status.unwrap().problems;
+        assert_eq!(
+            problems.iter().any(|problem| problem.contains("has just started")),
+            expected,
+            "{problems:?}"
+        );
+    }
+}
+
+#[tokio::test]
 async fn reports_cordon_and_drain_state() {
     let cluster = Cluster::start(3).await;
     let client = cluster.client();

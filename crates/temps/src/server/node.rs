@@ -151,6 +151,7 @@ impl Node {
             sign_in_limiter: Arc::default(),
             refusals: Arc::default(),
             edge: link.reports(),
+            has_reported: agent.has_reported(),
             has_quorum: None,
         };
         let fetcher = Arc::new(GitFetcher::new(repositories.clone(), context.clone()));
