@@ -23,9 +23,8 @@ fail() {
     exit 1
 }
 
-usage() {
-    fail 'usage: sh install.sh [--client] [--prefix DIRECTORY] [--signer PUBLIC-KEY] BASE, where BASE is the URL or the directory of the packages'
-}
+synopsis='usage: sh install.sh [--client] [--prefix DIRECTORY] [--signer PUBLIC-KEY] BASE, where BASE is the URL or the directory of the packages'
+usage() { fail "$synopsis"; }
 
 has() { command -v "$1" >/dev/null 2>&1; }
 
@@ -172,7 +171,9 @@ main() {
                 shift
                 ;;
             --client) client=yes ;;
-            -*) usage ;;
+            -h | --help) say "$synopsis" && exit ;;
+            --prefix=* | --signer=*) fail "write a space after ${1%%=*}, instead of =" ;;
+            -*) fail "there is no option $1; $synopsis" ;;
             *)
                 [ -z "$base" ] || usage
                 base=${1%/}
