@@ -3,7 +3,9 @@
 import signal
 import subprocess
 import sys
+import tempfile
 from collections.abc import Callable
+from pathlib import Path
 
 BUILD = ["cargo", "build", "--workspace", "--locked", "--bins", "--tests", "--examples"]
 # Ends the name of a test that only another test or a driver starts.
@@ -24,6 +26,13 @@ def call(command: list[str], on_line: Callable[[str], None] | None = None) -> in
     if interrupts:
         raise KeyboardInterrupt
     return process.returncode
+
+
+def call_crate_tests(command: list[str], on_line: Callable[[str], None]) -> int:
+    """Like `call`, but also removes the read-only directories of bundles, which these tests leave behind without root."""
+    with tempfile.TemporaryDirectory(prefix="", ignore_cleanup_errors=True) as scratch:
+        Path(scratch).chmod(0o1777)
+        return call(["env", f"TMPDIR={scratch}", *command], on_line)
 
 
 def duration(seconds: float) -> str:

@@ -4,13 +4,12 @@ import os
 import re
 import subprocess
 import sys
-import tempfile
 import time
 from collections import defaultdict
 from collections.abc import Callable
 from pathlib import Path
 
-from common import BUILD, SUBPROCESS_SUFFIX, call, duration, run_main
+from common import BUILD, SUBPROCESS_SUFFIX, call, call_crate_tests, duration, run_main
 from matching import Test, all_tests
 
 RESULT = re.compile(r"test ([\w:]+)(?: - should panic)? \.\.\. (ok|FAILED|ignored)")
@@ -29,11 +28,7 @@ def run_tests(tests: list[Test], show: Callable[[str], None]) -> bool:
     cores = min(len(os.sched_getaffinity(0)), 4)
     skips = [f"--skip={test.name}" for test in cases]
     suites = sorted({f"--test={test.program.target}" for test in cases})
-    # Without root, the crates' tests leave the read-only directories of bundles behind. Python removes those too.
-    with tempfile.TemporaryDirectory(prefix="", ignore_cleanup_errors=True) as scratch:
-        Path(scratch).chmod(0o1777)
-        options = [f"--test-threads={2 * cores}", "--exact", *skips]
-        crates_status = call(["env", f"TMPDIR={scratch}", *cargo, "--tests", "--", *options], show)
+    crates_status = call_crate_tests([*cargo, "--tests", "--", f"--test-threads={2 * cores}", "--exact", *skips], show)
     cases_status = call([*cargo, *suites, "--", f"--test-threads={cores}"], show)
     return crates_status == cases_status == 0
 

@@ -13,7 +13,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from pathlib import Path
 
-from common import BUILD, SUBPROCESS_SUFFIX, call, run_main
+from common import BUILD, SUBPROCESS_SUFFIX, call, call_crate_tests, run_main
 
 # Cargo chooses the features of dependencies by the selected packages. These three depend on all others and have no
 # library, so `--lib` with them builds one library's tests with the features of the whole workspace.
@@ -102,7 +102,8 @@ def run_program(program: Program, tests: list[Test], flags: list[str]) -> bool:
         counts.extend(re.findall(r"^running (\d+) test", line))
         print(line, end="", flush=True)
 
-    status = call([*wrappers, *command], show)
+    run = call if wrappers or program.package == "temps-tests" else call_crate_tests
+    status = run([*wrappers, *command], show)
     if status == 0 and counts[:1] != [str(len(names))]:
         print(f"{len(names)} tests match in the source of {program.target}. Does a file lack its `mod` line?")
         return False
