@@ -157,12 +157,14 @@ impl ApiContext {
         StateSnapshot { state: self.ledger.state(), is_fresh }
     }
 
-    /// Returns whether this node has reported its instances, after at most a short wait. Until then, the state shows
-    /// them as serving even if the machine has lost power.
+    /// Returns whether this node has reported its instances. Until then, the state shows them as serving even if the
+    /// machine has lost power. Waits a moment if there is a leader to report to.
     pub(crate) async fn await_first_report(&self) -> bool {
         let mut has_reported = self.has_reported.clone();
-        let report = has_reported.wait_for(|has_reported| *has_reported);
-        tokio::time::timeout(FIRST_REPORT_TIMEOUT, report).await.is_ok()
+        if self.ledger.leadership().borrow().leader.is_some() {
+            let _ = tokio::time::timeout(FIRST_REPORT_TIMEOUT, has_reported.wait_for(|is_set| *is_set)).await;
+        }
+        *has_reported.borrow()
     }
 
     /// Returns the fingerprint of the newest CA, which is embedded in new tokens.

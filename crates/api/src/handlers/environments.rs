@@ -77,13 +77,15 @@ pub(crate) async fn status(
     let is_listed = |e: &&Environment| !request.project.is_empty() || !Workload::of(&state, e).is_database();
     let environments = selected_envs.iter().copied().filter(is_listed).map(to_status).collect();
     let mut status = StatusResponse { environments, ..StatusResponse::default() };
+    let serves_here = |instance: &Instance| instance.node == context.ledger.node() && instance.is_serving();
     if !is_fresh {
         status.problems.push(
             "no quorum: nothing can be changed or repaired, and this status may be out of date".to_owned(),
         );
-    } else if !has_reported && state.instances_on(context.ledger.node()).any(Instance::is_serving) {
+    } else if !has_reported && selected_envs.iter().any(|e| state.instances_in(e.id).any(serves_here)) {
         status.problems.push(
-            "this status may be out of date, because the node has just started and not yet checked its instances".to_owned(),
+            "this status may be out of date, because the node has not checked its instances since it started"
+                .to_owned(),
         );
     }
     let sentence = |(text, advice): (String, String)| format!("{text}. {advice}");

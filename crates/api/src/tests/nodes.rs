@@ -66,7 +66,7 @@ async fn status_is_not_ok_before_a_starting_node_has_checked_its_instances() {
         let status = client.call(|mut api| async move { api.status(StatusRequest::default()).await }).await;
         let problems = status.unwrap().problems;
         assert_eq!(
-            problems.iter().any(|problem| problem.contains("has just started")),
+            problems.iter().any(|problem| problem.contains("since it started")),
             expected,
             "{problems:?}"
         );
