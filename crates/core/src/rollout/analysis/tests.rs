@@ -68,6 +68,14 @@ impl Scenario {
     fn run_for(&mut self, n: u64, new: &ReleaseCounts, old: &ReleaseCounts) -> Option<u64> {
         (1..=n).find(|_| {
             self.tick(new, old);
+            matches!(self.finding().verdict, Verdict::Failing | Verdict::Slow | Verdict::NotFound)
+        })
+    }
+
+    /// Like [`Self::run_for`], but ignores the latency that a burst explains.
+    fn run_allowing_bursts(&mut self, n: u64, new: &ReleaseCounts, old: &ReleaseCounts) -> Option<u64> {
+        (1..=n).find(|_| {
+            self.tick(new, old);
             burst::breach_despite_burst(&self.deployment, &self.rules, self.now).is_some()
         })
     }
@@ -252,9 +260,9 @@ fn prompt_release(baseline_requests: u64) -> Scenario {
 fn burst_that_slows_a_prompt_release_is_reported_without_a_rollback() {
     for per_node in [5, 20] {
         let mut sim = prompt_release(1_800);
-        assert_eq!(sim.run_for(60, &counts(per_node, 0, 2_500), &no_traffic()), None);
+        assert_eq!(sim.run_allowing_bursts(60, &counts(per_node, 0, 2_500), &no_traffic()), None);
         assert_eq!(sim.finding().verdict, Verdict::Slow);
-        assert_eq!(sim.run_for(600, &counts(2, 0, 5), &no_traffic()), None);
+        assert_eq!(sim.run_allowing_bursts(600, &counts(2, 0, 5), &no_traffic()), None);
         assert_eq!(sim.finding().verdict, Verdict::WithinLimit);
     }
 }
@@ -271,7 +279,7 @@ fn burst_excuses_no_bad_release() {
         ("errors", prompt_release(1_800), counts(20, 10, 2_500), no_traffic()),
         ("lost pages", prompt_release(1_800), ReleaseCounts { regressed: 10, ..burst() }, no_traffic()),
     ] {
-        assert!(sim.run_for(10, &new, &old).is_some(), "{case}");
+        assert!(sim.run_allowing_bursts(10, &new, &old).is_some(), "{case}");
     }
 }
 
