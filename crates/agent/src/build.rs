@@ -15,6 +15,8 @@ pub enum BuildError {
         reason: String,
         /// The last lines of the build log, at most 20.
         log_tail: Vec<String>,
+        /// Whether the build needed more memory than the node had free.
+        out_of_memory: bool,
     },
     /// A transient failure unrelated to the source, such as an unresponsive engine. The build should be
     /// retried.

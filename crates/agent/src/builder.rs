@@ -69,6 +69,7 @@ pub struct DockerBuilder {
 /// Internal build error, before the log tail is attached.
 enum BuildFailure {
     Failed(String),
+    OutOfMemory(String),
     Transient(String),
 }
 
@@ -426,13 +427,14 @@ impl Build for DockerBuilder {
                 log.finish(&reason);
                 Err(BuildError::Transient(reason))
             }
-            Err(BuildFailure::Failed(reason)) => {
+            Err(ref failure @ (BuildFailure::Failed(ref reason) | BuildFailure::OutOfMemory(ref reason))) => {
+                let out_of_memory = matches!(failure, BuildFailure::OutOfMemory(_));
                 // Read the log tail before logging the failure reason, because the reason is reported
                 // separately.
-                let reason = log.mask.apply(&reason);
+                let reason = log.mask.apply(reason);
                 let log_tail = log.tail();
                 log.finish(&format!("failed: {reason}"));
-                Err(BuildError::Failed { reason, log_tail })
+                Err(BuildError::Failed { reason, log_tail, out_of_memory })
             }
         }
     }

@@ -1,7 +1,9 @@
 //! Human-readable formatting of sizes and durations.
 
+pub mod docker;
 pub mod escape;
 pub mod explain;
+pub mod frozen;
 pub mod log_level;
 pub mod parse;
 pub mod summary;

@@ -57,7 +57,7 @@ pub fn timestamp(wall_ms: u64) -> Option<Timestamp> {
 
 fn event_tone(event: &Event) -> Option<Tone> {
     match event.kind()? {
-        EventType::AssetsArchived if event.text.contains("warning: ") => Some(Tone::Warn),
+        EventType::AssetsArchived if event.has_warning() => Some(Tone::Warn),
         EventType::Crashed | EventType::Reverting => Some(Tone::Error),
         EventType::Unhealthy | EventType::WorkerErrors | EventType::DrainTimedOut | EventType::NodeLost => {
             Some(Tone::Warn)

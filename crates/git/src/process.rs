@@ -11,6 +11,8 @@ use crate::sandbox::Sandbox;
 
 /// Maximum number of bytes read from git's stdout or stderr.
 const MAX_OUTPUT_BYTES: u64 = 16 << 20;
+/// Precedes git's stderr in an error of [`run_git`].
+pub(crate) const FAILURE_PREFIX: &str = "git failed on this node: ";
 
 /// Runs git to completion and returns its stdout.
 pub(crate) async fn run_git(sandbox: &Sandbox, git: &mut Command, input: &str) -> Result<String, String> {
@@ -31,7 +33,7 @@ pub(crate) async fn run_git(sandbox: &Sandbox, git: &mut Command, input: &str) -
     if child.wait().await.map_err(map_error)?.success() {
         Ok(stdout)
     } else {
-        Err(format!("git failed on this node: {}", stderr.trim()))
+        Err(format!("{FAILURE_PREFIX}{}", stderr.trim()))
     }
 }
 

@@ -24,17 +24,17 @@ pub(crate) struct BucketRepository {
 
 impl BucketRepository {
     pub(crate) async fn respond(&self, path: &str, request: Request<Body>) -> Response {
-        self.handle(path, request).await.unwrap_or_else(|BucketError { status, reason }| match status {
+        self.handle(path, request).await.unwrap_or_else(|error| match error.status {
             Some(StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN) => {
                 let advice = "The bucket's key must be allowed to read, list, write and delete";
-                (StatusCode::FORBIDDEN, format!("{reason}. {advice}")).into_response()
+                (StatusCode::FORBIDDEN, format!("{}. {advice}", error.reason)).into_response()
             }
             Some(
                 status @ (StatusCode::NOT_FOUND
                 | StatusCode::RANGE_NOT_SATISFIABLE
                 | StatusCode::INSUFFICIENT_STORAGE),
-            ) if !reason.starts_with("NoSuchBucket") => (status, reason).into_response(),
-            _ => (StatusCode::BAD_GATEWAY, reason).into_response(),
+            ) if !error.is_bucket_missing() => (status, error.reason).into_response(),
+            _ => (StatusCode::BAD_GATEWAY, error.reason).into_response(),
         })
     }
 

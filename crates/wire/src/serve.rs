@@ -17,6 +17,7 @@ use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::server::conn::auto;
 use temps_core::model::{ClusterState, NodeId};
+use temps_core::text::frozen::NODE_REMOVED;
 use temps_identity::error::TlsError;
 use temps_identity::resolver::SniCertificates;
 use temps_identity::tls::{Credentials, HTTP1, HTTP2};
@@ -31,6 +32,8 @@ use tonic::service::Routes;
 use tonic::{Request, Status};
 use tower::Service;
 use tracing::{debug, warn};
+
+use crate::codes::ErrorCode;
 
 pub use budget::ConnectionBudget;
 use budget::MeteredStream;
@@ -88,7 +91,10 @@ pub fn identify_peer<T>(request: &Request<T>, state: &ClusterState) -> Result<Pe
         None if state.era.former_nodes.contains_key(&node) => {
             Err(Status::failed_precondition(format!("the cluster was recovered without node {node}")))
         }
-        None => Err(Status::permission_denied(format!("node {node} was removed from the cluster"))),
+        None => {
+            let status = Status::permission_denied(format!("node {node} {NODE_REMOVED} from the cluster"));
+            Err(ErrorCode::NodeRemoved.attach(status))
+        }
     }
 }
 

@@ -251,6 +251,8 @@ fn one_command_recovers_the_data_of_0_15() -> Result {
     let report = output.json()?;
     let states = ["database", "volumes", "application"].map(|kind| json_str(item(&report, kind), "state"));
     check!(output.code == 1 && states == ["done", "done", "blocked"], "{report:#}");
+    let repeated = offsite.recover(&mut cluster, &["--detailed-exit-code"])?;
+    check_eq!(repeated.code, 9, "the exit code after which `cluster create` continues");
     let status = cluster.cli().run(&["status", "--check"])?;
     check!(status.code != 0 && format!("{status:?}").contains("deploy it from its source"), "{status:?}");
     check_eq!(query(&cluster, DATABASE, "select count(*) from orders")?, "236", "the restored rows");

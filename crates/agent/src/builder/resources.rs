@@ -7,8 +7,8 @@ use std::time::Duration;
 use bollard::query_parameters::PruneBuildOptions;
 use temps_core::model::BuildOptions;
 use temps_core::nodes::assignment::BuildTask;
-use temps_core::nodes::builds::OUT_OF_MEMORY;
 use temps_core::text;
+use temps_core::text::frozen::BUILD_OUT_OF_MEMORY;
 use tokio::time::sleep;
 
 use super::log::BuildLog;
@@ -105,7 +105,7 @@ pub(super) async fn finish_limiter(
     }
     let cause = match (report.exceeded_memory, report.exceeded_pids) {
         (Some(bytes), _) => format!(
-            "{OUT_OF_MEMORY}: the node had {} free for it beside its running applications; stop previews, use fewer parallel workers, add memory or swap, or deploy again if another node may build",
+            "{BUILD_OUT_OF_MEMORY}: the node had {} free for it beside its running applications; stop previews, use fewer parallel workers, add memory or swap, or deploy again if another node may build",
             text::bytes(bytes)
         ),
         (None, Some(limit)) => format!(
@@ -114,7 +114,11 @@ pub(super) async fn finish_limiter(
         (None, None) => return result,
     };
     if let Err(BuildFailure::Failed(reason)) = result {
-        return Err(BuildFailure::Failed(format!("{cause} ({reason})")));
+        let reason = format!("{cause} ({reason})");
+        return Err(match report.exceeded_memory {
+            Some(_) => BuildFailure::OutOfMemory(reason),
+            None => BuildFailure::Failed(reason),
+        });
     }
     log.write_status(&format!("warning: {cause}"));
     result

@@ -1,11 +1,11 @@
 //! Parses build output to track the current step, the created layers and the resulting image.
 
+use temps_core::text::docker::step_exit_code;
+
 use crate::store::is_image_id;
 
 /// A step's text is truncated to this many characters in an error message.
 const MAX_STEP_CHARS: usize = 120;
-/// Phrases that precede a command's exit code in the engine's error messages.
-const EXIT_CODE_PREFIXES: [&str; 2] = ["returned a non-zero code: ", "exit code: "];
 /// Maximum number of bytes buffered for one line.
 const MAX_LINE_BYTES: usize = 4 * 1024;
 
@@ -76,7 +76,7 @@ impl StepParser {
         let step = secret_exports.map_or_else(|| step.clone(), |(_, command)| format!("RUN … {command}"));
         let truncated_step: String = step.chars().take(MAX_STEP_CHARS).collect();
         let ellipsis = if step.chars().nth(MAX_STEP_CHARS).is_some() { "…" } else { "" };
-        match parse_exit_code(message) {
+        match step_exit_code(message) {
             Some(code) => format!("the step `{truncated_step}{ellipsis}` failed with exit code {code}"),
             None => format!("the step `{truncated_step}{ellipsis}` failed: {message}"),
         }
@@ -104,11 +104,6 @@ fn parse_instruction(line: &str) -> Option<&str> {
     let (step_counter, step) = line.strip_prefix("Step ")?.split_once(" : ")?;
     let (index, total) = step_counter.split_once('/')?;
     (index.parse::<u32>().is_ok() && total.parse::<u32>().is_ok()).then_some(step)
-}
-
-fn parse_exit_code(message: &str) -> Option<i64> {
-    let (_, code) = EXIT_CODE_PREFIXES.iter().find_map(|prefix| message.rsplit_once(prefix))?;
-    code.trim().parse().ok()
 }
 
 #[cfg(test)]

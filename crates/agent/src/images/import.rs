@@ -8,6 +8,7 @@ use bollard::models::BuildInfo;
 use bollard::query_parameters::ImportImageOptions;
 use futures_util::TryStreamExt;
 use temps_core::model::{Artifact, ArtifactKind};
+use temps_core::text::docker::DockerMessage;
 
 use super::archive::BlobImage;
 use super::pinned::PinnedImage;
@@ -193,7 +194,7 @@ impl ImageManager {
 
 /// An engine with containerd keeps an image that it cannot unpack, and reports that as ordinary output.
 async fn check_unpacked(output: BuildInfo) -> Result<(), Error> {
-    let error = output.stream.filter(|line| line.starts_with("Error unpacking image"));
+    let error = output.stream.filter(|line| DockerMessage::UnpackFailed.matches(line));
     error.map_or(Ok(()), |error| Err(Error::DockerStreamError { error }))
 }
 
@@ -201,7 +202,7 @@ fn start_error(error: EngineError) -> StartError {
     let reason = error.to_string();
     match error {
         EngineError::Unavailable { .. } => StartError::Unavailable(reason),
-        _ if reason.contains("no space left on device") => {
+        _ if DockerMessage::DiskFull.matches(&reason) => {
             StartError::Unavailable(format!("no space on this node: {reason}"))
         }
         EngineError::NotFound(_) | EngineError::Conflict(_) | EngineError::Refused(_) => {

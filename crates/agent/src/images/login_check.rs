@@ -5,6 +5,7 @@ use std::time::Duration;
 use hyper::{Method, StatusCode};
 use serde_json::json;
 use temps_core::command::NewLogin;
+use temps_core::text::docker::DockerMessage;
 
 use super::ImageManager;
 use super::logins::server_address;
@@ -44,8 +45,7 @@ impl ImageManager {
         }
         let message = body["message"].as_str().map_or_else(|| status.to_string(), str::to_owned);
         // The engine reports most refusals as its own error 500.
-        let is_refusal = |word| message.to_ascii_lowercase().contains(word);
-        if status == StatusCode::UNAUTHORIZED || ["unauthorized", "denied:"].into_iter().any(is_refusal) {
+        if status == StatusCode::UNAUTHORIZED || DockerMessage::LoginRefused.matches(&message) {
             return Err(LoginError::Refused(message));
         }
         Err(LoginError::Unreachable(message))

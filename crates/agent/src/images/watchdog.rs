@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use bollard::Docker;
 use bollard::errors::Error;
+use temps_core::text::docker::DockerMessage;
 use tokio::time::sleep;
 
 use crate::runtime::docker::{Engine, EngineError};
@@ -68,13 +69,13 @@ pub(crate) fn classify_error(engine: &Engine, error: Error) -> EngineError {
                 404 => EngineError::NotFound(message),
                 409 => EngineError::Conflict(message),
                 // The engine was replaced by one that supports other API versions. The next ping renegotiates.
-                400 if message.contains("client version") => unavailable_error(message),
+                400 if DockerMessage::UnsupportedApiVersion.matches(&message) => unavailable_error(message),
                 503 => unavailable_error(message),
-                _ if is_shutdown_error(&message) => unavailable_error(message),
+                _ if DockerMessage::ShuttingDown.matches(&message) => unavailable_error(message),
                 _ => EngineError::Refused(message),
             }
         }
-        Error::DockerStreamError { error } if is_shutdown_error(&error) => {
+        Error::DockerStreamError { error } if DockerMessage::ShuttingDown.matches(&error) => {
             unavailable_error(error.trim().to_owned())
         }
         Error::DockerStreamError { error } => EngineError::Refused(error.trim().to_owned()),
@@ -85,13 +86,6 @@ pub(crate) fn classify_error(engine: &Engine, error: Error) -> EngineError {
         | Error::SocketNotFoundError(_)) => unavailable_error(error.to_string()),
         other => EngineError::Refused(other.to_string()),
     }
-}
-
-/// Whether an error message indicates that the engine aborted the operation because it is shutting down.
-fn is_shutdown_error(message: &str) -> bool {
-    ["context canceled", "transport is closing", "containerd.sock", "shutting down"]
-        .iter()
-        .any(|pattern| message.contains(pattern))
 }
 
 /// Whether the error means that the engine is currently unavailable.

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use temps_core::command::Observation;
 use temps_core::model::{Artifact, ArtifactKind, DeploymentId};
 use temps_core::nodes::assignment::{Assignment, BuildTask};
-use temps_core::version::TIMINGS_FORMAT;
+use temps_core::version::{FORMAT_0_17, TIMINGS_FORMAT};
 use tokio::task::AbortHandle;
 
 use super::diff::Freshness;
@@ -28,7 +28,11 @@ enum BuildState {
     /// The builder was unavailable. Holds the failure count and the time of the next attempt.
     Backoff(u32, Instant),
     Built(Artifact),
-    Failed(String, Vec<String>),
+    Failed {
+        reason: String,
+        log_tail: Vec<String>,
+        out_of_memory: bool,
+    },
 }
 
 /// Running builds and their results.
@@ -57,7 +61,7 @@ impl Builds {
                 false
             }
             BuildState::Built(image) => assigned_builds.contains_key(deployment) && is_stored(&image.digest),
-            BuildState::Running(..) | BuildState::Backoff(..) | BuildState::Failed(..) => {
+            BuildState::Running(..) | BuildState::Backoff(..) | BuildState::Failed { .. } => {
                 assigned_builds.contains_key(deployment)
             }
         });
@@ -98,7 +102,7 @@ impl Builds {
                     BuildState::Backoff(..)
                     | BuildState::Running(..)
                     | BuildState::Built(_)
-                    | BuildState::Failed(..),
+                    | BuildState::Failed { .. },
                 ) => None,
             }
         })
@@ -113,17 +117,17 @@ impl Builds {
         let Some(state) = self.states.get_mut(&deployment) else { return };
         let failure_count = match state {
             BuildState::Running(_, failures) | BuildState::Backoff(failures, _) => *failures,
-            BuildState::Built(_) | BuildState::Failed(..) => return,
+            BuildState::Built(_) | BuildState::Failed { .. } => return,
         };
         *state = match result {
             Ok(image) => {
                 tracing::info!(%deployment, digest = image.digest, "image built");
                 BuildState::Built(image)
             }
-            Err(BuildError::Failed { reason, mut log_tail }) => {
+            Err(BuildError::Failed { reason, mut log_tail, out_of_memory }) => {
                 tracing::warn!(%deployment, reason, "build failed");
                 log_tail.drain(..log_tail.len().saturating_sub(TAIL_LINES));
-                BuildState::Failed(reason, log_tail)
+                BuildState::Failed { reason, log_tail, out_of_memory }
             }
             Err(BuildError::Transient(reason)) => {
                 tracing::warn!(%deployment, reason, "builder unavailable; will retry");
@@ -147,12 +151,13 @@ impl Builds {
                 *deployment,
                 Observation::Built { deployment: *deployment, image: to_reported_image(image) },
             )),
-            BuildState::Failed(reason, log_tail) => Some((
+            BuildState::Failed { reason, log_tail, out_of_memory } => Some((
                 *deployment,
                 Observation::BuildFailed {
                     deployment: *deployment,
                     reason: reason.clone(),
                     log_tail: log_tail.clone(),
+                    out_of_memory: *out_of_memory && assignment.log_format >= FORMAT_0_17,
                 },
             )),
             BuildState::Running(..) | BuildState::Backoff(..) => None,
@@ -167,7 +172,7 @@ impl Builds {
     pub(super) fn images(&self) -> impl Iterator<Item = &Artifact> {
         self.states.values().filter_map(|state| match state {
             BuildState::Built(image) => Some(image),
-            BuildState::Running(..) | BuildState::Backoff(..) | BuildState::Failed(..) => None,
+            BuildState::Running(..) | BuildState::Backoff(..) | BuildState::Failed { .. } => None,
         })
     }
 }
@@ -191,7 +196,10 @@ impl Reconciler {
             let reason =
                 "this node cannot build images because it runs local processes instead of containers"
                     .to_owned();
-            self.builds.states.insert(deployment, BuildState::Failed(reason, Vec::new()));
+            self.builds.states.insert(
+                deployment,
+                BuildState::Failed { reason, log_tail: Vec::new(), out_of_memory: false },
+            );
             return;
         };
         tracing::info!(%deployment, "build started");

@@ -12,7 +12,7 @@ use crate::support::{Fixture, HOUR_MS, WAIT_TIMEOUT, image_id, wait_until};
 
 fn expect_failure(result: Result<temps_core::model::Artifact, BuildError>) -> (String, Vec<String>) {
     match result {
-        Err(BuildError::Failed { reason, log_tail }) => (reason, log_tail),
+        Err(BuildError::Failed { reason, log_tail, .. }) => (reason, log_tail),
         other => unreachable!("expected a failure, got {other:?}"),
     }
 }

@@ -15,6 +15,8 @@ use temps_core::databases::{self, DatabaseView, PROGRAM};
 use temps_core::model::{
     Artifact, ClusterState, CopyId, DatabaseEngine, DatabaseLink, DatabasePart, Redacted, Role,
 };
+use temps_core::text::frozen::DATABASE_IMAGE_TOO_OLD;
+use temps_wire::codes::ErrorCode;
 use temps_wire::proto::{
     self, CreateDatabaseRequest, DatabaseChanged, DatabaseCopyRequest, DatabaseName, DatabaseOptions,
     LinkDatabaseRequest, ListDatabasesRequest, ListDatabasesResponse, StartCommand, UnlinkDatabaseRequest,
@@ -230,9 +232,10 @@ pub(super) fn operation_command(state: &ClusterState, start: &StartCommand) -> A
     if IMPORT_OPERATIONS.contains(&operation)
         && !view.database.primary().is_some_and(|copy| view.speaks_protocol(DatabasePart::Copy(copy)))
     {
-        return Err(Status::failed_precondition(format!(
-            "the image of {name} is too old for this; run `temps databases update {name}` once the cluster's upgrade is complete"
-        )));
+        let status = Status::failed_precondition(format!(
+            "the image of {name} {DATABASE_IMAGE_TOO_OLD}; run `temps databases update {name}` once the cluster's upgrade is complete"
+        ));
+        return Err(ErrorCode::DatabaseOperationUnsupported.attach(status));
     }
     let words = vec![PROGRAM.to_owned(), operation.to_owned()];
     Ok(StartCommand { instance: Some(primary.id.0), words, ..StartCommand::default() })

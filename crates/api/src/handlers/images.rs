@@ -10,6 +10,7 @@
 use std::time::Duration;
 
 use temps_core::model::{ArtifactKind, ClusterState, Node, NodeId, Release, RuntimeKind, Source, Spec};
+use temps_core::text::docker::DockerMessage;
 use temps_wire::proto::{FindImageRequest, ResolveImageRequest, ResolveImageResponse};
 use tonic::{Code, Status};
 use tracing::info;
@@ -76,9 +77,7 @@ pub(crate) async fn resolve_image(
 
 /// Says what to do about an image that could not be pulled, given the engines' errors.
 fn advice(errors: &str) -> &'static str {
-    let errors = errors.to_ascii_lowercase();
-    let refusals = ["unauthorized", "denied", "auth credentials", "authorization failed"];
-    if refusals.iter().any(|words| errors.contains(words)) {
+    if DockerMessage::PullRefused.matches(errors) {
         "the registry refused access, so check the image name, or log in with `temps registries add`"
     } else {
         "push the image to its registry or load it on one of these nodes"

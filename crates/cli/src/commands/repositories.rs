@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use serde_json::json;
 use temps_core::model::{Repository as RepositoryState, short_hash};
+use temps_core::text::frozen::warned_environment;
 use temps_core::version::REFS_FORMAT;
 use temps_wire::client::Api;
 use temps_wire::proto::{
@@ -269,7 +270,9 @@ async fn list(console: &mut Console) -> Result<Code, Failure> {
     for r in &repositories {
         let state = match r.failure.as_str() {
             "" if !r.listed => "not checked yet".to_owned(),
-            "" if r.problems.iter().all(|p| p.subject.starts_with("warning ")) => "connected".to_owned(),
+            "" if r.problems.iter().all(|p| warned_environment(&p.subject).is_some()) => {
+                "connected".to_owned()
+            }
             "" => "connected, with problems".to_owned(),
             reason => format!("unreadable: {}", escape(reason)),
         };

@@ -157,7 +157,7 @@ fn event(index: u64, kind: &str, event_kind: &EventKind) -> Event {
         instance: location.map_or(String::new(), |(instance, _)| instance.to_string()),
         node: location.map_or(String::new(), |(_, node)| node.to_string()),
         deployment: Some(42),
-        attempts: None,
+        ..Event::default()
     }
 }
 

@@ -7,6 +7,7 @@ use std::sync::PoisonError;
 use http::Method;
 use serde_json::{Value, json};
 use temps_core::model::Forge;
+use temps_core::text::frozen;
 
 use super::{ErrorKind, ForgeClient, ForgeError};
 
@@ -36,7 +37,7 @@ impl ForgeClient {
         number: u64,
         text: &str,
     ) -> Result<(), ForgeError> {
-        let heading = format!("**Preview of {project}**");
+        let heading = frozen::preview_heading(project);
         let text = format!("{heading}\n\n{text}");
         let repository = &self.address.repository;
         let comments_url = match self.forge {

@@ -5,13 +5,14 @@ use std::time::Duration;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
-use http::{HeaderMap, HeaderName, HeaderValue, Method};
+use http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode};
 use jiff::Timestamp;
 use rusty_s3::actions::{ListObjectsV2, ListObjectsV2Response, PutObject, S3Action};
 use rusty_s3::{Bucket, Credentials, UrlStyle};
 use temps_core::model::BackupTarget;
 
 use super::StoredObject;
+use super::bucket_client::BucketError;
 use crate::download::{Download, DownloadRequest};
 use crate::duty::run_blocking;
 use crate::request::{self, OutboundRequest};
@@ -26,6 +27,14 @@ const MAX_PAGE_BYTES: usize = 8 << 20;
 /// Enough for about 5 TB of images.
 const MAX_PAGES: usize = 10_000;
 pub(super) const MAX_ERROR_BYTES: usize = 64 << 10;
+
+/// The codes of S3's errors that callers distinguish.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum S3Code {
+    NoSuchKey,
+    NoSuchBucket,
+    AccessDenied,
+}
 
 pub(super) async fn put(target: &BackupTarget, file: &str, content: Bytes) -> Result<(), String> {
     let checksum = run_blocking({
@@ -43,8 +52,8 @@ pub(super) async fn get(
 ) -> Result<Option<Vec<u8>>, String> {
     let (bucket, credentials, key) = locate(target, file)?;
     match download(&bucket.get_object(Some(&credentials), &key).sign(SIGNATURE_TTL), max_bytes).await {
-        Err(error) if error.starts_with("NoSuchKey") => Ok(None),
-        result => result.map(Some),
+        Err(error) if error.code == Some(S3Code::NoSuchKey) => Ok(None),
+        result => result.map(Some).map_err(|error| error.reason),
     }
 }
 
@@ -59,7 +68,7 @@ pub(super) async fn list(target: &BackupTarget, prefix: &str) -> Result<Vec<Stor
             }
         }));
     };
-    list_pages(target, prefix, Some("/"), on_page).await?;
+    list_pages(target, prefix, Some("/"), on_page).await.map_err(|error| error.reason)?;
     Ok(objects)
 }
 
@@ -73,7 +82,7 @@ pub(super) async fn list_pages(
     prefix: &str,
     delimiter: Option<&str>,
     mut on_page: impl FnMut(ListObjectsV2Response),
-) -> Result<(), String> {
+) -> Result<(), BucketError> {
     let (bucket, credentials, prefix) = locate(target, prefix)?;
     let mut token = None::<String>;
     for _ in 0..MAX_PAGES {
@@ -95,7 +104,7 @@ pub(super) async fn list_pages(
             return Ok(());
         }
     }
-    Err(format!("the list of objects has more than {MAX_PAGES} pages"))
+    Err(format!("the list of objects has more than {MAX_PAGES} pages").into())
 }
 
 pub(super) async fn delete(target: &BackupTarget, file: &str) -> Result<(), String> {
@@ -104,7 +113,7 @@ pub(super) async fn delete(target: &BackupTarget, file: &str) -> Result<(), Stri
     send(Method::DELETE, url.as_str(), HeaderMap::new(), Bytes::new()).await
 }
 
-async fn download(url: &url::Url, max_bytes: usize) -> Result<Vec<u8>, String> {
+async fn download(url: &url::Url, max_bytes: usize) -> Result<Vec<u8>, BucketError> {
     let request = DownloadRequest { url, headers: &[], body: None, root_cert: None, allow_private: true };
     let mut response = Download::start(request).await?;
     let mut body = Vec::new();
@@ -115,15 +124,27 @@ async fn download(url: &url::Url, max_bytes: usize) -> Result<Vec<u8>, String> {
         body.extend_from_slice(&chunk);
     }
     match response.status {
-        200 if body.len() > max_bytes => Err(format!("the response is larger than {max_bytes} bytes")),
+        200 if body.len() > max_bytes => Err(format!("the response is larger than {max_bytes} bytes").into()),
         200 => Ok(body),
-        status => Err(describe_refusal(status, &body)),
+        status => Err(parse_refusal(status, &body)),
     }
 }
 
-pub(super) fn describe_refusal(status: u16, body: &[u8]) -> String {
+/// Only `AccessDenied` gets a status. For a listing, callers would take any other 403 for a write-only key, and a 404 for
+/// an empty directory.
+pub(super) fn parse_refusal(status: u16, body: &[u8]) -> BucketError {
     let text: String = String::from_utf8_lossy(body).chars().filter(|c| !c.is_control()).collect();
-    summarize_error(&format!("the server returned {status}: {text}"))
+    let code = match element_text(&text, "Code") {
+        Some("NoSuchKey") => Some(S3Code::NoSuchKey),
+        Some("NoSuchBucket") => Some(S3Code::NoSuchBucket),
+        Some(code) if code.starts_with("AccessDenied") => Some(S3Code::AccessDenied),
+        _ => None,
+    };
+    BucketError {
+        status: (code == Some(S3Code::AccessDenied)).then_some(StatusCode::FORBIDDEN),
+        reason: summarize_error(&format!("the server returned {status}: {text}")),
+        code,
+    }
 }
 
 async fn send(method: Method, url: &str, headers: HeaderMap, body: Bytes) -> Result<(), String> {
@@ -182,22 +203,23 @@ pub(super) fn presign(
 
 /// Reduces an S3 XML error to its code and message, dropping the internal details.
 fn summarize_error(error: &str) -> String {
-    let element_text = |name: &str| {
-        let (_, rest) = error.split_once(&format!("<{name}>"))?;
-        rest.split_once(&format!("</{name}>")).map(|(text, _)| text)
-    };
-    match (element_text("Code"), element_text("Message")) {
+    match (element_text(error, "Code"), element_text(error, "Message")) {
         (Some(code), Some(message)) => format!("{code}: {message}"),
         (Some(code), None) => code.to_owned(),
         _ => error.split(": <").next().unwrap_or(error).to_owned(),
     }
 }
 
+fn element_text<'a>(xml: &'a str, name: &str) -> Option<&'a str> {
+    let (_, rest) = xml.split_once(&format!("<{name}>"))?;
+    rest.split_once(&format!("</{name}>")).map(|(text, _)| text)
+}
+
 #[cfg(test)]
 mod tests {
     use temps_core::model::{BackupTarget, Redacted};
 
-    use super::{checksum, presign, summarize_error};
+    use super::{S3Code, checksum, parse_refusal, presign, summarize_error};
 
     #[test]
     fn signs_checksum_of_upload() {
@@ -213,6 +235,19 @@ mod tests {
         assert_eq!(headers["content-md5"], "kAFQmDzST7DWlj99KOF/cg==");
         assert!(url.starts_with("https://shop.s3.eu-central-1.amazonaws.com/temps/a.age?"), "{url}");
         assert!(url.contains("X-Amz-SignedHeaders=content-md5%3Bhost") && !url.contains("CANARY"), "{url}");
+    }
+
+    #[test]
+    fn distinguishes_missing_from_denied_and_failed() {
+        let refusal = |status, code: &str| {
+            parse_refusal(status, format!("<Error><Code>{code}</Code></Error>").as_bytes())
+        };
+        assert_eq!(refusal(404, "NoSuchKey").code, Some(S3Code::NoSuchKey));
+        assert!(refusal(404, "NoSuchBucket").is_bucket_missing());
+        assert_eq!(refusal(403, "AccessDenied").status, Some(http::StatusCode::FORBIDDEN));
+        for error in [refusal(403, "InvalidAccessKeyId"), parse_refusal(404, b"<html>NoSuchKey</html>")] {
+            assert_eq!((error.status, error.code), (None, None), "{}", error.reason);
+        }
     }
 
     #[test]

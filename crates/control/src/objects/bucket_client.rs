@@ -25,7 +25,7 @@ use temps_core::model::BackupTarget;
 use tokio::runtime::Handle;
 use tokio_util::io::ReaderStream;
 
-use super::bucket::{self, MAX_ERROR_BYTES, SIGNATURE_TTL, last_segment};
+use super::bucket::{self, MAX_ERROR_BYTES, S3Code, SIGNATURE_TTL, last_segment};
 use crate::request;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(15);
@@ -47,11 +47,20 @@ pub struct BucketError {
     pub status: Option<StatusCode>,
     /// A message for users.
     pub reason: String,
+    pub(super) code: Option<S3Code>,
+}
+
+impl BucketError {
+    /// Distinguishes a missing bucket from a missing object. Both have the status 404.
+    #[must_use]
+    pub fn is_bucket_missing(&self) -> bool {
+        self.code == Some(S3Code::NoSuchBucket)
+    }
 }
 
 impl From<String> for BucketError {
     fn from(reason: String) -> Self {
-        Self { status: reason.starts_with("AccessDenied").then_some(StatusCode::FORBIDDEN), reason }
+        Self { status: None, reason, code: None }
     }
 }
 
@@ -106,6 +115,7 @@ impl BucketClient {
                 status: (error.kind() == io::ErrorKind::StorageFull)
                     .then_some(StatusCode::INSUFFICIENT_STORAGE),
                 reason: format!("the node cannot buffer the upload in {}: {error}", spool_dir.display()),
+                code: None,
             })?;
         let (url, mut headers) = bucket::presign(&self.target, key, &checksum)?;
         headers.insert(CONTENT_LENGTH, length.into());
@@ -159,10 +169,7 @@ impl BucketClient {
             return Ok(response);
         }
         let body = Limited::new(response.into_body(), MAX_ERROR_BYTES).collect().await.unwrap_or_default();
-        Err(BucketError {
-            status: Some(status),
-            reason: bucket::describe_refusal(status.as_u16(), &body.to_bytes()),
-        })
+        Err(BucketError { status: Some(status), ..bucket::parse_refusal(status.as_u16(), &body.to_bytes()) })
     }
 }
 

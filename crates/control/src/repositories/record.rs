@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use temps_core::command::{Command, RepositoryCommand};
 use temps_core::model::Repository;
 use temps_core::pushed_refs::PULL_PREFIX;
+use temps_core::text::frozen::warned_environment;
 use temps_core::version::{self, REFS_FORMAT};
 use temps_ledger::Proposal;
 use tracing::{debug, info};
@@ -13,7 +14,6 @@ use super::comments::SUBJECT_PREFIX;
 use super::listing::Listing;
 use super::poller::Poller;
 use super::statuses::STATUS_SUBJECT;
-use super::warnings::warned_environment;
 
 impl Poller {
     /// Stores the listing and the problems, where they differ from the state. Returns whether that succeeded.

@@ -1,6 +1,7 @@
 //! Lists the warnings of each environment's last deployed commit among the repository's problems.
 
 use temps_core::model::CommitOutcome;
+use temps_core::text::frozen::{warned_environment, warning_subject};
 
 use super::git::Verdict;
 use super::poller::Poller;
@@ -20,7 +21,7 @@ impl Poller {
         };
         self.problems.retain(|subject, _| warned_environment(subject) != Some(environment.name.as_str()));
         for (number, warning) in (1..).zip(&verdict.warnings) {
-            self.set_problem(&format!("warning {number} for {}", environment.name), Some(warning));
+            self.set_problem(&warning_subject(number, &environment.name), Some(warning));
         }
     }
 
@@ -30,9 +31,4 @@ impl Poller {
             warned_environment(subject).is_none_or(|name| state.environment(&self.project, name).is_some())
         });
     }
-}
-
-/// Returns the environment's name if the subject of a problem is that of a warning.
-pub(super) fn warned_environment(subject: &str) -> Option<&str> {
-    Some(subject.strip_prefix("warning ")?.split_once(" for ")?.1)
 }

@@ -103,7 +103,8 @@ impl ApplyContext<'_> {
         let environment = deployment.environment;
         if !self.state.nodes.values().any(|node| node.matches_arch(image)) {
             let reason = arch_mismatch_message(self.state, image);
-            return self.record_build_failure(node, id, &reason, &[]);
+            let cause = Cause::Build { node, reason, log_tail: Vec::new(), out_of_memory: false };
+            return self.record_build_failure(node, id, cause);
         }
         let Some(release) = self.state.releases.get_mut(&deployment.to).filter(|r| r.artifact.is_none())
         else {
@@ -122,18 +123,11 @@ impl ApplyContext<'_> {
         true
     }
 
-    pub(super) fn record_build_failure(
-        &mut self,
-        node: NodeId,
-        id: DeploymentId,
-        reason: &str,
-        log_tail: &[String],
-    ) -> bool {
+    pub(super) fn record_build_failure(&mut self, node: NodeId, id: DeploymentId, cause: Cause) -> bool {
         let deployment = self.state.deployments.get_mut(&id);
         let Some(deployment) = deployment.filter(|d| is_builder(d, node) && d.build_failure.is_none()) else {
             return false;
         };
-        let cause = Cause::Build { node, reason: reason.to_owned(), log_tail: log_tail.to_vec() };
         deployment.build_failure = Some(Box::new(cause));
         true
     }

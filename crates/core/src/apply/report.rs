@@ -6,7 +6,7 @@ use super::{ApplyContext, ApplyResult, done, not_found, unchanged};
 use crate::command::Observation;
 use crate::databases::failover;
 use crate::model::{
-    DesiredState, Endpoint, EnvironmentId, EventKind, Evidence, Exit, Index, InstanceId, NodeId,
+    Cause, DesiredState, Endpoint, EnvironmentId, EventKind, Evidence, Exit, Index, InstanceId, NodeId,
     ObservedState, Phase, RELEASE_PROCESS, TrafficStats,
 };
 use crate::rollout::analysis::{self, Analysis};
@@ -111,8 +111,10 @@ impl ApplyContext<'_> {
             }
             Observation::Built { deployment, image } => self.record_build(node, *deployment, image),
             Observation::Archived { instance, result } => self.record_archive(node, *instance, result),
-            Observation::BuildFailed { deployment, reason, log_tail } => {
-                self.record_build_failure(node, *deployment, reason, log_tail)
+            Observation::BuildFailed { deployment, reason, log_tail, out_of_memory } => {
+                let (reason, log_tail) = (reason.clone(), log_tail.clone());
+                let cause = Cause::Build { node, reason, log_tail, out_of_memory: *out_of_memory };
+                self.record_build_failure(node, *deployment, cause)
             }
             Observation::Facts(facts) => self.update_facts(node, facts),
             Observation::FailingRequests { environment, failures } => {

@@ -80,6 +80,9 @@ pub enum Observation {
         reason: String,
         /// The last lines of the build log, at most 20.
         log_tail: Vec<String>,
+        /// Whether the build needed more memory than the node had free. Always `false` before log format 22.
+        #[serde(default, skip_serializing_if = "crate::model::is_default")]
+        out_of_memory: bool,
     },
     /// This node has collected the assets of a release.
     Archived {

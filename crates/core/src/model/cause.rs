@@ -62,6 +62,9 @@ pub enum Cause {
         reason: String,
         /// Last lines of the build log.
         log_tail: Vec<String>,
+        /// Whether the build needed more memory than the node had free. Always `false` before log format 22.
+        #[serde(default, skip_serializing_if = "crate::model::is_default")]
+        out_of_memory: bool,
     },
     /// The new release and the running release do not support a common database schema version.
     Schema {

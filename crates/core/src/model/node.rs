@@ -116,7 +116,7 @@ impl NodeFacts {
 }
 
 /// The [`NodeFacts::problem`] of a node whose disk is full.
-pub const DISK_FULL: &str = "its disk is full, and nothing new is stored there; free some space";
+pub const DISK_FULL: &str = crate::text::frozen::DISK_FULL;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Memory {

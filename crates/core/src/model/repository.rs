@@ -126,7 +126,7 @@ impl Repository {
     /// The key in `problems` for a failure to list pull requests.
     pub const PULL_REQUEST_PROBLEM: &str = "pull requests";
     /// The reason for not deploying a ref that has no rule.
-    pub const NO_ENVIRONMENT: &str = "no environment matches this ref";
+    pub const NO_ENVIRONMENT: &str = crate::text::frozen::NO_ENVIRONMENT;
     const MAX_TEXT_CHARS: usize = 500;
 
     /// Returns whether two clone URLs differ only in case or in the suffix `.git`.

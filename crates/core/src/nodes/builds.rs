@@ -3,12 +3,10 @@
 use super::drain::running_builds;
 use super::outage::PRODUCTION;
 use crate::model::{Cause, ClusterState, Deployment, Node, NodeId, Source};
+use crate::text::frozen;
 
 /// The label by which an operator chooses the nodes that build. Its value is `true` or `false`.
 pub const BUILDER_LABEL: &str = "temps-builder";
-
-/// How the reason of a build begins that needed more memory than its node had free.
-pub const OUT_OF_MEMORY: &str = "the build ran out of memory";
 
 /// A node builds only if no node of an earlier kind can.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -32,8 +30,8 @@ pub(crate) fn is_from_source(state: &ClusterState, deployment: &Deployment) -> b
 }
 
 pub(crate) fn ran_out_of_memory(deployment: &Deployment, node: NodeId) -> bool {
-    deployment.builder == Some(node)
-        && matches!(deployment.cause.as_deref(), Some(Cause::Build { reason, .. }) if reason.starts_with(OUT_OF_MEMORY))
+    let Some(Cause::Build { out_of_memory, reason, .. }) = deployment.cause.as_deref() else { return false };
+    deployment.builder == Some(node) && (*out_of_memory || reason.starts_with(frozen::BUILD_OUT_OF_MEMORY))
 }
 
 /// Returns the builds on a node beside which that of `deployment` cannot run.

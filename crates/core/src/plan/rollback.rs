@@ -95,7 +95,7 @@ fn oversized_release(state: &ClusterState, deployment: &Deployment, release: &Re
         || deployment.phase == Phase::Watching
         || state.release(deployment.from).is_some_and(|live| check_workload(&live.spec).is_err());
     let node = *state.nodes.keys().next()?;
-    (!has_run).then_some(Cause::Build { node, reason, log_tail: Vec::new() })
+    (!has_run).then_some(Cause::Build { node, reason, log_tail: Vec::new(), out_of_memory: false })
 }
 
 /// Returns the instances of the new release that the deployment has started, except for its release command.
@@ -292,7 +292,7 @@ fn build_failure(
         && is_node_lost(node)
     {
         let reason = format!("{reference} existed only on a node that is now lost; deploy again");
-        return Some(Cause::Build { node: *node, reason, log_tail: Vec::new() });
+        return Some(Cause::Build { node: *node, reason, log_tail: Vec::new(), out_of_memory: false });
     }
     super::builders::deadline(state, deployment).filter(|deadline| now >= *deadline)?;
     let reason = match (&release.artifact, deployment.builder) {
@@ -304,7 +304,7 @@ fn build_failure(
         ),
     };
     let node = deployment.builder.or_else(|| state.nodes.keys().next().copied())?;
-    Some(Cause::Build { node, reason, log_tail: Vec::new() })
+    Some(Cause::Build { node, reason, log_tail: Vec::new(), out_of_memory: false })
 }
 
 pub(super) fn release_command_failure(

@@ -124,7 +124,7 @@ async fn stream_events(
                     if let Some(detail) = live_detail.filter(|_| options.until_live) {
                         return Ok(detail);
                     }
-                    if event.kind() == Some(EventType::Accepted) && event.text.contains(", waiting for ") {
+                    if event.is_queued() {
                         let wait_reason = get_deployment(client, number)
                             .await
                             .ok()

@@ -3,6 +3,8 @@
 
 use temps_deploy::Failure;
 
+use crate::process::FAILURE_PREFIX;
+
 /// Maximum length of a stored failure reason, in characters.
 const MAX_REASON_CHARS: usize = 500;
 /// What git prints before the status of an HTTP response that it cannot use.
@@ -16,7 +18,7 @@ pub(super) fn git_failure(stderr: &str) -> Failure {
     if stderr.contains("could not read Username") {
         return Failure::usage("the server requires a valid access token (401)");
     }
-    let lines = stderr.trim_start_matches("git failed on this node: ").lines().map(str::trim);
+    let lines = stderr.trim_start_matches(FAILURE_PREFIX).lines().map(str::trim);
     let lines = lines.filter(|line| !line.is_empty() && !line.starts_with("hint:"));
     let (from_server, from_git): (Vec<_>, Vec<_>) = lines.partition(|line| line.starts_with("remote:"));
     let from_git =

@@ -11,6 +11,7 @@ use bytes::Bytes;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use temps_core::model::{Node, NodeId};
+use temps_core::text::frozen;
 use temps_identity::CertSubject;
 use tokio::time::timeout;
 
@@ -85,7 +86,7 @@ impl Inner {
                 Ok(None) | Err(_) => KeyLookupResult::Unknown,
             },
             Ok(Err(TransportError::Refused(reason) | TransportError::Unreachable(reason)))
-                if reason.contains("no kind of message") =>
+                if reason.contains(frozen::UNKNOWN_RAFT_MESSAGE) =>
             {
                 KeyLookupResult::Unsupported
             }

@@ -40,7 +40,7 @@ impl Failure {
         let summary = deployment_summary(deployment);
         let mut facts = vec![("Why", deployment.reason.clone())];
         // After a failed smoke test the instance was healthy, so its check and its exit explain nothing.
-        let is_smoke_test = deployment.reason.starts_with("the smoke test");
+        let is_smoke_test = deployment.has_failed_smoke_test();
         let blames_instance = stage != Stage::Building && !is_smoke_test && deployment.details.is_empty();
         if let Some(instance) = failed_instance(detail, deployment).filter(|_| blames_instance) {
             let Instance { id, process, release, node, exit, last_check, .. } = instance;

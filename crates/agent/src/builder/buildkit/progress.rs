@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use prost::Message;
+use temps_core::text::docker::DockerMessage;
 
 use super::super::log::BuildLog;
 use crate::images::{ImageManager, WriteGuard, is_internal_image};
@@ -130,7 +131,7 @@ impl<'a> ProgressParser<'a> {
             self.cached_digests.push(step.digest.clone());
         }
         // When one step fails, the others are cancelled; ignore their errors.
-        if !step.error.is_empty() && !step.error.contains("context canceled") {
+        if !step.error.is_empty() && !DockerMessage::Cancelled.matches(&step.error) {
             log.steps.frontend_missing |= step.name.starts_with(FRONTEND_PREFIX);
             if is_user_step {
                 // The step is truncated later, perhaps in the middle of a secret.

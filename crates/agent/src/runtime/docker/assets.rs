@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use bollard::query_parameters::DownloadFromContainerOptionsBuilder;
 use bytes::{Buf, Bytes};
 use futures_util::StreamExt;
+use temps_core::text::docker::DockerMessage;
 use tokio::sync::mpsc;
 
 use super::engine::{Engine, QUICK_TIMEOUT};
@@ -49,7 +50,7 @@ pub(super) async fn list(
             Ok(chunk) => chunk,
             // The path does not exist, or one of its parents is a file.
             Err(bollard::errors::Error::DockerResponseServerError { status_code, message })
-                if status_code == 404 || message.contains("not a directory") =>
+                if status_code == 404 || DockerMessage::NotADirectory.matches(&message) =>
             {
                 break;
             }

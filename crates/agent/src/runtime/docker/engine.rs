@@ -18,6 +18,7 @@ use bollard::query_parameters::{
     ListContainersOptionsBuilder, RemoveContainerOptionsBuilder, WaitContainerOptionsBuilder,
 };
 use futures_util::StreamExt;
+use temps_core::text::docker::DockerMessage;
 
 use super::api_version;
 use super::container::CLUSTER_LABEL;
@@ -278,12 +279,12 @@ impl Engine {
         match status {
             404 => EngineError::NotFound(message),
             409 => EngineError::Conflict(message),
-            400 if message.contains("client version") => {
+            400 if DockerMessage::UnsupportedApiVersion.matches(&message) => {
                 // The engine was replaced by one that supports other API versions.
                 *lock(&self.docker) = None;
                 self.unavailable_error(message)
             }
-            500.. if is_restart_error(&message) => self.unavailable_error(message),
+            500.. if DockerMessage::Restarting.matches(&message) => self.unavailable_error(message),
             _ => EngineError::Refused(message),
         }
     }
@@ -295,20 +296,6 @@ impl Engine {
     pub(super) fn unavailable_error(&self, reason: String) -> EngineError {
         EngineError::Unavailable { socket: self.socket.to_string_lossy().into_owned(), reason }
     }
-}
-
-/// Returns whether the message indicates that the engine or containerd is shutting down or starting.
-fn is_restart_error(message: &str) -> bool {
-    const RESTART_MESSAGES: [&str; 7] = [
-        "transport is closing",
-        "connection error",
-        "connection refused",
-        "context canceled",
-        "context deadline exceeded",
-        "containerd.sock",
-        "shutting down",
-    ];
-    RESTART_MESSAGES.iter().any(|pattern| message.contains(pattern))
 }
 
 fn error_chain(error: &dyn std::error::Error) -> String {
@@ -326,7 +313,7 @@ fn error_chain(error: &dyn std::error::Error) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::{Engine, is_restart_error};
+    use super::{DockerMessage, Engine};
 
     #[tokio::test]
     async fn unavailable_error_names_the_socket() {
@@ -346,7 +333,13 @@ mod tests {
 
     #[test]
     fn application_start_failure_is_not_an_outage() {
-        assert!(is_restart_error("failed to create shim task: rpc error: transport is closing: unknown"));
-        assert!(!is_restart_error("OCI runtime create failed: exec: \"x\": no such file or directory"));
+        assert!(
+            DockerMessage::Restarting
+                .matches("failed to create shim task: rpc error: transport is closing: unknown")
+        );
+        assert!(
+            !DockerMessage::Restarting
+                .matches("OCI runtime create failed: exec: \"x\": no such file or directory")
+        );
     }
 }

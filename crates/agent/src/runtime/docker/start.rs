@@ -7,6 +7,7 @@ use std::time::Duration;
 use bollard::models::ImageConfig;
 use bollard::query_parameters::CreateContainerOptionsBuilder;
 use temps_core::model::ArtifactKind;
+use temps_core::text::docker::DockerMessage;
 
 use super::DockerRuntime;
 use super::container::{Container, State};
@@ -156,7 +157,9 @@ async fn create_and_start(
 fn retry_if_transient(error: EngineError) -> Result<AttemptOutcome, StartError> {
     match error {
         EngineError::NotFound(reason) | EngineError::Conflict(reason) => Ok(AttemptOutcome::Retry(reason)),
-        EngineError::Refused(reason) if reason.contains("is ambiguous") => Ok(AttemptOutcome::Retry(reason)),
+        EngineError::Refused(reason) if DockerMessage::AmbiguousName.matches(&reason) => {
+            Ok(AttemptOutcome::Retry(reason))
+        }
         error => Err(error.into()),
     }
 }

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use bollard::query_parameters::KillContainerOptionsBuilder;
 use temps_core::model::InstanceId;
+use temps_core::text::docker::DockerMessage;
 use tokio::time::{Instant, sleep};
 
 use super::DockerRuntime;
@@ -94,7 +95,7 @@ async fn send_signal(runtime: &DockerRuntime, id: &str, signal: &str) -> Result<
     match kill_request.await {
         Ok(()) => Ok(true),
         Err(EngineError::NotFound(_) | EngineError::Conflict(_)) => Ok(false),
-        Err(EngineError::Refused(message)) if message.contains("is not running") => Ok(false),
+        Err(EngineError::Refused(message)) if DockerMessage::NotRunning.matches(&message) => Ok(false),
         Err(error) => Err(error),
     }
 }

@@ -6,6 +6,7 @@ use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
 use temps_core::recovery::report::ItemKind;
+use temps_core::text::frozen;
 use temps_identity::recovery::RecoverySecret;
 use temps_wire::client::{Api, Client, ClientError};
 use temps_wire::proto::{
@@ -54,6 +55,10 @@ pub struct RecoverArgs {
     /// The node's configuration file; defaults to /etc/temps/server.toml
     #[arg(long, value_name = "FILE")]
     config: Option<PathBuf>,
+    /// Exit with 9 instead of 1 if the cluster runs but something is still missing
+    // `cluster create` uses the variable, because an older version on the machine would refuse the flag.
+    #[arg(long, hide = true, env = "TEMPS_RECOVER_DETAILED_EXIT_CODE")]
+    detailed_exit_code: bool,
 }
 
 pub struct RecoveryRequest {
@@ -79,10 +84,11 @@ pub async fn recover(
             is_rehearsal: args.rehearse,
             config: args.config,
         };
+        let incomplete_code = if args.detailed_exit_code { Code::Unhealthy } else { Code::Other };
         let work = async {
             let client = start_node(request, &mut |line| console.screen.note(&escape(line))).await?;
             let report = follow(console, &client).await.map_err(|failure| failure.help(REPEAT_ADVICE))?;
-            conclude(console, &report)
+            conclude(console, &report, incomplete_code)
         };
         tokio::select! {
             () = wait_for_interrupt() => Err(Failure::new(Code::Interrupted, "interrupted").help(REPEAT_ADVICE)),
@@ -129,7 +135,7 @@ async fn retry(client: &Client, item: &RecoveryItem) -> Result<(), ClientError> 
     client.send(&request, Api::restore_volumes).await.map(drop)
 }
 
-fn conclude(console: &mut Console, report: &RecoveryReport) -> Result<Code, Failure> {
+fn conclude(console: &mut Console, report: &RecoveryReport, incomplete_code: Code) -> Result<Code, Failure> {
     console.screen.note("");
     if console.screen.is_json() {
         console.screen.print_json(&recovery::to_json(report))?;
@@ -138,7 +144,7 @@ fn conclude(console: &mut Console, report: &RecoveryReport) -> Result<Code, Fail
     }
     console.screen.note("");
     if !recovery::is_complete(report) {
-        return Err(Failure::other("not everything is back")
+        return Err(Failure::new(incomplete_code, frozen::RECOVERY_INCOMPLETE)
             .help("the cluster continues when the obstacles are gone; repeat this command to follow it"));
     }
     console.screen.note(if report.is_rehearsal {

@@ -9,6 +9,7 @@ use serde_json::{Map, Value, json};
 use temps_core::databases::END_OF_DUMP;
 use temps_core::version::FORMAT_0_16;
 use temps_wire::client::ClientError;
+use temps_wire::codes::ErrorCode;
 use temps_wire::proto::{CommandInput, CommandOutput};
 use tokio::sync::{mpsc, oneshot};
 use tonic::Streaming;
@@ -22,9 +23,6 @@ use crate::screen::{Screen, escape};
 use crate::settings::ConfirmArgs;
 
 const CHUNK_BYTES: usize = 64 << 10;
-/// The errors that mean the current import operation is unsupported: from a node of version 0.15, and from a newer
-/// node whose primary has an old image.
-const TOO_OLD: [&str; 2] = ["the operation must be connect, import", "is too old for this"];
 /// How long `rm` waits for the state of an import. A broken database must still be removable.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(15);
 
@@ -108,12 +106,13 @@ pub(super) async fn run(console: &mut Console, args: ImportArgs) -> Result<Code,
         if args.options != LoadOptions::default() {
             return perform(console, database, "import-file", &options, Some(dump)).await;
         }
-        let operation = match Operation::start(console, database, "import-file").await {
-            Err(error) if TOO_OLD.iter().any(|text| error.message.contains(text)) => {
+        let mut operation = Operation::open(console, database, "import-file").await?;
+        match operation.output.message().await {
+            Err(status) if ErrorCode::DatabaseOperationUnsupported.matches(&status) => {
                 return import_with_old_version(console, database, dump).await;
             }
-            result => result?,
-        };
+            greeting => check_greeting(greeting.map_err(ClientError::from)?)?,
+        }
         let report = operation.finish(&mut console.screen, &options, Some(dump)).await?;
         return print_report(console, database, report);
     }
@@ -190,15 +189,26 @@ fn print_report(console: &mut Console, database: &str, report: Report) -> Result
     console.print_result(&result.into(), &report.text.lines().map(escape).collect::<Vec<_>>().join("\n"))
 }
 
+fn check_greeting(message: Option<CommandOutput>) -> Result<(), Failure> {
+    let greeting = message.unwrap_or_default().text;
+    if greeting[..] != *b"\n" {
+        let reason = String::from_utf8_lossy(&greeting);
+        return Err(Failure::other(escape(&format!("the operation did not start: {}", reason.trim()))));
+    }
+    Ok(())
+}
+
 impl Operation {
     /// Returns once the operation has written its first, empty line.
     async fn start(console: &mut Console, database: &str, name: &str) -> Result<Self, Failure> {
-        let (mut output, input) = open(&console.client()?, database, name).await?;
-        let greeting = output.message().await.map_err(ClientError::from)?.unwrap_or_default().text;
-        if greeting[..] != *b"\n" {
-            let reason = String::from_utf8_lossy(&greeting);
-            return Err(Failure::other(escape(&format!("the operation did not start: {}", reason.trim()))));
-        }
+        let mut operation = Self::open(console, database, name).await?;
+        check_greeting(operation.output.message().await.map_err(ClientError::from)?)?;
+        Ok(operation)
+    }
+
+    /// Sends the request. The first message of the output says whether the operation has started.
+    async fn open(console: &mut Console, database: &str, name: &str) -> Result<Self, Failure> {
+        let (output, input) = open(&console.client()?, database, name).await?;
         Ok(Self { output, input })
     }
 

@@ -2,14 +2,12 @@
 
 use std::net::{IpAddr, SocketAddr};
 
+use temps_core::text::frozen::{CREATED_MARK, RECOVERED_MARK};
 use temps_project::invisible::describe_toml_error;
 use toml::{Table, Value};
 
 use super::{API_PORT, EDGE_PEER_PORT};
 
-/// A repeated command recognizes its first node by one of these lines.
-const CREATED_MARK: &str = "# `temps cluster create` founded the cluster on this node.";
-const RECOVERED_MARK: &str = "# `temps cluster create` recovered the cluster on this node.";
 const HEADER: &str =
     "# /usr/share/temps/server.toml describes every setting. After a change, run: systemctl restart temps";
 /// Settings without which a new node would treat applications or visitors differently from the others.

@@ -5,7 +5,7 @@ use super::{Cluster, deploy_command, web_spec};
 use crate::command::{Command, DatabaseRequest, NewDatabase, Observation};
 use crate::model::{Artifact, DAY, DeploymentId, NodeId, Phase, PreviewRules, Redacted, Source, Spec};
 use crate::nodes::assignment::assignment;
-use crate::nodes::builds::{BUILDER_LABEL, OUT_OF_MEMORY};
+use crate::nodes::builds::BUILDER_LABEL;
 
 impl Cluster {
     fn with_one_builder() -> Self {
@@ -127,12 +127,19 @@ fn project_that_occupies_all_builders_gives_one_up() {
 
 #[test]
 fn next_build_avoids_the_node_that_lacked_memory() {
-    let mut cluster = Cluster::with_containers();
-    assert_eq!(cluster.request_build("shop"), ["build on n1"]);
-    let (deployment, reason) = (DeploymentId(1), OUT_OF_MEMORY.to_owned());
-    cluster.observe(NodeId(1), Observation::BuildFailed { deployment, reason, log_tail: Vec::new() });
-    cluster.plan();
-    assert_eq!(cluster.request_build("shop"), ["build on n2"]);
+    // A node of version 0.16 reports only the sentence.
+    for (reason, out_of_memory, next) in [
+        ("killed", true, "build on n2"),
+        ("the build ran out of memory: the node had 1GB free", false, "build on n2"),
+        ("killed", false, "build on n1"),
+    ] {
+        let mut cluster = Cluster::with_containers();
+        assert_eq!(cluster.request_build("shop"), ["build on n1"]);
+        let (deployment, reason, log_tail) = (DeploymentId(1), reason.to_owned(), Vec::new());
+        cluster.observe(NodeId(1), Observation::BuildFailed { deployment, reason, log_tail, out_of_memory });
+        cluster.plan();
+        assert_eq!(cluster.request_build("shop"), [next]);
+    }
 }
 
 #[test]

@@ -163,6 +163,7 @@ fn failed_or_timed_out_build_changes_nothing() {
                     deployment,
                     reason: "the step `RUN make` ended with exit code 2".to_owned(),
                     log_tail: vec!["no rule".to_owned()],
+                    out_of_memory: false,
                 },
             );
         }
@@ -310,7 +311,12 @@ fn exporting_an_image_elsewhere_does_not_move_builds_from_their_cache() {
         let node = cluster.state.deployments[&deployment].builder.unwrap();
         cluster.observe(
             node,
-            Observation::BuildFailed { deployment, reason: "failed".to_owned(), log_tail: Vec::new() },
+            Observation::BuildFailed {
+                deployment,
+                reason: "failed".to_owned(),
+                log_tail: Vec::new(),
+                out_of_memory: false,
+            },
         );
         cluster.plan();
         node

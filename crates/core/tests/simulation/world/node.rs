@@ -165,7 +165,12 @@ impl VirtualNode {
             }
             observations.push(if conditions.behaviour(&context.digest) == Behaviour::BuildFails {
                 let reason = "the step `RUN make` ended with exit code 2".to_owned();
-                Observation::BuildFailed { deployment: *id, reason, log_tail: Vec::new() }
+                Observation::BuildFailed {
+                    deployment: *id,
+                    reason,
+                    log_tail: Vec::new(),
+                    out_of_memory: false,
+                }
             } else {
                 let image = built_image(context);
                 self.artifacts.insert(image.digest.clone());

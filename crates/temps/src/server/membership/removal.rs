@@ -12,9 +12,9 @@ use temps_core::model::{ClusterState, NodeId};
 use temps_identity::NodeIdentity;
 use temps_ledger::Ledger;
 use temps_raft::RaftLedger;
+use temps_wire::codes::ErrorCode;
 use temps_wire::peers::Peers;
 use temps_wire::proto::ReadIndexRequest;
-use tonic::Code;
 use tracing::{debug, error};
 
 use crate::config::Config;
@@ -110,7 +110,7 @@ async fn peers_report_removal(
         let refusal = response.ok().and_then(Result::err);
         refusal.is_some_and(|status| {
             debug!(other = %other.id, error = status.message(), "a peer returned an error when asked whether this node is still a member");
-            status.code() == Code::PermissionDenied && status.message().contains("was removed")
+            ErrorCode::NodeRemoved.matches(&status)
         })
     });
     futures_util::future::join_all(queries).await.into_iter().any(|refused| refused)

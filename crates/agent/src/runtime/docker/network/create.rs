@@ -11,6 +11,7 @@ use ipnet::Ipv4Net;
 use temps_core::legacy_defaults::{self, Target};
 use temps_core::model::ClusterState;
 use temps_core::nodes::assignment::InstanceTask;
+use temps_core::text::docker::DockerMessage;
 
 use super::super::DockerRuntime;
 use super::super::engine::{EngineError, SLOW_TIMEOUT, lock};
@@ -56,7 +57,7 @@ pub(super) async fn create(runtime: &DockerRuntime, task: &InstanceTask) -> Resu
         let Some(subnet) = subnet::choose(&ranges, &taken, size(state, task)) else { break };
         let request = request(runtime, task, (subnet, ipv6_subnet.clone()), mtu);
         match engine.call(SLOW_TIMEOUT, |docker| async move { docker.create_network(request).await }).await {
-            Err(error) if error.to_string().contains("overlap") => taken.push(subnet),
+            Err(error) if DockerMessage::SubnetOverlaps.matches(&error.to_string()) => taken.push(subnet),
             Err(EngineError::Refused(reason)) if ipv6_subnet.is_some() => {
                 tracing::warn!(reason, "the engine refused a network with IPv6; creating one without");
                 ipv6_subnet = None;

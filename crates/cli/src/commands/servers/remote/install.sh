@@ -138,13 +138,15 @@ recover() {
     write_file "$keys/secret" 600 root "$2"
     [ -z "$2" ] || flags+=(--secret-key-file "$keys/secret")
     # The client logs in, and lets the other machines join.
-    /usr/bin/temps recover --key-file "$keys/recovery" "${flags[@]}" 2>&1 | tee /run/temps-setup/recovery |
+    TEMPS_RECOVER_DETAILED_EXIT_CODE=true /usr/bin/temps recover --key-file "$keys/recovery" "${flags[@]}" 2>&1 |
+        tee /run/temps-setup/recovery |
         grep --line-buffered -vE '^(To log in:|The cluster is back|$)' | send_each progress
     status=${PIPESTATUS[0]}
     rm -r "$keys"
+    # 9: the cluster runs, but something is missing. Version 0.16 prints frozen::RECOVERY_INCOMPLETE and exits with 1.
     if [ "$status" -eq 0 ]; then
         send recovery complete
-    elif ! grep -q 'not everything is back' /run/temps-setup/recovery; then
+    elif [ "$status" -ne 9 ] && ! grep -q 'not everything is back' /run/temps-setup/recovery; then
         fail 'the recovery has failed, for the reason above'
     fi
 }

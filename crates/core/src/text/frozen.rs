@@ -1,0 +1,107 @@
+//! Messages whose wording must never change, because released versions send, store or match them.
+//!
+//! Do not add to this list: a caller that branches needs an enum, a field, an error code or an exit code.
+
+// Versions up to 0.16 send these without a code, and match them in what newer versions send.
+
+/// Part of the error that a removed node gets from its peers.
+pub const NODE_REMOVED: &str = "was removed";
+/// Part of the error for an operation that a database's image lacks.
+pub const DATABASE_IMAGE_TOO_OLD: &str = "is too old for this";
+/// The error of an incomplete `temps recover`. The script `install.sh` has a copy.
+pub const RECOVERY_INCOMPLETE: &str = "not everything is back";
+/// Start of the reason of a build that needed more memory than its node had free.
+pub const BUILD_OUT_OF_MEMORY: &str = "the build ran out of memory";
+/// Start of the reason of a deployment whose smoke test failed.
+pub const SMOKE_TEST_FAILED: &str = "the smoke test";
+/// Part of the `accepted` event of a queued deployment.
+pub const DEPLOYMENT_QUEUED: &str = ", waiting for ";
+/// Part of an `assets_archived` event that reports a problem.
+pub const ASSETS_WARNING: &str = "warning: ";
+
+// These identify an old node.
+
+/// Part of the error of version 0.15 for the newer import operations.
+pub const UNKNOWN_DATABASE_OPERATION: &str = "the operation must be connect, import";
+/// Part of the error of a node that cannot look up a peer's key.
+pub const UNKNOWN_RAFT_MESSAGE: &str = "no kind of message";
+
+// These are stored as identifiers: in the log, in a file, or at a forge.
+
+/// The problem in the facts of a node whose disk is full.
+pub const DISK_FULL: &str = "its disk is full, and nothing new is stored there; free some space";
+/// The reason for not deploying a ref that has no rule.
+pub const NO_ENVIRONMENT: &str = "no environment matches this ref";
+/// A repeated `temps cluster create` recognizes its first node by this line in `server.toml`.
+pub const CREATED_MARK: &str = "# `temps cluster create` founded the cluster on this node.";
+/// Like [`CREATED_MARK`], for `--recover`.
+pub const RECOVERED_MARK: &str = "# `temps cluster create` recovered the cluster on this node.";
+
+/// Returns the heading by which a project finds its comment on a pull request again.
+#[must_use]
+pub fn preview_heading(project: &str) -> String {
+    format!("**Preview of {project}**")
+}
+
+/// Returns the key of a deployment's warning among the problems of a repository.
+#[must_use]
+pub fn warning_subject(number: usize, environment: &str) -> String {
+    format!("warning {number} for {environment}")
+}
+
+/// Returns the environment's name if `subject` is a [`warning_subject`].
+#[must_use]
+pub fn warned_environment(subject: &str) -> Option<&str> {
+    Some(subject.strip_prefix("warning ")?.split_once(" for ")?.1)
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::model::{Cause, DeploymentId, EventKind, InstanceId, NodeId, ReleaseId};
+    use crate::text::frozen;
+
+    #[test]
+    fn texts_are_those_of_released_versions() {
+        for (text, released) in [
+            (frozen::NODE_REMOVED, "was removed"),
+            (frozen::DATABASE_IMAGE_TOO_OLD, "is too old for this"),
+            (frozen::RECOVERY_INCOMPLETE, "not everything is back"),
+            (frozen::BUILD_OUT_OF_MEMORY, "the build ran out of memory"),
+            (frozen::SMOKE_TEST_FAILED, "the smoke test"),
+            (frozen::DEPLOYMENT_QUEUED, ", waiting for "),
+            (frozen::ASSETS_WARNING, "warning: "),
+            (frozen::UNKNOWN_DATABASE_OPERATION, "the operation must be connect, import"),
+            (frozen::UNKNOWN_RAFT_MESSAGE, "no kind of message"),
+            (frozen::DISK_FULL, "its disk is full, and nothing new is stored there; free some space"),
+            (frozen::NO_ENVIRONMENT, "no environment matches this ref"),
+            (frozen::CREATED_MARK, "# `temps cluster create` founded the cluster on this node."),
+            (frozen::RECOVERED_MARK, "# `temps cluster create` recovered the cluster on this node."),
+            (frozen::preview_heading("shop").as_str(), "**Preview of shop**"),
+            (frozen::warning_subject(2, "staging").as_str(), "warning 2 for staging"),
+        ] {
+            assert_eq!(text, released);
+        }
+        assert_eq!(frozen::warned_environment("warning 2 for staging"), Some("staging"));
+    }
+
+    #[test]
+    fn old_clients_recognize_current_messages() {
+        let (instance, node, release) = (InstanceId(1), NodeId(1), ReleaseId(1));
+        let cause = Cause::SmokeTest { instance, node, reason: String::new(), log_tail: Vec::new() };
+        assert!(cause.describe().starts_with(frozen::SMOKE_TEST_FAILED));
+        let accepted = EventKind::Accepted {
+            release,
+            bytes: 0,
+            source: Box::default(),
+            actor: "ada".into(),
+            queued_behind: Some(DeploymentId(1)),
+            rollback_target: None,
+        };
+        assert!(accepted.describe().contains(frozen::DEPLOYMENT_QUEUED));
+        for files in [0, 1] {
+            let archived =
+                EventKind::AssetsArchived { release, files, bytes: 0, problem: Some("too large".into()) };
+            assert!(archived.describe().contains(frozen::ASSETS_WARNING));
+        }
+    }
+}
