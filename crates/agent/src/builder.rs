@@ -207,6 +207,9 @@ impl DockerBuilder {
             labels: &labels,
             options: &options,
             cache: CacheKeys::new(self.images.key(), task),
+            no_cache: options.last_rebuild == Some(task.release),
+            // BuildKit prefers the engine's own tag of a base image, which the rebuild has not updated.
+            pull: options.pull || options.last_rebuild.is_some(),
             remote_context: self.images.uses_containerd().await,
         };
         let secrets = self.keys.secrets(task, &options);
@@ -215,7 +218,7 @@ impl DockerBuilder {
             .await
             .map_err(|error| interrupted_failure(&error.to_string()))?;
         let limiter = self.start_limiter(&dockerfile_text, &options, log).await;
-        let build_future = self.build_with_retries(&request, task, (&path, &context.digest), log);
+        let build_future = self.build_with_retries(request, task, (&path, &context.digest), log);
         let result = tokio::time::timeout(Duration::from_millis(timeout_ms), build_future)
             .await
             .unwrap_or_else(|_| {
@@ -225,21 +228,22 @@ impl DockerBuilder {
         resources::finish_limiter(limiter, result, log).await
     }
 
-    /// Builds once more if the frontend is missing, and once more if the cache took the space that the build needed.
+    /// Builds once more if the frontend is missing, an optional pull fails, or the cache took the build's space.
     async fn build_with_retries(
         &self,
-        request: &BuildRequest<'_>,
+        mut request: BuildRequest<'_>,
         task: &BuildTask,
         (path, digest): (&Path, &str),
         log: &mut BuildLog,
     ) -> Result<String, BuildFailure> {
         let mut strip_syntax_from = None;
         let mut has_emptied_cache = false;
+        let must_pull = request.no_cache || request.options.pull;
         loop {
             let context = self.open_context(path, digest, strip_syntax_from).await?;
             let disk = self.images.engine_disk().await;
             let outcome = tokio::select! {
-                result = self.build_image(request, task, context, log) => Ok(result),
+                result = self.build_image(&request, task, context, log) => Ok(result),
                 reason = self.wait_for_full_disk(task, disk) => Err(reason),
             };
             match outcome {
@@ -248,6 +252,10 @@ impl DockerBuilder {
                     log.write_status(
                         "the frontend named by `# syntax=` cannot be fetched; using the engine's built-in frontend",
                     );
+                }
+                Ok(Err(_)) if log.steps.base_missing && request.pull && !must_pull => {
+                    request.pull = false;
+                    log.write_status("warning: cannot pull a base image; this node's copy may be outdated");
                 }
                 Ok(result) => return result,
                 Err(reason) => {
@@ -350,7 +358,8 @@ impl DockerBuilder {
             labels: Some(request.labels.clone()),
             buildargs: Some(request.options.args.clone().into_iter().collect()),
             target: request.options.target.clone().unwrap_or_default(),
-            pull: request.options.pull.then(|| "1".to_owned()),
+            pull: (request.no_cache || request.options.pull).then(|| "1".to_owned()),
+            nocache: request.no_cache,
             rm: true,
             forcerm: true,
             ..BuildImageOptions::default()
@@ -440,15 +449,10 @@ impl Build for DockerBuilder {
     }
 
     async fn prune(&self, keep: &BTreeSet<DeploymentId>) {
-        if let Err(error) = self.images.remove_pulled_images().await {
-            tracing::warn!(%error, "failed to remove pulled images");
-        }
-        let pruned_builds = match self.logs.prune(keep) {
-            Ok(pruned_builds) => pruned_builds,
-            Err(error) => {
-                tracing::warn!(%error, "failed to remove build logs");
-                return;
-            }
+        self.images.record_cleanup("the removal of pulled images", self.images.remove_pulled_images().await);
+        let result = self.logs.prune(keep);
+        let Some(pruned_builds) = self.images.record_cleanup("the removal of build logs", result) else {
+            return;
         };
         let now = Instant::now();
         let pending_deployments: BTreeSet<_> =

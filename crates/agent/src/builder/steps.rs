@@ -22,6 +22,8 @@ pub(super) struct StepParser {
     image: Option<String>,
     /// Whether fetching the frontend named by `# syntax=` failed.
     pub(super) frontend_missing: bool,
+    /// Whether looking up a base image failed.
+    pub(super) base_missing: bool,
 }
 
 impl StepParser {

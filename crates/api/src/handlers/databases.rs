@@ -33,7 +33,6 @@ use crate::result::ApiResult;
 use crate::transfer::IncomingArtifact;
 
 pub(crate) use access::{rotate, show_url};
-pub(crate) use view::{describe_problems, describe_risks};
 
 const MAX_EXTENSIONS: usize = 50;
 const OPERATIONS: [&str; 4] = ["connect", "import", "export", "export-sql"];
@@ -48,8 +47,9 @@ pub(crate) async fn list(
 ) -> ApiResult<ListDatabasesResponse> {
     let state = context.read_best_effort().await.state;
     let visible = databases::all(&state).filter(|view| caller.can_view(&view.database.name));
+    let problems = crate::problems::of_databases(&state, context.ledger.now());
     let mut databases: Vec<_> =
-        visible.map(|view| view::to_proto(view, &caller, context.ledger.now())).collect();
+        visible.map(|view| view::to_proto(view, &caller, context.ledger.now(), &problems)).collect();
     databases.sort_by(|a, b| a.name.cmp(&b.name));
     Ok(ListDatabasesResponse { databases })
 }
@@ -60,7 +60,8 @@ pub(crate) async fn get(
     request: DatabaseName,
 ) -> ApiResult<proto::Database> {
     let state = context.read_best_effort().await.state;
-    Ok(view::to_proto(find(&state, &request.database)?, &caller, context.ledger.now()))
+    let problems = crate::problems::of_databases(&state, context.ledger.now());
+    Ok(view::to_proto(find(&state, &request.database)?, &caller, context.ledger.now(), &problems))
 }
 
 pub(crate) async fn create(

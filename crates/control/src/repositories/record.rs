@@ -6,7 +6,7 @@ use temps_core::command::{Command, RepositoryCommand};
 use temps_core::model::Repository;
 use temps_core::pushed_refs::PULL_PREFIX;
 use temps_core::text::frozen::warned_environment;
-use temps_core::version::{self, REFS_FORMAT};
+use temps_core::version::{self, FORMAT_0_17, REFS_FORMAT};
 use temps_ledger::Proposal;
 use tracing::{debug, info};
 
@@ -14,6 +14,7 @@ use super::comments::SUBJECT_PREFIX;
 use super::listing::Listing;
 use super::poller::Poller;
 use super::statuses::STATUS_SUBJECT;
+use crate::forge::ForgeClient;
 
 impl Poller {
     /// Stores the listing and the problems, where they differ from the state. Returns whether that succeeded.
@@ -40,9 +41,14 @@ impl Poller {
         }
         let has_recovered = repository.failure.is_some() && failure.is_none();
         if has_recovered || has_changed(repository, listing) {
+            let mut heads = listing.refs.commits.clone();
+            heads.retain(|name, commit| {
+                repository.processed_commits.contains_key(name)
+                    || repository.is_last_processed(name, commit) != Some(true)
+            });
             let change = RepositoryCommand::Polled {
                 project: self.project.clone(),
-                heads: Ok(listing.refs.commits.clone()),
+                heads: Ok(heads),
                 initial_branch: listing.refs.default_ref.clone(),
                 pull_requests: listing.pulls.clone(),
             };
@@ -54,6 +60,17 @@ impl Poller {
             self.record_failure(&failure).await;
         }
         true
+    }
+
+    pub(super) async fn record_token_expiry(&self, forge: &ForgeClient) {
+        if version::current(&self.ledger.state()) < FORMAT_0_17 {
+            return;
+        }
+        let Some(expires_at) = forge.token_expiry().await else { return };
+        if self.repository(&self.ledger.state()).is_some_and(|r| r.token_expires_at != Some(expires_at)) {
+            self.propose(RepositoryCommand::SetTokenExpiry { project: self.project.clone(), expires_at })
+                .await;
+        }
     }
 
     pub(super) async fn record_failure(&self, error: &str) {

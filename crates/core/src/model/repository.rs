@@ -1,7 +1,10 @@
 //! Connected git repositories, whose branches and pull requests are deployed automatically.
 
+mod refs;
+
 use std::collections::BTreeMap;
 use std::fmt;
+use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
@@ -108,6 +111,12 @@ pub struct Repository {
     /// The last processed commit of each ref, such as `refs/heads/main` or `refs/pull/42`.
     #[serde(rename = "seen")]
     pub processed_commits: BTreeMap<String, ProcessedCommit>,
+    /// The refs for which `processed_commits` has no space: the fingerprint of each one's commit, by that of its name.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub archived_refs: Arc<BTreeMap<u64, u64>>,
+    /// When the access token expires, in Unix milliseconds, if the forge has revealed that.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub token_expires_at: Option<Millis>,
     /// Open pull requests by number.
     pub pull_requests: BTreeMap<u64, PullRequest>,
     /// The error, if git cannot list the refs. Before log format 16, it also holds the `problems`.
@@ -119,7 +128,7 @@ pub struct Repository {
 }
 
 impl Repository {
-    /// Maximum number of branches and tags that are tracked.
+    /// Number of branches and tags with a record in `processed_commits`, above which the oldest are archived.
     pub const MAX_REFS: usize = 2_000;
     pub const MAX_PULL_REQUESTS: usize = 500;
     pub const MAX_PROBLEMS: usize = 100;

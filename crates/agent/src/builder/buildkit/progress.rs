@@ -132,6 +132,7 @@ impl<'a> ProgressParser<'a> {
         }
         // When one step fails, the others are cancelled; ignore their errors.
         if !step.error.is_empty() && !DockerMessage::Cancelled.matches(&step.error) {
+            log.steps.base_missing |= step.name.contains("internal] load metadata for ");
             log.steps.frontend_missing |= step.name.starts_with(FRONTEND_PREFIX);
             if is_user_step {
                 // The step is truncated later, perhaps in the middle of a secret.

@@ -85,6 +85,17 @@ struct LoadOptions {
     jobs: Option<u8>,
 }
 
+/// The first line of an operation's input. The program reads it as `ImportOptions`.
+#[derive(Default, Serialize)]
+struct Options {
+    #[serde(flatten)]
+    load: Option<LoadOptions>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    url: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    verify_all: Option<bool>,
+}
+
 /// An operation that runs beside the primary, and waits for its options.
 struct Operation {
     output: Streaming<CommandOutput>,
@@ -100,7 +111,7 @@ struct Report {
 
 pub(super) async fn run(console: &mut Console, args: ImportArgs) -> Result<Code, Failure> {
     let database = args.database.as_str();
-    let mut options = json!(args.options);
+    let mut options = Options { load: Some(args.options.clone()), ..Options::default() };
     if let Some(path) = &args.file {
         let dump = dumps::read(console, database, path)?;
         if args.options != LoadOptions::default() {
@@ -120,7 +131,7 @@ pub(super) async fn run(console: &mut Console, args: ImportArgs) -> Result<Code,
         if url == STANDARD_STREAM {
             url = String::from_utf8_lossy(&console.screen.read_input()?).into_owned();
         }
-        options["url"] = url.into();
+        options.url = Some(url);
         "import-url"
     } else if args.status {
         "import-status"
@@ -134,14 +145,15 @@ pub(super) async fn run(console: &mut Console, args: ImportArgs) -> Result<Code,
 pub(super) async fn cut_over(console: &mut Console, args: CutoverArgs) -> Result<Code, Failure> {
     let question = format!("The source of {} will refuse all writes from now on. Continue?", args.database);
     confirm(console, &question, args.consent)?;
-    perform(console, &args.database, "cutover", &json!({ "verify_all": args.verify_all }), None).await
+    let options = Options { verify_all: Some(args.verify_all), ..Options::default() };
+    perform(console, &args.database, "cutover", &options, None).await
 }
 
 /// Warns if removing the database would leave a replication slot on another server.
 pub(super) async fn warn_of_slot(console: &mut Console, database: &str) {
     let slot = async {
         let operation = Operation::start(console, database, "import-status").await.ok()?;
-        let result = operation.finish(&mut console.screen, &json!({}), None).await.ok()?.result?;
+        let result = operation.finish(&mut console.screen, &Options::default(), None).await.ok()?.result?;
         result.get("slot")?.as_str().map(str::to_owned)
     };
     if let Ok(Some(slot)) = tokio::time::timeout(STATUS_TIMEOUT, slot).await {
@@ -156,7 +168,7 @@ async fn perform(
     console: &mut Console,
     database: &str,
     name: &str,
-    options: &Value,
+    options: &Options,
     dump: Option<Box<dyn BufRead + Send>>,
 ) -> Result<Code, Failure> {
     versions::require(console, FORMAT_0_16, "this kind of import").await?;
@@ -215,11 +227,11 @@ impl Operation {
     async fn finish(
         self,
         screen: &mut Screen,
-        options: &Value,
+        options: &Options,
         dump: Option<Box<dyn BufRead + Send>>,
     ) -> Result<Report, Failure> {
         let Self { output, input } = self;
-        let typed = format!("{options}\n").into_bytes().into();
+        let typed = format!("{}\n", json!(options)).into_bytes().into();
         // If this fails, the output has the error.
         let _ = input.send(CommandInput { typed, ..CommandInput::default() }).await;
         // Closing the input interrupts the operation, so this channel holds it until the result has arrived.
@@ -261,4 +273,26 @@ fn upload(mut dump: impl Read, input: &mpsc::Sender<CommandInput>) -> bool {
         }
     }
     false
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{LoadOptions, Options, Value, json};
+
+    #[test]
+    fn options_match_the_examples_of_the_contract() {
+        let load = Some(LoadOptions {
+            follow: true,
+            allow_stale: true,
+            check: false,
+            skip: vec!["audit".to_owned()],
+            row_security: Some("enforce".to_owned()),
+            jobs: Some(2),
+        });
+        let import = Options { load, url: Some("postgres://example.com/shop".to_owned()), verify_all: None };
+        let cutover = Options { verify_all: Some(true), ..Options::default() };
+        let examples = include_str!("../../../../databases/contract/instructions.json");
+        let examples: Value = serde_json::from_str(examples).unwrap();
+        assert_eq!(json!([import, cutover]), examples["ImportOptions"]);
+    }
 }

@@ -28,6 +28,46 @@ fn image(digest: char) -> Artifact {
     Artifact { digest: digest.to_string().repeat(64), bytes: 10, kind }
 }
 
+#[test]
+fn image_keeps_its_age_until_it_is_rebuilt() {
+    let mut cluster = Cluster::with_containers();
+    let newest = |cluster: &Cluster| *cluster.state.deployments.keys().next_back().unwrap();
+    let built_at = |cluster: &Cluster| {
+        cluster.state.image_built_at(cluster.state.releases.values().next_back().unwrap())
+    };
+    let cancel = |cluster: &mut Cluster| {
+        cluster.write(Command::Cancel { deployment: newest(cluster) });
+        cluster.plan();
+        cluster.now += 10;
+    };
+    let build = |cluster: &mut Cluster, source, digest| {
+        cluster.deploy_with(source, web_spec(1));
+        cluster.plan();
+        assert_eq!(built_at(cluster), None);
+        cluster.now += 10;
+        cluster.report_built(cluster.state.deployments[&newest(cluster)].builder.unwrap().0, digest);
+        let time = cluster.now;
+        cancel(cluster);
+        Some(time)
+    };
+    let first_time = build(&mut cluster, build_source('a'), '1');
+    let first = newest(&cluster);
+    for _ in 0..60 {
+        cluster.write(Command::Redeploy { deployment: newest(&cluster) });
+        cancel(&mut cluster);
+    }
+    assert!(!cluster.state.deployments.contains_key(&first));
+    assert_eq!(built_at(&cluster), first_time);
+    build(&mut cluster, build_source('a'), '2');
+    assert_eq!(built_at(&cluster), first_time, "the layers came from the cache");
+
+    let mut source = build_source('a');
+    let Source::Build { options, .. } = &mut source else { panic!() };
+    options.rebuild = true;
+    assert_eq!(crate::version::newest_feature(&source, &web_spec(1)).format, crate::version::FORMAT_0_17);
+    assert_eq!(build(&mut cluster, source, '3'), built_at(&cluster));
+}
+
 impl Cluster {
     pub(super) fn with_containers() -> Self {
         let mut cluster = Self::new();
