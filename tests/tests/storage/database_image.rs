@@ -30,6 +30,9 @@ fn second_database_uses_the_image_of_the_first_until_its_update() -> Result {
     let updated = Member::with_role(&cluster, "primary")?.container;
     check!(updated.image != shared.image, "the update built no image");
     check_eq!(query(&cluster, DATABASE, "select n from kept")?, "7", "the data");
+    let shown = cluster.cli().text(&["databases", "show", DATABASE])?;
+    check!(shown.contains("17 on debian:13-slim"), "{shown}");
+    check_eq!(run(&cluster, &format!("show {DATABASE}"))?["needs_update"], false, "{shown}");
     cluster.close()
 }
 

@@ -25,6 +25,7 @@ fn valkey_imports_restores_rotates_and_refuses_what_it_lacks() -> Result {
     let cluster = databases::start_cluster(1)?;
     let created = run(&cluster, &format!("create {DATABASE} --engine valkey --for shop"))?;
     check!(created["engine"] == "valkey" && created["links"][0]["variable"] == "REDIS_URL", "{created}");
+    check!(created["major_version"] == 8 && created["needs_update"] == false, "{created}");
     check_reply(&cluster, DATABASE, "-n 3 set order 7 ex 5000", "OK")?;
     check_reply(&cluster, DATABASE, "info memory", "maxmemory_policy:noeviction")?;
     check_reply(&cluster, DATABASE, "config get primaryauth", "NOPERM")?;
@@ -90,6 +91,7 @@ fn create_cache_in_the_dashboard(cluster: &Cluster) -> Result {
     chrome.await_text("main", "of 256M")?;
     let page = chrome.text("main")?;
     check!(page.contains("Valkey cache") && !page.contains("WAL") && !page.contains("Restor"), "{page}");
+    check!(page.contains("Version 8 on debian:13-slim"), "{page}");
     check_reply(cluster, "pages", "info memory", "maxmemory_policy:allkeys-lru")
 }
 

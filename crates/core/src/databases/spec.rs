@@ -1,6 +1,6 @@
 //! The image of a database, and the releases of its parts.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::routing::{BACKUP_PORT, POOL_PORT, peer_ports};
 use super::{DatabaseView, PROGRAM, parameters};
@@ -8,18 +8,19 @@ use crate::model::{
     Artifact, BackupRules, BuildOptions, DatabaseEngine, DatabasePart, DatabaseSettings, Index, Order,
     ProcessSpec, Redacted, Release, Source, Spec,
 };
+use crate::version::{self, FORMAT_0_17};
 
-/// The extensions that only a superuser can create, each with its Debian package unless it comes with PostgreSQL. None
-/// of them gives access to the container's files or network.
+/// The extensions that only a superuser can create, each with the suffix of its Debian package unless it comes with
+/// PostgreSQL. None of them gives access to the container's files or network.
 pub const EXTENSIONS: [(&str, Option<&str>); 8] = [
     ("bloom", None),
     ("earthdistance", None),
-    ("hll", Some("postgresql-17-hll")),
-    ("hypopg", Some("postgresql-17-hypopg")),
+    ("hll", Some("hll")),
+    ("hypopg", Some("hypopg")),
     ("pg_stat_statements", None),
-    ("postgis", Some("postgresql-17-postgis-3")),
-    ("rum", Some("postgresql-17-rum")),
-    ("vector", Some("postgresql-17-pgvector")),
+    ("postgis", Some("postgis-3")),
+    ("rum", Some("rum")),
+    ("vector", Some("pgvector")),
 ];
 
 /// The build argument that marks an image whose copies get the limits and the parameters of Temps 0.16. Unlike a copy's
@@ -44,8 +45,18 @@ pub fn is_tunable(release: &Release) -> bool {
 /// Returns the source of the image. `index` is a build argument, so that Docker does not reuse cached packages.
 pub(crate) fn image_source(settings: &DatabaseSettings, context: &Artifact, index: Index) -> Source {
     let extensions = EXTENSIONS.iter().filter(|(name, _)| settings.extensions.contains(*name));
-    let packages: Vec<_> = extensions.filter_map(|(_, package)| *package).collect();
-    let args = [("PACKAGES".to_owned(), packages.join(" ")), (BUILD.to_owned(), index.to_string())].into();
+    let major = settings.platform().major;
+    let packages: Vec<_> = extensions
+        .filter_map(|(_, suffix)| *suffix)
+        .map(|suffix| format!("postgresql-{major}-{suffix}"))
+        .collect();
+    let mut args =
+        BTreeMap::from([("PACKAGES".to_owned(), packages.join(" ")), (BUILD.to_owned(), index.to_string())]);
+    // The defaults in the Dockerfiles are the original platform.
+    if let Some(platform) = settings.recorded_platform {
+        args.insert("BASE".to_owned(), platform.base_image());
+        args.insert("MAJOR".to_owned(), major.to_string());
+    }
     Source::Build {
         context: context.clone(),
         dockerfile: "Dockerfile".to_owned(),
@@ -123,6 +134,24 @@ impl<'a> DatabaseView<'a> {
     pub fn has_old_image(self) -> bool {
         let current = self.state.environments.get(&self.database.image).and_then(|e| e.current);
         self.state.release(current).is_some_and(|image| !is_tunable(image))
+    }
+
+    /// Completes "the database NAME ..." if `temps databases update` would give it a newer program.
+    #[must_use]
+    pub fn outdated_program(self) -> Option<String> {
+        if self.has_old_image() {
+            return Some(
+                "has an image from before Temps 0.16, without its limits, settings, roles and protection of migrations".to_owned(),
+            );
+        }
+        let newest = self.database.settings.engine.program_revision();
+        // The report of a copy that is down may be from before the last update.
+        let healthy = self.copy_ids().filter(|id| self.database.is_healthy(*id));
+        let oldest = healthy.filter_map(|id| Some(self.report(DatabasePart::Copy(id))?.revision)).min()?;
+        // With an older log format, no program reports its revision.
+        (oldest < newest && version::current(self.state) >= FORMAT_0_17).then(|| {
+            "has an image from an earlier version of Temps, without the latest fixes to the program that manages it".to_owned()
+        })
     }
 
     /// Whether a part must be restarted to get the current image and settings.

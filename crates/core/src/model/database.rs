@@ -6,7 +6,7 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 
 use super::database_access::{DatabaseAccess, DatabaseRole};
-use super::database_engine::DatabaseEngine;
+use super::database_engine::{DatabaseEngine, DatabasePlatform};
 use super::database_store::WalArchiveStatus;
 use super::id::{CopyId, EnvironmentId, Index, InstanceId, Millis, NodeId, ProjectId};
 use super::records::{MAX_GROUPS, Record};
@@ -98,6 +98,9 @@ pub struct DatabaseSettings {
     /// Whether Valkey evicts keys when it is full, and has neither files nor backups.
     #[serde(default, skip_serializing_if = "super::is_default")]
     pub is_cache: bool,
+    /// Never changes, and a restore inherits it. `None` before log format 22; use [`Self::platform`].
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub recorded_platform: Option<DatabasePlatform>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -260,6 +263,13 @@ impl Database {
     #[must_use]
     pub fn pending_origin(&self) -> Option<&DatabaseOrigin> {
         self.origin.as_ref().filter(|_| self.last_primary.is_none() && !self.is_removed)
+    }
+}
+
+impl DatabaseSettings {
+    #[must_use]
+    pub fn platform(&self) -> DatabasePlatform {
+        self.recorded_platform.unwrap_or(self.engine.original_platform())
     }
 }
 

@@ -10,6 +10,22 @@ pub enum DatabaseEngine {
     Valkey,
 }
 
+/// What the files of a database depend on. Another major version may not read them, and another release of Debian may
+/// sort text differently, which corrupts indexes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DatabasePlatform {
+    /// The engine's major version.
+    pub major: u16,
+    pub debian: u16,
+}
+
+impl DatabasePlatform {
+    #[must_use]
+    pub fn base_image(self) -> String {
+        format!("debian:{}-slim", self.debian)
+    }
+}
+
 impl DatabaseEngine {
     pub const ALL: [Self; 2] = [Self::Postgres, Self::Valkey];
 
@@ -32,6 +48,25 @@ impl DatabaseEngine {
         match self {
             Self::Postgres => "PostgreSQL",
             Self::Valkey => "Valkey",
+        }
+    }
+
+    /// Returns the platform of databases that were created up to log format 22. The result must never change: a newer
+    /// platform for new databases needs a new log format.
+    #[must_use]
+    pub fn original_platform(self) -> DatabasePlatform {
+        match self {
+            Self::Postgres => DatabasePlatform { major: 17, debian: 13 },
+            Self::Valkey => DatabasePlatform { major: 8, debian: 13 },
+        }
+    }
+
+    /// Returns the revision of the program that this version of Temps puts into the image. It must rise whenever the
+    /// program's files change, so neither `apply` nor the planner may depend on it.
+    #[must_use]
+    pub fn program_revision(self) -> u32 {
+        match self {
+            Self::Postgres | Self::Valkey => 1,
         }
     }
 

@@ -16,6 +16,9 @@ pub struct DatabaseStore {
     pub reports: BTreeMap<String, PartReport>,
     pub archive: WalArchiveStatus,
     pub backups: RepositoryStatus,
+    /// When the backups last got another destination, on the cluster clock.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub backups_moved_at: Option<Millis>,
     /// The last OOM kill since the memory limit was raised.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub oom_kill: Option<OomKill>,
@@ -74,6 +77,9 @@ pub struct PartReport {
     /// The [protocol](crate::databases::PROTOCOL) that the part's image speaks, or 0 for an image of Temps 0.15.
     #[serde(skip_serializing_if = "super::is_default")]
     pub protocol: u16,
+    /// The [revision](super::DatabaseEngine::program_revision) of the part's program, or 0 before Temps 0.17.
+    #[serde(skip_serializing_if = "super::is_default")]
+    pub revision: u32,
 }
 
 /// Which limits a primary is close to. The figures themselves change too often for the log.

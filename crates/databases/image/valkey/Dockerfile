@@ -1,4 +1,7 @@
-FROM debian:13-slim
+# Never change the defaults of BASE and MAJOR: databases from before Temps 0.17 are built with them.
+ARG BASE=debian:13-slim
+FROM $BASE
+ARG MAJOR=8
 # Differs in each build, so that an update gets the newest packages.
 ARG BUILD
 RUN export DEBIAN_FRONTEND=noninteractive \
@@ -6,6 +9,8 @@ RUN export DEBIAN_FRONTEND=noninteractive \
     && apt-get upgrade -q -y \
     && apt-get install -q -y --no-install-recommends valkey-server valkey-sentinel python3-redis restic \
     && rm -rf /var/lib/apt/lists/*
+# The name of Valkey's package has no version.
+RUN valkey-server --version | grep -F " v=$MAJOR." || { echo "the base image does not provide Valkey $MAJOR"; exit 1; }
 # Volumes outlive the image, so the user's number is fixed.
 RUN useradd --uid 6379 --user-group --home-dir /run/database database \
     && install -d -o database -g database -m 700 /data /run/database

@@ -27,6 +27,12 @@ pub fn kind(database: &Database) -> String {
     format!("{}{}", engine(database).title(), if database.cache { " cache" } else { "" })
 }
 
+/// Returns a text such as `17 on debian:13-slim`. Nodes before 0.17 report neither.
+#[must_use]
+pub fn platform(database: &Database) -> Option<String> {
+    database.major_version.map(|major| format!("{major} on {}", database.base_image))
+}
+
 #[must_use]
 pub fn size(bytes: &Option<u64>) -> String {
     bytes.map_or_else(|| "-".to_owned(), text::bytes)

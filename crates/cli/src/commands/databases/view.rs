@@ -65,6 +65,7 @@ fn facts(database: &Database, zone: &TimeZone) -> Vec<(&'static str, String)> {
     let settings: Vec<_> = options.settings.iter().map(|(name, value)| format!("{name}={value}")).collect();
     let mut facts = vec![
         ("Engine", wording::kind(database)),
+        ("Version", wording::platform(database).unwrap_or_default()),
         ("Size", wording::size(&database.bytes)),
         ("Memory", format!("{} per copy", wording::memory(&options.memory_bytes))),
         ("Extensions", options.extensions.join(", ")),
@@ -115,6 +116,8 @@ pub(super) fn to_json(database: &Database) -> Value {
     json!({
         "name": database.name,
         "engine": wording::engine(database).name(),
+        "major_version": database.major_version,
+        "base_image": text_or_null(&database.base_image),
         "cache": database.cache,
         "state": database.state,
         "detail": text_or_null(&database.detail),

@@ -126,6 +126,7 @@ impl ApplyContext<'_> {
             self.require_primary(id)?;
             self.check_no_restore_from(id)?;
             self.store_mut(id).backups = RepositoryStatus::default();
+            self.store_mut(id).backups_moved_at = (self.version >= FORMAT_0_17).then_some(self.state.clock);
             // From now on, an empty repository does not mean that the former one has the newest data.
             if let Some(origin) = &mut self.database_mut(id).origin {
                 origin.former_repository = None;
@@ -223,6 +224,7 @@ impl ApplyContext<'_> {
             destination: destination.cloned(),
             engine: new.engine,
             is_cache: new.is_cache,
+            recorded_platform: (self.version >= FORMAT_0_17).then(|| new.engine.original_platform()),
             memory: match new.engine {
                 DatabaseEngine::Postgres => DEFAULT_MEMORY,
                 DatabaseEngine::Valkey => DEFAULT_VALKEY_MEMORY,

@@ -4,6 +4,7 @@ mod access;
 mod names;
 mod shared_image;
 mod valkey;
+mod versions;
 
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
