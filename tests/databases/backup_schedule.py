@@ -8,7 +8,7 @@ backups, archive, status = [], {"timeline": 1, "dropped_at": 0}, {"tested_at": N
 days = {"full": [], "diff": [], "test": []}
 for now in range(START, START + 15 * DAY, DAY // 24):
     day = (now - START) // DAY
-    if kind := due_backup(backups, archive, status, now):
+    if kind := due_backup(backups, archive, None, now):
         backups.append(Backup("", kind == "full", now, 1, 0, 0))
         days[kind].append(day)
     if is_test_due(status, now):
@@ -16,3 +16,5 @@ for now in range(START, START + 15 * DAY, DAY // 24):
         days["test"].append(day)
 
 assert days == {"full": [0, 7, 14], "diff": [*range(1, 7), *range(8, 14)], "test": [0, 7, 14]}, days
+assert due_backup(backups, archive, now, now) == "full", "a restore test has failed"
+assert due_backup(backups, archive, START, now) is None, "a full backup has followed the failed test"

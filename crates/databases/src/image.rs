@@ -10,6 +10,7 @@ macro_rules! files {
 
 const SHARED_FILES: &[(&str, &str)] = &files![
     "temps_database/__init__.py",
+    "temps_database/contract.py",
     "temps_database/imports/__init__.py",
     "temps_database/imports/client.py",
     "temps_database/node.py",
@@ -91,15 +92,21 @@ const VALKEY_FILES: &[(&str, &str)] = &files![
     "temps_database/valkey/server.py",
 ];
 
+fn files(engine: DatabaseEngine) -> Vec<(&'static str, &'static str)> {
+    match engine {
+        DatabaseEngine::Postgres => [SHARED_FILES, POSTGRES_FILES].concat(),
+        DatabaseEngine::Valkey => [SHARED_FILES, VALKEY_FILES].concat(),
+    }
+}
+
 /// Returns a tar archive. One program always returns the same bytes.
 #[must_use]
 pub fn build_context(engine: DatabaseEngine) -> Vec<u8> {
-    let files = match engine {
-        DatabaseEngine::Postgres => POSTGRES_FILES,
-        DatabaseEngine::Valkey => VALKEY_FILES,
-    };
+    let revision = engine.program_revision().to_string();
+    let mut files: Vec<(&str, &str)> = files(engine);
+    files.push(("temps_database/revision", &revision));
     let mut archive = tar::Builder::new(Vec::new());
-    for (path, content) in SHARED_FILES.iter().chain(files) {
+    for (path, content) in files {
         let path = path.trim_start_matches("valkey/");
         let mut header = tar::Header::new_gnu();
         header.set_size(content.len() as u64);
@@ -107,4 +114,44 @@ pub fn build_context(engine: DatabaseEngine) -> Vec<u8> {
         archive.append_data(&mut header, path, content.as_bytes()).expect("writing to memory cannot fail");
     }
     archive.into_inner().expect("writing to memory cannot fail")
+}
+
+#[cfg(test)]
+mod tests {
+    use sha2::{Digest, Sha256};
+
+    use super::{DatabaseEngine, files};
+
+    #[test]
+    fn revision_rises_when_the_program_changes() {
+        for engine in DatabaseEngine::ALL {
+            let mut hash = Sha256::new();
+            for (path, content) in files(engine) {
+                hash.update(format!("{path}\0{content}\0"));
+            }
+            let digest = hex::encode(&hash.finalize()[..8]);
+            let name = engine.name();
+            let recorded: Vec<_> =
+                include_str!("../revisions.txt").lines().filter(|line| line.starts_with(name)).collect();
+            assert_eq!(
+                recorded.last().copied(),
+                Some(format!("{name} {} {digest}", engine.program_revision()).as_str()),
+                "raise `DatabaseEngine::program_revision`, and add a line to crates/databases/revisions.txt"
+            );
+            assert_eq!(recorded.len(), engine.program_revision() as usize, "each revision has one line");
+        }
+    }
+
+    #[test]
+    fn dockerfiles_build_the_original_platform_by_default() {
+        for (engine, major) in [(DatabaseEngine::Postgres, 17), (DatabaseEngine::Valkey, 8)] {
+            let platform = engine.original_platform();
+            assert_eq!((platform.major, platform.base_image().as_str()), (major, "debian:13-slim"));
+            let (_, dockerfile) =
+                files(engine).into_iter().find(|(path, _)| path.ends_with("Dockerfile")).unwrap();
+            assert!(
+                dockerfile.contains(&format!("ARG BASE=debian:13-slim\nFROM $BASE\nARG MAJOR={major}\n"))
+            );
+        }
+    }
 }

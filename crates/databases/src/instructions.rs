@@ -1,6 +1,4 @@
-//! What the program in a database's image is told to do, and what it reports.
-//!
-//! A database keeps its image when the nodes are upgraded, so fields may be added here but never renamed or removed.
+//! Sends instructions to the program in a database's image, and records its reports.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,7 +7,7 @@ use axum::Router;
 use axum::extract::Path;
 use axum::routing::{get, put};
 use http::StatusCode;
-use serde_json::{Value, json};
+use serde::Serialize;
 use sha2::{Digest, Sha256};
 use temps_core::command::StoreWrite;
 use temps_core::databases::migrations::working_releases;
@@ -21,6 +19,10 @@ use temps_core::model::{
 };
 use temps_core::version;
 
+use crate::contract::{
+    Access, BackupInstructions, Bucket, Capabilities, CopyInstructions, Instructions, Location, Login,
+    Origin, PoolInstructions, PostgresCopy, PostgresPasswords,
+};
 use crate::server::{Container, DatabaseServer, HttpResult, unavailable};
 use crate::{migrations, settings, valkey};
 
@@ -36,24 +38,26 @@ pub(crate) fn routes() -> Router<Arc<DatabaseServer>> {
 /// Responds when the SHA-256 of the instructions differs from `known`, or after a while.
 async fn await_instructions(container: Container, Path(known): Path<String>) -> HttpResult<String> {
     container.barrier().await?;
-    let render = |view: DatabaseView<'_>, part| {
-        let mut instructions = match part {
-            DatabasePart::Copy(copy) if !view.database.is_postgres() => {
-                valkey::for_copy(view, copy, container.instance)
-            }
-            DatabasePart::Backups if !view.database.is_postgres() => valkey::for_backups(view),
-            DatabasePart::Copy(copy) => for_copy(view, copy, container.instance),
-            DatabasePart::Pool(_) | DatabasePart::AlternatePool(_) => for_pool(view),
-            DatabasePart::Backups => for_backups(view),
-        };
-        // The newer reports cannot be stored until all nodes are upgraded.
-        if version::current(view.state) >= version::FORMAT_0_16 {
-            instructions["protocol"] = PROTOCOL.into();
+    let render = |view: DatabaseView<'_>, part| match part {
+        DatabasePart::Copy(copy) if !view.database.is_postgres() => {
+            encode(view, valkey::for_copy(view, copy, container.instance))
         }
-        instructions.to_string()
+        DatabasePart::Backups if !view.database.is_postgres() => encode(view, valkey::for_backups(view)),
+        DatabasePart::Copy(copy) => encode(view, for_copy(view, copy, container.instance)),
+        DatabasePart::Pool(_) | DatabasePart::AlternatePool(_) => encode(view, for_pool(view)),
+        DatabasePart::Backups => encode(view, for_backups(view)),
     };
     container.wait(MAX_WAIT, |view, part| hex::encode(Sha256::digest(render(view, part))) != known).await;
     container.read(render)
+}
+
+fn encode(view: DatabaseView<'_>, part: impl Serialize) -> String {
+    let format = version::current(view.state);
+    let capabilities = Capabilities {
+        protocol: (format >= version::FORMAT_0_16).then_some(PROTOCOL),
+        accepts_revision: format >= version::FORMAT_0_17,
+    };
+    serde_json::to_string(&Instructions { capabilities, part }).expect("all keys are strings or numbers")
 }
 
 async fn record_report(container: Container, Path(kind): Path<String>, body: String) -> HttpResult<String> {
@@ -74,7 +78,17 @@ async fn root_certificates(_: Container) -> HttpResult<String> {
     tokio::task::spawn_blocking(crate::roots::root_certificates).await.map_err(unavailable)
 }
 
-fn for_copy(view: DatabaseView<'_>, copy: CopyId, instance: InstanceId) -> Value {
+pub(crate) fn for_any_copy(view: DatabaseView<'_>, copy: CopyId) -> CopyInstructions {
+    CopyInstructions {
+        name: copy.to_string(),
+        ports: copy_ports(copy),
+        primary: view.database.primary().map(|id| id.to_string()),
+        creates_data: creates_data(view.database, copy),
+        origin: origin(view, copy),
+    }
+}
+
+fn for_copy(view: DatabaseView<'_>, copy: CopyId, instance: InstanceId) -> PostgresCopy {
     let (state, database) = (view.state, view.database);
     let release = state.release(state.instances.get(&instance).map(|i| i.release));
     let memory = memory_limit(view, instance);
@@ -86,39 +100,35 @@ fn for_copy(view: DatabaseView<'_>, copy: CopyId, instance: InstanceId) -> Value
     } else {
         settings::postgres_parameters(memory, disk)
     };
-    json!({
-        "name": copy.to_string(),
-        "ports": copy_ports(copy),
-        "passwords": {
-            "app": database.app_password(),
-            "postgres": database.derive("superuser"),
-            "replicator": database.derive("replication"),
+    PostgresCopy {
+        common: for_any_copy(view, copy),
+        passwords: PostgresPasswords {
+            app: database.app_password(),
+            postgres: database.derive("superuser"),
+            replicator: database.derive("replication"),
         },
-        "access": access(database),
-        "tls_seed": database.derive("TLS"),
-        "parameters": parameters,
-        "max_connections": is_tuned.then(|| database.settings.max_connections()),
-        "extensions": database.settings.extensions,
-        "addable_extensions": spec::EXTENSIONS.map(|(name, _)| name),
-        "creates_data": creates_data(database, copy),
-        "origin": origin(view, copy),
-        "primary": database.primary().map(|id| id.to_string()),
-        "releases": working_releases(state, database),
-        "rehearsal": migrations::rehearsal(view).filter(|_| database.primary() == Some(copy)),
-        "guards": migrations::guards(view),
-        "least_free_bytes": least_free_bytes(view),
-        "forced_promotions": database.abandoned_timelines.len(),
-        "has_lock": database.lock_holder == Some(copy),
-        "is_healthy": database.is_healthy(copy),
-        "is_disconnected": database.status_of(copy) == CopyStatus::Disconnected,
-        "should_stream": view.should_stream(copy),
-        "awaited_timeline": view.awaited_timeline(copy),
-        "nosync": view.avoids_synchronous_role(copy),
-        "checkpoint": database.switch.filter(|switch| switch.from == copy).map_or(0, |switch| switch.id),
-        "archive": view.store.archive,
-        "marker_after": marker_after(view),
-        "newest_backup": view.store.backups.newest,
-    })
+        access: access(database),
+        tls_seed: database.derive("TLS"),
+        parameters,
+        max_connections: is_tuned.then(|| database.settings.max_connections()),
+        extensions: database.settings.extensions.clone(),
+        addable_extensions: spec::EXTENSIONS.map(|(name, _)| name.to_owned()).into(),
+        releases: working_releases(state, database),
+        rehearsal: migrations::rehearsal(view).filter(|_| database.primary() == Some(copy)),
+        guards: migrations::guards(view),
+        least_free_bytes: least_free_bytes(view),
+        forced_promotions: database.abandoned_timelines.len(),
+        has_lock: database.lock_holder == Some(copy),
+        is_healthy: database.is_healthy(copy),
+        is_disconnected: database.status_of(copy) == CopyStatus::Disconnected,
+        should_stream: view.should_stream(copy),
+        awaited_timeline: view.awaited_timeline(copy),
+        nosync: view.avoids_synchronous_role(copy),
+        checkpoint: database.switch.filter(|switch| switch.from == copy).map_or(0, |switch| switch.id),
+        archive: view.store.archive.clone(),
+        marker_after: marker_after(view),
+        newest_backup: view.store.backups.newest,
+    }
 }
 
 /// The database's own setting may be newer than the limit of a copy's container.
@@ -127,23 +137,27 @@ pub(crate) fn memory_limit(view: DatabaseView<'_>, instance: InstanceId) -> u64 
     release.and_then(|r| r.spec.processes.values().next()?.memory).unwrap_or(view.database.settings.memory)
 }
 
-pub(crate) fn creates_data(database: &Database, copy: CopyId) -> bool {
+fn creates_data(database: &Database, copy: CopyId) -> bool {
     copy == CopyId::FIRST && database.last_primary.is_none()
 }
 
 /// Describes the backups that a copy must restore, if any.
-pub(crate) fn origin(view: DatabaseView<'_>, copy: CopyId) -> Option<Value> {
+fn origin(view: DatabaseView<'_>, copy: CopyId) -> Option<Origin> {
     let (state, database) = (view.state, view.database);
     database.pending_origin().filter(|_| creates_data(database, copy)).map(|origin| {
         let source = state.databases.get(&origin.id).map(|source| DatabaseView::new(state, source));
         let former = source.and_then(|source| source.database.former_repository(origin.former_repository));
-        json!({
-            "target": origin.target,
-            "repository": source.map(|source| repository(source, former)),
-            "abandoned": source.map(|s| former.map_or(&s.database.abandoned_timelines, |f| &f.abandoned_timelines)),
-            "archive": source.map(|source| former.map_or(&source.store.archive, |former| &former.archive)),
-            "is_archiving": former.is_none() && source.is_some_and(DatabaseView::is_archiving),
-        })
+        Origin {
+            target: origin.target,
+            repository: source.map(|source| repository(source, former)),
+            abandoned: source
+                .map(|s| former.map_or(&s.database.abandoned_timelines, |f| &f.abandoned_timelines))
+                .cloned(),
+            archive: source
+                .map(|source| former.map_or(&source.store.archive, |former| &former.archive))
+                .cloned(),
+            is_archiving: former.is_none() && source.is_some_and(DatabaseView::is_archiving),
+        }
     })
 }
 
@@ -160,49 +174,47 @@ fn marker_after(view: DatabaseView<'_>) -> Millis {
     targets.chain(view.store.backups.newest).max().unwrap_or_default()
 }
 
-fn for_pool(view: DatabaseView<'_>) -> Value {
+fn for_pool(view: DatabaseView<'_>) -> PoolInstructions {
     let database = view.database;
     let pause = database.switch.filter(|switch| switch.stage != SwitchStage::Preparing);
-    json!({
-        "password": database.app_password(),
-        "pause": pause.map_or(0, |switch| switch.id),
-        "access": access(database),
-        "connections": view.pool_connections(),
-        "resets_sessions": database.access.resets_sessions,
-    })
+    PoolInstructions {
+        password: database.app_password(),
+        pause: pause.map_or(0, |switch| switch.id),
+        access: access(database),
+        connections: view.pool_connections(),
+        resets_sessions: database.access.resets_sessions,
+    }
 }
 
-fn access(database: &Database) -> Value {
-    let logins = database.valid_logins().into_iter().map(|login| {
-        json!({
-            "name": login.name,
-            "password": login.password,
-            "role": login.role.name(),
-            "is_operator": login.is_operator,
-            "is_linked": database.all_links().any(|(_, link)| link.role == login.role),
-        })
+fn access(database: &Database) -> Access {
+    let logins = database.valid_logins().into_iter().map(|login| Login {
+        name: login.name,
+        password: login.password,
+        role: login.role.name().to_owned(),
+        is_operator: login.is_operator,
+        is_linked: database.all_links().any(|(_, link)| link.role == login.role),
     });
-    json!({
-        "revision": database.access.revision,
-        "logins": logins.collect::<Vec<_>>(),
-        "pool_password": database.derive("pool"),
-    })
+    Access {
+        revision: database.access.revision,
+        logins: logins.collect(),
+        pool_password: database.derive("pool"),
+    }
 }
 
-pub(crate) fn for_backups(view: DatabaseView<'_>) -> Value {
-    json!({
-        "repository": repository(view, None),
-        "keep_days": view.database.settings.keep_days,
-        "has_primary": view.database.primary().is_some(),
-        "request": view.database.backup_request,
-        "archive": view.store.archive,
-        "abandoned": view.database.abandoned_timelines,
-        "status": view.store.backups,
-    })
+pub(crate) fn for_backups(view: DatabaseView<'_>) -> BackupInstructions {
+    BackupInstructions {
+        repository: repository(view, None),
+        keep_days: view.database.settings.keep_days,
+        has_primary: view.database.primary().is_some(),
+        request: view.database.backup_request,
+        archive: view.store.archive.clone(),
+        abandoned: view.database.abandoned_timelines.clone(),
+        status: view.store.backups.clone(),
+    }
 }
 
 /// Describes a former repository of the database, or else its current one.
-fn repository(view: DatabaseView<'_>, former: Option<&FormerRepository>) -> Value {
+fn repository(view: DatabaseView<'_>, former: Option<&FormerRepository>) -> Location {
     let database = view.database;
     let name = former.map(|former| &former.destination).or(database.settings.destination.as_ref());
     let destination = name.and_then(|name| view.state.backup_destinations.get(name));
@@ -218,14 +230,14 @@ fn repository(view: DatabaseView<'_>, former: Option<&FormerRepository>) -> Valu
             0 => path,
             id => format!("{path}.{id}"),
         };
-        Some(json!({
-            "endpoint": endpoint,
-            "name": bucket,
-            "path": format!("/{}", path.trim_start_matches('/')),
-            "region": region,
-            "access_key": access_key,
-            "secret_key": secret_key,
-        }))
+        Some(Bucket {
+            endpoint: endpoint.clone(),
+            name: bucket.clone(),
+            path: format!("/{}", path.trim_start_matches('/')),
+            region: region.clone(),
+            access_key: access_key.clone(),
+            secret_key: secret_key.clone(),
+        })
     });
-    json!({ "bucket": bucket, "password": database.derive("backups"), "tls_seed": database.derive("TLS") })
+    Location { bucket, password: database.derive("backups"), tls_seed: database.derive("TLS") }
 }

@@ -3,6 +3,7 @@
 //! This crate decides nothing. See docs/design/databases.md.
 
 mod consul;
+mod contract;
 mod image;
 mod instructions;
 mod migrations;

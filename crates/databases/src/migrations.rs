@@ -1,37 +1,42 @@
 //! The instructions for rehearsing and guarding release commands.
 
-use serde_json::{Value, json};
 use temps_core::databases::DatabaseView;
 use temps_core::databases::migrations::{command_of, logins, open_checks};
 use temps_core::model::{MigrationStage, ReleaseCommand};
 
-pub(crate) fn rehearsal(view: DatabaseView<'_>) -> Option<Value> {
+use crate::contract::{Guard, GuardLogin, RehearsalRequest, RehearsalStage};
+
+pub(crate) fn rehearsal(view: DatabaseView<'_>) -> Option<RehearsalRequest> {
     open_checks(view.state, view.database.id).find_map(|(deployment, checks)| {
         let stage = match checks.stage {
-            MigrationStage::Copying => "prepare",
-            MigrationStage::Rehearsing => "run",
-            MigrationStage::Judging => "judge",
+            MigrationStage::Copying => RehearsalStage::Prepare,
+            MigrationStage::Rehearsing => RehearsalStage::Run,
+            MigrationStage::Judging => RehearsalStage::Judge,
             MigrationStage::Guarding | MigrationStage::Closing => return None,
         };
-        Some(json!({ "id": deployment.id, "environment": deployment.environment.0.to_string(), "stage": stage }))
+        Some(RehearsalRequest { id: deployment.id, environment: deployment.environment.0.to_string(), stage })
     })
 }
 
-pub(crate) fn guards(DatabaseView { state, database, .. }: DatabaseView<'_>) -> Vec<Value> {
+pub(crate) fn guards(DatabaseView { state, database, .. }: DatabaseView<'_>) -> Vec<Guard> {
     open_checks(state, database.id)
         .filter(|(_, checks)| !checks.stage.is_rehearsal() && checks.objection.is_none())
         .map(|(deployment, checks)| {
             let logins: Vec<_> = logins(state, database, deployment)
-                .iter()
-                .map(|(_, login)| json!({ "name": login.name, "password": login.password, "acts_as": login.role.name() }))
+                .into_iter()
+                .map(|(_, login)| GuardLogin {
+                    name: login.name,
+                    password: login.password,
+                    acts_as: login.role.name().to_owned(),
+                })
                 .collect();
-            json!({
-                "id": deployment.id,
-                "logins": logins,
-                "max_blocking": command_of(state, deployment).map(ReleaseCommand::blocking_limit),
-                "has_exited": checks.stage == MigrationStage::Closing,
-                "awaits_report": checks.pending.contains(&database.id),
-            })
+            Guard {
+                id: deployment.id,
+                logins,
+                max_blocking: command_of(state, deployment).map(ReleaseCommand::blocking_limit),
+                has_exited: checks.stage == MigrationStage::Closing,
+                awaits_report: checks.pending.contains(&database.id),
+            }
         })
         .collect()
 }

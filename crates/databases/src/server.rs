@@ -21,11 +21,11 @@ use temps_core::model::{DatabasePart, InstanceId};
 use temps_ledger::{Ledger, Proposal};
 use tokio::net::UnixListener;
 use tokio::task::JoinSet;
-use tracing::warn;
 
 use crate::sessions::Renewals;
 use crate::{consul, instructions};
 
+const TASK: &str = "the socket for databases";
 const SOCKET_NAME: &str = "socket";
 /// Has the number of the caller's instance, a dot, and the token of its part.
 const TOKEN_HEADER: &str = "x-consul-token";
@@ -55,8 +55,8 @@ impl DatabaseServer {
         let server = Arc::new(self);
         let serving = async {
             loop {
-                let Err(error) = Arc::clone(&server).serve(&data_dir.join(SOCKET_DIR)).await;
-                warn!(%error, "the socket for databases has failed; opening it again");
+                let result = Arc::clone(&server).serve(&data_dir.join(SOCKET_DIR)).await;
+                server.ledger.tasks().record(TASK, result);
                 tokio::time::sleep(RETRY_DELAY).await;
             }
         };
@@ -65,6 +65,7 @@ impl DatabaseServer {
 
     async fn serve(self: Arc<Self>, dir: &Path) -> io::Result<std::convert::Infallible> {
         let listener = bind(dir)?;
+        self.ledger.tasks().clear(TASK);
         let routes = consul::routes().merge(instructions::routes());
         let service = TowerToHyperService::new(
             routes.layer(DefaultBodyLimit::max(patroni::MAX_VALUE_BYTES)).with_state(self),

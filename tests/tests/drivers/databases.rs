@@ -5,6 +5,11 @@ use temps_tests::error::Result;
 use crate::driver::{check_listed, python_test_modules, run};
 
 #[test]
+fn contract() -> Result {
+    run("databases/check-contract", &[])
+}
+
+#[test]
 #[ignore = "needs PostgreSQL"]
 fn program() -> Result {
     run("databases/run-program", &[])
@@ -80,6 +85,12 @@ fn container_pool() -> Result {
 #[ignore = "needs Docker"]
 fn container_rehearsal() -> Result {
     run("databases/run-container", &["test_rehearsal"])
+}
+
+#[test]
+#[ignore = "needs Docker"]
+fn container_retention() -> Result {
+    run("databases/run-container", &["test_retention"])
 }
 
 #[test]

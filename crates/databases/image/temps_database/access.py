@@ -7,8 +7,9 @@ import psycopg2.errors
 from psycopg2.extensions import cursor
 
 from . import logins
+from .contract import Login, PartReport, PostgresCopy
 from .logins import POOL, READER
-from .node import Json, Node, is_primary
+from .node import Node, is_primary
 from .postgres import APP, CONNECTION_LIMIT, query_column, query_row, superuser
 from .processes import repeat
 
@@ -55,12 +56,12 @@ where relkind in ('r', 'p', 'v', 'm', 'S') and relowner in (table owners) and re
 class Access:
     def __init__(self) -> None:
         # Fields for the copy's report.
-        self.report: Json = {}
+        self.report: PartReport = {}
         self._app_revoked_at = "-infinity"
         self._next_grants = 0.0
 
-    def follow(self, node: Node) -> None:
-        seen: Json = {}
+    def follow(self, node: Node[PostgresCopy]) -> None:
+        seen: PostgresCopy | None = None
 
         def step() -> None:
             nonlocal seen
@@ -74,13 +75,13 @@ class Access:
 
         repeat("cannot update the logins", step, pause)
 
-    def apply(self, instructions: Json) -> None:
+    def apply(self, instructions: PostgresCopy) -> None:
         access = instructions.get("access")
         wanted = {login["name"]: login for login in access["logins"]} if access else {}
         with superuser() as session:
             # A failover must not undo what has been reported.
             session.execute("set synchronous_commit = on")
-            self._restore_app_password(session, instructions["passwords"][APP], is_revoked=bool(access) and APP not in wanted)
+            self._restore_app_password(session, instructions["passwords"]["app"], is_revoked=bool(access) and APP not in wanted)
             _empower_app(session)
             if not access:
                 return
@@ -133,7 +134,7 @@ def _prepare_pool(session: cursor, password: str) -> None:
         session.execute(POOL_LOOKUP)
 
 
-def _add(session: cursor, login: Json) -> bool:
+def _add(session: cursor, login: Login) -> bool:
     """Returns whether the login's role exists."""
     settings, groups = (OPERATOR_SETTINGS, OPERATOR_GROUPS) if login["is_operator"] else ({}, [])
     try:

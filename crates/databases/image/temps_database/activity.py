@@ -1,17 +1,20 @@
 """Reports to the node what the primary is doing, as the message `DatabaseActivity`."""
 
 import contextlib
+from typing import TypeVar, cast
 
 import psycopg2
 from psycopg2.extensions import cursor
 
 from .archive import measure_backlog
+from .contract import Activity, SlowStatement, Transaction
 from .memory_guard import MemoryGuard
-from .node import Json, serve_activity
+from .node import serve_activity
 from .pool import RESET_SESSION
 from .postgres import CONNECTION_LIMIT, superuser
 from .processes import EXPECTED_ERRORS, one_line
 
+Row = TypeVar("Row")
 CONNECTIONS = f"""
     select count(*) as connections, {CONNECTION_LIMIT} as connection_limit,
         count(*) filter (where state = 'active') as active_connections,
@@ -39,33 +42,34 @@ def serve(token: str, guard: MemoryGuard) -> None:
     serve_activity(token, lambda: _collect(guard))
 
 
-def count_connections(session: cursor) -> Json:
-    return _query(session, CONNECTIONS)[0]
+def count_connections(session: cursor) -> Activity:
+    return _query(session, CONNECTIONS, Activity)[0]
 
 
-def _collect(guard: MemoryGuard) -> Json:
+def _collect(guard: MemoryGuard) -> Activity:
     backlog_bytes, delay = measure_backlog()
-    activity: Json = {"memory_bytes": guard.used, "memory_limit_bytes": guard.limit}
+    activity: Activity = {"memory_bytes": guard.used, "memory_limit_bytes": guard.limit}
     activity |= {"archive_backlog_bytes": backlog_bytes, "archive_delay_ms": int(delay * 1000)}
     try:
         with superuser() as session:
             session.execute("set statement_timeout = '1s'")
             activity |= count_connections(session)
-            activity["oldest_transaction"] = next(iter(_query(session, OLDEST_TRANSACTION)), None)
+            activity["oldest_transaction"] = next(iter(_query(session, OLDEST_TRANSACTION, Transaction)), None)
             # The extension may not exist yet, and its texts may be too large or not be valid UTF-8.
             with contextlib.suppress(psycopg2.DatabaseError):
-                activity["slowest_statements"] = _query(session, SLOWEST_STATEMENTS)
+                activity["slowest_statements"] = _query(session, SLOWEST_STATEMENTS, SlowStatement)
     except EXPECTED_ERRORS as error:
         return {"unavailable": one_line(error)}
     return activity
 
 
-def _query(session: cursor, statement: str) -> list[Json]:
+def _query(session: cursor, statement: str, kind: type[Row]) -> list[Row]:
     """Texts arrive as bytes, because a session's statement has the encoding of its own database."""
     psycopg2.extensions.register_type(psycopg2.extensions.BYTES, session)
     session.execute(statement)
     names = [column.name for column in session.description or ()]
-    return [dict(zip(names, map(_decode, row), strict=True)) for row in session.fetchall()]
+    assert set(names) <= set(kind.__annotations__), names
+    return [cast(Row, dict(zip(names, map(_decode, row), strict=True))) for row in session.fetchall()]
 
 
 def _decode(value: object) -> object:

@@ -11,7 +11,8 @@ from pathlib import Path
 
 from psycopg2.extensions import cursor
 
-from .node import Json, Node, is_primary
+from .contract import PostgresCopy, WalArchiveStatus
+from .node import Node, is_primary
 from .postgres import DATA, query_row, superuser
 from .processes import VOLUME, now_ms
 
@@ -67,29 +68,29 @@ def requeue_inherited_wal(status_dir: Path, last_archived: str) -> None:
 
 
 class ArchiveTracker:
-    def __init__(self, node: Node) -> None:
+    def __init__(self, node: Node[PostgresCopy]) -> None:
         self._node = node
-        self._status: Json = {}
+        self._status: WalArchiveStatus | None = None
         self._marker: Marker | None = None
         # The oldest file that waits to be archived, and since when it is the oldest.
         self._waiting = ("", 0.0)
 
-    def step(self, instructions: Json) -> None:
+    def step(self, instructions: PostgresCopy) -> None:
         if not is_primary(instructions):
-            self._status = {}
+            self._status = None
             return
         with superuser() as session:
             now = now_ms()
             segment, snapshot = query_row(session, "select pg_walfile_name(pg_current_wal_lsn()), pg_current_snapshot()::text")
-            self._follow_timeline(session, instructions["archive"], int(segment[:8], 16))
+            status = self._follow_timeline(session, instructions["archive"], int(segment[:8], 16))
             oldest_waiting = min((path.stem for path in STATUS_DIR.glob("*.ready")), default="")
-            has_gap = self._check_health(oldest_waiting, instructions["newest_backup"] or 0)
-            marker, status = self._marker, self._status
+            has_gap = self._check_health(status, oldest_waiting, instructions["newest_backup"] or 0)
+            marker = self._marker
             if marker is None:
                 self._marker = commit_marker(session)
             elif not has_gap and (not oldest_waiting or oldest_waiting > marker.segment):
                 if status["marker"] != marker.time:
-                    status.update(marker=marker.time, until=marker.time, segment=marker.segment)
+                    status.update({"marker": marker.time, "until": marker.time, "segment": marker.segment})
                 is_due = abs(now - status["until"]) >= INTERVAL_MS
                 if marker.time < instructions["marker_after"] <= now or is_due and snapshot != marker.idle_snapshot:
                     self._marker = commit_marker(session)
@@ -97,18 +98,18 @@ class ArchiveTracker:
                     status["until"] = now
         self._node.report("archive", status)
 
-    def _follow_timeline(self, session: cursor, reported: Json, timeline: int) -> None:
-        if self._status.get("timeline") == timeline:
-            return
+    def _follow_timeline(self, session: cursor, reported: WalArchiveStatus, timeline: int) -> WalArchiveStatus:
+        if self._status and self._status["timeline"] == timeline:
+            return self._status
         if reported["timeline"] not in (0, timeline):
             requeue_inherited_wal(STATUS_DIR, reported["segment"])
         # The report of a new timeline starts a backup, which fails before the first checkpoint on that timeline.
         session.execute("checkpoint")
         self._status, self._marker, self._waiting = reported | {"timeline": timeline}, None, ("", 0.0)
+        return self._status
 
-    def _check_health(self, oldest_waiting: str, newest_backup: int) -> bool:
+    def _check_health(self, status: WalArchiveStatus, oldest_waiting: str, newest_backup: int) -> bool:
         """Returns whether WAL was dropped since the last backup."""
-        status = self._status
         if oldest_waiting != self._waiting[0]:
             self._waiting = (oldest_waiting, time.monotonic())
         if DROPPED_FILE.exists():

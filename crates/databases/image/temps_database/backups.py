@@ -1,24 +1,29 @@
 """Serves a database's repository, and runs its backups and restore tests when they are due."""
 
+import math
 import shutil
 import time
 from pathlib import Path
 
 from . import pgbackrest
-from .node import Json, Node, disk_space
-from .pgbackrest import Backup
+from .contract import BackupInstructions, RepositoryStatus, WalArchiveStatus
+from .node import Node, disk_space
+from .pgbackrest import Backup, Restorable
 from .processes import EXPECTED_ERRORS, Failure, background, log, now_ms, one_line, run, supervise
-from .restore import MARKER_SECONDS, NO_SPACE, restored_server
+from .restore import MARKER_SECONDS, NoSpace, restored_server
 
 DAY = 24 * 60 * 60 * 1000
 WEEK = 7 * DAY
 MIN_RETRY_SECONDS, MAX_RETRY_SECONDS = 5, 300
 TEST_DIR = Path("/var/tmp/restore-test")
-NO_MARKER = "the primary has archived no WAL since the last backup"
+
+
+class NoMarker(Failure):
+    pass
 
 
 def main() -> None:
-    node = Node()
+    node = Node[BackupInstructions]()
     node.follow()
     location = node.instructions["repository"]
     pgbackrest.configure_repository(location)
@@ -35,12 +40,10 @@ def main() -> None:
     supervise(server)
 
 
-def due_backup(backups: list[Backup], archive: Json, status: Json, now: int) -> str | None:
+def due_backup(backups: list[Backup], archive: WalArchiveStatus, failed_test_at: int | None, now: int) -> str | None:
     """Returns the kind of backup to make now, if any."""
     last_full = max((backup.ended for backup in backups if backup.is_full), default=0)
-    # A test that could not begin says nothing about the backup.
-    is_suspect = status["test_failure"] and not status["test_failure"].startswith((NO_SPACE, NO_MARKER))
-    if now - last_full >= WEEK or is_suspect and last_full < status["tested_at"]:
+    if now - last_full >= WEEK or last_full < (failed_test_at or 0):
         return "full"
     # The archive may have a gap where the primary changed, or where WAL was dropped.
     newest = backups[-1]
@@ -48,20 +51,22 @@ def due_backup(backups: list[Backup], archive: Json, status: Json, now: int) -> 
     return "diff" if may_have_gap or now - newest.ended >= DAY else None
 
 
-def is_test_due(status: Json, now: int) -> bool:
+def is_test_due(status: RepositoryStatus, now: int) -> bool:
     return bool(now - (status["tested_at"] or 0) >= (DAY if status["test_failure"] else WEEK))
 
 
 class Repository:
-    def __init__(self, node: Node) -> None:
+    def __init__(self, node: Node[BackupInstructions]) -> None:
         self._node = node
-        self._status: Json = dict(node.instructions["status"])
+        self._status = node.instructions["status"].copy()
+        # When a test has cast doubt on the backups. The cause of an earlier container's failure is unknown, so it counts.
+        self._failed_test_at = self._status["tested_at"] if self._status["test_failure"] else None
         self._backups: list[Backup] = []
         self._failure: str | None = None
         self._retry_at, self._retry_seconds = 0.0, MIN_RETRY_SECONDS
-        self._saved_marker: Json = {}
+        self._saved_marker: Restorable | None = None
 
-    def step(self, instructions: Json) -> None:
+    def step(self, instructions: BackupInstructions) -> None:
         is_requested = instructions["request"] > self._status["handled_request"]
         is_ready = instructions["has_primary"] and instructions["archive"]["timeline"]
         if is_ready and (is_requested or time.monotonic() >= self._retry_at):
@@ -77,10 +82,10 @@ class Repository:
         self._node.report("part", {"failure": self._failure, "disk": disk})
         self._node.report("backups", self._status)
 
-    def _back_up_if_due(self, instructions: Json, requested_kind: str | None) -> None:
+    def _back_up_if_due(self, instructions: BackupInstructions, requested_kind: str | None) -> None:
         try:
             self._backups = self._backups or pgbackrest.list_backups()
-            kind = due_backup(self._backups, instructions["archive"], self._status, now_ms()) or requested_kind
+            kind = due_backup(self._backups, instructions["archive"], self._failed_test_at, now_ms()) or requested_kind
             if not self._backups or self._failure:
                 pgbackrest.create_stanza(has_backups=bool(self._backups))
             if kind or self._failure:
@@ -91,17 +96,33 @@ class Repository:
             log(f"the backup failed: {error}")
             self._failure, self._retry_at = one_line(error), time.monotonic() + self._retry_seconds
             self._retry_seconds = min(2 * self._retry_seconds, MAX_RETRY_SECONDS)
+            self._free_space(instructions["keep_days"])
             return
         self._failure, self._retry_seconds = None, MIN_RETRY_SECONDS
+        self._update_status()
+
+    def _free_space(self, keep_days: int) -> None:
+        """Counts the days back from the newest backup, so that a long series of failures deletes nothing by itself."""
+        if sum(backup.is_full for backup in self._backups) < 2:
+            return
+        try:
+            pgbackrest.expire(keep_days + max(math.ceil((now_ms() - self._backups[-1].ended) / DAY), 0))
+            self._backups = pgbackrest.list_backups()
+            if self._backups:
+                self._update_status()
+        except EXPECTED_ERRORS as error:
+            log(f"cannot delete old backups: {error}")
+
+    def _update_status(self) -> None:
         stored_bytes = sum(backup.stored_bytes for backup in self._backups)
-        self._status.update(oldest=self._backups[0].ended, newest=self._backups[-1].ended, bytes=stored_bytes)
+        self._status.update({"oldest": self._backups[0].ended, "newest": self._backups[-1].ended, "bytes": stored_bytes})
 
     def _test(self) -> None:
         """Restores the last restorable moment as a user's restore would, and checks every table and B-tree index."""
-        node, failure = self._node, None
+        node, failure, self._failed_test_at = self._node, None, None
         try:
-            if not node.wait_until(lambda current: current["archive"]["marker"] >= self._status["newest"], MARKER_SECONDS):
-                raise Failure(NO_MARKER)
+            if not node.wait_until(lambda current: current["archive"]["marker"] >= self._backups[-1].ended, MARKER_SECONDS):
+                raise NoMarker("the primary has archived no WAL since the last backup")
             with restored_server(TEST_DIR, node.instructions["archive"]["marker"]):
                 # The application can set the defaults of its databases.
                 options = "PGOPTIONS=-c role=none -c default_transaction_read_only=off -c statement_timeout=0"
@@ -110,11 +131,15 @@ class Repository:
         except EXPECTED_ERRORS as error:
             log(f"the restore test failed: {error}")
             failure = one_line(error)
+            # A test that could not begin says nothing about the backup.
+            if not isinstance(error, NoSpace | NoMarker):
+                self._failed_test_at = now_ms()
         shutil.rmtree(TEST_DIR, ignore_errors=True)
-        self._status.update(tested_at=now_ms(), test_failure=failure)
+        self._status.update({"tested_at": now_ms(), "test_failure": failure})
 
-    def save_marker(self, instructions: Json) -> None:
-        marker = {key: instructions["archive"][key] for key in ("marker", "until")} | {"abandoned": instructions["abandoned"]}
+    def save_marker(self, instructions: BackupInstructions) -> None:
+        archive = instructions["archive"]
+        marker = Restorable(marker=archive["marker"], until=archive["until"], abandoned=instructions["abandoned"])
         if instructions["has_primary"] and self._backups and marker != self._saved_marker:
             pgbackrest.write_marker(marker)
             self._saved_marker = marker

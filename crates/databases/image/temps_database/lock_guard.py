@@ -3,9 +3,10 @@
 import json
 import time
 
+from .contract import Guard, MigrationReport, PostgresCopy
 from .locks import Conflict, find_blockers
 from .logins import MissingRole, create_registry, drop_login, ensure_login, own_roles
-from .node import Json, Node, call, is_primary
+from .node import Node, call, is_primary
 from .postgres import superuser
 from .processes import log
 
@@ -19,7 +20,7 @@ TERMINATE = "select pg_terminate_backend(pid) from pg_stat_activity where usenam
 class LockGuard:
     """`watch` and `reconcile` run in separate threads, so that neither the node nor a locked catalog delays the guard."""
 
-    def __init__(self, node: Node) -> None:
+    def __init__(self, node: Node[PostgresCopy]) -> None:
         self._node = node
         # By deployment.
         self._conflicts: dict[int, Conflict] = {}
@@ -29,7 +30,7 @@ class LockGuard:
         self._node.repeat("cannot watch the locks of release commands", self.watch, 0.5)
         self._node.repeat("cannot manage the logins of release commands", self.reconcile, 0.25)
 
-    def watch(self, instructions: Json) -> None:
+    def watch(self, instructions: PostgresCopy) -> None:
         """Adds up the time for each transaction, so a command may block briefly any number of times."""
         if not _guards(instructions):
             return
@@ -48,6 +49,8 @@ class LockGuard:
                         seconds = min(blocker.longest_wait_seconds, now - last_poll)
                     blocked_seconds[blocker.pid] = (blocker.transaction, seconds)
                     guard = guards[blocker.login]
+                    if guard["max_blocking"] is None:
+                        continue
                     if (seconds_left := guard["max_blocking"] / 1000 - seconds) > 0:
                         pause = min(pause, seconds_left)
                     elif guard["id"] not in self._conflicts:
@@ -58,7 +61,7 @@ class LockGuard:
                 was_blocking, last_poll = {blocker.pid for blocker in blockers}, now
                 time.sleep(pause)
 
-    def reconcile(self, instructions: Json) -> None:
+    def reconcile(self, instructions: PostgresCopy) -> None:
         guards = _guards(instructions)
         wanted: object = (is_primary(instructions), guards, list(self._conflicts))
         if is_primary(instructions) and wanted != self._reconciled:
@@ -81,8 +84,8 @@ class LockGuard:
                     drop_login(session, name)
         self._reconciled = wanted
 
-    def _report(self, guard: Json) -> None:
-        report = {"id": guard["id"], "outcome": "closed" if guard["has_exited"] else "guarded"}
+    def _report(self, guard: Guard) -> None:
+        report = MigrationReport(id=guard["id"], outcome="closed" if guard["has_exited"] else "guarded", summary="", details=[])
         if conflict := self._conflicts.get(guard["id"]):
             report |= {"outcome": "blocked", "summary": conflict.summary(), "details": conflict.details()}
             log("\n".join([f"stopped the release command of #{guard['id']}: {report['summary']}", *conflict.statements()]))
@@ -90,9 +93,9 @@ class LockGuard:
             call("PUT", "/reports/guard", json.dumps(report))
 
 
-def _guards(instructions: Json) -> list[Json]:
+def _guards(instructions: PostgresCopy) -> list[Guard]:
     return list(instructions.get("guards", [])) if is_primary(instructions) else []
 
 
-def _logins(guard: Json) -> list[str]:
+def _logins(guard: Guard) -> list[str]:
     return [login["name"] for login in guard["logins"]]

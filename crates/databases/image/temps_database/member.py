@@ -14,10 +14,11 @@ from typing import IO, cast
 from . import activity, cgroup, pgbackrest, relay, tls
 from .access import Access
 from .archive import WAL_OPTIONS, ArchiveTracker
+from .contract import PartReport, PostgresCopy
 from .imports.cleanup import Cleaner, forget_restored_import
 from .lock_guard import LockGuard
 from .memory_guard import MemoryGuard
-from .node import Json, Node, call, disk_space, is_primary, token
+from .node import Node, call, disk_space, is_primary, token
 from .postgres import APP, DATA, PID_FILE, create_extensions, init_data_directory, private_server, query_row, superuser
 from .processes import EXPECTED_ERRORS, RUN_DIR, VOLUME, background, log, repeat, run, supervise, write_atomically
 from .progress import StallDetector, read_positions
@@ -39,7 +40,7 @@ ROUTINE_LINES = (b"INFO: no action.", b"INFO: Lock owner:")
 
 
 def main() -> None:
-    node = Node()
+    node = Node[PostgresCopy]()
     node.follow()
     memory = MemoryGuard()
     member = Member(node, watch_resources(node, memory))
@@ -55,7 +56,7 @@ def main() -> None:
     background(lambda: filter_log(cast(IO[bytes], patroni.stderr)))
     background(exit_when_patroni_hangs)
 
-    def reconfigure(instructions: Json) -> None:
+    def reconfigure(instructions: PostgresCopy) -> None:
         config = patroni_config(instructions)
         # A reload writes into the data directory, which would break a clone or a rewind.
         is_running = PID_FILE.exists() and not REWIND_MARKER.exists()
@@ -82,7 +83,7 @@ def serve_backups() -> None:
     log(f"pgBackRest exited with {pgbackrest.start_server(*cgroup.lower_priority()).wait()}")
 
 
-def watch_resources(node: Node, memory: MemoryGuard) -> Shortages:
+def watch_resources(node: Node[PostgresCopy], memory: MemoryGuard) -> Shortages:
     shortages = Shortages(memory)
     memory.start()
     repeat("cannot limit temporary files", protect_disk, lambda: time.sleep(0.25))
@@ -94,10 +95,10 @@ def watch_resources(node: Node, memory: MemoryGuard) -> Shortages:
 
 
 class Member:
-    def __init__(self, node: Node, shortages: Shortages) -> None:
+    def __init__(self, node: Node[PostgresCopy], shortages: Shortages) -> None:
         self._node = node
         self._shortages = shortages
-        self._report: Json = {"version": run("postgres", "--version").split()[2], "switch": 0}
+        self._report: PartReport = {"version": run("postgres", "--version").split()[2], "switch": 0}
         self._next_measurement = 0.0
         self._extensions: list[str] = []
         self._stall_detector = StallDetector()
@@ -119,11 +120,11 @@ class Member:
         # Process IDs repeat from one container to the next.
         PID_FILE.unlink(missing_ok=True)
 
-    def _create_data(self, instructions: Json) -> None:
+    def _create_data(self, instructions: PostgresCopy) -> None:
         """The data gets its final name only when it is complete, so an interrupted attempt begins again."""
         directory, restored_to = VOLUME / "incomplete", None
-        if instructions["origin"]:
-            restored_to, stop_time, timeline = find_target(self._node)
+        if origin := instructions["origin"]:
+            restored_to, stop_time, timeline = find_target(self._node, origin)
             server = restored_server(directory, stop_time, timeline)
         else:
             shutil.rmtree(directory, ignore_errors=True)
@@ -147,7 +148,7 @@ class Member:
         directory.rename(DATA)
         run("sync", VOLUME)
 
-    def step(self, instructions: Json) -> None:
+    def step(self, instructions: PostgresCopy) -> None:
         report, switch = self._report, instructions["checkpoint"]
         report["disk"] = disk_space()
         if "protocol" in instructions:
@@ -168,7 +169,7 @@ class Member:
         finally:
             self._node.report("part", report | self.access.report)
 
-    def report_promotion(self, _: Json) -> None:
+    def report_promotion(self, _: PostgresCopy) -> None:
         """Patroni reports its new role only after it has chosen a synchronous standby, which takes it about 4 s."""
         while not self._node.wait_until(lambda current: current["primary"] or not current["has_lock"], 0.1):
             with superuser() as session:
@@ -176,13 +177,13 @@ class Member:
                     call("PUT", "/reports/promoted")
                     return
 
-    def add_extensions(self, instructions: Json) -> None:
+    def add_extensions(self, instructions: PostgresCopy) -> None:
         if is_primary(instructions) and instructions["extensions"] != self._extensions:
             create_extensions(instructions["extensions"])
             self._extensions = instructions["extensions"]
 
 
-def patroni_config(instructions: Json) -> str:
+def patroni_config(instructions: PostgresCopy) -> str:
     """Has no section `bootstrap`, so Patroni never creates an empty database."""
     (postgres_port, patroni_port), passwords = instructions["ports"], instructions["passwords"]
     logins = {role: {"username": role, "password": password} for role, password in passwords.items()}

@@ -9,22 +9,35 @@ import shutil
 import socket
 import threading
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from http.client import HTTPConnection
 from pathlib import Path
-from typing import Any
+from typing import Any, Generic, Literal, TypeVar, cast, overload
 
+from .contract import (
+    Activity,
+    CopyInstructions,
+    DiskSpace,
+    Instructions,
+    MigrationReport,
+    PartReport,
+    RepositoryStatus,
+    WalArchiveStatus,
+)
 from .processes import EXPECTED_ERRORS, VOLUME, Failure, background, log, one_line, repeat
 
 SOCKET = "/run/temps/socket"
-# Instructions lack the key `protocol`, and all that came with it, until every node of the cluster has Temps 0.16.
 PROTOCOL = 1
+# The node adds this file to the build context.
+REVISION_FILE = Path(__file__).with_name("revision")
 ACTIVITY_PORT = 8009
 # However many clients poll, the activity is collected only this often.
 ACTIVITY_SECONDS = 2
 # Each attempt of a restore may download the whole database.
 MAX_RETRY_SECONDS = 16 * 60
+# For data that is not in the contract, such as the output of other programs.
 Json = dict[str, Any]
+T = TypeVar("T", bound=Instructions)
 
 
 def token() -> str:
@@ -45,22 +58,22 @@ def call(method: str, path: str, body: str | None = None) -> bytes:
     return content
 
 
-def fetch_instructions() -> Json:
-    return dict(json.loads(call("GET", "/instructions/none")))
+def fetch_instructions(_kind: type[T]) -> T:
+    return cast(T, json.loads(call("GET", "/instructions/none")))
 
 
-def is_primary(instructions: Json) -> bool:
-    return bool(instructions["primary"] == instructions["name"])
+def is_primary(instructions: CopyInstructions) -> bool:
+    return instructions["primary"] == instructions["name"]
 
 
-def disk_space() -> Json:
+def disk_space() -> DiskSpace:
     """Keeps seven significant bits, so that small changes cause no report."""
     usage = shutil.disk_usage(VOLUME)
     shift = max(usage.free.bit_length() - 7, 0)
     return {"free": usage.free >> shift << shift, "total": usage.total}
 
 
-def serve_activity(token: str, collect: Callable[[], Json]) -> None:
+def serve_activity(token: str, collect: Callable[[], Activity]) -> None:
     """Responds to one request at a time, so a server that hangs ties up only one thread and one connection."""
     listener = socket.create_server(("", ACTIVITY_PORT))
 
@@ -77,9 +90,9 @@ def serve_activity(token: str, collect: Callable[[], Json]) -> None:
     background(accept)
 
 
-class Node:
+class Node(Generic[T]):
     def __init__(self) -> None:
-        self.instructions: Json = {}
+        self.instructions = cast(T, {})
         self._digest = "none"
         self._changed = threading.Condition()
         self._reported: dict[str, str] = {}
@@ -95,13 +108,13 @@ class Node:
             self.instructions, self._digest = json.loads(content), hashlib.sha256(content).hexdigest()
             self._changed.notify_all()
 
-    def wait_until(self, condition: Callable[[Json], object], seconds: float | None = None) -> bool:
+    def wait_until(self, condition: Callable[[T], object], seconds: float | None = None) -> bool:
         with self._changed:
             return bool(self._changed.wait_for(lambda: condition(self.instructions), seconds))
 
-    def repeat(self, name: str, step: Callable[[Json], None], seconds: float) -> None:
+    def repeat(self, name: str, step: Callable[[T], None], seconds: float) -> None:
         """Calls `step` in a thread when the instructions change, and after `seconds` at the latest."""
-        seen: Json = {}
+        seen: T | None = None
 
         def run_step() -> None:
             nonlocal seen
@@ -110,15 +123,27 @@ class Node:
 
         repeat(name, run_step, lambda: self.wait_until(lambda current: current != seen, seconds))
 
-    def report(self, kind: str, content: Json) -> None:
+    @overload
+    def report(self, kind: Literal["part"], content: PartReport) -> None: ...
+    @overload
+    def report(self, kind: Literal["archive"], content: WalArchiveStatus) -> None: ...
+    @overload
+    def report(self, kind: Literal["backups"], content: RepositoryStatus) -> None: ...
+    @overload
+    def report(self, kind: Literal["rehearsal"], content: MigrationReport) -> None: ...
+
+    def report(self, kind: str, content: Mapping[str, object]) -> None:
         """Each report is a log entry, so an unchanged one is not sent again."""
         if kind == "part" and "protocol" in self.instructions:
-            content = content | {"protocol": PROTOCOL}
+            program: PartReport = {"protocol": PROTOCOL}
+            if self.instructions.get("accepts_revision"):
+                program["revision"] = int(REVISION_FILE.read_text())
+            content = {**content, **program}
         body = json.dumps(content)
         if self._reported.get(kind) != body and call("PUT", f"/reports/{kind}", body) == b"true":
             self._reported[kind] = body
 
-    def create_with_retries(self, create: Callable[[Json], None], report: Json) -> None:
+    def create_with_retries(self, create: Callable[[T], None], report: PartReport) -> None:
         """Creates or restores the data of the first copy, and adds each failure to its `report`."""
         delay = 60
         while True:

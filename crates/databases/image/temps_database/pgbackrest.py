@@ -7,7 +7,9 @@ import time
 from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
+from typing import TypedDict, cast
 
+from .contract import Location
 from .node import Json, call
 from .postgres import DATA
 from .processes import RUN_DIR, VOLUME, Failure, run
@@ -38,6 +40,14 @@ class Backup:
     stored_bytes: int
 
 
+class Restorable(TypedDict):
+    """The content of MARKER_FILE."""
+
+    marker: int
+    until: int
+    abandoned: list[list[int]]
+
+
 def _tls(prefix: str, seed: str, name: str) -> Json:
     """Ed25519 is deterministic, so all containers of a database make the same certificate, and trust only that one."""
     der, key, certificate = (RUN_DIR / f"{name}.{suffix}" for suffix in ("der", "key", "crt"))
@@ -62,7 +72,7 @@ def _server(seed: str) -> Json:
     return address | _tls("tls-server", seed, "database")
 
 
-def _storage(repository: Json) -> Json:
+def _storage(repository: Location) -> Json:
     options = {"repo1-cipher-type": "aes-256-cbc", "repo1-cipher-pass": repository["password"]}
     if not (bucket := repository["bucket"]):
         return options | {"repo1-path": VOLUME / "repository"}
@@ -97,13 +107,13 @@ def configure_copy(seed: str, memory: int) -> None:
     _write(CONFIG, _server(seed) | _remote("repo1-host", "database", REPOSITORY_PORT, seed) | queue)
 
 
-def configure_repository(repository: Json) -> None:
+def configure_repository(repository: Location) -> None:
     seed, storage = repository["tls_seed"], _storage(repository)
     _write(CONFIG, _server(seed) | storage, _remote("pg1-host", "database", SERVER_PORT, seed))
     _write(RESTORE_CONFIG, storage)
 
 
-def configure_origin(repository: Json) -> None:
+def configure_origin(repository: Location) -> None:
     """A bucket is read directly, because nothing else of the origin may be left."""
     if repository["bucket"]:
         _write(RESTORE_CONFIG, _storage(repository))
@@ -156,9 +166,17 @@ def create_stanza(has_backups: bool = False) -> None:
 
 
 def back_up(kind: str, keep_days: int) -> None:
-    retention = ("--repo1-retention-full-type=time", f"--repo1-retention-full={keep_days}")
     options = ("--start-fast", "--repo1-bundle", "--process-max=2", f"--archive-timeout={ARCHIVE_WAIT_SECONDS}")
-    _run(CONFIG, "backup", f"--type={kind}", *options, *retention)
+    _run(CONFIG, "backup", f"--type={kind}", *options, *_retention(keep_days))
+
+
+def expire(keep_days: int) -> None:
+    _run(CONFIG, "expire", *_retention(keep_days))
+
+
+def _retention(days: int) -> tuple[str, str]:
+    """Keeps what a restore to any moment of these days needs, which always includes the last full backup."""
+    return "--repo1-retention-full-type=time", f"--repo1-retention-full={days}"
 
 
 def restore(directory: Path, backup: Backup, target: int, timeline: int | None) -> None:
@@ -170,11 +188,11 @@ def restore(directory: Path, backup: Backup, target: int, timeline: int | None) 
     _run(RESTORE_CONFIG, "restore", f"--pg1-path={directory}", f"--set={backup.label}", "--process-max=2", *recovery)
 
 
-def write_marker(marker: Json) -> None:
+def write_marker(marker: Restorable) -> None:
     _run(RESTORE_CONFIG, "repo-put", "--raw", MARKER_FILE, stdin=json.dumps(marker))
 
 
-def read_marker() -> Json | None:
+def read_marker() -> Restorable | None:
     if MARKER_FILE not in _run(RESTORE_CONFIG, "repo-ls").split():
         return None
-    return dict(json.loads(_run(RESTORE_CONFIG, "repo-get", "--raw", MARKER_FILE)))
+    return cast(Restorable, json.loads(_run(RESTORE_CONFIG, "repo-get", "--raw", MARKER_FILE)))

@@ -12,8 +12,9 @@ import psycopg2
 from psycopg2.extras import RealDictCursor
 
 from . import tls
+from .contract import PartReport, PoolInstructions
 from .logins import POOL, READER
-from .node import Json, Node
+from .node import Node
 from .postgres import APP
 from .processes import RUN_DIR, Failure, log, run, supervise, write_atomically
 
@@ -62,26 +63,26 @@ log_stats = 0
 
 
 def main() -> None:
-    node = Node()
+    node = Node[PoolInstructions]()
     node.follow()
     pool = Pool(node.instructions)
-    handled, fields, reporting = 0, dict[str, int](), threading.Lock()
+    handled, fields, reporting = 0, PartReport(), threading.Lock()
 
-    def report(**changes: int) -> None:
+    def report(changes: PartReport) -> None:
         with reporting:
             fields.update(changes)
             node.report("part", fields)
 
-    def pause_on_request(instructions: Json) -> None:
+    def pause_on_request(instructions: PoolInstructions) -> None:
         nonlocal handled
         if instructions["pause"] not in (0, handled):
-            pause(node, instructions["pause"], lambda: report(switch=instructions["pause"]))
+            pause(node, instructions["pause"], lambda: report({"switch": instructions["pause"]}))
             handled = instructions["pause"]
 
-    def configure(instructions: Json) -> None:
+    def configure(instructions: PoolInstructions) -> None:
         pool.configure(instructions)
         if "protocol" in instructions:
-            report(logins=instructions["access"]["revision"])
+            report({"logins": instructions["access"]["revision"]})
 
     node.repeat("cannot pause the pool", pause_on_request, 0.5)
     node.repeat("cannot configure the pool", configure, 1)
@@ -89,7 +90,7 @@ def main() -> None:
 
 
 class Pool:
-    def __init__(self, instructions: Json) -> None:
+    def __init__(self, instructions: PoolInstructions) -> None:
         self._has_named_statements = False
         self._must_reconnect = False
         self._known_users = set(_passwords(instructions))
@@ -100,7 +101,7 @@ class Pool:
         while self.process.poll() is None and not (RUN_DIR / f".s.PGSQL.{PORT}").exists():
             time.sleep(0.01)
 
-    def configure(self, instructions: Json) -> None:
+    def configure(self, instructions: PoolInstructions) -> None:
         with contextlib.closing(psycopg2.connect(port=PORT, user="pgbouncer", dbname="pgbouncer")) as connection:
             connection.autocommit = True
             console = connection.cursor(cursor_factory=RealDictCursor)
@@ -125,7 +126,7 @@ class Pool:
                     console.execute(f"kill_client {client}")
             self._known_users = users
 
-    def _render(self, instructions: Json) -> dict[Path, str]:
+    def _render(self, instructions: PoolInstructions) -> dict[Path, str]:
         # Any reset also drops the unnamed statement, which Go's lib/pq prepares in one transaction and runs in the next. Links
         # from before Temps 0.16 may depend on that, so they get only what their clients need.
         reset = DROP_STATEMENTS if self._has_named_statements else ""
@@ -138,7 +139,7 @@ class Pool:
         }
 
 
-def _passwords(instructions: Json) -> dict[str, str]:
+def _passwords(instructions: PoolInstructions) -> dict[str, str]:
     """These logins need no lookup, so clients can connect while there is no primary."""
     if not (access := instructions.get("access")):
         return {APP: instructions["password"]}
@@ -152,7 +153,7 @@ def _write(files: dict[Path, str]) -> None:
         write_atomically(path, text)
 
 
-def pause(node: Node, switch: int, acknowledge: Callable[[], None]) -> None:
+def pause(node: Node[PoolInstructions], switch: int, acknowledge: Callable[[], None]) -> None:
     """Holds new transactions until the switchover has ended. PAUSE returns when the open ones have finished."""
     began, is_paused = time.monotonic(), False
     deadline = began + MAX_PAUSE_SECONDS

@@ -7,7 +7,7 @@ import contextlib
 import re
 from pathlib import Path
 
-from .node import Json
+from .contract import PostgresCopy
 
 # A running standby that receives nothing needs WAL that is gone.
 DISCONNECTED_SECONDS = 5 * 60
@@ -44,7 +44,7 @@ class StallDetector:
         self._primary: str | None = None
         self._checked_at = self._stalled_seconds = self._disconnected_seconds = 0.0
 
-    def check(self, instructions: Json, positions: dict[str, int], now: float) -> str | None:
+    def check(self, instructions: PostgresCopy, positions: dict[str, int], now: float) -> str | None:
         """Returns why the standby is stuck, if it is."""
         step, self._checked_at = min(now - self._checked_at, MAX_STEP_SECONDS), now
         is_awaited = instructions.get("should_stream") and not instructions["is_healthy"]

@@ -6,6 +6,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from . import pgbackrest
+from .contract import Origin, PostgresCopy
 from .node import Node
 from .postgres import private_server
 from .processes import Failure
@@ -14,20 +15,29 @@ from .processes import Failure
 MARKER_SECONDS = 180
 # Replayed WAL stays on the disk until a checkpoint.
 SPARE_BYTES = 256 << 20
-NO_SPACE = "not enough space"
 
 
-def find_target(node: Node) -> tuple[int, int, int | None]:
+class NoSpace(Failure):
+    pass
+
+
+def find_target(node: Node[PostgresCopy], origin: Origin) -> tuple[int, int, int | None]:
     """Returns the moment that a new database restores, a time with the same data at which recovery can stop, and its
     timeline unless that is the newest."""
-    origin = node.instructions["origin"]
-    pgbackrest.configure_origin(origin["repository"])
-    target = origin["target"]
-    if target is not None and origin["is_archiving"]:
-        node.wait_until(lambda instructions: instructions["origin"]["archive"]["until"] >= target, MARKER_SECONDS)
+    repository, reported, target = origin["repository"], origin["archive"], origin["target"]
+    if not repository or not reported:
+        raise Failure("the database to restore has been removed")
+    pgbackrest.configure_origin(repository)
+
+    def read_archive(instructions: PostgresCopy) -> pgbackrest.Restorable:
+        status = (instructions["origin"] or origin)["archive"] or reported
+        return {"marker": status["marker"], "until": status["until"], "abandoned": origin["abandoned"] or []}
+
+    if (moment := target) is not None and origin["is_archiving"]:
+        node.wait_until(lambda instructions: read_archive(instructions)["until"] >= moment, MARKER_SECONDS)
     # After a recovery, the repository knows more than the cluster.
-    archive = node.instructions["origin"]["archive"] | {"abandoned": origin["abandoned"]}
-    archive = max(archive, pgbackrest.read_marker() or archive, key=lambda known: int(known["until"]))
+    archive = read_archive(node.instructions)
+    archive = max(archive, pgbackrest.read_marker() or archive, key=lambda known: known["until"])
     if target is None:
         target = archive["until"]
     stop_time = archive["marker"] if archive["marker"] <= target <= archive["until"] else target
@@ -44,7 +54,7 @@ def restored_server(directory: Path, target: int, timeline: int | None = None) -
     shutil.rmtree(directory, ignore_errors=True)
     needed, free = backups[-1].data_bytes * 6 // 5 + SPARE_BYTES, shutil.disk_usage(directory.parent).free
     if free < needed:
-        raise Failure(f"{NO_SPACE}: the restore needs {needed // 10**6} MB, and its node has {free // 10**6} MB free")
+        raise NoSpace(f"not enough space: the restore needs {needed // 10**6} MB, and its node has {free // 10**6} MB free")
     pgbackrest.restore(directory, backups[-1], target, timeline)
     (directory / "postgresql.base.conf").replace(directory / "postgresql.conf")
     for path in [*directory.glob("*.conf.backup"), directory / "patroni.dynamic.json"]:

@@ -7,7 +7,7 @@ position, and Patroni decides again.
 
 import time
 
-from .node import Json
+from .contract import PostgresCopy
 from .postgres import query_row, request_restart, superuser
 from .processes import log
 
@@ -23,7 +23,7 @@ class RewindTrigger:
         self._handled_stall: tuple[int, str] | None = None
         self._stalled_at = 0.0
 
-    def step(self, instructions: Json) -> None:
+    def step(self, instructions: PostgresCopy) -> None:
         timeline = instructions.get("awaited_timeline")
         if not timeline:
             self._stall = None

@@ -11,8 +11,9 @@ from collections import Counter
 from . import cgroup
 from .activity import count_connections
 from .archive import measure_backlog
+from .contract import PostgresCopy, Shortage
 from .memory_guard import Children, MemoryGuard
-from .node import Json, call, is_primary
+from .node import call, is_primary
 from .postgres import DATA, superuser
 from .processes import VOLUME, log
 
@@ -33,12 +34,12 @@ class Shortages:
         self._guard = guard
         self._reported_kills = 0
         self._import_worked_at = time.monotonic()
-        self._began_at: dict[str, float] = {}
+        self._began_at: dict[Shortage, float] = {}
 
-    def current(self) -> dict[str, bool]:
+    def current(self) -> dict[Shortage, bool]:
         return {name: True for name, since in self._began_at.copy().items() if time.monotonic() - since >= HOLD_SECONDS}
 
-    def step(self, instructions: Json) -> None:
+    def step(self, instructions: PostgresCopy) -> None:
         if not is_primary(instructions):
             self._began_at.clear()
             self._import_worked_at = time.monotonic()
@@ -53,14 +54,14 @@ class Shortages:
         self._track("import", (time.monotonic() - self._import_worked_at) / MAX_IMPORT_STALL_SECONDS)
         self._track("connections", counts["connections"] / (0.9 * counts["connection_limit"]))
 
-    def _track(self, name: str, level: float) -> None:
+    def _track(self, name: Shortage, level: float) -> None:
         """A shortage begins at level 1. Once it is reported, it ends only well below that."""
         if level >= (0.85 if name in self.current() else 1):
             self._began_at.setdefault(name, time.monotonic())
         else:
             self._began_at.pop(name, None)
 
-    def report_oom_kills(self, instructions: Json) -> None:
+    def report_oom_kills(self, instructions: PostgresCopy) -> None:
         if "protocol" in instructions and (kills := cgroup.oom_kills()) > self._reported_kills:
             call("PUT", "/reports/out-of-memory")
             log("the kernel has killed a process of this container for lack of memory")

@@ -2,7 +2,8 @@
 
 from psycopg2.extensions import cursor
 
-from .node import Json, is_primary
+from .contract import PostgresCopy
+from .node import is_primary
 from .postgres import APP, query_row, request_restart, superuser
 from .processes import log
 
@@ -51,7 +52,7 @@ class Tuning:
     def __init__(self) -> None:
         self._is_prepared = False
 
-    def step(self, instructions: Json) -> None:
+    def step(self, instructions: PostgresCopy) -> None:
         if not is_primary(instructions):
             self._is_prepared = False
             if (instructions.get("is_healthy") or instructions.get("is_disconnected")) and not instructions["has_lock"]:

@@ -63,3 +63,19 @@ async fn ask_primary(context: &ApiContext, view: DatabaseView<'_>) -> ApiResult<
     }
     serde_json::from_slice(&response).map_err(|_| Status::unavailable("the primary's response is not valid"))
 }
+
+#[cfg(test)]
+mod tests {
+    use serde_json::Value;
+
+    use super::DatabaseActivity;
+
+    #[test]
+    fn activity_matches_the_example_of_the_contract() {
+        let reports: Value =
+            serde_json::from_str(include_str!("../../../../databases/contract/reports.json")).unwrap();
+        let example = &reports["Activity"][0];
+        let activity: DatabaseActivity = serde_json::from_value(example.clone()).unwrap();
+        assert_eq!(serde_json::to_value(activity).unwrap(), *example);
+    }
+}

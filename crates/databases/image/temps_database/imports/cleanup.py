@@ -9,7 +9,8 @@ from typing import IO
 
 from psycopg2 import errors
 
-from ..node import Json, is_primary
+from ..contract import PostgresCopy
+from ..node import is_primary
 from ..postgres import DATA, create_extensions, superuser
 from ..processes import EXPECTED_ERRORS, RUN_DIR, Failure, log, one_line
 from . import replication, staging
@@ -123,13 +124,13 @@ class Cleaner:
     def __init__(self) -> None:
         self._next_attempt = self._next_release = 0.0
 
-    def step(self, instructions: Json) -> None:
+    def step(self, instructions: PostgresCopy) -> None:
         self._settle(instructions)
         if is_primary(instructions) and time.monotonic() >= self._next_release:
             self._next_release = time.monotonic() + RETRY_SECONDS
             refuse(release_earlier())
 
-    def _settle(self, instructions: Json) -> None:
+    def _settle(self, instructions: PostgresCopy) -> None:
         stage = read_stage() if is_primary(instructions) else Stage.NONE
         is_following, settings = stage in FOLLOWED, DATA / "postgresql.auto.conf"
         if settings.exists() and is_following != any(name in settings.read_text() for name in replication.SUBSCRIBER_TIMEOUTS):

@@ -10,8 +10,9 @@ import threading
 import time
 from collections.abc import Callable, Iterator
 from pathlib import Path
-from typing import NoReturn
+from typing import NoReturn, cast
 
+from ..contract import ImportOptions, PostgresCopy
 from ..node import Json, fetch_instructions
 from ..processes import EXIT_WITH_PARENT, EXPECTED_ERRORS, VOLUME, Failure, background, log
 
@@ -25,11 +26,11 @@ RESERVED_BYTES = 512 << 20
 MAX_LISTED_NAMES = 12
 
 
-def read_options() -> Json:
+def read_options() -> ImportOptions:
     """The empty line shows the client that this image has the operation."""
     print(flush=True)
     try:
-        return dict(json.loads(sys.stdin.buffer.readline(CHUNK_BYTES)))
+        return cast(ImportOptions, dict(json.loads(sys.stdin.buffer.readline(CHUNK_BYTES))))
     except (ValueError, TypeError):
         raise Failure("the first line of the input must be a JSON object") from None
 
@@ -82,7 +83,7 @@ def progress(title: str, detail: Callable[[], str]) -> Iterator[None]:
             if time.monotonic() - asked >= OTHER_DISKS_SECONDS:
                 asked = time.monotonic()
                 with contextlib.suppress(*EXPECTED_ERRORS):
-                    if (free := fetch_instructions().get("least_free_bytes")) is not None and free < RESERVED_BYTES:
+                    if (free := fetch_instructions(PostgresCopy).get("least_free_bytes")) is not None and free < RESERVED_BYTES:
                         _abort("nothing was imported: a copy's disk has no space for the data")
             if time.monotonic() - reported >= PROGRESS_SECONDS:
                 reported = time.monotonic()

@@ -6,6 +6,7 @@ import time
 from psycopg2 import errors
 from psycopg2.extensions import cursor
 
+from ..contract import PostgresCopy
 from ..node import Json, fetch_instructions
 from ..postgres import APP, query, query_column
 from ..processes import Failure, log
@@ -35,7 +36,7 @@ def cut_over(state: State, verify_seconds: float) -> Json:
         _check(session, state)
         tables, fence = Survey(session, state).tables, Fence(session, state.name)
         _catch_up(session, state)
-        plan = Plan(source.dump_schema(state.skip), fetch_instructions()["extensions"], state.skip)
+        plan = Plan(source.dump_schema(state.skip), fetch_instructions(PostgresCopy)["extensions"], state.skip)
         refuse(compare_digests(state.statements, digest_statements(plan)))
         fence.install(tables)
         state.save(Stage.CUTTING_OVER)

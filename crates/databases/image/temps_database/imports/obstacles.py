@@ -12,6 +12,7 @@ import psycopg2
 from psycopg2 import errors
 from psycopg2.extensions import cursor
 
+from ..contract import PostgresCopy
 from ..node import fetch_instructions
 from ..postgres import query, superuser
 from ..processes import Failure
@@ -143,7 +144,7 @@ def _advise(text: bytes, message: str, error: psycopg2.Error) -> str:
         return "`supabase db dump` leaves out that schema; use pg_dump, or import with --from"
     if subject is None or text[:6].lower() != b"create" or isinstance(error, psycopg2.IntegrityError):
         return ""
-    name, instructions = ".".join(subject.name), fetch_instructions()
+    name, instructions = ".".join(subject.name), fetch_instructions(PostgresCopy)
     if subject.kind == "extension" and name in instructions.get("addable_extensions", [name]):
         return f"add it with  temps databases update {database_name()} --extension {name}"
     if any(f'.{extension}" does not exist' in message for extension in instructions["extensions"]):

@@ -9,6 +9,7 @@ from pathlib import Path
 
 import psycopg2
 
+from ..contract import ImportOptions
 from ..node import Json
 from ..processes import EXPECTED_ERRORS, Failure, log
 from . import cleanup, client, cutover, replication, staging, upload
@@ -24,7 +25,7 @@ from .target import Target
 CUT_OVER = (Stage.SWAPPED, Stage.MOVED)
 
 
-def import_file(options: Json, chunks: Iterator[bytes]) -> None:
+def import_file(options: ImportOptions, chunks: Iterator[bytes]) -> None:
     with _importing(options) as target:
         plan: Plan | None = None
 
@@ -47,7 +48,7 @@ def import_file(options: Json, chunks: Iterator[bytes]) -> None:
         report(f"Imported the dump into {database_name()}.", {"imported": True})
 
 
-def import_url(options: Json) -> None:
+def import_url(options: ImportOptions) -> None:
     with _importing(options) as target:
         source, state = Source(parse_url(options.get("url", ""))), target.state
         plan = target.plan(source.dump_schema(state.skip))
@@ -76,7 +77,7 @@ def import_url(options: Json) -> None:
             target.notes.append(describe_settings(settings))
 
 
-def show_status(_: Json) -> None:
+def show_status(_: ImportOptions) -> None:
     state = load()
     result, source, lag, problems = _describe(state), Source(state.source), None, []
     if not state.source:
@@ -105,7 +106,7 @@ def show_status(_: Json) -> None:
     report("\n".join([text, *lines]), result | {"lag_bytes": lag, "problems": problems})
 
 
-def abandon(_: Json) -> None:
+def abandon(_: ImportOptions) -> None:
     with cleanup.exclusive():
         state, earlier = load(), load_unreleased()
         has_copy = state.source and state.stage not in CUT_OVER
@@ -123,7 +124,7 @@ def abandon(_: Json) -> None:
             report(f"{database_name()} follows no other database.", {"no_change": True})
 
 
-def cut_over(options: Json) -> None:
+def cut_over(options: ImportOptions) -> None:
     with cleanup.exclusive():
         state = load()
         if state.source and state.stage in CUT_OVER:
@@ -144,7 +145,7 @@ def cut_over(options: Json) -> None:
 
 
 @contextlib.contextmanager
-def _importing(options: Json) -> Iterator[Target]:
+def _importing(options: ImportOptions) -> Iterator[Target]:
     with cleanup.exclusive(), _explaining("nothing was imported", "the import is either complete or undone; check which"):
         if read_stage() in FOLLOWED:
             name = database_name()
@@ -185,7 +186,7 @@ def _describe_move(state: State) -> str:
     )
 
 
-def _without_upload(operation: Callable[[Json], None]) -> Callable[[], None]:
+def _without_upload(operation: Callable[[ImportOptions], None]) -> Callable[[], None]:
     def run() -> None:
         options = client.read_options()
         client.exit_on_disconnect()

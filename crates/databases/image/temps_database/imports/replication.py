@@ -7,6 +7,7 @@ from collections.abc import Iterator
 from psycopg2 import errors
 from psycopg2.extensions import cursor
 
+from ..contract import PostgresCopy
 from ..node import fetch_instructions
 from ..postgres import APP, query, query_column
 from ..processes import Failure
@@ -28,7 +29,7 @@ SUBSCRIBER_TIMEOUTS = {"wal_receiver_timeout": "90s", "wal_retrieve_retry_interv
 @contextlib.contextmanager
 def publish(source: Source, state: State) -> Iterator[str]:
     """Returns a snapshot that has exactly the transactions before the slot's first."""
-    state.source, state.forced_promotions = source.parameters, fetch_instructions()["forced_promotions"]
+    state.source, state.forced_promotions = source.parameters, fetch_instructions(PostgresCopy)["forced_promotions"]
     state.save(Stage.LOADING)
     with source.connect() as session:
         session.execute(f"create publication {state.name}")
@@ -109,7 +110,7 @@ def measure_lag(source: cursor, name: str, position: str) -> int:
 
 
 def find_problems(state: State) -> list[str]:
-    name, instructions = state.name, fetch_instructions()
+    name, instructions = state.name, fetch_instructions(PostgresCopy)
     if instructions["forced_promotions"] != state.forced_promotions:
         return [
             "`temps databases promote` may have lost changes that the source has discarded\nabandon the import, and begin again"

@@ -5,6 +5,7 @@ from collections.abc import Iterator
 
 from psycopg2.extensions import cursor, make_dsn
 
+from ..contract import PostgresCopy
 from ..node import fetch_instructions
 from ..postgres import APP, LOCK_TIMEOUT, open_session, superuser
 from ..tuning import SUPERUSER_SETTINGS
@@ -20,7 +21,7 @@ def application(database: str, *settings: str) -> contextlib.AbstractContextMana
     """The session is in autocommit mode. Its settings are options of the connection, so RESET ALL keeps them."""
     options = " -c ".join([OPTIONS, *(f"{name}_timeout=0" for name in TIMEOUTS), *settings])
     dsn = make_dsn(host="127.0.0.1", sslmode="disable", user=APP, dbname=database, options=options)
-    return open_session(dsn, password=fetch_instructions()["passwords"][APP], client_encoding="UTF8")
+    return open_session(dsn, password=fetch_instructions(PostgresCopy)["passwords"]["app"], client_encoding="UTF8")
 
 
 @contextlib.contextmanager

@@ -7,7 +7,8 @@ from collections.abc import Iterator
 import psycopg2
 from psycopg2.extensions import cursor
 
-from ..node import Json, fetch_instructions
+from ..contract import ImportOptions, PostgresCopy
+from ..node import fetch_instructions
 from ..postgres import APP, query_column
 from ..processes import Failure, one_line
 from . import staging
@@ -24,14 +25,14 @@ MAX_JOBS = 8
 
 
 class Target:
-    def __init__(self, options: Json) -> None:
+    def __init__(self, options: ImportOptions) -> None:
         self.state = State(skip=options.get("skip", []), allows_stale=bool(options.get("allow_stale")))
         self.jobs: int = min(max(options.get("jobs") or min(max(len(os.sched_getaffinity(0)), 2), 4), 1), MAX_JOBS)
         self.is_empty = staging.can_replace()
         self.notes: list[str] = []
         self._row_security = options.get("row_security")
         self._may_load_in_place = not (options.get("check") or options.get("follow"))
-        self._extensions = fetch_instructions()["extensions"]
+        self._extensions = fetch_instructions(PostgresCopy)["extensions"]
 
     def plan(self, dump: Dump) -> Plan:
         return Plan(dump, self._extensions, self.state.skip)

@@ -2,7 +2,6 @@
 
 import time
 from dataclasses import dataclass
-from typing import Any
 
 from ..node import Json
 from ..postgres import query_row, superuser
@@ -25,7 +24,7 @@ class Statement:
 
 @dataclass
 class Period:
-    marker: Any
+    marker: int | None
     baseline: Json
     # The keys that had run when another release began to take requests too.
     before_mixing: set[str] | None = None
@@ -37,7 +36,7 @@ class History:
     def __init__(self) -> None:
         self._periods: dict[str, Period] = {}
 
-    def follow(self, markers: Json) -> None:
+    def follow(self, markers: dict[str, int | None]) -> None:
         self._periods = {name: period for name, period in self._periods.items() if name in markers}
         counters: Json = {}
         for name, marker in markers.items():

@@ -16,6 +16,7 @@ from pathlib import Path
 from typing import IO, cast
 
 from .. import cgroup
+from ..contract import MigrationReport, MigrationResult, PostgresCopy
 from ..memory_guard import reserve_of
 from ..node import Json, Node, is_primary
 from ..postgres import superuser
@@ -31,14 +32,14 @@ MAX_LINES, MAX_LINE_CHARS, MAX_REPORT_BYTES = 40, 300, 15_000
 
 
 class Rehearsals:
-    def __init__(self, node: Node) -> None:
+    def __init__(self, node: Node[PostgresCopy]) -> None:
         self._node = node
         self._history = History()
         self._current: Rehearsal | None = None
         # An earlier container may have left its files.
         shutil.rmtree(DIRECTORY, ignore_errors=True)
 
-    def step(self, instructions: Json) -> None:
+    def step(self, instructions: PostgresCopy) -> None:
         request = instructions.get("rehearsal") if is_primary(instructions) else None
         if self._current and not (request and request["id"] == self._current.id):
             self._current.cancel()
@@ -55,13 +56,13 @@ class Rehearsals:
         if request["stage"] == "judge":
             self._current.should_judge = True
         if self._current.result:
-            self._node.report("rehearsal", _shorten({"id": request["id"]} | self._current.result))
+            self._node.report("rehearsal", _shorten({"id": request["id"], **self._current.result}))
 
 
 class Rehearsal:
     def __init__(self, number: int) -> None:
         self.id = number
-        self.result: Json = {}
+        self.result: MigrationResult | None = None
         self.should_judge = False
         self._cancelled = threading.Event()
         self._running = threading.Lock()
@@ -193,7 +194,7 @@ def _terminate_blocking_dump() -> None:
         )
 
 
-def _shorten(report: Json) -> Json:
+def _shorten(report: MigrationReport) -> MigrationReport:
     def line(text: str) -> str:
         text = "".join(character if character.isprintable() else " " for character in text)
         return text if len(text) <= MAX_LINE_CHARS else text[: MAX_LINE_CHARS - 3] + "..."

@@ -8,6 +8,7 @@ import time
 
 import psycopg2
 
+from ..contract import MigrationOutcome, MigrationResult
 from ..processes import EXPECTED_ERRORS, Failure, log, one_line, write_atomically
 from . import scratch
 from .catalog import Catalog, read_catalog
@@ -134,8 +135,8 @@ def _duration(seconds: float) -> str:
     return f"{seconds:.0f} s"
 
 
-def _publish(outcome: str, summary: str, details: list[str]) -> None:
-    write_atomically(scratch.DIRECTORY / "result", json.dumps({"outcome": outcome, "summary": summary, "details": details}))
+def _publish(outcome: MigrationOutcome, summary: str, details: list[str]) -> None:
+    write_atomically(scratch.DIRECTORY / "result", json.dumps(MigrationResult(outcome=outcome, summary=summary, details=details)))
 
 
 if __name__ == "__main__":

@@ -1,25 +1,27 @@
-"""Saves a snapshot of the primary each hour, and tests that it can be read back."""
+"""Saves a snapshot of the primary each hour, and tests each week that one can be read back."""
 
 import os
 import signal
 import time
 from pathlib import Path
 
-from ..node import Json, Node, disk_space
+from ..contract import StoredBackups, ValkeyBackups
+from ..node import Node, disk_space
 from ..processes import EXPECTED_ERRORS, log, now_ms, one_line
 from . import repository
 from .repository import Repository
 from .server import HOST, PEER_PORT, check_dump, save_dump
 
 HOUR = 60 * 60 * 1000
-TEST_INTERVAL = 24 * HOUR
+# A test downloads a whole snapshot.
+TEST_INTERVAL = 7 * 24 * HOUR
 MAX_RETRY_SECONDS = 300
 DUMP = Path("/var/tmp/dump.rdb")
 
 
 def main() -> None:
     signal.signal(signal.SIGTERM, lambda *_: os._exit(0))
-    node = Node()
+    node = Node[ValkeyBackups]()
     node.follow()
     backups = Backups(node)
     repository.serve(node)
@@ -30,40 +32,54 @@ def main() -> None:
 
 
 class Backups:
-    def __init__(self, node: Node) -> None:
+    def __init__(self, node: Node[ValkeyBackups]) -> None:
         self.location = node.instructions["repository"]
         self._node = node
-        self._status: Json = dict(node.instructions["status"])
+        self._status = node.instructions["status"].copy()
         self._failure: str | None = None
         self._failure_count = 0
         # A new container begins with a backup, because the recorded status may describe another repository.
         self._due_at = 0.0
 
-    def step(self, instructions: Json) -> None:
+    def step(self, instructions: ValkeyBackups) -> None:
         status = self._status
         is_requested = instructions["request"] > status["handled_request"]
         if instructions["has_primary"] and (is_requested or time.monotonic() >= self._due_at):
             self._back_up(instructions)
             is_test_due = is_requested or status["test_failure"] or now_ms() - (status["tested_at"] or 0) >= TEST_INTERVAL
             if is_test_due and not self._failure:
-                status.update(test_failure=self._test(), tested_at=now_ms())
+                status.update({"test_failure": self._test(), "tested_at": now_ms()})
             DUMP.unlink(missing_ok=True)
             status["handled_request"] = instructions["request"]
         self._node.report("part", {"failure": self._failure, "disk": None if self.location["bucket"] else disk_space()})
         self._node.report("backups", status)
 
-    def _back_up(self, instructions: Json) -> None:
+    def _back_up(self, instructions: ValkeyBackups) -> None:
         try:
             taken_at = now_ms()
-            save_dump(instructions, DUMP, "-h", HOST, "-p", str(PEER_PORT))
-            self._status.update(Repository(self.location).save(DUMP, taken_at, instructions["keep_days"]))
+            save_dump(instructions["passwords"]["replicator"], DUMP, "-h", HOST, "-p", str(PEER_PORT))
+            self._record(Repository(self.location).save(DUMP, taken_at, instructions["keep_days"]))
             log("saved a backup")
             self._failure, self._failure_count, delay = None, 0, HOUR // 1000
         except EXPECTED_ERRORS as error:
             log(f"the backup failed: {error}")
             self._failure, self._failure_count = one_line(error), self._failure_count + 1
             delay = min(1 << self._failure_count, MAX_RETRY_SECONDS)
+            self._free_space(instructions["keep_days"])
         self._due_at = time.monotonic() + delay
+
+    def _free_space(self, keep_days: int) -> None:
+        if self._status["newest"] is None:
+            return
+        try:
+            # The dump may be on the repository's disk.
+            DUMP.unlink(missing_ok=True)
+            self._record(Repository(self.location).free_space(keep_days))
+        except EXPECTED_ERRORS as error:
+            log(f"cannot delete old backups: {error}")
+
+    def _record(self, stored: StoredBackups) -> None:
+        self._status.update({"oldest": stored["oldest"], "newest": stored["newest"], "bytes": stored["bytes"]})
 
     def _test(self) -> str | None:
         try:

@@ -7,7 +7,8 @@ LOADING or NOREPLICAS.
 import re
 import time
 
-from ..node import Json, is_primary
+from ..contract import PartReport, ValkeyAccess, ValkeyCopy
+from ..node import is_primary
 from ..processes import Failure, log
 from .replication import STALE_SECONDS, Replication
 from .server import HOST, PORT, Server
@@ -25,13 +26,13 @@ PAUSE_MS = 1500
 class Clients:
     def __init__(self, server: Server, replication: Replication) -> None:
         # The switchover that this copy is ready for, and the revision of the passwords that it accepts.
-        self.report: Json = {"switch": 0, "logins": None}
+        self.report: PartReport = {"switch": 0, "logins": None}
         self._server = server
         self._replication = replication
         self._passwords: set[str] = set()
         self._may_have_clients = False
 
-    def step(self, instructions: Json) -> None:
+    def step(self, instructions: ValkeyCopy) -> None:
         self._set_passwords(instructions["access"])
         if pause := instructions["pause"]:
             if pause["id"] != self.report["switch"]:
@@ -46,7 +47,7 @@ class Clients:
             self._server.disconnect_applications()
             self._may_have_clients = False
 
-    def _may_serve(self, instructions: Json) -> bool:
+    def _may_serve(self, instructions: ValkeyCopy) -> bool:
         if not (instructions["has_lock"] and is_primary(instructions) and self._replication.has_entered(instructions)):
             return False
         info, standbys = self._server.info("replication"), self._replication.standbys
@@ -55,7 +56,7 @@ class Clients:
         hears_all = standbys.named <= set(standbys.heard_within(2 * STALE_SECONDS, instructions, info))
         return bool(info["role"] == "master" and hears_all and (heard or not standbys.named))
 
-    def _set_passwords(self, access: Json) -> None:
+    def _set_passwords(self, access: ValkeyAccess) -> None:
         passwords = set(access["passwords"])
         if passwords != self._passwords:
             self._server.call("ACL SETUSER", "default", "resetpass", *(f">{password}" for password in passwords))
@@ -85,7 +86,7 @@ class Clients:
         self._server.call("CLIENT PAUSE", PAUSE_MS, "WRITE")
         time.sleep(REPLY_SECONDS)
 
-    def _await_standby(self, instructions: Json, port: int) -> None:
+    def _await_standby(self, instructions: ValkeyCopy, port: int) -> None:
         own, deadline = self._server.info("replication"), time.monotonic() + CATCH_UP_SECONDS
         standby = Server(1, host=HOST, port=port, username="admin", password=instructions["passwords"]["admin"])
         while time.monotonic() < deadline:

@@ -4,7 +4,8 @@ import os
 import shutil
 from pathlib import Path
 
-from ..node import Json, Node
+from ..contract import PartReport, ValkeyCopy
+from ..node import Node
 from ..processes import VOLUME, run
 from . import repository
 from .server import check_dump
@@ -24,7 +25,7 @@ def mark_complete() -> None:
     run("sync", DIRECTORY / MARKER, DIRECTORY, VOLUME)
 
 
-def prepare(node: Node, report: Json) -> None:
+def prepare(node: Node[ValkeyCopy], report: PartReport) -> None:
     for leftover in [*VOLUME.glob("*.rdb"), *VOLUME.glob("temp-*")]:
         leftover.unlink()
     for file in DIRECTORY.glob("*.incr.aof"):
@@ -54,7 +55,7 @@ def _cut_trailing_zeros(path: Path) -> None:
         file.truncate(end)
 
 
-def _create(node: Node, instructions: Json, report: Json) -> None:
+def _create(node: Node[ValkeyCopy], instructions: ValkeyCopy, report: PartReport) -> None:
     discard()
     DIRECTORY.mkdir()
     base = DIRECTORY / f"appendonly.aof.1.base.{'rdb' if instructions['origin'] else 'aof'}"

@@ -9,8 +9,9 @@ import time
 from collections.abc import Iterator
 from pathlib import Path
 
+from ..contract import ValkeyCopy
 from ..imports.client import megabytes, progress, read_chunks, read_options, report
-from ..node import Json, fetch_instructions
+from ..node import fetch_instructions
 from ..processes import EXIT_WITH_PARENT, RUN_DIR, VOLUME, Failure
 from .server import PORT, SOCKET, Server, check_dump, launch, save_dump
 
@@ -21,14 +22,14 @@ BATCH_SECONDS = 60
 
 def export() -> None:
     with _work_file("export") as path:
-        save_dump(fetch_instructions(), path, "-s", SOCKET)
+        save_dump(fetch_instructions(ValkeyCopy)["passwords"]["replicator"], path, "-s", SOCKET)
         with path.open("rb") as file:
             path.unlink()
             shutil.copyfileobj(file, sys.stdout.buffer)
 
 
 def import_file() -> None:
-    options, instructions = read_options(), fetch_instructions()
+    options, instructions = read_options(), fetch_instructions(ValkeyCopy)
     if unknown := [name for name, value in options.items() if value and name != "check"]:
         raise Failure(f"--{unknown[0].replace('_', '-')} is only for PostgreSQL, and this database runs Valkey")
     primary = Server.local(instructions)
@@ -97,7 +98,7 @@ def _has_loaded(server: Server) -> bool:
         return False
 
 
-def _move_keys(instructions: Json, number: int) -> int:
+def _move_keys(instructions: ValkeyCopy, number: int) -> int:
     """MIGRATE keeps the expiry times, and frees each key that it has sent."""
     staging = Server(2 * BATCH_SECONDS, unix_socket_path=STAGING_SOCKET, db=number)
     login, count, cursor = ("AUTH", instructions["access"]["passwords"][-1]), int(staging.call("DBSIZE")), 0

@@ -5,7 +5,8 @@ import signal
 import time
 
 from .. import relay
-from ..node import Json, Node, call, disk_space, is_primary, serve_activity, token
+from ..contract import Activity, PartReport, Shortage, ValkeyCopy
+from ..node import Node, call, disk_space, is_primary, serve_activity, token
 from ..processes import Failure, log, one_line, repeat, run
 from . import data
 from .clients import Clients
@@ -23,9 +24,9 @@ SHORTAGE_LEVELS = (0.9, 0.8)
 
 
 def main() -> None:
-    node = Node()
+    node = Node[ValkeyCopy]()
     node.follow()
-    report: Json = {"version": run("valkey-server", "--version").partition("v=")[2].split()[0]}
+    report: PartReport = {"version": run("valkey-server", "--version").partition("v=")[2].split()[0]}
     data.prepare(node, report)
     server = Server.local(node.instructions)
     replication = Replication(server, node.instructions)
@@ -53,18 +54,18 @@ def main() -> None:
     os._exit(code if code >= 0 else 128 - code)
 
 
-def _renew_session(instructions: Json) -> None:
+def _renew_session(instructions: ValkeyCopy) -> None:
     if instructions["session"]:
         call("PUT", f"/v1/session/renew/{instructions['session']}")
 
 
 class Usage:
     def __init__(self, server: Server) -> None:
-        self.report: Json = {"shortages": {}}
+        self.report: PartReport = {"shortages": {}}
         self._server = server
         self._responded_at = time.monotonic()
 
-    def activity(self) -> Json:
+    def activity(self) -> Activity:
         try:
             info = self._server.info("memory", "clients")
         except Failure as error:
@@ -77,14 +78,14 @@ class Usage:
             "connection_limit": info["maxclients"],
         }
 
-    def measure(self, instructions: Json) -> None:
+    def measure(self, instructions: ValkeyCopy) -> None:
         figures = self.activity()
         if time.monotonic() - self._responded_at >= HANG_SECONDS:
             log("Valkey does not respond; exiting")
             os._exit(1)
         if "unavailable" in figures:
             raise Failure(figures["unavailable"])
-        levels = {
+        levels: dict[Shortage, float] = {
             "memory": 0 if instructions["is_cache"] else figures["memory_bytes"] / figures["memory_limit_bytes"],
             "connections": figures["connections"] / figures["connection_limit"],
         }

@@ -4,6 +4,7 @@ import json
 import threading
 import time
 
+from ..contract import CopyStatus, OtherCopy, PartReport, ReplicationReport, ValkeyCopy
 from ..node import Json, call
 from ..processes import log
 from . import data
@@ -17,20 +18,20 @@ REPORT_SECONDS = 2
 STUCK_SECONDS = 15 * 60
 
 
-def promotable_others(instructions: Json) -> list[Json]:
+def promotable_others(instructions: ValkeyCopy) -> list[OtherCopy]:
     return [other for other in instructions["others"] if other["id"] in instructions["promotable"]]
 
 
 class Standbys:
     """What a primary knows about its standbys in one epoch."""
 
-    def __init__(self, instructions: Json) -> None:
+    def __init__(self, instructions: ValkeyCopy) -> None:
         # Those that the cluster may regard as promotable. Each gets time to connect to a new primary.
         self.named = {other["id"] for other in promotable_others(instructions)}
         self._acknowledged = dict.fromkeys(self.named, (time.monotonic(), 0))
         self._lock = threading.Lock()
 
-    def heard_within(self, seconds: float, instructions: Json, info: Json) -> dict[int, int]:
+    def heard_within(self, seconds: float, instructions: ValkeyCopy, info: Json) -> dict[int, int]:
         """Returns the acknowledged offsets."""
         ids, now = {other["ports"][0]: other["id"] for other in instructions["others"]}, time.monotonic()
         with self._lock:
@@ -41,7 +42,7 @@ class Standbys:
 
 
 class Replication:
-    def __init__(self, server: Server, instructions: Json) -> None:
+    def __init__(self, server: Server, instructions: ValkeyCopy) -> None:
         self.standbys = Standbys(instructions)
         self.has_loaded = False
         self._server = server
@@ -57,18 +58,18 @@ class Replication:
         self._last_report, self._reported_at = "", 0.0
         self._not_stuck_at = time.monotonic()
 
-    def failure(self, instructions: Json) -> Json:
+    def failure(self, instructions: ValkeyCopy) -> PartReport:
         """Reports a standby that has a primary and does not get to stream from it, so that the cluster replaces it."""
         if not instructions["primary"] or instructions["status"] in ("primary", "streaming"):
             self._not_stuck_at = time.monotonic()
         is_stuck = time.monotonic() - self._not_stuck_at >= STUCK_SECONDS
         return {"failure": "it has not caught up with the primary for 15 minutes"} if is_stuck else {}
 
-    def has_entered(self, instructions: Json) -> bool:
+    def has_entered(self, instructions: ValkeyCopy) -> bool:
         """Whether the epoch of the instructions is in effect."""
         return self._followed == (instructions["epoch"], instructions["followed_port"])
 
-    def step(self, instructions: Json) -> None:
+    def step(self, instructions: ValkeyCopy) -> None:
         if not instructions["session"]:
             call("PUT", "/v1/session/create", "")
             return
@@ -89,7 +90,7 @@ class Replication:
         else:
             self._stand_by(instructions, info)
 
-    def _enter_epoch(self, instructions: Json, info: Json) -> None:
+    def _enter_epoch(self, instructions: ValkeyCopy, info: Json) -> None:
         server = self._server
         # The Sentinels of earlier epochs must change no more roles.
         server.call("ACL SETUSER", "sentinel", "resetpass", f">{instructions['passwords']['sentinel']}")
@@ -104,7 +105,7 @@ class Replication:
         self.standbys = Standbys(instructions)
         self._followed, self._agreed_at = (instructions["epoch"], instructions["followed_port"]), time.monotonic()
 
-    def _follow(self, instructions: Json, info: Json) -> None:
+    def _follow(self, instructions: ValkeyCopy, info: Json) -> None:
         self._has_led = False
         if info["role"] == "master":
             self._is_current = False
@@ -113,7 +114,7 @@ class Replication:
             self._server.disconnect_applications()
         self._server.call("REPLICAOF", HOST, instructions["followed_port"])
 
-    def _should_lead(self, instructions: Json, info: Json) -> bool:
+    def _should_lead(self, instructions: ValkeyCopy, info: Json) -> bool:
         if instructions["has_lock"]:
             self._agreed_at = time.monotonic()
             return bool(info["role"] == "master")
@@ -130,7 +131,7 @@ class Replication:
     def _is_overdue(self) -> bool:
         return time.monotonic() - self._agreed_at >= TAKEOVER_SECONDS
 
-    def _lead(self, instructions: Json, info: Json) -> None:
+    def _lead(self, instructions: ValkeyCopy, info: Json) -> None:
         if not instructions["has_lock"]:
             self.standbys = Standbys(instructions)
         eligible = {other["id"] for other in instructions["others"] if other["may_succeed"]}
@@ -142,7 +143,7 @@ class Replication:
             self.standbys.named = set(named)
             self._has_led = True
 
-    def _stand_by(self, instructions: Json, info: Json) -> None:
+    def _stand_by(self, instructions: ValkeyCopy, info: Json) -> None:
         is_followed = instructions["followed_port"] == instructions["ports"][0]
         if not is_followed and info.get("master_port") == instructions["followed_port"]:
             self._agreed_at = time.monotonic()
@@ -163,20 +164,20 @@ class Replication:
             offset = info["master_repl_offset"] if self._is_current else 0
             self._report(instructions, "disconnected" if self._has_data else "starting", offset)
 
-    def _set_priority(self, instructions: Json) -> None:
+    def _set_priority(self, instructions: ValkeyCopy) -> None:
         priority = int(self._is_current and instructions["may_lead"])
         if priority != self._priority:
             self._server.configure("replica-priority", priority)
             self._priority = priority
 
-    def _report(self, instructions: Json, status: str, offset: int = 0, standbys: dict[int, int] | None = None) -> bool:
+    def _report(self, instructions: ValkeyCopy, status: CopyStatus, offset: int = 0, standbys: dict[int, int] | None = None) -> bool:
         """Returns whether a report was sent and accepted. Each is a log entry, so offsets alone are sent only at intervals."""
         summary = f"{instructions['epoch']} {status} {sorted(standbys or ())}"
         is_due = standbys and time.monotonic() - self._reported_at >= REPORT_SECONDS
         if summary == self._last_report and status == instructions["status"] and not is_due:
             return False
         self._last_report = ""
-        report = {"epoch": instructions["epoch"], "status": status, "offset": offset, "standbys": standbys or {}}
+        report: ReplicationReport = {"epoch": instructions["epoch"], "status": status, "offset": offset, "standbys": standbys or {}}
         if call("PUT", "/reports/replication", json.dumps(report)) != b"true":
             return False
         self._last_report, self._reported_at = summary, time.monotonic()

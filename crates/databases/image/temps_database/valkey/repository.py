@@ -14,7 +14,8 @@ from pathlib import Path
 from socketserver import ThreadingTCPServer
 from typing import IO
 
-from ..node import Json, Node, call
+from ..contract import Location, Origin, StoredBackups, ValkeyBackups
+from ..node import Node, call
 from ..processes import EXPECTED_ERRORS, RUN_DIR, VOLUME, Failure, background, one_line, write_atomically
 
 PORT = 8432
@@ -33,7 +34,7 @@ class MissingRepository(Failure):
 
 
 class Repository:
-    def __init__(self, location: Json) -> None:
+    def __init__(self, location: Location) -> None:
         self._options = ["--quiet", "--no-cache"]
         self._variables = {"RESTIC_PASSWORD": location["password"], "RESTIC_REPOSITORY": str(VOLUME / "repository")}
         if bucket := location["bucket"]:
@@ -52,18 +53,35 @@ class Repository:
         listed = json.loads(self._restic("snapshots", "--no-lock", "--json", seconds=LIST_SECONDS))
         return {int(snapshot["tags"][0]): snapshot["id"] for snapshot in listed}
 
-    def save(self, path: Path, taken_at: int, keep_days: int) -> Json:
+    def save(self, path: Path, taken_at: int, keep_days: int) -> StoredBackups:
         """Returns the repository's new status."""
         try:
-            # Only one container writes here, so any lock is left from an interrupted command.
-            self._restic("unlock", "--remove-all", seconds=LIST_SECONDS)
+            self._unlock()
         except MissingRepository:
             self._restic("init", seconds=LIST_SECONDS)
         with path.open("rb") as file:
             self._restic("backup", "--stdin", f"--stdin-filename={FILE_NAME}", f"--tag={taken_at}", stdin=file)
-        self._restic("forget", "--group-by=", "--keep-within=24h", f"--keep-within-daily={keep_days}d", "--prune")
+        self._forget(keep_days, "--prune")
+        return self._status()
+
+    def free_space(self, keep_days: int) -> StoredBackups:
+        """Deletes old snapshots and the data of failed ones. It repacks nothing, because that needs free space."""
+        self._unlock()
+        self._forget(keep_days)
+        self._restic("prune", "--max-repack-size=0")
+        return self._status()
+
+    def _unlock(self) -> None:
+        """Only one container writes here, so any lock is left from an interrupted command."""
+        self._restic("unlock", "--remove-all", seconds=LIST_SECONDS)
+
+    def _forget(self, keep_days: int, *options: str) -> None:
+        """restic counts back from the newest snapshot, so a long series of failures deletes nothing by itself."""
+        self._restic("forget", "--group-by=", "--keep-within=24h", f"--keep-within-daily={keep_days}d", *options)
+
+    def _status(self) -> StoredBackups:
         times, stats = self.snapshots(), json.loads(self._restic("stats", "--no-lock", "--json", "--mode=raw-data"))
-        return {"oldest": min(times), "newest": max(times), "bytes": stats["total_size"]}
+        return {"oldest": min(times, default=None), "newest": max(times, default=None), "bytes": stats["total_size"]}
 
     def read(self, target: int | None, file: IO[bytes]) -> int:
         """Writes the last snapshot up to `target` to the file, and returns its time."""
@@ -86,32 +104,33 @@ class Repository:
         return result.stdout
 
 
-def restore(origin: Json, path: Path) -> int:
+def restore(origin: Origin, path: Path) -> int:
     """Returns the time of the snapshot. A bucket is read directly, because nothing else of the origin may be left."""
-    location = origin["repository"]
+    if not (location := origin["repository"]):
+        raise Failure("the database to restore has been removed")
     with path.open("wb") as file:
         if location["bucket"]:
             return Repository(location).read(origin["target"], file)
         with contextlib.closing(HTTPConnection(*ORIGIN_ADDRESS, timeout=TRANSFER_SECONDS)) as connection:
-            response = _request_snapshot(connection, origin)
+            response = _request_snapshot(connection, origin["target"], location["password"])
             if response.status != 200:
                 raise Failure(response.read().decode())
             shutil.copyfileobj(response, file)
             return int(response.headers["Taken-At"])
 
 
-def _request_snapshot(connection: HTTPConnection, origin: Json) -> HTTPResponse:
+def _request_snapshot(connection: HTTPConnection, target: int | None, password: str) -> HTTPResponse:
     """The edges may not have the route to the origin yet when a copy starts."""
     for _ in range(ORIGIN_ATTEMPTS):
         with contextlib.suppress(ConnectionError):
-            connection.request("GET", f"/{origin['target'] or ''}", headers={"Password": origin["repository"]["password"]})
+            connection.request("GET", f"/{target or ''}", headers={"Password": password})
             return connection.getresponse()
         connection.close()
         time.sleep(1)
     raise Failure("the repository of the backups does not respond")
 
 
-def serve(node: Node) -> None:
+def serve(node: Node[ValkeyBackups]) -> None:
     """Sends snapshots to the databases that are restored from this one."""
 
     class Handler(BaseHTTPRequestHandler):

@@ -3,7 +3,7 @@
 import hashlib
 import subprocess
 
-from ..node import Json
+from ..contract import ValkeyCopy
 from ..processes import RUN_DIR
 from .server import HOST
 
@@ -19,7 +19,7 @@ class Sentinel:
         self._process: subprocess.Popen[bytes] | None = None
         self._settings = ""
 
-    def step(self, instructions: Json) -> None:
+    def step(self, instructions: ValkeyCopy) -> None:
         settings = _settings(instructions)
         if self._process and (settings != self._settings or self._process.poll() is not None):
             self._process.kill()
@@ -30,7 +30,7 @@ class Sentinel:
             self._process, self._settings = subprocess.Popen(["valkey-sentinel", CONFIG]), settings
 
 
-def _settings(instructions: Json) -> str:
+def _settings(instructions: ValkeyCopy) -> str:
     """Lists the standbys and the other Sentinels, which could not be discovered while the primary is down."""
     # Sentinels share their choices only under the same name. So all forget a promotion that the cluster has refused
     # because the copy was no longer promotable, and watch the real primary again.

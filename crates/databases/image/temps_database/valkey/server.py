@@ -9,6 +9,7 @@ import redis
 from redis.backoff import NoBackoff
 from redis.retry import Retry
 
+from ..contract import ValkeyCopy
 from ..node import Json
 from ..processes import RUN_DIR, VOLUME, Failure, run
 
@@ -37,7 +38,7 @@ class Server:
         self._client: Any = redis.Redis(socket_timeout=timeout, retry=retry, encoding_errors="replace", **options)
 
     @classmethod
-    def local(cls, instructions: Json) -> "Server":
+    def local(cls, instructions: ValkeyCopy) -> "Server":
         return cls(unix_socket_path=SOCKET, username="admin", password=instructions["passwords"]["admin"])
 
     def call(self, *command: object) -> Any:
@@ -66,7 +67,7 @@ def launch(settings: str, *prefix: str, output: int | None = None) -> subprocess
     return process
 
 
-def copy_settings(instructions: Json) -> str:
+def copy_settings(instructions: ValkeyCopy) -> str:
     """Every copy starts as a standby that Sentinel does not promote."""
     passwords, limit, is_cache = instructions["passwords"], instructions["max_data_bytes"], instructions["is_cache"]
     return f"""
@@ -96,9 +97,9 @@ def copy_settings(instructions: Json) -> str:
     """
 
 
-def save_dump(instructions: Json, path: Path, *address: str) -> None:
+def save_dump(password: str, path: Path, *address: str) -> None:
     """Fetches a snapshot as a standby would. `address` has options of valkey-cli."""
-    login = f"REDISCLI_AUTH={instructions['passwords']['replicator']}"
+    login = f"REDISCLI_AUTH={password}"
     path.unlink(missing_ok=True)
     try:
         run("env", login, "timeout", "1h", "valkey-cli", *address, "--user", "replicator", "--rdb", path)

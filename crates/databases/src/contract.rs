@@ -1,0 +1,236 @@
+//! The instructions for the program in a database's image. Its reports are types of `temps_core::model`.
+//!
+//! `image/temps_database/contract.py` declares the same types, and tests check both sides against the examples in
+//! `contract/`. A database keeps its image when the nodes are upgraded, so fields may be added but never renamed or
+//! removed.
+
+#[cfg(test)]
+mod tests;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+use temps_core::model::{
+    CopyId, CopyStatus, DeploymentId, EnvironmentId, Index, Millis, Redacted, ReleaseId, RepositoryStatus,
+    WalArchiveStatus,
+};
+
+/// What every part gets besides its own instructions: which reports the cluster's log format can store.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct Capabilities {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub protocol: Option<u16>,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub accepts_revision: bool,
+}
+
+#[derive(Serialize)]
+pub(crate) struct Instructions<T> {
+    #[serde(flatten)]
+    pub capabilities: Capabilities,
+    #[serde(flatten)]
+    pub part: T,
+}
+
+#[derive(Serialize, Deserialize)]
+pub(crate) struct PostgresCopy {
+    #[serde(flatten)]
+    pub common: CopyInstructions,
+    pub passwords: PostgresPasswords,
+    pub access: Access,
+    pub tls_seed: String,
+    /// PostgreSQL's parameters, which the program passes on to Patroni.
+    pub parameters: Value,
+    pub max_connections: Option<u64>,
+    pub extensions: BTreeSet<String>,
+    pub addable_extensions: Vec<String>,
+    pub releases: BTreeMap<EnvironmentId, Option<ReleaseId>>,
+    pub rehearsal: Option<RehearsalRequest>,
+    pub guards: Vec<Guard>,
+    pub least_free_bytes: Option<u64>,
+    pub forced_promotions: usize,
+    pub has_lock: bool,
+    pub is_healthy: bool,
+    pub is_disconnected: bool,
+    pub should_stream: bool,
+    pub awaited_timeline: Option<u64>,
+    pub nosync: bool,
+    /// The switchover that needs a checkpoint, or 0.
+    pub checkpoint: Index,
+    pub archive: WalArchiveStatus,
+    pub marker_after: Millis,
+    pub newest_backup: Option<Millis>,
+}
+
+#[derive(Serialize, Deserialize)]
+pub(crate) struct ValkeyCopy {
+    #[serde(flatten)]
+    pub common: CopyInstructions,
+    pub others: Vec<OtherCopy>,
+    pub session: Option<Index>,
+    pub status: CopyStatus,
+    pub epoch: u64,
+    pub promotable: BTreeSet<CopyId>,
+    pub followed_port: u16,
+    pub has_lock: bool,
+    pub may_lead: bool,
+    pub pause: Option<Pause>,
+    pub passwords: ValkeyPasswords,
+    pub access: ValkeyAccess,
+    pub is_cache: bool,
+    pub max_data_bytes: u64,
+    pub max_silence_ms: Millis,
+}
+
+/// What the copies of both engines get.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct CopyInstructions {
+    pub name: String,
+    pub ports: [u16; 2],
+    pub primary: Option<String>,
+    pub creates_data: bool,
+    pub origin: Option<Origin>,
+}
+
+#[derive(Serialize, Deserialize)]
+pub(crate) struct PoolInstructions {
+    pub password: String,
+    /// The switchover that needs a pause, or 0.
+    pub pause: Index,
+    pub access: Access,
+    pub connections: u64,
+    pub resets_sessions: bool,
+}
+
+#[derive(Serialize, Deserialize)]
+pub(crate) struct ValkeyBackups {
+    #[serde(flatten)]
+    pub common: BackupInstructions,
+    pub passwords: BackupPasswords,
+}
+
+#[derive(Serialize, Deserialize)]
+pub(crate) struct BackupInstructions {
+    pub repository: Location,
+    pub keep_days: u32,
+    pub has_primary: bool,
+    pub request: Index,
+    pub archive: WalArchiveStatus,
+    pub abandoned: Vec<(Millis, u32)>,
+    pub status: RepositoryStatus,
+}
+
+#[derive(Serialize, Deserialize)]
+pub(crate) struct PostgresPasswords {
+    pub app: String,
+    pub postgres: String,
+    pub replicator: String,
+}
+
+#[derive(Serialize, Deserialize)]
+pub(crate) struct ValkeyPasswords {
+    pub admin: String,
+    pub replicator: String,
+    pub sentinel: String,
+}
+
+#[derive(Serialize, Deserialize)]
+pub(crate) struct BackupPasswords {
+    pub replicator: String,
+}
+
+#[derive(Serialize, Deserialize)]
+pub(crate) struct Access {
+    pub revision: Index,
+    pub logins: Vec<Login>,
+    pub pool_password: String,
+}
+
+#[derive(Serialize, Deserialize)]
+pub(crate) struct Login {
+    pub name: String,
+    pub password: Redacted,
+    pub role: String,
+    pub is_operator: bool,
+    pub is_linked: bool,
+}
+
+#[derive(Serialize, Deserialize)]
+pub(crate) struct ValkeyAccess {
+    pub revision: Index,
+    pub passwords: Vec<Redacted>,
+}
+
+#[derive(Serialize, Deserialize)]
+pub(crate) struct OtherCopy {
+    pub id: CopyId,
+    pub ports: [u16; 2],
+    pub may_succeed: bool,
+}
+
+/// A switchover, and the port of its target.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct Pause {
+    pub id: Index,
+    pub port: u16,
+}
+
+#[derive(Serialize, Deserialize)]
+pub(crate) struct RehearsalRequest {
+    pub id: DeploymentId,
+    pub environment: String,
+    pub stage: RehearsalStage,
+}
+
+#[derive(Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum RehearsalStage {
+    Prepare,
+    Run,
+    Judge,
+}
+
+#[derive(Serialize, Deserialize)]
+pub(crate) struct Guard {
+    pub id: DeploymentId,
+    pub logins: Vec<GuardLogin>,
+    pub max_blocking: Option<Millis>,
+    pub has_exited: bool,
+    pub awaits_report: bool,
+}
+
+#[derive(Serialize, Deserialize)]
+pub(crate) struct GuardLogin {
+    pub name: String,
+    pub password: Redacted,
+    pub acts_as: String,
+}
+
+/// The backups that a copy must restore.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct Origin {
+    pub target: Option<Millis>,
+    pub repository: Option<Location>,
+    pub abandoned: Option<Vec<(Millis, u32)>>,
+    pub archive: Option<WalArchiveStatus>,
+    pub is_archiving: bool,
+}
+
+/// A repository of backups. Without a bucket, it is on a volume.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct Location {
+    pub bucket: Option<Bucket>,
+    pub password: String,
+    pub tls_seed: String,
+}
+
+#[derive(Serialize, Deserialize)]
+pub(crate) struct Bucket {
+    pub endpoint: String,
+    pub name: String,
+    pub path: String,
+    pub region: String,
+    pub access_key: String,
+    pub secret_key: Redacted,
+}
