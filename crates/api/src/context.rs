@@ -157,14 +157,12 @@ impl ApiContext {
         StateSnapshot { state: self.ledger.state(), is_fresh }
     }
 
-    /// Returns whether this node has reported its instances. Until then, the state shows them as serving even if the
-    /// machine has lost power. Waits a moment if there is a leader to report to.
-    pub(crate) async fn await_first_report(&self) -> bool {
+    /// Gives a starting node a moment to report its instances, if there is a leader to report to.
+    pub(crate) async fn await_first_report(&self) {
         let mut has_reported = self.has_reported.clone();
         if self.ledger.leadership().borrow().leader.is_some() {
             let _ = tokio::time::timeout(FIRST_REPORT_TIMEOUT, has_reported.wait_for(|is_set| *is_set)).await;
         }
-        *has_reported.borrow()
     }
 
     /// Returns the fingerprint of the newest CA, which is embedded in new tokens.

@@ -5,7 +5,6 @@ pub(crate) mod assets;
 pub(crate) mod audit;
 pub(crate) mod backup_destinations;
 pub(crate) mod backups;
-mod basic_auth;
 pub(crate) mod build_log;
 pub(crate) mod bundles;
 pub(crate) mod cluster;

@@ -13,6 +13,7 @@ mod http;
 mod limits;
 mod operations;
 mod peer;
+mod problems;
 mod refusal;
 mod result;
 mod routes;

@@ -10,16 +10,20 @@ use axum::response::IntoResponse;
 use http::StatusCode;
 use http::header::CONTENT_TYPE;
 use http::request::Parts;
+use temps_core::backups::status::{self, BackupSubject};
 use temps_core::model::{
     ClusterState, Environment, EnvironmentId, LATENCY_BUCKETS, NodeId, NodeStatus, ReleaseCounts, Role,
     Traffic,
 };
+use temps_core::problems::Owner;
 use temps_core::routing::table::EdgeReport;
 
 use crate::auth::authenticate::Credentials;
+use crate::auth::caller::Caller;
 use crate::auth::scope::Scope;
 use crate::context::ApiContext;
 use crate::http::extract::grpc_request;
+use crate::problems::Observed;
 use crate::views;
 
 /// Content type of the Prometheus text format.
@@ -31,16 +35,22 @@ pub(crate) async fn scrape(State(context): State<ApiContext>, head: Parts) -> im
         Err(status) => Err(status),
     };
     let auth_result = auth_result.and_then(|caller| {
-        context.authorize(&caller, Role::Viewer, Scope::Cluster, "reading the metrics of a node")
+        context
+            .authorize(&caller, Role::Viewer, Scope::Cluster, "reading the metrics of a node")
+            .map(|()| caller)
     });
-    if let Err(status) = auth_result {
-        let code = match status.code() {
-            tonic::Code::Unauthenticated => StatusCode::UNAUTHORIZED,
-            tonic::Code::PermissionDenied => StatusCode::FORBIDDEN,
-            _ => StatusCode::SERVICE_UNAVAILABLE,
-        };
-        return (code, [(CONTENT_TYPE, METRICS_CONTENT_TYPE)], format!("{}\n", status.message()));
-    }
+    let caller = match auth_result {
+        Ok(caller) => caller,
+        Err(status) => {
+            let code = match status.code() {
+                tonic::Code::Unauthenticated => StatusCode::UNAUTHORIZED,
+                tonic::Code::PermissionDenied => StatusCode::FORBIDDEN,
+                _ => StatusCode::SERVICE_UNAVAILABLE,
+            };
+            return (code, [(CONTENT_TYPE, METRICS_CONTENT_TYPE)], format!("{}\n", status.message()));
+        }
+    };
+    let observed = Observed::read(&context).await;
     let leadership = *context.ledger.leadership().borrow();
     let (state, node) = (context.ledger.state(), context.ledger.node());
     let mut writer = MetricsWriter::default();
@@ -49,6 +59,8 @@ pub(crate) async fn scrape(State(context): State<ApiContext>, head: Parts) -> im
     write_in_flight_metrics(&mut writer, &state, &context.edge.borrow());
     write_instance_metrics(&mut writer, &state, node);
     write_certificate_metrics(&mut writer, &state);
+    write_problem_metrics(&mut writer, &observed, &caller);
+    write_backup_metrics(&mut writer, &observed);
     writer.write_header("temps_api_refusals_total", "counter", "Requests that this node's API refused.");
     for (kind, count) in context.refusals.totals() {
         writer.write_sample("temps_api_refusals_total", &[("kind", kind)], count);
@@ -204,6 +216,36 @@ fn write_instance_metrics(writer: &mut MetricsWriter, state: &ClusterState, node
             ("state", instance_state),
         ];
         writer.write_sample("temps_instances", &labels, *n);
+    }
+}
+
+fn write_problem_metrics(writer: &mut MetricsWriter, observed: &Observed, caller: &Caller) {
+    let mut counts = BTreeMap::<_, u64>::new();
+    for problem in observed.all_problems(caller) {
+        let names = problem.owner.names(&observed.snapshot.state);
+        *counts.entry((problem.severity.as_str(), problem.kind.as_str(), names)).or_default() += 1;
+    }
+    writer.write_header("temps_problems", "gauge", "Problems and warnings of the whole cluster.");
+    for ((severity, kind, (project, environment)), count) in counts {
+        let labels =
+            [("severity", severity), ("kind", kind), ("project", project), ("environment", environment)];
+        writer.write_sample("temps_problems", &labels, count);
+    }
+}
+
+fn write_backup_metrics(writer: &mut MetricsWriter, observed: &Observed) {
+    let (state, name) = (&*observed.snapshot.state, "temps_backup_last_success_seconds");
+    writer.write_header(name, "gauge", "Time of the last successful backup in Unix seconds, or 0.");
+    for backup in status::all(state, &observed.clocks) {
+        let (subject, environment) = match &backup.subject {
+            BackupSubject::Cluster(destination) | BackupSubject::Images(destination) => {
+                (destination.as_str(), "")
+            }
+            BackupSubject::Volumes(id) => Owner::Environment(*id).names(state),
+            BackupSubject::Postgres(id) | BackupSubject::Valkey(id) => Owner::Database(*id).names(state),
+        };
+        let labels = [("kind", backup.subject.kind()), ("name", subject), ("environment", environment)];
+        writer.write_sample(name, &labels, backup.last_success.unwrap_or_default() / 1_000);
     }
 }
 

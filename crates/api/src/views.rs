@@ -108,10 +108,11 @@ impl<'a> ViewBuilder<'a> {
             caveats: temps_core::rollout::caveats::caveats(self.state, d),
             killed_workers: d.incidents.killed_workers,
             build_failed: matches!(d.cause.as_deref(), Some(Cause::Build { .. })),
+            smoke_test_failed: Some(matches!(d.cause.as_deref(), Some(Cause::SmokeTest { .. }))),
         }
     }
 
-    pub(crate) fn environment(&self, e: &Environment) -> proto::EnvironmentStatus {
+    pub(crate) fn environment(&self, e: &Environment, risks: Vec<String>) -> proto::EnvironmentStatus {
         let (project, environment) = project_and_environment(self.state, Some(e));
         let current_deployment =
             self.state.active_deployment(e.id).or_else(|| self.state.queued_deployment(e.id));
@@ -163,16 +164,9 @@ impl<'a> ViewBuilder<'a> {
             pause: self.backoff_message(e),
             names: release.map(|r| self.host_names(e, r)).unwrap_or_default(),
             last: last_finished_deployment.map(|d| self.deployment(d)),
-            outage: outage_cause(self.state, e),
+            outage: outage::current_cause(self.state, e),
             preview: e.preview.is_some(),
-            risks: release
-                .into_iter()
-                .flat_map(|r| outage::availability_warnings(self.state, e, r))
-                .chain(temps_core::volumes::warnings(self.state, e))
-                .chain(temps_core::container_data::warnings::of_environment(self.state, e))
-                .chain(temps_core::legacy_defaults::warnings(self.state, e))
-                .chain(temps_core::rollout::caveats::warnings(self.state, e))
-                .collect(),
+            risks,
         }
     }
 
@@ -214,16 +208,6 @@ impl<'a> ViewBuilder<'a> {
     }
 }
 
-/// Returns the cause of an environment's unplanned outage, if there is one.
-pub(crate) fn outage_cause(state: &ClusterState, e: &Environment) -> Option<String> {
-    let volume_loss = outage::lost_volumes_message(state, e).filter(|_| !e.status.is_active());
-    volume_loss.or_else(|| Some(outage::cause(state, e, process_in_outage(state, e)?)))
-}
-
-pub(crate) fn process_in_outage<'a>(state: &'a ClusterState, e: &Environment) -> Option<&'a str> {
-    outage::missing_process(state, e).filter(|_| state.notifications.outages.contains_key(&e.id))
-}
-
 pub(crate) fn commit_to_proto(commit: &Commit) -> proto::Commit {
     proto::Commit {
         hash: commit.hash.clone(),
@@ -249,6 +233,14 @@ pub(crate) fn event_to_proto(state: &ClusterState, e: &Event) -> proto::Event {
         instance: instance_and_node.map(|(instance, _)| instance.to_string()).unwrap_or_default(),
         node: node_id.map(|node| state.node_name(node)).unwrap_or_default(),
         deployment: e.deployment.map(|d| d.0),
+        queued: match &e.kind {
+            EventKind::Accepted { queued_behind, .. } => Some(queued_behind.is_some()),
+            _ => None,
+        },
+        warning: match &e.kind {
+            EventKind::AssetsArchived { files, problem, .. } => Some(*files == 0 || problem.is_some()),
+            _ => None,
+        },
         attempts: match e.kind {
             EventKind::Healthy { attempts, .. } => Some(attempts),
             _ => None,

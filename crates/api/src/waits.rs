@@ -1,7 +1,6 @@
-//! Converts the planner's waits to API messages, and selects those that are problems.
+//! Converts the planner's waits to API messages.
 
 use temps_core::model::{ClusterState, Environment, Millis, NodeId, WaitSubject};
-use temps_core::nodes::drain::display_name;
 use temps_core::waits::{self, Wait};
 use temps_wire::proto;
 
@@ -19,33 +18,6 @@ pub(crate) fn of_node(state: &ClusterState, node: NodeId, now: Millis) -> Vec<pr
         .filter(|wait| wait.subject == WaitSubject::Node(node))
         .map(|w| to_proto(state, w, now))
         .collect()
-}
-
-/// Returns the description and the advice of each problem of the environments. Outages have their own messages.
-pub(crate) fn environment_problems<'a>(
-    state: &'a ClusterState,
-    environments: impl Iterator<Item = &'a Environment>,
-    now: Millis,
-) -> impl Iterator<Item = (String, String)> {
-    let applications = environments.filter(|e| state.reports_problems_of(e));
-    applications.flat_map(move |environment| {
-        let down = crate::views::process_in_outage(state, environment);
-        let mut waits = waits::of_environment(state, environment, now);
-        waits.retain(
-            |wait| !matches!(&wait.subject, WaitSubject::Process(_, name) if Some(name.as_str()) == down),
-        );
-        let name = display_name(state, Some(environment));
-        problems(state, waits, now).map(move |(text, advice)| (format!("{name}: {text}"), advice))
-    })
-}
-
-pub(crate) fn node_problems(state: &ClusterState, now: Millis) -> impl Iterator<Item = (String, String)> {
-    problems(state, waits::of_nodes(state, now), now)
-}
-
-fn problems(state: &ClusterState, waits: Vec<Wait>, now: Millis) -> impl Iterator<Item = (String, String)> {
-    let lines = waits.into_iter().filter(|wait| wait.is_problem).map(move |wait| wait.lines(state, now));
-    lines.map(|[summary, next, advice]| (format!("{summary}. {next}"), advice))
 }
 
 fn to_proto(state: &ClusterState, wait: &Wait, now: Millis) -> proto::Wait {

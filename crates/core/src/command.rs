@@ -12,6 +12,7 @@ mod join;
 mod lifecycle;
 mod notify;
 mod observation;
+mod problems;
 mod properties;
 mod pushed_refs;
 mod reboot;
@@ -42,6 +43,7 @@ pub use join::NewNode;
 pub use lifecycle::Lifecycle;
 pub use notify::{DeliveryAttempt, DeliveryFailure, NewChannel, NotifyCommand};
 pub use observation::{ArchiveResult, Observation};
+pub use problems::ProblemCommand;
 pub(crate) use properties::{Guard, PendingPlan};
 pub use pushed_refs::{RefChanges, RefTarget};
 pub use reboot::Reboot;
@@ -305,4 +307,5 @@ pub enum Command {
     },
     /// Records the leader's progress on notifications.
     Notify(NotifyCommand),
+    Problems(ProblemCommand),
 }

@@ -26,6 +26,7 @@ pub mod nodes;
 pub mod notification;
 pub mod plan;
 pub mod previews;
+pub mod problems;
 pub mod pushed_refs;
 pub mod recovery;
 pub mod rollout;

@@ -6,6 +6,7 @@
 //! from the cluster.
 
 mod legacy;
+mod problems;
 mod target;
 
 use std::collections::BTreeMap;
@@ -21,6 +22,8 @@ use crate::text::sanitize;
 use crate::text::summary::{DeploymentSummary, Disruptions, Stage, format_traffic};
 use crate::workload::Workload;
 use crate::{text, version};
+
+pub(crate) use problems::for_problems;
 
 const MAX_TITLE_CHARS: usize = 300;
 const MAX_LINE_CHARS: usize = 600;
@@ -224,6 +227,9 @@ fn advice(topic: Topic) -> Option<&'static str> {
         | Topic::Blocked
         | Topic::Unblocked
         | Topic::WorkerErrors
+        | Topic::Problem
+        | Topic::Warning
+        | Topic::Resolved
         | Topic::PreviewRemoved => None,
     }
 }
@@ -306,6 +312,9 @@ fn describe_deployment(
         | Topic::Blocked
         | Topic::Unblocked
         | Topic::WorkerErrors
+        | Topic::Problem
+        | Topic::Warning
+        | Topic::Resolved
         | Topic::PreviewRemoved
         | Topic::Test => return,
     };
@@ -394,7 +403,7 @@ fn last_crashed_instance(state: &ClusterState, d: &Deployment) -> Option<Instanc
 }
 
 /// Returns the in-use certificates that need an expiry warning at time `wall_time`, each with the warning
-/// threshold (in days) that it has crossed. ACME certificates are included only if their renewal has failed.
+/// threshold (in days) that it has crossed. ACME certificates are included only if nothing renews them.
 #[must_use]
 pub fn expiring_certificates(state: &ClusterState, wall_time: Millis) -> Vec<(CertificateId, u32)> {
     expiring_certificates_in_format(state, wall_time, version::current(state))
@@ -434,6 +443,9 @@ pub(crate) fn expiring_certificates_in_format(
         let Some(certificate) = state.tls.certificates.get(id) else { return false };
         match certificate.origin {
             CertificateOrigin::Uploaded => served_names.next().is_some(),
+            CertificateOrigin::Acme if format >= version::FORMAT_0_17 && state.tls.acme.is_none() => {
+                served_names.next().is_some()
+            }
             CertificateOrigin::Acme => {
                 let renewal_failed =
                     |name: &String| state.tls.orders.get(name).is_some_and(|o| o.failure.is_some());

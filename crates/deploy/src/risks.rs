@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
+use temps_core::problems::ProblemKind;
 use temps_wire::client::{Api, Client};
-use temps_wire::proto::{EnvironmentStatus, StatusRequest};
+use temps_wire::proto::{Condition, StatusRequest, StatusResponse};
 use temps_wire::states::Standing;
 
 use crate::screen::{Screen, escape};
@@ -11,16 +12,25 @@ use crate::screen::{Screen, escape};
 /// Kept short because the deployment has already finished.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(3);
 
+/// Prints the problems and warnings of the environment and its repository, the problems of its databases, and expiring
+/// tokens. The rest is for the cluster's operator.
 pub async fn warn_about_risks(screen: &mut Screen, client: &Client, project: &str, environment: &str) {
     let Some(status) = fetch_status(client, project, environment).await else { return };
-    for risk in &status.risks {
-        screen.warn(&escape(risk));
+    let is_relevant = |c: &&Condition| {
+        c.project == project
+            || c.is_problem() && !c.project.is_empty()
+            || c.kind() == Some(ProblemKind::TokenExpiring)
+    };
+    let of_old_node = status.environments.iter().filter(|_| !status.has_conditions).flat_map(|e| &e.risks);
+    for text in status.conditions.iter().filter(is_relevant).map(|c| &c.text).chain(of_old_node) {
+        screen.warn(&escape(text));
     }
 }
 
 /// Warns if the environment is stopped and no deployment is about to start it. Returns whether that is so.
 pub async fn warn_if_stopped(screen: &mut Screen, client: &Client, project: &str, environment: &str) -> bool {
-    let status = fetch_status(client, project, environment).await;
+    let status =
+        fetch_status(client, project, environment).await.and_then(|mut status| status.environments.pop());
     let is_stopped =
         status.is_some_and(|status| status.standing() == Some(Standing::Stopped) && status.live.is_none());
     if is_stopped {
@@ -31,8 +41,8 @@ pub async fn warn_if_stopped(screen: &mut Screen, client: &Client, project: &str
     is_stopped
 }
 
-async fn fetch_status(client: &Client, project: &str, environment: &str) -> Option<EnvironmentStatus> {
+async fn fetch_status(client: &Client, project: &str, environment: &str) -> Option<StatusResponse> {
     let request = StatusRequest { project: project.to_owned(), environment: environment.to_owned() };
     let response = tokio::time::timeout(STATUS_TIMEOUT, client.send(&request, Api::status)).await;
-    response.ok()?.ok()?.environments.pop()
+    response.ok()?.ok()
 }

@@ -1,10 +1,12 @@
 //! Communication between nodes and with API clients: generated messages, the server, and clients.
 //!
-//! Only [`states`] and [`wording`] interpret the messages. This crate knows nothing about authorization.
+//! Only [`codes`], [`states`] and [`wording`] interpret the messages. This crate knows nothing about authorization.
 
 pub mod backup;
 pub mod client;
 pub mod codec;
+pub mod codes;
+pub mod conditions;
 mod connect;
 pub mod peers;
 pub mod proto;

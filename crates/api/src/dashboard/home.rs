@@ -6,8 +6,9 @@ use askama::Template;
 use axum::extract::Query;
 use serde::Deserialize;
 use temps_core::model::Phase;
+use temps_core::problems::ProblemKind;
 use temps_wire::proto::{
-    Deployment, EnvironmentStatus, GetTrafficRequest, ListDeploymentsRequest, ListProjectsRequest,
+    Condition, Deployment, EnvironmentStatus, GetTrafficRequest, ListDeploymentsRequest, ListProjectsRequest,
     StatusRequest, TrafficOfEnvironment,
 };
 use temps_wire::states::{InstanceState, Standing};
@@ -55,7 +56,7 @@ pub(super) struct HomeQuery {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum EnvironmentCondition {
     Down,
-    /// One of its waits is a problem.
+    /// It has a problem other than missing instances.
     Blocked,
     RolledBack,
     MissingInstances,
@@ -63,10 +64,6 @@ enum EnvironmentCondition {
     Healthy,
     /// Stopped, asleep or without a release.
     Inactive,
-}
-
-fn first_problem(env: &EnvironmentStatus) -> Option<&String> {
-    env.waiting.iter().find(|wait| wait.problem)?.lines.first()
 }
 
 /// One environment in the home page's list.
@@ -86,6 +83,7 @@ struct EnvironmentRow {
 impl EnvironmentRow {
     fn new(
         env: EnvironmentStatus,
+        problems: &[&Condition],
         traffic: Option<&TrafficOfEnvironment>,
         (from, to): (u64, u64),
         now: u64,
@@ -97,15 +95,18 @@ impl EnvironmentRow {
         let is_recent =
             |d: &Deployment| d.ended_ms.is_some_and(|at| now.saturating_sub(at) < RECENT_FAILURE_WINDOW_MS);
         let should_be_serving = env.standing() == Some(Standing::Open) && env.release.is_some();
+        let has = |kind| problems.iter().any(|problem| problem.kind() == Some(kind));
+        let first_problem =
+            problems.iter().find(|problem| problem.kind() != Some(ProblemKind::InstancesMissing));
+        // A preview has no problems, but it must not count as running.
+        let serves_nothing = should_be_serving && desired > 0 && serving == 0;
         let condition = match latest_deployment {
-            _ if should_be_serving && desired > 0 && serving == 0 => EnvironmentCondition::Down,
-            _ if first_problem(&env).is_some() => EnvironmentCondition::Blocked,
+            _ if has(ProblemKind::AppDown) || serves_nothing => EnvironmentCondition::Down,
+            _ if first_problem.is_some() => EnvironmentCondition::Blocked,
             Some(d) if env.live.is_none() && has_failed(d) && is_recent(d) => {
                 EnvironmentCondition::RolledBack
             }
-            _ if should_be_serving && serving < desired && env.live.is_none() => {
-                EnvironmentCondition::MissingInstances
-            }
+            _ if has(ProblemKind::InstancesMissing) => EnvironmentCondition::MissingInstances,
             _ if env.live.is_some() => EnvironmentCondition::Deploying,
             _ if should_be_serving => EnvironmentCondition::Healthy,
             _ => EnvironmentCondition::Inactive,
@@ -131,19 +132,23 @@ impl EnvironmentRow {
             let (done, starting) = (serving_count as u64, starting_count as u64);
             Progress { done, starting, desired: u64::from(desired).max(done), remaining_ms: None }
         });
-        let note = Self::status_note(&env, latest_deployment);
+        let note = Self::status_note(&env, first_problem.copied(), latest_deployment);
         let sparkline =
             traffic.filter(|t| !t.minutes.is_empty()).map(|t| Sparkline::new(&t.minutes, from, to, now));
         Self { condition, last_deployment, note, progress, sparkline, serving, desired, env }
     }
 
     /// Returns the note shown below the latest deployment.
-    fn status_note(env: &EnvironmentStatus, latest_deployment: Option<&Deployment>) -> String {
+    fn status_note(
+        env: &EnvironmentStatus,
+        problem: Option<&Condition>,
+        latest_deployment: Option<&Deployment>,
+    ) -> String {
         if env.maintenance.is_some() {
             return "In maintenance mode: visitors get status 503".to_owned();
         }
-        if let Some(problem) = first_problem(env) {
-            return problem.clone();
+        if let Some(problem) = problem {
+            return problem.text.clone();
         }
         match (env.standing(), latest_deployment) {
             (Some(Standing::Stopped), _) => "Stopped: visitors get status 503".to_owned(),
@@ -282,9 +287,14 @@ pub(super) async fn home_page(Query(query): Query<HomeQuery>, session: Session) 
     let traffic_by_env: BTreeMap<_, _> =
         traffic.environments.iter().map(|t| ((t.project.as_str(), t.environment.as_str()), t)).collect();
     let (now, span) = (temps_ledger::wall_clock(), (traffic.from_ms, traffic.to_ms));
+    let mut problems = BTreeMap::<_, Vec<_>>::new();
+    for problem in status.conditions.iter().filter(|condition| condition.is_problem()) {
+        problems.entry((problem.project.clone(), problem.environment.clone())).or_default().push(problem);
+    }
     let to_row = |e: EnvironmentStatus| {
         let traffic = traffic_by_env.get(&(e.project.as_str(), e.environment.as_str())).copied();
-        EnvironmentRow::new(e, traffic, span, now)
+        let problems = problems.remove(&(e.project.clone(), e.environment.clone())).unwrap_or_default();
+        EnvironmentRow::new(e, &problems, traffic, span, now)
     };
     let mut rows: Vec<_> = status.environments.into_iter().map(to_row).collect();
     rows.sort_by(|a, b| {
@@ -319,7 +329,7 @@ pub(super) async fn home_page(Query(query): Query<HomeQuery>, session: Session) 
 
 #[cfg(test)]
 mod tests {
-    use temps_wire::proto::{Deployment, EnvironmentStatus, ProcessStatus};
+    use temps_wire::proto::{Condition, Deployment, EnvironmentStatus, ProcessStatus};
 
     use super::{EnvironmentCondition, EnvironmentRow, headline};
 
@@ -347,7 +357,8 @@ mod tests {
             last,
             ..EnvironmentStatus::default()
         };
-        EnvironmentRow::new(env, None, (0, NOW), NOW)
+        let missing = Condition { kind: "instances_missing".to_owned(), ..Condition::default() };
+        EnvironmentRow::new(env, (serving < 3).then_some(&missing).as_slice(), None, (0, NOW), NOW)
     }
 
     #[test]

@@ -1,12 +1,13 @@
 //! The layout shared by all pages: navigation and cluster status.
 
 use temps_core::model::{ClusterState, Grant, Node, NodeStatus, Role};
-use temps_ledger::wall_clock;
+use temps_core::problems::{Announcement, Problem};
 use temps_wire::wording::machine;
 
 use super::format;
 use super::session::Session;
 use crate::context::ApiContext;
+use crate::problems::Observed;
 use crate::views;
 
 /// Main navigation: path, label, and the global role required to see the page, if any.
@@ -26,8 +27,6 @@ const ADMIN_PAGES: [(&str, &str, Option<Role>); 4] = [
     ("/audit", "Audit log", Some(Role::Admin)),
     ("/cluster", "Backups and registries", Some(Role::Admin)),
 ];
-/// The status banner warns of certificates that expire within this many days.
-const CERT_WARNING_DAYS: u64 = 21;
 
 /// Data for the header and status banner of a page.
 pub(super) struct Layout {
@@ -43,8 +42,8 @@ pub(super) struct Layout {
     pub(super) log_index: u64,
     /// Idempotency key for the page's forms, so that submitting a form twice has no further effect.
     pub(super) form_key: String,
-    /// Warning about expiring or failing certificates, or empty.
-    pub(super) certificate_warning: String,
+    /// The problems that the user may see, and then the warnings.
+    pub(super) problems: Vec<Problem>,
     /// Name and dashboard origin (base URL) of every other node.
     pub(super) peers: Vec<(String, String)>,
     /// The origins of the other nodes as a JSON array, for the page's JavaScript.
@@ -67,7 +66,9 @@ impl Layout {
     /// page or of its parent page.
     pub(super) async fn new(session: &Session, current_path: &'static str) -> Self {
         let context = &session.context;
-        let snapshot = context.read_best_effort().await;
+        let observed = Observed::read(context).await;
+        let problems = observed.all_problems(&session.caller);
+        let snapshot = observed.snapshot;
         let state = snapshot.state;
         let grant = session.caller.grant.clone();
         let has_global_role = grant.global_role().is_some();
@@ -88,7 +89,7 @@ impl Layout {
             quorum_at_risk: state.nodes.len() > 2 && state.up_nodes().count() == state.nodes.len() / 2 + 1,
             log_index: session.log_index,
             form_key: format!("{:032x}", rand::random::<u128>()),
-            certificate_warning: if has_global_role { certificate_warning(&state) } else { String::new() },
+            problems,
             peer_origins_json: serde_json::to_string(&origins).unwrap_or_default(),
             edge_port: local_edge_port(context, &state),
             peers,
@@ -162,11 +163,26 @@ impl Layout {
         self.nodes.iter().filter(|node| !node.flags.is_empty())
     }
 
+    /// Returns the tone and the text of the banner's link to the problems. Warnings that send no notification stay out of
+    /// the banner, because they may be deliberate and last for good.
+    pub(super) fn problem_summary(&self) -> Option<(&'static str, String)> {
+        let is_announced =
+            |p: &Problem| matches!(p.kind.announcement(), Announcement::Notice | Announcement::Event(_));
+        match self.problems.iter().filter(|problem| !problem.is_warning()).count() {
+            0 => self
+                .problems
+                .iter()
+                .any(is_announced)
+                .then(|| ("warn", format::pluralize(self.problems.len(), "warning"))),
+            count => Some(("bad", format::pluralize(count, "problem"))),
+        }
+    }
+
     /// Whether the status banner has anything to show.
     pub(super) fn has_warnings(&self) -> bool {
         !self.has_quorum
             || self.quorum_at_risk
-            || !self.certificate_warning.is_empty()
+            || self.problem_summary().is_some()
             || self.flagged_nodes().next().is_some()
     }
 
@@ -231,20 +247,6 @@ impl NodeBadge {
 fn local_edge_port(context: &ApiContext, state: &ClusterState) -> u16 {
     let local_node = state.nodes.get(&context.ledger.node());
     local_node.and_then(|node| node.edge_http.rsplit(':').next()?.parse().ok()).unwrap_or(80)
-}
-
-fn certificate_warning(state: &ClusterState) -> String {
-    let threshold_ms = wall_clock() + CERT_WARNING_DAYS * 24 * 60 * 60 * 1_000;
-    let expiring_count = state.tls.certificates.values().filter(|c| c.not_after < threshold_ms).count();
-    let failing_count = state.tls.orders.values().filter(|order| order.failure.is_some()).count();
-    let mut warnings = Vec::new();
-    if expiring_count > 0 {
-        warnings.push(format!("{expiring_count} expiring within {CERT_WARNING_DAYS} days"));
-    }
-    if failing_count > 0 {
-        warnings.push(format!("{failing_count} cannot be ordered"));
-    }
-    warnings.join(", ")
 }
 
 fn peer_nodes<'a>(context: &ApiContext, state: &'a ClusterState) -> impl Iterator<Item = &'a Node> {

@@ -29,6 +29,7 @@ mod nodes;
 mod outcome;
 mod phases;
 mod plot;
+mod problems;
 mod projects;
 mod rollout;
 mod second_factor;
@@ -103,6 +104,7 @@ pub(crate) fn routes(context: &ApiContext) -> Router<ApiContext> {
         .route("/instances/{number}", get(deployments::instance_page))
         .route("/nodes", get(nodes::list_page))
         .route("/addresses", get(availability::addresses_page).post(availability::update_addresses))
+        .route("/problems", get(problems::list_page))
         .route("/doctor", get(availability::doctor_page))
         .route("/cluster", get(cluster::cluster_page))
         .route("/nodes/join", post(nodes::create_join_token))

@@ -93,33 +93,6 @@ fn address_view(state: &ClusterState, name: &str, address: &PublicAddress) -> pr
     }
 }
 
-/// Returns a message for each public address that does not point to a node that serves traffic.
-pub(crate) fn problems(state: &ClusterState) -> impl Iterator<Item = String> {
-    state.addresses.iter().filter_map(|(name, address)| {
-        Some(format!("address {name}: {}", public_addresses::address_problem(state, address)?))
-    })
-}
-
-/// Returns a message for each condition that would prevent failover when a node fails.
-pub(crate) fn warnings(state: &ClusterState) -> Vec<String> {
-    if state.addresses.is_empty() && state.nodes.len() > 1 {
-        return vec![
-            "traffic will not fail over to other nodes; use `temps cluster address add` to add a public address or to register your load balancer"
-                .to_owned(),
-        ];
-    }
-    let healthy_addresses = state
-        .addresses
-        .iter()
-        .filter(|(_, address)| public_addresses::address_problem(state, address).is_none());
-    let messages = healthy_addresses.flat_map(|(name, address)| {
-        public_addresses::ineligibility_reasons(state, address)
-            .into_iter()
-            .map(move |obstacle| format!("address {name} cannot fail over to {obstacle}"))
-    });
-    messages.collect()
-}
-
 fn normalise_address(address: &str) -> ApiResult<String> {
     limits::check_text_length("the address", address)?;
     public_addresses::normalise(address).map_err(Status::invalid_argument)

@@ -1,14 +1,9 @@
 //! Handlers that manage the destinations of scheduled backups and report their status.
 
-use temps_core::backups::{self, exposure};
+use temps_core::backups::exposure;
 use temps_core::command::{BackupCommand, Command};
-use temps_core::databases;
-use temps_core::model::{
-    BackupDestination as StoredDestination, BackupTarget, ClusterState, CronSchedule, DatabasePart,
-    Environment, Redacted,
-};
+use temps_core::model::{BackupDestination as StoredDestination, BackupTarget, Redacted};
 use temps_ledger::wall_clock;
-use temps_schedule::Schedule;
 use temps_wire::proto::{
     AddBackupPlaceRequest, BackupPlace, BackupPlaceChanged, Exposure, ListBackupPlacesRequest,
     ListBackupPlacesResponse, Loss, ProtectDataRequest, RemoveBackupPlaceRequest, RunBackupRequest,
@@ -130,21 +125,6 @@ pub(crate) async fn list(
     });
     let recovery = super::recovery::report(&state, context.ledger.now());
     Ok(ListBackupPlacesResponse { places: destinations.collect(), exposures: exposures.collect(), recovery })
-}
-
-/// Returns the failing and overdue backups of these environments' data, with advice.
-pub(super) fn data_problems<'a>(
-    state: &ClusterState,
-    environments: impl Iterator<Item = &'a Environment>,
-) -> Vec<(String, String)> {
-    let next_time = |schedule: &CronSchedule, after| {
-        Schedule::parse(&schedule.expression, &schedule.timezone).ok()?.times_after(after).next()
-    };
-    let problems = environments.filter_map(|environment| match databases::part_of(state, environment.id) {
-        Some((view, DatabasePart::Backups)) => backups::database_problem(view, wall_clock()),
-        _ => backups::volume_problem(state, environment, wall_clock(), next_time),
-    });
-    problems.collect()
 }
 
 pub(super) fn loss_view(loss: exposure::Loss) -> Loss {

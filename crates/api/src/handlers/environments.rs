@@ -1,15 +1,14 @@
 //! Handlers for projects and environments: status, scaling, variables and maintenance mode.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-use temps_core::backups;
 use temps_core::command::Command;
-use temps_core::databases::DatabaseView;
 use temps_core::databases::routing::linked;
 use temps_core::legacy_defaults::{self, Target};
-use temps_core::model::{ClusterState, Environment, Instance, Maintenance, NodeId, Redacted, Role};
-use temps_core::nodes::capacity;
+use temps_core::model::{ClusterState, Environment, Maintenance, NodeId, Redacted, Role};
+use temps_core::problems::{Announcement, Owner, Problem};
 use temps_core::workload::Workload;
+use temps_wire::conditions::is_implied_by_status;
 use temps_wire::proto::{
     CreateProjectRequest, CreateProjectResponse, GetDefaultsRequest, GetDefaultsResponse,
     ListProjectsRequest, ListProjectsResponse, ListVariablesRequest, ListVariablesResponse, ScaleRequest,
@@ -18,11 +17,12 @@ use temps_wire::proto::{
 };
 use tonic::Status;
 
-use super::{addresses, basic_auth, nodes};
+use super::nodes;
 use crate::auth::caller::Caller;
 use crate::auth::scope::Scope;
-use crate::context::{ApiContext, StateSnapshot};
+use crate::context::ApiContext;
 use crate::limits;
+use crate::problems::{self, Observed};
 use crate::result::ApiResult;
 use crate::views::ViewBuilder;
 use crate::waits;
@@ -54,63 +54,62 @@ pub(crate) async fn status(
     caller: Caller,
     request: StatusRequest,
 ) -> ApiResult<StatusResponse> {
-    let has_reported = context.await_first_report().await;
-    let StateSnapshot { state, is_fresh } = context.read_best_effort().await;
-    let now = context.ledger.now().max(state.clock);
-    let views = ViewBuilder::new(&state, now).for_caller(&caller);
-    let selected_envs = select_environments(&state, &caller, &request.project, &request.environment)?;
-    let to_status = |environment: &Environment| {
-        let mut status = views.environment(environment);
-        // The warning describes a password, and viewers may not read the values of variables.
-        if caller.grant.project_role(&status.project) >= Some(Role::Deployer) {
-            status.risks.extend(state.release(environment.current).and_then(basic_auth::login_warning));
+    context.await_first_report().await;
+    let observed = Observed::read(context).await;
+    let (state, now) = (&*observed.snapshot.state, observed.clocks.now);
+    let selected = select_environments(state, &caller, &request.project, &request.environment)?;
+    let problems = selected_problems(&observed, &caller, &request, &selected);
+    let mut status = StatusResponse { has_conditions: true, ..StatusResponse::default() };
+    let mut risks = BTreeMap::<_, Vec<_>>::new();
+    for problem in &problems {
+        status.conditions.push(problems::to_proto(state, problem));
+        match (problem.owner, &problem.note) {
+            (Owner::Environment(id), Some(note)) => risks.entry(id).or_default().push(note.clone()),
+            _ if is_implied_by_status(problem.kind)
+                || problem.kind.announcement() == Announcement::OnRequest => {}
+            _ if problem.is_warning() => status.warnings.push(problem.line()),
+            _ => status.problems.push(problem.line()),
         }
-        status
-    };
-    let used_databases =
-        selected_envs.iter().flat_map(|e| linked(&state, e).chain(Workload::of(&state, e).database()));
-    let used_databases: BTreeMap<_, _> = used_databases
-        .filter(|d| caller.can_view(&d.name))
-        .map(|d| (d.id, DatabaseView::new(&state, d)))
-        .collect();
+    }
+    let views = ViewBuilder::new(state, now).for_caller(&caller);
     // The parts of a database are listed only when its project is asked for.
-    let is_listed = |e: &&Environment| !request.project.is_empty() || !Workload::of(&state, e).is_database();
-    let environments = selected_envs.iter().copied().filter(is_listed).map(to_status).collect();
-    let mut status = StatusResponse { environments, ..StatusResponse::default() };
-    let serves_here = |instance: &Instance| instance.node == context.ledger.node() && instance.is_serving();
-    if !is_fresh {
-        status.problems.push(
-            "no quorum: nothing can be changed or repaired, and this status may be out of date".to_owned(),
-        );
-    } else if !has_reported && selected_envs.iter().any(|e| state.instances_in(e.id).any(serves_here)) {
-        status.problems.push(
-            "this status may be out of date, because the node has not checked its instances since it started"
-                .to_owned(),
-        );
-    }
-    let sentence = |(text, advice): (String, String)| format!("{text}. {advice}");
-    status
-        .problems
-        .extend(super::recovery::problems(&state, now, |id| selected_envs.iter().any(|e| e.id == id)));
-    let of_backups = super::backup_destinations::data_problems(&state, selected_envs.iter().copied());
-    status.problems.extend(of_backups.into_iter().map(sentence));
-    status.problems.extend(waits::environment_problems(&state, selected_envs.into_iter(), now).map(sentence));
+    let listed =
+        selected.into_iter().filter(|e| !request.project.is_empty() || !Workload::of(state, e).is_database());
+    status.environments =
+        listed.map(|e| views.environment(e, risks.remove(&e.id).unwrap_or_default())).collect();
     if caller.grant.global_role().is_some() {
-        status.nodes = nodes::nodes_needing_attention(&state, context.ledger.leadership().borrow().leader);
+        status.nodes = nodes::nodes_needing_attention(state, context.ledger.leadership().borrow().leader);
         for node in status.nodes.iter_mut().filter(|node| node.draining) {
-            node.waiting = waits::of_node(&state, NodeId(node.id), now);
+            node.waiting = waits::of_node(state, NodeId(node.id), now);
         }
-        status.problems.extend(waits::node_problems(&state, now).map(sentence));
-        status.problems.extend(backups::cluster_problems(&state, now).map(sentence));
-        status.problems.extend(addresses::problems(&state));
-        status.warnings = [addresses::warnings(&state), capacity::memory_warnings(&state)].concat();
-    }
-    status.warnings.extend(super::recovery::rehearsal_warning(&state));
-    for view in used_databases.into_values() {
-        status.problems.extend(super::databases::describe_problems(view, context.ledger.now()));
-        status.warnings.extend(super::databases::describe_risks(view));
     }
     Ok(status)
+}
+
+/// Returns the problems of these environments, of the databases and repositories that they use, and of the cluster.
+fn selected_problems(
+    observed: &Observed,
+    caller: &Caller,
+    request: &StatusRequest,
+    selected: &[&Environment],
+) -> Vec<Problem> {
+    let state = &*observed.snapshot.state;
+    let environments: BTreeSet<_> = selected.iter().map(|e| e.id).collect();
+    let projects: BTreeSet<_> = selected
+        .iter()
+        .flat_map(|e| linked(state, e).map(|database| database.id).chain([e.project]))
+        .collect();
+    // A project has no environment until its repository has been read.
+    let is_asked_for = |owner: Owner| {
+        request.environment.is_empty()
+            && (request.project.is_empty() || owner.names(state).0 == request.project)
+    };
+    observed.problems(caller, &|owner| match owner {
+        Owner::Everyone | Owner::Cluster | Owner::Token(_) => true,
+        Owner::Project(id) | Owner::Database(id) => projects.contains(&id) || is_asked_for(owner),
+        Owner::Environment(id) => environments.contains(&id),
+        Owner::DatabasePart(id) => environments.contains(&id) && !request.project.is_empty(),
+    })
 }
 
 pub(crate) async fn get_defaults(

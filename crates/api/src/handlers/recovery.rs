@@ -1,6 +1,6 @@
 //! Reports how far the recovery of a lost cluster is.
 
-use temps_core::model::{ClusterState, EnvironmentId, Millis};
+use temps_core::model::{ClusterState, Millis};
 use temps_core::recovery::report::{self, Item, Progress};
 use temps_wire::proto::{RecoveryItem, RecoveryReport};
 use temps_wire::states::RecoveryState;
@@ -42,24 +42,4 @@ fn progress_view(progress: Progress) -> RecoveryItem {
         Progress::Done(text) => (RecoveryState::Done, text.to_owned(), None),
     };
     RecoveryItem { state: state.into(), detail, restored_to_ms, is_retriable, ..RecoveryItem::default() }
-}
-
-/// Returns a sentence for everything in the selected environments that is not back yet.
-pub(super) fn problems(
-    state: &ClusterState,
-    now: Millis,
-    is_selected: impl Fn(EnvironmentId) -> bool,
-) -> Vec<String> {
-    let describe = |item: Item| {
-        let text = item.progress.pending_text().filter(|_| is_selected(item.environment))?;
-        Some(format!("the recovery of {} is not finished: {text}", item.subject))
-    };
-    report::items(state, now).into_iter().filter_map(describe).collect()
-}
-
-pub(super) fn rehearsal_warning(state: &ClusterState) -> Option<String> {
-    temps_core::recovery::is_rehearsal(state).then(|| {
-        "this cluster is the rehearsal of a recovery, and makes no backups; discard it when you are done"
-            .to_owned()
-    })
 }

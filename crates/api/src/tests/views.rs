@@ -102,7 +102,7 @@ async fn environment_view_shows_restart_backoff() {
     (environment.current, environment.crashes) = (release, 4);
     environment.backoff_until = 100_000;
     let environment = environment.clone();
-    let backoff_message = |now| ViewBuilder::new(&state, now).environment(&environment).pause;
+    let backoff_message = |now| ViewBuilder::new(&state, now).environment(&environment, Vec::new()).pause;
     assert!(state.clock < 90_000, "this test assumes that the cluster clock started at 0");
     assert_eq!(
         backoff_message(90_500).as_deref(),

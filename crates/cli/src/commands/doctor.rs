@@ -29,13 +29,16 @@ pub(super) fn exit_code(findings: &[Diagnosis]) -> Code {
 }
 
 pub(super) fn to_json(findings: &[Diagnosis]) -> Value {
-    let to_json = |f: &Diagnosis| json!({ "check": f.check, "level": f.level, "text": f.text, "fix": json::text_or_null(&f.fix) });
+    let to_json = |f: &Diagnosis| {
+        let (kind, fix) = (json::text_or_null(&f.kind), json::text_or_null(&f.fix));
+        json!({ "check": f.check, "level": f.level, "text": f.text, "fix": fix, "kind": kind })
+    };
     json!({ "healthy": exit_code(findings) == Code::Success, "findings": findings.iter().map(to_json).collect::<Vec<_>>() })
 }
 
 pub(super) fn render(findings: &[Diagnosis]) -> String {
     let mut lines = Vec::new();
-    for Diagnosis { check, level, text, fix } in findings {
+    for Diagnosis { check, level, text, fix, .. } in findings {
         lines.push(format!("{:<8} {:<14} {}", escape(level), escape(check), escape(text)));
         if !fix.is_empty() {
             lines.push(format!("{:<23} fix: {}", "", escape(fix)));

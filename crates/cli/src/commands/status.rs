@@ -1,9 +1,11 @@
 //! `temps status`: shows what is running and on which nodes.
 
-use serde_json::json;
+use serde_json::{Value, json};
+use temps_core::problems::ProblemKind;
 use temps_wire::client::Api;
-use temps_wire::proto::{EnvironmentStatus, Node, StatusRequest, StatusResponse};
-use temps_wire::states::{NodeState, Standing};
+use temps_wire::conditions;
+use temps_wire::proto::{Condition, EnvironmentStatus, Node, StatusRequest};
+use temps_wire::states::Standing;
 use temps_wire::wording::{machine, responses};
 
 use super::Console;
@@ -32,7 +34,8 @@ pub(super) async fn run(console: &mut Console, args: StatusArgs) -> Result<Code,
         environment: args.target.environment.clone().unwrap_or_default(),
     };
     let response = console.client()?.send(&request, Api::status).await?;
-    let mut problems = collect_problems(&response);
+    let conditions = conditions::of_status(&response);
+    let mut problems: Vec<_> = conditions.iter().filter(|c| c.is_problem()).map(|c| c.text.clone()).collect();
     if response.environments.is_empty() && !request.environment.is_empty() {
         problems.push(format!("there is no environment {:?}", request.environment));
     }
@@ -40,7 +43,13 @@ pub(super) async fn run(console: &mut Console, args: StatusArgs) -> Result<Code,
     if console.screen.is_json() {
         let environments: Vec<_> = response.environments.iter().map(json::environment).collect();
         let nodes: Vec<_> = response.nodes.iter().map(json::node).collect();
-        let value = json!({ "environments": environments, "nodes": nodes, "problems": problems, "warnings": response.warnings });
+        let value = json!({
+            "environments": environments,
+            "nodes": nodes,
+            "problems": problems,
+            "warnings": response.warnings,
+            "conditions": conditions.iter().map(condition_json).collect::<Vec<_>>(),
+        });
         console.screen.print_json(&value)?;
         return Ok(code);
     }
@@ -54,46 +63,29 @@ pub(super) async fn run(console: &mut Console, args: StatusArgs) -> Result<Code,
     }
     let mut sections: Vec<String> = response.environments.iter().map(format_environment).collect();
     sections.extend(response.nodes.iter().map(format_node));
-    let shown = response
-        .environments
-        .iter()
-        .flat_map(|e| &e.waiting)
-        .chain(response.nodes.iter().flat_map(|n| &n.waiting));
-    let is_shown = |problem: &str| {
-        shown.clone().filter_map(|wait| wait.lines.first()).any(|line| problem.contains(line))
-    };
-    sections
-        .extend(response.problems.iter().filter(|problem| !is_shown(problem)).map(|problem| escape(problem)));
+    let is_shown = |kind| kind == ProblemKind::Blocked || conditions::is_implied_by_status(kind);
+    let others = conditions.iter().filter(|c| c.is_problem() && !c.kind().is_some_and(is_shown));
+    sections.extend(others.map(|problem| escape(&problem.text)));
     if !sections.is_empty() {
         console.screen.print(&sections.join("\n\n"))?;
     }
-    for warning in response.warnings.iter().filter(|_| !response.environments.is_empty()) {
+    for warning in &response.warnings {
         console.screen.warn(&escape(warning));
     }
     Ok(code)
 }
 
-/// Lists the problems that need attention now. Ignores previews, stopped applications, and deployments and
-/// reboots that make progress.
-fn collect_problems(status: &StatusResponse) -> Vec<String> {
-    let mut problems = status.problems.clone();
-    for e in status.environments.iter().filter(|e| !e.preview) {
-        let name = format!("{} ({})", e.project, e.environment);
-        match &e.outage {
-            Some(reason) => problems.push(format!("{name} is down: {reason}")),
-            None => problems.extend(e.processes_below_target().map(|p| {
-                format!("{name}: {} of {} instances of `{}` are serving", p.serving, p.wanted, p.name)
-            })),
-        }
-    }
-    for n in &status.nodes {
-        if n.status() == Some(NodeState::Lost) && (!n.rebooting || n.overdue) {
-            problems.push(format!("node {} is lost", n.name));
-        } else if !n.trouble.is_empty() {
-            problems.push(format!("node {}: {}", n.name, n.trouble));
-        }
-    }
-    problems
+fn condition_json(condition: &Condition) -> Value {
+    json!({
+        "kind": condition.kind,
+        "subject": json::text_or_null(&condition.subject),
+        "project": json::text_or_null(&condition.project),
+        "environment": json::text_or_null(&condition.environment),
+        "severity": condition.severity,
+        "since_ms": condition.since_ms,
+        "text": condition.text,
+        "command": json::text_or_null(&condition.command),
+    })
 }
 
 /// Formats a node in an abnormal state, such as unresponsive or drained.

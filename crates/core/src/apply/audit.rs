@@ -129,8 +129,10 @@ fn describe_command(state: &ClusterState, command: &Command) -> Option<AuditActi
             | VolumeCommand::Report { .. }
             | VolumeCommand::KeyApplied { .. }
             | VolumeCommand::KeyFound { .. }
+            | VolumeCommand::Pruned { .. }
             | VolumeCommand::Deleted { .. },
         )
+        | Command::Problems(_)
         | Command::Notify(_) => return None,
         Command::Access(access) => return self::describe_access(state, access),
         Command::Init { domain, .. } => cluster_action("cluster found", domain.clone()),
@@ -301,6 +303,8 @@ fn describe_repositories(request: &RepositoryCommand) -> Option<AuditAction> {
     match request {
         RepositoryCommand::Polled { .. }
         | RepositoryCommand::Handled { .. }
+        | RepositoryCommand::ArchiveRefs { .. }
+        | RepositoryCommand::SetTokenExpiry { .. }
         | RepositoryCommand::SetProblems { .. }
         | RepositoryCommand::Poll { .. } => None,
         RepositoryCommand::Connect(repository) => {

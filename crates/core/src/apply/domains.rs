@@ -317,9 +317,10 @@ impl ApplyContext<'_> {
     }
 
     /// Returns the certificates that some name is still served with once `new` is stored. They stay even if they have
-    /// expired, because a name without a certificate is served over plain HTTP.
+    /// expired, because a name without a certificate is served over plain HTTP. Returns none unless one has expired.
     fn certificates_needed_beside(&self, new: &Certificate) -> BTreeSet<CertificateId> {
-        if self.version < version::FORMAT_0_17 {
+        let has_expired = |certificate: &Certificate| certificate.not_after <= self.wall_time;
+        if self.version < version::FORMAT_0_17 || !self.state.tls.certificates.values().any(has_expired) {
             return BTreeSet::new();
         }
         let certificate_for = self.state.tls.certificates_by_name();

@@ -27,6 +27,7 @@ mod operator;
 mod outages;
 mod planned;
 mod previews;
+mod problems;
 mod prune;
 mod pushed_refs;
 mod reboot;
@@ -144,6 +145,9 @@ impl ApplyContext<'_> {
             self.adopt_verdicts();
             self.release_database_certificates();
         }
+        if entered_formats.contains(&version::FORMAT_0_17) {
+            self.adopt_wall_expiry();
+        }
     }
 
     fn run(&mut self, command: &Command) -> ApplyResult {
@@ -185,6 +189,7 @@ impl ApplyContext<'_> {
             Command::Promote { deployment, all } => self.promote(*deployment, *all),
             Command::Scale { project, environment, instances } => self.scale(project, environment, instances),
             Command::Lifecycle(request) => self.apply_lifecycle(request),
+            Command::Problems(command) => self.apply_problems(command),
             Command::Jobs(request) => self.apply_jobs(request),
             Command::Volumes(request) => self.apply_volumes(request),
             Command::Database { name, request } => self.apply_database_request(name, request),

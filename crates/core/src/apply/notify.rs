@@ -136,12 +136,17 @@ impl ApplyContext<'_> {
         if is_superseded && self.version < LIFECYCLE_FORMAT {
             return;
         }
-        let Some(notification) = notification::for_event(self.state, event) else { return };
+        if let Some(notification) = notification::for_event(self.state, event) {
+            self.enqueue(event.id, notification);
+        }
+    }
+
+    pub(super) fn enqueue(&mut self, event_id: EventId, notification: Notification) {
         let clock = self.state.clock;
         let mut subscribers = Vec::new();
         for (id, channel) in &mut self.state.notifications.channels {
             if channel.is_subscribed_to(&notification) {
-                channel.pending.insert(event.id, 0);
+                channel.pending.insert(event_id, 0);
                 channel.retry_at = channel.retry_at.min(clock.saturating_add(NEW_EVENT_RETRY_DELAY));
                 subscribers.push(*id);
             }
@@ -149,7 +154,7 @@ impl ApplyContext<'_> {
         if subscribers.is_empty() {
             return;
         }
-        self.state.notifications.queue.insert(event.id, notification);
+        self.state.notifications.queue.insert(event_id, notification);
         for id in subscribers {
             self.trim_outbox(id);
         }

@@ -9,12 +9,12 @@ use self::PendingPlan::{Stale, Valid};
 use self::Retry::{ByKey, ByKeyInTerm, Idempotent, IdempotentInTerm};
 use super::{
     Access, AcmeUpdate, AddressCommand, BackupCommand, CaRotation, Command, DatabaseRequest, JobCommand,
-    JobOperation, Lifecycle, NotifyCommand, Observation, Reboot, RepositoryCommand, SecondFactorCommand,
-    StoreWrite, TaskRequest, VolumeCommand,
+    JobOperation, Lifecycle, NotifyCommand, Observation, ProblemCommand, Reboot, RepositoryCommand,
+    SecondFactorCommand, StoreWrite, TaskRequest, VolumeCommand,
 };
 use crate::model::{BackupTarget, DatabasePart, DeploymentId};
 use crate::version::{
-    ASSETS_FORMAT, DATABASES_FORMAT, FIRST_FORMAT, FORMAT_0_16, JOBS_FORMAT, LIFECYCLE_FORMAT,
+    ASSETS_FORMAT, DATABASES_FORMAT, FIRST_FORMAT, FORMAT_0_16, FORMAT_0_17, JOBS_FORMAT, LIFECYCLE_FORMAT,
     MACHINES_FORMAT, PREVIEWS_FORMAT, RECOVERY_FORMAT, REFS_FORMAT, SECRETS_FORMAT, VOLUMES_FORMAT,
 };
 
@@ -179,6 +179,8 @@ fn row(command: &Command) -> Row<'_> {
                 ..
             },
         ) => (JOBS_FORMAT, Stale, ByKey, Unguarded),
+        Command::Problems(ProblemCommand::TaskFailures { .. }) => (FORMAT_0_17, Valid, Idempotent, Unguarded),
+        Command::Problems(ProblemCommand::Record { .. }) => (FORMAT_0_17, Valid, IdempotentInTerm, Unguarded),
         Command::Lifecycle(command) => lifecycle_row(command),
         Command::Backups(command) => backup_row(command),
         Command::Repositories(command) => repository_row(command),
@@ -226,6 +228,9 @@ fn repository_row(command: &RepositoryCommand) -> Row<'_> {
         RepositoryCommand::Handled { .. } | RepositoryCommand::RenewPreviewPassword { .. } => {
             (PREVIEWS_FORMAT, Valid, ByKey, Unguarded)
         }
+        RepositoryCommand::ArchiveRefs { .. } | RepositoryCommand::SetTokenExpiry { .. } => {
+            (FORMAT_0_17, Valid, ByKey, Unguarded)
+        }
         RepositoryCommand::SetProblems { .. } => (REFS_FORMAT, Valid, ByKey, Unguarded),
     }
 }
@@ -244,6 +249,7 @@ fn volume_row(command: &VolumeCommand) -> Row<'_> {
             ..
         } => (VOLUMES_FORMAT, Stale, ByKey, Application(project)),
         VolumeCommand::Adopt { project, .. } => (FORMAT_0_16, Stale, ByKey, Application(project)),
+        VolumeCommand::Pruned { .. } => (FORMAT_0_17, Valid, Idempotent, Unguarded),
         VolumeCommand::RotateKey => (FORMAT_0_16, Valid, ByKey, Unguarded),
         VolumeCommand::Report { .. } | VolumeCommand::KeyApplied { .. } | VolumeCommand::KeyFound { .. } => {
             (FORMAT_0_16, Valid, Idempotent, Unguarded)

@@ -23,6 +23,7 @@ use super::maintenance::Maintenance;
 use super::node::Node;
 use super::notify::Notifications;
 use super::preview::Preview;
+use super::problem::{FailingTask, ProblemRecord};
 use super::public_address::PublicAddress;
 use super::pushed_refs::PushedRefs;
 use super::records::{MAX_GROUPS, Record, Records};
@@ -33,7 +34,7 @@ use super::settings::{OverriddenValues, Settings};
 use super::shared_map::SharedMap;
 use super::spec::{Spec, Variables};
 use super::tls::Tls;
-use super::users::{Grant, Users};
+use super::users::{Grant, TokenCreator, Users};
 use super::verdict::{Probation, ProcessFailures, ReleaseVerdict};
 use super::volume::VolumeSet;
 use super::volume_key::VolumeKeyRotation;
@@ -243,6 +244,13 @@ pub struct Token {
     /// Expiry time, on the cluster clock. `None` if the token never expires.
     #[serde(default)]
     pub expires_at: Option<Millis>,
+    /// Expiry time in Unix milliseconds. `None` before log format 22.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub wall_expires_at: Option<Millis>,
+    /// The user who created the token, directly or through other tokens. `None` before log format 22, for the
+    /// cluster's first token, and for tokens that were created with such a token.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub creator: Option<TokenCreator>,
 }
 
 /// A token that allows machines to join the cluster. Only its hash is stored.
@@ -255,20 +263,9 @@ pub struct JoinToken {
     pub expires_at: Millis,
     /// Number of joins that the token still allows.
     pub uses: u32,
-}
-
-impl JoinToken {
-    /// # Errors
-    /// The reason why the token admits no further node at the cluster time `clock`.
-    pub fn check_usable(&self, clock: Millis) -> Result<(), &'static str> {
-        if self.uses == 0 {
-            return Err("the join token was already used");
-        }
-        if self.expires_at <= clock {
-            return Err("the join token has expired");
-        }
-        Ok(())
-    }
+    /// Expiry time in Unix milliseconds. `None` before log format 22.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub wall_expires_at: Option<Millis>,
 }
 
 /// The entire replicated state. Applying the same log always produces a byte-identical state.
@@ -350,6 +347,11 @@ pub struct ClusterState {
     pub addresses: BTreeMap<String, PublicAddress>,
     #[serde(default, skip_serializing_if = "SharedMap::is_empty")]
     pub waits: SharedMap<WaitSubject, WaitRecord>,
+    #[serde(default, skip_serializing_if = "SharedMap::is_empty")]
+    pub problems: SharedMap<String, ProblemRecord>,
+    /// Each node's failing background tasks, by name.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub task_failures: BTreeMap<NodeId, BTreeMap<String, FailingTask>>,
     /// The cluster's generation, which advances with each recovery.
     #[serde(default, skip_serializing_if = "Era::is_first")]
     pub era: Era,

@@ -29,6 +29,7 @@ mod network;
 mod node;
 mod notify;
 mod preview;
+mod problem;
 mod public_address;
 mod pushed_refs;
 mod query;
@@ -76,7 +77,7 @@ pub use database::{
     DatabaseProblem, DatabaseSettings, FormerRepository, OpenProblem, SwitchStage, Switchover,
 };
 pub use database_access::{DatabaseAccess, DatabaseRole, Rotation, RotationStage};
-pub use database_engine::DatabaseEngine;
+pub use database_engine::{DatabaseEngine, DatabasePlatform};
 pub use database_store::{
     DatabaseStore, DiskSpace, OomKill, PartReport, ReplicationReport, RepositoryStatus, Shortages, StoredKey,
     WalArchiveStatus,
@@ -111,6 +112,7 @@ pub use notify::{
     SentNotification, Topic,
 };
 pub use preview::{PREVIEW_ENVIRONMENT, Preview, PreviewRules};
+pub use problem::{FailingTask, ProblemNotice, ProblemRecord};
 pub use public_address::{AddressMethod, Provider, PublicAddress};
 pub use pushed_refs::{CloneKind, PushedRef, PushedRefs};
 pub use reason::{Decision, InstanceDecisions, Reason};
@@ -139,7 +141,7 @@ pub use traffic::{
 };
 pub use users::{
     Grant, MAX_SESSION_LIFETIME, OneTimeCode, SESSION_COOKIE, SESSION_IDLE_TIMEOUT, SecondFactor, Session,
-    User, Users,
+    TokenCreator, User, Users,
 };
 pub use verdict::{Probation, ProcessFailures, ReleaseVerdict, TargetChange};
 pub use volume::{BackupPlace, BackupRules, Deletion, Retention, Snapshot, Volume, VolumeBackup, VolumeSet};

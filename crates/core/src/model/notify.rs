@@ -116,6 +116,12 @@ pub enum Topic {
     Unblocked,
     /// A new release's worker logs far more errors than its predecessors.
     WorkerErrors,
+    /// A [problem](crate::problems) that has no topic of its own has persisted.
+    Problem,
+    /// Like `Problem`, for a warning.
+    Warning,
+    /// What was sent as `Problem` has ended.
+    Resolved,
     /// A preview was removed. Only the project's forge is notified.
     PreviewRemoved,
     /// A user requested a test notification.
@@ -124,7 +130,7 @@ pub enum Topic {
 
 impl Topic {
     /// All topics that a channel can subscribe to.
-    pub const ALL: [Topic; 31] = [
+    pub const ALL: [Topic; 34] = [
         Topic::Started,
         Topic::Succeeded,
         Topic::RolledBack,
@@ -156,6 +162,9 @@ impl Topic {
         Topic::Blocked,
         Topic::Unblocked,
         Topic::WorkerErrors,
+        Topic::Problem,
+        Topic::Warning,
+        Topic::Resolved,
     ];
 
     /// Returns the user-facing name.
@@ -193,6 +202,9 @@ impl Topic {
             Topic::Blocked => "blocked",
             Topic::Unblocked => "unblocked",
             Topic::WorkerErrors => "worker_errors",
+            Topic::Problem => "problem",
+            Topic::Warning => "warning",
+            Topic::Resolved => "resolved",
             Topic::PreviewRemoved => "preview_removed",
             Topic::Test => "test",
         }

@@ -44,6 +44,17 @@ pub(crate) fn missing_processes<'a>(state: &'a ClusterState, environment: &Envir
     names
 }
 
+/// Returns the cause of an environment's unplanned outage, if there is one.
+#[must_use]
+pub fn current_cause(state: &ClusterState, environment: &Environment) -> Option<String> {
+    let volume_loss = lost_volumes_message(state, environment).filter(|_| !environment.status.is_active());
+    volume_loss.or_else(|| Some(cause(state, environment, process_in_outage(state, environment)?)))
+}
+
+pub(crate) fn process_in_outage<'a>(state: &'a ClusterState, environment: &Environment) -> Option<&'a str> {
+    state.notifications.outages.get(&environment.id).and_then(|_| missing_process(state, environment))
+}
+
 /// Explains to the user why no instance of a process is available.
 #[must_use]
 pub fn cause(state: &ClusterState, environment: &Environment, process: &str) -> String {

@@ -45,6 +45,9 @@ fn for_contents(command: &Command) -> u16 {
         {
             FORMAT_0_16
         }
+        Command::DatabaseStore { write: StoreWrite::Report(report), .. } if report.revision > 0 => {
+            super::FORMAT_0_17
+        }
         Command::DatabaseStore { write: StoreWrite::Report(report), .. }
             if report.logins.is_some() || report.missing_role.is_some() =>
         {
@@ -178,6 +181,7 @@ fn for_reason(reason: &Reason) -> u16 {
 fn for_cause(cause: &Cause) -> u16 {
     match cause {
         Cause::WorkerErrors { .. } | Cause::Migration { .. } | Cause::SmokeTest { .. } => FORMAT_0_16,
+        Cause::Build { out_of_memory: true, .. } => super::FORMAT_0_17,
         Cause::Unserved { .. } => MACHINES_FORMAT,
         Cause::Exited { .. }
         | Cause::Unhealthy { .. }
@@ -194,6 +198,7 @@ fn for_cause(cause: &Cause) -> u16 {
 fn for_observation(observation: &Observation) -> u16 {
     match observation {
         Observation::Facts(facts) => for_facts(facts),
+        Observation::BuildFailed { out_of_memory: true, .. } => super::FORMAT_0_17,
         Observation::Storing { .. } => TIMINGS_FORMAT,
         Observation::FailingRequests { .. }
         | Observation::ErrorLines { .. }
@@ -247,6 +252,7 @@ fn for_topic(topic: Topic) -> u16 {
         | Topic::AddressFailed => MACHINES_FORMAT,
         Topic::JobFailed | Topic::JobMissed => JOBS_FORMAT,
         Topic::Blocked | Topic::Unblocked | Topic::WorkerErrors => FORMAT_0_16,
+        Topic::Problem | Topic::Warning | Topic::Resolved => super::FORMAT_0_17,
         Topic::VolumeFailed => VOLUMES_FORMAT,
         Topic::DatabaseFailover | Topic::DatabaseDegraded | Topic::DatabaseRecovered => DATABASES_FORMAT,
         Topic::PreviewRemoved => REFS_FORMAT,

@@ -1,16 +1,18 @@
 //! Converts a database to its message.
 
 use temps_core::databases::{DatabaseView, IN_CLUSTER};
-use temps_core::model::{CopyId, CopyStatus, DatabasePart, DatabaseProblem, Millis};
-use temps_core::version;
+use temps_core::model::{CopyId, CopyStatus, DatabasePart, Millis};
+use temps_core::problems::{Owner, Problem};
 use temps_wire::proto::{Database, DatabaseBackups, DatabaseCopy, DatabaseOptions};
 use temps_wire::states::{CopyRole, DatabaseState};
 
 use super::access;
 use crate::auth::caller::Caller;
 
-pub(super) fn to_proto(view: DatabaseView<'_>, caller: &Caller, now: Millis) -> Database {
+pub(super) fn to_proto(view: DatabaseView<'_>, caller: &Caller, now: Millis, all: &[Problem]) -> Database {
     let database = view.database;
+    let own = all.iter().filter(|problem| problem.owner == Owner::Database(database.id));
+    let (warnings, problems): (Vec<_>, Vec<_>) = own.partition(|problem| problem.is_warning());
     let settings = &view.database.settings;
     let (state, detail) = summarize(view, now);
     let origin = database.origin.as_ref().filter(|origin| caller.can_view(&origin.name));
@@ -19,6 +21,8 @@ pub(super) fn to_proto(view: DatabaseView<'_>, caller: &Caller, now: Millis) -> 
         state: state.into(),
         detail,
         engine: settings.engine.name().to_owned(),
+        major_version: Some(settings.platform().major.into()),
+        base_image: settings.platform().base_image(),
         cache: settings.is_cache,
         options: Some(DatabaseOptions {
             copies: u32::try_from(settings.copies).ok(),
@@ -33,46 +37,14 @@ pub(super) fn to_proto(view: DatabaseView<'_>, caller: &Caller, now: Millis) -> 
         rotation: access::describe_rotation(view, caller).unwrap_or_default(),
         bytes: database.last_primary.and_then(|id| view.report(DatabasePart::Copy(id))?.bytes),
         backups: (!settings.is_cache).then(|| backups_view(view)),
-        problems: describe_problems(view, now),
-        warnings: describe_risks(view).into_iter().chain(describe_old_image(view)).collect(),
-        needs_update: view.has_old_image(),
+        problems: problems.into_iter().map(Problem::line).collect(),
+        warnings: warnings.into_iter().map(Problem::line).collect(),
+        needs_update: view.outdated_program().is_some(),
         switching: database.switch.is_some(),
         switch_failure: database.switch_failure().unwrap_or_default(),
         restored_from: origin.map(|origin| origin.name.clone()).unwrap_or_default(),
         restored_to_ms: origin.and_then(|origin| origin.target),
     }
-}
-
-pub(crate) fn describe_problems(view: DatabaseView<'_>, now: Millis) -> Vec<String> {
-    let failure = view.creation_failure().map(|reason| format!("could not be created: {reason}"));
-    let problems = view
-        .problems(now)
-        .into_iter()
-        .filter(|p| view.database.switch.is_none() || *p != DatabaseProblem::NoPrimary);
-    problems.map(|problem| view.explain(problem)).chain(failure).map(|text| sentence(view, &text)).collect()
-}
-
-pub(crate) fn describe_risks(view: DatabaseView<'_>) -> Vec<String> {
-    let role = view.missing_role().map(|role| {
-        format!(
-            "has a link for the role {role}, which does not work until the application runs `CREATE ROLE`"
-        )
-    });
-    view.risks().iter().chain(&role).map(|text| sentence(view, text)).collect()
-}
-
-fn describe_old_image(view: DatabaseView<'_>) -> Option<String> {
-    let is_upgraded = version::current(view.state) >= version::FORMAT_0_16;
-    let when = if is_upgraded { "" } else { " once the cluster's upgrade is complete" };
-    let predicate = format!(
-        "has an image from before Temps 0.16, without its limits, settings, roles and protection of migrations. Run `temps databases update {}`{when}",
-        view.database.name
-    );
-    view.has_old_image().then(|| sentence(view, &predicate))
-}
-
-fn sentence(view: DatabaseView<'_>, predicate: &str) -> String {
-    format!("the database {} {predicate}", view.database.name)
 }
 
 fn summarize(view: DatabaseView<'_>, now: Millis) -> (DatabaseState, String) {

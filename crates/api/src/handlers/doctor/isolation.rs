@@ -6,6 +6,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use ipnet::IpNet;
 use temps_core::model::{ClusterState, Node, RuntimeKind};
+use temps_core::problems::Area;
 use temps_wire::proto::Diagnosis;
 
 use super::CheckFindings;
@@ -28,7 +29,7 @@ pub(super) fn check_firewalls(reports: &[NodeReport<'_>]) -> Vec<Diagnosis> {
 
 /// Takes each node's name, whether it runs containers, and the state of its firewall.
 fn firewall_findings<'a>(nodes: impl IntoIterator<Item = (&'a str, bool, &'a str)>) -> Vec<Diagnosis> {
-    let mut check = CheckFindings::new("firewall");
+    let mut check = CheckFindings::new(Area::Firewall);
     let mut protected = Vec::new();
     let mut unprotected = Vec::new();
     let mut exposed = Vec::new();
@@ -85,7 +86,7 @@ pub(super) fn check_allowlists(
     reports: &[NodeReport<'_>],
     nodes: &[NodeAddress<'_>],
 ) -> Vec<Diagnosis> {
-    let mut check = CheckFindings::new("allowlists");
+    let mut check = CheckFindings::new(Area::Allowlists);
     for environment in state.environments.values() {
         let release = state.release(environment.current);
         if let Some(overlap) =

@@ -1,10 +1,10 @@
-//! Node checks: quorum, ports, clocks, disks and container engines.
+//! Probes of the nodes: ports, clocks and container engines.
 
 use std::time::Duration;
 
 use futures_util::future::join_all;
 use temps_core::model::{ClusterState, Node, NodeStatus};
-use temps_core::nodes::{disk, reach};
+use temps_core::problems::Area;
 use temps_core::text;
 use temps_ledger::wall_clock;
 use temps_wire::proto::{CheckNodeRequest, CheckNodeResponse, Diagnosis};
@@ -54,40 +54,9 @@ async fn request_report<'a>(context: &ApiContext, node: &'a Node) -> NodeReport<
     NodeReport { node, response, skew_ms }
 }
 
-pub(super) fn check_quorum(state: &ClusterState, has_quorum: bool) -> Vec<Diagnosis> {
-    let mut check = CheckFindings::new("quorum");
-    if !has_quorum {
-        check.add_problem(
-            "no quorum: this node cannot reach a majority of the nodes, so nothing can be changed or repaired",
-            "bring the other machines back online; if they are permanently lost, see `--without` in `temps server --help`",
-        );
-    }
-    for node in state.nodes.values().filter(|node| node.status == NodeStatus::Lost) {
-        let name = &node.name;
-        check.add_problem(
-            format!("{name} is lost"),
-            format!(
-                "start the machine and run `systemctl start temps` on it, or remove the node with `temps nodes rm {name}`"
-            ),
-        );
-    }
-    let node_count = state.nodes.len();
-    if node_count < 3 {
-        check.add_warning(
-            format!("a {node_count}-node cluster cannot recover from the loss of a node"),
-            "add nodes until there are three, with `temps nodes add`",
-        );
-    }
-    check.findings_or_ok(format!("all {node_count} nodes are up"))
-}
-
 /// Checks that the nodes can reach each other's ports. `local_name` is the node that requested the reports.
-pub(super) fn check_ports(
-    state: &ClusterState,
-    reports: &[NodeReport<'_>],
-    local_name: &str,
-) -> Vec<Diagnosis> {
-    let mut check = CheckFindings::new("ports");
+pub(super) fn check_ports(reports: &[NodeReport<'_>], local_name: &str) -> Vec<Diagnosis> {
+    let mut check = CheckFindings::new(Area::Ports);
     for NodeReport { node, response, .. } in
         reports.iter().filter(|report| report.node.status == NodeStatus::Up)
     {
@@ -116,23 +85,14 @@ pub(super) fn check_ports(
                 format!("{name} does not respond to requests from {local_name}"),
                 "see `journalctl -u temps` on that node",
             ),
-            Ok(response) => {
-                if let Some(problem) =
-                    reach::network_problem(state, node).filter(|_| response.unreachable.is_empty())
-                {
-                    check.add_problem(
-                        problem,
-                        "the port is open but no edge responds; see `journalctl -u temps` on both machines",
-                    );
-                }
-            }
+            Ok(_) => {}
         }
     }
-    check.findings_or_ok("all live nodes can reach each other")
+    check.findings
 }
 
 pub(super) fn check_clocks(reports: &[NodeReport<'_>]) -> Vec<Diagnosis> {
-    let mut check = CheckFindings::new("clocks");
+    let mut check = CheckFindings::new(Area::Clocks);
     for NodeReport { node, skew_ms, .. } in reports.iter().filter(|report| report.skew_ms > SKEW_WARNING_MS) {
         let text = format!(
             "the clock of {} is off by {}, compared with the node that ran this check",
@@ -145,33 +105,12 @@ pub(super) fn check_clocks(reports: &[NodeReport<'_>]) -> Vec<Diagnosis> {
     check.findings_or_ok(format!("all clocks agree within {}", text::duration(SKEW_WARNING_MS)))
 }
 
-pub(super) fn check_disks(state: &ClusterState) -> Vec<Diagnosis> {
-    let mut check = CheckFindings::new("disks");
-    for (node, free_bytes) in state
-        .up_nodes()
-        .filter_map(|node| Some((node, node.facts.free_disk.filter(|_| disk::is_low(&node.facts))?)))
-    {
-        let text = format!("{} has only {} of free disk space", node.name, text::bytes(free_bytes));
-        let fix = "free up disk space on that node, for example with `docker image prune` and `journalctl --vacuum-size=100M`";
-        if node.facts.is_disk_full() { check.add_problem(text, fix) } else { check.add_warning(text, fix) }
-    }
-    check.findings_or_ok("all nodes have enough free disk space")
-}
-
-pub(super) fn check_engines(state: &ClusterState, reports: &[NodeReport<'_>]) -> Vec<Diagnosis> {
-    let mut check = CheckFindings::new("engines");
-    for node in state.up_nodes().filter(|node| !node.facts.is_disk_full()) {
-        if let Some(problem) = &node.facts.problem {
-            check.add_problem(
-                format!("{}: {problem}", node.name),
-                "see `journalctl -u docker` on that node, then run `systemctl restart docker`",
-            );
-        }
-    }
+pub(super) fn check_engines(reports: &[NodeReport<'_>]) -> Vec<Diagnosis> {
+    let mut check = CheckFindings::new(Area::Engines);
     for NodeReport { node, response, .. } in reports {
         for warning in response.iter().flat_map(|response| &response.engine_warnings) {
             check.add_warning(format!("{}: {}", node.name, warning.text), &warning.fix);
         }
     }
-    check.findings_or_ok("all nodes can start instances")
+    check.findings
 }

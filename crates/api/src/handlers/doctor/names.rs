@@ -1,12 +1,12 @@
-//! Domain checks: DNS records and certificates.
+//! Probes of DNS records.
 
 use std::net::SocketAddr;
 
 use futures_util::{StreamExt, stream};
-use temps_core::model::{CertificateOrigin, ClusterState, DAY};
+use temps_core::model::ClusterState;
+use temps_core::problems::Area;
 use temps_core::routing::domains;
 use temps_identity::token::Fingerprint;
-use temps_ledger::wall_clock;
 use temps_wire::proto::Diagnosis;
 use tonic::Status;
 
@@ -18,9 +18,6 @@ use crate::result::ApiResult;
 /// Limits on DNS lookups: the total number of names, and the number of concurrent lookups.
 const MAX_CHECKED_NAMES: usize = 100;
 const MAX_CONCURRENT_LOOKUPS: usize = 50;
-/// Warn this many days before a certificate expires. Applies to certificates that are not renewed
-/// automatically.
-const EXPIRY_WARNING_DAYS: u64 = 14;
 
 /// Resolves application domains and public addresses, and checks that this cluster responds at each address.
 pub(super) async fn check_dns(context: &ApiContext, state: &ClusterState) -> ApiResult<Vec<Diagnosis>> {
@@ -39,7 +36,7 @@ pub(super) async fn check_dns(context: &ApiContext, state: &ClusterState) -> Api
         .take(MAX_CHECKED_NAMES)
         .map(|(name, host)| check_name((name, port), host, ca_fingerprint))
         .collect();
-    let mut check = CheckFindings::new("dns");
+    let mut check = CheckFindings::new(Area::Dns);
     check.findings = stream::iter(lookups).buffered(MAX_CONCURRENT_LOOKUPS).concat().await;
     if state.domain == "localhost" && !serves_only_loopback(state) {
         check.add_warning(
@@ -69,7 +66,7 @@ fn serves_only_loopback(state: &ClusterState) -> bool {
 }
 
 async fn check_name((name, port): (&str, u16), host: &str, ca_fingerprint: Fingerprint) -> Vec<Diagnosis> {
-    let mut check = CheckFindings::new("dns");
+    let mut check = CheckFindings::new(Area::Dns);
     let fix = "point the domain's DNS records at the cluster's public address (`temps cluster address list`), and remove any other A or AAAA records";
     match resolve_and_probe((name, port), host, ca_fingerprint).await {
         Err(reason) => check.add_problem(format!("{name} does not resolve: {reason}"), fix),
@@ -89,51 +86,4 @@ async fn check_name((name, port): (&str, u16), host: &str, ca_fingerprint: Finge
         }
     }
     check.findings
-}
-
-pub(super) fn check_certificates(state: &ClusterState) -> Vec<Diagnosis> {
-    let mut check = CheckFindings::new("certificates");
-    let (now, certificate_for) = (wall_clock(), state.tls.certificates_by_name());
-    let mut valid_count = 0;
-    for (name, owners) in &domains::names(state) {
-        let order = owners.values().find_map(|origin| domains::order_for(state, name, *origin));
-        let failure = order.and_then(|(_, order)| order.failure.as_ref());
-        let certificate = certificate_for(name).map(|(_, certificate)| certificate);
-        let verify_hint = format!("find the cause with `temps domains verify {name}`");
-        let replace_hint = format!(
-            "add a new certificate with `temps domains add {name} --cert FILE --key FILE`, or use `temps cluster acme`"
-        );
-        match (certificate, failure) {
-            (None, Some(reason)) => {
-                check.add_problem(format!("{name} has no certificate: {reason}"), verify_hint)
-            }
-            (None, None) => {}
-            (Some(certificate), _) if certificate.not_after <= now => {
-                let fix = if certificate.origin == CertificateOrigin::Uploaded {
-                    replace_hint
-                } else {
-                    verify_hint
-                };
-                check.add_problem(format!("the certificate of {name} has expired"), fix);
-            }
-            (Some(_), Some(reason)) => check
-                .add_warning(format!("the certificate of {name} cannot be renewed: {reason}"), verify_hint),
-            (Some(certificate), None) => {
-                let days_left = (certificate.not_after - now) / DAY;
-                let auto_renews = certificate.origin == CertificateOrigin::Acme && state.tls.acme.is_some();
-                if days_left < EXPIRY_WARNING_DAYS && !auto_renews {
-                    check.add_warning(
-                        format!("the certificate of {name} has {days_left} days left and is not renewed automatically"),
-                        replace_hint,
-                    );
-                }
-                valid_count += 1;
-            }
-        }
-    }
-    check.findings_or_ok(if valid_count == 0 {
-        "there are no certificates"
-    } else {
-        "no certificate expires soon"
-    })
 }

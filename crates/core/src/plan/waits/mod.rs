@@ -19,9 +19,9 @@ pub(super) use environments::add_waits;
 /// A wait that lasts this much longer than its deadline is a problem, whatever it waits for.
 const OVERDUE_AFTER: Millis = 30_000;
 /// How long a problem must last before it is reported.
-const REPORT_DELAY: Millis = 30_000;
+pub(crate) const REPORT_DELAY: Millis = 30_000;
 /// How long a reported problem must be absent to count as over, so that a crash loop is reported once.
-const RECOVERY_DELAY: Millis = 90_000;
+pub(crate) const RECOVERY_DELAY: Millis = 90_000;
 
 #[must_use]
 pub fn of_environment(state: &ClusterState, environment: &Environment, now: Millis) -> Vec<Wait> {

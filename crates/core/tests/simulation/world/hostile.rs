@@ -133,6 +133,7 @@ fn random_volume_command(rng: &mut StdRng, project: String, environment: String)
         3 => {
             VolumeCommand::Due { environment: id, after: number, request: TaskRequest::Backup, refusal: None }
         }
+        4 if number % 2 == 0 => VolumeCommand::Pruned { environment: id, task: number, kept: Vec::new() },
         4 => VolumeCommand::Finished {
             environment: id,
             task: number,

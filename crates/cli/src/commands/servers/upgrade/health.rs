@@ -3,8 +3,10 @@
 use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, SocketAddr};
 
+use temps_core::problems::ProblemKind;
 use temps_core::version::DATABASES_FORMAT;
 use temps_wire::client::{Api, Client};
+use temps_wire::conditions;
 use temps_wire::proto::{
     ClusterStatusResponse, Database, EnvironmentStatus, ListDatabasesRequest, Node, StatusRequest,
 };
@@ -16,38 +18,27 @@ use crate::exit::Failure;
 /// How many applications a node requests from its own edge.
 const MAX_PAGES: usize = 10;
 
-/// Returns what is not working, by subject.
-pub(super) async fn faults(cluster: &Client) -> Result<BTreeMap<String, String>, Failure> {
+/// Returns a sentence for each subject that an upgrade must wait for.
+pub(crate) async fn faults(cluster: &Client) -> Result<BTreeMap<String, String>, Failure> {
     let (status, mut faults) = (api::status(cluster).await?, BTreeMap::new());
+    // Nodes before 0.17 give this problem no kind.
     if !status.quorum {
-        faults.insert("the cluster".to_owned(), "has no quorum".to_owned());
+        faults.insert("the cluster".to_owned(), "the cluster has no quorum".to_owned());
     }
-    for node in &status.nodes {
-        let fault = match node {
-            Node { rebooting: true, .. } => "is rebooting".to_owned(),
-            Node { status, .. } if node.status() != Some(NodeState::Up) => format!("is {status}"),
-            Node { trouble, .. } if !trouble.is_empty() => format!("is degraded: {trouble}"),
-            _ => continue,
-        };
-        faults.insert(format!("the node {}", node.name), fault);
-    }
-    for environment in applications(cluster).await? {
-        let lacks_instances = environment.processes_below_target().next().is_some();
-        let fault = environment.outage.map(|reason| format!("is down: {reason}"));
-        let fault = fault.or_else(|| lacks_instances.then(|| "lacks instances".to_owned()));
-        faults.extend(
-            fault.map(|fault| (format!("{} ({})", environment.project, environment.environment), fault)),
-        );
-    }
+    // A database that is changing has no problem, but it may have no standby that could take over.
     for database in databases(cluster, &status).await? {
         let subject = format!("the database {}", database.name);
         for copy in database.copies.iter().filter(|copy| !copy.is_healthy()) {
-            faults.insert(format!("{} of {subject}", copy.name), format!("is {}", copy.role));
+            let subject = format!("{} of {subject}", copy.name);
+            faults.insert(subject.clone(), format!("{subject} is {}", copy.role));
         }
         if database.state() != Some(DatabaseState::Ready) {
-            faults.insert(subject, format!("is {}", database.state));
+            faults.insert(subject.clone(), format!("{subject} is {}", database.state));
         }
     }
+    let conditions = conditions::of_status(&cluster.send(&StatusRequest::default(), Api::status).await?);
+    let blocking = conditions.into_iter().filter(|c| c.kind().is_some_and(ProblemKind::blocks_upgrade));
+    faults.extend(blocking.map(|condition| (condition.subject, condition.text)));
     Ok(faults)
 }
 

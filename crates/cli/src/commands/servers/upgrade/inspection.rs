@@ -75,8 +75,8 @@ pub(super) async fn inspect(
     // The faults may be those of an interrupted upgrade, which this command then reverts.
     let is_resumed = members.iter().any(|member| member.machine.temps.is_upgrade_pending);
     if !args.force && !is_resumed && members.iter().any(|member| member.needs(&packages)) {
-        for (subject, fault) in health::faults(&cluster).await? {
-            problems.add(format!("{subject} {fault}; fix that first, or add --force"));
+        for fault in health::faults(&cluster).await?.values() {
+            problems.add(format!("{fault}; fix that first, or add --force"));
         }
     }
     problems.into_result()?;

@@ -1,7 +1,7 @@
 //! Finds values of `routes.basic_auth` that are probably mistakes. They are not refused, because a program can
 //! send any login, and what looks like a hash may be a password.
 
-use temps_core::model::Release;
+use crate::model::Release;
 
 /// Returns a warning if the release's login is unlikely to work as intended. It never contains the value.
 pub(super) fn login_warning(release: &Release) -> Option<String> {

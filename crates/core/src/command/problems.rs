@@ -1,0 +1,16 @@
+//! Commands that record problems.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+use crate::model::{FailingTask, NodeId, ProblemRecord};
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum ProblemCommand {
+    /// Replaces a node's failing background tasks, which are keyed by name.
+    TaskFailures { node: NodeId, failures: BTreeMap<String, FailingTask> },
+    /// Sets or removes records. A notification is sent when a record gains or loses its notice.
+    Record { changes: BTreeMap<String, Option<ProblemRecord>> },
+}

@@ -1,0 +1,215 @@
+//! The one list of what is wrong. Status, `doctor`, the dashboard, metrics, notifications and upgrades only filter it.
+//!
+//! The list is derived from the state, so a problem ends with its cause. What needs a live probe, such as DNS, is not
+//! known here.
+
+mod applications;
+mod basic_auth;
+mod cluster;
+mod credentials;
+mod data;
+mod kind;
+mod records;
+
+use crate::model::{ClusterState, CronSchedule, DAY, EnvironmentId, Millis, NodeId, ProjectId, TokenId};
+use crate::workload::Workload;
+use crate::{sort, text};
+
+pub use kind::{Announcement, Area, ProblemKind, ProblemSeverity};
+pub use records::plan_records;
+
+/// Whatever expires is announced this long before.
+pub const EXPIRY_NOTICE: Millis = 14 * DAY;
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Problem {
+    pub kind: ProblemKind,
+    pub owner: Owner,
+    /// What has the problem, such as `node n2`. It stays the same while the problem lasts.
+    pub subject: String,
+    pub severity: ProblemSeverity,
+    /// On the wall clock. `None` until the leader has recorded the problem, unless the state has its start.
+    pub since: Option<Millis>,
+    pub text: String,
+    /// The text without the environment's name, if it can be shown below that name.
+    pub note: Option<String>,
+    /// The command that ends the problem. If none can, the command that shows what to fix.
+    pub command: String,
+    advice: Advice,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+enum Advice {
+    InText,
+    /// A short sentence with the command, which follows the text everywhere.
+    Step(String),
+    /// Is shown only where a problem gets more than one line.
+    Explanation(String),
+}
+
+/// Decides who sees a problem.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Owner {
+    Everyone,
+    Cluster,
+    Token(TokenId),
+    Project(ProjectId),
+    Environment(EnvironmentId),
+    Database(ProjectId),
+    /// One container of a database. The database's own problems say what its failure means.
+    DatabasePart(EnvironmentId),
+}
+
+/// Returns a schedule's first wall-clock time after the given one, or why the schedule cannot be read.
+pub type NextTime<'a> = &'a (dyn Fn(&CronSchedule, Millis) -> Result<Option<Millis>, String> + Sync);
+
+#[derive(Clone, Copy)]
+pub struct Clocks<'a> {
+    /// The cluster clock.
+    pub now: Millis,
+    pub wall_now: Millis,
+    pub next_time: NextTime<'a>,
+}
+
+/// How far the node that derives the list can trust its state.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Freshness {
+    Current,
+    NoQuorum,
+    /// The node has not reported its instances yet, so they count as serving even if its machine has lost power.
+    Starting(NodeId),
+}
+
+/// Returns the problems of the selected owners, and then their warnings.
+#[must_use]
+pub fn list(
+    state: &ClusterState,
+    clocks: &Clocks<'_>,
+    freshness: Freshness,
+    is_selected: &dyn Fn(Owner) -> bool,
+) -> Vec<Problem> {
+    let clocks = Clocks { now: clocks.now.max(state.clock), ..*clocks };
+    let mut list = List { state, clocks, is_selected, problems: Vec::new() };
+    cluster::add_freshness(&mut list, freshness);
+    data::add(&mut list);
+    applications::add(&mut list);
+    credentials::add(&mut list);
+    if is_selected(Owner::Cluster) {
+        cluster::add(&mut list);
+    }
+    let mut problems = list.problems;
+    problems.retain(|problem| is_selected(problem.owner));
+    for problem in &mut problems {
+        // Any branch can break a preview, so that must not alarm anyone.
+        if problem.owner.is_preview(state) {
+            problem.severity = ProblemSeverity::Warning;
+        }
+        problem.since = problem.since.or_else(|| Some(state.problems.get(&records::key(problem))?.since));
+    }
+    sort::by_key(&mut problems, |problem| problem.is_warning());
+    problems
+}
+
+impl Problem {
+    #[must_use]
+    pub fn is_warning(&self) -> bool {
+        self.severity == ProblemSeverity::Warning
+    }
+
+    /// Returns the problem as `temps status` prints it.
+    #[must_use]
+    pub fn line(&self) -> String {
+        match &self.advice {
+            Advice::Step(step) => format!("{}. {step}", self.text),
+            Advice::InText | Advice::Explanation(_) => self.text.clone(),
+        }
+    }
+
+    /// Returns what to do. It is empty if the text already says so.
+    #[must_use]
+    pub fn fix(&self) -> &str {
+        match &self.advice {
+            Advice::InText => "",
+            Advice::Step(advice) | Advice::Explanation(advice) => advice,
+        }
+    }
+
+    /// Adds a step such as "To try again: COMMAND".
+    fn step(&mut self, purpose: &str) -> &mut Self {
+        self.advice = Advice::Step(format!("{purpose}: {}", self.command));
+        self
+    }
+
+    fn explain(&mut self, advice: impl Into<String>) -> &mut Self {
+        self.advice = Advice::Explanation(advice.into());
+        self
+    }
+}
+
+impl Owner {
+    /// Returns the names of the project and the environment, which are empty where the owner has none.
+    #[must_use]
+    pub fn names(self, state: &ClusterState) -> (&str, &str) {
+        match self {
+            Self::Everyone | Self::Cluster | Self::Token(_) => ("", ""),
+            Self::Project(id) | Self::Database(id) => (state.projects.get(&id).map_or("", |p| &p.name), ""),
+            Self::Environment(id) | Self::DatabasePart(id) => (
+                state.project_of_environment(id).unwrap_or_default(),
+                state.environments.get(&id).map_or("", |e| &e.name),
+            ),
+        }
+    }
+
+    fn is_preview(self, state: &ClusterState) -> bool {
+        matches!(self, Self::Environment(id) if matches!(Workload::find(state, id), Some(Workload::Preview)))
+    }
+
+    fn flags(self, state: &ClusterState) -> String {
+        let (project, environment) = self.names(state);
+        text::flags(project, environment)
+    }
+}
+
+/// The list while it is derived. A source may skip the owners that are not selected, to save time.
+struct List<'a> {
+    state: &'a ClusterState,
+    clocks: Clocks<'a>,
+    is_selected: &'a dyn Fn(Owner) -> bool,
+    problems: Vec<Problem>,
+}
+
+impl List<'_> {
+    fn add(
+        &mut self,
+        kind: ProblemKind,
+        (owner, subject): (Owner, &str),
+        text: impl Into<String>,
+        command: impl Into<String>,
+    ) -> &mut Problem {
+        self.problems.push(Problem {
+            kind,
+            owner,
+            subject: subject.to_owned(),
+            severity: kind.severity(),
+            since: None,
+            text: text.into(),
+            note: None,
+            command: command.into(),
+            advice: Advice::InText,
+        });
+        self.problems.last_mut().expect("a problem was just added")
+    }
+
+    /// Converts a past time on the cluster clock.
+    fn wall_time(&self, time: Millis) -> Millis {
+        self.clocks.wall_now.saturating_sub(self.clocks.now.saturating_sub(time))
+    }
+}
+
+/// Formats a duration in whole days, or more exactly if it is shorter than two.
+fn days(duration: Millis) -> String {
+    match duration / DAY {
+        0 | 1 => text::duration(duration / 1_000 * 1_000),
+        days => format!("{days} days"),
+    }
+}

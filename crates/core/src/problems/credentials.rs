@@ -1,0 +1,129 @@
+//! The problems of what expires: certificates, API tokens, and the access to connected repositories.
+
+use super::{EXPIRY_NOTICE, List, Owner, ProblemKind as Kind, ProblemSeverity, days};
+use crate::access;
+use crate::model::{Certificate, CertificateOrigin, ClusterState, EnvironmentId, ProjectId, Repository};
+use crate::routing::domains::{self, DomainOrigin};
+
+pub(super) fn add(list: &mut List<'_>) {
+    add_certificates(list);
+    add_tokens(list);
+    for (project, repository) in &list.state.repositories {
+        add_repository(list, *project, repository);
+    }
+}
+
+fn add_certificates(list: &mut List<'_>) {
+    let (tls, soon) = (&list.state.tls, list.clocks.wall_now.saturating_add(EXPIRY_NOTICE));
+    // Listing all domains is expensive, and usually not needed.
+    if tls.orders.is_empty() && tls.certificates.values().all(|certificate| certificate.not_after > soon) {
+        return;
+    }
+    let certificate_for = tls.certificates_by_name();
+    for (name, owners) in domains::names(list.state) {
+        for owner in owners {
+            add_certificate(list, &name, owner, certificate_for(&name).map(|(_, certificate)| certificate));
+        }
+    }
+}
+
+fn add_certificate(
+    list: &mut List<'_>,
+    name: &str,
+    (environment, origin): (EnvironmentId, DomainOrigin),
+    certificate: Option<&Certificate>,
+) {
+    let (state, owner) = (list.state, Owner::Environment(environment));
+    let failure = domains::order_for(state, name, origin).and_then(|(_, order)| order.failure.as_ref());
+    let is_ordered =
+        state.tls.acme.is_some() && certificate.is_none_or(|c| c.origin == CertificateOrigin::Acme);
+    let time_left = certificate.map(|certificate| certificate.not_after.saturating_sub(list.clocks.wall_now));
+    let (kind, text) = match (time_left, failure) {
+        (None, Some(reason)) => (Kind::CertificateMissing, format!("{name} has no certificate: {reason}")),
+        (Some(0), _) => (Kind::CertificateExpired, format!("the certificate of {name} has expired")),
+        (Some(_), Some(reason)) => {
+            (Kind::RenewalFailing, format!("the certificate of {name} cannot be renewed: {reason}"))
+        }
+        (Some(left), None) if left <= EXPIRY_NOTICE && !is_ordered => (
+            Kind::CertificateExpiring,
+            format!("the certificate of {name} has {} left and is not renewed automatically", days(left)),
+        ),
+        (_, None) => return,
+    };
+    // A shell would expand a wildcard.
+    let argument = if name.starts_with('*') { format!("'{name}'") } else { name.to_owned() };
+    let (purpose, command) = match is_ordered {
+        true => ("To find the cause", format!("temps domains verify {argument}")),
+        false => (
+            "To replace it",
+            format!("temps domains add {argument} --cert FILE --key FILE {}", owner.flags(state)),
+        ),
+    };
+    let problem = list.add(kind, (owner, name), text, command).step(purpose);
+    problem.since = certificate.map(|certificate| certificate.not_after).filter(|_| time_left == Some(0));
+    let is_serving = state.environments.get(&environment).is_some_and(|e| e.status.is_active());
+    if !is_serving {
+        problem.severity = ProblemSeverity::Warning;
+    }
+}
+
+fn add_tokens(list: &mut List<'_>) {
+    let (state, clocks) = (list.state, list.clocks);
+    for token in state.tokens.values() {
+        let Some(left @ 1..=EXPIRY_NOTICE) =
+            access::token_time_left(state, token, clocks.now, clocks.wall_now)
+        else {
+            continue;
+        };
+        // A token that was made to last no longer than the notice is meant to expire.
+        if token.lifetime().is_none_or(|lifetime| lifetime > EXPIRY_NOTICE) {
+            let label = format!("the token {}", token.name);
+            let text = format!("{label} expires in {}", days(left));
+            list.add(
+                Kind::TokenExpiring,
+                (Owner::Token(token.id), &label),
+                text,
+                "temps tokens create --help",
+            )
+            .step("An admin can replace it");
+        }
+    }
+}
+
+fn add_repository(list: &mut List<'_>, project: ProjectId, repository: &Repository) {
+    let (state, owner) = (list.state, Owner::Project(project));
+    let label = format!("the repository of {}", owner.names(state).0);
+    let (subject, details) = ((owner, label.as_str()), "temps repositories list");
+    let connect = "temps repositories connect --help";
+    let time_left = repository.token_expires_at.map(|at| at.saturating_sub(list.clocks.wall_now));
+    if let Some(left @ 1..=EXPIRY_NOTICE) = time_left {
+        let text = format!("the access token for {label} expires in {}", days(left));
+        list.add(Kind::TokenExpiring, subject, text, connect).step("To replace it");
+    }
+    if let Some(reason) = &repository.failure {
+        list.add(Kind::RepositoryUnreadable, subject, format!("{label} is unreadable: {reason}"), connect)
+            .step("Check the forge, or connect it again with a valid URL and token");
+        return;
+    }
+    for (part, reason) in &repository.problems {
+        let (kind, text) = match part.strip_prefix("refs/heads/") {
+            Some(branch) if is_live_branch(state, project, branch) => (
+                Kind::RepositoryUnreadable,
+                format!("the branch {branch} of {label} cannot be deployed: {reason}"),
+            ),
+            _ if part.starts_with("refs/tags/") || part == Repository::PULL_REQUEST_PROBLEM => {
+                (Kind::RepositoryDegraded, format!("{label} has an error with {part}: {reason}"))
+            }
+            // The others concern single previews.
+            _ => continue,
+        };
+        list.add(kind, subject, text, details).step("For details");
+    }
+}
+
+/// Whether an environment other than a preview runs a commit of this branch.
+fn is_live_branch(state: &ClusterState, project: ProjectId, branch: &str) -> bool {
+    let applications = state.environments_of(project).filter(|e| state.reports_problems_of(e));
+    let mut commits = applications.filter_map(|e| state.release(e.current)?.spec.commit.as_ref());
+    commits.any(|commit| commit.reference == branch)
+}
