@@ -160,3 +160,26 @@ fn jobs_never_overlap_across_a_partition() -> Result {
     check!(first_run["detail"].to_string().contains("its node was lost"), "{first_run}");
     cluster.close()
 }
+
+#[test]
+#[ignore = "slow"]
+fn reported_failure_keeps_its_output_while_the_job_keeps_failing() -> Result {
+    let cluster = Cluster::start_with(Backend::Processes, 1, "10s")?;
+    let app = App::named("night", "v1")?.env("MIGRATE_EXIT", "7")?.env("MIGRATE_MS", "1")?;
+    cluster.deploy_ok(&with_job(app, "report", "./hello migrate", "0 0 29 2 *")?)?;
+    let cli = cluster.cli();
+    for _ in 0..22 {
+        check_eq!(cli.run(&["jobs", "run", "report", "-p", "night"])?.code, 7, "exit code of a failed run");
+    }
+    let first_output = || cli.text(&["jobs", "logs", "report", "--run", "1", "-p", "night"]);
+    let output = first_output()?;
+    check!(output.contains("exited with code 7") && !output.contains("unavailable"), "{output}");
+
+    // A node deletes the oldest logs when later runs print too much.
+    let run = await_run(&cluster, "night", "report", 1, "failed")?;
+    let instance = run["instance"].as_str().unwrap_or("none");
+    std::fs::remove_dir_all(cluster.nodes[0].dir().join("logs").join(instance))?;
+    let output = first_output()?;
+    check!(output.contains("exited with code 7") && output.contains("full log is unavailable"), "{output}");
+    cluster.close()
+}

@@ -76,9 +76,35 @@ pub(crate) async fn logs(
         // When filtering, fetch as many lines as possible, because matches may be far from the end of the
         // log.
         let tail = if filter.matches_all() { query.tail } else { MAX_LINES };
-        let lines = filter.last_matches(fetch_merged_logs(context, &state, nodes, tail).await, query.tail);
+        let mut lines = fetch_merged_logs(context, &state, nodes, tail).await;
+        if let InstanceSelector::Instance(id) = selector
+            && lines.is_empty()
+        {
+            lines = stored_run_output(&state, id, tail).unwrap_or_default();
+        }
+        let lines = filter.last_matches(lines, query.tail);
         Ok(stream::iter(lines.into_iter().map(Ok)).boxed())
     }
+}
+
+/// Returns up to `limit` lines that the state has from the end of a job's run. The logs of later runs may have
+/// displaced the run's log from its node.
+fn stored_run_output(state: &ClusterState, id: InstanceId, limit: u32) -> Option<Vec<LogLine>> {
+    let instance = state.instances.get(&id)?;
+    let job = state.environments.get(&instance.environment)?.jobs.get(instance.job()?)?;
+    let wall_ms = job.run_of(id)?.end.as_ref()?.wall_time;
+    let stored = &instance.exit.as_ref()?.log_tail;
+    let stored = &stored[stored.len().saturating_sub(limit as usize)..];
+    let note = stored.first().map(|_| "temps: the full log is unavailable; these were its last lines");
+    let lines = note.into_iter().chain(stored.iter().map(String::as_str)).map(|text| LogLine {
+        wall_ms,
+        instance: id.to_string(),
+        node: state.node_name(instance.node),
+        stream: "err".to_owned(),
+        text: text.to_owned().into(),
+        level: String::new(),
+    });
+    Some(lines.collect())
 }
 
 /// Selects the instances whose logs are returned.

@@ -24,7 +24,7 @@ pub enum JobsCommand {
         #[command(flatten)]
         target: Target,
     },
-    /// Show a job and its last 20 runs
+    /// Show a job, its last 20 runs and older failures
     Show(JobArgs),
     /// Run a job now, print its output, and exit with its exit code
     Run {

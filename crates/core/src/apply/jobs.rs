@@ -3,6 +3,8 @@
 //! A due time starts at most once: it must be later than the job's `handled_until`, it becomes one run, and a run gets
 //! one instance.
 
+mod history;
+
 use std::collections::BTreeSet;
 
 use super::{ApplyContext, ApplyResult, done, not_found, unchanged};
@@ -12,10 +14,8 @@ use crate::model::{
     InstanceId, Job, JobProblem, JobRun, Millis, NodeId, ObservedState, Phase, Reason, ReleaseId, RunEnd,
     RunOutcome, RunStart, job_process,
 };
-use crate::version::FORMAT_0_16;
+use crate::version::{FORMAT_0_16, FORMAT_0_17};
 
-/// Number of runs that a job's history keeps.
-const MAX_RUNS: usize = 20;
 /// A due time that is handled later than this counts as missed.
 const MAX_DELAY: Millis = 60_000;
 /// Minimum time between the reports of a job that keeps failing, or keeps missing runs.
@@ -130,14 +130,11 @@ impl ApplyContext<'_> {
     ) -> u64 {
         let Some(job) = self.job_mut(id, name) else { return 0 };
         let number = job.runs.last().map_or(1, |run| run.number + 1);
-        job.runs.push(JobRun { number, due_at, requested_by, start: None, end: None });
-        // A hanging run causes many missed runs. They must not push the hanging run out of the history.
-        let is_mostly_missed = job.runs.iter().filter(|run| run.start.is_none()).count() > MAX_RUNS / 2;
-        let is_expendable = |run: &JobRun| run.end.is_some() && (run.start.is_none() || !is_mostly_missed);
-        if job.runs.len() > MAX_RUNS
-            && let Some(oldest) = job.runs.iter().position(is_expendable)
+        job.runs.push(JobRun { number, due_at, requested_by, start: None, end: None, is_reported: false });
+        let now = self.wall_time;
+        while let Some(job) = self.job_mut(id, name)
+            && let Some(run) = history::remove_excess_run(&mut job.runs, now)
         {
-            let run = job.runs.remove(oldest);
             self.delete_run_instance(&run);
         }
         number
@@ -327,6 +324,7 @@ impl ApplyContext<'_> {
 
     fn report_problem(&mut self, id: EnvironmentId, name: &str, problem: JobProblem) {
         let clock = self.state.clock;
+        let keeps_failures = self.version >= FORMAT_0_17;
         let Some(job) = self.job_mut(id, name) else { return };
         let reported_at = match problem {
             JobProblem::Failed { .. } => &mut job.failure_reported_at,
@@ -334,6 +332,11 @@ impl ApplyContext<'_> {
         };
         if reported_at.is_none_or(|at| clock >= at.saturating_add(REPORT_INTERVAL)) {
             *reported_at = Some(clock);
+            if let JobProblem::Failed { run: number, .. } = problem
+                && let Some(run) = job.runs.iter_mut().find(|run| run.number == number)
+            {
+                run.is_reported = keeps_failures;
+            }
             self.emit(
                 None,
                 Some(id),

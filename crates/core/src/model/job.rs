@@ -44,7 +44,7 @@ pub struct Job {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub skipped_span: Option<(Millis, Millis)>,
     pub paused_by: Option<String>,
-    /// The newest runs, oldest first.
+    /// The newest runs and some older failures, oldest first.
     pub runs: Vec<JobRun>,
     /// When a failure was last reported, on the cluster clock. A success resets it.
     pub failure_reported_at: Option<Millis>,
@@ -62,6 +62,9 @@ pub struct JobRun {
     pub requested_by: Option<String>,
     pub start: Option<RunStart>,
     pub end: Option<RunEnd>,
+    /// Whether a notification names this run as failed. Never set before log format 22.
+    #[serde(default, skip_serializing_if = "super::is_default")]
+    pub is_reported: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

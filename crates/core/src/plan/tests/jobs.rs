@@ -80,6 +80,16 @@ impl Cluster {
         self.observe(self.state.instances[&instance].node, observation);
     }
 
+    fn complete_run(&mut self, code: i32) {
+        let instance = self.start_run();
+        self.exit_run(instance, code);
+    }
+
+    fn has_instance_of_run(&self, number: u64) -> bool {
+        let start = self.job().runs.iter().find(|run| run.number == number).and_then(|run| run.start);
+        start.is_some_and(|start| self.state.instances.contains_key(&start.instance))
+    }
+
     fn control_job(&mut self, operation: JobOperation) -> Result<Resource, Rejection> {
         let [project, environment, job] = ["shop", "production", "report"].map(str::to_owned);
         self.try_write(Command::Jobs(JobCommand::Control { project, environment, job, operation }))
@@ -153,9 +163,38 @@ fn repeated_failures_are_reported_every_half_hour_and_history_is_bounded() {
     let expected = [(1, 3), (31, 3), (33, 4)]
         .map(|(run, code)| format!("Job report failed in run {run}: exit code {code}"));
     assert_eq!(cluster.job_problems(), expected);
-    assert_eq!(cluster.job().runs.len(), 20);
-    assert_eq!(cluster.state.instances_of(ENVIRONMENT, "job.report").count(), 20);
+    assert!(cluster.job().runs.iter().map(|run| run.number).eq([1].into_iter().chain(14..=33)));
+    assert_eq!(cluster.state.instances_of(ENVIRONMENT, "job.report").count(), 21);
     assert_eq!(cluster.state.environments[&ENVIRONMENT].crashes, 0);
+}
+
+#[test]
+fn every_failure_that_was_reported_in_the_last_day_keeps_its_instance() {
+    let mut cluster = with_job();
+    // A run every ten minutes for 30 hours, of which every third is reported.
+    for _ in 0..180 {
+        cluster.now += 9 * MINUTE;
+        cluster.complete_run(3);
+    }
+    for number in (34..=180).step_by(3) {
+        assert!(cluster.job_problems().contains(&format!("Job report failed in run {number}: exit code 3")));
+        assert!(cluster.has_instance_of_run(number), "{number}");
+    }
+    assert_eq!(cluster.state.instances_of(ENVIRONMENT, "job.report").count(), 70);
+
+    cluster.now += 7 * 24 * 60 * MINUTE;
+    cluster.complete_run(0);
+    assert_eq!(cluster.state.instances_of(ENVIRONMENT, "job.report").count(), 20);
+}
+
+#[test]
+fn job_that_fails_every_other_run_keeps_a_failure_of_each_half_hour() {
+    let mut cluster = with_job();
+    for code in [3, 0].repeat(100) {
+        cluster.complete_run(code);
+    }
+    assert!((1..200).step_by(30).chain(181..=200).all(|number| cluster.has_instance_of_run(number)));
+    assert_eq!(cluster.job().runs.len(), 70);
 }
 
 #[test]
@@ -284,7 +323,8 @@ fn missed_runs_do_not_push_a_hanging_run_out_of_the_history() {
     }
     cluster.exit_run(instance, 1);
     cluster.pass_due_time();
-    assert_eq!((cluster.run_states()[0], cluster.run_states().len()), ("failed", 20));
+    // The reported failure is kept in addition to the last 20 runs.
+    assert_eq!((cluster.run_states()[0], cluster.run_states().len()), ("failed", 21));
 }
 
 #[test]
