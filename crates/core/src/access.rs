@@ -1,10 +1,14 @@
 //! Parsing and display of grants, validity periods and account status, shared by all user interfaces.
 
+mod expiry;
+
 use std::collections::BTreeMap;
 
 use crate::model::{DAY, Millis};
 use crate::text;
 use crate::text::parse::duration;
+
+pub use expiry::{next_clock_record, token_time_left};
 
 /// Largest number accepted in a duration such as `90d`.
 const MAX_DAYS: u32 = 3_650;

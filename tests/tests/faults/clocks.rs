@@ -2,12 +2,14 @@
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
+use std::path::Path;
 use std::time::{Duration, Instant};
 
 use temps_tests::app::App;
 use temps_tests::clients::cli::Cli;
 use temps_tests::cluster::Cluster;
 use temps_tests::cluster::backend::Backend;
+use temps_tests::cluster::node::Node;
 use temps_tests::error::Result;
 use temps_tests::load::{Load, RequestMix};
 use temps_tests::{check, check_eq, paths, wait};
@@ -26,23 +28,12 @@ const DEADLINE: Duration = Duration::from_secs(15);
 #[test]
 #[ignore = "needs faketime"]
 fn clock_skew_does_not_affect_deadlines_timed() -> Result {
-    check!(fs::exists(LIBFAKETIME)?, "the package faketime is missing");
     let mut cluster = Cluster::start_with(Backend::Processes, 3, LEASE)?;
     let root = cluster.root().to_owned();
     let clock_file = |name: &str| root.join(format!("{name}.clock"));
     for (node, offset) in cluster.nodes.iter_mut().zip(["+3600", "-3600", "+0"]) {
         fs::write(clock_file(&node.name), offset)?;
-        let wrapper_script = root.join(format!("{}.sh", node.name));
-        let variables = format!(
-            "LD_PRELOAD={LIBFAKETIME} FAKETIME_TIMESTAMP_FILE={} FAKETIME_NO_CACHE=1 FAKETIME_DONT_FAKE_MONOTONIC=1",
-            clock_file(&node.name).display()
-        );
-        fs::write(
-            &wrapper_script,
-            format!("#!/bin/sh\n{variables} exec {} \"$@\"\n", paths::temps_binary()?.display()),
-        )?;
-        fs::set_permissions(&wrapper_script, fs::Permissions::from_mode(0o755))?;
-        node.use_binary(&wrapper_script);
+        use_clock_file(node, &clock_file(&node.name))?;
         node.kill()?;
         node.restart()?;
     }
@@ -75,4 +66,64 @@ fn clock_skew_does_not_affect_deadlines_timed() -> Result {
     let report = load.stop()?;
     check!(report.has_no_failures(), "{}", report.table());
     cluster.close()
+}
+
+#[test]
+fn expired_token_stays_expired_after_a_restart() -> Result {
+    let mut cluster = Cluster::start_with(Backend::Processes, 1, LEASE)?;
+    let cli = cli_with_token(&cluster, "short", "8s")?;
+    wait::until("the token to expire", TIMEOUT, || is_expired(&cli))?;
+    cluster.nodes[0].kill()?;
+    cluster.heal()?;
+    check!(is_expired(&cli), "the token works again");
+    cluster.close()
+}
+
+#[test]
+#[ignore = "needs faketime"]
+fn token_expires_during_downtime_and_a_wrong_clock_does_no_lasting_harm() -> Result {
+    let mut cluster = Cluster::start_with(Backend::Processes, 1, LEASE)?;
+    let (week, quarter) =
+        (cli_with_token(&cluster, "week", "7d")?, cli_with_token(&cluster, "quarter", "90d")?);
+    let clock_file = cluster.root().join("wall.clock");
+    fs::write(&clock_file, "+9d")?;
+    use_clock_file(&mut cluster.nodes[0], &clock_file)?;
+    cluster.nodes[0].kill()?;
+    cluster.heal()?;
+    check!(is_expired(&week), "the token outlasted the downtime");
+    quarter.text(&["whoami"])?;
+
+    fs::write(&clock_file, "+400d")?;
+    check!(is_expired(&quarter), "the clock did not jump");
+    cli_with_token(&cluster, "meanwhile", "1h")?.text(&["whoami"])?;
+    fs::write(&clock_file, "+9d")?;
+    quarter.text(&["whoami"])?;
+    check!(is_expired(&week), "the token works again");
+    cluster.close()
+}
+
+fn cli_with_token(cluster: &Cluster, name: &str, lifetime: &str) -> Result<Cli> {
+    let token = cluster.cli().text(&["tokens", "create", name, "--role", "admin", "--expires", lifetime])?;
+    Ok(Cli { token: token.trim().to_owned(), ..cluster.cli() })
+}
+
+fn is_expired(cli: &Cli) -> bool {
+    cli.run(&["whoami"]).is_ok_and(|output| output.code == 7 && output.stderr.contains("has expired"))
+}
+
+/// From its next start, the node reads the offset of its wall clock from `clock_file`.
+fn use_clock_file(node: &mut Node, clock_file: &Path) -> Result {
+    check!(fs::exists(LIBFAKETIME)?, "the package faketime is missing");
+    let wrapper_script = clock_file.with_extension("sh");
+    let variables = format!(
+        "LD_PRELOAD={LIBFAKETIME} FAKETIME_TIMESTAMP_FILE={} FAKETIME_NO_CACHE=1 FAKETIME_DONT_FAKE_MONOTONIC=1",
+        clock_file.display()
+    );
+    fs::write(
+        &wrapper_script,
+        format!("#!/bin/sh\n{variables} exec {} \"$@\"\n", paths::temps_binary()?.display()),
+    )?;
+    fs::set_permissions(&wrapper_script, fs::Permissions::from_mode(0o755))?;
+    node.use_binary(&wrapper_script);
+    Ok(())
 }

@@ -4,6 +4,7 @@ use std::net::IpAddr;
 
 use temps_core::model::{ClusterState, Millis, Role};
 use temps_identity::token::{ApiToken, SessionSecret, hashes_equal};
+use temps_ledger::wall_clock;
 use temps_wire::client::IDEMPOTENCY_KEY_HEADER;
 use temps_wire::serve::PeerAddress;
 use tonic::metadata::MetadataMap;
@@ -120,7 +121,7 @@ impl ApiContext {
                 matching_session = Some(session);
             }
         }
-        let session = matching_session.filter(|session| session.is_valid(now))?;
+        let session = matching_session.filter(|session| session.is_valid(now, wall_clock()))?;
         let user = state.people.by_id.get(&session.user).filter(|user| !user.disabled)?;
         let (principal, grant) = (Principal::User(user.id, session.id), user.grant.clone());
         Some(Caller { principal, name: user.name.clone(), grant, client_ip, idempotency_key: None })
@@ -131,12 +132,13 @@ impl ApiContext {
         let state = self.ledger.state();
         let now = self.ledger.now().max(state.clock);
         match caller.principal {
-            Principal::Token(id) => {
-                state.tokens.get(&id).is_some_and(|token| token.is_valid(now) && token.grant == caller.grant)
-            }
+            Principal::Token(id) => state
+                .tokens
+                .get(&id)
+                .is_some_and(|token| token.is_valid(now, wall_clock()) && token.grant == caller.grant),
             Principal::Repository(id) => state.repositories.contains_key(&id),
             Principal::User(id, session) => {
-                state.people.sessions.get(&session).is_some_and(|session| session.is_valid(now))
+                state.people.sessions.get(&session).is_some_and(|session| session.is_valid(now, wall_clock()))
                     && state.people.by_id.get(&id).is_some_and(|p| !p.disabled && p.grant == caller.grant)
             }
         }
@@ -153,7 +155,7 @@ fn token_caller(state: &ClusterState, hash: &str, now: Millis) -> Option<ApiResu
         }
     }
     let token = matching_token?;
-    if !token.is_valid(now.max(state.clock)) {
+    if !token.is_valid(now.max(state.clock), wall_clock()) {
         return Some(Err(Status::unauthenticated("the token has expired; ask an admin for a new one")));
     }
     let (principal, grant) = (Principal::Token(token.id), token.grant.clone());

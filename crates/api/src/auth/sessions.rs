@@ -6,7 +6,7 @@ use temps_core::audit;
 use temps_core::command::{Access, Command, Receipt};
 use temps_core::model::{ClusterState, Millis, User};
 use temps_identity::token::{CodeSecret, SessionSecret, TokenError};
-use temps_ledger::Proposal;
+use temps_ledger::{Proposal, wall_clock};
 use temps_wire::serve::Slot;
 use tokio::time::Instant;
 use tonic::Status;
@@ -188,7 +188,7 @@ fn code_owner<'a>(state: &'a ClusterState, hash: &str, now: Millis) -> ApiResult
     let owner = state.people.find_by_code(hash);
     let code = owner.map_or(&state.people.setup_code, |user| &user.code);
     let problem = match code.as_ref().filter(|code| code.hash == hash) {
-        Some(code) if now < code.expires_at => return Ok(owner),
+        Some(code) if code.time_left(now, wall_clock()) > 0 => return Ok(owner),
         Some(_) => "has expired",
         None => "is unknown or was used already",
     };

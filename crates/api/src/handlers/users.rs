@@ -3,14 +3,16 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use temps_core::access::token_time_left;
 use temps_core::command::{Access, Command, NewCode, NewToken, Outcome, SecondFactorCommand};
 use temps_core::model::{ClusterState, Grant, Millis, OneTimeCode, TokenId, UserId};
 use temps_identity::token::{ApiToken, CodeSecret};
+use temps_ledger::wall_clock;
 use temps_wire::proto::{
     self, AddPersonRequest, CreateSetupCodeRequest, CreateTokenRequest, CreateTokenResponse,
     ListPeopleRequest, ListPeopleResponse, ListTokensRequest, ListTokensResponse, PeopleChanged, PersonCode,
-    RemovePersonRequest, RequireSecondFactorRequest, RequireSecondFactorResponse, RevokeTokenRequest,
-    SetPersonRequest, WhoAmIRequest, WhoAmIResponse,
+    RemovePersonRequest, RemovePersonResponse, RequireSecondFactorRequest, RequireSecondFactorResponse,
+    RevokeTokenRequest, SetPersonRequest, WhoAmIRequest, WhoAmIResponse,
 };
 use tonic::Status;
 
@@ -53,15 +55,30 @@ pub(crate) async fn list_tokens(
     _: ListTokensRequest,
 ) -> ApiResult<ListTokensResponse> {
     let state = context.read_fresh().await?;
-    let now = context.ledger.now().max(state.clock);
+    Ok(ListTokensResponse { tokens: token_views(&state, context.ledger.now()) })
+}
+
+fn token_views(state: &ClusterState, now: Millis) -> Vec<proto::Token> {
     let tokens = state.tokens.values().map(|token| proto::Token {
         id: token.id.to_string(),
         name: token.name.clone(),
         grant: Some(grant_view(&token.grant)),
         created_ms: token.created,
-        expires_in_ms: token.expires_at.map(|expires_at| expires_at.saturating_sub(now)),
+        expires_in_ms: token_time_left(state, token, now, wall_clock()),
+        created_by: token.creator.as_ref().map(|creator| creator.name.clone()).unwrap_or_default(),
     });
-    Ok(ListTokensResponse { tokens: tokens.collect() })
+    tokens.collect()
+}
+
+/// Returns the valid tokens that `person` created, and those whose creator is unknown.
+pub(crate) fn tokens_left_by(person: &str, tokens: &[proto::Token]) -> RemovePersonResponse {
+    let (tokens_without_creator, tokens) = tokens
+        .iter()
+        .filter(|token| token.expires_in_ms != Some(0))
+        .filter(|token| token.created_by.is_empty() || token.created_by == person)
+        .cloned()
+        .partition(|token| token.created_by.is_empty());
+    RemovePersonResponse { no_change: false, tokens, tokens_without_creator }
 }
 
 pub(crate) async fn revoke_token(
@@ -105,9 +122,14 @@ pub(crate) async fn list_users(
 ) -> ApiResult<ListPeopleResponse> {
     let state = context.read_fresh().await?;
     let now = context.ledger.now().max(state.clock);
-    let time_left = |code: &OneTimeCode| code.expires_at.saturating_sub(now);
+    let time_left = |code: &OneTimeCode| code.time_left(now, wall_clock());
     let count_sessions = |id: UserId| {
-        state.people.sessions.values().filter(|session| session.user == id && session.is_valid(now)).count()
+        state
+            .people
+            .sessions
+            .values()
+            .filter(|session| session.user == id && session.is_valid(now, wall_clock()))
+            .count()
     };
     let users = state.people.by_id.values().map(|user| proto::Person {
         id: user.id.to_string(),
@@ -172,14 +194,21 @@ pub(crate) async fn remove_user(
     context: &ApiContext,
     caller: Caller,
     request: RemovePersonRequest,
-) -> ApiResult<PeopleChanged> {
+) -> ApiResult<RemovePersonResponse> {
     let state = context.read_fresh().await?;
-    if let Some(result) = replayed_result(&state, &caller) {
-        return result;
-    }
-    let (user, _) = find_user(&state, &request.person)?;
-    let no_change = context.propose_change(&caller, Command::Access(Access::RemoveUser { user })).await?;
-    Ok(PeopleChanged { no_change })
+    let name = if let Some(result) = replayed_result(&state, &caller) {
+        result?;
+        // The user is gone, so only their tokens can resolve an ID.
+        let name_or_id = normalise_login(&request.person)?;
+        let mut creators = state.tokens.values().filter_map(|token| token.creator.as_ref());
+        let creator = creators.find(|creator| creator.id.to_string() == name_or_id);
+        creator.map_or(name_or_id, |creator| creator.name.clone())
+    } else {
+        let (user, name) = find_user(&state, &request.person)?;
+        context.propose(&caller, Command::Access(Access::RemoveUser { user })).await?;
+        name
+    };
+    Ok(tokens_left_by(&name, &token_views(&context.ledger.state(), context.ledger.now())))
 }
 
 pub(crate) async fn create_setup_code(

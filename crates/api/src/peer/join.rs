@@ -10,7 +10,7 @@ use temps_core::command::{Command, NewNode, Resource};
 use temps_core::model::NodeId;
 use temps_identity::token::{JoinToken, hashes_equal};
 use temps_identity::{IdentityError, csr_fingerprint};
-use temps_ledger::Proposal;
+use temps_ledger::{Proposal, wall_clock};
 use temps_wire::proto::join_server::Join;
 use temps_wire::proto::{JoinRequest, JoinResponse};
 use temps_wire::serve::{ConnectionBudget, PeerAddress, Slot};
@@ -84,7 +84,8 @@ impl ApiContext {
         let is_registered = csr_fingerprint(&request.csr)
             .is_ok_and(|fingerprint| state.nodes.values().any(|node| node.fingerprint == fingerprint));
         if !is_registered {
-            token.check_usable(self.ledger.now().max(state.clock)).map_err(Status::permission_denied)?;
+            let now = self.ledger.now().max(state.clock);
+            token.check_usable(now, wall_clock()).map_err(Status::permission_denied)?;
         }
         Ok(hash)
     }

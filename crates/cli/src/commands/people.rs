@@ -11,8 +11,8 @@ use temps_wire::proto::{
 };
 use temps_wire::wording::responses;
 
-use super::Console;
 use super::grant::{self, GrantArgs, format_time_left, parse_days};
+use super::{Console, tokens};
 use crate::exit::{Code, Failure};
 use crate::json::{text_or_null, time};
 use crate::screen::{Table, escape};
@@ -69,7 +69,7 @@ pub enum PeopleCommand {
         #[arg(long)]
         off: bool,
     },
-    /// Remove a user and end their sessions
+    /// Remove a user, end their sessions, and list the tokens that they created
     #[command(visible_alias = "remove", after_help = "Example:\n  temps people rm anna@example.com")]
     Rm {
         /// The user's name, or their ID such as u3
@@ -243,11 +243,23 @@ async fn require_second_factor(console: &mut Console, required: bool) -> Result<
 
 async fn remove(console: &mut Console, name: String) -> Result<Code, Failure> {
     let request = RemovePersonRequest { person: name };
-    console.client()?.send(&request, Api::remove_person).await?;
+    let response = console.client()?.send(&request, Api::remove_person).await?;
     if console.screen.is_json() {
-        console.screen.print_json(&json!({ "person": request.person, "removed": true }))?;
+        console.screen.print_json(&json!({
+            "person": request.person,
+            "removed": true,
+            "tokens": Value::from_iter(response.tokens.iter().map(tokens::to_json)),
+            "tokens_without_creator": Value::from_iter(response.tokens_without_creator.iter().map(tokens::to_json)),
+        }))?;
     } else {
         console.screen.print(&format!("{} was removed and signed out.", escape(&request.person)))?;
+        let notes = responses::remaining_tokens(&response);
+        for note in &notes {
+            console.screen.print(&escape(note))?;
+        }
+        if !notes.is_empty() {
+            console.screen.note("Revoke each token that they may still have: temps tokens revoke NAME");
+        }
     }
     Ok(Code::Success)
 }

@@ -5,11 +5,12 @@ use std::time::Duration;
 use serde_json::{Value, json};
 use temps_wire::client::Api;
 use temps_wire::proto::{CreateTokenRequest, ListTokensRequest, RevokeTokenRequest, Token};
+use temps_wire::wording::responses;
 
 use super::Console;
 use super::grant::{self, GrantArgs, format_time_left, parse_days};
 use crate::exit::{Code, Failure};
-use crate::json::time;
+use crate::json::{text_or_null, time};
 use crate::screen::{Table, escape};
 use crate::timeline;
 
@@ -100,7 +101,7 @@ async fn list(console: &mut Console) -> Result<Code, Failure> {
         console.screen.print_json(&json!({ "tokens": tokens.iter().map(to_json).collect::<Vec<_>>() }))?;
         return Ok(Code::Success);
     }
-    let mut table = Table::new(["NAME", "ID", "ROLE", "CREATED", "EXPIRES"]);
+    let mut table = Table::new(["NAME", "ID", "ROLE", "CREATED", "EXPIRES", "CREATOR"]);
     for token in &tokens {
         table.add_row([
             escape(&token.name),
@@ -111,13 +112,14 @@ async fn list(console: &mut Console) -> Result<Code, Failure> {
                 .map(|ms| timeline::format_date(ms, &console.screen.options.zone))
                 .unwrap_or_default(),
             token.expires_in_ms.map_or_else(|| "never".to_owned(), format_time_left),
+            escape(responses::token_creator(token)),
         ]);
     }
     console.screen.print(&table.render())?;
     Ok(Code::Success)
 }
 
-fn to_json(token: &Token) -> Value {
+pub(super) fn to_json(token: &Token) -> Value {
     let (role, projects) = grant::to_json(token.grant.as_ref());
     json!({
         "id": token.id,
@@ -126,6 +128,7 @@ fn to_json(token: &Token) -> Value {
         "projects": projects,
         "created_at": time(Some(token.created_ms).filter(|ms| *ms > 0)),
         "expires_in_ms": token.expires_in_ms,
+        "created_by": text_or_null(&token.created_by),
     })
 }
 

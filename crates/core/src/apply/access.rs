@@ -5,9 +5,10 @@ mod second_factor;
 use super::{ApplyContext, ApplyResult, done, invalid, not_found, unchanged, validate};
 use crate::command::{Access, NewCode, NewToken, Outcome, Rejection, Resource};
 use crate::model::{
-    ClusterState, Grant, Index, MAX_SESSION_LIFETIME, OneTimeCode, Redacted, Role, Session, SessionId, Token,
-    TokenId, User, UserId,
+    ClusterState, Grant, Index, MAX_SESSION_LIFETIME, Millis, OneTimeCode, Redacted, Role, Session,
+    SessionId, Token, TokenCreator, TokenId, User, UserId,
 };
+use crate::version::FORMAT_0_17;
 
 const MAX_TOKENS: usize = 1_000;
 const MAX_USERS: usize = 1_000;
@@ -61,6 +62,7 @@ impl ApplyContext<'_> {
         if self.state.tokens.len() >= MAX_TOKENS {
             return Err(invalid(format!("the cluster already has {MAX_TOKENS} tokens; revoke some first")));
         }
+        let creator = self.acting_user().filter(|_| self.version >= FORMAT_0_17);
         self.remove_expired_token(name);
         let id = self.next_token_id();
         let token = Token {
@@ -70,9 +72,42 @@ impl ApplyContext<'_> {
             grant: grant.clone(),
             created: self.wall_time,
             expires_at: ttl.map(|ttl| clock.saturating_add(ttl)),
+            wall_expires_at: ttl.and_then(|ttl| self.wall_expiry(ttl)),
+            creator,
         };
         self.state.tokens.insert(id, token);
         Ok(Outcome::Done(Resource::Token(id)))
+    }
+
+    /// Returns the user who sent the current command, or who created the token that it was sent with.
+    fn acting_user(&self) -> Option<TokenCreator> {
+        match self.state.people.find_by_name(self.actor) {
+            Some(user) => Some(TokenCreator { id: user.id, name: user.name.clone() }),
+            None => self.state.tokens.values().find(|token| token.name == self.actor)?.creator.clone(),
+        }
+    }
+
+    pub(super) fn wall_expiry(&self, ttl: Millis) -> Option<Millis> {
+        (self.version >= FORMAT_0_17).then_some(self.wall_time.saturating_add(ttl))
+    }
+
+    /// Gives the credentials of older log formats an expiry time on the wall clock.
+    pub(super) fn adopt_wall_expiry(&mut self) {
+        let (clock, wall_time) = (self.state.clock, self.wall_time);
+        let to_wall_time = |at: Millis| wall_time.saturating_add(at).saturating_sub(clock);
+        for token in self.state.tokens.values_mut() {
+            token.wall_expires_at = token.expires_at.map(to_wall_time);
+        }
+        for token in self.state.join_tokens.values_mut() {
+            token.wall_expires_at = Some(to_wall_time(token.expires_at));
+        }
+        let people = &mut self.state.people;
+        for session in people.sessions.values_mut() {
+            session.wall_expires_at = Some(to_wall_time(session.expires_at));
+        }
+        for code in people.by_id.values_mut().flat_map(|user| &mut user.code).chain(&mut people.setup_code) {
+            code.wall_expires_at = Some(to_wall_time(code.expires_at));
+        }
     }
 
     fn revoke_token(&mut self, id: TokenId) -> ApplyResult {
@@ -90,7 +125,7 @@ impl ApplyContext<'_> {
     /// Removes any expired token with this name, so that the name can be reused without creating a duplicate.
     fn remove_expired_token(&mut self, name: &str) {
         let clock = self.state.clock;
-        self.state.tokens.retain(|_, token| token.name != name || token.is_valid(clock));
+        self.state.tokens.retain(|_, token| token.name != name || token.is_valid(clock, self.wall_time));
     }
 
     /// Checks that no user or valid token has this name, so that actor names are unambiguous.
@@ -105,7 +140,8 @@ impl ApplyContext<'_> {
             )));
         }
         let clock = self.state.clock;
-        if self.state.tokens.values().any(|token| token.name == name && token.is_valid(clock)) {
+        if self.state.tokens.values().any(|token| token.name == name && token.is_valid(clock, self.wall_time))
+        {
             return conflict_error("token");
         }
         if self.state.people.find_by_name(name).is_some() {
@@ -122,6 +158,7 @@ impl ApplyContext<'_> {
         Ok(OneTimeCode {
             hash: new_code.hash.clone(),
             expires_at: self.state.clock.saturating_add(new_code.ttl),
+            wall_expires_at: self.wall_expiry(new_code.ttl),
         })
     }
 
@@ -214,8 +251,8 @@ impl ApplyContext<'_> {
         if password.0.is_empty() || password.0.len() > MAX_PASSWORD_HASH_LEN {
             return Err(invalid("invalid password hash"));
         }
-        let clock = self.state.clock;
-        let check_expiry = |code: &OneTimeCode| match clock < code.expires_at {
+        let (clock, wall_time) = (self.state.clock, self.wall_time);
+        let check_expiry = |code: &OneTimeCode| match code.time_left(clock, wall_time) > 0 {
             true => Ok(()),
             false => Err(denied_error("the code has expired; ask an admin for another one")),
         };
@@ -271,11 +308,12 @@ impl ApplyContext<'_> {
 
     fn start_user_session(&mut self, id: UserId, hash: &str) -> ApplyResult {
         let clock = self.state.clock;
+        let wall_expires_at = self.wall_expiry(MAX_SESSION_LIFETIME);
         let users = &mut self.state.people;
         if let Some(user) = users.by_id.get_mut(&id) {
             user.code = None;
         }
-        users.sessions.retain(|_, session| session.is_valid(clock));
+        users.sessions.retain(|_, session| session.is_valid(clock, self.wall_time));
         let user_sessions = users.sessions.values().filter(|s| s.user == id);
         if user_sessions.clone().count() >= MAX_USER_SESSIONS
             && let Some(oldest) = user_sessions.min_by_key(|s| (s.used_at, s.id)).map(|s| s.id)
@@ -289,6 +327,7 @@ impl ApplyContext<'_> {
             hash: hash.to_owned(),
             expires_at: clock.saturating_add(MAX_SESSION_LIFETIME),
             used_at: clock,
+            wall_expires_at,
         };
         let resource = Resource::Session(session.id);
         users.sessions.insert(session.id, session);
@@ -297,7 +336,8 @@ impl ApplyContext<'_> {
 
     fn touch_session(&mut self, id: SessionId) -> ApplyResult {
         let clock = self.state.clock;
-        let valid_session = self.state.people.sessions.get_mut(&id).filter(|session| session.is_valid(clock));
+        let valid_session =
+            self.state.people.sessions.get_mut(&id).filter(|session| session.is_valid(clock, self.wall_time));
         let session = valid_session.ok_or_else(|| denied_error("the session has ended; sign in again"))?;
         if session.used_at == clock {
             return unchanged();

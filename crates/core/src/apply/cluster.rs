@@ -87,7 +87,7 @@ impl ApplyContext<'_> {
         let clock = self.state.clock;
         let token = self.state.join_tokens.values_mut().find(|t| t.hash == hash);
         let token = token.ok_or_else(|| denied_error("the join token is unknown or was rotated"))?;
-        token.check_usable(clock).map_err(denied_error)?;
+        token.check_usable(clock, self.wall_time).map_err(denied_error)?;
         token.uses -= 1;
         Ok(())
     }
@@ -113,7 +113,9 @@ impl ApplyContext<'_> {
         }
         let id = self.next_token_id();
         let expires_at = self.state.clock.saturating_add(ttl);
-        self.state.join_tokens.insert(id, JoinToken { id, hash: hash.to_owned(), expires_at, uses });
+        let wall_expires_at = self.wall_expiry(ttl);
+        let token = JoinToken { id, hash: hash.to_owned(), expires_at, uses, wall_expires_at };
+        self.state.join_tokens.insert(id, token);
         Ok(Outcome::Done(Resource::Token(id)))
     }
 

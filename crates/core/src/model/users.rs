@@ -5,7 +5,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use super::cluster::{ClusterState, Role, Token};
+use super::cluster::{ClusterState, Role};
 use super::id::{Index, Millis, SessionId, UserId};
 use super::redacted::Redacted;
 
@@ -98,6 +98,16 @@ pub struct OneTimeCode {
     pub hash: String,
     /// Expiry time on the cluster clock.
     pub expires_at: Millis,
+    /// Expiry time in Unix milliseconds. `None` before log format 22.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub wall_expires_at: Option<Millis>,
+}
+
+/// The user who created a token. The user may have been removed since.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TokenCreator {
+    pub id: UserId,
+    pub name: String,
 }
 
 /// A user who signs in with a password.
@@ -161,14 +171,9 @@ pub struct Session {
     pub expires_at: Millis,
     /// Time of last use on the cluster clock, accurate to an hour.
     pub used_at: Millis,
-}
-
-impl Session {
-    /// Returns whether the session is still valid at cluster time `now`.
-    #[must_use]
-    pub fn is_valid(&self, now: Millis) -> bool {
-        now < self.expires_at && now < self.used_at.saturating_add(SESSION_IDLE_TIMEOUT)
-    }
+    /// Absolute expiry time in Unix milliseconds. `None` before log format 22.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub wall_expires_at: Option<Millis>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -207,14 +212,6 @@ impl Users {
     }
 }
 
-impl Token {
-    /// Returns whether the token is still valid at cluster time `now`.
-    #[must_use]
-    pub fn is_valid(&self, now: Millis) -> bool {
-        self.expires_at.is_none_or(|expiry| now < expiry)
-    }
-}
-
 impl ClusterState {
     /// Returns the grant of the token or user with this name. A token and a user never share a name.
     #[must_use]
@@ -243,7 +240,7 @@ mod tests {
         let legacy_token = LegacyToken { id: TokenId(3), name: "ci", hash: "00", role: Role::Deployer };
         let token: Token = rmp_serde::from_slice(&rmp_serde::to_vec_named(&legacy_token).unwrap()).unwrap();
         assert_eq!(token.grant, Grant::Global(Role::Deployer));
-        assert!(token.is_valid(Millis::MAX));
+        assert!(token.is_valid(Millis::MAX, Millis::MAX));
         let projects = BTreeMap::from([("shop".to_owned(), Role::Viewer)]);
         let token = Token { grant: Grant::Projects(projects), ..token };
         let decoded: Token = rmp_serde::from_slice(&rmp_serde::to_vec_named(&token).unwrap()).unwrap();

@@ -10,7 +10,7 @@ use time::OffsetDateTime;
 use crate::proto::notification::Told;
 use crate::proto::{
     Certificate, Domain, FormerDomain, Grant, HistoryTraffic, HostName, Instance, Notification, Person,
-    Preview, Reached, ReleaseMetrics, VerifyDomainResponse,
+    Preview, Reached, ReleaseMetrics, RemovePersonResponse, Token, VerifyDomainResponse,
 };
 use crate::states::{CertificateSource, DomainSource};
 
@@ -27,6 +27,30 @@ pub fn account_status(person: &Person) -> AccountStatus {
         true => AccountStatus::Disabled,
         false => AccountStatus::new(person.code_expires_in_ms, person.has_password),
     }
+}
+
+/// Names the tokens that a removed user may still have.
+#[must_use]
+pub fn remaining_tokens(response: &RemovePersonResponse) -> Vec<String> {
+    let names =
+        |tokens: &[Token]| tokens.iter().map(|token| token.name.as_str()).collect::<Vec<_>>().join(", ");
+    let mut notes = Vec::new();
+    if !response.tokens.is_empty() {
+        notes.push(format!("The tokens that they created still work: {}.", names(&response.tokens)));
+    }
+    if !response.tokens_without_creator.is_empty() {
+        notes.push(format!(
+            "These tokens have no known creator: {}. None is recorded for tokens from before version 0.17, for \
+             the cluster's first token, or for tokens that were created with one of those.",
+            names(&response.tokens_without_creator)
+        ));
+    }
+    notes
+}
+
+#[must_use]
+pub fn token_creator(token: &Token) -> &str {
+    if token.created_by.is_empty() { "unknown" } else { &token.created_by }
 }
 
 /// Returns the instance's exit status, or else the result of its last health check.

@@ -22,10 +22,12 @@ use crate::dashboard::form::FormFields;
 use crate::dashboard::format;
 use crate::dashboard::layout::Layout;
 use crate::dashboard::session::{PostedForm, Session};
+use crate::handlers::users::tokens_left_by;
 use crate::operations::Operations;
 
 const ACCESS_PATH: &str = "/access";
 const OUTCOME_CHANGED: &str = "changed";
+const OUTCOME_REMOVED: &str = "removed";
 const ROLES: [&str; 3] = ["viewer", "deployer", "admin"];
 
 #[derive(Template)]
@@ -70,6 +72,10 @@ pub(in crate::dashboard) async fn access_page(
         (OUTCOME_UNCHANGED, true) => format!("Nothing was changed for {}.", outcome.subject),
         (OUTCOME_UNCHANGED, false) => outcome.notice().to_owned(),
         (OUTCOME_CHANGED, true) => format!("User {} was updated.", outcome.subject),
+        (OUTCOME_REMOVED, false) => {
+            let notes = responses::remaining_tokens(&tokens_left_by(&outcome.subject, &tokens));
+            format!("The user was removed. {}", notes.join(" "))
+        }
         (_, _) => String::new(),
     };
     render(&AccessPage {
@@ -118,8 +124,8 @@ pub(in crate::dashboard) async fn update_access(
             )
         }
         "remove-person" => {
-            Operations::remove_person(&context, caller, RemovePersonRequest { person: name }).await?;
-            return Ok(Redirect::to(ACCESS_PATH).into_response());
+            Operations::remove_person(&context, caller, RemovePersonRequest { person: name.clone() }).await?;
+            return redirect_with_outcome(ACCESS_PATH, OUTCOME_REMOVED, &name);
         }
         "second-factor" => {
             let request = RequireSecondFactorRequest { required: Some(fields.is_set("required")) };

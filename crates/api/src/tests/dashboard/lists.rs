@@ -3,13 +3,14 @@
 use std::sync::Arc;
 
 use sha2::{Digest, Sha256};
-use temps_core::command::{AcmeUpdate, Command, DeliveryAttempt, DeliveryFailure, NotifyCommand};
+use temps_core::command::{AcmeUpdate, Command, DeliveryAttempt, DeliveryFailure, NewToken, NotifyCommand};
 use temps_core::model::{
     Certificate, CertificateId, CertificateOrigin, ChannelSecret, ClusterState, MailSecurity, Receiver,
-    Redacted, Topic,
+    Redacted, Role, Topic,
 };
 use temps_identity::seal::{CHANNEL_PURPOSE, Seal};
-use temps_ledger::Ledger;
+use temps_ledger::{Ledger, Proposal};
+use temps_wire::proto::RemovePersonRequest;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpListener;
 
@@ -106,6 +107,42 @@ async fn edits_user_permissions() {
     }
     // A crafted link cannot inject text into the page.
     assert_not_contains(&user.page("/access?came=unchanged&of=Pay+here").await, &["Pay here"]);
+}
+
+#[tokio::test]
+async fn removing_a_user_names_their_tokens() {
+    let cluster = Cluster::start(1).await;
+    let user = DashboardUser::sign_in(&cluster).await;
+    for name in ["bob", "eve"] {
+        user.submit("/access/add-person", &[("name", name), ("role", "admin")]).await;
+    }
+    let ledger = &cluster.nodes[0].ledger;
+    for (actor, name, ttl) in [
+        ("bob from 192.0.2.7", "laptop", None),
+        ("laptop", "brief", Some(1)),
+        ("brief", "ci", None),
+        ("eve", "phone", None),
+        ("admin", "ops", None),
+    ] {
+        let token = NewToken { name: name.to_owned(), hash: name.to_owned(), grant: Role::Admin.into(), ttl };
+        let command = Command::CreateToken(token);
+        ledger.propose(Proposal { key: None, actor: actor.to_owned(), command }).await.unwrap();
+    }
+    ledger.advance_clock(10);
+    user.submit("/access/create-token", &[("name", "mine"), ("role", "viewer")]).await;
+    let page = user.submit_and_follow("/access/remove-person", &[("name", "bob")]).await;
+    assert_contains(&page, &["still work: laptop, ci.", "no known creator: admin, ops.", "<td>bob</td>"]);
+
+    // A retry gets the same response, although the user is gone.
+    let client = cluster.client();
+    for _ in 0..2 {
+        let call = client.call_with_key("remove-eve", |mut api| async move {
+            api.remove_person(RemovePersonRequest { person: "u3".to_owned() }).await
+        });
+        let response = call.await.unwrap();
+        assert!(response.tokens.iter().map(|token| &token.name).eq(["phone"]), "{response:?}");
+        assert_eq!(response.tokens_without_creator.len(), 2);
+    }
 }
 
 #[tokio::test]

@@ -27,9 +27,9 @@ async fn creates_lists_and_revokes_scoped_tokens() {
     assert_eq!(
         listing,
         "\
-NAME  ID  ROLE              CREATED              EXPIRES
-ci    t1  deployer in shop  1970-01-01 14:31:00  90d
-ops   t2  admin             1970-01-01 14:31:00  never
+NAME  ID  ROLE              CREATED              EXPIRES  CREATOR
+ci    t1  deployer in shop  1970-01-01 14:31:00  90d      anna
+ops   t2  admin             1970-01-01 14:31:00  never    unknown
 "
     );
     let listing = parse_json(&user.run("tokens list --json").await.stdout);
@@ -84,7 +84,15 @@ async fn adds_updates_and_removes_user() {
     assert!(output.code == 2 && output.stderr.contains("nothing to change"), "{output:?}");
     let conflicting_args = ["temps", "people", "set", "anna", "--disable", "--enable"];
     assert!(Cli::try_parse_from(conflicting_args).is_err());
-    assert_eq!(user.run("people rm anna@example.com").await.code, 0);
+    let output = user.run("people rm anna@example.com").await;
+    assert_eq!(output.code, 0);
+    assert!(
+        output.stdout.contains("still work: laptop.\nThese tokens have no known creator: admin."),
+        "{output:?}"
+    );
+    let removal = parse_json(&user.run("people rm ben --json").await.stdout);
+    assert_eq!(removal["tokens"][0]["name"], "laptop");
+    assert_eq!(removal["tokens_without_creator"][0]["name"], "admin");
     assert!(user.run("people list").await.stderr.contains("no users yet"));
 
     let output = user.run("cluster setup-code --ttl 30m").await;

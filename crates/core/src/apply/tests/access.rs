@@ -1,10 +1,15 @@
 //! Tests for tokens, users, setup codes and sessions.
 
+use std::collections::BTreeMap;
+
 use super::Cluster;
+use crate::access::next_clock_record;
 use crate::command::{Access, Command, NewCode, NewToken, Outcome, Receipt, Rejection, Resource};
 use crate::model::{
-    Grant, MAX_SESSION_LIFETIME, Redacted, Role, SESSION_IDLE_TIMEOUT, Session, SessionId, TokenId, UserId,
+    ClusterState, Grant, MAX_SESSION_LIFETIME, Redacted, Role, SESSION_IDLE_TIMEOUT, Session, SessionId,
+    TokenId, UserId,
 };
+use crate::version::{FORMAT_0_16, FORMAT_0_17};
 
 const HOUR: u64 = 3_600_000;
 
@@ -218,7 +223,9 @@ fn sessions_expire_and_are_limited_to_ten_per_user() {
     let anna = cluster.add_active_user("anna", Role::Deployer);
     let first_session = cluster.sign_in(anna);
     let renew_command = Command::Access(Access::RenewSession { session: first_session });
-    let is_valid = |cluster: &Cluster| cluster.state.people.sessions[&first_session].is_valid(cluster.clock);
+    let is_valid = |cluster: &Cluster| {
+        cluster.state.people.sessions[&first_session].is_valid(cluster.clock, cluster.clock)
+    };
     let start = cluster.clock;
     while cluster.clock + SESSION_IDLE_TIMEOUT - 1 < start + MAX_SESSION_LIFETIME {
         cluster.clock += SESSION_IDLE_TIMEOUT - 1;
@@ -232,7 +239,7 @@ fn sessions_expire_and_are_limited_to_ten_per_user() {
     let idle_session = cluster.sign_in(anna);
     assert_eq!(cluster.sessions().len(), 1, "expired sessions are removed");
     cluster.clock += SESSION_IDLE_TIMEOUT;
-    assert!(!cluster.state.people.sessions[&idle_session].is_valid(cluster.clock));
+    assert!(!cluster.state.people.sessions[&idle_session].is_valid(cluster.clock, cluster.clock));
 
     let created_ids: Vec<_> = (0..11).map(|_| cluster.sign_in(anna)).collect();
     let remaining_ids: Vec<_> = cluster.sessions().iter().map(|session| session.id).collect();
@@ -253,4 +260,57 @@ fn hides_project_name_from_callers_without_access() {
     cluster.write_ok(token("ann", project_grant("shop", Role::Deployer), None));
     let reason = cluster.write_err(add_domain("shop"));
     assert!(reason.contains("belongs to another project") && !reason.contains("hidden"), "{reason}");
+}
+
+/// Returns a cluster with a token, a join token, a code and a session that last 1, 2, 3 and 12 hours.
+fn with_credentials(format: u16) -> Cluster {
+    let mut cluster = Cluster { clock: HOUR, ..Cluster::default() };
+    for command in [
+        add_user("anna", Role::Admin),
+        redeem_code("code of anna", None),
+        Command::Access(Access::SignIn { user: UserId(1), password_index: 2, hash: "s".to_owned() }),
+        token("ci", Role::Admin, Some(HOUR)),
+        Command::CreateJoinToken { hash: "j".to_owned(), ttl: 2 * HOUR, uses: 1 },
+        Command::Access(Access::SetupCode(NewCode { hash: "c".to_owned(), ttl: 3 * HOUR })),
+    ] {
+        cluster.write_as_in_format(format, "anna", command);
+    }
+    cluster
+}
+
+/// Counts the credentials that a restarted cluster accepts.
+fn count_valid(state: &ClusterState, wall_now: u64) -> usize {
+    let now = state.clock;
+    state.tokens.values().filter(|token| token.is_valid(now, wall_now)).count()
+        + state.join_tokens.values().filter(|token| token.check_usable(now, wall_now).is_ok()).count()
+        + state.people.setup_code.iter().filter(|code| code.time_left(now, wall_now) > 0).count()
+        + state.people.sessions.values().filter(|session| session.is_valid(now, wall_now)).count()
+}
+
+#[test]
+fn every_expiry_is_recorded_at_once() {
+    let mut cluster = with_credentials(FORMAT_0_17);
+    // Shift the periodic entries, so that none coincides with an expiry.
+    let mut next = Some(cluster.clock + 1);
+    let mut first_seen = BTreeMap::new();
+    while let Some(at) = next {
+        cluster.clock = at;
+        cluster.write_ok(Command::Plan { revision: cluster.state.revision, actions: Vec::new() });
+        first_seen.entry(count_valid(&cluster.state, 0)).or_insert(at - HOUR);
+        next = if at % HOUR == 0 { Some(at + 1) } else { next_clock_record(&cluster.state) };
+    }
+    assert!(first_seen.into_values().eq([12 * HOUR, 3 * HOUR, 2 * HOUR, HOUR, 1]));
+}
+
+#[test]
+fn downtime_extends_no_credential_by_more_than_a_day() {
+    let mut upgraded = with_credentials(FORMAT_0_16);
+    let old_token = &upgraded.state.tokens[&TokenId(1)];
+    assert_eq!((old_token.wall_expires_at, &old_token.creator), (None, &None));
+    upgraded.write_as("planner", Command::Upgrade);
+    for cluster in [with_credentials(FORMAT_0_17), upgraded] {
+        let counts =
+            [0, 1, 2, 3, 12].map(|hours| count_valid(&cluster.state, cluster.clock + (24 + hours) * HOUR));
+        assert_eq!(counts, [4, 3, 2, 1, 0]);
+    }
 }

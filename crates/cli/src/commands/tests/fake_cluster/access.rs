@@ -4,8 +4,8 @@ use temps_core::{audit, model};
 use temps_wire::proto::{
     AddPersonRequest, AuditEntry, CreateSetupCodeRequest, CreateTokenRequest, CreateTokenResponse, Grant,
     ListAuditRequest, ListAuditResponse, ListPeopleRequest, ListPeopleResponse, ListTokensRequest,
-    ListTokensResponse, PeopleChanged, Person, PersonCode, RemovePersonRequest, RevokeTokenRequest,
-    SetPersonRequest, Token, WhoAmIRequest, WhoAmIResponse,
+    ListTokensResponse, PeopleChanged, Person, PersonCode, RemovePersonRequest, RemovePersonResponse,
+    RevokeTokenRequest, SetPersonRequest, Token, WhoAmIRequest, WhoAmIResponse,
 };
 use tonic::{Request, Response};
 
@@ -93,6 +93,7 @@ impl FakeNode {
             grant: Some(Grant { role: token_request.role.clone(), projects: token_request.projects.clone() }),
             created_ms: 52_260_000,
             expires_in_ms: Some(token_request.ttl_ms).filter(|ttl| *ttl > 0),
+            created_by: if n == 0 { "anna".to_owned() } else { String::new() },
         };
         let tokens = cluster.access.tokens.iter().enumerate().map(to_token).collect();
         Ok(Response::new(ListTokensResponse { tokens }))
@@ -140,10 +141,12 @@ impl FakeNode {
         Ok(Response::new(response))
     }
 
-    pub(super) fn remove_person(&self, request: Request<RemovePersonRequest>) -> Reply<PeopleChanged> {
+    pub(super) fn remove_person(&self, request: Request<RemovePersonRequest>) -> Reply<RemovePersonResponse> {
         let mut cluster = self.record_call("remove_person", &request)?;
         cluster.access.users.retain(|person| person.name != request.get_ref().person);
-        Ok(Response::new(PeopleChanged { no_change: false }))
+        let [tokens, tokens_without_creator] =
+            ["laptop", "admin"].map(|name| vec![Token { name: name.to_owned(), ..Token::default() }]);
+        Ok(Response::new(RemovePersonResponse { no_change: false, tokens, tokens_without_creator }))
     }
 
     pub(super) fn create_setup_code(&self, request: Request<CreateSetupCodeRequest>) -> Reply<PersonCode> {
