@@ -2,10 +2,12 @@
 
 use std::fs;
 
+use nix::sys::signal::Signal;
 use temps_tests::cluster::Cluster;
+use temps_tests::cluster::backend::Backend;
 use temps_tests::databases::{self, DATABASE, PlainServer, TIMEOUT, query, run};
 use temps_tests::error::Result;
-use temps_tests::{check, check_eq, wait};
+use temps_tests::{check, check_eq, paths, wait};
 
 use crate::database_backups::check_refusal;
 
@@ -19,6 +21,28 @@ fn postgres_follows_a_live_database_and_cuts_over() -> Result {
     run(&cluster, &format!("create {DATABASE}"))?;
     move_in(&cluster, &PlainServer::start(&cluster, 0, "wal_level = logical")?)?;
     import_files(&cluster)?;
+    cluster.close()
+}
+
+/// The old node refuses the current operation with a sentence, and the upgraded node with an error code.
+#[test]
+#[ignore = "needs Docker"]
+fn imports_into_a_database_of_0_15() -> Result {
+    let mut cluster = Cluster::start_n_with_binary(Backend::Docker, 1, &paths::released_binary((0, 15))?)?;
+    databases::load_base_image(&cluster, 0, &databases::base_image_archive()?)?;
+    run(&cluster, &format!("create {DATABASE}"))?;
+    let import = |cluster: &Cluster| -> Result {
+        fs::write(cluster.cli().home.join("orders.sql"), "create table orders as select 236 as id;\n")?;
+        cluster.cli().text(&["databases", "import", DATABASE, "orders.sql"])?;
+        check_eq!(query(cluster, DATABASE, "select id from orders")?, "236", "the imported row");
+        query(cluster, DATABASE, "drop table orders").map(drop)
+    };
+    let binary = paths::temps_binary()?;
+    cluster.use_binary(&binary);
+    import(&cluster)?;
+    cluster.restart_with_binary(0, &binary, Signal::SIGTERM)?;
+    databases::await_ready(&cluster)?;
+    import(&cluster)?;
     cluster.close()
 }
 
