@@ -2,16 +2,16 @@
 
 pub mod exposure;
 pub mod images;
+pub mod status;
 
 use std::cell::LazyCell;
 
-use crate::databases::DatabaseView;
 use crate::model::{
-    AuditOutcome, BackupContents, BackupDestination, BackupPlace, ClusterState, CronSchedule, DAY, Database,
-    Environment, Millis, VolumeBackup, VolumeSet,
+    AuditOutcome, BackupContents, BackupDestination, BackupPlace, ClusterState, Database, Millis,
+    VolumeBackup, VolumeSet,
 };
 use crate::workload::Workload;
-use crate::{databases, recovery, text, version, volumes};
+use crate::{databases, recovery, version, volumes};
 
 /// How long a change waits for others to share its backup.
 const CHANGE_DELAY: Millis = 5 * 60_000;
@@ -19,10 +19,6 @@ const CHANGE_DELAY: Millis = 5 * 60_000;
 const RELEASE_SPACING: Millis = 20_000;
 /// The names of backups differ by the second.
 const MIN_SPACING: Millis = 2_000;
-/// This is longer than an attempt may take.
-const OVERDUE_AFTER: Millis = 30 * 60_000;
-/// The volumes of one node take turns.
-const VOLUMES_OVERDUE_AFTER: Millis = 3 * 60 * 60_000;
 
 #[must_use]
 pub fn default_destination(state: &ClusterState) -> Option<&String> {
@@ -154,62 +150,4 @@ pub(crate) fn is_application(state: &ClusterState, set: &VolumeSet) -> bool {
 /// Whether a database has data that is meant to last.
 pub(crate) fn is_permanent(database: &Database) -> bool {
     !database.is_removed && !database.settings.is_cache && database.serves_previews != Some(true)
-}
-
-/// Returns each destination's failing or overdue backup of the cluster or its images, with advice.
-pub fn cluster_problems(state: &ClusterState, now: Millis) -> impl Iterator<Item = (String, String)> {
-    let destinations = state.backup_destinations.iter().filter(|_| !recovery::is_rehearsal(state));
-    destinations.filter_map(move |(name, destination)| {
-        let problem = match destination.failure.as_ref().or(destination.images.failure.as_ref()) {
-            Some(failure) => format!("fail: {}", failure.reason),
-            None => describe_delay(destination.due_at, now, OVERDUE_AFTER)?,
-        };
-        Some((
-            format!("the cluster's backups to {name} {problem}"),
-            format!("To try again: temps backups run {name}"),
-        ))
-    })
-}
-
-/// Returns the problem of an environment whose volumes' backups have failed more than once or are overdue, with advice.
-/// `next_time` returns a schedule's first wall-clock time after the given one.
-#[must_use]
-pub fn volume_problem(
-    state: &ClusterState,
-    environment: &Environment,
-    wall_now: Millis,
-    next_time: impl Fn(&CronSchedule, Millis) -> Option<Millis>,
-) -> Option<(String, String)> {
-    let set = state.volumes.get(&environment.id)?;
-    let schedule = volumes::schedule(state, set)?;
-    let problem = match set.backup_failures.as_ref().filter(|failures| failures.count > 1) {
-        Some(failures) => format!("fail: {}", failures.last.describe(&|id| state.node_name(id))),
-        None => {
-            // A task has its own time limit.
-            set.current().next().filter(|_| set.task.is_none())?;
-            let saved_at = set.backups.first().map_or(set.handled_until, |backup| backup.snapshot.taken_at);
-            describe_delay(next_time(&schedule, saved_at)?, wall_now, VOLUMES_OVERDUE_AFTER)?
-        }
-    };
-    let (project, name) = (&set.project, &set.environment);
-    Some((
-        format!("the backups of the volumes of {project} ({name}) {problem}"),
-        format!("For details: temps volumes show -p {project} -e {name}"),
-    ))
-}
-
-/// Returns the problem of a database whose daily backup neither succeeds nor fails, with advice.
-#[must_use]
-pub fn database_problem(view: DatabaseView<'_>, wall_now: Millis) -> Option<(String, String)> {
-    let (name, is_expected) = (&view.database.name, view.is_archiving() && view.backup_failure().is_none());
-    let due_at = view.store.backups.newest.filter(|_| is_expected)?.saturating_add(DAY);
-    Some((
-        format!("the backups of the database {name} {}", describe_delay(due_at, wall_now, DAY)?),
-        format!("For details: temps logs -p {name} -e backups"),
-    ))
-}
-
-fn describe_delay(due_at: Millis, now: Millis, tolerance: Millis) -> Option<String> {
-    let delay = now.saturating_sub(due_at);
-    (delay >= tolerance).then(|| format!("are {} overdue", text::duration(delay / 60_000 * 60_000)))
 }

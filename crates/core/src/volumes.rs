@@ -202,9 +202,19 @@ pub fn describe_stage(state: &ClusterState, set: &VolumeSet, task: &VolumeTask) 
     }
 }
 
-/// Returns what endangers an environment's data.
+/// Returns the [`risks`] of an environment's data, and why its last backup failed.
 #[must_use]
 pub fn warnings(state: &ClusterState, environment: &Environment) -> Vec<String> {
+    let set = state.volumes.get(&environment.id).filter(|set| rules(state, set).enabled);
+    let failure = set.and_then(|set| set.backup_failures.as_ref()).map(|failures| {
+        format!("the backup of its volumes fails: {}", failures.last.describe(&|id| state.node_name(id)))
+    });
+    risks(state, environment).into_iter().chain(failure).collect()
+}
+
+/// Returns what endangers an environment's data, apart from the faults in [`backups::status`].
+#[must_use]
+pub fn risks(state: &ClusterState, environment: &Environment) -> Vec<String> {
     let Some(set) = state.volumes.get(&environment.id) else { return Vec::new() };
     let flags = crate::text::flags(&set.project, &set.environment);
     let describe_missing = |volume: &Volume| {
@@ -217,23 +227,15 @@ pub fn warnings(state: &ClusterState, environment: &Environment) -> Vec<String> 
     let mut warnings: Vec<_> =
         set.current().filter(|volume| volume.is_missing).map(describe_missing).collect();
     let spec = state.live_release(environment).map(|release| &release.spec);
-    let is_enabled = rules(state, set).enabled;
+    let is_working = rules(state, set).enabled && set.backup_failures.is_none();
     let is_on_own_node =
         set.backups.first().map(|b| &b.place) == environment.volume_node.map(BackupPlace::Node).as_ref();
-    if let Some(failures) = set.backup_failures.as_ref().filter(|_| is_enabled) {
-        warnings.push(format!(
-            "the backup of its volumes fails: {}",
-            failures.last.describe(&|id| state.node_name(id))
-        ));
-    } else if set.is_adopted
-        && !set.preview
-        && spec.is_some_and(|s| !s.volumes.is_empty() && s.backup.is_none())
-    {
+    if set.is_adopted && !set.preview && spec.is_some_and(|s| !s.volumes.is_empty() && s.backup.is_none()) {
         warnings.push(
             "its volumes have no scheduled backups. Add the line `[backup]` to temps.toml and deploy; each backup pauses the application for a few seconds"
                 .to_owned(),
         );
-    } else if is_enabled && is_on_own_node && !set.backups.is_empty() && !is_backup_urgent(state, set) {
+    } else if is_working && is_on_own_node && !set.backups.is_empty() && !is_backup_urgent(state, set) {
         warnings.push(
             "its volumes are backed up on their own machine only. Add a node, or set `to` under [backup] to a destination of `temps backups`"
                 .to_owned(),

@@ -17,8 +17,10 @@ mod peer;
 mod relay;
 mod repository;
 mod restic;
+mod retention;
 mod scans;
 mod stages;
+mod verification;
 mod worker;
 
 use std::path::PathBuf;

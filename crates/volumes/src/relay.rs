@@ -10,7 +10,8 @@ use std::time::{Duration, Instant};
 
 use axum::body::{Body, to_bytes};
 use axum::response::{IntoResponse, Response};
-use http::{Request, StatusCode};
+use futures_util::TryStreamExt;
+use http::{Method, Request, StatusCode};
 use hyper::body::Incoming;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
@@ -23,6 +24,7 @@ use tokio_util::task::AbortOnDropHandle;
 
 use crate::keys::TemporaryKey;
 use crate::location::Location;
+use crate::verification;
 
 pub(crate) const SOCKET_NAME: &str = "s";
 /// A task fails if its repository has responded only with errors for this long. restic would try for 15 minutes.
@@ -32,9 +34,22 @@ const MAX_ERROR_BYTES: usize = 4_096;
 
 /// Serves the socket until it is dropped.
 pub(crate) struct Relay {
-    failure: watch::Receiver<Option<String>>,
-    last_error: watch::Receiver<Option<String>>,
+    shared: Arc<Shared>,
     _task: AbortOnDropHandle<()>,
+}
+
+/// How the relay treats restic's writes.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum Mode {
+    #[default]
+    Forward,
+    /// Confirms an upload only after reading it back, so restic never relies on a file that was stored wrongly.
+    ReadBack,
+    /// Leaves the uploads for [`Relay::take_unread_files`], which keeps the application's pause short.
+    ReadLater,
+    /// Discards changes to locks and to the index. restic writes both before it deletes, which full storage refuses.
+    /// The stored index then still lists the deleted packs, until a `prune` in another mode.
+    DeleteOnly,
 }
 
 struct Shared {
@@ -42,6 +57,8 @@ struct Shared {
     key: TemporaryKey,
     /// Names the repository in messages.
     place: String,
+    mode: watch::Sender<Mode>,
+    unread_files: watch::Sender<Vec<String>>,
     failing_since: Mutex<Option<Instant>>,
     failure: watch::Sender<Option<String>>,
     last_error: watch::Sender<Option<String>>,
@@ -58,25 +75,36 @@ impl Relay {
         // The path of a socket is limited to 107 bytes, and that of the data directory is not.
         let dir = std::fs::File::open(dir)?;
         let listener = UnixListener::bind(format!("/proc/self/fd/{}/{SOCKET_NAME}", dir.as_raw_fd()))?;
-        let (failing_since, failure, last_error) = Default::default();
-        let shared = Arc::new(Shared { location, key, place, failing_since, failure, last_error });
-        Ok(Self {
-            failure: shared.failure.subscribe(),
-            last_error: shared.last_error.subscribe(),
-            _task: AbortOnDropHandle::new(tokio::spawn(serve(listener, shared))),
-        })
+        let (mode, unread_files, failing_since, failure, last_error) = Default::default();
+        let shared =
+            Arc::new(Shared { location, key, place, mode, unread_files, failing_since, failure, last_error });
+        let task = AbortOnDropHandle::new(tokio::spawn(serve(listener, Arc::clone(&shared))));
+        Ok(Self { shared, _task: task })
+    }
+
+    pub(crate) fn location(&self) -> &Location {
+        &self.shared.location
+    }
+
+    pub(crate) fn set_mode(&self, mode: Mode) {
+        self.shared.mode.send_replace(mode);
+    }
+
+    /// Returns the paths of the files that were uploaded in [`Mode::ReadLater`].
+    pub(crate) fn take_unread_files(&self) -> Vec<String> {
+        self.shared.unread_files.send_replace(Vec::new())
     }
 
     /// Returns why the repository last failed a request. restic prints only the status.
     pub(crate) fn last_error(&self) -> Option<String> {
-        self.last_error.borrow().clone()
+        self.shared.last_error.borrow().clone()
     }
 
     /// Completes with the reason when the repository is full or unavailable, or denies access.
     pub(crate) async fn failure(&self) -> String {
-        let mut failure = self.failure.clone();
+        let mut failure = self.shared.failure.subscribe();
         let reason = failure.wait_for(Option::is_some).await.ok().and_then(|reason| reason.clone());
-        reason.unwrap_or_else(|| "the socket for restic has failed".to_owned())
+        reason.unwrap_or_default()
     }
 }
 
@@ -90,6 +118,7 @@ async fn serve(listener: UnixListener, shared: Arc<Shared>) {
             async move { shared.respond(request).await }
         }));
     }
+    shared.failure.send_replace(Some("the socket for restic has failed".to_owned()));
 }
 
 async fn serve_connection<F>(stream: UnixStream, respond: impl Fn(Request<Body>) -> F + Clone)
@@ -116,7 +145,7 @@ impl Shared {
         let path = request.uri().path().trim_start_matches('/').to_owned();
         let response = match path.strip_prefix("keys/") {
             Some(name) => self.key.respond(name, request).await.into_response(),
-            None => self.location.respond(&path, request).await,
+            None => self.forward(&path, request).await,
         };
         let status = response.status();
         let has_failed = status.is_server_error() || status == StatusCode::FORBIDDEN;
@@ -143,6 +172,46 @@ impl Shared {
         }
         self.last_error.send_replace(Some(details));
         status.into_response()
+    }
+
+    async fn forward(&self, path: &str, request: Request<Body>) -> Response {
+        let mode = *self.mode.borrow();
+        let method = request.method().clone();
+        let file_type = path.split('/').next().unwrap_or_default();
+        if mode == Mode::DeleteOnly && !method.is_safe() && matches!(file_type, "locks" | "index") {
+            let mut chunks = request.into_body().into_data_stream();
+            while let Ok(Some(_)) = chunks.try_next().await {}
+            return ().into_response();
+        }
+        let response = self.location.respond(path, request).await;
+        let is_upload = method == Method::POST && matches!(file_type, "data" | "index" | "snapshots");
+        if is_upload && response.status().is_success() {
+            match mode {
+                Mode::ReadBack => return self.read_back(path).await,
+                Mode::ReadLater => self.unread_files.send_modify(|files| files.push(path.to_owned())),
+                Mode::Forward | Mode::DeleteOnly => {}
+            }
+        }
+        response
+    }
+
+    async fn read_back(&self, path: &str) -> Response {
+        match verification::is_intact(&self.location, path).await {
+            Ok(true) => ().into_response(),
+            Ok(false) => {
+                // Delete the file, because a damaged index or snapshot would make later commands fail.
+                let mut deletion = Request::new(Body::empty());
+                *deletion.method_mut() = Method::DELETE;
+                let _ = self.location.respond(path, deletion).await;
+                self.failure.send_replace(Some(format!(
+                    "the backup cannot be read back: {} returned other data than it was sent. Check its disk",
+                    self.place
+                )));
+                StatusCode::BAD_GATEWAY.into_response()
+            }
+            // restic repeats the upload.
+            Err(reason) => (StatusCode::BAD_GATEWAY, reason).into_response(),
+        }
     }
 }
 

@@ -92,6 +92,8 @@ impl Restic {
         let location = location::locate(stage).await?;
         let key = TemporaryKey::new(StoredKeys::new(node, location.clone()));
         let password = key.password.clone();
+        // A command that still runs in an earlier container must not reach the new relay, whose mode may differ.
+        engine.runtime.remove_tool(set.id).await.map_err(engine_error)?;
         let relay = Relay::start(&shared_dir, location, key, place.clone()).map_err(dir_error)?;
         // A restore needs no jail: no application has mounted its new volumes, so none can add a symbolic link.
         let has_jail = task.kind != TaskKind::Restore && !volumes.is_empty();
@@ -122,6 +124,10 @@ impl Restic {
         let problem = "cannot confine restic to the volumes, which needs `sh`, `cp`, `chroot` and restic's loader and libraries in its image";
         self.check(problem, self.command(&jail::setup_command(&self.own_dir)), on_line).await?;
         Ok(words)
+    }
+
+    pub(crate) fn relay(&self) -> &Relay {
+        &self.relay
     }
 
     pub(crate) fn volumes(&self) -> &BTreeMap<String, String> {

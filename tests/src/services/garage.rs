@@ -100,6 +100,10 @@ api_bind_addr = "{api}"
         capture_stdout(command, "curl").map(drop)
     }
 
+    pub fn set_quota(&self, bytes: u64) -> Result {
+        self.run(&["bucket", "set-quotas", BUCKET, "--max-size", &bytes.to_string()]).map(drop)
+    }
+
     /// Counts the requests so far that could have changed the bucket.
     pub fn count_writes(&self) -> Result<usize> {
         let log = fs::read_to_string(self.config_path.with_file_name("log"))?;

@@ -2,6 +2,7 @@
 
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use rustls::ServerConfig;
 use rustls::crypto::aws_lc_rs;
@@ -11,6 +12,7 @@ use tokio::io::copy_bidirectional;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::runtime::{Builder, Runtime};
 use tokio_rustls::TlsAcceptor;
+use tokio_util::io::InspectReader;
 
 use super::acme::generate_certificate;
 use crate::error::{Context, Result};
@@ -21,6 +23,7 @@ pub struct TlsProxy {
     pub address: SocketAddr,
     /// In PEM.
     pub root_certificate: String,
+    response_bytes: Arc<AtomicU64>,
     _runtime: Runtime,
 }
 
@@ -37,14 +40,26 @@ impl TlsProxy {
         let runtime = Builder::new_multi_thread().worker_threads(1).enable_all().build()?;
         let listener = runtime.block_on(TcpListener::bind((upstream.ip(), 0)))?;
         let address = listener.local_addr()?;
+        let response_bytes = Arc::new(AtomicU64::new(0));
+        let counter = Arc::clone(&response_bytes);
         runtime.spawn(async move {
             while let Ok((stream, _)) = listener.accept().await {
                 let handshake = acceptor.accept(stream);
+                let counter = Arc::clone(&counter);
+                let count = move |bytes: &[u8]| _ = counter.fetch_add(bytes.len() as u64, Ordering::Relaxed);
                 tokio::spawn(async move {
-                    copy_bidirectional(&mut handshake.await?, &mut TcpStream::connect(upstream).await?).await
+                    let mut client = handshake.await?;
+                    let mut server = InspectReader::new(TcpStream::connect(upstream).await?, count);
+                    copy_bidirectional(&mut client, &mut server).await
                 });
             }
         });
-        Ok(Self { address, root_certificate, _runtime: runtime })
+        Ok(Self { address, root_certificate, response_bytes, _runtime: runtime })
+    }
+
+    /// Returns how many bytes the server has sent so far.
+    #[must_use]
+    pub fn response_bytes(&self) -> u64 {
+        self.response_bytes.load(Ordering::Relaxed)
     }
 }

@@ -73,21 +73,18 @@ pub(crate) fn repository_path(data: &Data) -> String {
     format!("volumes/{}/{PROJECT}.production.e1", volume.split('-').nth(1).unwrap_or_default())
 }
 
-/// Restores the newest backup with restic alone, as in the documentation.
-pub(crate) fn restore_by_hand(repository: &str, password: &str, target: &Path) -> Result<Data> {
+pub(crate) fn restic_command(repository: &str, password: &str) -> Result<Command> {
     let mut restic = Command::new(conda::find_program("restic")?);
     restic.env_clear().env("RESTIC_PASSWORD", password.trim()).env("AWS_DEFAULT_REGION", REGION);
     restic.env("AWS_ACCESS_KEY_ID", READ_WRITE_KEY).env("AWS_SECRET_ACCESS_KEY", SECRET_KEY);
-    restic.args([
-        "-r",
-        repository,
-        "restore",
-        "latest:/volumes",
-        "--tag",
-        "verified",
-        "--no-lock",
-        "--no-cache",
-    ]);
+    restic.env("TZ", "UTC").args(["--no-cache", "-r", repository]);
+    Ok(restic)
+}
+
+/// Restores the newest backup with restic alone, as in the documentation.
+pub(crate) fn restore_by_hand(repository: &str, password: &str, target: &Path) -> Result<Data> {
+    let mut restic = restic_command(repository, password)?;
+    restic.args(["restore", "latest:/volumes", "--tag", "verified", "--no-lock"]);
     restic.arg("--target").arg(target);
     capture_stdout(restic, "restic")?;
     Ok(Data { node: 0, db: target.join("db"), uploads: target.join("uploads") })
@@ -138,10 +135,10 @@ fn volumes_survive_the_loss_of_the_whole_cluster() -> Result {
 }
 
 /// A small file system that is unmounted on drop.
-struct SmallDisk(PathBuf);
+pub(crate) struct SmallDisk(pub(crate) PathBuf);
 
 impl SmallDisk {
-    fn mount(&self, options: &str) -> Result {
+    pub(crate) fn mount(&self, options: &str) -> Result {
         fs::create_dir_all(&self.0)?;
         let mut command = Command::new("mount");
         command.args(["-t", "tmpfs", "-o", options, "tmpfs"]).arg(&self.0);
@@ -155,12 +152,17 @@ impl Drop for SmallDisk {
     }
 }
 
-fn flip_bit_in_largest_file(dir: &Path) -> Result {
+pub(crate) fn largest_file(dir: &Path) -> Result<PathBuf> {
     let mut command = Command::new("find");
     command.arg(dir).args(["-type", "f", "-printf", "%20s %p\n"]);
     let files = capture_stdout(command, "find")?;
     let path = files.lines().max().and_then(|line| line.trim_start().split_once(' ')).unwrap_or_default().1;
-    let mut bytes = fs::read(path)?;
+    Ok(path.into())
+}
+
+fn flip_bit_in_largest_file(dir: &Path) -> Result {
+    let path = largest_file(dir)?;
+    let mut bytes = fs::read(&path)?;
     let middle = bytes.len() / 2;
     bytes[middle] ^= 1;
     Ok(fs::write(path, bytes)?)

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::fs;
-use std::io;
+use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
@@ -30,12 +30,24 @@ pub(super) async fn save(
 }
 
 fn write_and_prune(directory: &Path, file: &str, content: &[u8], max_backups: usize) -> io::Result<()> {
-    objects::directory::put(directory, file, content)?;
-    let names = list_backups(directory)?;
+    match objects::directory::put(directory, file, content) {
+        Ok(()) => prune(directory, file, max_backups),
+        Err(error) if matches!(error.kind(), ErrorKind::StorageFull | ErrorKind::QuotaExceeded) => {
+            prune(directory, file, max_backups)?;
+            objects::directory::put(directory, file, content)
+        }
+        Err(error) => Err(error),
+    }
+}
+
+/// Deletes the backups that `new_file` displaces, whether or not it exists yet. Repeated failures to write it therefore
+/// delete nothing more.
+fn prune(directory: &Path, new_file: &str, max_backups: usize) -> io::Result<()> {
+    let names: BTreeSet<_> = list_backups(directory)?.into_iter().chain([new_file.to_owned()]).collect();
     let mut days = BTreeSet::new();
     for (position, name) in names.iter().rev().enumerate() {
         let is_daily = days.len() < max_backups && days.insert(name.split('T').next());
-        if position >= max_backups && !is_daily {
+        if position >= max_backups && !is_daily && name != new_file {
             fs::remove_file(directory.join(name))?;
         }
     }

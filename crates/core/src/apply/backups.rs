@@ -9,7 +9,7 @@ use crate::model::{
     BackupDestination, BackupFailure, BackupTarget, DAY, EventKind, Millis, OffsiteImages, SavedBackup,
     SavedImage,
 };
-use crate::version::FORMAT_0_16;
+use crate::version::{FORMAT_0_16, FORMAT_0_17};
 use crate::{recovery, text};
 
 const MINUTE: Millis = 60 * 1_000;
@@ -124,8 +124,11 @@ impl ApplyContext<'_> {
 
     fn record_backup_attempt(&mut self, name: &str, outcome: Result<&SavedBackup, &String>) -> ApplyResult {
         let (now, wall) = (self.state.clock, self.wall_time);
+        let lacks_image = self.version >= FORMAT_0_17 && images::is_any_missing(self.state, name);
         let destination =
             self.state.backup_destinations.get_mut(name).ok_or_else(|| unknown_destination(name))?;
+        destination.images.missing_since =
+            lacks_image.then(|| destination.images.missing_since.unwrap_or(now));
         let reason = match outcome {
             Ok(backup) => {
                 destination.due_at = now + destination.interval;
@@ -147,15 +150,23 @@ impl ApplyContext<'_> {
         let mut record = destination.ok_or_else(|| unknown_destination(name))?.images.clone();
         let saved = Arc::make_mut(&mut record.saved);
         if matches!(report, ImageReport::Finished { .. }) {
-            images::expire(self.state, name, saved);
+            // The cluster clock stops without a leader, so the converted time can only be too early, which is safe.
+            let last_backup =
+                destination.and_then(|d| d.last.as_ref()).filter(|_| self.version >= FORMAT_0_17);
+            let age = last_backup.and_then(|backup| self.wall_time.checked_sub(backup.taken_at));
+            images::expire(self.state, name, saved, age.and_then(|age| self.state.clock.checked_sub(age)));
         }
         match report {
             ImageReport::Saved(artifact) => {
                 let image = SavedImage { artifact: artifact.clone(), unneeded_since: None };
                 saved.insert(artifact.digest.clone(), image);
+                record.missing_since = record.missing_since.map(|_| self.state.clock);
             }
             ImageReport::Damaged(digest) => _ = saved.remove(digest),
-            ImageReport::Finished { failure: None } => record.failure = None,
+            ImageReport::Finished { failure: None } => {
+                (record.failure, record.missing_since) = (None, None);
+                record.completed_at = (self.version >= FORMAT_0_17).then_some(self.wall_time);
+            }
             ImageReport::Finished { failure: Some(reason) } => {
                 if record_failure(&mut record.failure, reason, (self.state.clock, self.wall_time)) {
                     let reason = reason.clone();

@@ -42,6 +42,9 @@ impl ApplyContext<'_> {
             VolumeCommand::Finished { environment, task, stage, result } => {
                 self.finish_stage(*environment, (*task, *stage), result.as_deref())
             }
+            VolumeCommand::Pruned { environment, task, kept } => {
+                self.record_pruned(*environment, *task, kept)
+            }
             VolumeCommand::Found { environment, node, generation, volumes } => {
                 self.record_found(*environment, *node, *generation, volumes)
             }

@@ -102,14 +102,30 @@ pub(crate) fn are_saved_in(state: &ClusterState, environment: &Environment, dest
             .all(|(_, release)| release.artifact.as_ref().is_some_and(|a| saved.contains_key(&a.digest)))
 }
 
-/// Drops the images that have not been needed for [`RETENTION`].
-pub(crate) fn expire(state: &ClusterState, destination: &str, saved: &mut BTreeMap<String, SavedImage>) {
+/// Whether a destination lacks an image that a node could send.
+pub(crate) fn is_any_missing(state: &ClusterState, destination: &str) -> bool {
+    let Some(record) = state.backup_destinations.get(destination) else { return false };
+    needed(state, destination).into_iter().any(|artifact| {
+        !record.images.saved.contains_key(&artifact.digest)
+            && state.up_nodes().any(|node| node.artifacts.contains(&artifact.digest))
+    })
+}
+
+/// Drops the images that have not been needed for [`RETENTION`]. `last_backup_at` is the time of the cluster's newest
+/// backup in the destination, on the cluster clock.
+pub(crate) fn expire(
+    state: &ClusterState,
+    destination: &str,
+    saved: &mut BTreeMap<String, SavedImage>,
+    last_backup_at: Option<Millis>,
+) {
     let digests: BTreeSet<_> =
         needed(state, destination).into_iter().map(|artifact| &artifact.digest).collect();
-    // The newest backup of the cluster may be old, and need any of them.
+    // While the cluster's backups fail, a recovery would use the last good one, so its images stay.
     let is_failing = state.backup_destinations.get(destination).is_some_and(|d| d.failure.is_some());
     saved.retain(|digest, image| {
-        let is_needed = is_failing || digests.contains(digest);
+        let predates_backup = image.unneeded_since.is_some_and(|since| Some(since) < last_backup_at);
+        let is_needed = is_failing && !predates_backup || digests.contains(digest);
         image.unneeded_since = (!is_needed).then(|| image.unneeded_since.unwrap_or(state.clock));
         image.unneeded_since.is_none_or(|since| state.clock < since.saturating_add(RETENTION))
     });

@@ -79,6 +79,12 @@ pub enum VolumeCommand {
     KeyFound {
         key: VolumeKeyId,
     },
+    /// A backup task has applied the retention without a new backup. Its repository still has the backups in `kept`.
+    Pruned {
+        environment: EnvironmentId,
+        task: Index,
+        kept: Vec<Snapshot>,
+    },
 }
 
 /// What a node has found outside the current volumes.

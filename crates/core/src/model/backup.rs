@@ -104,6 +104,13 @@ pub struct OffsiteImages {
     pub check_request: Index,
     /// Set while images cannot be saved.
     pub failure: Option<BackupFailure>,
+    /// Since when an image has been missing without any being saved, on the cluster clock. This is checked with each
+    /// backup of the cluster, so that it is also set if the uploads never begin.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub missing_since: Option<Millis>,
+    /// The wall-clock time of the last successful upload or check of all images.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub completed_at: Option<Millis>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

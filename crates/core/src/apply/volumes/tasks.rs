@@ -347,6 +347,17 @@ impl ApplyContext<'_> {
         sort::by_key(&mut set.backups[1..], |backup| std::cmp::Reverse(backup.snapshot.taken_at));
     }
 
+    pub(super) fn record_pruned(&mut self, id: EnvironmentId, task: Index, kept: &[Snapshot]) -> ApplyResult {
+        let task = volumes::task(self.state, id).filter(|t| t.id == task && t.kind == TaskKind::Backup);
+        let Some(place) = task.filter(|_| !kept.is_empty()).map(|task| task.place.clone()) else {
+            return unchanged();
+        };
+        if let Some(set) = self.state.volumes.get_mut(&id) {
+            replace_backups(set, &place, kept);
+        }
+        done()
+    }
+
     /// Records the volume backups that a restore has found. After a recovery, the state lacks those that are newer
     /// than the cluster's backup.
     fn record_unknown_backups(&mut self, id: EnvironmentId, place: &BackupPlace, snapshots: &[Snapshot]) {
@@ -357,11 +368,7 @@ impl ApplyContext<'_> {
         if snapshots.iter().all(|snapshot| known.contains(&snapshot.id)) {
             return;
         }
-        set.backups.retain(|backup| backup.place != *place);
-        set.backups.extend(
-            snapshots.iter().cloned().map(|snapshot| VolumeBackup { snapshot, place: place.clone() }),
-        );
-        sort::by_key(&mut set.backups, |backup| std::cmp::Reverse(backup.snapshot.taken_at));
+        replace_backups(set, place, snapshots);
     }
 
     pub(in crate::apply) fn end_task(&mut self, id: EnvironmentId, failure: Option<TaskFailure>) {
@@ -416,6 +423,13 @@ impl ApplyContext<'_> {
     fn task_mut(&mut self, id: EnvironmentId) -> Option<&mut VolumeTask> {
         self.state.volumes.get_mut(&id)?.task.as_mut()
     }
+}
+
+fn replace_backups(set: &mut VolumeSet, place: &BackupPlace, snapshots: &[Snapshot]) {
+    set.backups.retain(|backup| backup.place != *place);
+    set.backups
+        .extend(snapshots.iter().cloned().map(|snapshot| VolumeBackup { snapshot, place: place.clone() }));
+    sort::by_key(&mut set.backups, |backup| std::cmp::Reverse(backup.snapshot.taken_at));
 }
 
 /// Schedules the retry of a failed task. Returns whether to report the failure: a repeated one is reported daily.

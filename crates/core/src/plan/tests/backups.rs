@@ -2,15 +2,17 @@
 
 use super::{Cluster, web_spec, with_first_release};
 use crate::backups::exposure::{self, DataKind, Loss};
-use crate::backups::images;
+use crate::backups::{images, status};
 use crate::command::{BackupCommand, Command, ImageReport, StoreWrite};
 use crate::model::{
-    BackupTarget, CopyId, DAY, DatabasePart, NodeId, Redacted, RepositoryStatus, SavedBackup,
+    BackupTarget, CopyId, DAY, DatabaseEngine, DatabasePart, NodeId, Redacted, RepositoryStatus, SavedBackup,
     WalArchiveStatus,
 };
+use crate::problems::Clocks;
 use crate::{backups, volumes};
 
 const MINUTE: u64 = 60_000;
+const HOUR: u64 = 60 * MINUTE;
 
 fn recovery_key(letter: &str) -> Command {
     Command::SetRecoveryKey { recipient: format!("age1{}", letter.repeat(58)), verifier: "0".repeat(64) }
@@ -74,6 +76,15 @@ impl Cluster {
         }
         self.report_images(ImageReport::Finished { failure: None });
         self.state.backup_destinations["offsite"].images.saved.keys().map(|digest| &digest[..1]).collect()
+    }
+
+    /// Describes the fault that one kind of backup has if nothing happens for `delay`.
+    fn backup_fault(&self, kind: &str, delay: u64) -> Option<String> {
+        let now = self.now + delay;
+        let clocks = Clocks { now, wall_now: now, next_time: &|_, after| Ok(Some(after + DAY)) };
+        let status =
+            status::all(&self.state, &clocks).into_iter().find(|s| s.subject.kind() == kind).unwrap();
+        Some(status.describe(&self.state, &status.fault()?))
     }
 
     fn losses(&self, kind: DataKind) -> [Loss; 2] {
@@ -143,13 +154,14 @@ fn other_changes_are_saved_within_five_minutes_and_failures_are_problems() {
     cluster.now += 5 * MINUTE;
     cluster.save_cluster_backup();
 
-    let problems =
-        |c: &Cluster, delay| backups::cluster_problems(&c.state, c.now + delay).collect::<Vec<_>>();
-    assert!(problems(&cluster, DAY).is_empty());
-    assert!(problems(&cluster, DAY + 60 * MINUTE)[0].0.ends_with("are 1h overdue"));
+    assert_eq!(cluster.backup_fault("cluster", DAY), None);
+    assert!(cluster.backup_fault("cluster", DAY + HOUR).unwrap().ends_with("are 1h overdue"));
     let outcome = Err("it answered 403".to_owned());
     cluster.write(Command::Backups(BackupCommand::Attempted { name: "offsite".to_owned(), outcome }));
-    assert_eq!(problems(&cluster, 0)[0].0, "the cluster's backups to offsite fail: it answered 403");
+    assert_eq!(
+        cluster.backup_fault("cluster", 0).unwrap(),
+        "the cluster's backups to offsite fail: it answered 403"
+    );
     assert!(
         cluster.try_write(Command::Backups(BackupCommand::Protect { name: "offsite".to_owned() })).is_err()
     );
@@ -182,29 +194,86 @@ fn images_are_off_site_with_the_backup_that_names_them_and_expire_a_week_after_t
     cluster.report_images(ImageReport::Damaged("b".repeat(64)));
     assert_eq!(cluster.losses(DataKind::Images)[1], Loss::Everything);
     cluster.report_images(ImageReport::Finished { failure: Some("it is full".to_owned()) });
-    assert!(
-        backups::cluster_problems(&cluster.state, cluster.now).any(|(text, _)| text.ends_with("it is full"))
-    );
+    assert!(cluster.backup_fault("images", 0).unwrap().ends_with("it is full"));
     cluster.now += images::RETENTION;
     assert_eq!(cluster.save_images(), "bc");
 }
 
 #[test]
-fn backups_of_data_that_neither_succeed_nor_fail_become_overdue() {
+fn full_destination_keeps_only_the_images_that_its_last_backup_may_need() {
+    let mut cluster = Cluster::with_deployment(web_spec(1));
+    cluster.add_bucket("temps");
+    cluster.protect();
+    for digest in ['b', 'c', 'd'] {
+        cluster.deploy_runnable(digest, web_spec(1));
+        cluster.advance(121_000);
+        cluster.save_images();
+        cluster.now += MINUTE;
+        if digest == 'c' {
+            cluster.save_cluster_backup();
+        }
+    }
+    let outcome = Err("it is full".to_owned());
+    cluster.write(Command::Backups(BackupCommand::Attempted { name: "offsite".to_owned(), outcome }));
+    assert_eq!(cluster.save_images(), "abcd");
+    for _ in 0..2 {
+        cluster.now += 100 * DAY;
+        assert_eq!(cluster.save_images(), "bcd");
+    }
+}
+
+#[test]
+fn images_that_are_never_uploaded_become_overdue() {
+    let mut cluster = Cluster::with_deployment(web_spec(1));
+    cluster.add_bucket("temps");
+    cluster.now += DAY;
+    cluster.protect();
+    cluster.save_cluster_backup();
+    assert_eq!(cluster.backup_fault("images", HOUR), None);
+    cluster.now += DAY;
+    cluster.save_cluster_backup();
+    assert!(cluster.backup_fault("images", 0).unwrap().starts_with("the backups of images to offsite are"));
+    cluster.save_images();
+    assert_eq!(cluster.backup_fault("images", DAY), None);
+}
+
+#[test]
+fn first_and_later_backups_of_volumes_become_overdue() {
     let mut cluster = Cluster::with_volume();
+    assert_eq!(cluster.backup_fault("volumes", HOUR), None);
+    assert!(cluster.backup_fault("volumes", 4 * HOUR).unwrap().ends_with("overdue"));
     cluster.back_up();
-    let environment = &cluster.state.environments[&cluster.volume_set().id];
-    let problem = |delay| {
-        backups::volume_problem(&cluster.state, environment, cluster.now + delay, |_, at| Some(at + DAY))
-    };
-    assert_eq!(problem(DAY + 60 * MINUTE), None);
+    assert_eq!(cluster.backup_fault("volumes", DAY + HOUR), None);
     assert_eq!(
-        problem(DAY + 240 * MINUTE).unwrap().0,
+        cluster.backup_fault("volumes", DAY + 4 * HOUR).unwrap(),
         "the backups of the volumes of shop (production) are 4h overdue"
     );
+}
 
-    let mut cluster = Cluster::with_database();
-    cluster.back_up_database();
-    assert_eq!(backups::database_problem(cluster.database(), DAY + 60 * MINUTE), None);
-    assert!(backups::database_problem(cluster.database(), 3 * DAY).unwrap().0.ends_with("overdue"));
+#[test]
+fn backups_fail_if_their_schedule_cannot_be_read() {
+    let clocks = Clocks { now: 0, wall_now: 0, next_time: &|_, _| Err("unknown zone".to_owned()) };
+    assert_eq!(
+        status::all(&Cluster::with_volume().state, &clocks)[0].fault(),
+        Some(status::BackupFault::Failing("their schedule cannot be read: unknown zone".to_owned()))
+    );
+}
+
+#[test]
+fn first_and_later_backups_of_databases_become_overdue() {
+    for (engine, kind, first, later) in [
+        (DatabaseEngine::Postgres, "postgres", DAY, 2 * DAY),
+        (DatabaseEngine::Valkey, "valkey", 3 * HOUR, 4 * HOUR),
+    ] {
+        for (has_backup, limit) in [(false, first), (true, later)] {
+            let mut cluster = Cluster::with_database();
+            if has_backup {
+                cluster.back_up_database();
+            }
+            let id = cluster.database().database.id;
+            cluster.state.databases.get_mut(&id).unwrap().settings.engine = engine;
+            assert_eq!(cluster.backup_fault(kind, limit - HOUR), None);
+            assert!(cluster.backup_fault(kind, limit + MINUTE).unwrap().ends_with("overdue"));
+        }
+    }
 }

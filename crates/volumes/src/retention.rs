@@ -1,0 +1,124 @@
+//! Deletes old backups and the data of failed attempts, even from storage that accepts no more writes.
+
+use std::collections::BTreeMap;
+
+use temps_core::command::VolumeCommand;
+use temps_core::model::Retention;
+use temps_core::{version, volumes};
+
+use crate::Result;
+use crate::relay::Mode;
+use crate::restic::{Access, Listed, REPAIRED_TAG, Restic, VERIFIED_TAG};
+use crate::stages::Stage;
+
+/// Always keeps a backup for each day of the last week, so that a change of `[backup]` cannot erase them.
+const MIN_RETENTION: &str = "--keep-within-daily=7d";
+const PROBLEM: &str = "cannot delete old backups";
+const DELETE_UNUSED_PACKS: [&str; 2] = ["prune", "--max-repack-size=0"];
+/// Rewriting a partly used pack needs free space first, so a failed backup rewrites only a few.
+const REWRITE_SOME_PACKS: [&str; 2] = ["prune", "--max-repack-size=256M"];
+
+pub(crate) async fn after_success(stage: &Stage<'_>, restic: &Restic) -> Result {
+    forget_unverified(stage, restic).await?;
+    forget_expired(stage, restic).await?;
+    if restic.run(PROBLEM, &["prune"]).await.is_ok() {
+        return Ok(());
+    }
+    // Repair the index first, or intact data that it fails to list would be removed from the snapshots.
+    confirm_task(stage).await?;
+    restic.run(PROBLEM, &["repair", "index"]).await?;
+    // restic deletes nothing while a snapshot refers to data that a repair has removed. Such a snapshot is replaced by a
+    // copy with its intact files, which is no longer listed as a backup.
+    restic.run(PROBLEM, &["repair", "snapshots"]).await?;
+    let snapshots = restic.snapshots().await?;
+    let has_copy = |listed: &&Listed| {
+        snapshots.iter().any(|copy| copy.has_tag(REPAIRED_TAG) && copy.original == listed.snapshot.id)
+    };
+    forget(restic, snapshots.iter().filter(has_copy)).await?;
+    restic.run(PROBLEM, &["prune"]).await?;
+    // Report the damage, unless this is the retry after such a report.
+    if stage.set.backup_failures.is_none() && snapshots.iter().any(|listed| has_copy(&listed)) {
+        return Err("the backups are damaged: older backups lacked data, and are no longer listed. Check the disk that holds the backups".to_owned());
+    }
+    Ok(())
+}
+
+pub(crate) async fn after_failure(stage: &Stage<'_>) -> Result {
+    let restic = free_space(stage, open(stage, BTreeMap::new()).await?).await?;
+    if restic.run(PROBLEM, &REWRITE_SOME_PACKS).await.is_err() {
+        // Delete the rewritten packs, which may have filled the storage again.
+        free_space(stage, open(stage, BTreeMap::new()).await?).await?;
+    }
+    Ok(())
+}
+
+/// Applies the retention without a new backup. It deletes before it writes anything.
+///
+/// An error drops `restic` with its relay. Its command may still be running, and in another mode it would delete the
+/// stored index after its new one was discarded.
+pub(crate) async fn free_space(stage: &Stage<'_>, restic: Restic) -> Result<Restic> {
+    restic.relay().set_mode(Mode::DeleteOnly);
+    delete_unneeded(stage, &restic).await?;
+    confirm_task(stage).await?;
+    restic.relay().set_mode(Mode::ReadBack);
+    // This removes the deleted packs from the index. If the storage is still full, the next attempt does so.
+    restic.run(PROBLEM, &DELETE_UNUSED_PACKS).await?;
+    Ok(restic)
+}
+
+async fn delete_unneeded(stage: &Stage<'_>, restic: &Restic) -> Result {
+    forget_unverified(stage, restic).await?;
+    // This fails if any backup lacks data, so an intact backup never expires in favor of a damaged one.
+    restic.run(PROBLEM, &DELETE_UNUSED_PACKS).await?;
+    // With an older log format, the state would keep listing the deleted backups.
+    if version::current(stage.state) < version::FORMAT_0_17 {
+        return Ok(());
+    }
+    forget_expired(stage, restic).await?;
+    let backups = restic.snapshots().await?.into_iter().filter(Listed::is_backup);
+    let kept = backups.map(|listed| listed.snapshot).collect();
+    let report = VolumeCommand::Pruned { environment: stage.set.id, task: stage.task.id, kept };
+    stage.node.propose(report).await.map_err(|error| format!("{PROBLEM}: {error}"))?;
+    restic.run(PROBLEM, &DELETE_UNUSED_PACKS).await
+}
+
+/// Opens the repository in a new container, which kills any command that is still running in the old one.
+pub(crate) async fn open(stage: &Stage<'_>, volumes: BTreeMap<String, String>) -> Result<Restic> {
+    let restic = Restic::start(stage, volumes, Access::Read).await?;
+    confirm_task(stage).await?;
+    restic.open_for_writing().await?;
+    Ok(restic)
+}
+
+/// A node that has lost its quorum or its task must not delete its successor's locks or data.
+async fn confirm_task(stage: &Stage<'_>) -> Result {
+    let ledger = &stage.node.ledger;
+    ledger.barrier().await.map_err(|error| format!("the cluster is not available: {error}"))?;
+    let is_current =
+        volumes::task(&ledger.state(), stage.set.id).is_some_and(|task| task.id == stage.task.id);
+    if is_current { Ok(()) } else { Err("the task has ended".to_owned()) }
+}
+
+async fn forget_unverified(stage: &Stage<'_>, restic: &Restic) -> Result {
+    confirm_task(stage).await?;
+    let snapshots = restic.snapshots().await?;
+    forget(restic, snapshots.iter().filter(|listed| !listed.has_tag(VERIFIED_TAG))).await
+}
+
+/// restic counts every rule from the newest backup and not from today, so nothing expires merely because backups fail.
+async fn forget_expired(stage: &Stage<'_>, restic: &Restic) -> Result {
+    let Retention { last, daily, weekly, monthly } = volumes::rules(stage.state, stage.set).keep;
+    let policy = [("last", last), ("daily", daily), ("weekly", weekly), ("monthly", monthly)];
+    let policy = policy.map(|(period, count)| format!("--keep-{period}={count}"));
+    let arguments: Vec<_> = ["forget", "--group-by=", MIN_RETENTION]
+        .into_iter()
+        .chain(policy.iter().map(String::as_str))
+        .collect();
+    restic.run(PROBLEM, &arguments).await
+}
+
+async fn forget(restic: &Restic, snapshots: impl Iterator<Item = &Listed>) -> Result {
+    let arguments: Vec<_> =
+        ["forget"].into_iter().chain(snapshots.map(|listed| listed.snapshot.id.as_str())).collect();
+    if arguments.len() == 1 { Ok(()) } else { restic.run(PROBLEM, &arguments).await }
+}

@@ -1,0 +1,158 @@
+//! Checks a backup without downloading all of it.
+//!
+//! restic verifies data before it uploads it, and names each file by its SHA-256. A backup is therefore intact if its
+//! files still have those checksums and restic's index lists all its data.
+
+use std::time::Duration;
+
+use aws_lc_rs::digest::{Context, SHA256};
+use axum::body::{Body, to_bytes};
+use futures_util::{StreamExt, TryStreamExt, stream};
+use http::Request;
+use serde_json::Value;
+use temps_core::model::{DAY, Millis, Snapshot};
+use tokio::time::{sleep, timeout};
+use tracing::warn;
+
+use crate::Result;
+use crate::location::Location;
+use crate::repository::{ListedFile, is_id};
+use crate::restic::{Listed, Restic};
+
+/// Each pack is read again once in this time.
+const CHECK_PERIOD: Millis = 30 * DAY;
+/// A repository up to this size is read whole by each backup.
+const SMALL_REPOSITORY_BYTES: u64 = 32 << 20;
+const CONCURRENT_READS: usize = 4;
+const READ_TIMEOUT: Duration = Duration::from_secs(10 * 60);
+const RETRY_DELAYS: [Duration; 2] = [Duration::from_secs(1), Duration::from_secs(5)];
+/// This is enough for the packs of about 10 TB.
+const MAX_LIST_BYTES: usize = 64 << 20;
+const MAX_ERROR_BYTES: usize = 4_096;
+const PROBLEM: &str = "the backups cannot be checked";
+
+pub(crate) async fn list_packs(restic: &Restic) -> Result<Vec<ListedFile>> {
+    let list = || async {
+        let body = get(restic.relay().location(), "data/").await?;
+        let json = to_bytes(body, MAX_LIST_BYTES).await.map_err(|error| error.to_string())?;
+        serde_json::from_slice::<Vec<ListedFile>>(&json).map_err(|error| error.to_string())
+    };
+    with_retries(list).await.map_err(|error| format!("{PROBLEM}: {error}"))
+}
+
+/// Returns the paths of the packs whose turn to be read lies between two backups. A pack's name determines its time
+/// within the period, so this works with any schedule and needs no record.
+fn select_packs(packs: &[ListedFile], since: Millis, now: Millis) -> Vec<String> {
+    let is_small = packs.iter().map(|pack| pack.size).fold(0, u64::saturating_add) <= SMALL_REPOSITORY_BYTES;
+    let is_due = |name: &str| {
+        let offset = u64::from_str_radix(&name[..12], 16).unwrap_or_default();
+        (since + offset) / CHECK_PERIOD != (now + offset) / CHECK_PERIOD
+    };
+    let due = packs.iter().filter(|pack| is_id(&pack.name) && (is_small || is_due(&pack.name)));
+    due.map(|pack| format!("data/{}", pack.name)).collect()
+}
+
+/// Reads the new files that the relay has not read back and a share of `old_packs`, and checks the repository's
+/// structure. Only if that fails does it read everything.
+pub(crate) async fn verify(restic: &Restic, snapshot: &Snapshot, old_packs: &[ListedFile]) -> Result {
+    let last_backup = restic.snapshots().await?.into_iter().find(Listed::is_backup);
+    let mut files = restic.relay().take_unread_files();
+    files.extend(select_packs(
+        old_packs,
+        last_backup.map_or(0, |last| last.snapshot.taken_at),
+        snapshot.taken_at,
+    ));
+    let read = |path: String| async move {
+        let is_intact = is_intact(restic.relay().location(), &path).await?;
+        if is_intact { Ok(()) } else { Err(format!("{path} has the wrong checksum")) }
+    };
+    if let Err(error) = stream::iter(files).map(Ok).try_for_each_concurrent(CONCURRENT_READS, read).await {
+        warn!(error, "failed to verify a file of a backup; checking the whole repository");
+        return check_and_repair(restic).await;
+    }
+    // The cache is no older than this task.
+    if restic.run(PROBLEM, &["check", "--with-cache", "--no-lock"]).await.is_ok() {
+        return Ok(());
+    }
+    // The new backup may still be complete, if only older ones lack data.
+    let read_back = ["dump", "--no-cache", "--no-lock", "--target", "/dev/null", &snapshot.id, "/"];
+    let result = restic.run("the backup cannot be read back", &read_back).await;
+    if result.is_err() {
+        check_and_repair(restic).await?;
+    }
+    result
+}
+
+/// Downloads a file, and returns whether its checksum is its name.
+pub(crate) async fn is_intact(location: &Location, path: &str) -> Result<bool> {
+    with_retries(|| async {
+        let mut chunks = get(location, path).await?.into_data_stream();
+        let mut hash = Context::new(&SHA256);
+        while let Some(chunk) = chunks.try_next().await.map_err(|error| error.to_string())? {
+            hash.update(&chunk);
+        }
+        Ok(path.ends_with(&hex::encode(hash.finish())))
+    })
+    .await
+}
+
+/// Reads the whole repository. Fails if it is damaged, after removing the damaged data so that the
+/// next backup stores it again.
+async fn check_and_repair(restic: &Restic) -> Result {
+    let mut summary = Value::Null;
+    let result = restic.read(PROBLEM, &["check", "--read-data"], |value| summary = value).await;
+    if summary["num_errors"].as_u64().is_none_or(|count| count == 0) {
+        return result;
+    }
+    const REPAIR_PROBLEM: &str = "the backups are damaged, and could not be repaired";
+    let packs: Vec<_> =
+        summary["broken_packs"].as_array().into_iter().flatten().filter_map(Value::as_str).collect();
+    restic.run(REPAIR_PROBLEM, &["repair", "index"]).await?;
+    if !packs.is_empty() {
+        restic.run(REPAIR_PROBLEM, &[&["repair", "packs"], &*packs].concat()).await?;
+    }
+    Err("the backups are damaged: the damaged data was removed, and the next backup stores it again if the volumes still have it. Check the disk that holds the backups".to_owned())
+}
+
+async fn get(location: &Location, path: &str) -> Result<Body> {
+    let (head, body) = location.respond(path, Request::new(Body::empty())).await.into_parts();
+    if head.status.is_success() {
+        return Ok(body);
+    }
+    let details = to_bytes(body, MAX_ERROR_BYTES).await.unwrap_or_default();
+    Err(temps_control::failure_reason(&format!("cannot read {path}: {}", String::from_utf8_lossy(&details))))
+}
+
+async fn with_retries<T, F: Future<Output = Result<T>>>(read: impl Fn() -> F) -> Result<T> {
+    let mut delays = RETRY_DELAYS.into_iter();
+    loop {
+        let result = timeout(READ_TIMEOUT, read()).await.map_err(|_| "the repository does not respond")?;
+        match (result, delays.next()) {
+            (Err(_), Some(delay)) => sleep(delay).await,
+            (result, _) => return result,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use aws_lc_rs::digest::{SHA256, digest};
+
+    use super::{CHECK_PERIOD, ListedFile, select_packs};
+
+    #[test]
+    fn every_schedule_reads_each_pack_once_in_a_period() {
+        let pack =
+            |n: u32| ListedFile { name: hex::encode(digest(&SHA256, &n.to_be_bytes())), size: 16 << 20 };
+        let packs: Vec<_> = (0..600).map(pack).collect();
+        for backups in [1, 4, 30, 120] {
+            let time = |number| 1_800_000_000_000 + number * CHECK_PERIOD / backups;
+            let shares: Vec<_> = (0..backups).map(|n| select_packs(&packs, time(n), time(n + 1))).collect();
+            assert!(shares.iter().all(|share| share.len() as u64 <= 3 * 600 / backups));
+            assert_eq!(shares.concat().len(), 600);
+            assert_eq!(BTreeSet::from_iter(shares.concat()).len(), 600);
+        }
+    }
+}
