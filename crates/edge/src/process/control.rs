@@ -323,6 +323,7 @@ impl Control {
         // Read the in-flight counts before the traffic counters, so that every request reported as finished
         // is also counted.
         let in_flight = self.compiler.in_flight(worker_seq);
+        self.compiler.sweep_counters(started_at.into_std());
         let (traffic, waiting_requests) = self.compiler.tally.collect();
         let (unreachable_peers, suspect_peers) = self.peer_monitor.report();
         let local_report = EdgeReport {

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use temps_core::model::{EnvironmentId, ReleaseId, SharedMap, TrafficStats};
 
@@ -11,6 +12,8 @@ use crate::process::activity::{ChangeMarker, ChangedEnvironments};
 
 /// Per environment, counters are retained for at most this many releases that have no instances.
 const MAX_IDLE_RELEASES: usize = 50;
+/// Minimum time for which an environment without routes keeps its counters. A deployment may still be reading them.
+const SWEEP_INTERVAL: Duration = Duration::from_secs(24 * 60 * 60);
 
 pub(crate) type TrafficTotals = SharedMap<EnvironmentId, TrafficStats>;
 
@@ -19,6 +22,8 @@ struct Counters {
     activity: Arc<ChangeMarker>,
     meter: Arc<EnvironmentMeter>,
     release_meters: BTreeMap<ReleaseId, Arc<ReleaseMeter>>,
+    /// Whether the environment has had no route since the last sweep.
+    is_unused: bool,
 }
 
 /// Traffic counted by this edge and its predecessors.
@@ -31,6 +36,7 @@ pub(crate) struct TrafficTally {
     inherited_totals: TrafficTotals,
     totals: TrafficTotals,
     waiting_requests: BTreeMap<EnvironmentId, u64>,
+    next_sweep_at: Option<Instant>,
 }
 
 impl TrafficTally {
@@ -48,7 +54,7 @@ impl TrafficTally {
         release: ReleaseId,
     ) -> Arc<ReleaseMeter> {
         let worker_count = self.worker_count;
-        let Counters { activity, release_meters, meter: environment_meter } = self.counters(environment);
+        let Counters { activity, release_meters, meter: environment_meter, .. } = self.counters(environment);
         if let Some(meter) = release_meters.get(&release) {
             return Arc::clone(meter);
         }
@@ -67,11 +73,31 @@ impl TrafficTally {
     }
 
     fn counters(&mut self, environment: EnvironmentId) -> &mut Counters {
-        self.counters.entry(environment).or_insert_with(|| {
+        let counters = self.counters.entry(environment).or_insert_with(|| {
             let activity = Arc::new(self.active_environments.track(environment));
             let meter = Arc::new(EnvironmentMeter::new(self.worker_count, Arc::clone(&activity)));
-            Counters { activity, meter, release_meters: BTreeMap::new() }
-        })
+            Counters { activity, meter, release_meters: BTreeMap::new(), is_unused: false }
+        });
+        counters.is_unused = false;
+        counters
+    }
+
+    /// Forgets environments that have had no route for a day or two, such as removed previews. The node keeps the
+    /// time series of an environment for as long as the edge reports it, and can hold only a limited number.
+    pub(crate) fn sweep(&mut self, now: Instant, has_routes: impl Fn(EnvironmentId) -> bool) {
+        if self.next_sweep_at.is_some_and(|at| now < at) {
+            return;
+        }
+        self.next_sweep_at = Some(now + SWEEP_INTERVAL);
+        self.counters.retain(|environment, counters| {
+            let was_unused = std::mem::replace(&mut counters.is_unused, !has_routes(*environment));
+            if was_unused {
+                self.totals.remove(environment);
+                self.inherited_totals.remove(environment);
+                self.waiting_requests.remove(environment);
+            }
+            !was_unused
+        });
     }
 
     /// Replaces the inherited totals with the predecessor's latest ones.
@@ -113,7 +139,7 @@ impl TrafficTally {
 mod tests {
     use std::sync::atomic::{AtomicU64, Ordering};
 
-    use super::{EnvironmentId, ReleaseId, TrafficTally};
+    use super::{EnvironmentId, Instant, ReleaseId, SWEEP_INTERVAL, TrafficTally};
     use crate::counters::{CounterHandle, Fault};
 
     const SHOP: EnvironmentId = EnvironmentId(1);
@@ -162,6 +188,23 @@ mod tests {
         assert_eq!([tally.collect().1[&SHOP], tally.collect().1[&SHOP]], [1, 1]);
         counters.end_waiting();
         assert!(tally.collect().1.is_empty());
+    }
+
+    #[test]
+    fn forgets_an_environment_after_a_whole_day_without_routes() {
+        let (mut predecessor, mut tally) = (TrafficTally::new(1), TrafficTally::new(1));
+        CounterHandle::new(SHOP, predecessor.meter(SHOP), 0).record_failure(Fault::Shed);
+        tally.inherit_totals(&predecessor.collect().0);
+        let start = Instant::now();
+        for (day, has_routes, count) in
+            [(0, false, 1), (0, false, 1), (1, true, 1), (2, false, 1), (3, false, 0), (4, true, 0)]
+        {
+            if has_routes {
+                drop(tally.meter(SHOP));
+            }
+            tally.sweep(start + day * SWEEP_INTERVAL, |_| has_routes);
+            assert_eq!(shed_count(&mut tally), count, "day {day}");
+        }
     }
 
     #[test]

@@ -133,6 +133,11 @@ impl Compiler {
         }
     }
 
+    /// Drops the counters of environments that are gone.
+    pub(crate) fn sweep_counters(&mut self, now: std::time::Instant) {
+        self.tally.sweep(now, |id| self.environments.get(&id).is_some());
+    }
+
     /// Returns the sequence number of the latest routing table.
     pub(crate) fn latest_seq(&self) -> u64 {
         self.seq
