@@ -3,6 +3,7 @@
 pub mod acme;
 pub mod conda;
 pub mod garage;
+pub mod git_server;
 pub mod gitea;
 pub mod log_collector;
 pub mod mail;

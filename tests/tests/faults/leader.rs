@@ -39,7 +39,7 @@ fn crash_in_every_phase(cluster: &mut Cluster) -> Result {
 }
 
 /// The next leader resumes the rollout after each kind of event, without repeating or skipping a step.
-fn crash_in_phases(cluster: &mut Cluster, kinds: &[&str]) -> Result {
+pub(crate) fn crash_in_phases(cluster: &mut Cluster, kinds: &[&str]) -> Result {
     let gate = Gate::start(cluster)?;
     let mut live_version = "v0";
     cluster.deploy_ok(&gate.app(live_version)?)?;

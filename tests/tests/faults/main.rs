@@ -13,3 +13,4 @@ mod recovery;
 mod upgrade;
 mod versions;
 mod writes;
+mod years;
