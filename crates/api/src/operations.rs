@@ -176,7 +176,7 @@ operations! {
     add_person: AddPersonRequest => PersonCode, Admin, |_| Cluster, "adding a user", users::add_user;
     list_people: ListPeopleRequest => ListPeopleResponse, Admin, |_| Cluster, "listing users", users::list_users;
     set_person: SetPersonRequest => PersonCode, Admin, |_| Cluster, "changing a user", users::update_user;
-    remove_person: RemovePersonRequest => PeopleChanged, Admin, |_| Cluster, "removing a user", users::remove_user;
+    remove_person: RemovePersonRequest => RemovePersonResponse, Admin, |_| Cluster, "removing a user", users::remove_user;
     require_second_factor: RequireSecondFactorRequest => RequireSecondFactorResponse, Admin, |_| Cluster, "requiring a second factor", users::require_second_factor;
     create_setup_code: CreateSetupCodeRequest => PersonCode, Admin, |_| Cluster, "creating a setup code", users::create_setup_code;
     list_audit: ListAuditRequest => ListAuditResponse, Admin, |_| Cluster, "reading the audit log", audit::list_audit;

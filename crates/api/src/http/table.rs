@@ -62,7 +62,7 @@ table! {
     get "/people" list_people query ListPeopleRequest => ListPeopleResponse, "people", "List users and their roles";
     post "/people" add_person body AddPersonRequest => PersonCode, "people", "Add a user and return a one-time code for setting a password; the code is shown only once";
     patch "/people/{person}" set_person body SetPersonRequest => PersonCode, "people", "Change a user's role or reset their password";
-    delete "/people/{person}" remove_person query RemovePersonRequest => PeopleChanged, "people", "Remove a user";
+    delete "/people/{person}" remove_person query RemovePersonRequest => RemovePersonResponse, "people", "Remove a user";
     put "/second-factor" require_second_factor body RequireSecondFactorRequest => RequireSecondFactorResponse, "people", "Set whether users need a second factor to sign in";
     post "/setup-code" create_setup_code body CreateSetupCodeRequest => PersonCode, "people", "Create a setup code for registering an admin; the code is shown only once";
     get "/audit" list_audit query ListAuditRequest => ListAuditResponse, "people", "Read the audit log: who changed what, and the outcome";
