@@ -8,6 +8,7 @@ mod address;
 mod app;
 mod comments;
 mod deployments;
+mod expiry;
 mod pulls;
 mod rate_limit;
 mod reports;
@@ -25,6 +26,7 @@ use tokio::sync::Mutex;
 
 use address::Address;
 use app::GithubApp;
+use expiry::TokenExpiry;
 use pulls::PageCache;
 use rate_limit::RateLimit;
 
@@ -48,6 +50,7 @@ pub(crate) struct ForgeClient {
     root_cert: Option<String>,
     allow_private: bool,
     rate_limit: RateLimit,
+    expiry: Mutex<TokenExpiry>,
     pull_pages: Mutex<PageCache>,
 }
 
@@ -109,6 +112,7 @@ impl ForgeClient {
             root_cert: repository.root_cert.clone(),
             allow_private: repository.allow_private,
             rate_limit: RateLimit::default(),
+            expiry: Mutex::default(),
             pull_pages: Mutex::default(),
         })
     }

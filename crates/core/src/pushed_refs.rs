@@ -12,7 +12,9 @@ use crate::version::{self, REFS_FORMAT};
 
 /// Maximum number of refs that a project remembers. Beyond that, it forgets those that changed longest ago,
 /// branches last.
-pub const MAX_REFS: usize = 5_000;
+pub const MAX_REFS: usize = 20_000;
+/// The same limit before log format 22.
+pub const FORMER_MAX_REFS: usize = 5_000;
 pub const MAX_NAME_BYTES: usize = 1_024;
 pub const BRANCH_PREFIX: &str = "refs/heads/";
 pub const TAG_PREFIX: &str = "refs/tags/";
@@ -148,7 +150,8 @@ fn deployed_release(state: &ClusterState, id: DeploymentId) -> Option<(&Environm
 fn is_live(state: &ClusterState, id: DeploymentId) -> bool {
     let Some((environment, release)) = deployed_release(state, id) else { return false };
     let is_same_code = |current: &Release| {
-        current.spec.commit == release.spec.commit && current.source.is_same(&release.source)
+        current.spec.commit == release.spec.commit
+            && current.source.is_same(&release.source.with_last_rebuild(current.source.last_rebuild()))
     };
     state.deployments.get(&id).is_some_and(|deployment| deployment.phase == Phase::Succeeded)
         && matches!(environment.status, EnvironmentStatus::Active | EnvironmentStatus::Asleep)

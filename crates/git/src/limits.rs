@@ -20,6 +20,8 @@ pub(crate) const MAX_CONCURRENT_PUSHES: usize = 32;
 pub(crate) const MAX_PUSHED_REFS: usize = 20_000;
 /// Maximum total size of their names and hashes, which must fit into one log entry.
 pub(crate) const MAX_PUSHED_REF_BYTES: usize = 4 << 20;
+/// Maximum number of their commits that are added to the cache. All of them must fit on git's command line.
+pub(crate) const MAX_CACHED_PER_PUSH: usize = 5_000;
 pub(crate) const MAX_PUSH_OPTIONS: usize = 64;
 /// Maximum number of commits at which the history of a shallow clone ends.
 pub(crate) const MAX_SHALLOW_COMMITS: usize = 100_000;

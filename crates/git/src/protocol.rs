@@ -75,6 +75,9 @@ pub(crate) struct ReceivedPush {
     pub(crate) deletions: Vec<String>,
     /// The hashes that the cluster has recorded for the updated refs.
     pub(crate) recorded: BTreeMap<String, String>,
+    /// Whether the project has so many refs that one without a record may have been pushed before.
+    #[serde(default)]
+    pub(crate) may_have_forgotten: bool,
     /// The refs whose old hash the client sent along, and has therefore seen.
     pub(crate) seen: BTreeSet<String>,
     /// The values of `--push-option`.

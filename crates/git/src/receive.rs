@@ -100,6 +100,7 @@ async fn receive(
             Some((name.clone(), project.pushed_refs.get(&push.directory, name)?.hash.clone()))
         };
         request.push.recorded = request.references().filter_map(find).collect();
+        request.push.may_have_forgotten = project.pushed_refs.all().count() >= pushed_refs::FORMER_MAX_REFS;
     }
     let session = Session { caches, push, request, output };
     let result = tokio::select! {

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use serde::de::DeserializeOwned;
 use temps_core::model::Redacted;
-use temps_core::pushed_refs::{MAX_REFS, is_hash};
+use temps_core::pushed_refs::is_hash;
 use temps_core::text;
 use temps_project::git::ObjectFormat;
 use tokio::process::Command;
@@ -20,7 +20,9 @@ use tokio::sync::OwnedRwLockReadGuard;
 use tracing::warn;
 
 use crate::caches::{CacheLocks, History, SharedState, lock};
-use crate::limits::{MAX_CONCURRENT_PUSHES, MAX_PACK_BYTES, RESERVED_DISK_BYTES, free_space};
+use crate::limits::{
+    MAX_CACHED_PER_PUSH, MAX_CONCURRENT_PUSHES, MAX_PACK_BYTES, RESERVED_DISK_BYTES, free_space,
+};
 use crate::process::{remove_dir, run_git};
 use crate::protocol::{
     ENDPOINT_VAR, FetchedCommit, HookReport, HookRequest, REPORT_FILE, REQUEST_VAR, TOKEN_VAR,
@@ -222,8 +224,9 @@ impl Workspace {
             "--no-auto-gc",
             "--update-shallow",
         ]);
-        git.arg(&self.repository)
-            .args(hashes.iter().take(MAX_REFS).map(|hash| format!("+{hash}:refs/temps/commits/{hash}")));
+        git.arg(&self.repository).args(
+            hashes.iter().take(MAX_CACHED_PER_PUSH).map(|hash| format!("+{hash}:refs/temps/commits/{hash}")),
+        );
         run_git(&self.sandbox.clone().allow_write(cache), &mut git, "").await.map(drop)
     }
 

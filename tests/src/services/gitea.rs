@@ -103,6 +103,12 @@ impl Gitea {
         Ok(gitea)
     }
 
+    /// Returns where the server stores one of the owner's repositories.
+    #[must_use]
+    pub fn git_dir(&self, name: &str) -> PathBuf {
+        self.dir.join(format!("data/gitea-repositories/{OWNER}/{name}.git"))
+    }
+
     /// Kills the server. The proxy responds with 502 until [`Gitea::resume`].
     pub fn stop(&mut self) {
         if let Some(mut child) = self.child.take() {

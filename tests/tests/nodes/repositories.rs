@@ -2,6 +2,7 @@
 
 mod contents;
 mod day;
+mod many_tags;
 mod tags;
 
 use std::fs;

@@ -124,6 +124,7 @@ impl ForgeClient {
             let body = serde_json::from_slice::<Value>(&bytes).ok();
             if status.is_success() || status == StatusCode::NOT_MODIFIED {
                 rate_limit.observe(status, &headers, "");
+                self.observe_expiry(&headers).await;
                 if body.is_none() && !bytes.is_empty() {
                     return Err(ForgeError::temporary(
                         "the response is not valid JSON; check the API address",

@@ -1,6 +1,8 @@
 //! Lists a repository's refs and pull requests. The planner removes a preview whose pull request is missing
 //! from the state, so a pull request stays in the listing until it is known to be closed.
 
+mod archive;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -47,12 +49,6 @@ impl Poller {
         let had_refs = !repository.processed_commits.is_empty() || !previews.is_empty();
         if refs.commits.is_empty() && had_refs {
             return Err("the server lists no branches; if the repository was emptied, push one".to_owned());
-        }
-        if refs.commits.len() > Repository::MAX_REFS {
-            return Err(format!(
-                "the repository has more than {} branches and tags; delete some",
-                Repository::MAX_REFS
-            ));
         }
         Ok(Listing::new(repository, refs, pulls, &with_preview))
     }

@@ -78,13 +78,17 @@ impl Poller {
 
     async fn try_poll(&mut self) -> Result<(), String> {
         let forge = self.forge.clone()?;
-        let listing = self.list(&forge).await?;
+        let mut listing = self.list(&forge).await?;
+        if !self.limit_refs(&mut listing.refs).await {
+            return Ok(());
+        }
         self.set_problem(Repository::PULL_REQUEST_PROBLEM, listing.pull_problem.as_deref());
         self.drop_warnings_of_removed_environments();
         if self.record(&listing).await && self.deploy_commits(&forge, &listing).await {
             self.send_refusals(&forge).await;
             self.update_comments(&forge, &listing).await;
             self.record(&listing).await;
+            self.record_token_expiry(&forge).await;
         }
         Ok(())
     }
@@ -218,7 +222,7 @@ impl Poller {
 fn pending_commits(repository: &Repository, listing: &Listing, is_requested: bool) -> Vec<PendingCommit> {
     let default_branch = listing.refs.default_branch();
     let pending = |reference: String, fetch_ref: &str, commit: &str| PendingCommit {
-        has_moved: repository.processed_commits.get(&reference).is_some_and(|r| !r.commit.is_empty()),
+        has_moved: repository.is_last_processed(&reference, commit).is_some(),
         reference,
         fetch_ref: fetch_ref.to_owned(),
         commit: commit.to_owned(),
@@ -240,9 +244,7 @@ fn pending_commits(repository: &Repository, listing: &Listing, is_requested: boo
             ..pending(reference, &pull.reference, &pull.commit)
         })
     });
-    let is_new = |c: &PendingCommit| {
-        repository.processed_commits.get(&c.reference).is_none_or(|record| record.commit != c.commit)
-    };
+    let is_new = |c: &PendingCommit| repository.is_last_processed(&c.reference, &c.commit) != Some(true);
     let mut commits: Vec<_> = refs.chain(pulls).filter(is_new).collect();
     commits.sort_by_key(|c| Some(c.reference.as_str()) != default_branch);
     commits

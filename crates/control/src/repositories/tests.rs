@@ -1,5 +1,7 @@
 //! Tests of the poller against mocks of GitHub and Bitbucket. The black-box tests add real git.
 
+mod ageing;
+
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU16, Ordering};
 use std::sync::{Arc, Mutex};

@@ -6,8 +6,9 @@ use super::{ApplyContext, ApplyResult, done, invalid, not_found, previews, secre
 use crate::command::{RefChanges, RefTarget};
 use crate::model::{CloneKind, ClusterState, Phase, PushedRef, PushedRefs, Release};
 use crate::previews::config_layers;
-use crate::pushed_refs::{BRANCH_PREFIX, MAX_NAME_BYTES, MAX_REFS, is_hash, is_valid_name};
+use crate::pushed_refs::{BRANCH_PREFIX, FORMER_MAX_REFS, MAX_NAME_BYTES, MAX_REFS, is_hash, is_valid_name};
 use crate::sort;
+use crate::version::FORMAT_0_17;
 
 /// Maximum number of HTTPS senders that a project remembers.
 const MAX_SENDERS: usize = 1_000;
@@ -36,7 +37,7 @@ impl ApplyContext<'_> {
                 }
             }
         }
-        forget_oldest(&mut pushed);
+        forget_oldest(&mut pushed, if self.version >= FORMAT_0_17 { MAX_REFS } else { FORMER_MAX_REFS });
         // One token can serve both a laptop and a CI job, so a shallow sender stays shallow.
         if let Some((name, kind)) = sender
             && pushed
@@ -74,9 +75,9 @@ pub(crate) fn has_pending_config(state: &ClusterState, release: &Release) -> boo
     variables != release.variables || files != release.files || spec != *release.spec
 }
 
-fn forget_oldest(pushed: &mut PushedRefs) {
+fn forget_oldest(pushed: &mut PushedRefs, limit: usize) {
     pushed.remotes.retain(|_, refs| !refs.is_empty());
-    if pushed.remotes.values().map(|refs| refs.len()).sum::<usize>() <= MAX_REFS {
+    if pushed.remotes.values().map(|refs| refs.len()).sum::<usize>() <= limit {
         return;
     }
     let mut by_age = Vec::new();
@@ -92,7 +93,7 @@ fn forget_oldest(pushed: &mut PushedRefs) {
         }
     }
     sort::ascending(&mut by_age);
-    by_age.truncate(by_age.len().saturating_sub(MAX_REFS));
+    by_age.truncate(by_age.len().saturating_sub(limit));
     for (_, _, _, directory, name) in by_age {
         pushed.remotes.entry(directory).or_default().remove(&name);
     }

@@ -1,6 +1,7 @@
 //! Git repositories that are connected to projects.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use super::{ApplyContext, ApplyResult, done, invalid, not_found, unchanged, validate};
 use crate::command::{NewChannel, NewRepository, Rejection, RepositoryCommand};
@@ -9,7 +10,7 @@ use crate::model::{
     Topic, short_hash,
 };
 use crate::pushed_refs::pull_number;
-use crate::version::{ISOLATION_FORMAT, REFS_FORMAT};
+use crate::version::{FORMAT_0_17, ISOLATION_FORMAT, REFS_FORMAT};
 
 const MAX_URL_LEN: usize = 1_024;
 /// Notification topics that are reported to the Git host, such as GitHub.
@@ -74,6 +75,20 @@ impl ApplyContext<'_> {
                 self.repository_mut(project)?.problems = problems
                     .map(|(subject, reason)| (Repository::sanitize(subject), Repository::sanitize(reason)))
                     .collect();
+                done()
+            }
+            RepositoryCommand::ArchiveRefs { project, add, remove } => {
+                let repository = self.repository_mut(project)?;
+                let archived = Arc::make_mut(&mut repository.archived_refs);
+                archived.retain(|name, _| !remove.contains(name));
+                archived.extend(add);
+                repository
+                    .processed_commits
+                    .retain(|name, _| !add.contains_key(&Repository::fingerprint(name)));
+                done()
+            }
+            RepositoryCommand::SetTokenExpiry { project, expires_at } => {
+                self.repository_mut(project)?.token_expires_at = Some(*expires_at);
                 done()
             }
             RepositoryCommand::RenewPreviewPassword { project } => {
@@ -157,6 +172,8 @@ impl ApplyContext<'_> {
             refs_listed: false,
             previous_url: None,
             processed_commits: BTreeMap::new(),
+            archived_refs: Arc::default(),
+            token_expires_at: None,
             pull_requests: BTreeMap::new(),
             failure: None,
             problems: BTreeMap::new(),
@@ -212,8 +229,10 @@ impl ApplyContext<'_> {
         pull_requests: &BTreeMap<u64, PullRequest>,
     ) -> ApplyResult {
         let (wall_time, is_old_format) = (self.wall_time, self.version < REFS_FORMAT);
+        let max_refs =
+            if self.version >= FORMAT_0_17 { Repository::MAX_LISTED_REFS } else { Repository::MAX_REFS };
+        let max_pulls = Repository::MAX_PULL_REQUESTS;
         let repository = self.repository_mut(project)?;
-        let (max_refs, max_pulls) = (Repository::MAX_REFS, Repository::MAX_PULL_REQUESTS);
         let heads = match heads {
             Ok(heads) if heads.len() <= max_refs && pull_requests.len() <= max_pulls => heads,
             Ok(_) => {
@@ -228,9 +247,8 @@ impl ApplyContext<'_> {
             }
         };
         repository.failure = None;
-        let has_moved = repository.previous_url.take().is_some();
-        let is_first_listing = !repository.refs_listed
-            && (is_old_format || has_moved || repository.processed_commits.is_empty());
+        let is_first_listing = repository.awaits_first_listing() || is_old_format && !repository.refs_listed;
+        repository.previous_url = None;
         repository.refs_listed = true;
         let approved_commit_of =
             |number: &u64| repository.pull_requests.get(number).and_then(|p| p.approved_commit.clone());
@@ -271,6 +289,7 @@ fn carry_over(previous: Repository, next: &mut Repository) {
     let listed_url = previous.previous_url.unwrap_or(previous.url);
     next.previous_url = (!Repository::is_same_url(&listed_url, &next.url)).then_some(listed_url);
     next.pull_requests = previous.pull_requests;
+    next.archived_refs = previous.archived_refs;
     next.processed_commits = previous.processed_commits;
     for (reference, record) in &mut next.processed_commits {
         // The old credentials may have caused a refusal. A retried tag could replace a newer one, though.

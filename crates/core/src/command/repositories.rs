@@ -1,10 +1,10 @@
 //! Commands for connected repositories and previews.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-use crate::model::{CommitOutcome, Forge, PullRequest, Redacted};
+use crate::model::{CommitOutcome, Forge, Millis, PullRequest, Redacted};
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NewRepository {
@@ -52,7 +52,7 @@ pub enum RepositoryCommand {
     #[serde(rename = "looked")]
     Polled {
         project: String,
-        /// The head commit of each branch and tag, or the error if listing failed.
+        /// The head commit of each branch and tag that is not archived, or the error if listing failed.
         heads: Result<BTreeMap<String, String>, String>,
         /// The branch to deploy on the first poll. Other branches that already exist are not deployed.
         #[serde(rename = "first")]
@@ -71,6 +71,10 @@ pub enum RepositoryCommand {
     },
     /// Replaces the list of the parts of a poll that failed.
     SetProblems { project: String, problems: BTreeMap<String, String> },
+    /// Changes [`archived_refs`](crate::model::Repository::archived_refs). An added ref loses its record.
+    ArchiveRefs { project: String, add: BTreeMap<u64, u64>, remove: BTreeSet<u64> },
+    /// Records when the access token expires, in Unix milliseconds.
+    SetTokenExpiry { project: String, expires_at: Millis },
     /// Rotates the password of a project's previews.
     RenewPreviewPassword { project: String },
 }

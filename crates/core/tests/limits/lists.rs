@@ -5,7 +5,7 @@ use temps_core::model::{Artifact, Spec};
 
 /// The commands whose lists only nodes write. Their lengths follow from the nodes, instances and volumes in the state. Refs
 /// and pull requests are limited where they are read, by the crates `git` and `control`.
-pub(crate) const WRITTEN_BY_NODES: [&str; 15] = [
+pub(crate) const WRITTEN_BY_NODES: [&str; 18] = [
     "addresses/applied.",
     "addresses/assign.",
     "backups/tried.",
@@ -14,11 +14,14 @@ pub(crate) const WRITTEN_BY_NODES: [&str; 15] = [
     "liveness.",
     "notify/tried",
     "plan.",
+    "problems/",
     "record_refs.",
     "report.",
+    "repositories/archive_refs.",
     "repositories/looked.",
     "repositories/set_problems.",
     "volumes/finished.",
+    "volumes/pruned.",
     "volumes/found.",
     "volumes/report.",
 ];

@@ -267,6 +267,12 @@ impl Hook {
         }
         let hint = rollback_hint(&project, environment);
         self.note_not_deployed(&seen, &format!("deployed to {environment} before; {hint}"));
+        // A forgotten tag looks new, and may have a higher version than the one that was just created.
+        let is_ambiguous = push.may_have_forgotten && new_tags.len() > 1;
+        let (forgotten, new_tags): (Vec<_>, Vec<_>) = new_tags
+            .into_iter()
+            .partition(|tag| is_ambiguous && !is_forced(tag) && tags::predates_a_deployment(tag, &history));
+        self.note_not_deployed(&forgotten, &tags::superseded_reason(environment));
         let (marked, new_tags): (Vec<_>, Vec<_>) =
             new_tags.into_iter().partition(|tag| skip::is_marked(&tag.commit));
         self.note_not_deployed(&marked, &format!("the commit message contains {SKIP_MARKER}"));

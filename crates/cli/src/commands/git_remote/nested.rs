@@ -1,9 +1,11 @@
 //! Runs the nested `git push`, which adds the submodule and Git LFS files that git would omit.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::{Read, Write};
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 
+use temps_core::pushed_refs::TAG_PREFIX;
 use temps_project::git::{self, FILES_REF_PREFIX, IDEMPOTENCY_KEY_OPTION, ObjectStores};
 use temps_wire::client::new_idempotency_key;
 
@@ -14,6 +16,9 @@ use crate::exit::Failure;
 /// Prefix of the error line that the nested `git push` prints on failure. The line is redundant, so it is
 /// hidden.
 const PUSH_FAILED_PREFIX: &[u8] = b"error: failed to push some refs to 'ext::";
+
+/// More tags than this are pushed with a pattern.
+const MAX_NAMED_TAGS: usize = 500;
 
 /// Pushes `refspecs` with a nested `git push`, and returns a status line for each ref.
 pub(super) fn push(
@@ -28,6 +33,9 @@ pub(super) fn push(
         scratch_dir: scratch_dir.path().to_owned(),
         submodule_dirs: submodule_git_dirs(Path::new(".")),
     };
+    let with_pattern = use_tag_pattern(refspecs);
+    // Searching thousands of commits is slow, and pointless if this clone has no files to add.
+    let flattens_tags = with_pattern.is_none() || !stores.submodule_dirs.is_empty() || has_lfs_files();
     let mut extra_refspecs = Vec::new();
     for refspec in refspecs {
         let (src, dst) = refspec.trim_start_matches('+').rsplit_once(':').unwrap_or((refspec, ""));
@@ -37,6 +45,7 @@ pub(super) fn push(
             extra_refspecs.push(format!("+{hash}:{FILES_REF_PREFIX}ahead/{dst}"));
         }
         if !src.is_empty()
+            && (flattens_tags || !src.starts_with(TAG_PREFIX))
             && let Some(commit) = git::flatten(&stores, src)
         {
             extra_refspecs
@@ -62,7 +71,7 @@ pub(super) fn push(
         .arg(format!("--push-option={IDEMPOTENCY_KEY_OPTION}{}", new_idempotency_key()))
         .args(options)
         .arg(&address)
-        .args(refspecs)
+        .args(with_pattern.as_deref().unwrap_or(refspecs))
         .args(extra_refspecs)
         .stdin(Stdio::null())
         .stdout(Stdio::piped())
@@ -91,6 +100,28 @@ pub(super) fn push(
             return Ok(status_lines(&String::from_utf8_lossy(&output.stdout), refspecs, remote_refs));
         }
     }
+}
+
+/// Replaces the refspecs of many tags by a pattern and its exceptions. Git compares each named ref with every local
+/// ref, which takes minutes for 10,000 tags.
+fn use_tag_pattern(refspecs: &[String]) -> Option<Vec<String>> {
+    let (tags, mut others): (Vec<_>, Vec<_>) =
+        refspecs.iter().cloned().partition(|refspec| refspec.contains(TAG_PREFIX));
+    let force = if tags.get(MAX_NAMED_TAGS)?.starts_with('+') { "+" } else { "" };
+    let mut names = BTreeSet::new();
+    for refspec in &tags {
+        let (src, dst) = refspec.strip_prefix(force)?.split_once(':')?;
+        names.insert((src == dst && src.starts_with(TAG_PREFIX)).then_some(src)?);
+    }
+    let local = git::run(Path::new("."), &["for-each-ref", "--format=%(refname)", TAG_PREFIX])?;
+    others.push(format!("{force}{TAG_PREFIX}*:{TAG_PREFIX}*"));
+    others.extend(local.lines().filter(|name| !names.contains(name)).map(|name| format!("^{name}")));
+    Some(others)
+}
+
+fn has_lfs_files() -> bool {
+    let git_dir = git::run(Path::new("."), &["rev-parse", "--git-common-dir"]);
+    git_dir.is_none_or(|git_dir| Path::new(git_dir.trim_end()).join("lfs").exists())
 }
 
 /// Forwards the stderr of the nested `git push`. Drops the redundant failure line, which shows the internal
@@ -131,12 +162,14 @@ fn submodule_git_dirs(root: &Path) -> Vec<PathBuf> {
 /// Converts porcelain output into one status line per ref: `ok refs/heads/main` or `error refs/heads/main
 /// REASON`.
 fn status_lines(porcelain: &str, refspecs: &[String], remote_refs: &RemoteRefs) -> String {
+    let lines =
+        porcelain.lines().map(|line| line.split('\t').collect::<Vec<_>>()).filter(|parts| parts.len() >= 3);
+    let entries: BTreeMap<_, _> =
+        lines.filter_map(|parts| Some((parts[1].rsplit(':').next()?, parts))).collect();
     let mut report = String::new();
     for refspec in refspecs {
         let (src, dst) = refspec.rsplit_once(':').unwrap_or(("", refspec));
-        let mut lines = porcelain.lines().map(|line| line.split('\t').collect::<Vec<_>>());
-        let entry = lines.find(|parts| parts.len() >= 3 && parts[1].rsplit(':').next() == Some(dst));
-        match entry {
+        match entries.get(dst) {
             Some(parts) if parts[0] != "!" => {
                 report.push_str(&format!("ok {dst}\n{}", remote_refs.status_options(src, dst)))
             }

@@ -102,9 +102,11 @@ impl RemoteRefs {
 
     /// Returns a ref that cannot be in one repository with `name`, as with `fix` and `fix/login`.
     pub(super) fn conflict(&self, name: &str) -> Option<&str> {
-        let is_below = |a: &str, b: &str| a.strip_prefix(b).is_some_and(|rest| rest.starts_with('/'));
-        let mut names = self.hashes.keys().map(String::as_str).filter(|other| self.hash(other).is_some());
-        names.find(|other| is_below(name, other) || is_below(other, name))
+        let directory = format!("{name}/");
+        let above = name.match_indices('/').filter_map(|(end, _)| self.hashes.get_key_value(&name[..end]));
+        let below =
+            self.hashes.range(directory.clone()..).take_while(|(other, _)| other.starts_with(&directory));
+        above.chain(below).find(|(_, hash)| hash.is_some()).map(|(other, _)| other.as_str())
     }
 
     /// Returns the lines that follow `ok`, without which git reports a hidden branch as new.

@@ -1,0 +1,58 @@
+//! Learns when the access token expires. GitHub says so in each response, and GitLab on request. Any error only
+//! leaves the time unknown.
+
+use std::time::{Duration, Instant};
+
+use http::{HeaderMap, Method};
+use jiff::Timestamp;
+use temps_core::model::{Forge, Millis};
+use temps_ledger::wall_clock;
+
+use super::ForgeClient;
+use super::rate_limit::RateLimit;
+use super::transport::ApiRequest;
+
+const GITHUB_HEADER: &str = "github-authentication-token-expiration";
+/// An earlier expiry is ignored, because GitHub has sent the current time instead for fine-grained tokens.
+const MIN_REMAINING: Millis = 60 * 60 * 1_000;
+const GITLAB_INTERVAL: Duration = Duration::from_secs(24 * 60 * 60);
+
+#[derive(Default)]
+pub(super) struct TokenExpiry {
+    expires_at: Option<Millis>,
+    requested_at: Option<Instant>,
+}
+
+impl ForgeClient {
+    /// Returns when the token expires, in Unix milliseconds. Sends at most one request a day.
+    pub(crate) async fn token_expiry(&self) -> Option<Millis> {
+        let TokenExpiry { mut expires_at, requested_at } = *self.expiry.lock().await;
+        if self.forge == Forge::Gitlab && requested_at.is_none_or(|at| at.elapsed() >= GITLAB_INTERVAL) {
+            expires_at = self.request_gitlab_expiry().await.or(expires_at);
+            *self.expiry.lock().await = TokenExpiry { expires_at, requested_at: Some(Instant::now()) };
+        }
+        expires_at
+    }
+
+    pub(super) async fn observe_expiry(&self, headers: &HeaderMap) {
+        let time = headers.get(GITHUB_HEADER).and_then(|value| parse(value.to_str().ok()?));
+        // The client renews an app's tokens itself.
+        if self.app.is_none() && time.is_some_and(|time| time > wall_clock() + MIN_REMAINING) {
+            self.expiry.lock().await.expires_at = time;
+        }
+    }
+
+    async fn request_gitlab_expiry(&self) -> Option<Millis> {
+        let url = format!("{}/personal_access_tokens/self", self.address.api);
+        let request = ApiRequest { method: Method::GET, url: &url, body: None, etag: None };
+        // A rate limit of this endpoint must not hold up other requests.
+        let response = self.send(&request, self.token.as_deref()?, &RateLimit::default()).await.ok()?;
+        parse(&format!("{} 00:00:00 UTC", response.body["expires_at"].as_str()?))
+    }
+}
+
+/// Parses `2030-01-31 17:00:00 UTC` or `2030-01-31 17:00:00 +0500`.
+fn parse(text: &str) -> Option<Millis> {
+    let time = Timestamp::strptime("%Y-%m-%d %H:%M:%S %z", text.replace("UTC", "+0000")).ok()?;
+    Millis::try_from(time.as_millisecond()).ok()
+}

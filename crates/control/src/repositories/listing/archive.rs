@@ -1,0 +1,130 @@
+//! Keeps the state of a repository with many refs small. Old refs are archived as fingerprints, which still show
+//! whether a ref is new or has moved. Nothing here affects the default branch or the branch of a preview.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use temps_core::command::RepositoryCommand;
+use temps_core::model::{CommitOutcome, Repository};
+use temps_core::previews::stored_branch;
+use temps_core::pushed_refs::{BRANCH_PREFIX, TAG_PREFIX};
+use temps_core::version::{self, FORMAT_0_17};
+
+use super::previews;
+use crate::repositories::git::RemoteRefs;
+use crate::repositories::poller::Poller;
+
+/// The key in [`Repository::problems`] while new refs are ignored.
+const SUBJECT: &str = "branches and tags";
+
+/// How the failure begins that versions before 0.17 stored instead.
+const FORMER_FAILURE: &str = "the repository has more than 2000 branches and tags";
+
+/// A ref's full name and its commit.
+type Ref<'a> = (&'a String, &'a String);
+
+impl Poller {
+    /// Archives old refs, and removes from `refs` those that cannot be tracked. Returns whether that was recorded.
+    pub(in crate::repositories) async fn limit_refs(&mut self, refs: &mut RemoteRefs) -> bool {
+        let state = self.ledger.state();
+        let Some(repository) = self.repository(&state) else { return false };
+        let default_branch = refs.default_branch().map(str::to_owned);
+        let with_preview: BTreeSet<_> =
+            previews(&state, &self.project).into_iter().map(|rules| &rules.branch).collect();
+        let needs_record = |name: &String| {
+            Some(name) == default_branch.as_ref()
+                || name
+                    .strip_prefix(BRANCH_PREFIX)
+                    .is_some_and(|name| with_preview.contains(&stored_branch(name)))
+        };
+        let can_archive = version::current(&state) >= FORMAT_0_17;
+        let (limit, remedy) = if can_archive {
+            (Repository::MAX_LISTED_REFS, "delete some")
+        } else {
+            (Repository::MAX_REFS, "upgrade the cluster to temps 0.17, or delete some")
+        };
+        if refs.commits.len() > limit {
+            refs.commits
+                .retain(|name, _| needs_record(name) || repository.processed_commits.contains_key(name));
+            self.set_problem(
+                SUBJECT,
+                Some(&format!("there are more than {limit}, so new ones are ignored; {remedy}")),
+            );
+            return true;
+        }
+
+        let ordinary: Vec<Ref<'_>> = refs.commits.iter().filter(|(name, _)| !needs_record(name)).collect();
+        let is_new = |(name, commit): &Ref<'_>| {
+            !repository.processed_commits.contains_key(*name)
+                && repository.is_last_processed(name, commit) != Some(true)
+        };
+        let mut skipped: Vec<_> = ordinary.iter().copied().filter(is_new).collect();
+        let handled = |(reference, commit): Ref<'_>, outcome| RepositoryCommand::Handled {
+            project: self.project.clone(),
+            reference: reference.clone(),
+            commit: commit.clone(),
+            outcome,
+        };
+        let mut notice = None;
+        // Refs of unknown age are not deployed: those that were ignored, and thousands that appear at once.
+        let were_ignored = self.problems.contains_key(SUBJECT)
+            || repository.failure.as_ref().is_some_and(|failure| failure.starts_with(FORMER_FAILURE));
+        if !were_ignored && skipped.len() <= Repository::MAX_REFS {
+            skipped.clear();
+        } else if !repository.awaits_first_listing()
+            && let Some(&last) = skipped.last()
+        {
+            let reason =
+                format!("{} refs of unknown age were found at once, and none was deployed", skipped.len());
+            notice = Some(handled(last, CommitOutcome::NotDeployed { reason }));
+        }
+        let mut changes = Vec::new();
+        if can_archive {
+            skipped.extend(excess_records(repository, &ordinary));
+            changes.extend(archive(&self.project, repository, refs, &skipped));
+        } else {
+            changes.extend(skipped.into_iter().map(|skipped| handled(skipped, CommitOutcome::Preexisting)));
+        }
+        for change in changes.into_iter().chain(notice) {
+            if !self.propose(change).await {
+                return false;
+            }
+        }
+        self.set_problem(SUBJECT, None);
+        true
+    }
+}
+
+/// Returns the older half of the records once there are too many, tags before branches.
+fn excess_records<'a>(repository: &Repository, refs: &[Ref<'a>]) -> Vec<Ref<'a>> {
+    let record =
+        |(name, commit): &Ref<'_>| repository.processed_commits.get(*name).filter(|r| r.commit == **commit);
+    let mut recorded: Vec<_> = refs.iter().copied().filter(|r| record(r).is_some()).collect();
+    if recorded.len() <= Repository::MAX_REFS {
+        return Vec::new();
+    }
+    recorded.sort_by_cached_key(|r| (!r.0.starts_with(TAG_PREFIX), record(r).map(|record| record.wall_time)));
+    recorded.truncate(recorded.len() - Repository::MAX_REFS / 2);
+    recorded
+}
+
+/// Returns the command that archives `old` and forgets deleted refs, unless there is nothing to do.
+fn archive(
+    project: &str,
+    repository: &Repository,
+    refs: &RemoteRefs,
+    old: &[Ref<'_>],
+) -> Option<RepositoryCommand> {
+    let add: BTreeMap<_, _> = old
+        .iter()
+        .map(|(name, commit)| (Repository::fingerprint(name), Repository::fingerprint(commit)))
+        .collect();
+    let mut remove: BTreeSet<_> = repository.archived_refs.keys().copied().collect();
+    for name in refs.commits.keys() {
+        remove.remove(&Repository::fingerprint(name));
+    }
+    (!add.is_empty() || !remove.is_empty()).then(|| RepositoryCommand::ArchiveRefs {
+        project: project.to_owned(),
+        add,
+        remove,
+    })
+}

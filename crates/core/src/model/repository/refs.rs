@@ -1,0 +1,33 @@
+//! Which commits of a repository have been processed. Recent refs have a record, and archived ones a fingerprint.
+
+use sha2::{Digest, Sha256};
+
+use super::Repository;
+
+impl Repository {
+    /// Maximum number of branches and tags among which new ones are noticed.
+    pub const MAX_LISTED_REFS: usize = 100_000;
+
+    /// Returns the fingerprint of a ref's name or a commit's hash. It has 48 bits, which JSON represents exactly.
+    #[must_use]
+    pub fn fingerprint(text: &str) -> u64 {
+        Sha256::digest(text).iter().take(6).fold(0, |number, byte| (number << 8) | u64::from(*byte))
+    }
+
+    /// Returns whether `commit` is the ref's last processed commit, or `None` if it has none.
+    #[must_use]
+    pub fn is_last_processed(&self, reference: &str, commit: &str) -> Option<bool> {
+        match self.processed_commits.get(reference) {
+            Some(record) => (!record.commit.is_empty()).then(|| record.commit == commit),
+            None => {
+                Some(*self.archived_refs.get(&Self::fingerprint(reference))? == Self::fingerprint(commit))
+            }
+        }
+    }
+
+    /// Whether the refs of the next listing existed before the repository was connected.
+    #[must_use]
+    pub fn awaits_first_listing(&self) -> bool {
+        !self.refs_listed && (self.previous_url.is_some() || self.processed_commits.is_empty())
+    }
+}
