@@ -31,6 +31,8 @@ pub struct DeployJob {
     /// Path where `temps.toml` was expected. `None` if the file exists.
     pub(crate) missing_file_path: Option<PathBuf>,
     pub image: Option<String>,
+    /// Whether cached layers and local copies of images must not be used.
+    pub rebuild: bool,
     /// The package that caused session affinity to be enabled automatically, if any.
     pub(crate) affinity_package: Option<&'static str>,
     /// The warnings that are kept with a connected repository, because nobody sees its deployments' output: unmet
@@ -55,6 +57,7 @@ impl DeployJob {
             file,
             missing_file_path,
             image: None,
+            rebuild: false,
             affinity_package: None,
             stored_warnings: Vec::new(),
         }
@@ -95,12 +98,19 @@ impl DeployJob {
 
     /// Decides whether the directory is built into an image or deployed as a bundle, and applies the detected settings.
     pub fn build_plan(&mut self, runtimes: AvailableRuntimes) -> Result<BuildPlan, Failure> {
+        self.file.build.options.rebuild = self.rebuild;
         let input = ProjectInput {
             directory: &self.directory,
             file: &self.file,
             missing_file: self.missing_file_path.as_deref(),
         };
         let plan = build_plan::choose(input, runtimes)?;
+        if self.rebuild && !matches!(plan, BuildPlan::Image { .. }) {
+            return Err(Failure::usage(
+                "there is no image to rebuild: this directory runs as local processes",
+            )
+            .help("to restart them, run `temps restart`"));
+        }
         if let BuildPlan::Image { generated: Some(detected), .. } = &plan {
             frameworks::apply_detected_settings(detected, &mut self.file);
             self.stored_warnings.extend(detected.legacy_warning.clone());

@@ -88,7 +88,7 @@ async fn prepare_source(
     let list_databases = async { Ok::<_, Failure>(databases::list(client).await.unwrap_or_default()) };
     let (source, upload_ms) = match &job.image {
         Some(reference) => {
-            let source = image::resolve(screen, client, reference).await?;
+            let source = image::resolve(screen, client, job, reference).await?;
             let ((), databases) = tokio::try_join!(job.apply_defaults(Some(client)), list_databases)?;
             databases::wait_until_created(screen, client, job, databases, database_timeout).await;
             (source, None)

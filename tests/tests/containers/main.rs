@@ -18,6 +18,7 @@ mod orphans;
 mod partitions;
 mod power_loss;
 mod previews;
+mod rebuild;
 mod release;
 mod rented;
 mod sandbox;

@@ -62,6 +62,9 @@ pub(super) struct BuildRequest<'a> {
     pub(super) labels: &'a HashMap<String, String>,
     pub(super) options: &'a BuildOptions,
     pub(super) cache: CacheKeys,
+    pub(super) no_cache: bool,
+    /// Whether base images come from their registry even if the engine has them.
+    pub(super) pull: bool,
     /// Whether the engine fetches the context from a URL instead of reading it from the request body.
     pub(super) remote_context: bool,
 }
@@ -85,7 +88,10 @@ impl BuildRequest<'_> {
         if let Some(target) = &self.options.target {
             query.push(("target", target.clone()));
         }
-        if self.options.pull {
+        if self.no_cache {
+            query.push(("nocache", "1".to_owned()));
+        }
+        if self.pull {
             query.push(("pull", "1".to_owned()));
         }
         let query = serde_urlencoded::to_string(query).map_err(io_error)?;

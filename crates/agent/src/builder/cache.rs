@@ -22,10 +22,13 @@ impl CacheKeys {
     pub(super) fn new(key: &NodeKey, task: &BuildTask) -> Self {
         let secrets = || task.secrets.iter().flat_map(|(name, value)| [name.as_str(), value.0.as_str()]);
         let scope = task.cache_scope.as_str();
-        let layer_key = key.digest(["layers", scope].into_iter().chain(secrets()));
+        // A rebuild begins a new cache, also on the nodes that did not run it.
+        let cache = task.source.last_rebuild().map_or_else(|| scope.to_owned(), |id| format!("{scope}/{id}"));
+        let layer_key = key.digest(["layers", cache.as_str()].into_iter().chain(secrets()));
         let is_shared = scope.ends_with(PREVIEW_ENVIRONMENT);
         Self {
-            mount_namespace: key.digest(["mounts", scope].into_iter().chain(secrets().filter(|_| is_shared))),
+            mount_namespace: key
+                .digest(["mounts", cache.as_str()].into_iter().chain(secrets().filter(|_| is_shared))),
             extra_host: format!("{layer_key}.cache.invalid:127.0.0.1"),
         }
     }

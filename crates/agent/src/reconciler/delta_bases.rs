@@ -1,4 +1,5 @@
-//! Chooses the sources that a node keeps after their builds, so that the next version can arrive as a delta.
+//! Chooses the sources that a node keeps after their builds, so that the next version can arrive as a delta, and so
+//! that a live release can be rebuilt.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -7,6 +8,24 @@ use temps_core::model::{ClusterState, Source};
 
 /// A node with less free disk space than this keeps no bases, because they only make uploads faster.
 const MIN_FREE_BYTES: u64 = 5 << 30;
+/// Below this, it also deletes the sources of live releases, which their owners can upload again.
+const MIN_FREE_BYTES_FOR_LIVE: u64 = 1 << 30;
+
+/// Returns the digests of the sources that the live releases were built from.
+pub(super) fn live_sources(state: &ClusterState, free_bytes: Option<u64>) -> Vec<&String> {
+    if free_bytes.is_some_and(|bytes| bytes < MIN_FREE_BYTES_FOR_LIVE) {
+        return Vec::new();
+    }
+    let permanent = state.environments.values().filter(|environment| environment.preview.is_none());
+    // A rollout can take longer than an unused source is kept, and can end with either release.
+    let deploying = state.active_deployments().flat_map(|deployment| [deployment.from, Some(deployment.to)]);
+    let releases = permanent.map(|environment| environment.current).chain(deploying);
+    let digest_of = |id| match &state.release(id)?.source {
+        Source::Build { context, .. } => Some(&context.digest),
+        Source::Bundle { .. } | Source::Image { .. } => None,
+    };
+    releases.filter_map(digest_of).collect()
+}
 
 /// Returns the digest of each project's newest source among `stored_digests`. Previews count separately, because
 /// their releases are removed with them.

@@ -296,7 +296,10 @@ pub(super) async fn handle_action(
         "cancel" => Operations::cancel(&context, caller, CancelRequest { deployment }).await?,
         "pause" => Operations::pause(&context, caller, PauseRequest { deployment }).await?,
         "resume" => Operations::resume(&context, caller, ResumeRequest { deployment }).await?,
-        "redeploy" => Operations::redeploy(&context, caller, RedeployRequest { deployment }).await?,
+        "redeploy" => {
+            let rebuild = form.fields.is_set("rebuild");
+            Operations::redeploy(&context, caller, RedeployRequest { deployment, rebuild }).await?
+        }
         "promote" => {
             let all = form.fields.is_set("all");
             Operations::promote(&context, caller, PromoteRequest { deployment, all }).await?

@@ -2,6 +2,7 @@
 //! settings.
 
 mod description;
+mod rebuild;
 
 use temps_core::command::{Command, SettingsChange};
 use temps_core::model::{
@@ -81,6 +82,9 @@ pub(crate) async fn redeploy(
     request: RedeployRequest,
 ) -> ApiResult<Accepted> {
     let deployment = DeploymentId(request.deployment);
+    if request.rebuild {
+        return rebuild::rebuild(context, caller, deployment).await;
+    }
     let receipt = context.propose(&caller, Command::Redeploy { deployment }).await?;
     Ok(add_overrides(context, accepted_response(&receipt)?).await)
 }

@@ -31,7 +31,9 @@ async fn get_settings(client: &Client) -> GetSettingsResponse {
 }
 
 async fn redeploy(client: &Client, deployment: u64) -> Result<Accepted, ClientError> {
-    client.call(|mut api| async move { api.redeploy(RedeployRequest { deployment }).await }).await
+    client
+        .call(|mut api| async move { api.redeploy(RedeployRequest { deployment, rebuild: false }).await })
+        .await
 }
 
 fn find_setting(response: &GetSettingsResponse, key: &str) -> Setting {

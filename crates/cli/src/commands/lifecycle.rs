@@ -128,7 +128,8 @@ pub(super) async fn restart(console: &mut Console, args: RestartArgs) -> Result<
             .help("deploy a release with `temps deploy`"));
     };
     console.screen.confirm(&format!("Restart all instances of {project} ({environment})?"), confirm_mode)?;
-    let call = client.call(|mut api| async move { api.redeploy(RedeployRequest { deployment }).await });
+    let call = client
+        .call(|mut api| async move { api.redeploy(RedeployRequest { deployment, rebuild: false }).await });
     let code = wait_for_deployment(console, &call.await?, args.waiting).await?;
     // Until a detached restart has finished, the risks are those of the old release.
     if code == Code::Success && !args.waiting.detach {

@@ -14,7 +14,7 @@ use crate::model::{
 };
 use crate::rollout::schema;
 use crate::routing::{address, shared_hosts};
-use crate::version::{FORMAT_0_16, LIFECYCLE_FORMAT, REFS_FORMAT};
+use crate::version::{FORMAT_0_16, FORMAT_0_17, LIFECYCLE_FORMAT, REFS_FORMAT};
 
 impl ApplyContext<'_> {
     pub(super) fn create_project(&mut self, name: &str) -> ApplyResult {
@@ -115,6 +115,14 @@ impl ApplyContext<'_> {
         self.check_not_removing(project, environment)?;
         self.check_preview(project, environment, spec)?;
         let existing = self.state.environment(project, environment);
+        // A rebuild names the release that it creates, so its source differs from that of every other release.
+        let source = &source.with_last_rebuild(
+            if matches!(source, Source::Build { options, .. } if options.rebuild) {
+                Some(ReleaseId(self.state.last_ids.release + 1))
+            } else {
+                existing.and_then(|existing| self.state.last_rebuild(existing.id))
+            },
+        );
         let layers = self.config_layers(project, environment, spec);
         let (mut spec, overridden) = self.with_settings(&previews::merge_settings(&layers), spec)?;
         let target = Target { project, environment, is_preview: spec.preview.is_some() };
@@ -285,6 +293,10 @@ impl ApplyContext<'_> {
         let mut deployment = Deployment::new(id, environment, kind, release);
         deployment.requested_by = self.actor.to_owned();
         deployment.created_at = self.state.clock;
+        if self.version >= FORMAT_0_17 {
+            deployment.first_built_at =
+                self.state.releases.get(&release).and_then(|r| self.state.first_built_at(r));
+        }
         self.state.deployments.insert(id, deployment);
         let event = EventKind::Accepted {
             release,

@@ -95,7 +95,10 @@ impl ApplyContext<'_> {
         let layers = self.config_layers(&project.name, &env.name, &release.spec);
         let (spec, overridden) =
             self.with_settings(&previews::merge_settings(&layers), &release.file_spec())?;
-        let source = release.source.clone();
+        let source = match artifact {
+            Some(_) => release.source.clone(),
+            None => release.source.with_last_rebuild(self.state.last_rebuild(env.id)),
+        };
         self.check_hosts(&project.name, &env.name, &spec)?;
         match &artifact {
             // The artifact is reused, so no extra disk space is needed.

@@ -1,9 +1,11 @@
 //! Sources that users deploy, and the stored artifacts that are produced from them.
 
+mod age;
+
 use serde::{Deserialize, Serialize};
 
 use super::container::BuildOptions;
-use super::id::{Millis, NodeId};
+use super::id::{Millis, NodeId, ReleaseId};
 
 /// A content-addressed stored file.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -124,6 +126,21 @@ impl Source {
             (Source::Image { id, .. }, Source::Image { id: other, .. }) => id == other,
             (Source::Bundle { .. } | Source::Build { .. } | Source::Image { .. }, _) => self == other,
         }
+    }
+
+    /// See [`BuildOptions::last_rebuild`].
+    #[must_use]
+    pub fn last_rebuild(&self) -> Option<ReleaseId> {
+        if let Source::Build { options, .. } = self { options.last_rebuild } else { None }
+    }
+
+    /// Returns the source as a release stores it, to be built with the cache that `last_rebuild` began.
+    pub(crate) fn with_last_rebuild(&self, last_rebuild: Option<ReleaseId>) -> Self {
+        let mut source = self.clone();
+        if let Source::Build { options, .. } = &mut source {
+            (options.rebuild, options.last_rebuild) = (false, last_rebuild);
+        }
+        source
     }
 
     /// Returns the artifact if the source can run as is, without a build or import.

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
+use super::id::ReleaseId;
 use super::redacted::Redacted;
 
 /// Capabilities that every container gets: Docker's default set without `MKNOD`, `NET_RAW` and `AUDIT_WRITE`.
@@ -87,6 +88,13 @@ pub struct BuildOptions {
     /// Whether to check for newer base images.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub pull: bool,
+    /// Requests a build with current base images and no cache. A release stores it as `last_rebuild` instead.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub rebuild: bool,
+    /// The release of the environment's last rebuild, which may be this one. The cluster sets it. It is part of the
+    /// cache keys, so that no node uses layers from before that rebuild.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub last_rebuild: Option<ReleaseId>,
 }
 
 impl BuildOptions {

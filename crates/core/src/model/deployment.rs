@@ -148,6 +148,9 @@ pub struct Deployment {
     /// The image in the builder's engine, from the end of the build until the image is stored.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub unstored_image: Option<Box<Artifact>>,
+    /// When an earlier deployment, which may be pruned by now, produced the same image. In Unix milliseconds.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub first_built_at: Option<Millis>,
     /// The instance that runs the release command, once it has been created.
     #[serde(rename = "command", default)]
     pub command_instance: Option<InstanceId>,
@@ -161,7 +164,7 @@ pub struct Deployment {
     pub progress: SmallMap<String, Progress>,
     #[serde(rename = "by")]
     pub requested_by: String,
-    /// When the deployment was requested. All times in this struct are on the cluster clock.
+    /// When the deployment was requested. The following times are on the cluster clock.
     pub created_at: Millis,
     pub started_at: Option<Millis>,
     pub ended_at: Option<Millis>,
@@ -282,6 +285,7 @@ impl Deployment {
             phase: Phase::Queued,
             builder: None,
             unstored_image: None,
+            first_built_at: None,
             command_instance: None,
             migration: None,
             command_baseline: None,

@@ -4,8 +4,8 @@
 //! until its log format is decided. A field that is bound to `_` is as old as its section, or is a [`Setting`].
 
 use super::{
-    ASSETS_FORMAT, FIRST_FORMAT, FORMAT_0_16, JOBS_FORMAT, LIFECYCLE_FORMAT, NETWORK_FORMAT, PREVIEWS_FORMAT,
-    REFS_FORMAT, SECRETS_FORMAT, VOLUMES_FORMAT,
+    ASSETS_FORMAT, FIRST_FORMAT, FORMAT_0_16, FORMAT_0_17, JOBS_FORMAT, LIFECYCLE_FORMAT, NETWORK_FORMAT,
+    PREVIEWS_FORMAT, REFS_FORMAT, SECRETS_FORMAT, VOLUMES_FORMAT,
 };
 use crate::model::{
     AssetRules, BackupRules, BuildOptions, ContainerOptions, DeployRules, Health, JobSpec, NetworkRules,
@@ -47,8 +47,11 @@ impl Feature {
     fn scan_source(&mut self, source: &Source) {
         match source {
             Source::Build { options, context: _, dockerfile: _, timeout: _ } => {
-                let BuildOptions { args: _, target: _, secrets: _, pull: _ } = options;
-                self.consider([(!options.is_none(), PREVIEWS_FORMAT, "an option in [build]")]);
+                let BuildOptions { args: _, target: _, secrets: _, pull: _, rebuild, last_rebuild } = options;
+                self.consider([
+                    (!options.is_none(), PREVIEWS_FORMAT, "an option in [build]"),
+                    (*rebuild || last_rebuild.is_some(), FORMAT_0_17, "--rebuild"),
+                ]);
             }
             Source::Bundle { bundle: _ } | Source::Image { reference: _, id: _, node: _ } => {}
         }

@@ -6,6 +6,7 @@ use temps_wire::client::Client;
 use temps_wire::proto::{ResolveImageRequest, ResolveImageResponse};
 
 use crate::exit::Failure;
+use crate::job::DeployJob;
 use crate::screen::{Screen, escape};
 
 const MAX_REFERENCE_LEN: usize = 512;
@@ -26,11 +27,16 @@ pub async fn look_up_image(client: &Client, reference: &str) -> Result<ResolveIm
 pub(crate) async fn resolve(
     screen: &mut Screen,
     client: &Client,
+    job: &DeployJob,
     reference: &str,
 ) -> Result<Source, Failure> {
     let response = look_up_image(client, reference).await?;
     if !response.warning.is_empty() {
         screen.warn(&escape(&response.warning));
+        if job.rebuild {
+            return Err(Failure::other("nothing was deployed, because --rebuild needs the registry's image")
+                .help("to deploy the node's local image, omit --rebuild"));
+        }
     }
     screen.note(&format!(
         "{reference} resolves to {} on {}",

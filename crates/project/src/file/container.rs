@@ -76,6 +76,7 @@ pub(super) fn parse_build_options(raw: &raw::Build, problems: &mut Problems) -> 
         target: raw.target.as_ref().map(|target| target.get_ref().clone()),
         secrets: raw.secrets.iter().flatten().map(|name| name.get_ref().clone()).collect(),
         pull: raw.pull.as_ref().is_some_and(|pull| *pull.get_ref()),
+        ..BuildOptions::default()
     };
     if let Err(reason) = containers::check_build(&options) {
         let first_arg_span = raw.args.iter().flatten().next().map(|(name, _)| name.span());

@@ -48,6 +48,20 @@ fn state_after(deployments: [Command; 5]) -> ClusterState {
 }
 
 #[tokio::test]
+async fn keeps_the_source_of_a_live_release_for_a_rebuild() {
+    let mut harness = Harness::new();
+    let mut state = state_after(["a", "b", "c", "d", "e"].map(|source| deploy(("small", source))));
+    let id = state.environment("small", "production").unwrap().id;
+    state.environments.get_mut(&id).unwrap().current = state.releases.keys().next().copied();
+    *lock(&harness.ledger.state) = Arc::new(state);
+    let (stored_digests, start) = (["a", "b"].map(digest).into(), Instant::now());
+    let later = start + Duration::from_secs(100 * 86_400);
+    harness.reconciler.track_unused_artifacts(&stored_digests, start);
+    harness.reconciler.track_unused_artifacts(&stored_digests, later);
+    assert_eq!(harness.reconciler.fetches.expired_digests(later), [digest("b")].into());
+}
+
+#[tokio::test]
 async fn keeps_the_newest_stored_source_of_each_project_while_the_disk_has_space() {
     let mut harness = Harness::new();
     let deployments =

@@ -34,6 +34,9 @@ pub struct DeployArgs {
     /// Deploy a prebuilt image instead of the directory
     #[arg(long, value_name = "REF")]
     image: Option<String>,
+    /// Build even unchanged source, with current base images and no cache; with --image, fail unless it can be pulled
+    #[arg(long)]
+    rebuild: bool,
     #[command(flatten)]
     consent: ConfirmArgs,
     #[command(flatten)]
@@ -159,5 +162,6 @@ fn job_from_args(console: &Console, args: &DeployArgs) -> Result<DeployJob, Fail
     let preview = args.preview.then(|| preview_policy(&file)).transpose()?;
     let mut job = DeployJob::new(directory, project, environment, file, missing_file_path);
     job.image.clone_from(&args.image);
+    job.rebuild = args.rebuild;
     job.resolve(preview)
 }

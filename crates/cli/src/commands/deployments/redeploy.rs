@@ -1,24 +1,29 @@
 //! `temps deployments redeploy`: deploys the source of an earlier deployment again.
 
-use temps_wire::proto::RedeployRequest;
+use temps_core::version::FORMAT_0_17;
+use temps_deploy::outcome::report_no_change;
+use temps_wire::proto::{GetDeploymentRequest, RedeployRequest};
 
-use super::super::{Console, parse_deployment_number};
+use super::super::{Console, parse_deployment_number, versions};
 use super::{WaitArgs, wait_for_deployment};
 use crate::exit::{Code, Failure};
 use crate::settings::ConfirmArgs;
 
 #[derive(Clone, Copy, Debug, clap::Args)]
 #[command(
-    after_help = "Examples:\n  temps deployments redeploy 42\n  temps deployments redeploy 42 -y --detach\n\n\
+    after_help = "Examples:\n  temps deployments redeploy 42\n  temps deployments redeploy 42 -y --detach\n  temps deployments redeploy 42 --rebuild\n\n\
     Deploys the same bundle or image with the current settings and variables. All instances are\n\
     replaced as in any deployment, so a redeploy also restarts them without downtime. The release\n\
-    command runs again. Nothing is uploaded or rebuilt as long as the cluster still stores the artifact.\n\n\
+    command runs again. Without --rebuild, nothing is built as long as the cluster still stores the artifact.\n\n\
     Exit codes are the same as for `temps deployments watch`."
 )]
 pub struct RedeployArgs {
     /// The deployment number
     #[arg(value_name = "ID", value_parser = parse_deployment_number)]
     number: u64,
+    /// Build again with current base images and no cache, or pull the image's tag again
+    #[arg(long)]
+    rebuild: bool,
     #[command(flatten)]
     consent: ConfirmArgs,
     #[command(flatten)]
@@ -26,10 +31,22 @@ pub struct RedeployArgs {
 }
 
 pub(super) async fn run(console: &mut Console, args: RedeployArgs) -> Result<Code, Failure> {
-    let deployment = args.number;
+    let (deployment, rebuild) = (args.number, args.rebuild);
+    if rebuild {
+        versions::require(console, FORMAT_0_17, "--rebuild").await?;
+    }
     let confirm_mode = console.settings.confirm_mode(args.consent);
     let client = console.client()?;
     console.screen.confirm(&format!("Deploy the source of deployment #{deployment} again?"), confirm_mode)?;
-    let call = client.call(|mut api| async move { api.redeploy(RedeployRequest { deployment }).await });
-    wait_for_deployment(console, &call.await?, args.waiting).await
+    let call =
+        client.call(|mut api| async move { api.redeploy(RedeployRequest { deployment, rebuild }).await });
+    let accepted = call.await?;
+    if rebuild && accepted.no_change {
+        let request = GetDeploymentRequest { number: accepted.deployment };
+        let detail = client.call(|mut api| async move { api.get_deployment(request).await }).await?;
+        let live = detail.deployment.unwrap_or_default();
+        console.screen.note("The tag still names the same image.");
+        return report_no_change(&mut console.screen, &accepted, &live.project, &live.environment);
+    }
+    wait_for_deployment(console, &accepted, args.waiting).await
 }

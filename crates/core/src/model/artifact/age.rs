@@ -1,0 +1,55 @@
+//! How old a release's image is, and which rebuild an environment's builds continue from.
+
+use crate::model::{
+    ClusterState, Deployment, EnvironmentId, EventGroup, EventKind, Millis, Phase, Release, ReleaseId, Source,
+};
+
+impl ClusterState {
+    /// Returns when the release's image was built or first pulled, in Unix milliseconds. Returns `None` for a
+    /// bundle, and until the image exists.
+    ///
+    /// Building the same source again without `--rebuild` does not count, because its layers come from the cache.
+    #[must_use]
+    pub fn image_built_at(&self, release: &Release) -> Option<Millis> {
+        release.artifact.as_ref().and_then(|_| self.first_built_at(release))
+    }
+
+    /// Like [`Self::image_built_at`], but also for a release that is about to build a known source again.
+    pub(crate) fn first_built_at(&self, release: &Release) -> Option<Millis> {
+        if matches!(release.source, Source::Bundle { .. }) {
+            return None;
+        }
+        let has_same_image = |deployment: &&Deployment| {
+            let built = self.releases.get(&deployment.to).filter(|other| other.artifact.is_some());
+            built.is_some_and(|other| {
+                other.artifact == release.artifact || other.source.is_same(&release.source)
+            })
+        };
+        // Databases take images from each other, and their parts have no deployments of their own.
+        let environments =
+            if self.databases.contains_key(&self.environments.get(&release.environment)?.project) {
+                self.databases.values().map(|database| database.image).collect()
+            } else {
+                vec![release.environment]
+            };
+        let deployments = environments.into_iter().flat_map(|id| self.deployments_of(id));
+        deployments.filter(has_same_image).filter_map(|deployment| self.image_time(deployment)).min()
+    }
+
+    /// Before log format 22, a deployment that reused an image shows only that the image existed by then.
+    fn image_time(&self, deployment: &Deployment) -> Option<Millis> {
+        let events = || self.events.in_group(EventGroup::ByDeployment(deployment.id));
+        deployment.first_built_at.or_else(|| {
+            let build = events().find(|event| matches!(event.kind, EventKind::Built { .. }));
+            build.or_else(|| events().next()).map(|event| event.wall_time)
+        })
+    }
+
+    /// Returns the environment's newest rebuild that went live or is on its way.
+    pub(crate) fn last_rebuild(&self, environment: EnvironmentId) -> Option<ReleaseId> {
+        let counts =
+            |d: &&Deployment| d.took_effect() || !d.phase.is_terminal() && d.phase != Phase::Reverting;
+        let deployments = self.deployments_of(environment).filter(counts);
+        deployments.filter_map(|d| self.releases.get(&d.to)?.source.last_rebuild()).max()
+    }
+}
