@@ -20,6 +20,7 @@ mod operator;
 mod ownership;
 mod peer;
 mod people;
+mod problems;
 mod quorum;
 pub(crate) mod roles;
 mod scope;

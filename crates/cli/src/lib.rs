@@ -15,6 +15,8 @@ mod settings;
 use temps_deploy::{exit, summary, timeline, waits, watch};
 
 pub use client_only::client_main;
+#[doc(hidden)]
+pub use commands::testing;
 pub use commands::{Commands, RecoverArgs, RecoveryRequest, recover, run};
 pub use exit::Failure;
 pub use help::COMMAND_GROUPS;

@@ -94,6 +94,14 @@ impl Cluster {
         cluster
     }
 
+    /// Starts a copy of the first node that has `state` in a log of its own.
+    pub(super) async fn serve_state(&self, state: ClusterState) -> Self {
+        let log = Arc::new(MemoryLedger::new(NodeId(1), state));
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let node = TestNode::start(self.nodes[0].identity.clone(), listener, Arc::clone(&log));
+        Self { log, admin_token: self.admin_token.clone(), nodes: vec![node] }
+    }
+
     /// Writes directly to the replicated log, bypassing the API.
     pub(super) async fn write(&self, command: Command) -> Resource {
         let proposal = Proposal { key: None, actor: "test".to_owned(), command };

@@ -41,6 +41,7 @@ mod scale;
 mod secrets;
 mod servers;
 mod status;
+pub mod testing;
 #[cfg(test)]
 mod tests;
 mod tokens;

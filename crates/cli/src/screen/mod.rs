@@ -38,7 +38,6 @@ pub(crate) fn detect_options(
     }
 }
 
-#[cfg(test)]
 pub(crate) mod testing {
     //! A screen that captures its output for tests.
 
@@ -52,13 +51,13 @@ pub(crate) mod testing {
 
     impl CapturedOutput {
         pub(crate) fn text(&self) -> String {
-            String::from_utf8(self.0.lock().unwrap().clone()).unwrap()
+            String::from_utf8(self.0.lock().expect("no writer panics").clone()).expect("the output is UTF-8")
         }
     }
 
     impl Write for CapturedOutput {
         fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-            self.0.lock().unwrap().write(bytes)
+            self.0.lock().expect("no writer panics").write(bytes)
         }
 
         fn flush(&mut self) -> io::Result<()> {

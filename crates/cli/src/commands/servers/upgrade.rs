@@ -1,6 +1,6 @@
 //! `temps nodes upgrade`: installs another version on one node at a time, and puts the previous one back if that fails.
 
-mod health;
+pub(crate) mod health;
 mod inspection;
 
 use std::collections::BTreeMap;
@@ -226,7 +226,7 @@ impl Upgrade {
             .await?
             .into_iter()
             .find(|(subject, _)| !self.old_faults.contains_key(subject));
-        fault.map_or(Ok(()), |(subject, fault)| Err(Failure::other(format!("{subject} {fault}"))))
+        fault.map_or(Ok(()), |(_, fault)| Err(Failure::other(fault)))
     }
 }
 
