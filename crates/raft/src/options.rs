@@ -39,7 +39,8 @@ impl Default for Timings {
 /// Controls when the log is compacted into a snapshot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SnapshotSettings {
-    /// Number of log entries between snapshots. A large cluster state uses a multiple of this number.
+    /// Number of log entries between snapshots, which a start may have to replay. A large cluster state uses
+    /// a multiple of this number.
     pub interval: u64,
     /// Number of log entries kept after they are included in a snapshot, so that a briefly offline node can
     /// catch up from the log.
@@ -48,7 +49,7 @@ pub struct SnapshotSettings {
 
 impl Default for SnapshotSettings {
     fn default() -> Self {
-        Self { interval: 20_000, retained_entries: 1_000 }
+        Self { interval: 1_000, retained_entries: 1_000 }
     }
 }
 

@@ -107,8 +107,12 @@ impl StateMachine {
     /// amortized cost per entry constant.
     fn should_snapshot(&self) -> bool {
         self.state.read(|state| {
-            let record_count =
-                state.releases.len() + state.deployments.len() + state.instances.len() + state.events.len();
+            let record_count = state.releases.len()
+                + state.deployments.len()
+                + state.instances.len()
+                + state.events.len()
+                + state.audit.entries.len()
+                + state.audit.older.len();
             state.index.saturating_sub(self.snapshot_index) >= record_count as u64 / RECORDS_PER_ENTRY
         })
     }
