@@ -14,10 +14,10 @@ use jiff::Timestamp;
 use temps_core::backups;
 use temps_core::command::{BackupCommand, Command};
 use temps_core::model::{BackupTarget, ClusterState, Millis, SavedBackup};
-use temps_ledger::{Ledger, Proposal, wall_clock};
+use temps_ledger::{Ledger, wall_clock};
 use tracing::{info, warn};
 
-use crate::duty::Duty;
+use crate::duty::{Duty, propose};
 use crate::objects::ObjectStore;
 pub use daily::DailyBackups;
 
@@ -42,7 +42,8 @@ impl BackupSaver {
         Self { ledger, encoder }
     }
 
-    async fn save_due_backups(&self) {
+    async fn save_due_backups(&self) -> Result<(), String> {
+        let mut result = Ok(());
         let (state, now) = (self.ledger.state(), self.ledger.now());
         for (name, destination) in backups::due(&state, now, wall_clock()) {
             let save_future = tokio::time::timeout(SAVE_TIMEOUT, self.save(&destination.target));
@@ -55,11 +56,9 @@ impl BackupSaver {
             }
             let outcome = outcome.map_err(|error| failure_reason(&error));
             let command = Command::Backups(BackupCommand::Attempted { name: name.clone(), outcome });
-            let proposal = Proposal { key: None, actor: "planner".to_owned(), command };
-            if let Err(error) = self.ledger.propose(proposal).await {
-                warn!(%error, "failed to record the backup outcome");
-            }
+            result = result.and(propose(&*self.ledger, command).await);
         }
+        result
     }
 
     async fn save(&self, target: &BackupTarget) -> Result<SavedBackup, String> {
@@ -84,13 +83,15 @@ impl BackupSaver {
 }
 
 impl Duty for BackupSaver {
+    const NAME: &str = "the scheduling of cluster backups";
+
     fn ledger(&self) -> &dyn Ledger {
         &*self.ledger
     }
 
-    async fn tick(&mut self) -> Duration {
-        self.save_due_backups().await;
-        POLL_INTERVAL
+    async fn tick(&mut self) -> Result<Duration, String> {
+        self.save_due_backups().await?;
+        Ok(POLL_INTERVAL)
     }
 }
 

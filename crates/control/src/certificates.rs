@@ -196,13 +196,15 @@ impl CertificateManager {
 }
 
 impl Duty for CertificateManager {
+    const NAME: &str = "the ordering of certificates";
+
     fn ledger(&self) -> &dyn Ledger {
         &*self.context.ledger
     }
 
-    async fn tick(&mut self) -> Duration {
+    async fn tick(&mut self) -> Result<Duration, String> {
         self.start_due_orders().await;
-        POLL_INTERVAL
+        Ok(POLL_INTERVAL)
     }
 
     fn reset(&mut self) {

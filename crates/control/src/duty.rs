@@ -3,22 +3,32 @@
 use std::future::pending;
 use std::time::Duration;
 
-use temps_ledger::Ledger;
+use temps_core::command::Command;
+use temps_ledger::{Ledger, Proposal};
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
+
+/// Maximum delay after a tick that failed.
+const RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// A background task that runs only on the leader. Every node starts it, but it stays idle on followers.
 ///
 /// Implementations must keep their progress in the replicated state, because leadership can change at any
 /// time and a shutdown cancels [`Duty::tick`] at any await point.
 pub trait Duty: Send + Sized {
+    /// Names the duty in the log and in problems. A noun phrase, such as "the planner".
+    const NAME: &str;
     /// Whether to call [`Duty::tick`] on every change to the replicated state.
     const TICKS_ON_CHANGE: bool = false;
 
     fn ledger(&self) -> &dyn Ledger;
 
     /// Does the work that is due, and returns the maximum delay until the next tick.
-    fn tick(&mut self) -> impl Future<Output = Duration> + Send;
+    ///
+    /// # Errors
+    /// An error that persists becomes a problem of the cluster, so it must not contain secrets. Do not return a
+    /// failure that the state records already.
+    fn tick(&mut self) -> impl Future<Output = Result<Duration, String>> + Send;
 
     /// Drops unfinished work; the new leader will restart it. Called whenever this node is not the leader.
     fn reset(&mut self) {}
@@ -44,13 +54,15 @@ async fn run_loop<D: Duty>(mut duty: D) {
     loop {
         if leadership.borrow_and_update().leader != Some(node) {
             duty.reset();
+            duty.ledger().tasks().clear(D::NAME);
             if leadership.changed().await.is_err() {
                 return;
             }
             continue;
         }
         changes.mark_unchanged();
-        let delay = duty.tick().await;
+        let result = duty.tick().await;
+        let delay = duty.ledger().tasks().record(D::NAME, result).unwrap_or(RETRY_DELAY);
         tokio::select! {
             () = sleep(delay) => {}
             () = duty.task_finished() => {}
@@ -58,6 +70,13 @@ async fn run_loop<D: Duty>(mut duty: D) {
             result = leadership.changed() => if result.is_err() { return },
         }
     }
+}
+
+/// Proposes a duty's command. A rejection is an error too.
+pub(crate) async fn propose(ledger: &dyn Ledger, command: Command) -> Result<(), String> {
+    let proposal = Proposal { key: None, actor: "planner".to_owned(), command };
+    let receipt = ledger.propose(proposal).await.map_err(|error| error.to_string())?;
+    receipt.result().map(drop).map_err(|error| error.to_string())
 }
 
 /// Runs slow work on a blocking thread, so that it never delays heartbeats or elections.
@@ -71,5 +90,50 @@ pub(crate) async fn run_blocking<T: Default + Send + 'static>(
             // The process is exiting.
             Err(_) => T::default(),
         },
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+    use std::time::Duration;
+
+    use temps_ledger::{Ledger, MemoryLedger};
+    use tokio::time::{sleep, timeout};
+
+    use super::{Duty, run_loop};
+    use crate::testing::{HANG_TIMEOUT, bootstrap_ledger};
+
+    struct Fixed(Arc<MemoryLedger>, Result<Duration, String>);
+
+    impl Duty for Fixed {
+        const NAME: &str = "the duty";
+
+        fn ledger(&self) -> &dyn Ledger {
+            &*self.0
+        }
+
+        async fn tick(&mut self) -> Result<Duration, String> {
+            assert_eq!(self.0.tasks().failures().len(), 1);
+            if self.1.is_err() {
+                self.0.step_down();
+            }
+            self.1.clone()
+        }
+    }
+
+    #[tokio::test]
+    async fn failure_ends_with_a_success_or_with_the_leadership() {
+        for result in [Ok(HANG_TIMEOUT), Err("broken".to_owned())] {
+            let ledger = bootstrap_ledger().await;
+            ledger.tasks().record_final(Fixed::NAME, Err("broken"));
+            tokio::spawn(run_loop(Fixed(Arc::clone(&ledger), result)));
+            let cleared = async {
+                while !ledger.tasks().failures().is_empty() {
+                    sleep(Duration::from_millis(1)).await;
+                }
+            };
+            timeout(HANG_TIMEOUT, cleared).await.unwrap();
+        }
     }
 }

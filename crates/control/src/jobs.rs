@@ -8,11 +8,10 @@ use std::time::Duration;
 
 use temps_core::command::{Command, JobCommand};
 use temps_core::model::{ClusterState, EnvironmentId, Millis};
-use temps_ledger::{Ledger, Proposal, wall_clock};
-use tracing::warn;
+use temps_ledger::{Ledger, wall_clock};
 
 use crate::due_times::DueTimes;
-use crate::duty::Duty;
+use crate::duty::{Duty, propose};
 
 /// Limits the time spent on counting the due times of a long outage.
 const MAX_SKIPPED_COUNT: usize = 1_000;
@@ -32,21 +31,18 @@ impl JobTimer {
 }
 
 impl Duty for JobTimer {
+    const NAME: &str = "the scheduling of jobs";
+
     fn ledger(&self) -> &dyn Ledger {
         &*self.ledger
     }
 
-    async fn tick(&mut self) -> Duration {
+    async fn tick(&mut self) -> Result<Duration, String> {
         for command in due_jobs(&mut self.due_times, &self.ledger.state(), wall_clock()) {
-            let proposal =
-                Proposal { key: None, actor: "planner".to_owned(), command: Command::Jobs(command) };
-            if let Err(error) = self.ledger.propose(proposal).await {
-                warn!(%error, "failed to queue the run of a job");
-                break;
-            }
+            propose(&*self.ledger, Command::Jobs(command)).await?;
         }
         // Polling notices a change of the wall clock.
-        Duration::from_millis(1_000 - wall_clock() % 1_000)
+        Ok(Duration::from_millis(1_000 - wall_clock() % 1_000))
     }
 }
 

@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use temps_core::command::Command;
 use temps_core::model::{ClusterState, NodeId, NodeStatus};
-use temps_ledger::{Ledger, Proposal};
+use temps_ledger::Ledger;
 use tracing::warn;
 
-use crate::duty::Duty;
+use crate::duty::{Duty, propose};
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
@@ -39,18 +39,17 @@ impl LivenessMonitor {
 }
 
 impl Duty for LivenessMonitor {
+    const NAME: &str = "the detection of lost nodes";
+
     fn ledger(&self) -> &dyn Ledger {
         &*self.ledger
     }
 
-    async fn tick(&mut self) -> Duration {
-        if let Some(command) = self.next_change()
-            && let Err(error) =
-                self.ledger.propose(Proposal { key: None, actor: "planner".to_owned(), command }).await
-        {
-            warn!(%error, "cannot record the liveness of nodes");
+    async fn tick(&mut self) -> Result<Duration, String> {
+        if let Some(command) = self.next_change() {
+            propose(&*self.ledger, command).await?;
         }
-        CHECK_INTERVAL
+        Ok(CHECK_INTERVAL)
     }
 }
 

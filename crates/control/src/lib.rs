@@ -1,5 +1,6 @@
 //! Background tasks that run on the leader (duties): planning, tracking node liveness, ordering certificates,
-//! saving backups, timing jobs and the backups of volumes, polling repositories, moving public addresses, and sending notifications.
+//! saving backups, timing jobs and the backups of volumes, polling repositories, moving public addresses,
+//! recording problems, and sending notifications.
 //!
 //! This crate does not know what a plan contains or what runs on a node. A deposed leader is harmless for two
 //! reasons. Each plan carries the state revision that it was computed from, so stale plans are rejected.
@@ -20,12 +21,14 @@ mod lease;
 mod mock;
 mod notify;
 mod objects;
+mod problems;
 mod provider;
 mod public_addresses;
 mod repositories;
 mod request;
 mod resolve;
 mod scheduler;
+mod task_failures;
 #[cfg(test)]
 mod testing;
 mod volumes;
@@ -39,7 +42,9 @@ pub use lease::LivenessMonitor;
 pub use notify::{Notifier, QuorumAlarm};
 pub use objects::bucket_client::{BucketClient, BucketError, root_cause};
 pub use objects::{ObjectStore, StoredObject};
+pub use problems::ProblemReporter;
 pub use public_addresses::AddressMover;
 pub use repositories::{GitClient, Origin, PendingCommit, RemoteRefs, RepositoryWatcher, Verdict};
 pub use scheduler::Scheduler;
+pub use task_failures::report_task_failures;
 pub use volumes::VolumeTimer;

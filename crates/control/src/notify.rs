@@ -38,8 +38,6 @@ pub use quorum::QuorumAlarm;
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(10);
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 const EXPIRY_CHECK_INTERVAL: Duration = Duration::from_secs(60);
-/// Delay before retrying a failed proposal.
-const RETRY_DELAY: Duration = Duration::from_millis(200);
 /// Maximum length of a recorded failure reason, in characters.
 const MAX_REASON_CHARS: usize = 160;
 /// If the server temporarily rejects one recipient, the whole email is retried later, up to this many times.
@@ -101,14 +99,12 @@ impl Notifier {
     }
 
     /// Records finished attempts and starts due deliveries. Returns how long to wait before checking again.
-    async fn send_due_notifications(&mut self) -> Duration {
+    async fn send_due_notifications(&mut self) -> Result<Duration, String> {
         while let Some(result) = self.deliveries.try_join_next() {
             self.collect_attempt(result);
         }
         if !self.unrecorded_attempts.is_empty() {
-            if !self.propose(NotifyCommand::Attempted(self.unrecorded_attempts.clone())).await {
-                return RETRY_DELAY;
-            }
+            self.propose(NotifyCommand::Attempted(self.unrecorded_attempts.clone())).await?;
             for attempt in self.unrecorded_attempts.drain(..) {
                 self.busy_channels.remove(&attempt.channel);
             }
@@ -117,7 +113,7 @@ impl Notifier {
         if self.last_expiry_check.is_none_or(|at| at.elapsed() >= EXPIRY_CHECK_INTERVAL) {
             self.last_expiry_check = Some(Instant::now());
             if !notification::expiring_certificates(&state, wall_clock()).is_empty()
-                && !self.propose(NotifyCommand::Expiring).await
+                && self.propose(NotifyCommand::Expiring).await.is_err()
             {
                 self.last_expiry_check = None;
             }
@@ -151,37 +147,30 @@ impl Notifier {
             self.deliveries
                 .spawn(async move { DeliveryAttempt { channel, notification, failure: job.run().await } });
         }
-        delay
+        Ok(delay)
     }
 
-    /// Proposes a change and returns whether it was committed to the log, even if the state machine rejected
-    /// it.
-    async fn propose(&self, change: NotifyCommand) -> bool {
+    /// Fails unless the change was committed to the log. A rejection is no error, because a retry would not help.
+    async fn propose(&self, change: NotifyCommand) -> Result<(), String> {
         let command = Command::Notify(change);
         let proposal = Proposal { key: None, actor: "planner".to_owned(), command };
-        match self.ledger.propose(proposal).await {
-            Ok(receipt) => {
-                if let Err(error) = receipt.result() {
-                    debug!(%error, "notification update was rejected");
-                }
-                true
-            }
-            Err(error) => {
-                debug!(%error, "proposal failed");
-                false
-            }
+        let receipt = self.ledger.propose(proposal).await.map_err(|error| error.to_string())?;
+        if let Err(error) = receipt.result() {
+            debug!(%error, "notification update was rejected");
         }
+        Ok(())
     }
 }
 
 impl Duty for Notifier {
+    const NAME: &str = "the delivery of notifications";
     const TICKS_ON_CHANGE: bool = true;
 
     fn ledger(&self) -> &dyn Ledger {
         &*self.ledger
     }
 
-    async fn tick(&mut self) -> Duration {
+    async fn tick(&mut self) -> Result<Duration, String> {
         self.send_due_notifications().await
     }
 

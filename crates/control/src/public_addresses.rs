@@ -13,14 +13,14 @@ use temps_core::model::{AddressMethod, ClusterState, Index, Node, NodeId, Public
 use temps_core::nodes::public_addresses::{desired_nodes, desired_records};
 use temps_core::routing::table::EdgeReport;
 use temps_identity::seal::Seal;
-use temps_ledger::{Ledger, Proposal};
+use temps_ledger::Ledger;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::task::AbortOnDropHandle;
 use tracing::{debug, info, warn};
 
 use crate::dns::{Action, RecordValue};
-use crate::duty::Duty;
+use crate::duty::{Duty, propose};
 use crate::provider::Provider;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -108,19 +108,22 @@ impl AddressMover {
 }
 
 impl Duty for AddressMover {
+    const NAME: &str = "the assignment of public addresses";
+
     fn ledger(&self) -> &dyn Ledger {
         &*self.ledger
     }
 
-    async fn tick(&mut self) -> Duration {
+    async fn tick(&mut self) -> Result<Duration, String> {
+        let mut result = Ok(());
         if self.ledger.time_without_quorum().is_zero() {
             for command in self.reconcile() {
-                propose(&*self.ledger, command).await;
+                result = result.and(propose(&*self.ledger, Command::Addresses(command)).await);
             }
         } else {
             self.reset();
         }
-        POLL_INTERVAL
+        result.map(|()| POLL_INTERVAL)
     }
 
     fn reset(&mut self) {
@@ -164,11 +167,10 @@ impl AddressUpdate {
             while Instant::now() < deadline {
                 if self.should_record_outcome(&outcome) {
                     let (address, epoch) = (self.name.clone(), self.address.epoch);
-                    propose(
-                        &*self.ledger,
-                        AddressCommand::Applied { address, epoch, outcome: outcome.clone() },
-                    )
-                    .await;
+                    let applied = AddressCommand::Applied { address, epoch, outcome: outcome.clone() };
+                    if let Err(error) = propose(&*self.ledger, Command::Addresses(applied)).await {
+                        debug!(error, "failed to record a public address change");
+                    }
                 }
                 sleep(10 * POLL_INTERVAL).await;
             }
@@ -207,13 +209,5 @@ impl AddressUpdate {
             provider.change_record(name, RecordValue::Address(ip), action).await?;
         }
         Ok(())
-    }
-}
-
-/// Proposes a change. If the proposal fails, the next tick retries it.
-async fn propose(ledger: &dyn Ledger, change: AddressCommand) {
-    let proposal = Proposal { key: None, actor: "planner".to_owned(), command: Command::Addresses(change) };
-    if let Err(error) = ledger.propose(proposal).await {
-        debug!(%error, "failed to record a public address change");
     }
 }

@@ -30,6 +30,8 @@ pub use git::{GitClient, Origin, PendingCommit, RemoteRefs, Verdict};
 
 /// Interval between polls of a repository, unless a poll is requested earlier.
 const POLL_INTERVAL: Duration = Duration::from_secs(60);
+/// A first failure is retried before its notification is due, so that a single error of the forge sends none.
+const FIRST_RETRY_DELAY: Duration = Duration::from_secs(15);
 const TICK_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Polls connected repositories while this node is the leader.
@@ -48,6 +50,7 @@ struct Poll {
     started_at: Instant,
     /// The number of polls that had been requested at the start.
     requests: u64,
+    follows_failure: bool,
     task: AbortOnDropHandle<()>,
 }
 
@@ -71,8 +74,12 @@ impl RepositoryWatcher {
                 continue;
             }
             let requests = repository.poll_requests;
-            let is_due =
-                |last: &Poll| last.started_at.elapsed() >= POLL_INTERVAL || last.requests != requests;
+            let follows_failure = repository.failure.is_some();
+            let is_due = |last: &Poll| {
+                let delay =
+                    if follows_failure && !last.follows_failure { FIRST_RETRY_DELAY } else { POLL_INTERVAL };
+                last.started_at.elapsed() >= delay || last.requests != requests
+            };
             let poller = match self.polls.get(id) {
                 Some(last) if last.task.is_finished() && is_due(last) => Arc::clone(&last.poller),
                 Some(_) => continue,
@@ -84,19 +91,24 @@ impl RepositoryWatcher {
             let running = Arc::clone(&poller);
             let task = AbortOnDropHandle::new(tokio::spawn(async move { running.lock().await.poll().await }));
             let connection = repository.secret.clone();
-            self.polls.insert(*id, Poll { connection, poller, started_at: Instant::now(), requests, task });
+            self.polls.insert(
+                *id,
+                Poll { connection, poller, started_at: Instant::now(), requests, follows_failure, task },
+            );
         }
     }
 }
 
 impl Duty for RepositoryWatcher {
+    const NAME: &str = "the polling of repositories";
+
     fn ledger(&self) -> &dyn Ledger {
         &*self.ledger
     }
 
-    async fn tick(&mut self) -> Duration {
+    async fn tick(&mut self) -> Result<Duration, String> {
         self.start_due_polls();
-        TICK_INTERVAL
+        Ok(TICK_INTERVAL)
     }
 
     fn reset(&mut self) {

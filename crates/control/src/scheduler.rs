@@ -3,18 +3,19 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use temps_core::access::next_clock_record;
 use temps_core::command::{Command, Outcome, Rejection};
 use temps_core::model::{ClusterState, Millis};
 use temps_core::plan::{Plan, plan};
 use temps_core::version;
 use temps_ledger::{Ledger, Proposal};
 use tokio::time::Instant;
-use tracing::{debug, info, warn};
+use tracing::{debug, info};
 
 use crate::duty::{Duty, run_blocking};
 
 const MAX_PLAN_INTERVAL: Duration = Duration::from_millis(250);
-/// Delay before retrying a proposal that failed or had no effect.
+/// Delay before retrying a proposal that had no effect.
 const RETRY_DELAY: Duration = Duration::from_millis(200);
 
 /// The log format is upgraded automatically this long after all nodes support the new format. Until then,
@@ -25,7 +26,7 @@ const AUTO_UPGRADE_DELAY: Duration = Duration::from_secs(3 * 24 * 60 * 60);
 type Planner = fn(&ClusterState, Millis) -> Plan;
 
 enum NextStep {
-    /// Propose a command. The string names the command in log messages.
+    /// Propose a command. The string names the command in errors.
     Propose(&'static str, Box<Command>),
     /// Wait for this duration, or until the cluster state or the leader changes.
     Wait(Duration),
@@ -54,13 +55,15 @@ impl Scheduler {
             return NextStep::Propose("upgrade", Box::new(Command::Upgrade));
         }
         let (revision, now) = (state.revision, self.ledger.now());
+        let record_at = next_clock_record(&state).unwrap_or(Millis::MAX);
         let planner = self.planner;
         let plan = run_blocking(move || planner(&state, now)).await;
-        if !plan.actions.is_empty() {
+        // An empty plan records the cluster clock, in every log format.
+        if !plan.actions.is_empty() || now >= record_at {
             debug!(actions = ?plan.actions, "planner produced actions");
             return NextStep::Propose("plan", Box::new(Command::Plan { revision, actions: plan.actions }));
         }
-        let wake_delay = plan.wake_at.map_or(Millis::MAX, |at| at.saturating_sub(now));
+        let wake_delay = plan.wake_at.unwrap_or(Millis::MAX).min(record_at).saturating_sub(now);
         NextStep::Wait(Duration::from_millis(wake_delay).min(MAX_PLAN_INTERVAL))
     }
 
@@ -73,43 +76,35 @@ impl Scheduler {
         self.upgradable_since.is_some_and(|(_, since)| since.elapsed() >= AUTO_UPGRADE_DELAY)
     }
 
-    async fn propose(&self, kind: &str, command: Command) -> Duration {
+    async fn propose(&self, kind: &str, command: Command) -> Result<Duration, String> {
         let proposal = Proposal { key: None, actor: "planner".to_owned(), command };
-        match self.ledger.propose(proposal).await {
-            Ok(receipt) => match receipt.outcome {
-                Outcome::Done(_) => Duration::ZERO,
-                Outcome::NoChange(_) => RETRY_DELAY,
-                Outcome::Rejected(Rejection::Stale { planned, current }) => {
-                    debug!(planned, current, "plan is stale; replanning");
-                    Duration::ZERO
-                }
-                Outcome::Rejected(error) => {
-                    warn!(kind, %error, "proposal rejected");
-                    RETRY_DELAY
-                }
-            },
-            Err(error) => {
-                warn!(kind, %error, "proposal failed");
-                RETRY_DELAY
+        match self.ledger.propose(proposal).await.map_err(|error| error.to_string())?.outcome {
+            Outcome::Done(_) => Ok(Duration::ZERO),
+            Outcome::NoChange(_) => Ok(RETRY_DELAY),
+            Outcome::Rejected(Rejection::Stale { planned, current }) => {
+                debug!(planned, current, "plan is stale; replanning");
+                Ok(Duration::ZERO)
             }
+            Outcome::Rejected(error) => Err(format!("the {kind} was rejected: {error}")),
         }
     }
 }
 
 impl Duty for Scheduler {
+    const NAME: &str = "the planner";
     const TICKS_ON_CHANGE: bool = true;
 
     fn ledger(&self) -> &dyn Ledger {
         &*self.ledger
     }
 
-    async fn tick(&mut self) -> Duration {
+    async fn tick(&mut self) -> Result<Duration, String> {
         if !std::mem::replace(&mut self.is_leader, true) {
             info!("this node is now the leader");
         }
         match self.next_step().await {
             NextStep::Propose(kind, command) => self.propose(kind, *command).await,
-            NextStep::Wait(delay) => delay,
+            NextStep::Wait(delay) => Ok(delay),
         }
     }
 

@@ -9,11 +9,10 @@ use temps_core::model::{
     ClusterState, EnvironmentId, FailureSeries, Millis, NodeStatus, TaskStage, VolumeSet,
 };
 use temps_core::volumes::{self, prepare};
-use temps_ledger::{Ledger, Proposal, wall_clock};
-use tracing::warn;
+use temps_ledger::{Ledger, wall_clock};
 
 use crate::due_times::DueTimes;
-use crate::duty::Duty;
+use crate::duty::{Duty, propose};
 
 pub struct VolumeTimer {
     ledger: Arc<dyn Ledger>,
@@ -28,21 +27,19 @@ impl VolumeTimer {
 }
 
 impl Duty for VolumeTimer {
+    const NAME: &str = "the scheduling of volume backups and moves";
+
     fn ledger(&self) -> &dyn Ledger {
         &*self.ledger
     }
 
-    async fn tick(&mut self) -> Duration {
+    async fn tick(&mut self) -> Result<Duration, String> {
         let command = next_task(&mut self.due_times, &self.ledger.state(), self.ledger.now(), wall_clock());
         self.due_times.drop_unused();
         if let Some(command) = command {
-            let proposal =
-                Proposal { key: None, actor: "planner".to_owned(), command: Command::Volumes(command) };
-            if let Err(error) = self.ledger.propose(proposal).await {
-                warn!(%error, "failed to begin a backup or move of volumes");
-            }
+            propose(&*self.ledger, Command::Volumes(command)).await?;
         }
-        Duration::from_secs(1)
+        Ok(Duration::from_secs(1))
     }
 }
 

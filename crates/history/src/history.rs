@@ -53,8 +53,8 @@ pub(crate) struct State {
     last_full_flush: u32,
     /// Series whose files should be deleted.
     series_to_delete: BTreeSet<Series>,
-    /// Which warnings were already logged: (too many series, write failure).
-    warned: (bool, bool),
+    /// Whether the warning about too many series was logged.
+    has_warned: bool,
 }
 
 impl History {
@@ -175,17 +175,19 @@ impl History {
         self.state().time_series.values().any(|series_data| series_data.generation == 0)
     }
 
-    /// Writes the changes since the last flush. Failed writes are retried on the next flush.
-    pub fn flush(&self) {
-        self.write(FlushScope::Changed);
+    /// Writes the changes since the last flush, and returns the last error. The next flush retries failed writes.
+    pub fn flush(&self) -> Option<io::Error> {
+        self.write(FlushScope::Changed)
     }
 
     /// Writes all series, so that the next process can resume from here.
     pub fn close(&self) {
-        self.write(FlushScope::All);
+        if let Some(error) = self.write(FlushScope::All) {
+            warn!(%error, "failed to write edge metrics; the history will have gaps");
+        }
     }
 
-    fn write(&self, scope: FlushScope) {
+    fn write(&self, scope: FlushScope) -> Option<io::Error> {
         let _file_guard = self.file_lock.lock().unwrap_or_else(PoisonError::into_inner);
         let series = self.state().series_to_flush(scope);
         let mut last_error = None;
@@ -222,10 +224,7 @@ impl History {
                 debug!(series = series.file_name(), %error, "failed to remove an unused history file");
             }
         }
-        let already_warned = std::mem::replace(&mut state.warned.1, last_error.is_some());
-        if let Some(error) = last_error.filter(|_| !already_warned) {
-            warn!(dir = %self.dir.display(), %error, "failed to write edge metrics; the history will have gaps");
-        }
+        last_error.map(|error| io::Error::new(error.kind(), format!("{}: {error}", self.dir.display())))
     }
 
     /// Returns an environment's recorded data, omitting releases with no activity since the start of `span`.
@@ -428,7 +427,7 @@ impl State {
                 .min_by_key(|series_data| series_data.last_active)
                 .map(|series_data| series_data.id)
             else {
-                if !std::mem::replace(&mut self.warned.0, true) {
+                if !std::mem::replace(&mut self.has_warned, true) {
                     warn!(
                         max_series,
                         "time series limit reached; metrics for some environments and releases are not recorded"

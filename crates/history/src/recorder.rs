@@ -1,5 +1,6 @@
 //! The task that records edge reports once per second.
 
+use std::io;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -15,10 +16,15 @@ const FLUSH_INTERVAL_SECS: u64 = 5;
 
 impl History {
     /// Records the edge's report at the end of each wall-clock second until `shutdown`, then writes all
-    /// series to disk.
+    /// series to disk. `on_flush` receives the result of each periodic write.
     ///
     /// The edge reports several times per second, and every report contributes to the in-flight peak.
-    pub async fn run(self: Arc<Self>, mut reports: watch::Receiver<EdgeReport>, shutdown: CancellationToken) {
+    pub async fn run(
+        self: Arc<Self>,
+        mut reports: watch::Receiver<EdgeReport>,
+        on_flush: impl Fn(io::Result<()>),
+        shutdown: CancellationToken,
+    ) {
         loop {
             let since_epoch = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
             // Recompute the delay from the wall clock each time, because the clock may be adjusted.
@@ -32,7 +38,8 @@ impl History {
             self.record(&reports.borrow(), now);
             // Flush new series immediately, or their start time would be lost in a crash.
             if now.is_multiple_of(FLUSH_INTERVAL_SECS) || self.has_unwritten_series() {
-                self.run_blocking(History::flush).await;
+                let error = self.run_blocking(History::flush).await.flatten();
+                on_flush(error.map_or(Ok(()), Err));
             }
         }
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
@@ -49,9 +56,9 @@ impl History {
         std::future::pending().await
     }
 
-    async fn run_blocking(self: &Arc<Self>, write: fn(&History)) {
+    async fn run_blocking<T: Send + 'static>(self: &Arc<Self>, write: fn(&History) -> T) -> Option<T> {
         let history = Arc::clone(self);
         // This only fails while the runtime shuts down.
-        let _ = tokio::task::spawn_blocking(move || write(&history)).await;
+        tokio::task::spawn_blocking(move || write(&history)).await.ok()
     }
 }

@@ -49,7 +49,7 @@ async fn records_counts_of_two_edges_across_restart() {
     let history = Arc::new(History::open(dir.path().to_owned()).unwrap());
     let (report_tx, reports) = watch::channel(EdgeReport::default());
     let shutdown = CancellationToken::new();
-    let task = tokio::spawn(Arc::clone(&history).run(reports, shutdown.clone()));
+    let task = tokio::spawn(Arc::clone(&history).run(reports, Result::unwrap, shutdown.clone()));
     // These requests predate the first report.
     report_tx.send_replace(report(7, 1_000));
     let wait_for_series = async {
@@ -80,7 +80,7 @@ async fn captures_sub_second_in_flight_peaks() {
     let history = Arc::new(History::open(dir.path().to_owned()).unwrap());
     let (report_tx, reports) = watch::channel(EdgeReport::default());
     let shutdown = CancellationToken::new();
-    let task = tokio::spawn(Arc::clone(&history).run(reports, shutdown.clone()));
+    let task = tokio::spawn(Arc::clone(&history).run(reports, Result::unwrap, shutdown.clone()));
     let peak = || {
         let history_data =
             history.query_environment(E1, Span { from: 0, to: u64::MAX, step: Resolution::FiveMinutes });

@@ -72,13 +72,28 @@ pub fn parse(chain: &str, key: &str) -> Result<CertificateInfo, String> {
         X509Certificate::from_der(&leaf).map_err(|e| format!("the certificate is damaged: {e}"))?;
     let names = dns_names(&cert)?;
     let validity = cert.validity();
-    let to_millis = |seconds: i64| u64::try_from(seconds).unwrap_or(0).saturating_mul(1_000);
     Ok(CertificateInfo {
         names,
         not_before: to_millis(validity.not_before.timestamp()),
         not_after: to_millis(validity.not_after.timestamp()),
         issuer: issuer_name(&cert),
     })
+}
+
+/// Returns when the first certificate in `pem` expires, in Unix milliseconds.
+///
+/// # Errors
+/// Fails if `pem` has no readable certificate.
+pub fn expiry(pem: &str) -> Result<u64, String> {
+    let der = CertificateDer::from_pem_slice(pem.as_bytes())
+        .map_err(|e| format!("the certificate is not valid PEM: {e}"))?;
+    let (_, cert) =
+        X509Certificate::from_der(&der).map_err(|e| format!("the certificate is damaged: {e}"))?;
+    Ok(to_millis(cert.validity().not_after.timestamp()))
+}
+
+fn to_millis(seconds: i64) -> u64 {
+    u64::try_from(seconds).unwrap_or(0).saturating_mul(1_000)
 }
 
 fn dns_names(cert: &X509Certificate<'_>) -> Result<BTreeSet<String>, String> {

@@ -5,6 +5,7 @@
 
 mod clock;
 mod memory;
+mod task_results;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -17,6 +18,7 @@ use tokio::sync::watch;
 
 pub use clock::{ClusterClock, wall_clock};
 pub use memory::MemoryLedger;
+pub use task_results::TaskResults;
 
 /// A command submitted to the replicated log, with its author and an optional idempotency key.
 #[derive(Clone, Debug)]
@@ -85,6 +87,13 @@ pub trait Ledger: Send + Sync + 'static {
     /// Returns how long this node has not seen a leader with a quorum. Zero while there is such a leader.
     fn time_without_quorum(&self) -> Duration {
         Duration::ZERO
+    }
+
+    /// Returns where this node's background tasks record their results. The default is for test doubles, which
+    /// share one instance.
+    fn tasks(&self) -> &TaskResults {
+        static SHARED: TaskResults = TaskResults::new();
+        &SHARED
     }
 
     /// Returns the current cluster time, for comparison with deadlines.

@@ -10,9 +10,9 @@ use temps_core::command::{Entry, LOG_FORMAT, Receipt};
 use temps_core::model::{ClusterState, Index, Millis, NodeId};
 use tokio::sync::watch;
 
-use crate::{ClusterClock, Leadership, Ledger, LedgerError, Proposal, wall_clock};
+use crate::{ClusterClock, Leadership, Ledger, LedgerError, Proposal, TaskResults, wall_clock};
 
-/// A single-node, in-memory ledger that is always the leader.
+/// A single-node, in-memory ledger that starts as the leader.
 #[derive(Debug)]
 pub struct MemoryLedger {
     node: NodeId,
@@ -20,6 +20,7 @@ pub struct MemoryLedger {
     changes: watch::Sender<Index>,
     leadership: watch::Sender<Leadership>,
     clock: ClusterClock,
+    tasks: TaskResults,
 }
 
 impl MemoryLedger {
@@ -31,7 +32,13 @@ impl MemoryLedger {
             changes: watch::Sender::new(state.index),
             leadership: watch::Sender::new(Leadership { term: 1, leader: Some(node) }),
             state: Mutex::new(Arc::new(state)),
+            tasks: TaskResults::new(),
         }
+    }
+
+    /// Announces that there is no leader. Proposals still succeed.
+    pub fn step_down(&self) {
+        self.leadership.send_modify(|leadership| leadership.leader = None);
     }
 }
 
@@ -78,6 +85,10 @@ impl Ledger for MemoryLedger {
 
     fn time_since_contact(&self) -> BTreeMap<NodeId, Duration> {
         BTreeMap::new()
+    }
+
+    fn tasks(&self) -> &TaskResults {
+        &self.tasks
     }
 
     fn now(&self) -> Millis {

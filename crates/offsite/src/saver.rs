@@ -81,11 +81,13 @@ impl ImageSaver {
 }
 
 impl Duty for ImageSaver {
+    const NAME: &str = "the saving of images";
+
     fn ledger(&self) -> &dyn Ledger {
         &*self.sources.ledger
     }
 
-    async fn tick(&mut self) -> Duration {
+    async fn tick(&mut self) -> Result<Duration, String> {
         let state = self.ledger().state();
         let location = |destination: &BackupDestination| (destination.target.clone(), destination.located_at);
         self.tasks.retain(|name, (known, _)| {
@@ -106,11 +108,17 @@ impl Duty for ImageSaver {
                 (location(destination), AbortOnDropHandle::new(tokio::spawn(task.run()))),
             );
         }
-        POLL_INTERVAL
+        Ok(POLL_INTERVAL)
     }
 
     fn reset(&mut self) {
         self.tasks.clear();
+    }
+}
+
+impl Drop for DestinationTask {
+    fn drop(&mut self) {
+        self.sources.ledger.tasks().clear(&self.deletion_task());
     }
 }
 
@@ -127,6 +135,9 @@ impl DestinationTask {
             let record = self.record();
             if std::mem::replace(&mut check_request, record.check_request) != record.check_request {
                 check_at = Instant::now();
+            }
+            if record.saved.is_empty() {
+                self.sources.ledger.tasks().clear(&self.deletion_task());
             }
             let is_check_due = !record.saved.is_empty() && Instant::now() >= check_at;
             if !is_check_due
@@ -173,10 +184,20 @@ impl DestinationTask {
             Ok(()) => self.report(ImageReport::Finished { failure: None }).await,
             failure => failure,
         };
-        if let Err(error) = self.delete_unused(&pass).await {
-            warn!(destination = self.name, %error, "failed to delete unused chunks of images");
+        let deletion = self.delete_unused(&pass).await;
+        let (tasks, task) = (self.sources.ledger.tasks(), self.deletion_task());
+        match deletion {
+            Ok(()) => tasks.clear(&task),
+            // A destination that takes no uploads is a problem already.
+            Err(_) if result.is_err() => {}
+            // The next attempt may be a day away, so this does not wait for further failures.
+            Err(error) => tasks.record_warning(&task, &format!("{task} failed: {error}")),
         }
         result
+    }
+
+    fn deletion_task(&self) -> String {
+        format!("the deletion of unused images from {}", self.name)
     }
 
     async fn begin_pass(&self) -> io::Result<Pass> {

@@ -12,7 +12,7 @@ use temps_core::volumes;
 use tokio::fs;
 use tokio::sync::watch;
 use tokio::time::sleep;
-use tracing::{debug, warn};
+use tracing::debug;
 
 use crate::{VolumeEngine, VolumeNode, kept, location, scans};
 
@@ -31,29 +31,23 @@ pub(crate) async fn run(node: &VolumeNode) {
     let (size_sender, sizes) = watch::channel((0, Sizes::new()));
     let tidy = async {
         let mut kept_volumes = kept::KeptVolumes::default();
+        let tasks = node.ledger.tasks();
         loop {
             sleep(INTERVAL).await;
             let state = node.ledger.state();
             let (measured_at, sizes) = sizes.borrow().clone();
-            if let Err(error) = report_volumes(node, &state, &sizes).await {
-                debug!(%error, "failed to report the volumes");
+            tasks.record("the listing of volumes", report_volumes(node, &state, &sizes).await);
+            tasks.record("the listing of old volumes", report_old_volumes(node, &state).await);
+            if let Some(engine) = &node.engine {
+                let result = kept_volumes.update_if_due(node, engine, (measured_at, &sizes)).await;
+                tasks.record("the listing of kept volumes", result);
             }
-            if let Err(error) = report_old_volumes(node, &state).await {
-                debug!(%error, "failed to report the old volumes");
-            }
-            if let Some(engine) = &node.engine
-                && let Err(error) = kept_volumes.update_if_due(node, engine, (measured_at, &sizes)).await
-            {
-                debug!(%error, "failed to update the kept volumes");
-            }
+            let mut result = Ok(());
             for set in state.volumes.values() {
-                if let Err(error) = delete_listed(node, set).await {
-                    debug!(project = set.project, environment = set.environment, %error, "failed to delete volumes");
-                }
+                result = result.and(delete_listed(node, set).await);
             }
-            if let Err(error) = delete_finished_moves(node).await {
-                warn!(%error, "failed to delete the repository of a move");
-            }
+            tasks.record("the deletion of volumes", result);
+            tasks.record("the cleanup after volume moves", delete_finished_moves(node).await);
         }
     };
     match &node.engine {
@@ -61,7 +55,7 @@ pub(crate) async fn run(node: &VolumeNode) {
             _ = tokio::join!(
                 tidy,
                 measure(node, engine, size_sender),
-                resume_leftovers(engine),
+                resume_leftovers(node, engine),
                 engine.images.maintain(),
                 scans::report_image_volumes(node, engine),
                 scans::report_layers(node, engine)
@@ -71,11 +65,10 @@ pub(crate) async fn run(node: &VolumeNode) {
     }
 }
 
-async fn resume_leftovers(engine: &VolumeEngine) {
+async fn resume_leftovers(node: &VolumeNode, engine: &VolumeEngine) {
     loop {
-        if let Err(error) = engine.runtime.resume_all_containers().await {
-            warn!(%error, "failed to resume the containers that a backup has paused");
-        }
+        let result = engine.runtime.resume_all_containers().await;
+        node.ledger.tasks().record("the resuming of containers after a backup", result);
         sleep(INTERVAL).await;
     }
 }

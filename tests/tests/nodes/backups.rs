@@ -1,4 +1,4 @@
-//! Scheduled backups to a real S3 server.
+//! Scheduled backups to a real S3 server, and to each node's disk.
 
 use std::fs;
 use std::time::Duration;
@@ -59,6 +59,39 @@ fn uploads_backup_to_bucket() -> Result {
                 node.name
             );
         }
+        Ok(())
+    })
+}
+
+/// The error of a background task on a follower reaches the other nodes, and ends without a restart.
+#[test]
+#[ignore = "slow"]
+fn failing_daily_backup_is_a_problem_until_it_succeeds() -> Result {
+    with_cluster(Backend::Processes, |cluster| {
+        let leader = cluster.leader()?;
+        let cli = cluster.cli_at(&[leader]);
+        let follower = (leader + 1) % cluster.nodes.len();
+        let obstacle = cluster.nodes[follower].dir().join("backups");
+        fs::write(&obstacle, "")?;
+        let recovery_key = cluster.root().join("recovery.key");
+        cli.text(&["cluster", "recovery-key", "--file", &recovery_key.to_string_lossy()])?;
+        // Once the follower has the key, a restart makes it try the backup at once.
+        cluster.cli_at(&[follower]).text(&["backups", "list"])?;
+        cluster.nodes[follower].kill()?;
+        cluster.nodes[follower].restart()?;
+
+        let (code, text) = wait::find("the problem", 3 * TIMEOUT, || {
+            let output = cli.run(&["status", "--check"]).ok()?;
+            let text = format!("{}{}", output.stdout, output.stderr);
+            text.contains("the daily local backup").then_some((output.code, text))
+        })?;
+        check!(code != 0 && text.contains(&*obstacle.to_string_lossy()), "exit code {code}: {text}");
+        let log = fs::read_to_string(cluster.nodes[follower].log_path())?;
+        check!(log.matches("the daily local backup").count() == 2, "the error is logged too often: {log}");
+
+        fs::remove_file(&obstacle)?;
+        wait::until("the check to pass", TIMEOUT, || cli.text(&["status", "--check"]).is_ok())?;
+        check!(fs::read_dir(&obstacle)?.count() == 1, "no backup was saved");
         Ok(())
     })
 }

@@ -72,6 +72,18 @@ impl PullRecord {
 }
 
 impl ImageManager {
+    /// Records the result of a periodic cleanup, and returns the value of a successful one.
+    pub(crate) fn record_cleanup<T>(
+        &self,
+        task: &str,
+        result: Result<T, impl std::fmt::Display>,
+    ) -> Option<T> {
+        match &self.ledger {
+            Some(ledger) => ledger.tasks().record(task, result),
+            None => result.ok(),
+        }
+    }
+
     /// Returns all tags and repository digests in the engine, mapped to their image IDs.
     pub(super) async fn image_names(&self) -> Result<BTreeMap<String, String>, EngineError> {
         let mut names = BTreeMap::new();

@@ -105,7 +105,9 @@ impl Reconciler {
         if !self.fetches.expired_digests(now).is_empty() {
             let extended = (now + BASE_EXTENSION).checked_sub(UNUSED_ARTIFACT_RETENTION).unwrap_or(now);
             let free_bytes = self.node_monitor.condition.free_disk;
-            for digest in delta_bases::select(&self.ledger.state(), stored_digests, free_bytes) {
+            let state = self.ledger.state();
+            let bases = delta_bases::select(&state, stored_digests, free_bytes);
+            for digest in bases.into_iter().chain(delta_bases::live_sources(&state, free_bytes)) {
                 if let Some(since) = self.fetches.unused_since.get_mut(digest) {
                     *since = extended.max(*since);
                 }
@@ -205,15 +207,15 @@ impl Reconciler {
         let store = Arc::clone(&self.store);
         let state = self.ledger.state();
         let runtime = Arc::clone(&self.runtime);
+        let ledger = Arc::clone(&self.ledger);
         self.tasks.spawn(async move {
-            if let Err(error) = runtime.remove_leftovers(&state).await {
-                tracing::warn!(%error, "failed to remove unused networks or the volumes of removed previews");
-            }
+            let result = runtime.remove_leftovers(&state).await;
+            ledger.tasks().record("the removal of unused networks and volumes", result);
         });
+        let ledger = Arc::clone(&self.ledger);
         self.tasks.spawn_blocking(move || {
-            if let Err(error) = store.prune_partial_downloads(&assigned_digests) {
-                tracing::warn!(%error, "failed to remove partial artifacts");
-            }
+            let result = store.prune_partial_downloads(&assigned_digests);
+            ledger.tasks().record("the removal of partial downloads", result);
         });
     }
 

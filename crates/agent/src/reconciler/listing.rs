@@ -104,17 +104,7 @@ impl Reconciler {
     pub(super) fn on_listed(&mut self, requested_at: Instant, result: io::Result<Vec<ListedInstance>>) {
         let now = Instant::now();
         self.list_schedule.finish(requested_at, result.is_ok(), now);
-        let instances = match result {
-            Ok(instances) => instances,
-            Err(error) if self.list_schedule.failures == 1 => {
-                tracing::warn!(%error, "failed to list instances");
-                return;
-            }
-            Err(error) => {
-                tracing::debug!(%error, "still unable to list instances");
-                return;
-            }
-        };
+        let Some(instances) = self.ledger.tasks().record("the listing of instances", result) else { return };
         let running_instances = self
             .local_instances
             .iter()

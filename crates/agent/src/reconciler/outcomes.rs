@@ -98,13 +98,13 @@ impl Reconciler {
     pub(super) fn on_stopped(&mut self, id: InstanceId, result: std::io::Result<()>) {
         let Some(instance) = self.local_instances.get_mut(&id) else { return };
         let LifecycleStage::Stopping(running) = &instance.stage else { return };
+        self.ledger.tasks().record(&removal_task(id), result.as_ref());
         match result {
             // `mark_defunct` has already set the exit status to report, so the actual exit status is ignored.
             Ok(()) if instance.forced_exit.is_some() => instance.mark_exited(Exit::default()),
             // The exit watcher reports the exit and its status.
             Ok(()) => {}
-            Err(error) => {
-                tracing::error!(instance = %id, %error, "failed to stop instance");
+            Err(_) => {
                 instance.set_stage(LifecycleStage::Up(running.clone(), MonitorMode::Drain));
                 instance.retry_at = Some(Instant::now() + RETRY_DELAY);
             }
@@ -120,17 +120,22 @@ impl Reconciler {
     pub(super) fn on_removed(&mut self, id: InstanceId, result: std::io::Result<()>) {
         let Some(instance) = self.local_instances.get_mut(&id) else { return };
         let LifecycleStage::Removing(exit) = &mut instance.stage else { return };
+        self.ledger.tasks().record(&removal_task(id), result.as_ref());
         let exit = exit.take();
         match result {
             Ok(()) => {
                 tracing::info!(instance = %id, "instance removed");
                 instance.set_stage(LifecycleStage::Removed(exit));
             }
-            Err(error) => {
-                tracing::error!(instance = %id, %error, "failed to remove instance");
+            Err(_) => {
                 instance.set_stage(exit.map_or(LifecycleStage::Unstarted, LifecycleStage::Exited));
                 instance.retry_at = Some(Instant::now() + RETRY_DELAY);
             }
         }
     }
+}
+
+/// Stopping shares the name, so that the removal clears its errors if the instance exits by itself.
+fn removal_task(id: InstanceId) -> String {
+    format!("the removal of instance {id}")
 }

@@ -1,7 +1,6 @@
 //! The Unix socket through which the node's edge passes on webhooks from the internet. It serves no other
 //! route of the API.
 
-use std::future::pending;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -18,18 +17,19 @@ use crate::context::ApiContext;
 /// Limits the requests whose signature is not verified yet. Further connections wait in the backlog,
 /// and the edge closes each one after a few seconds.
 const MAX_CONNECTIONS: usize = 32;
+const BIND_RETRY_DELAY: Duration = Duration::from_secs(10);
 const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(50);
 
 /// Serves webhooks at the socket `path`. Never returns.
 pub async fn serve_webhooks(path: PathBuf, context: ApiContext) {
-    // The previous server has left its socket behind.
-    let _ = tokio::fs::remove_file(&path).await;
-    let listener = match UnixListener::bind(&path) {
-        Ok(listener) => listener,
-        Err(error) => {
-            warn!(path = %path.display(), %error, "cannot accept webhooks from the edge");
-            return pending().await;
+    let listener = loop {
+        // The previous server has left its socket behind.
+        let _ = tokio::fs::remove_file(&path).await;
+        let result = UnixListener::bind(&path).map_err(|error| format!("{}: {error}", path.display()));
+        if let Some(listener) = context.ledger.tasks().record("the socket for webhooks", result) {
+            break listener;
         }
+        tokio::time::sleep(BIND_RETRY_DELAY).await;
     };
     let service = TowerToHyperService::new(hooks::routes().with_state::<()>(context));
     let mut connections = JoinSet::new();

@@ -3,15 +3,16 @@
 use std::fs;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use temps_ledger::{Ledger, wall_clock};
-use tokio_util::sync::CancellationToken;
-use tracing::warn;
 
 use super::{BackupEncoder, directory, encode_backup, file_name};
 
 const POLL_INTERVAL: Duration = Duration::from_secs(10 * 60);
+const MIN_RETRY_DELAY: Duration = Duration::from_secs(10);
+/// Limits the share of time spent on attempts that fail: 50 means at most 2 %.
+const RETRY_TIME_RATIO: u32 = 50;
 const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 const MAX_BACKUPS: usize = 7;
 
@@ -30,19 +31,19 @@ impl DailyBackups {
         Self { ledger, encoder, directory }
     }
 
-    /// Runs until `shutdown` is cancelled.
-    pub async fn run(self, shutdown: CancellationToken) {
-        let backup_loop = async {
-            loop {
-                if let Err(error) = self.save_if_due().await {
-                    warn!(error, "failed to save the local daily backup");
-                }
-                tokio::time::sleep(POLL_INTERVAL).await;
-            }
-        };
-        tokio::select! {
-            () = shutdown.cancelled() => {}
-            () = backup_loop => {}
+    /// Never returns.
+    pub async fn run(self) {
+        // A node that has just started or joined may not have the recovery key yet.
+        // Without a quorum, it saves what it has.
+        let _ = self.ledger.barrier().await;
+        loop {
+            let started_at = Instant::now();
+            let result = self.save_if_due().await;
+            let delay = match self.ledger.tasks().record("the daily local backup", result) {
+                Some(()) => POLL_INTERVAL,
+                None => (started_at.elapsed() * RETRY_TIME_RATIO).clamp(MIN_RETRY_DELAY, POLL_INTERVAL),
+            };
+            tokio::time::sleep(delay).await;
         }
     }
 

@@ -103,12 +103,12 @@ async fn liveness_is_recorded_while_the_planner_is_busy() {
     let mut scheduler = Scheduler::new(ledger.clone());
     scheduler.planner = slow_planner;
     let other_task = async {
-        LivenessMonitor::new(ledger.clone(), Duration::from_secs(15)).tick().await;
+        LivenessMonitor::new(ledger.clone(), Duration::from_secs(15)).tick().await.unwrap();
         assert_eq!(ledger.state().up_nodes().count(), 1);
         *PLANNING.0.lock().unwrap() = true;
         PLANNING.1.notify_all();
     };
-    tokio::join!(scheduler.tick(), other_task);
+    tokio::join!(scheduler.tick(), other_task).0.unwrap();
 }
 
 #[tokio::test]

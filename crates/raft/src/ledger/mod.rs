@@ -25,7 +25,7 @@ use openraft::async_runtime::watch::WatchReceiver;
 use temps_core::command::{Command, Receipt};
 use temps_core::model::{ClusterState, Index, Millis, NodeId};
 use temps_identity::CertSubject;
-use temps_ledger::{Leadership, Ledger, LedgerError, Proposal};
+use temps_ledger::{Leadership, Ledger, LedgerError, Proposal, TaskResults};
 use tokio::sync::watch;
 
 use crate::clock::Clock;
@@ -78,6 +78,7 @@ struct Inner {
     leaderless_since: Mutex<Option<Instant>>,
     fatal_error: watch::Sender<Option<String>>,
     shutdown: watch::Sender<bool>,
+    tasks: TaskResults,
     idempotency_keys: propose::IdempotencyKeyGenerator,
     /// Serializes membership changes.
     membership_lock: tokio::sync::Mutex<()>,
@@ -159,6 +160,7 @@ impl RaftLedger {
             leaderless_since: Mutex::new(Some(Instant::now())),
             fatal_error: watch::Sender::new(None),
             shutdown: watch::Sender::new(false),
+            tasks: TaskResults::new(),
             idempotency_keys: propose::IdempotencyKeyGenerator::new(),
             membership_lock: tokio::sync::Mutex::new(()),
             store_open,
@@ -317,6 +319,10 @@ impl Ledger for RaftLedger {
 
     fn time_without_quorum(&self) -> Duration {
         self.inner.time_without_quorum()
+    }
+
+    fn tasks(&self) -> &TaskResults {
+        &self.inner.tasks
     }
 
     fn now(&self) -> Millis {

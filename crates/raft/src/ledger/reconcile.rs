@@ -4,11 +4,12 @@
 use std::time::Duration;
 
 use temps_ledger::Ledger;
-use tracing::{debug, info, warn};
+use tracing::{debug, info};
 
 use super::RaftLedger;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
+const REMOVAL_TASK: &str = "the removal of former nodes from the Raft group";
 
 impl RaftLedger {
     /// While this node is the leader, keeps the Raft membership in sync with the nodes in the cluster state.
@@ -38,14 +39,14 @@ impl RaftLedger {
         loop {
             self.next_poll_as_leader().await;
             let removed_nodes = self.state().removed_nodes.clone();
+            let mut result = Ok(());
             for node in self.status().members.keys().filter(|id| removed_nodes.contains_key(id)) {
                 match self.remove_member(*node).await {
                     Ok(()) => info!(%node, "removed a former cluster node from the Raft membership"),
-                    Err(error) => {
-                        warn!(%node, %error, "failed to remove a former cluster node from the Raft membership")
-                    }
+                    Err(error) => result = Err(format!("{node}: {error}")),
                 }
             }
+            self.tasks().record(REMOVAL_TASK, result);
         }
     }
 
@@ -55,6 +56,7 @@ impl RaftLedger {
             if self.leadership().borrow().leader == Some(self.node()) {
                 return;
             }
+            self.tasks().clear(REMOVAL_TASK);
         }
     }
 }

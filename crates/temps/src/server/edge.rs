@@ -16,12 +16,15 @@ use nix::unistd::Pid;
 use sha2::{Digest, Sha256};
 use temps_core::routing::table::EdgeReport;
 use temps_edge::{EdgeConfig, Limits, Link, LinkOptions, Listen, Network};
+use temps_ledger::Ledger;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use tracing::info;
 
 use super::socket_activation;
 use crate::config::Config;
+
+const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Arguments that the server passes to its edge.
 #[derive(Debug, Args)]
@@ -98,7 +101,11 @@ pub(crate) fn run(arguments: EdgeArguments) -> Result<()> {
 
 /// Starts the node's edge, or attaches to a running one. The result includes a fingerprint of the current
 /// executable and edge configuration.
-pub(super) fn start(config: &Config, sockets: Arc<Vec<(String, TcpListener)>>) -> Result<(Link, u64)> {
+pub(super) fn start(
+    config: &Config,
+    cert_pem: &str,
+    sockets: Arc<Vec<(String, TcpListener)>>,
+) -> Result<(Link, u64)> {
     let program = std::env::current_exe().context("cannot find the current executable")?;
     let mut args = vec!["edge".into(), "--data-dir".into(), config.data_dir.clone().into_os_string()];
     for (flag, value) in [
@@ -120,7 +127,7 @@ pub(super) fn start(config: &Config, sockets: Arc<Vec<(String, TcpListener)>>) -
     if let Some(path) = &config.edge_access_log {
         args.extend(["--access-log".into(), path.clone().into_os_string()]);
     }
-    let fingerprint = compute_fingerprint(&program, &args)?;
+    let fingerprint = compute_fingerprint(&program, &args, cert_pem)?;
     args.extend(["--mark".into(), fingerprint.to_string().into()]);
     Ok((Link::start(LinkOptions { data_dir: config.data_dir.clone(), program, args, sockets }), fingerprint))
 }
@@ -147,8 +154,9 @@ pub(super) fn listens_on_ip_predicate(
     }
 }
 
-/// Hashes the executable's size and modification time together with its arguments.
-fn compute_fingerprint(program: &Path, args: &[OsString]) -> Result<u64> {
+/// Hashes the executable's size and modification time together with its arguments and the node's certificate,
+/// which an edge reads only when it starts.
+fn compute_fingerprint(program: &Path, args: &[OsString], cert_pem: &str) -> Result<u64> {
     let metadata = std::fs::metadata(program).context("cannot stat the current executable")?;
     let mut digest = Sha256::new().chain_update(metadata.len().to_be_bytes());
     for number in [metadata.mtime(), metadata.mtime_nsec()] {
@@ -158,7 +166,7 @@ fn compute_fingerprint(program: &Path, args: &[OsString]) -> Result<u64> {
         digest.update(arg.as_encoded_bytes());
         digest.update([0]);
     }
-    let digest = digest.finalize();
+    let digest = digest.chain_update(cert_pem).finalize();
     Ok(digest.iter().take(8).fold(0, |hash, byte| hash << 8 | u64::from(*byte)))
 }
 
@@ -181,6 +189,41 @@ pub(super) async fn replace_if_outdated(
     }
     shutdown.cancelled().await;
     Ok(())
+}
+
+/// Checks that an edge with `fingerprint` keeps reporting. Never returns.
+pub(super) async fn monitor(
+    ledger: Arc<dyn Ledger>,
+    mut reports: watch::Receiver<EdgeReport>,
+    fingerprint: u64,
+) {
+    loop {
+        tokio::time::sleep(CHECK_INTERVAL).await;
+        let result = if tokio::time::timeout(CHECK_INTERVAL, next_report(&mut reports)).await != Ok(true) {
+            Err("it does not start or does not respond")
+        } else if reports.borrow().fingerprint != fingerprint {
+            Err("it still runs with the previous program or configuration")
+        } else {
+            Ok(())
+        };
+        let result = result.map_err(|reason| format!("{reason}; see edge.log in the data directory"));
+        ledger.tasks().record("the edge", result);
+    }
+}
+
+/// Waits for a report from the edge itself, and returns `false` if the link is closed. A new index or version proves
+/// nothing, because the link advances those when a table has not changed.
+async fn next_report(reports: &mut watch::Receiver<EdgeReport>) -> bool {
+    let position = |report: &EdgeReport| (report.index, report.version);
+    loop {
+        let previous = position(&reports.borrow_and_update());
+        if reports.changed().await.is_err() {
+            return false;
+        }
+        if position(&reports.borrow()) == previous {
+            return true;
+        }
+    }
 }
 
 /// Stops the edge process `pid` if it still uses the data directory `dir`. In-flight requests get `grace` to

@@ -5,6 +5,7 @@ mod authorities;
 mod domain;
 pub(crate) mod edge;
 mod edge_log;
+mod expiry;
 mod files;
 pub(crate) mod membership;
 mod node;
@@ -179,7 +180,7 @@ async fn run(
     info!(node = %identity.node, name = config.name, listen = %config.listen_addr, "starting node");
 
     // Opening the node replays its log. Meanwhile the edge serves from its saved table.
-    let edge = edge::start(&config, Arc::clone(&sockets))?;
+    let edge = edge::start(&config, &identity.cert_pem, Arc::clone(&sockets))?;
     let node = Node::open(config, identity, runtime, boot.number, sockets).await?;
     let mut tasks = node.start(listener, edge, &start_mode).await?;
     ready::notify_ready();

@@ -8,7 +8,7 @@ use temps_agent::{Agent, AgentOptions};
 use temps_api::ApiContext;
 use temps_control::{
     AddressMover, BackupEncoder, BackupSaver, CertificateManager, DailyBackups, Duty, JobTimer,
-    LivenessMonitor, Notifier, QuorumAlarm, RepositoryWatcher, Scheduler, VolumeTimer,
+    LivenessMonitor, Notifier, ProblemReporter, QuorumAlarm, RepositoryWatcher, Scheduler, VolumeTimer,
 };
 use temps_core::model::{ClusterState, NodeId};
 use temps_core::routing::table::EdgeReport;
@@ -35,7 +35,7 @@ use super::adapters::commands::CommandAdapter;
 use super::adapters::{ArtifactAdapter, HistoryAdapter, LogAdapter, MembershipAdapter, PeerFetcher};
 use super::membership::{enrollment, recovery, removal};
 use super::tasks::Tasks;
-use super::{StartMode, authorities, domain, edge, publish, runtime};
+use super::{StartMode, authorities, domain, edge, expiry, publish, runtime};
 use crate::config::Config;
 
 /// A node's core components, on which all other components depend.
@@ -188,9 +188,10 @@ impl Node {
 
         tasks.spawn_fallible(|shutdown| edge::write_pid_file(link.reports(), pid_file, shutdown));
         tasks.spawn_fallible(|shutdown| edge::replace_if_outdated(Arc::clone(&link), fingerprint, shutdown));
-        let recorder = Arc::clone(&history);
-        let reports = link.reports();
-        tasks.spawn(|shutdown| async move { recorder.run(reports, shutdown).await });
+        tasks.spawn_endless(edge::monitor(Arc::clone(&ledger), link.reports(), fingerprint));
+        let history_ledger = Arc::clone(&ledger);
+        let on_flush = move |result| _ = history_ledger.tasks().record("the saving of metrics", result);
+        tasks.spawn(|shutdown| Arc::clone(&history).run(link.reports(), on_flush, shutdown));
         let record_usage =
             move |environment, instance, usage, at| history.record_usage(environment, instance, usage, at);
         tasks.spawn_endless(temps_agent::host::usage::run_sampler(
@@ -252,9 +253,10 @@ impl Node {
         tasks.spawn(|shutdown| {
             QuorumAlarm::new(ledger(), seal.clone(), cluster_id.clone(), *lease).run(shutdown)
         });
-        tasks.spawn(|shutdown| {
-            DailyBackups::new(ledger(), Arc::clone(&encoder), data_dir.join("backups")).run(shutdown)
-        });
+        tasks
+            .spawn_endless(DailyBackups::new(ledger(), Arc::clone(&encoder), data_dir.join("backups")).run());
+        tasks.spawn_endless(expiry::announce(ledger(), Arc::clone(&self.identity)));
+        tasks.spawn_endless(temps_control::report_task_failures(ledger()));
 
         // These tasks are idle unless this node is the leader.
         tasks.spawn(|shutdown| Scheduler::new(ledger()).run(shutdown));
@@ -264,6 +266,7 @@ impl Node {
         tasks.spawn(|shutdown| AddressMover::new(ledger(), seal.clone(), edge).run(shutdown));
         tasks.spawn(|shutdown| ImageSaver::new(image_sources, seal.clone()).run(shutdown));
         tasks.spawn(|shutdown| Notifier::new(ledger(), seal, cluster_id).run(shutdown));
+        tasks.spawn(|shutdown| ProblemReporter::new(ledger()).run(shutdown));
         tasks.spawn(|shutdown| JobTimer::new(ledger()).run(shutdown));
         tasks.spawn(|shutdown| VolumeTimer::new(ledger()).run(shutdown));
         tasks.spawn(|shutdown| BackupSaver::new(ledger(), encoder).run(shutdown));

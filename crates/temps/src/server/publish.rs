@@ -14,7 +14,7 @@ use temps_edge::Link;
 use temps_identity::resolver::SniCertificates;
 use temps_identity::seal::{CERT_KEY_PURPOSE, Seal};
 use temps_identity::{NodeIdentity, preview_password};
-use temps_ledger::Ledger;
+use temps_ledger::{Ledger, TaskResults};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use tracing::warn;
@@ -81,7 +81,7 @@ pub(super) async fn publish_routing_tables(
         // Decrypting the keys is slow, and most changes do not affect certificates.
         if (caught_up || state.index > 0) && published_certificates.as_ref() != Some(&state.tls.certificates)
         {
-            let certificates = decrypt_certificates(&state, &tls.seal);
+            let certificates = decrypt_certificates(&state, &tls.seal, ledger.tasks());
             tls.resolver.replace(&certificates);
             link.set_certificates(certificates);
             published_certificates = Some(state.tls.certificates.clone());
@@ -107,11 +107,14 @@ pub(super) async fn publish_routing_tables(
 }
 
 /// Returns all of the cluster's certificates with decrypted keys, skipping any that fail to decrypt.
-fn decrypt_certificates(state: &ClusterState, seal: &Seal) -> Certificates {
+fn decrypt_certificates(state: &ClusterState, seal: &Seal, tasks: &TaskResults) -> Certificates {
+    let mut result = Ok(());
     let certificates = state.tls.certificates.iter().filter_map(|(id, certificate)| {
         let key = seal.open(CERT_KEY_PURPOSE, &certificate.key);
         let key = key
-            .inspect_err(|error| warn!(%id, %error, "cannot decrypt certificate key; skipping certificate"))
+            .inspect_err(|error| {
+                result = Err(format!("the key of certificate {id} cannot be decrypted: {error}"))
+            })
             .ok()?;
         Some(ServerCertificate {
             names: certificate.names.iter().cloned().collect(),
@@ -120,5 +123,7 @@ fn decrypt_certificates(state: &ClusterState, seal: &Seal) -> Certificates {
             not_after: certificate.not_after,
         })
     });
-    Certificates(certificates.collect())
+    let certificates = Certificates(certificates.collect());
+    tasks.record_final("the loading of certificates", result);
+    certificates
 }

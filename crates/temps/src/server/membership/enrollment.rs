@@ -287,16 +287,8 @@ async fn join_and_publish(
         }
         tokio::time::sleep(RETRY_DELAY).await;
     }
-    let mut warned = false;
-    loop {
-        match publish_node_info(config, ledger, id).await {
-            Ok(()) => return,
-            Err(error) if !warned => {
-                warned = true;
-                warn!(%error, "failed to publish this node's addresses and version; retrying");
-            }
-            Err(_) => {}
-        }
+    let task = "the publishing of the node's addresses and version";
+    while ledger.tasks().record(task, publish_node_info(config, ledger, id).await).is_none() {
         tokio::time::sleep(RETRY_DELAY).await;
     }
 }
