@@ -443,7 +443,9 @@ pub(crate) fn expiring_certificates_in_format(
         let Some(certificate) = state.tls.certificates.get(id) else { return false };
         match certificate.origin {
             CertificateOrigin::Uploaded => served_names.next().is_some(),
-            CertificateOrigin::Acme if format >= version::FORMAT_0_17 && state.tls.acme.is_none() => {
+            CertificateOrigin::Acme
+                if format >= version::FORMAT_0_17 && !state.tls.renews(certificate, wall_time) =>
+            {
                 served_names.next().is_some()
             }
             CertificateOrigin::Acme => {

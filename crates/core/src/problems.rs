@@ -104,9 +104,15 @@ pub fn list(
         if problem.owner.is_preview(state) {
             problem.severity = ProblemSeverity::Warning;
         }
-        problem.since = problem.since.or_else(|| Some(state.problems.get(&records::key(problem))?.since));
+        // A start that is converted from the cluster clock moves forward with each downtime.
+        let recorded = state.problems.get(&records::key(problem)).map(|record| record.since);
+        problem.since = problem.since.into_iter().chain(recorded).min();
     }
-    sort::by_key(&mut problems, |problem| problem.is_warning());
+    // Outages and lost machines lead the problems, and the cluster's own warnings lead the warnings.
+    sort::by_key(&mut problems, |problem| match problem.severity {
+        ProblemSeverity::Problem => (0, !problem.kind.blocks_upgrade()),
+        ProblemSeverity::Warning => (1, problem.owner != Owner::Cluster),
+    });
     problems
 }
 

@@ -221,6 +221,7 @@ impl<'a> ScreenshotSession<'a> {
             ("nodes", "/nodes"),
             ("node", "/nodes/1"),
             ("cluster", "/cluster"),
+            ("problems", "/problems"),
             ("previews", "/previews"),
             ("databases", "/databases"),
             ("domains", "/domains"),

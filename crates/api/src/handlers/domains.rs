@@ -380,6 +380,7 @@ fn certificate_view(id: CertificateId, certificate: &Certificate) -> proto::Cert
         origin: if is_acme { CertificateSource::Acme } else { CertificateSource::Uploaded }.into(),
         not_before_ms: certificate.not_before,
         not_after_ms: certificate.not_after,
+        expired: certificate.not_after <= temps_ledger::wall_clock(),
         renew_ms: is_acme.then_some(certificate.renew_at),
     }
 }

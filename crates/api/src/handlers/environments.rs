@@ -18,7 +18,7 @@ use temps_wire::proto::{
 use tonic::Status;
 
 use super::nodes;
-use crate::auth::caller::Caller;
+use crate::auth::caller::{Caller, Principal};
 use crate::auth::scope::Scope;
 use crate::context::ApiContext;
 use crate::limits;
@@ -105,7 +105,9 @@ fn selected_problems(
             && (request.project.is_empty() || owner.names(state).0 == request.project)
     };
     observed.problems(caller, &|owner| match owner {
-        Owner::Everyone | Owner::Cluster | Owner::Token(_) => true,
+        Owner::Everyone | Owner::Cluster => true,
+        // Otherwise the log of every deployment would name the tokens of others.
+        Owner::Token(id) => request.project.is_empty() || caller.principal == Principal::Token(id),
         Owner::Project(id) | Owner::Database(id) => projects.contains(&id) || is_asked_for(owner),
         Owner::Environment(id) => environments.contains(&id),
         Owner::DatabasePart(id) => environments.contains(&id) && !request.project.is_empty(),

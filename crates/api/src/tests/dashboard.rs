@@ -132,6 +132,7 @@ async fn every_page_renders_with_strict_csp() {
         "/deployments",
         "/deployments/1",
         "/previews",
+        "/problems",
         "/nodes",
         "/nodes/1",
         "/cluster",

@@ -65,7 +65,7 @@ pub(super) async fn run(console: &mut Console, args: StatusArgs) -> Result<Code,
     sections.extend(response.nodes.iter().map(format_node));
     let is_shown = |kind| kind == ProblemKind::Blocked || conditions::is_implied_by_status(kind);
     let others = conditions.iter().filter(|c| c.is_problem() && !c.kind().is_some_and(is_shown));
-    sections.extend(others.map(|problem| escape(&problem.text)));
+    sections.extend(others.map(|problem| format!("problem: {}", escape(&problem.text))));
     if !sections.is_empty() {
         console.screen.print(&sections.join("\n\n"))?;
     }

@@ -9,7 +9,7 @@ use super::poller::Poller;
 use crate::forge::{ForgeClient, RefusedCommit};
 
 const MAX_STATUSES_PER_POLL: usize = 5;
-pub(super) const STATUS_SUBJECT: &str = "status of a refused commit";
+pub(super) const STATUS_SUBJECT: &str = temps_core::model::Repository::STATUS_PROBLEM;
 
 impl Poller {
     /// Queues a status if the commit was refused, and somebody expects it to be deployed.

@@ -93,7 +93,10 @@ impl ApplyContext<'_> {
 
     /// Gives the credentials of older log formats an expiry time on the wall clock.
     pub(super) fn adopt_wall_expiry(&mut self) {
-        let (clock, wall_time) = (self.state.clock, self.wall_time);
+        // A leader whose clock is behind must not end them all for good.
+        let wall_time =
+            self.state.events.values().map(|event| event.wall_time).fold(self.wall_time, Millis::max);
+        let clock = self.state.clock;
         let to_wall_time = |at: Millis| wall_time.saturating_add(at).saturating_sub(clock);
         for token in self.state.tokens.values_mut() {
             token.wall_expires_at = token.expires_at.map(to_wall_time);
@@ -313,7 +316,8 @@ impl ApplyContext<'_> {
         if let Some(user) = users.by_id.get_mut(&id) {
             user.code = None;
         }
-        users.sessions.retain(|_, session| session.is_valid(clock, self.wall_time));
+        // The wall clock deletes no session, because it may be wrong.
+        users.sessions.retain(|_, session| session.is_valid(clock, 0));
         let user_sessions = users.sessions.values().filter(|s| s.user == id);
         if user_sessions.clone().count() >= MAX_USER_SESSIONS
             && let Some(oldest) = user_sessions.min_by_key(|s| (s.used_at, s.id)).map(|s| s.id)

@@ -134,6 +134,10 @@ impl Repository {
     pub const MAX_PROBLEMS: usize = 100;
     /// The key in `problems` for a failure to list pull requests.
     pub const PULL_REQUEST_PROBLEM: &str = "pull requests";
+    /// The key in `problems` while new refs are ignored because there are too many.
+    pub const REFS_PROBLEM: &str = "branches and tags";
+    /// The key in `problems` for a failure to report a refused commit to the forge.
+    pub const STATUS_PROBLEM: &str = "status of a refused commit";
     /// The reason for not deploying a ref that has no rule.
     pub const NO_ENVIRONMENT: &str = crate::text::frozen::NO_ENVIRONMENT;
     const MAX_TEXT_CHARS: usize = 500;

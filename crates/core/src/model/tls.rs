@@ -50,6 +50,13 @@ impl Tls {
         }
     }
 
+    /// Whether a certificate is renewed automatically, and that renewal is less than a day late.
+    pub(crate) fn renews(&self, certificate: &Certificate, wall_now: Millis) -> bool {
+        certificate.origin == CertificateOrigin::Acme
+            && self.acme.is_some()
+            && wall_now < certificate.renew_at.saturating_add(super::DAY)
+    }
+
     /// Returns the pending challenges that edges must respond to.
     pub fn challenges(&self) -> impl Iterator<Item = (&String, &Challenge)> {
         self.orders.iter().filter_map(|(name, order)| Some((name, order.challenge.as_ref()?)))

@@ -15,7 +15,7 @@ pub(crate) fn for_problems(
 ) -> Option<Notification> {
     let (first, others) = notices.split_first()?;
     let label = match (topic == Topic::Resolved, first.is_warning) {
-        (true, _) => "Resolved",
+        (true, _) => "No longer a problem",
         (false, true) => "Warning",
         (false, false) => "Problem",
     };

@@ -1,6 +1,7 @@
 //! The problems of environments: outages, waits, jobs, and advice about their releases.
 
 use super::{Advice, List, Owner, Problem, ProblemKind as Kind, ProblemSeverity, basic_auth, days};
+use crate::apply::MAX_CLOCK_SKEW;
 use crate::model::{DAY, Environment, Job, Millis, RunOutcome, Source, WaitSubject};
 use crate::nodes::drain::display_name;
 use crate::nodes::outage;
@@ -11,7 +12,7 @@ use crate::{container_data, legacy_defaults};
 
 /// An image of this age probably lacks security updates.
 const OLD_IMAGE_AGE: Millis = 90 * DAY;
-/// How far a job's schedule may be from the wall clock. This covers an election, and the skew between nodes.
+/// How late a job may be queued. This covers an election, and the skew between nodes.
 const SCHEDULE_TOLERANCE: Millis = 10 * 60_000;
 
 pub(super) fn add(list: &mut List<'_>) {
@@ -106,25 +107,23 @@ fn add_job(list: &mut List<'_>, environment: &Environment, name: &str, job: &Job
     let (owner, wall_now) = (Owner::Environment(environment.id), list.clocks.wall_now);
     let flags = owner.flags(list.state);
     let label = format!("the job {name} of {}", display_name(list.state, Some(environment)));
+    let details = || ("For details", format!("temps jobs list {flags}"));
     let stop = match (list.clocks.next_time)(schedule, job.handled_until.min(wall_now)) {
-        Err(error) => Some(format!("does not run, because its schedule cannot be read: {error}")),
-        Ok(Some(due_at)) if due_at.saturating_add(SCHEDULE_TOLERANCE) < wall_now => {
-            Some(format!("was due {} ago, and has not been started", days(wall_now - due_at)))
+        Err(error) => {
+            Some((format!("does not run, because its schedule cannot be read: {error}"), details()))
         }
-        Ok(Some(due_at)) if due_at.saturating_add(SCHEDULE_TOLERANCE) < job.handled_until => Some(format!(
-            "does not run for {}, because a leader's clock was that far ahead",
-            days(job.handled_until.saturating_sub(wall_now))
-        )),
+        Ok(Some(due_at)) if due_at.saturating_add(SCHEDULE_TOLERANCE) < wall_now => {
+            Some((format!("was due {} ago, and has not been started", days(wall_now - due_at)), details()))
+        }
+        Ok(Some(due_at)) if due_at.saturating_add(MAX_CLOCK_SKEW) < job.handled_until => {
+            let gap = days(job.handled_until.saturating_sub(wall_now));
+            let step = ("If this node's clock is right", format!("temps jobs resume {name} {flags}"));
+            Some((format!("does not run for {gap}, because a leader's clock was that far ahead"), step))
+        }
         Ok(_) => None,
     };
-    if let Some(stop) = stop {
-        list.add(
-            Kind::ScheduleStopped,
-            (owner, &label),
-            format!("{label} {stop}"),
-            format!("temps jobs list {flags}"),
-        )
-        .step("For details");
+    if let Some((stop, (purpose, command))) = stop {
+        list.add(Kind::ScheduleStopped, (owner, &label), format!("{label} {stop}"), command).step(purpose);
     }
     // Whoever starts a run by hand sees it fail, but its success shows that the job works again.
     let ended = job.runs.iter().rev().filter_map(|run| Some((run, &run.end.as_ref()?.outcome)));

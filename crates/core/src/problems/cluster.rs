@@ -14,7 +14,7 @@ pub(super) fn add_freshness(list: &mut List<'_>, freshness: Freshness) {
         Freshness::NoQuorum => {
             let text = "no quorum: nothing can be changed or repaired, and this status may be out of date";
             list.add(Kind::NoQuorum, subject, text, "temps cluster status").explain(
-                "bring the other machines back online; if they are permanently lost, see `--without` in `temps server --help`",
+                "this node cannot reach a majority of the nodes, so bring the others back online; if they are permanently lost, see `--without` in `temps server --help`",
             );
         }
         Freshness::Starting(node) => {
@@ -33,7 +33,10 @@ pub(super) fn add(list: &mut List<'_>) {
         applications::add_wait(list, None, &wait);
     }
     add_addresses(list);
-    state.nodes.values().for_each(|node| add_node(list, node));
+    for node in state.nodes.values() {
+        add_node(list, node);
+        add_tasks(list, node);
+    }
     if state.nodes.len() < 3 {
         let text = format!("a {}-node cluster cannot recover from the loss of a node", state.nodes.len());
         list.add(Kind::FewNodes, CLUSTER, text, "temps nodes add --help")
@@ -83,10 +86,15 @@ fn add_node(list: &mut List<'_>, node: &Node) {
             "allow that port between all nodes; if it is open, see `journalctl -u temps` on both machines",
         );
     }
+}
+
+/// The failures of a lost node stay, because nothing shows that they have ended.
+fn add_tasks(list: &mut List<'_>, node: &Node) {
+    let (state, name) = (list.state, &node.name);
     for (task, failure) in state.task_failures.get(&node.id).into_iter().flatten() {
         let task = format!("{task} on {name}");
         if failure.is_warning {
-            let text = format!("{label}: {}", failure.reason);
+            let text = format!("node {name}: {}", failure.reason);
             list.add(Kind::NodeAtRisk, (Owner::Cluster, &task), text, "temps doctor").since =
                 Some(failure.since);
             continue;

@@ -2,8 +2,12 @@
 
 use super::{EXPIRY_NOTICE, List, Owner, ProblemKind as Kind, ProblemSeverity, days};
 use crate::access;
-use crate::model::{Certificate, CertificateOrigin, ClusterState, EnvironmentId, ProjectId, Repository};
+use crate::model::{Certificate, CertificateOrigin, ClusterState, ProjectId, Repository};
 use crate::routing::domains::{self, DomainOrigin};
+
+/// The keys of a repository's problems that concern more than one ref.
+const SHARED_PARTS: [&str; 3] =
+    [Repository::PULL_REQUEST_PROBLEM, Repository::REFS_PROBLEM, Repository::STATUS_PROBLEM];
 
 pub(super) fn add(list: &mut List<'_>) {
     add_certificates(list);
@@ -14,26 +18,33 @@ pub(super) fn add(list: &mut List<'_>) {
 }
 
 fn add_certificates(list: &mut List<'_>) {
-    let (tls, soon) = (&list.state.tls, list.clocks.wall_now.saturating_add(EXPIRY_NOTICE));
+    let state = list.state;
+    let (tls, soon) = (&state.tls, list.clocks.wall_now.saturating_add(EXPIRY_NOTICE));
     // Listing all domains is expensive, and usually not needed.
     if tls.orders.is_empty() && tls.certificates.values().all(|certificate| certificate.not_after > soon) {
         return;
     }
     let certificate_for = tls.certificates_by_name();
-    for (name, owners) in domains::names(list.state) {
-        for owner in owners {
-            add_certificate(list, &name, owner, certificate_for(&name).map(|(_, certificate)| certificate));
-        }
+    let mut add =
+        |name: &str, owner| add_certificate(list, name, owner, certificate_for(name).map(|(_, c)| c));
+    let names = domains::names(state);
+    for (name, owners) in &names {
+        owners.iter().for_each(|(id, origin)| add(name, (Owner::Environment(*id), *origin)));
+    }
+    // The dashboard may use the cluster's wildcard while no application does.
+    let wildcard = format!("*.{}", state.domain);
+    if certificate_for(&wildcard).is_some_and(|(_, certificate)| !domains::is_used(&names, certificate)) {
+        add(&wildcard, (Owner::Cluster, DomainOrigin::Default));
     }
 }
 
 fn add_certificate(
     list: &mut List<'_>,
     name: &str,
-    (environment, origin): (EnvironmentId, DomainOrigin),
+    (owner, origin): (Owner, DomainOrigin),
     certificate: Option<&Certificate>,
 ) {
-    let (state, owner) = (list.state, Owner::Environment(environment));
+    let state = list.state;
     let failure = domains::order_for(state, name, origin).and_then(|(_, order)| order.failure.as_ref());
     let is_ordered =
         state.tls.acme.is_some() && certificate.is_none_or(|c| c.origin == CertificateOrigin::Acme);
@@ -44,15 +55,21 @@ fn add_certificate(
         (Some(_), Some(reason)) => {
             (Kind::RenewalFailing, format!("the certificate of {name} cannot be renewed: {reason}"))
         }
-        (Some(left), None) if left <= EXPIRY_NOTICE && !is_ordered => (
-            Kind::CertificateExpiring,
-            format!("the certificate of {name} has {} left and is not renewed automatically", days(left)),
-        ),
+        (Some(left), None)
+            if left <= EXPIRY_NOTICE
+                && !certificate.is_some_and(|c| state.tls.renews(c, list.clocks.wall_now)) =>
+        {
+            (
+                Kind::CertificateExpiring,
+                format!("the certificate of {name} has {} left and is not renewed automatically", days(left)),
+            )
+        }
         (_, None) => return,
     };
     // A shell would expand a wildcard.
     let argument = if name.starts_with('*') { format!("'{name}'") } else { name.to_owned() };
     let (purpose, command) = match is_ordered {
+        _ if owner == Owner::Cluster => ("For details", "temps domains list".to_owned()),
         true => ("To find the cause", format!("temps domains verify {argument}")),
         false => (
             "To replace it",
@@ -61,7 +78,7 @@ fn add_certificate(
     };
     let problem = list.add(kind, (owner, name), text, command).step(purpose);
     problem.since = certificate.map(|certificate| certificate.not_after).filter(|_| time_left == Some(0));
-    let is_serving = state.environments.get(&environment).is_some_and(|e| e.status.is_active());
+    let is_serving = matches!(owner, Owner::Environment(id) if state.environments.get(&id).is_some_and(|e| e.status.is_active()));
     if !is_serving {
         problem.severity = ProblemSeverity::Warning;
     }
@@ -96,8 +113,9 @@ fn add_repository(list: &mut List<'_>, project: ProjectId, repository: &Reposito
     let (subject, details) = ((owner, label.as_str()), "temps repositories list");
     let connect = "temps repositories connect --help";
     let time_left = repository.token_expires_at.map(|at| at.saturating_sub(list.clocks.wall_now));
-    if let Some(left @ 1..=EXPIRY_NOTICE) = time_left {
-        let text = format!("the access token for {label} expires in {}", days(left));
+    if let Some(left @ 0..=EXPIRY_NOTICE) = time_left {
+        let when = if left == 0 { "has expired".to_owned() } else { format!("expires in {}", days(left)) };
+        let text = format!("the access token for {label} {when}");
         list.add(Kind::TokenExpiring, subject, text, connect).step("To replace it");
     }
     if let Some(reason) = &repository.failure {
@@ -111,7 +129,7 @@ fn add_repository(list: &mut List<'_>, project: ProjectId, repository: &Reposito
                 Kind::RepositoryUnreadable,
                 format!("the branch {branch} of {label} cannot be deployed: {reason}"),
             ),
-            _ if part.starts_with("refs/tags/") || part == Repository::PULL_REQUEST_PROBLEM => {
+            _ if part.starts_with("refs/tags/") || SHARED_PARTS.contains(&part.as_str()) => {
                 (Kind::RepositoryDegraded, format!("{label} has an error with {part}: {reason}"))
             }
             // The others concern single previews.

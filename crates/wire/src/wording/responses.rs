@@ -134,8 +134,10 @@ pub fn certificate(domain: &Domain, acme_enabled: bool) -> Option<String> {
             order.retry_ms.map_or_else(String::new, |at| format!(", retrying at {}", format_time(at)));
         format!("failed: {}{retry_suffix}", order.failure)
     });
-    let describe_certificate =
-        |c: &Certificate| format!("{}, until {}", c.issuer, format_day(c.not_after_ms));
+    let describe_certificate = |c: &Certificate| {
+        let validity = if c.expired { "expired on" } else { "until" };
+        format!("{}, {validity} {}", c.issuer, format_day(c.not_after_ms))
+    };
     match (&domain.certificate, order_failure) {
         (Some(c), Some(failure)) if c.origin() == Some(CertificateSource::Acme) => {
             Some(format!("{} (renewal {failure})", describe_certificate(c)))
@@ -290,6 +292,11 @@ mod tests {
         };
         for (domain, acme, expected) in [
             (base_domain.clone(), false, None),
+            (
+                domain_with(Some(Certificate { expired: true, ..cert_from("acme") }), None),
+                true,
+                Some("Let's Encrypt R11, expired on 2027-01-15"),
+            ),
             (base_domain.clone(), true, Some("being ordered")),
             (Domain::default(), true, Some("cannot be ordered for this domain")),
             (domain_with(None, Some(order_with(""))), true, Some("being ordered")),

@@ -149,7 +149,7 @@ impl Case<'_> {
         let environment =
             if condition.environment.is_empty() { "production" } else { &condition.environment };
         let concerns_deployer = match condition.project.as_str() {
-            "" => self.row.kind == Kind::TokenExpiring,
+            "" => false,
             "shop" => true,
             _linked_database => condition.is_problem(),
         };

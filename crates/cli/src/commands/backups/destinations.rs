@@ -236,6 +236,7 @@ fn to_json(dest: &BackupPlace) -> serde_json::Value {
 pub(super) async fn run(console: &mut Console, name: String) -> Result<Code, Failure> {
     let request = RunBackupRequest { name };
     console.client()?.send(&request, Api::run_backup).await?;
+    console.screen.note("The backup runs in the background. `temps backups list` shows its result.");
     print_result(console, &request.name, "saves", "Saving a backup to")
 }
 

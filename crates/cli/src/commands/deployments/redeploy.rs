@@ -2,6 +2,8 @@
 
 use temps_core::version::FORMAT_0_17;
 use temps_deploy::outcome::report_no_change;
+use temps_deploy::risks;
+use temps_wire::client::Api;
 use temps_wire::proto::{GetDeploymentRequest, RedeployRequest};
 
 use super::super::{Console, parse_deployment_number, versions};
@@ -41,12 +43,19 @@ pub(super) async fn run(console: &mut Console, args: RedeployArgs) -> Result<Cod
     let call =
         client.call(|mut api| async move { api.redeploy(RedeployRequest { deployment, rebuild }).await });
     let accepted = call.await?;
+    let request = GetDeploymentRequest { number: accepted.deployment };
+    let fetch =
+        async || client.send(&request, Api::get_deployment).await.map(|d| d.deployment.unwrap_or_default());
     if rebuild && accepted.no_change {
-        let request = GetDeploymentRequest { number: accepted.deployment };
-        let detail = client.call(|mut api| async move { api.get_deployment(request).await }).await?;
-        let live = detail.deployment.unwrap_or_default();
+        let live = fetch().await?;
         console.screen.note("The tag still names the same image.");
         return report_no_change(&mut console.screen, &accepted, &live.project, &live.environment);
     }
-    wait_for_deployment(console, &accepted, args.waiting).await
+    let code = wait_for_deployment(console, &accepted, args.waiting).await?;
+    if code == Code::Success
+        && let Ok(done) = fetch().await
+    {
+        risks::warn_about_risks(&mut console.screen, &client, &done.project, &done.environment).await;
+    }
+    Ok(code)
 }

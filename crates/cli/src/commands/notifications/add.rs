@@ -16,7 +16,10 @@ use crate::screen::escape;
 use crate::settings::ConfirmArgs;
 
 pub(super) const HELP: &str = "Events: started, succeeded, rolled_back, failed, cancelled, node_lost, node_returned, node_drained, \
-    node_removed, quorum_at_risk, certificate_failed, certificate_expiring, disk_low.\n\n\
+    node_removed, quorum_at_risk, certificate_failed, certificate_expiring, disk_low, backup_failed, app_down, \
+    app_recovered, out_of_memory, node_trouble, node_recovered, quorum_lost, quorum_restored, address_failed, job_failed, \
+    job_missed, volume_failed, database_failover, database_degraded, database_recovered, blocked, unblocked, \
+    worker_errors; and for whatever has no event of its own: problem, warning, resolved.\n\n\
     Other users of this machine can see the command line, so pass secrets with --webhook-url-file, --smtp-pass-file and \
     --signing-secret-file, where - is stdin. Webhooks are signed according to https://www.standardwebhooks.com.\n\n\
     Examples:\n  \

@@ -14,7 +14,7 @@ use crate::repositories::git::RemoteRefs;
 use crate::repositories::poller::Poller;
 
 /// The key in [`Repository::problems`] while new refs are ignored.
-const SUBJECT: &str = "branches and tags";
+const SUBJECT: &str = Repository::REFS_PROBLEM;
 
 /// How the failure begins that versions before 0.17 stored instead.
 const FORMER_FAILURE: &str = "the repository has more than 2000 branches and tags";

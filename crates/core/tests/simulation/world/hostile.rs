@@ -4,15 +4,15 @@ use rand::Rng;
 use rand::rngs::StdRng;
 use temps_core::command::{
     Access, Action, AddressCommand, CodeSignIn, Command, DataReport, DeliveryAttempt, DeliveryFailure,
-    JobCommand, JobOperation, Lifecycle, NewChannel, NewCode, NotifyCommand, Observation, Reboot, RefChanges,
-    RefTarget, SecondFactorCommand, SettingsChange, TaskRequest, VolumeCommand,
+    JobCommand, JobOperation, Lifecycle, NewChannel, NewCode, NotifyCommand, Observation, ProblemCommand,
+    Reboot, RefChanges, RefTarget, SecondFactorCommand, SettingsChange, TaskRequest, VolumeCommand,
 };
 use temps_core::model::{
     AddressMethod, BackupPlace, Cause, ChannelId, DeploymentId, Endpoint, EnvironmentId, ErrorLines, EventId,
-    Exit, Grant, InstanceId, LatencyHistogram, Memory, NodeFacts, NodeId, ObservedState, Phase, Ratio,
-    Receiver, Redacted, ReleaseCounts, ReleaseId, ReleaseVerdict, Role, SessionId, Setting, Settings,
-    SmokeTestResult, Strategy, TargetChange, TaskStage, TokenId, Traffic, TrafficStats, UnsavedData,
-    UnsavedKind, UserId, Value, VolumeId, WaitRecord, WaitSubject,
+    Exit, FailingTask, Grant, InstanceId, LatencyHistogram, Memory, NodeFacts, NodeId, ObservedState, Phase,
+    ProblemNotice, ProblemRecord, Ratio, Receiver, Redacted, ReleaseCounts, ReleaseId, ReleaseVerdict, Role,
+    SessionId, Setting, Settings, SmokeTestResult, Strategy, TargetChange, TaskStage, TokenId, Traffic,
+    TrafficStats, UnsavedData, UnsavedKind, UserId, Value, VolumeId, WaitRecord, WaitSubject,
 };
 
 fn random_number(rng: &mut StdRng) -> u64 {
@@ -217,8 +217,21 @@ fn random_channel_command(rng: &mut StdRng) -> Command {
         }),
         2 => Command::TestChannel { name },
         3 => Command::RemoveChannel { name },
+        4 if rng.random() => Command::Problems(random_problem_command(rng, name)),
         _ => Command::Notify(random_notify_command(rng)),
     }
+}
+
+fn random_problem_command(rng: &mut StdRng, name: String) -> ProblemCommand {
+    let (since, is_warning, text) = (random_number(rng), rng.random(), || name.clone());
+    if rng.random() {
+        let failures = [(text(), FailingTask { since, reason: text(), is_warning })].into();
+        return ProblemCommand::TaskFailures { node: NodeId(random_number(rng)), failures };
+    }
+    let notice =
+        ProblemNotice { is_warning, project: text(), environment: text(), text: text(), command: text() };
+    let record = ProblemRecord { since, has_ended: rng.random(), changed_at: since, notice: Some(notice) };
+    ProblemCommand::Record { changes: [(text(), rng.random::<bool>().then_some(record))].into() }
 }
 
 fn random_notify_command(rng: &mut StdRng) -> NotifyCommand {
