@@ -18,7 +18,7 @@ pub(crate) const MAX_PATH_BYTES: usize = 4_096;
 pub(crate) const MAX_CONCURRENT_PUSHES: usize = 32;
 /// Maximum number of refs that one push updates or deletes.
 pub(crate) const MAX_PUSHED_REFS: usize = 20_000;
-/// Maximum total size of their names and hashes, which must fit into one log entry.
+/// Maximum total size of their names and hashes.
 pub(crate) const MAX_PUSHED_REF_BYTES: usize = 4 << 20;
 /// Maximum number of their commits that are added to the cache. All of them must fit on git's command line.
 pub(crate) const MAX_CACHED_PER_PUSH: usize = 5_000;

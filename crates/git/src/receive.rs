@@ -31,6 +31,8 @@ use request::PushRequest;
 
 /// Number of output chunks buffered for a slow client.
 const OUTPUT_QUEUE_LEN: usize = 16;
+/// A log entry with thousands of refs can take a busy node longer than the leader's lease.
+const REFS_PER_ENTRY: usize = 250;
 const CHUNK_BYTES: usize = 32 * 1024;
 /// Interval between empty packets, which keep proxies from closing a quiet connection.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(5);
@@ -203,14 +205,22 @@ impl Session<'_> {
             PushStage::Request => objects::clone_kind(workspace, &self.request).await,
             PushStage::Full | PushStage::Advertisement => None,
         };
-        let command = Command::RecordRefs(RefChanges {
-            project: project.clone(),
-            directory: directory.clone(),
-            refs,
-            sender: kind.map(|kind| (sender.clone(), kind)),
-        });
-        let receipt = ledger.propose(Proposal { key: None, actor: sender.clone(), command }).await;
-        receipt.map_err(|error| error.to_string())?.result().map(drop).map_err(|error| error.to_string())
+        let refs = Vec::from_iter(refs);
+        for part in refs.chunks(REFS_PER_ENTRY) {
+            let command = Command::RecordRefs(RefChanges {
+                project: project.clone(),
+                directory: directory.clone(),
+                refs: part.iter().cloned().collect(),
+                sender: kind.map(|kind| (sender.clone(), kind)),
+            });
+            let receipt = ledger.propose(Proposal { key: None, actor: sender.clone(), command }).await;
+            receipt
+                .map_err(|error| error.to_string())?
+                .result()
+                .map(drop)
+                .map_err(|error| error.to_string())?;
+        }
+        Ok(())
     }
 
     /// Reports the status of each ref, which ends the push.

@@ -10,7 +10,7 @@ use temps_project::git;
 use temps_project::push::{SKIP_MARKER, has_skip_marker};
 
 use super::Hook;
-use super::tree::Tree;
+use super::tree::{Tree, object_text};
 
 impl Hook {
     /// Returns the reason to skip a commit, if any. Fails if `paths` would skip every commit.
@@ -70,8 +70,9 @@ impl Hook {
 
 /// Returns whether the message of a commit, or of a tag's commit, asks not to deploy it.
 pub(super) fn is_marked(hash: &str) -> bool {
-    git::run(Path::new("."), &["log", "-1", "--format=%B", hash, "--"])
-        .is_some_and(|text| has_skip_marker(&text))
+    object_text(&format!("{hash}^{{commit}}"))
+        .split_once("\n\n")
+        .is_some_and(|(_, message)| has_skip_marker(message))
 }
 
 /// Returns whether a watched file differs between two commits, or this node cannot tell.

@@ -9,6 +9,7 @@ use std::path::Path;
 use temps_deploy::PastDeployment;
 use temps_project::git;
 
+use super::tree::object_text;
 use super::version::compare_versions;
 use super::{is_ancestor, short_name};
 use crate::protocol::RefUpdate;
@@ -36,7 +37,9 @@ pub(super) fn newest<'a>(tags: &[&'a RefUpdate]) -> Option<&'a RefUpdate> {
     let latest = dated.into_iter().filter(|(date, _)| *date == last_date).map(|(_, tag)| tag);
     // Dates have whole seconds. Among equal ones, prefer a descendant.
     latest.reduce(|best, tag| {
-        let is_descendant = commit_of(best) != commit_of(tag) && is_ancestor(&best.commit, &tag.commit);
+        let is_descendant = best.commit != tag.commit
+            && commit_of(best) != commit_of(tag)
+            && is_ancestor(&best.commit, &tag.commit);
         if is_descendant { tag } else { best }
     })
 }
@@ -81,7 +84,7 @@ pub(super) fn commit_of(update: &RefUpdate) -> Option<String> {
 
 /// Returns the date of an annotated tag, or of a lightweight tag's commit, in Unix milliseconds.
 fn created_ms(tag: &RefUpdate) -> u64 {
-    let object = git::run(Path::new("."), &["cat-file", "-p", &tag.commit]).unwrap_or_default();
+    let object = object_text(&tag.commit);
     let mut headers = object.lines().take_while(|line| !line.is_empty());
     let signature = headers.find(|line| line.starts_with("tagger ") || line.starts_with("committer "));
     let seconds = signature.and_then(|line| line.rsplit(' ').nth(1)?.parse::<u64>().ok());

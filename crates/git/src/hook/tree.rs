@@ -1,6 +1,7 @@
 //! Reads and exports the files of a commit in the hook's repository. Nothing is written until the tree is
 //! known to be within the size limits.
 
+use std::cell::Cell;
 use std::io::{self, BufRead, BufReader, Read, Write};
 use std::path::Path;
 use std::process::{Child, ChildStdout, Command, Stdio};
@@ -29,7 +30,7 @@ pub(super) struct Tree {
 impl Tree {
     /// Measures a commit's tree, failing at the first entry that exceeds a limit.
     pub(super) fn measure(commit: &str) -> Result<Self, Failure> {
-        let mut git = GitReader::start(&["ls-tree", "-r", "-t", "-l", "-z", commit], "")?;
+        let mut git = GitReader::start(&["ls-tree", "-r", "-t", "-l", "-z", commit])?;
         let mut tree = Self { commit: commit.to_owned(), size: TreeSize::default(), submodules: Vec::new() };
         while let Some(line) = git.read_record(0)? {
             // Each record has the form `MODE TYPE HASH SIZE<tab>PATH`.
@@ -109,11 +110,7 @@ pub(super) fn read_project_file(commit: &str, directory: &str) -> Result<Project
     let path = Path::new(directory).join(file::NAME);
     let display_path = escape(&path.display().to_string());
     let read_error = |reason: &str| Failure::usage(format!("cannot read {display_path}: {reason}"));
-    let mut git = GitReader::start(
-        &["cat-file", "--batch", "--follow-symlinks"],
-        &format!("{commit}:{}\n", path.display()),
-    )?;
-    let header = String::from_utf8_lossy(&git.read_record(b'\n')?.unwrap_or_default()).into_owned();
+    let (header, bytes) = read_object(&format!("{commit}:{}", path.display()))?;
     let size: u64 = match header.split(' ').collect::<Vec<_>>()[..] {
         [.., "missing"] | ["dangling" | "notdir", _] => return Ok(ProjectFile::default()),
         ["symlink", _] => return Err(read_error("a symbolic link points outside of the repository")),
@@ -123,10 +120,40 @@ pub(super) fn read_project_file(commit: &str, directory: &str) -> Result<Project
     if size > file::MAX_BYTES {
         return Err(read_error(&format!("it is larger than {}", text::bytes(file::MAX_BYTES))));
     }
-    let mut bytes = Vec::new();
-    (&mut git.stdout).take(size).read_to_end(&mut bytes)?;
     let text = text_file::decode(bytes).map_err(|error| read_error(&error.to_string()))?;
     file::from_text(&path, &text, PREVIEW_ENVIRONMENT).map_err(Failure::usage)
+}
+
+/// Returns the text of a commit or an annotated tag, or nothing if it cannot be read.
+pub(super) fn object_text(name: &str) -> String {
+    String::from_utf8_lossy(&read_object(name).unwrap_or_default().1).into_owned()
+}
+
+/// Returns the header that `git cat-file --batch` prints for an object, and at most [`file::MAX_BYTES`] of its content.
+fn read_object(name: &str) -> io::Result<(String, Vec<u8>)> {
+    thread_local! {
+        // A push can have thousands of tags, which must not start a process each.
+        static IDLE_READER: Cell<Option<GitReader>> = const { Cell::new(None) };
+    }
+    let mut git = match IDLE_READER.take() {
+        Some(git) => git,
+        None => GitReader::start(&["cat-file", "--batch", "--follow-symlinks"])?,
+    };
+    let stdin = git.child.stdin.as_mut().ok_or(io::ErrorKind::NotConnected)?;
+    stdin.write_all(format!("{name}\n").as_bytes()).map_err(io::Error::other)?;
+    let header = String::from_utf8_lossy(&git.read_record(b'\n')?.unwrap_or_default()).into_owned();
+    let mut bytes = Vec::new();
+    let is_fully_read = match header.rsplit(' ').next().and_then(|word| word.parse::<u64>().ok()) {
+        Some(size) => {
+            (&mut git.stdout).take(size.min(file::MAX_BYTES)).read_to_end(&mut bytes)?;
+            size <= file::MAX_BYTES && git.read_record(b'\n')?.is_some()
+        }
+        None => header.ends_with(" missing"),
+    };
+    if is_fully_read && !name.contains('\n') {
+        IDLE_READER.set(Some(git));
+    }
+    Ok((header, bytes))
 }
 
 /// A git process whose output is streamed. Killed on drop.
@@ -136,14 +163,12 @@ struct GitReader {
 }
 
 impl GitReader {
-    fn start(arguments: &[&str], input: &str) -> io::Result<Self> {
+    fn start(arguments: &[&str]) -> io::Result<Self> {
         let mut git = Command::new("git");
         let mut child =
             git.args(arguments).stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::null()).spawn()?;
-        let (stdin, stdout) = (child.stdin.take(), child.stdout.take());
-        let reader = Self { child, stdout: BufReader::new(stdout.ok_or(io::ErrorKind::NotConnected)?) };
-        stdin.map_or(Ok(()), |mut stdin| stdin.write_all(input.as_bytes())).map_err(io::Error::other)?;
-        Ok(reader)
+        let stdout = BufReader::new(child.stdout.take().ok_or(io::ErrorKind::NotConnected)?);
+        Ok(Self { child, stdout })
     }
 
     /// Returns the next record without its terminator, or `None` at end of output.

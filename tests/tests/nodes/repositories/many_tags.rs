@@ -69,7 +69,8 @@ fn push_of_ten_thousand_tags_deploys() -> Result {
         let project = "pushedtags";
         let (repository, _) = old_repository(cluster, project)?;
         repository.git(&["tag", "v9"])?;
-        repository.git(&["push", "-q", "temps", "main", "refs/tags/v1.*:refs/tags/v1.*"])?;
+        let output = repository.git(&["push", "-q", "temps", "main", "refs/tags/v1.*:refs/tags/v1.*"])?;
+        check!(!output.contains("did not record"), "{output}");
         commit(&repository, project, "v2")?;
         repository.git(&["tag", "-am", "Two", "v2"])?;
         // The old `v9` looks like a tag that the cluster has forgotten.
