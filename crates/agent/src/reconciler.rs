@@ -29,7 +29,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use temps_core::command::{ArchiveResult, Outcome, Receipt};
+use temps_core::command::{ArchiveResult, Receipt};
 use temps_core::model::{
     Artifact, DeploymentId, DesiredState, ErrorLines, Exit, InstanceId, SmokeTestResult,
 };
@@ -252,9 +252,7 @@ impl Reconciler {
         let now = Instant::now();
         match result {
             Ok(receipt) => {
-                if let Outcome::Rejected(reason) = &receipt.outcome {
-                    tracing::warn!(%reason, "the cluster rejected a status report");
-                }
+                self.ledger.tasks().record("the reporting of instances", receipt.result());
                 self.outbox.on_ack(now);
             }
             Err(error) => {

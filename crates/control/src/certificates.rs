@@ -307,7 +307,14 @@ impl OrderContext {
         match issue_result {
             Ok(certificate) => match self.propose(AcmeUpdate::Issued(certificate)).await {
                 Ok(_) => info!(name, "certificate issued"),
-                Err(error) => warn!(name, error, "failed to store the issued certificate"),
+                Err(error) if self.deposed.is_cancelled() => {
+                    debug!(name, error, "the new leader orders again")
+                }
+                Err(error) => {
+                    let failure =
+                        OrderError::new(format!("the issued certificate could not be stored: {error}"));
+                    self.record_failure(order, &failure).await;
+                }
             },
             Err(failure) => self.record_failure(order, &failure).await,
         }

@@ -9,7 +9,7 @@ use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
 /// Maximum delay after a tick that failed.
-const RETRY_DELAY: Duration = Duration::from_secs(1);
+const RETRY_DELAY: Duration = Duration::from_millis(250);
 
 /// A background task that runs only on the leader. Every node starts it, but it stays idle on followers.
 ///

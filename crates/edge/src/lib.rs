@@ -23,6 +23,7 @@ mod routing;
 mod suspect;
 mod upstream;
 pub(crate) mod worker;
+mod write_errors;
 
 pub use client::network::{Network, NetworkError};
 pub use names::holder::run_name_container;

@@ -9,7 +9,7 @@ use temps_tests::app::App;
 use temps_tests::clients::http_client::get;
 use temps_tests::cluster::backend::Backend;
 use temps_tests::cluster::node::Node;
-use temps_tests::cluster::with_cluster;
+use temps_tests::cluster::{Cluster, with_cluster};
 use temps_tests::error::Result;
 use temps_tests::load::{Load, RequestMix};
 use temps_tests::{check, check_eq, faults, wait};
@@ -101,4 +101,36 @@ fn kill_edge(node: &Node, previous_pid: u32) -> Result<u32> {
     faults::sigkill(pid)?;
     faults::await_exit(pid)?;
     Ok(pid)
+}
+
+#[test]
+#[ignore = "slow"]
+fn failures_of_the_edge_process_reach_the_status() -> Result {
+    let cluster = Cluster::start_with(Backend::Processes, 1, "15s")?;
+    cluster.deploy_ok(&App::quick("v1")?)?;
+    let await_status = |text: &str, is_shown: bool| {
+        wait::until(&format!("{text:?} in the status to be {is_shown}"), 2 * TIMEOUT, || {
+            cluster
+                .cli()
+                .json(&["status"])
+                .is_ok_and(|s| s["conditions"].to_string().contains(text) == is_shown)
+        })
+    };
+    let table = cluster.nodes[0].dir().join("table.json");
+    wait::until("a directory in place of the table", TIMEOUT, || {
+        fs::remove_file(&table).and_then(|()| fs::create_dir(&table)).is_ok()
+    })?;
+    cluster.deploy_ok(&App::quick("v2")?)?;
+    await_status("could not write its copy of the routing table", true)?;
+    fs::remove_dir(&table)?;
+    cluster.deploy_ok(&App::quick("v3")?)?;
+    await_status("could not write", false)?;
+
+    let edge = wait::find("the edge's process", TIMEOUT, || cluster.nodes[0].edge_pid())?;
+    faults::freeze(edge)?;
+    let result = await_status("the edge on n1 keeps failing", true);
+    faults::thaw(edge)?;
+    result?;
+    wait::until("the check to pass", TIMEOUT, || cluster.cli().text(&["status", "--check"]).is_ok())?;
+    cluster.close()
 }

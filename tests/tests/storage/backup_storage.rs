@@ -6,14 +6,14 @@ use std::path::Path;
 use std::process::Command;
 
 use jiff::{SignedDuration, Timestamp};
-use temps_tests::cluster::Cluster;
 use temps_tests::cluster::backend::Backend;
 use temps_tests::cluster::deployment::{json_list, json_str};
+use temps_tests::cluster::{Cluster, DEPLOY_TIMEOUT};
 use temps_tests::error::Result;
 use temps_tests::machine::capture_stdout;
 use temps_tests::services::garage::BUCKET;
 use temps_tests::stateful::{self, Data, run_task, run_task_ok, show};
-use temps_tests::{check, check_eq};
+use temps_tests::{check, check_eq, wait};
 
 use crate::volume_backups::{
     SmallDisk, add_tls_bucket, create_recovery_key, largest_file, repository_path, restic_command,
@@ -168,7 +168,10 @@ fn cluster_backup_replaces_only_the_oldest_one_on_a_full_disk() -> Result {
     (1..=30).try_for_each(|day| fs::write(old_backup(day), vec![0; 100_000]))?;
     fill(&disk.0.join("filler"))?;
     cluster.cli().text(&["backups", "add", "nas", "--to", &disk.0.to_string_lossy()])?;
-    let view = cluster.cli().json(&["backups"])?;
+    let view = wait::find("the result of the first backup", DEPLOY_TIMEOUT, || {
+        let view = cluster.cli().json(&["backups"]).ok()?;
+        ["last", "failure"].iter().any(|field| !view["places"][0][field].is_null()).then_some(view)
+    })?;
     check!(disk.0.join(json_str(&view["places"][0]["last"], "file")).is_file(), "{view}");
     check!((1..=30).all(|day| old_backup(day).exists() == (day > 1)), "the wrong backups were deleted");
     drop(disk);

@@ -7,8 +7,7 @@ use temps_core::model::Repository;
 use temps_core::pushed_refs::PULL_PREFIX;
 use temps_core::text::frozen::warned_environment;
 use temps_core::version::{self, FORMAT_0_17, REFS_FORMAT};
-use temps_ledger::Proposal;
-use tracing::{debug, info};
+use tracing::info;
 
 use super::comments::SUBJECT_PREFIX;
 use super::listing::Listing;
@@ -89,19 +88,18 @@ impl Poller {
         if self.repository(&self.ledger.state()).is_none() {
             return false;
         }
-        let command = Command::Repositories(change);
-        let proposal = Proposal { key: None, actor: "planner".to_owned(), command };
-        match self.ledger.propose(proposal).await.map(|receipt| receipt.result().map(drop)) {
-            Ok(Ok(())) => true,
-            Ok(Err(error)) => {
-                debug!(%error, "repository update was rejected");
-                false
-            }
-            Err(error) => {
-                debug!(%error, "proposal failed");
-                false
-            }
-        }
+        let result = crate::duty::propose(&*self.ledger, Command::Repositories(change)).await;
+        self.ledger.tasks().record(&self.recording_task(), result).is_some()
+    }
+
+    fn recording_task(&self) -> String {
+        format!("the recording of the commits of {}", self.project)
+    }
+}
+
+impl Drop for Poller {
+    fn drop(&mut self) {
+        self.ledger.tasks().clear(&self.recording_task());
     }
 }
 

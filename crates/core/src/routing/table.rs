@@ -377,4 +377,7 @@ pub struct EdgeReport {
     /// Local instances that work through a backlog: their latest responses were successful, but late.
     #[serde(rename = "busy", default)]
     pub busy_instances: BTreeSet<InstanceId>,
+    /// Describes the files whose last write has failed, such as the access log.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub write_errors: Option<String>,
 }

@@ -130,7 +130,7 @@ impl Writer {
         if self.write_failed {
             self.buffer.insert(0, b'\n');
         }
-        match self.file.write_all(&self.buffer) {
+        match crate::write_errors::record("the access log", self.file.write_all(&self.buffer)) {
             Ok(()) => {
                 if self.write_failed {
                     info!(path = %self.path.display(), "access log is writable again");

@@ -238,7 +238,7 @@ impl Control {
             Event::Message(..) => {}
             Event::PredecessorReport(Some(delta)) => {
                 if let Some(previous_edge) = &mut self.previous_edge {
-                    apply_delta(&mut previous_edge.report, delta);
+                    apply_delta(&mut previous_edge.report, *delta);
                     self.compiler.tally.inherit_totals(&previous_edge.report.traffic);
                 }
             }
@@ -341,6 +341,7 @@ impl Control {
             suspect_peers,
             stalled_instances: self.compiler.stalled_instances(),
             busy_instances: self.compiler.busy_instances(),
+            write_errors: crate::write_errors::describe(),
         };
         let previous_report = self.previous_edge.as_ref().map(|previous_report| &previous_report.report);
         server.reports.send_replace(merge_reports(local_report, previous_report));

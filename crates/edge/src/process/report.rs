@@ -112,6 +112,7 @@ pub(crate) fn report_delta(report: &EdgeReport, previous: &EdgeReport) -> EdgeRe
         suspect_peers,
         stalled_instances,
         busy_instances: report.busy_instances.clone(),
+        write_errors: report.write_errors.clone(),
         ..*report
     }
 }

@@ -84,7 +84,7 @@ pub(super) async fn serve_predecessor(
     mut tables: mpsc::UnboundedReceiver<Table>,
     events: mpsc::UnboundedSender<Event>,
 ) {
-    let on_report = |report| drop(events.send(Event::PredecessorReport(Some(report))));
+    let on_report = |report| drop(events.send(Event::PredecessorReport(Some(Box::new(report)))));
     loop {
         tokio::select! {
             report = frames::receive::<EdgeReport>(&mut channel) => match report {
@@ -113,6 +113,6 @@ pub(crate) enum Event {
     /// A message from a server, or `None` if it disconnected.
     Message(SessionId, Option<MessageToEdge>),
     /// A report from the previous edge, or `None` if it exited.
-    PredecessorReport(Option<EdgeReport>),
+    PredecessorReport(Option<Box<EdgeReport>>),
     WorkerExited(usize),
 }

@@ -14,6 +14,7 @@ use tracing::{error, warn};
 
 use crate::process::config::EdgeError;
 use crate::process::table_file;
+use crate::write_errors;
 
 const TABLE_FILE: &str = "table.json";
 const CERTIFICATES_FILE: &str = "certificates.json";
@@ -67,7 +68,7 @@ pub(crate) fn save_certificates(data_dir: &Path, certificates: &Certificates) {
             FileMode::OwnerOnly,
         )
     };
-    if let Err(error) = save() {
+    if let Err(error) = write_errors::record("its copy of the certificates", save()) {
         error!(%error, "cannot save the certificates");
     }
 }
@@ -89,7 +90,8 @@ pub(crate) async fn save_tables(
         let path = data_dir.join(TABLE_FILE);
         let previous_state = file_state.take();
         let task = tokio::task::spawn_blocking(move || {
-            table_file::write(&path, previous_state, table).inspect_err(|error| {
+            let result = table_file::write(&path, previous_state, table);
+            write_errors::record("its copy of the routing table", result).inspect_err(|error| {
                 // Keep serving, but remove the outdated file: responding with 503 after a crash is better
                 // than using stale routes.
                 error!(%error, "cannot save the routing table");

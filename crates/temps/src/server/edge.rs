@@ -24,6 +24,7 @@ use tracing::info;
 use super::socket_activation;
 use crate::config::Config;
 
+const WRITING_TASK: &str = "the writing of the edge's files";
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Arguments that the server passes to its edge.
@@ -208,6 +209,10 @@ pub(super) async fn monitor(
         };
         let result = result.map_err(|reason| format!("{reason}; see edge.log in the data directory"));
         ledger.tasks().record("the edge", result);
+        match &reports.borrow().write_errors {
+            Some(errors) => ledger.tasks().record_warning(WRITING_TASK, errors),
+            None => ledger.tasks().clear(WRITING_TASK),
+        }
     }
 }
 

@@ -1,0 +1,22 @@
+//! The files whose last write by this process has failed. The edge keeps serving, and its server reports them.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::sync::{Mutex, PoisonError};
+
+static ERRORS: Mutex<BTreeMap<&str, String>> = Mutex::new(BTreeMap::new());
+
+/// Records the result of a write, and returns it. `file` is a noun phrase, such as "the access log".
+pub(crate) fn record<T>(file: &'static str, result: io::Result<T>) -> io::Result<T> {
+    let mut errors = ERRORS.lock().unwrap_or_else(PoisonError::into_inner);
+    match &result {
+        Ok(_) => errors.remove(file),
+        Err(error) => errors.insert(file, format!("the edge could not write {file}: {error}")),
+    };
+    result
+}
+
+pub(crate) fn describe() -> Option<String> {
+    let errors = ERRORS.lock().unwrap_or_else(PoisonError::into_inner);
+    errors.values().cloned().reduce(|all, error| format!("{all}; {error}"))
+}
