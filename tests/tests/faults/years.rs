@@ -1,7 +1,7 @@
 //! Five years of a cluster, in monthly rounds of simulated time.
 //!
 //! Every year has the same work and the same failures, so whatever is larger in the fifth year than in the fourth has no
-//! limit. The server runs through those two years without a restart, and the edge through all five.
+//! limit. The server runs through the last three years without a restart, and the edge through all five.
 
 mod clock;
 mod duties;
@@ -22,21 +22,23 @@ use temps_tests::error::{Context, Result};
 use temps_tests::{check, check_eq, paths, wait};
 
 use self::clock::{DAY, HOUR, MINUTE};
-use self::duties::{Duty, serves_https};
+use self::duties::{Duty, is_since, serves_https};
 use self::site::{DOMAIN, Site};
 use crate::leader::crash_in_phases;
 
 const YEARS: u32 = 5;
-const MONTH: Duration = Duration::from_secs(30 * DAY.as_secs() + DAY.as_secs() / 2);
-/// The last year in which the server is restarted.
-const LAST_RESTART_YEAR: u32 = 3;
+/// Longer than the 31 days for which metrics are kept, so that each round starts without those of the one before.
+const MONTH: Duration = Duration::from_secs(32 * DAY.as_secs());
+/// The last year in which the server is restarted before the end. A restart frees memory, so the years that are compared
+/// must not follow one.
+const LAST_RESTART_YEAR: u32 = 2;
 const EXIT_UNAUTHORIZED: i32 = 7;
 const EXIT_UNHEALTHY: i32 = 9;
 
 #[test]
 #[ignore = "needs age and curl"]
 fn cluster_stays_correct_and_bounded_for_five_years() -> Result {
-    // Rounds start at 6:00 or 18:00, far from the nightly job. The last one is a week before the present.
+    // Rounds start at 6:00, far from the nightly job. The last one is a week before the present.
     let midnight = Timestamp::from_second(Timestamp::now().as_second() / 86_400 * 86_400)?;
     let mut today = midnight - 7 * DAY - 12 * YEARS * MONTH + 6 * HOUR;
     let mut site = Site::start(today)?;
@@ -47,11 +49,13 @@ fn cluster_stays_correct_and_bounded_for_five_years() -> Result {
         let mut samples = Vec::new();
         for month in 1..=12 {
             today += MONTH;
-            run_month(&mut site, today, year, month).context(format!("year {year}, month {month}"))?;
-            if month % 3 == 1 {
-                samples.push(growth::measure(&site)?);
-            }
-            writeln!(stderr(), "year {year}, month {month}: {:.0?}", started.elapsed())?;
+            let round = format!("year {year}, month {month}");
+            check_duties(&mut site, today, year, month).context(&round)?;
+            let sample = growth::measure(&site)?;
+            let memory = sample[&("server memory".to_owned(), growth::Unit::Bytes)] >> 20;
+            samples.push(sample);
+            do_routine_work(&site, month).context(&round)?;
+            writeln!(stderr(), "{round}: {:.0?}, the server has {memory} MiB", started.elapsed())?;
         }
         years.push(samples);
         if year <= LAST_RESTART_YEAR || year == YEARS {
@@ -61,16 +65,17 @@ fn cluster_stays_correct_and_bounded_for_five_years() -> Result {
 
     let (table, growing) = growth::compare(&years)?;
     writeln!(stderr(), "{table}CPU time of a restart: {restart_times:?}")?;
-    check!(growing.is_empty(), "these still grow in the last year:\n{growing}");
-    if let [.., before, last] = restart_times[..] {
-        check!(last < before * 3 / 2, "restarts keep getting slower: {restart_times:?}");
-    }
     site.run("audit --verify")?;
 
     site.jump_to(Timestamp::now())?;
     join_from_snapshot(&mut site.cluster)?;
     check_eq!(site.cluster.leader()?, 0, "the aged node should lead");
     crash_in_phases(&mut site.cluster, &["removed"])?;
+
+    check!(growing.is_empty(), "these still grow in the last year:\n{growing}");
+    if let [.., before, last] = restart_times[..] {
+        check!(last < before * 3 / 2, "restarts keep getting slower: {restart_times:?}");
+    }
     site.cluster.close()
 }
 
@@ -85,7 +90,8 @@ fn planned_failure(month: u32) -> Option<Duty> {
     }
 }
 
-fn run_month(site: &mut Site, today: Timestamp, year: u32, month: u32) -> Result {
+/// Jumps to `today`, tries each duty, and compares the results with what Temps reports. Repairs a planned failure.
+fn check_duties(site: &mut Site, today: Timestamp, year: u32, month: u32) -> Result {
     let (failure, earlier_webhooks) = (planned_failure(month), site.webhooks.received_webhooks().len());
     if let Some(duty) = failure {
         duty.disrupt(site)?;
@@ -122,8 +128,17 @@ fn run_month(site: &mut Site, today: Timestamp, year: u32, month: u32) -> Result
     );
 
     site.await_idle()?;
+    run_suggested_commands(site, earlier_webhooks)
+}
+
+fn do_routine_work(site: &Site, month: u32) -> Result {
+    let earlier_webhooks = site.webhooks.received_webhooks().len();
     roll_back(site, if month == 12 { usize::MAX } else { 1 })?;
+    // A change of the release causes a backup some seconds later, which the next jump would time out.
+    let rolled_back_at = site.clock.now();
+    site.run("backups run nas")?;
     site.churn()?;
+    site.await_json("backups list", |list| is_since(&list["places"][0]["last"]["taken_at"], rolled_back_at))?;
     run_suggested_commands(site, earlier_webhooks)?;
     check_status(site, None)
 }
@@ -209,6 +224,7 @@ fn expire_tokens_across_restarts(site: &mut Site) -> Result<Duration> {
     }
     site.run("tokens revoke short")?;
     site.run("tokens revoke long")?;
+    writeln!(stderr(), "CPU time of two restarts: {first_time:?}, {second_time:?}")?;
     Ok(first_time.min(second_time))
 }
 

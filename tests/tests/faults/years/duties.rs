@@ -59,9 +59,7 @@ impl Duty {
 
     /// Returns whether the duty works after a jump to `today`. It never consults the list of problems.
     pub(super) fn works(self, site: &mut Site, today: Timestamp) -> Result<bool> {
-        let is_today = |time: &Value| {
-            time.as_str().and_then(|time| time.parse::<Timestamp>().ok()).is_some_and(|time| time >= today)
-        };
+        let is_today = |time: &Value| is_since(time, today);
         match self {
             Self::Https => serves_https(site),
             Self::Job => {
@@ -115,6 +113,10 @@ impl Duty {
             Self::Push => site.connect_repository(),
         }
     }
+}
+
+pub(super) fn is_since(time: &Value, start: Timestamp) -> bool {
+    time.as_str().and_then(|time| time.parse::<Timestamp>().ok()).is_some_and(|time| time >= start)
 }
 
 /// Requests a page, and verifies the certificate at the simulated time. Plain HTTP must redirect in either case.

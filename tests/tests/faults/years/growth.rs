@@ -17,8 +17,11 @@ use temps_tests::{check, faults};
 use super::clock::entries_below;
 use super::site::{DESTINATION, RECOVERY_KEY, Site};
 
-/// Allowed growth from the fourth year to the fifth. Something that grows steadily from the start gains 28 %.
+/// Allowed growth from the fourth year to the fifth. Something that grows steadily from the start gains 32 %.
 const TOLERANCE_PERCENT: u64 = 10;
+/// The Raft store shrinks in cycles of more than a year, so it has a fixed limit: 32 MiB of write-ahead log, and four
+/// tables that await compaction. The case writes more than this before the fifth year.
+const MAX_STORE_BYTES: u64 = 64 << 20;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Unit {
@@ -47,25 +50,26 @@ pub(super) fn measure(site: &Site) -> Result<Sample> {
     Ok(sample)
 }
 
-/// Returns a table of each year's medians, and those of its rows that still grow in the last year.
+/// Returns a table of each year's smallest sizes, and those of its rows that still grow in the last year.
 pub(super) fn compare(years: &[Vec<Sample>]) -> Result<(String, String)> {
     let (mut table, mut growing) = (String::new(), String::new());
     for key in years.iter().flatten().flat_map(Sample::keys).collect::<BTreeSet<_>>() {
-        let median = |samples: &Vec<Sample>| {
-            let mut sizes: Vec<u64> = samples.iter().map(|s| s.get(key).copied().unwrap_or(0)).collect();
-            sizes.sort_unstable();
-            sizes[sizes.len() / 2]
-        };
-        let medians: Vec<u64> = years.iter().map(median).collect();
-        let row = format!("{medians:>9?} {:?} in {}", key.1, key.0);
+        let minimum = |samples: &Vec<Sample>| samples.iter().map(|s| s.get(key).copied().unwrap_or(0)).min();
+        let sizes: Vec<u64> = years.iter().filter_map(minimum).collect();
+        let row = format!("{sizes:>9?} {:?} in {}", key.1, key.0);
         writeln!(table, "{row}")?;
         let noise = match key.1 {
-            Unit::Values | Unit::Files => 4,
+            Unit::Values => 4,
+            // A fetched commit has five entries until Git packs it. A leak of one file in each round adds twelve.
+            Unit::Files => 6,
             Unit::Bytes => 1_024,
         };
-        if let [.., before, last] = medians[..]
-            && last > before + (before * TOLERANCE_PERCENT / 100).max(noise)
-        {
+        let [.., before, last] = sizes[..] else { continue };
+        let limit = match (key.0.as_str(), key.1) {
+            ("node/raft", Unit::Bytes) => MAX_STORE_BYTES,
+            _ => before + (before * TOLERANCE_PERCENT / 100).max(noise),
+        };
+        if last > limit {
             writeln!(growing, "{row}")?;
         }
     }

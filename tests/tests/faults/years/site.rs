@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use http::Method;
 use jiff::Timestamp;
+use rand::distr::{Alphanumeric, SampleString};
 use rcgen::{CertificateParams, KeyPair};
 use serde_json::{Value, json};
 use temps_tests::app::App;
@@ -34,8 +35,11 @@ pub(super) const RECOVERY_KEY: &str = "recovery.key";
 /// 4,096 receipts, and 1,000 removed instances.
 const CHANGES: usize = 175;
 const EXTRA_INSTANCES: usize = 30;
+/// Changes of this size fill the write buffer of the Raft store twice a year.
+const CHANGE_BYTES: usize = 8 << 10;
 /// An edge keeps the counters of 50 former releases, which monthly pushes alone would reach too late.
 const INITIAL_RELEASES: usize = 18;
+const KEPT_COMMITS: u32 = 4;
 const KEPT_TAGS: u32 = 12;
 
 pub(super) struct Site {
@@ -118,13 +122,14 @@ impl Site {
         fs::copy(Path::new(&bundle).join("temps.toml"), self.repository.directory.join("temps.toml"))?;
         fs::remove_dir_all(bundle)?;
         self.repository.git(&["add", "."])?;
-        self.repository.git(&["commit", "-m", &version])?;
+        // The node has a clone and a record of each tag. They can only level off if the repository itself does.
+        let amend = if self.commit_count > KEPT_COMMITS { "--amend" } else { "--no-amend" };
+        self.repository.git(&["commit", amend, "-m", &version])?;
         self.repository.git(&["tag", &version])?;
         self.repository.git(&["branch", &format!("feature-{version}")])?;
         if self.commit_count > 1 {
             self.repository.git(&["branch", "-D", &format!("feature-v{}", self.commit_count - 1)])?;
         }
-        // The state has a record of each tag that exists, so the repository itself must not grow.
         if self.commit_count > KEPT_TAGS {
             self.repository.git(&["tag", "-d", &format!("v{}", self.commit_count - KEPT_TAGS)])?;
         }
@@ -170,9 +175,12 @@ impl Site {
         let mut api = HttpClient::connect_tls(address, "cluster.temps.internal", &self.cluster_ca)?;
         let bearer = format!("Bearer {}", self.cluster.cli().token);
         let headers = [("authorization", bearer.as_str()), ("content-type", "application/json")];
-        for count in 0..CHANGES {
+        let padding = Alphanumeric.sample_string(&mut rand::rng(), CHANGE_BYTES);
+        for count in 1..=CHANGES {
+            // The last value is short, because releases keep it.
+            let value = format!("{count}{}", if count < CHANGES { &padding } else { "" });
             let path = "/api/v1/projects/hello/environments/production/variables";
-            let body = json!({ "set": { "COUNT": count.to_string() } }).to_string();
+            let body = json!({ "set": { "COUNT": value } }).to_string();
             let response = api.send(Method::PATCH, path, &headers, &body)?;
             check_eq!(response.status, 200, "{}", response.text());
         }
