@@ -105,7 +105,8 @@ fn measure_state(site: &Site, sample: &mut Sample) -> Result {
     Ok(())
 }
 
-/// Counts the values of a field and of the fields below it, over all records that have it.
+/// Counts the elements and members of a field, over all records that have it. A number cannot grow, so it counts only as a
+/// member of its parent.
 #[derive(Default)]
 struct Field {
     values: u64,
@@ -115,7 +116,9 @@ struct Field {
 
 impl Field {
     fn record(&self, path: &str, sample: &mut Sample) {
-        sample.insert((path.to_owned(), Unit::Values), self.values);
+        if self.values > 0 {
+            sample.insert((path.to_owned(), Unit::Values), self.values);
+        }
         if self.text_bytes > 0 {
             sample.insert((path.to_owned(), Unit::Bytes), self.text_bytes);
         }
@@ -129,7 +132,6 @@ impl<'de> DeserializeSeed<'de> for &mut Field {
     type Value = ();
 
     fn deserialize<D: Deserializer<'de>>(self, deserializer: D) -> std::result::Result<(), D::Error> {
-        self.values += 1;
         deserializer.deserialize_any(self)
     }
 }
@@ -143,6 +145,7 @@ impl<'de> Visitor<'de> for &mut Field {
 
     fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> std::result::Result<(), A::Error> {
         while let Some(key) = map.next_key::<Value>()? {
+            self.values += 1;
             match key {
                 Value::String(name) if name.bytes().all(|byte| byte.is_ascii_lowercase() || byte == b'_') => {
                     map.next_value_seed(self.fields.entry(name).or_default())?;
@@ -155,7 +158,9 @@ impl<'de> Visitor<'de> for &mut Field {
     }
 
     fn visit_seq<A: SeqAccess<'de>>(self, mut list: A) -> std::result::Result<(), A::Error> {
-        while list.next_element_seed(&mut *self)?.is_some() {}
+        while list.next_element_seed(&mut *self)?.is_some() {
+            self.values += 1;
+        }
         Ok(())
     }
 
