@@ -1,10 +1,12 @@
 //! Tests the host names through which containers reach other projects.
 
+use std::fs::File;
 use std::time::Duration;
 
 use temps_tests::app::App;
 use temps_tests::cluster::backend::Backend;
 use temps_tests::cluster::{Cluster, DEPLOY_TIMEOUT, with_cluster};
+use temps_tests::databases::docker;
 use temps_tests::error::{Result, TestError};
 use temps_tests::load::{Load, RequestMix};
 use temps_tests::{check, faults, wait};
@@ -51,6 +53,36 @@ fn link_survives_redeployment_of_its_target() -> Result {
         check!(report.has_no_failures(), "after the proxy was killed: {}", report.table());
         Ok(())
     })
+}
+
+/// An instance that started without its link would stay broken after the engine has recovered.
+#[test]
+#[ignore = "needs Docker"]
+fn instance_waits_for_the_host_name_of_its_link() -> Result {
+    let cluster = Cluster::start_with_default_timings(Backend::Docker, 1)?;
+    cluster.deploy_ok(&backend_app("api", "v1")?)?;
+    // The engine cannot mount a directory on the file `/names`, so no container from this image starts.
+    let archive = cluster.root().join("broken.tar");
+    let mut builder = tar::Builder::new(File::create(&archive)?);
+    builder.append_file("names", &mut tempfile::tempfile()?)?;
+    builder.finish()?;
+    docker(&cluster, 0, &["import", &archive.to_string_lossy(), "temps-names:1"])?;
+
+    let number = cluster.deploy_detached(&frontend_app("backend", "api", 80)?)?;
+    wait::until("the status to name the cause", DEPLOY_TIMEOUT, || {
+        let status = cluster.cli().text(&["status", "-p", "front"]);
+        status.is_ok_and(|status| status.contains("cannot set up the host name backend"))
+    })?;
+    check!(
+        cluster.containers_of("front")?.iter().all(|entry| !entry.container.is_running()),
+        "it has started"
+    );
+
+    docker(&cluster, 0, &["image", "rm", "--force", "temps-names:1"])?;
+    let deployment = cluster.await_finished(number, DEPLOY_TIMEOUT)?;
+    check!(deployment.phase == "succeeded", "{}", deployment.timeline());
+    check!(fetch_frontend(&cluster, 0).is_some_and(|body| body.contains("v1")), "the link does not work");
+    cluster.close()
 }
 
 /// Returns the response body of `front` through a node's edge, or `None` if the request fails.

@@ -160,7 +160,8 @@ async fn create_container(
     let _pause_guard = runtime.volumes.await_use(&job.task).await.map_err(|error| error.to_string())?;
     // Hold the lock so that the network is not removed as unused before this container joins it.
     let _network_guard = runtime.network_use_lock.read().await;
-    let shared_resources = network::ensure_resources(runtime, job).await.map_err(describe_error)?;
+    let shared_resources =
+        network::ensure_resources(runtime, job).await.map_err(|error| error.to_string())?;
     let files = shared_resources.network.injected_files(&job.task);
     let secrets = runtime.secrets.write(secrets_name, &job.task.files).map_err(|error| error.to_string())?;
     let instance_config =

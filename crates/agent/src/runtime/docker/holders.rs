@@ -24,6 +24,7 @@ use super::engine::{EngineError, QUICK_TIMEOUT, SLOW_TIMEOUT};
 use super::network::SharedNetwork;
 use super::own_program::{EMPTY_IMAGE, OwnProgram};
 use crate::host::priority::Priority;
+use crate::runtime::StartError;
 
 /// Mount point inside the helper container.
 const SOCKET_DIR: &str = "/names";
@@ -55,33 +56,26 @@ impl HostNameConfig {
     }
 }
 
-/// Ensures that a helper container is running for each host name that the instance links to. Fails only if
-/// the engine is unavailable. Other errors are logged, because the instance can run without those host names.
+/// Ensures that a helper container is running for each host name that the instance links to. Every error
+/// postpones the instance's start, because nothing would add a missing name while the instance runs.
 pub(super) async fn ensure_host_names(
     runtime: &DockerRuntime,
     network: &SharedNetwork,
     task: &InstanceTask,
-) -> Result<(), EngineError> {
+) -> Result<(), StartError> {
     let Some(host_name_config) = &runtime.host_name_config else { return Ok(()) };
     if task.link_names.is_empty() {
         return Ok(());
     }
-    std::fs::create_dir_all(&host_name_config.directory)
-        .map_err(|error| EngineError::Refused(error.to_string()))?;
+    std::fs::create_dir_all(&host_name_config.directory)?;
     let futures = task
         .link_names
         .iter()
         .map(|name| ensure_name_container(runtime, host_name_config, network, task, name));
     for (result, name) in join_all(futures).await.into_iter().zip(&task.link_names) {
-        match result {
-            Err(error @ EngineError::Unavailable { .. }) => return Err(error),
-            // The engine is still removing the previous holder.
-            Err(EngineError::Conflict(reason)) => return Err(runtime.engine.unavailable_error(reason)),
-            Err(error) => {
-                tracing::warn!(name, %error, "failed to set up an internal host name; containers cannot connect to that name")
-            }
-            Ok(()) => {}
-        }
+        result.map_err(|error| {
+            StartError::Unavailable(format!("cannot set up the host name {name}: {error}"))
+        })?;
     }
     Ok(())
 }
@@ -120,7 +114,11 @@ async fn ensure_name_container(
         }
         start_holder(runtime, container_name, body).await?;
     }
-    await_name(holders, task, name, READY_TIMEOUT).await
+    // The holder keeps trying to reach the edge, and the edge reports it if it cannot listen for holders.
+    if let Err(error) = await_name(holders, task, name, READY_TIMEOUT).await {
+        tracing::warn!(name, %error, "starting an instance before one of its host names is ready");
+    }
+    Ok(())
 }
 
 pub(super) async fn start_holder(

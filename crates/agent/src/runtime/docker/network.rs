@@ -25,7 +25,7 @@ use super::defaults::{project_labels, read_only_mount};
 use super::engine::{Engine, EngineError, QUICK_TIMEOUT, SLOW_TIMEOUT};
 use super::{DockerRuntime, holders};
 use crate::host::open_files::FileLimits;
-use crate::runtime::InstanceJob;
+use crate::runtime::{InstanceJob, StartError};
 
 /// A node's settings for new networks.
 #[derive(Clone, Copy, Debug, Default)]
@@ -85,7 +85,7 @@ async fn ensure_network(runtime: &DockerRuntime, task: &InstanceTask) -> Result<
 pub(super) async fn ensure_resources(
     runtime: &DockerRuntime,
     job: &InstanceJob,
-) -> Result<SharedResources, EngineError> {
+) -> Result<SharedResources, StartError> {
     let task = &job.task;
     let network = if task.instance.is_rehearsal {
         SharedNetwork { mode: super::rehearsal::create_network(runtime, task).await?, has_ipv6: false }
