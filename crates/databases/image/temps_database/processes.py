@@ -65,7 +65,10 @@ def run(*command: str | Path, stdin: str = "") -> str:
     result = subprocess.run(command, input=stdin, capture_output=True, text=True, errors="replace", check=False)
     if result.returncode != 0:
         output = result.stderr + result.stdout
-        raise Failure(f"{command[0]}: {output[max(output.find('ERROR'), 0) :].strip()}")
+        # The error comes first, because messages are cut. A warning before it may have its cause.
+        earlier, marker, error = output.partition("ERROR")
+        warnings = [line for line in earlier.splitlines() if "WARN:" in line] if marker else [earlier]
+        raise Failure(f"{command[0]}: " + "\n".join([(marker + error).strip(), *warnings]).strip())
     return result.stdout
 
 
