@@ -4,9 +4,10 @@ use std::path::Path;
 
 use nix::sys::signal::Signal;
 
+use super::deployment::json_str;
 use super::{Cluster, START_TIMEOUT};
 use crate::error::{Context, Result, TestError};
-use crate::{check, check_eq, faults, wait};
+use crate::{check, check_eq, faults, parallel, wait};
 
 impl Cluster {
     /// Selects the binary of the CLI and of new nodes.
@@ -52,15 +53,22 @@ impl Cluster {
         Ok(())
     }
 
-    /// Waits until all nodes report the same state hash.
+    /// Waits until each node has reported the first node's state hash. They are compared in pairs and at the same log
+    /// index, because the log of a cluster with a database never rests.
     pub fn await_equal_hashes(&self) -> Result {
-        let hash_on = |node| {
-            let status = self.cli_at(&[node]).json(&["cluster", "status"]).ok()?;
-            status["state_hash"].as_str().map(str::to_owned)
+        let state_on = |node| {
+            let status = self.cli_at(&[node]).json(&["cluster", "status"])?;
+            Ok((status["index"].as_u64(), json_str(&status, "state_hash")))
         };
-        wait::until("all nodes to have the same state", START_TIMEOUT, || {
-            let hashes: Option<Vec<_>> = (0..self.nodes.len()).map(hash_on).collect();
-            hashes.is_some_and(|hashes| hashes.iter().all(|hash| *hash == hashes[0]))
+        (1..self.nodes.len()).try_for_each(|node| {
+            let (first, other) = wait::find("two nodes at the same log index", START_TIMEOUT, || {
+                parallel::both(|| state_on(0), || state_on(node))
+                    .ok()
+                    .filter(|(first, other)| first.0 == other.0)
+            })?;
+            check!(!first.1.is_empty(), "the first node reports no state hash");
+            check_eq!(first, other, "the states of the first node and of {}", self.nodes[node].name);
+            Ok(())
         })
     }
 }
