@@ -139,10 +139,7 @@ impl DockerBuilder {
                     log.write_status(&format!("warning: {text}; {fix}"));
                 }
                 self.images.repair(FailedPulls::Retry).await.map_err(transient_failure)?;
-                // Free up space by removing unused images first.
-                if let Err(error) = self.images.prune_images(&self.store.list_with_partial()).await {
-                    tracing::warn!(%error, "failed to remove old images");
-                }
+                self.images.remove_unused_images().await;
                 let _build_guard = self.images.protect_untagged_images().await;
                 let result =
                     self.build_with_timeout(task, context, (dockerfile, options), *timeout, log).await;
@@ -466,14 +463,13 @@ impl Build for DockerBuilder {
             }
             let mut all_removed = true;
             for attempt in attempts {
-                match self.images.remove_untagged_layers(&attempt.layers, attempt.started_at).await {
-                    // Any layers that remain are in use as the base of a newer build.
-                    Ok(remaining_layers) => all_removed &= remaining_layers.is_empty(),
-                    Err(error) => {
-                        tracing::warn!(%error, "failed to remove layers of old builds");
-                        return;
-                    }
-                }
+                let result = self.images.remove_untagged_layers(&attempt.layers, attempt.started_at).await;
+                let Some(remaining_layers) = self.images.record_cleanup("the removal of old builds", result)
+                else {
+                    return;
+                };
+                // Any layers that remain are in use as the base of a newer build.
+                all_removed &= remaining_layers.is_empty();
             }
             if all_removed {
                 self.logs.remove_dir(deployment);

@@ -242,7 +242,7 @@ pub trait Runtime: Send + Sync + 'static {
     /// Fails if the data cannot be removed.
     async fn discard(&self, digest: &str) -> io::Result<()>;
 
-    /// Removes the resources left behind by deleted previews, and unused networks. `state` must be up to date.
+    /// Removes old logs, unused networks, and what deleted previews have left behind. `state` must be up to date.
     ///
     /// # Errors
     /// Fails if something cannot be removed now.

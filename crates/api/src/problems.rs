@@ -1,9 +1,9 @@
 //! Derives the [list of problems](temps_core::problems) for a caller, and converts it to API messages.
 
-use temps_core::model::{ClusterState, CronSchedule, Millis, Role};
+use temps_core::model::{ClusterState, Millis, Role};
 use temps_core::problems::{self, Clocks, Freshness, Owner, Problem, ProblemKind};
 use temps_ledger::wall_clock;
-use temps_schedule::Schedule;
+use temps_schedule::next_time;
 use temps_wire::proto::Condition;
 
 use crate::auth::caller::{Caller, Principal};
@@ -12,7 +12,7 @@ use crate::context::{ApiContext, StateSnapshot};
 /// A state, with what the list of problems needs to know beside it.
 pub(crate) struct Observed {
     pub(crate) snapshot: StateSnapshot,
-    pub(crate) clocks: Clocks<'static>,
+    pub(crate) clocks: Clocks,
     freshness: Freshness,
 }
 
@@ -80,12 +80,6 @@ fn is_visible(state: &ClusterState, caller: &Caller, owner: Owner) -> bool {
         }
 }
 
-fn clocks(now: Millis) -> Clocks<'static> {
-    Clocks { now, wall_now: wall_clock(), next_time: &next_time }
-}
-
-fn next_time(schedule: &CronSchedule, after: Millis) -> Result<Option<Millis>, String> {
-    let schedule =
-        Schedule::parse(&schedule.expression, &schedule.timezone).map_err(|error| error.to_string())?;
-    Ok(schedule.times_after(after).next())
+fn clocks(now: Millis) -> Clocks {
+    Clocks { now, wall_now: wall_clock(), next_time }
 }

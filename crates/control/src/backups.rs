@@ -56,7 +56,7 @@ impl BackupSaver {
             }
             let outcome = outcome.map_err(|error| failure_reason(&error));
             let command = Command::Backups(BackupCommand::Attempted { name: name.clone(), outcome });
-            result = result.and(propose(&*self.ledger, command).await);
+            result = result.and(propose(&*self.ledger, command).await.map(drop));
         }
         result
     }

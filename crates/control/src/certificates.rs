@@ -19,13 +19,13 @@ use temps_core::routing::acknowledged::is_served_by_all_edges;
 use temps_core::routing::domains::{DueOrder, order_schedule, uses_dns_challenge};
 use temps_identity::certificate::{self, CertificateInfo};
 use temps_identity::seal::{ACME_PURPOSE, CERT_KEY_PURPOSE, Seal};
-use temps_ledger::{Ledger, Proposal, wall_clock};
+use temps_ledger::{Ledger, wall_clock};
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, info, warn};
 
 use crate::acme::{self, Account, ChallengeType, OrderError};
-use crate::duty::{Duty, run_blocking};
+use crate::duty::{self, Duty, run_blocking};
 use crate::provider::Provider;
 use dns_challenge::DnsChallenges;
 
@@ -376,11 +376,7 @@ impl OrderContext {
     }
 
     async fn propose(&self, update: AcmeUpdate) -> Result<Receipt, String> {
-        let command = Command::Certify(update);
-        let proposal = Proposal { key: None, actor: "planner".to_owned(), command };
-        let receipt = self.ledger.propose(proposal).await.map_err(|error| error.to_string())?;
-        receipt.result().map_err(|error| error.to_string())?;
-        Ok(receipt)
+        duty::propose(&*self.ledger, Command::Certify(update)).await
     }
 }
 

@@ -3,7 +3,7 @@
 use std::future::pending;
 use std::time::Duration;
 
-use temps_core::command::Command;
+use temps_core::command::{Command, Receipt};
 use temps_ledger::{Ledger, Proposal};
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
@@ -73,10 +73,11 @@ async fn run_loop<D: Duty>(mut duty: D) {
 }
 
 /// Proposes a duty's command. A rejection is an error too.
-pub(crate) async fn propose(ledger: &dyn Ledger, command: Command) -> Result<(), String> {
+pub(crate) async fn propose(ledger: &dyn Ledger, command: Command) -> Result<Receipt, String> {
     let proposal = Proposal { key: None, actor: "planner".to_owned(), command };
     let receipt = ledger.propose(proposal).await.map_err(|error| error.to_string())?;
-    receipt.result().map(drop).map_err(|error| error.to_string())
+    receipt.result().map_err(|error| error.to_string())?;
+    Ok(receipt)
 }
 
 /// Runs slow work on a blocking thread, so that it never delays heartbeats or elections.

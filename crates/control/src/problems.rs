@@ -3,10 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use temps_core::model::{CronSchedule, Millis};
 use temps_core::problems::{Clocks, plan_records};
 use temps_ledger::{Ledger, wall_clock};
-use temps_schedule::Schedule;
+use temps_schedule::next_time;
 
 use crate::duty::{Duty, propose, run_blocking};
 
@@ -32,16 +31,10 @@ impl Duty for ProblemReporter {
 
     async fn tick(&mut self) -> Result<Duration, String> {
         let (state, now, wall_now) = (self.ledger.state(), self.ledger.now(), wall_clock());
-        let plan = move || plan_records(&state, &Clocks { now, wall_now, next_time: &next_time });
+        let plan = move || plan_records(&state, &Clocks { now, wall_now, next_time });
         if let Some(command) = run_blocking(plan).await {
             propose(&*self.ledger, command).await?;
         }
         Ok(CHECK_INTERVAL)
     }
-}
-
-fn next_time(source: &CronSchedule, after: Millis) -> Result<Option<Millis>, String> {
-    let schedule =
-        Schedule::parse(&source.expression, &source.timezone).map_err(|error| error.to_string())?;
-    Ok(schedule.times_after(after).next())
 }

@@ -118,7 +118,7 @@ impl Duty for AddressMover {
         let mut result = Ok(());
         if self.ledger.time_without_quorum().is_zero() {
             for command in self.reconcile() {
-                result = result.and(propose(&*self.ledger, Command::Addresses(command)).await);
+                result = result.and(propose(&*self.ledger, Command::Addresses(command)).await.map(drop));
             }
         } else {
             self.reset();

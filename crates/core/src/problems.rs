@@ -60,15 +60,22 @@ pub enum Owner {
     DatabasePart(EnvironmentId),
 }
 
-/// Returns a schedule's first wall-clock time after the given one, or why the schedule cannot be read.
-pub type NextTime<'a> = &'a (dyn Fn(&CronSchedule, Millis) -> Result<Option<Millis>, String> + Sync);
+/// Takes a cron expression, a time zone and a wall-clock time. Returns the next due time, or why the schedule cannot be
+/// read.
+pub type NextTime = fn(&str, &str, Millis) -> Result<Option<Millis>, String>;
 
 #[derive(Clone, Copy)]
-pub struct Clocks<'a> {
+pub struct Clocks {
     /// The cluster clock.
     pub now: Millis,
     pub wall_now: Millis,
-    pub next_time: NextTime<'a>,
+    pub next_time: NextTime,
+}
+
+impl Clocks {
+    pub(crate) fn next_due(&self, schedule: &CronSchedule, after: Millis) -> Result<Option<Millis>, String> {
+        (self.next_time)(&schedule.expression, &schedule.timezone, after)
+    }
 }
 
 /// How far the node that derives the list can trust its state.
@@ -84,7 +91,7 @@ pub enum Freshness {
 #[must_use]
 pub fn list(
     state: &ClusterState,
-    clocks: &Clocks<'_>,
+    clocks: &Clocks,
     freshness: Freshness,
     is_selected: &dyn Fn(Owner) -> bool,
 ) -> Vec<Problem> {
@@ -179,7 +186,7 @@ impl Owner {
 /// The list while it is derived. A source may skip the owners that are not selected, to save time.
 struct List<'a> {
     state: &'a ClusterState,
-    clocks: Clocks<'a>,
+    clocks: Clocks,
     is_selected: &'a dyn Fn(Owner) -> bool,
     problems: Vec<Problem>,
 }

@@ -61,8 +61,9 @@ impl TaskResults {
         }
     }
 
-    /// Like [`Self::record_final`], for something that is not broken yet. Users see only the message.
-    pub fn record_warning(&self, task: &str, message: &str) {
+    /// Like [`Self::record_final`], for something that is not broken yet. Users see only the message, and `None` clears it.
+    pub fn record_warning(&self, task: &str, message: Option<&str>) {
+        let Some(message) = message else { return self.clear(task) };
         self.add_failure(task, message, Instant::now());
         if let Some(streak) = self.streaks().get_mut(task) {
             streak.is_persistent = true;

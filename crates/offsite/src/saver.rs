@@ -191,7 +191,7 @@ impl DestinationTask {
             // A destination that takes no uploads is a problem already.
             Err(_) if result.is_err() => {}
             // The next attempt may be a day away, so this does not wait for further failures.
-            Err(error) => tasks.record_warning(&task, &format!("{task} failed: {error}")),
+            Err(error) => tasks.record_warning(&task, Some(&format!("{task} failed: {error}"))),
         }
         result
     }

@@ -104,6 +104,15 @@ impl Schedule {
     }
 }
 
+/// Returns the first due time of a schedule after `time`.
+///
+/// # Errors
+/// See [`Schedule::parse`].
+pub fn next_time(expression: &str, zone: &str, time: u64) -> Result<Option<u64>, String> {
+    let schedule = Schedule::parse(expression, zone).map_err(|error| error.to_string())?;
+    Ok(schedule.times_after(time).next())
+}
+
 impl ScheduleError {
     /// Says what to write instead.
     #[must_use]

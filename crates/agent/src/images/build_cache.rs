@@ -48,6 +48,10 @@ impl ImageManager {
 
     /// Trims the cache until the usual share of the disk is free, and at least `min_free` bytes. Call it only after a repair.
     pub(crate) async fn trim_build_cache(&self, min_free: u64) {
+        self.record_cleanup("the trimming of the build cache", self.try_trim_build_cache(min_free).await);
+    }
+
+    async fn try_trim_build_cache(&self, min_free: u64) -> Result<(), EngineError> {
         let min_free = min_free.max(self.space_for_deployments().saturating_add(REPORT_TOLERANCE_BYTES));
         let mut age = MAX_AGE_SECONDS;
         while self
@@ -60,16 +64,16 @@ impl ImageManager {
             age = age.max(min_age);
             let filters = HashMap::from([("until".to_owned(), vec![format!("{age}s")])]);
             let options = PruneBuildOptions { filters: Some(filters), ..PruneBuildOptions::default() };
-            match self.prune_build_cache(options).await {
-                Ok(0) => {}
-                Ok(bytes) => tracing::info!(bytes, unused_seconds = age, "trimmed the build cache"),
-                Err(error) => return tracing::warn!(%error, "failed to trim the build cache"),
+            let bytes = self.prune_build_cache(options).await?;
+            if bytes > 0 {
+                tracing::info!(bytes, unused_seconds = age, "trimmed the build cache");
             }
             if age == min_age {
-                return;
+                break;
             }
             age /= 2;
         }
+        Ok(())
     }
 
     /// Returns the free space below which the deployments of some permanent environment are refused.

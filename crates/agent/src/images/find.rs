@@ -103,10 +103,7 @@ impl ImageManager {
             return self.find_local(&full_name).await?.ok_or_else(not_found_error);
         }
         if pull {
-            // Free up space by removing unused images first.
-            if let Err(error) = self.prune_images(&self.store.list_with_partial()).await {
-                tracing::warn!(%error, "failed to remove old images");
-            }
+            self.remove_unused_images().await;
         }
         let local_image = match (self.find_local(&full_name).await?, pull) {
             (Some(image), pull) if is_pinned || !pull => return Ok(image),

@@ -52,10 +52,7 @@ impl ImageManager {
         if let Some(engine_image_id) = self.find_and_tag(artifact, id).await? {
             return Ok(engine_image_id);
         }
-        // Free up space by removing unused images first.
-        if let Err(error) = self.prune_images(&self.store.list_with_partial()).await {
-            tracing::warn!(%error, "failed to remove old images");
-        }
+        self.remove_unused_images().await;
         let _untagged_guard = self.untagged_lock.read().await;
         // The image may have been removed or found to be corrupt after the caller checked for it.
         let missing_error =

@@ -9,7 +9,7 @@ use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, MutexGuard, PoisonError};
-use std::time::{Duration, Instant, SystemTime};
+use std::time::{Duration, SystemTime};
 
 use temps_core::model::InstanceId;
 
@@ -26,8 +26,6 @@ const MAX_TOTAL_BYTES: u64 = 1024 * 1024 * 1024;
 /// Number of files retained per log. Together they hold at least the last [`MAX_FILE_BYTES`] of output.
 const RETAINED_FILES: usize = 2;
 const COPY_BUFFER_BYTES: usize = 64 * 1024;
-/// Interval between checks for expired logs.
-const EVICTION_INTERVAL: Duration = Duration::from_secs(10 * 60);
 /// File that names the project and environment that a log belongs to.
 const OWNER_FILE: &str = "owner";
 /// Directory name prefix of logs that are still being copied.
@@ -37,13 +35,7 @@ const TEMP_PREFIX: &str = ".new-";
 #[derive(Debug)]
 pub(crate) struct RetainedLogs {
     dir: PathBuf,
-    index: Mutex<LogIndex>,
-}
-
-#[derive(Debug)]
-struct LogIndex {
-    logs: BTreeMap<InstanceId, LogInfo>,
-    last_eviction_at: Instant,
+    index: Mutex<BTreeMap<InstanceId, LogInfo>>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -78,10 +70,7 @@ impl RetainedLogs {
                 logs.insert(id, LogInfo::read(&entry.path()));
             }
         }
-        let retained_logs =
-            Self { dir, index: Mutex::new(LogIndex { logs, last_eviction_at: Instant::now() }) };
-        retained_logs.evict();
-        Ok(retained_logs)
+        Ok(Self { dir, index: Mutex::new(logs) })
     }
 
     /// Returns the directory of an instance's retained log.
@@ -139,33 +128,25 @@ impl RetainedLogs {
         Ok(())
     }
 
-    /// Evicts expired logs, at most once per [`EVICTION_INTERVAL`].
-    pub(crate) fn evict_if_due(&self) {
-        let is_due = self.index().last_eviction_at.elapsed() >= EVICTION_INTERVAL;
-        if is_due {
-            self.evict();
+    /// Deletes the logs that exceed a limit, and continues with the others if one cannot be deleted.
+    pub(crate) fn evict(&self) -> io::Result<()> {
+        let (mut index, mut result) = (self.index(), Ok(()));
+        for instance in logs_to_evict(&index, SystemTime::now()) {
+            result =
+                result.and(files::remove_tree(&self.log_dir(instance)).map(|()| _ = index.remove(&instance)));
         }
+        result
     }
 
-    fn index(&self) -> MutexGuard<'_, LogIndex> {
+    fn index(&self) -> MutexGuard<'_, BTreeMap<InstanceId, LogInfo>> {
         self.index.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn add(&self, instance: InstanceId) {
         let info = LogInfo::read(&self.log_dir(instance));
-        self.index().logs.insert(instance, info);
-        self.evict();
-    }
-
-    fn evict(&self) {
-        let mut index = self.index();
-        index.last_eviction_at = Instant::now();
-        for instance in logs_to_evict(&index.logs, SystemTime::now()) {
-            match files::remove_tree(&self.log_dir(instance)) {
-                Ok(()) => drop(index.logs.remove(&instance)),
-                Err(error) => tracing::warn!(%instance, %error, "failed to remove old log"),
-            }
-        }
+        self.index().insert(instance, info);
+        // The periodic cleanup repeats this, and reports its errors.
+        let _ = self.evict();
     }
 }
 

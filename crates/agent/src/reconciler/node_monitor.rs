@@ -129,8 +129,8 @@ impl Reconciler {
                 let _ = event_tx.send(Event::QuorumChecked(requested_at, has_quorum));
                 if has_quorum {
                     let result = tokio::task::spawn_blocking(move || timestamp.write(&file)).await;
-                    if let Ok(Err(error)) = result {
-                        tracing::warn!(%error, "failed to persist the time of the last successful quorum check");
+                    if let Ok(result) = result {
+                        ledger.tasks().record("the saving of the time of the last quorum", result);
                     }
                 }
             });

@@ -337,7 +337,6 @@ impl Runtime for DockerRuntime {
     }
 
     async fn list(&self) -> io::Result<Vec<ListedInstance>> {
-        self.retained_logs.evict_if_due();
         self.list_instances().await
     }
 
@@ -445,7 +444,9 @@ impl Runtime for DockerRuntime {
 
     async fn remove_leftovers(&self, state: &ClusterState) -> io::Result<()> {
         let volumes_result = self.volumes.clean_up(state).await;
-        Ok(network_sweep::sweep(self, state).await.and(volumes_result)?)
+        let networks_result = network_sweep::sweep(self, state).await;
+        self.retained_logs.evict()?;
+        Ok(networks_result.and(volumes_result)?)
     }
 
     fn logs(

@@ -27,7 +27,7 @@ use async_trait::async_trait;
 use futures_util::stream::BoxStream;
 use nix::sys::signal::Signal;
 use temps_core::history::Usage;
-use temps_core::model::{Artifact, Exit, InstanceId, RuntimeKind};
+use temps_core::model::{Artifact, ClusterState, Exit, InstanceId, RuntimeKind};
 use tokio::time::{Instant, sleep};
 
 use self::bundle::BundleCache;
@@ -197,7 +197,6 @@ impl Runtime for ProcessRuntime {
     }
 
     async fn list(&self) -> io::Result<Vec<ListedInstance>> {
-        self.retained_logs.evict_if_due();
         let mut instances = Vec::new();
         for dir in self.instance_dirs()? {
             instances.extend(self.to_listed_instance(dir).await?);
@@ -409,6 +408,10 @@ impl Runtime for ProcessRuntime {
 
     async fn discard(&self, digest: &str) -> io::Result<()> {
         self.bundles.discard(digest).await
+    }
+
+    async fn remove_leftovers(&self, _: &ClusterState) -> io::Result<()> {
+        self.retained_logs.evict()
     }
 
     fn logs(

@@ -12,7 +12,6 @@ use tracing::info;
 use super::comments::SUBJECT_PREFIX;
 use super::listing::Listing;
 use super::poller::Poller;
-use super::statuses::STATUS_SUBJECT;
 use crate::forge::ForgeClient;
 
 impl Poller {
@@ -33,7 +32,9 @@ impl Poller {
         } else {
             // Older log formats have one short field for all errors, which marks the repository as unreadable.
             let problems = problems
-                .filter(|(subject, _)| !subject.starts_with(SUBJECT_PREFIX) && subject != STATUS_SUBJECT)
+                .filter(|(subject, _)| {
+                    !subject.starts_with(SUBJECT_PREFIX) && subject != Repository::STATUS_PROBLEM
+                })
                 .filter(|(subject, _)| warned_environment(subject).is_none());
             let lines: Vec<_> = problems.map(|(subject, error)| format!("{subject}: {error}")).collect();
             failure = (!lines.is_empty()).then(|| lines.join("; "));

@@ -1,6 +1,6 @@
 //! Marks refused commits as failed at the forge. They have no deployment, so the notifier does not know them.
 
-use temps_core::model::{CommitOutcome, EnvironmentStatus};
+use temps_core::model::{CommitOutcome, EnvironmentStatus, Repository};
 use temps_core::previews::environment_name;
 use temps_core::pushed_refs::pull_number;
 
@@ -9,7 +9,6 @@ use super::poller::Poller;
 use crate::forge::{ForgeClient, RefusedCommit};
 
 const MAX_STATUSES_PER_POLL: usize = 5;
-pub(super) const STATUS_SUBJECT: &str = temps_core::model::Repository::STATUS_PROBLEM;
 
 impl Poller {
     /// Queues a status if the commit was refused, and somebody expects it to be deployed.
@@ -17,7 +16,7 @@ impl Poller {
         self.refusals.remove(&pending.reference);
         if !matches!(verdict.outcome, CommitOutcome::NotDeployed { .. }) {
             if self.refusals.is_empty() {
-                self.set_problem(STATUS_SUBJECT, None);
+                self.set_problem(Repository::STATUS_PROBLEM, None);
             }
             return;
         }
@@ -45,7 +44,7 @@ impl Poller {
         for _ in 0..MAX_STATUSES_PER_POLL {
             let Some((reference, refusal)) = self.refusals.pop_first() else { return };
             let error = forge.report_refusal(&self.project, &refusal).await.err();
-            self.set_problem(STATUS_SUBJECT, error.as_ref().map(|error| error.reason.as_str()));
+            self.set_problem(Repository::STATUS_PROBLEM, error.as_ref().map(|error| error.reason.as_str()));
             if error.is_some_and(|error| error.is_temporary()) {
                 self.refusals.insert(reference, refusal);
                 return;

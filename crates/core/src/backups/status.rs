@@ -26,7 +26,7 @@ pub struct BackupStatus {
     pub subject: BackupSubject,
     /// Wall-clock time.
     pub last_success: Option<Millis>,
-    failure: Option<String>,
+    failure: Option<BackupFault>,
     /// How long a backup has been due, or 0 if none is.
     delay: Millis,
 }
@@ -34,13 +34,14 @@ pub struct BackupStatus {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum BackupFault {
     Failing(String),
+    UnreadableSchedule(String),
     /// Backups neither succeed nor fail, and one has been due for this long.
     Overdue(Millis),
 }
 
 /// Lists everything that is backed up automatically.
 #[must_use]
-pub fn all(state: &ClusterState, clocks: &Clocks<'_>) -> Vec<BackupStatus> {
+pub fn all(state: &ClusterState, clocks: &Clocks) -> Vec<BackupStatus> {
     let mut statuses = Vec::new();
     for (name, destination) in state.backup_destinations.iter().filter(|_| !recovery::is_rehearsal(state)) {
         statuses.push(of_cluster(name, destination, clocks));
@@ -76,10 +77,8 @@ impl BackupSubject {
 impl BackupStatus {
     #[must_use]
     pub fn fault(&self) -> Option<BackupFault> {
-        match &self.failure {
-            Some(reason) => Some(BackupFault::Failing(reason.clone())),
-            None => (self.delay >= self.subject.allowed_time()).then_some(BackupFault::Overdue(self.delay)),
-        }
+        let is_overdue = self.delay >= self.subject.allowed_time();
+        self.failure.clone().or(is_overdue.then_some(BackupFault::Overdue(self.delay)))
     }
 
     #[must_use]
@@ -102,6 +101,9 @@ impl BackupStatus {
         };
         match fault {
             BackupFault::Failing(reason) => format!("{backups} fail: {reason}"),
+            BackupFault::UnreadableSchedule(error) => {
+                format!("{backups} fail: their schedule cannot be read: {error}")
+            }
             BackupFault::Overdue(delay) => {
                 format!("{backups} are {} overdue", text::duration(delay / MINUTE * MINUTE))
             }
@@ -115,7 +117,7 @@ impl BackupStatus {
             BackupSubject::Cluster(name) | BackupSubject::Images(name) => format!("temps backups run {name}"),
             BackupSubject::Volumes(id) => {
                 let (project, environment) = volume_owner(state, *id);
-                format!("temps volumes show -p {project} -e {environment}")
+                format!("temps volumes show {}", text::flags(project, environment))
             }
             BackupSubject::Postgres(id) | BackupSubject::Valkey(id) => {
                 format!("temps logs -p {} -e backups", database_name(state, *id))
@@ -124,35 +126,37 @@ impl BackupStatus {
     }
 }
 
-fn of_cluster(name: &str, destination: &BackupDestination, clocks: &Clocks<'_>) -> BackupStatus {
+fn of_cluster(name: &str, destination: &BackupDestination, clocks: &Clocks) -> BackupStatus {
     BackupStatus {
         subject: BackupSubject::Cluster(name.to_owned()),
         last_success: destination.last.as_ref().map(|backup| backup.taken_at),
-        failure: destination.failure.as_ref().map(|failure| failure.reason.clone()),
+        failure: destination.failure.as_ref().map(|failure| BackupFault::Failing(failure.reason.clone())),
         delay: clocks.now.saturating_sub(destination.due_at),
     }
 }
 
-fn of_images(name: &str, destination: &BackupDestination, clocks: &Clocks<'_>) -> Option<BackupStatus> {
+fn of_images(name: &str, destination: &BackupDestination, clocks: &Clocks) -> Option<BackupStatus> {
     let images = &destination.images;
     let is_used = !images.saved.is_empty() || images.failure.is_some() || images.missing_since.is_some();
     is_used.then(|| BackupStatus {
         subject: BackupSubject::Images(name.to_owned()),
         last_success: images.completed_at,
-        failure: images.failure.as_ref().map(|failure| failure.reason.clone()),
+        failure: images.failure.as_ref().map(|failure| BackupFault::Failing(failure.reason.clone())),
         delay: images.missing_since.map_or(0, |since| clocks.now.saturating_sub(since)),
     })
 }
 
-fn of_volumes(state: &ClusterState, set: &VolumeSet, clocks: &Clocks<'_>) -> Option<BackupStatus> {
+fn of_volumes(state: &ClusterState, set: &VolumeSet, clocks: &Clocks) -> Option<BackupStatus> {
     let schedule = volumes::schedule(state, set)?;
     let last_success = set.backups.first().map(|backup| backup.snapshot.taken_at);
-    let next_time = (clocks.next_time)(&schedule, last_success.unwrap_or(set.handled_until));
+    let next_time = clocks.next_due(&schedule, last_success.unwrap_or(set.handled_until));
     // A single failure is ignored, because the restart of a node is enough to cause one.
     let failures = set.backup_failures.as_ref().filter(|failures| failures.count > 1);
     let failure = match &next_time {
-        Ok(_) => failures.map(|failures| failures.last.describe(&|id| state.node_name(id))),
-        Err(error) => Some(format!("their schedule cannot be read: {error}")),
+        Ok(_) => {
+            failures.map(|failures| BackupFault::Failing(failures.last.describe(&|id| state.node_name(id))))
+        }
+        Err(error) => Some(BackupFault::UnreadableSchedule(error.clone())),
     };
     let first_due_at = if last_success.is_none() { volumes::first_backup_at(state, set) } else { None };
     let delay = match first_due_at {
@@ -167,7 +171,7 @@ fn of_volumes(state: &ClusterState, set: &VolumeSet, clocks: &Clocks<'_>) -> Opt
     Some(BackupStatus { subject: BackupSubject::Volumes(set.id), last_success, failure, delay })
 }
 
-fn of_database(view: DatabaseView<'_>, clocks: &Clocks<'_>) -> Option<BackupStatus> {
+fn of_database(view: DatabaseView<'_>, clocks: &Clocks) -> Option<BackupStatus> {
     let database = view.database;
     if database.is_removed || database.settings.is_cache {
         return None;
@@ -184,7 +188,12 @@ fn of_database(view: DatabaseView<'_>, clocks: &Clocks<'_>) -> Option<BackupStat
         Some(saved_at) => clocks.wall_now.saturating_sub(saved_at.saturating_add(interval)),
         None => first_due_at(view).map_or(0, |due_at| clocks.now.saturating_sub(due_at)),
     };
-    Some(BackupStatus { subject, last_success, failure: view.backup_failure(), delay })
+    Some(BackupStatus {
+        subject,
+        last_success,
+        failure: view.backup_failure().map(BackupFault::Failing),
+        delay,
+    })
 }
 
 /// Returns since when a database has had both its primary and its current repository, on the cluster clock.

@@ -108,7 +108,7 @@ fn add_job(list: &mut List<'_>, environment: &Environment, name: &str, job: &Job
     let flags = owner.flags(list.state);
     let label = format!("the job {name} of {}", display_name(list.state, Some(environment)));
     let details = || ("For details", format!("temps jobs list {flags}"));
-    let stop = match (list.clocks.next_time)(schedule, job.handled_until.min(wall_now)) {
+    let stop = match list.clocks.next_due(schedule, job.handled_until.min(wall_now)) {
         Err(error) => {
             Some((format!("does not run, because its schedule cannot be read: {error}"), details()))
         }

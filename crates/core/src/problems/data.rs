@@ -46,20 +46,14 @@ pub(super) fn add(list: &mut List<'_>) {
 /// Returns the environments whose volumes have failing backups.
 fn add_backups(list: &mut List<'_>) -> BTreeSet<EnvironmentId> {
     let (state, clocks) = (list.state, list.clocks);
-    let has_unreadable_schedule = |id: &EnvironmentId| {
-        let schedule = state.volumes.get(id).and_then(|set| volumes::schedule(state, set));
-        schedule.is_some_and(|schedule| (clocks.next_time)(&schedule, clocks.wall_now).is_err())
-    };
     let mut failing_volumes = BTreeSet::new();
     for backup in status::all(state, &clocks) {
         let Some(fault) = backup.fault() else { continue };
         let kind = match (&fault, &backup.subject) {
             (BackupFault::Overdue(_), _) => Kind::BackupOverdue,
+            (BackupFault::UnreadableSchedule(_), _) => Kind::ScheduleStopped,
             (BackupFault::Failing(_), BackupSubject::Cluster(_) | BackupSubject::Images(_)) => {
                 Kind::BackupFailing
-            }
-            (BackupFault::Failing(_), BackupSubject::Volumes(id)) if has_unreadable_schedule(id) => {
-                Kind::ScheduleStopped
             }
             (BackupFault::Failing(_), BackupSubject::Volumes(id)) => {
                 failing_volumes.insert(*id);

@@ -14,7 +14,7 @@ const MAX_TEXT_CHARS: usize = 500;
 
 /// Returns the command that brings the records in line with the list, if they differ.
 #[must_use]
-pub fn plan_records(state: &ClusterState, clocks: &Clocks<'_>) -> Option<Command> {
+pub fn plan_records(state: &ClusterState, clocks: &Clocks) -> Option<Command> {
     if version::current(state) < version::FORMAT_0_17 {
         return None;
     }
@@ -43,7 +43,7 @@ pub(super) fn key(problem: &Problem) -> String {
 
 fn next_record(
     state: &ClusterState,
-    clocks: &Clocks<'_>,
+    clocks: &Clocks,
     stored: Option<&ProblemRecord>,
     problem: Option<&Problem>,
 ) -> Option<ProblemRecord> {

@@ -380,4 +380,7 @@ pub struct EdgeReport {
     /// Describes the files whose last write has failed, such as the access log.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub write_errors: Option<String>,
+    /// Why the edge cannot serve the host names of links, if its table has any.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub names_error: Option<String>,
 }

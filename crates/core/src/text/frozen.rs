@@ -30,6 +30,8 @@ pub const UNKNOWN_RAFT_MESSAGE: &str = "no kind of message";
 
 /// The problem in the facts of a node whose disk is full.
 pub const DISK_FULL: &str = "its disk is full, and nothing new is stored there; free some space";
+/// Start of the failure that versions up to 0.16 recorded for a repository with many refs.
+pub const TOO_MANY_REFS: &str = "the repository has more than 2000 branches and tags";
 /// The reason for not deploying a ref that has no rule.
 pub const NO_ENVIRONMENT: &str = "no environment matches this ref";
 /// A repeated `temps cluster create` recognizes its first node by this line in `server.toml`.
@@ -73,6 +75,7 @@ mod tests {
             (frozen::UNKNOWN_DATABASE_OPERATION, "the operation must be connect, import"),
             (frozen::UNKNOWN_RAFT_MESSAGE, "no kind of message"),
             (frozen::DISK_FULL, "its disk is full, and nothing new is stored there; free some space"),
+            (frozen::TOO_MANY_REFS, "the repository has more than 2000 branches and tags"),
             (frozen::NO_ENVIRONMENT, "no environment matches this ref"),
             (frozen::CREATED_MARK, "# `temps cluster create` founded the cluster on this node."),
             (frozen::RECOVERED_MARK, "# `temps cluster create` recovered the cluster on this node."),

@@ -83,6 +83,8 @@ pub(crate) struct Control {
     accept_task: Option<JoinHandle<()>>,
     /// Receives the listening sockets of internal host names from their placeholder containers.
     name_listener: Option<NameListener>,
+    /// Why the last attempt to start `name_listener` has failed.
+    names_error: Option<String>,
     peer_monitor: PeerMonitor,
     table: Option<Table>,
     tracker: TableTracker,
@@ -123,6 +125,7 @@ impl Control {
             events,
             accept_task: None,
             name_listener: None,
+            names_error: None,
             table: None,
             tracker: TableTracker::default(),
             server: None,
@@ -170,9 +173,7 @@ impl Control {
             self.attach_predecessor(stream, report).map_err(worker_error)?;
         }
         self.spawn_accept_task().map_err(worker_error)?;
-        if let Err(error) = self.ensure_name_listener() {
-            warn!(%error, "cannot start the listener for internal host names; containers cannot reach each other by name until a retry succeeds");
-        }
+        self.ensure_name_listener();
         let mut ticks = tokio::time::interval(REPORT_INTERVAL);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let wakeup = Arc::clone(&self.shared.wakeup);
@@ -187,8 +188,7 @@ impl Control {
                 () = wakeup.notified() => {}
                 _ = ticks.tick() => {
                     has_event = false;
-                    // The first failure has been logged.
-                    let _ = self.ensure_name_listener();
+                    self.ensure_name_listener();
                 }
                 _ = sigterm.recv() => self.stop(self.limits.drain_timeout, BacklogPolicy::Served),
                 _ = sigint.recv() => self.stop(self.limits.drain_timeout, BacklogPolicy::Served),
@@ -326,6 +326,7 @@ impl Control {
         self.compiler.sweep_counters(started_at.into_std());
         let (traffic, waiting_requests) = self.compiler.tally.collect();
         let (unreachable_peers, suspect_peers) = self.peer_monitor.report();
+        let has_names = self.table.as_ref().is_some_and(|table| !table.names.is_empty());
         let local_report = EdgeReport {
             index,
             version,
@@ -342,6 +343,7 @@ impl Control {
             stalled_instances: self.compiler.stalled_instances(),
             busy_instances: self.compiler.busy_instances(),
             write_errors: crate::write_errors::describe(),
+            names_error: self.names_error.clone().filter(|_| has_names),
         };
         let previous_report = self.previous_edge.as_ref().map(|previous_report| &previous_report.report);
         server.reports.send_replace(merge_reports(local_report, previous_report));
@@ -371,13 +373,18 @@ impl Control {
 
     /// Starts the listener for internal host names, unless it runs or belongs to the next edge. Without it, those
     /// names do not work, but clients are still served.
-    fn ensure_name_listener(&mut self) -> io::Result<()> {
-        if self.name_listener.is_none() && self.listeners.is_some() && !self.is_stopping {
-            self.name_listener = Some(NameListener::start(&self.data_dir, self.workers.clone())?);
-            self.update_names();
-            info!("listening for internal host names");
+    fn ensure_name_listener(&mut self) {
+        if self.name_listener.is_some() || self.listeners.is_none() || self.is_stopping {
+            return;
         }
-        Ok(())
+        match NameListener::start(&self.data_dir, self.workers.clone()) {
+            Ok(listener) => {
+                (self.name_listener, self.names_error) = (Some(listener), None);
+                self.update_names();
+                info!("listening for internal host names");
+            }
+            Err(error) => self.names_error = Some(error.to_string()),
+        }
     }
 
     fn update_names(&self) {

@@ -113,6 +113,7 @@ pub(crate) fn report_delta(report: &EdgeReport, previous: &EdgeReport) -> EdgeRe
         stalled_instances,
         busy_instances: report.busy_instances.clone(),
         write_errors: report.write_errors.clone(),
+        names_error: report.names_error.clone(),
         ..*report
     }
 }

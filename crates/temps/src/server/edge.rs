@@ -24,7 +24,6 @@ use tracing::info;
 use super::socket_activation;
 use crate::config::Config;
 
-const WRITING_TASK: &str = "the writing of the edge's files";
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Arguments that the server passes to its edge.
@@ -209,10 +208,10 @@ pub(super) async fn monitor(
         };
         let result = result.map_err(|reason| format!("{reason}; see edge.log in the data directory"));
         ledger.tasks().record("the edge", result);
-        match &reports.borrow().write_errors {
-            Some(errors) => ledger.tasks().record_warning(WRITING_TASK, errors),
-            None => ledger.tasks().clear(WRITING_TASK),
-        }
+        let report = reports.borrow();
+        let names_result = report.names_error.as_ref().map_or(Ok(()), Err);
+        ledger.tasks().record("the edge's listener for the host names of links", names_result);
+        ledger.tasks().record_warning("the writing of the edge's files", report.write_errors.as_deref());
     }
 }
 

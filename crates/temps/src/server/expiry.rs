@@ -3,12 +3,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use temps_core::model::{Authorities, Millis};
+use temps_core::model::{Authorities, DAY, Millis};
 use temps_identity::{NodeIdentity, certificate};
 use temps_ledger::{Ledger, TaskResults, wall_clock};
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(60);
-const DAY: Millis = 24 * 60 * 60 * 1_000;
 const NOTICE_DAYS: u64 = 30;
 
 /// Never returns.
@@ -33,7 +32,7 @@ fn check(results: &TaskResults, identity: &NodeIdentity, authorities: &Authoriti
         match certificate::expiry(pem).map(|at| at.saturating_sub(now).div_ceil(DAY)) {
             Ok(0) => results.record_final(&task, Err(format!("it has expired; {remedy}"))),
             Ok(days @ 1..=NOTICE_DAYS) => {
-                results.record_warning(&task, &format!("{subject} expires within {days}d; {remedy}"));
+                results.record_warning(&task, Some(&format!("{subject} expires within {days}d; {remedy}")));
             }
             result => results.record_final(&task, result.map(drop)),
         }

@@ -17,7 +17,6 @@ use temps_identity::{NodeIdentity, preview_password};
 use temps_ledger::{Ledger, TaskResults};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
-use tracing::warn;
 
 use super::authorities;
 
@@ -53,7 +52,8 @@ pub(super) async fn publish_routing_tables(
     let mut reports = link.reports();
     let mut routing_tables = LocalRoutingTables::new(node);
     let mut published_certificates = None;
-    let mut saved_authorities = authorities::load(&tls.data_dir);
+    let mut used_authorities = authorities::load(&tls.data_dir);
+    let mut are_authorities_saved = true;
     let mut caught_up = false;
     let mut outage = pin!(wait_for_runtime_outage(runtime));
     let mut is_runtime_down = false;
@@ -71,12 +71,16 @@ pub(super) async fn publish_routing_tables(
         // belong to other programs. Publish anyway if the runtime is down, so that other nodes do not wait
         // for this edge.
         let can_publish = local_view.borrow().is_initialized || is_runtime_down;
-        if caught_up && saved_authorities != state.authorities {
+        if caught_up && used_authorities != state.authorities {
             tls.resolver.set_authorities(&tls.identity, &state.authorities);
-            saved_authorities = state.authorities.clone();
-            if let Err(error) = authorities::save(&tls.data_dir, &saved_authorities) {
-                warn!(error = format!("{error:#}"), "failed to save the new certificate authority to disk");
-            }
+            used_authorities = state.authorities.clone();
+            are_authorities_saved = false;
+        }
+        if !are_authorities_saved {
+            let error = authorities::save(&tls.data_dir, &used_authorities).err();
+            let warning = error.map(|error| format!("the cluster's new CA could not be saved: {error:#}"));
+            ledger.tasks().record_warning("the saving of the cluster's CA", warning.as_deref());
+            are_authorities_saved = warning.is_none();
         }
         // Decrypting the keys is slow, and most changes do not affect certificates.
         if (caught_up || state.index > 0) && published_certificates.as_ref() != Some(&state.tls.certificates)

@@ -60,6 +60,11 @@ pub(super) fn is_configured(ip: IpAddr) -> bool {
     entries.any(|entry| entry.interface_name != "lo" && entry.address.as_ref().and_then(to_ip) == Some(ip))
 }
 
+/// Whether any interface has the address.
+pub(super) fn is_local(ip: IpAddr) -> bool {
+    getifaddrs().into_iter().flatten().any(|entry| entry.address.as_ref().and_then(to_ip) == Some(ip))
+}
+
 /// Whether an interface is down or has no carrier.
 pub(super) fn is_link_down(name: &str) -> bool {
     let mut entries = getifaddrs().into_iter().flatten();

@@ -18,7 +18,7 @@ use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 use tracing::{debug, warn};
 
-use super::{DesiredAddress, HelperConfig, VirtualIpStatus, socket_path};
+use super::{DesiredAddress, HelperConfig, VirtualIpStatus, interface, socket_path};
 
 /// Interval between configuration updates and between reports. Also the timeout for quorum confirmation.
 const SYNC_INTERVAL: Duration = Duration::from_millis(500);
@@ -65,6 +65,8 @@ pub async fn serve(ledger: Arc<dyn Ledger>, data_dir: PathBuf, edge_listens: imp
                     debug!(%error, "failed to commit the status of public addresses");
                 }
             }
+            let warning = describe_missing_floating_ip(&ledger.state(), ledger.node());
+            ledger.tasks().record_warning("the check of floating IPs", warning.as_deref());
             sleep(SYNC_INTERVAL).await;
         }
     };
@@ -127,6 +129,15 @@ fn helper_config(state: &ClusterState, node: NodeId) -> HelperConfig {
         Some((name.parse().ok()?, desired))
     });
     HelperConfig { addresses: addresses.collect(), confirmed: false }
+}
+
+fn describe_missing_floating_ip(state: &ClusterState, node: NodeId) -> Option<String> {
+    let mut addresses = helper_config(state, node).addresses.into_iter();
+    let (ip, _) =
+        addresses.find(|(ip, desired)| *desired == DesiredAddress::Floating && !interface::is_local(*ip))?;
+    Some(format!(
+        "no interface has the floating IP {ip}, so the node cannot serve it; see `systemctl status temps-address`"
+    ))
 }
 
 /// Returns the changes in the status of this node's virtual IPs that are not yet in the cluster state.

@@ -6,15 +6,15 @@ use temps_core::command::{
     AddressCommand, BackupCommand, Command, Entry, ImageReport, LOG_FORMAT, NewChannel, Observation,
 };
 use temps_core::model::{
-    AddressMethod, Artifact, ArtifactKind, BackupTarget, ClusterState, CronSchedule, DAY, DesiredState,
-    Endpoint, EnvironmentId, Exit, Instance, Millis, NodeFacts, NodeId, ObservedState, ProcessSpec, Receiver,
-    Redacted, RuntimeKind, SavedBackup, Source, Spec,
+    AddressMethod, Artifact, ArtifactKind, BackupTarget, ClusterState, DAY, DesiredState, Endpoint,
+    EnvironmentId, Exit, Instance, Millis, NodeFacts, NodeId, ObservedState, ProcessSpec, Receiver, Redacted,
+    RuntimeKind, SavedBackup, Source, Spec,
 };
 use temps_core::nodes::assignment::assignment;
 use temps_core::plan::plan;
 use temps_core::problems::{self, Clocks, Freshness, Problem, ProblemKind};
 use temps_ledger::{Ledger, wall_clock};
-use temps_schedule::Schedule;
+use temps_schedule::next_time;
 
 use crate::tests::cluster::{Cluster, artifact, digest};
 
@@ -185,8 +185,8 @@ impl World {
         }
     }
 
-    pub(super) fn clocks(&self) -> Clocks<'static> {
-        Clocks { now: self.now, wall_now: wall_clock(), next_time: &next_time }
+    pub(super) fn clocks(&self) -> Clocks {
+        Clocks { now: self.now, wall_now: wall_clock(), next_time }
     }
 
     pub(super) fn problems(&self) -> Vec<Problem> {
@@ -285,10 +285,4 @@ impl World {
         };
         self.report(instance.node, observation);
     }
-}
-
-fn next_time(schedule: &CronSchedule, after: Millis) -> Result<Option<Millis>, String> {
-    let schedule =
-        Schedule::parse(&schedule.expression, &schedule.timezone).map_err(|error| error.to_string())?;
-    Ok(schedule.times_after(after).next())
 }

@@ -7,17 +7,12 @@ use temps_core::command::RepositoryCommand;
 use temps_core::model::{CommitOutcome, Repository};
 use temps_core::previews::stored_branch;
 use temps_core::pushed_refs::{BRANCH_PREFIX, TAG_PREFIX};
+use temps_core::text::frozen;
 use temps_core::version::{self, FORMAT_0_17};
 
 use super::previews;
 use crate::repositories::git::RemoteRefs;
 use crate::repositories::poller::Poller;
-
-/// The key in [`Repository::problems`] while new refs are ignored.
-const SUBJECT: &str = Repository::REFS_PROBLEM;
-
-/// How the failure begins that versions before 0.17 stored instead.
-const FORMER_FAILURE: &str = "the repository has more than 2000 branches and tags";
 
 /// A ref's full name and its commit.
 type Ref<'a> = (&'a String, &'a String);
@@ -46,7 +41,7 @@ impl Poller {
             refs.commits
                 .retain(|name, _| needs_record(name) || repository.processed_commits.contains_key(name));
             self.set_problem(
-                SUBJECT,
+                Repository::REFS_PROBLEM,
                 Some(&format!("there are more than {limit}, so new ones are ignored; {remedy}")),
             );
             return true;
@@ -66,8 +61,8 @@ impl Poller {
         };
         let mut notice = None;
         // Refs of unknown age are not deployed: those that were ignored, and thousands that appear at once.
-        let were_ignored = self.problems.contains_key(SUBJECT)
-            || repository.failure.as_ref().is_some_and(|failure| failure.starts_with(FORMER_FAILURE));
+        let were_ignored = self.problems.contains_key(Repository::REFS_PROBLEM)
+            || repository.failure.as_ref().is_some_and(|failure| failure.starts_with(frozen::TOO_MANY_REFS));
         if !were_ignored && skipped.len() <= Repository::MAX_REFS {
             skipped.clear();
         } else if !repository.awaits_first_listing()
@@ -89,7 +84,7 @@ impl Poller {
                 return false;
             }
         }
-        self.set_problem(SUBJECT, None);
+        self.set_problem(Repository::REFS_PROBLEM, None);
         true
     }
 }

@@ -11,11 +11,20 @@ impl ClusterState {
     /// Building the same source again without `--rebuild` does not count, because its layers come from the cache.
     #[must_use]
     pub fn image_built_at(&self, release: &Release) -> Option<Millis> {
-        release.artifact.as_ref().and_then(|_| self.first_built_at(release))
+        release.artifact.as_ref().and_then(|_| self.earliest_build(release, &[release.environment]))
     }
 
-    /// Like [`Self::image_built_at`], but also for a release that is about to build a known source again.
+    /// Returns what a new deployment of the release records, even if it is about to build a known source again.
     pub(crate) fn first_built_at(&self, release: &Release) -> Option<Millis> {
+        // Databases take images from each other.
+        if self.databases.contains_key(&self.environments.get(&release.environment)?.project) {
+            let environments: Vec<_> = self.databases.values().map(|database| database.image).collect();
+            return self.earliest_build(release, &environments);
+        }
+        self.earliest_build(release, &[release.environment])
+    }
+
+    fn earliest_build(&self, release: &Release, environments: &[EnvironmentId]) -> Option<Millis> {
         if matches!(release.source, Source::Bundle { .. }) {
             return None;
         }
@@ -25,14 +34,7 @@ impl ClusterState {
                 other.artifact == release.artifact || other.source.is_same(&release.source)
             })
         };
-        // Databases take images from each other, and their parts have no deployments of their own.
-        let environments =
-            if self.databases.contains_key(&self.environments.get(&release.environment)?.project) {
-                self.databases.values().map(|database| database.image).collect()
-            } else {
-                vec![release.environment]
-            };
-        let deployments = environments.into_iter().flat_map(|id| self.deployments_of(id));
+        let deployments = environments.iter().flat_map(|id| self.deployments_of(*id));
         deployments.filter(has_same_image).filter_map(|deployment| self.image_time(deployment)).min()
     }
 

@@ -81,7 +81,7 @@ impl Cluster {
     /// Describes the fault that one kind of backup has if nothing happens for `delay`.
     fn backup_fault(&self, kind: &str, delay: u64) -> Option<String> {
         let now = self.now + delay;
-        let clocks = Clocks { now, wall_now: now, next_time: &|_, after| Ok(Some(after + DAY)) };
+        let clocks = Clocks { now, wall_now: now, next_time: |_, _, after| Ok(Some(after + DAY)) };
         let status =
             status::all(&self.state, &clocks).into_iter().find(|s| s.subject.kind() == kind).unwrap();
         Some(status.describe(&self.state, &status.fault()?))
@@ -252,10 +252,10 @@ fn first_and_later_backups_of_volumes_become_overdue() {
 
 #[test]
 fn backups_fail_if_their_schedule_cannot_be_read() {
-    let clocks = Clocks { now: 0, wall_now: 0, next_time: &|_, _| Err("unknown zone".to_owned()) };
+    let clocks = Clocks { now: 0, wall_now: 0, next_time: |_, _, _| Err("unknown zone".to_owned()) };
     assert_eq!(
         status::all(&Cluster::with_volume().state, &clocks)[0].fault(),
-        Some(status::BackupFault::Failing("their schedule cannot be read: unknown zone".to_owned()))
+        Some(status::BackupFault::UnreadableSchedule("unknown zone".to_owned()))
     );
 }
 

@@ -90,6 +90,8 @@ fn age_counts_from_the_build() {
     let mut cluster = cluster_with_image();
     cluster.now += DAY / 2;
     assert_eq!(image_of(&mut cluster, creation("second", postgres())), Some('d'));
+    let built_at = cluster.state.image_built_at(cluster.state.releases.last().unwrap()).unwrap();
+    assert!(cluster.now - built_at >= DAY / 2, "the shared image counts as new");
     cluster.advance(1_000);
     assert_eq!(image_after(&mut cluster, LOG_FORMAT, DAY / 2, creation("third", postgres())), None);
 }
