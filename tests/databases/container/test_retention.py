@@ -1,4 +1,4 @@
-"""Backups of both engines on a disk that is nearly full."""
+"""Backups of both engines on a disk that is nearly full, and without their primary."""
 
 import configparser
 import hashlib
@@ -101,3 +101,34 @@ class Retention(unittest.TestCase):
             moment = time.strftime("%F %T", time.localtime(taken_at / 1000))
             restic("backup", f"--time={moment}", f"--tag={taken_at}", valkey_backups.DUMP)
         self.check_freeing(valkey_backups.Backups)
+
+
+class Failures(unittest.TestCase):
+    def reports_of_attempts(self, kind, request):
+        node = Node()
+        node.instructions |= {"request": request, "keep_days": 14}
+        node.instructions["status"]["newest"] = None
+        part, reports = kind(node), []
+        for attempt in range(3):
+            with mock.patch("time.monotonic", return_value=3600 * attempt):
+                part.step(node.instructions)
+            reports.append(node.reports["part"]["failure"])
+        return reports
+
+    def check_reports(self, kind, cause):
+        *first, last = self.reports_of_attempts(kind, request=0)
+        self.assertEqual(first, [None, None])
+        self.assertRegex(last, cause)
+        for report in self.reports_of_attempts(kind, request=1):
+            self.assertRegex(report, cause)
+
+    @mock.patch.object(pgbackrest, "VOLUME", DISK / "unreachable")
+    def test_postgres_reports_the_third_failure_or_a_requested_one_with_its_cause(self):
+        pgbackrest.configure_repository(LOCATION)
+        # pgBackRest would try to connect for a minute.
+        with mock.patch.dict(os.environ, PGBACKREST_IO_TIMEOUT="1"):
+            self.check_reports(backups.Repository, "unable to find primary.*unable to connect to 'database:8432")
+
+    def test_valkey_reports_the_third_failure_or_a_requested_one(self):
+        with mock.patch.object(valkey_backups, "save_dump", side_effect=OSError("no primary")):
+            self.check_reports(valkey_backups.Backups, "no primary")

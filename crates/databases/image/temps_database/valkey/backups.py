@@ -6,7 +6,7 @@ import time
 from pathlib import Path
 
 from ..contract import StoredBackups, ValkeyBackups
-from ..node import Node, disk_space
+from ..node import MIN_BACKUP_FAILURES, Node, disk_space
 from ..processes import EXPECTED_ERRORS, log, now_ms, one_line
 from . import repository
 from .repository import Repository
@@ -45,16 +45,16 @@ class Backups:
         status = self._status
         is_requested = instructions["request"] > status["handled_request"]
         if instructions["has_primary"] and (is_requested or time.monotonic() >= self._due_at):
-            self._back_up(instructions)
+            self._back_up(instructions, is_requested=is_requested)
             is_test_due = is_requested or status["test_failure"] or now_ms() - (status["tested_at"] or 0) >= TEST_INTERVAL
-            if is_test_due and not self._failure:
+            if is_test_due and not self._failure_count:
                 status.update({"test_failure": self._test(), "tested_at": now_ms()})
             DUMP.unlink(missing_ok=True)
             status["handled_request"] = instructions["request"]
         self._node.report("part", {"failure": self._failure, "disk": None if self.location["bucket"] else disk_space()})
         self._node.report("backups", status)
 
-    def _back_up(self, instructions: ValkeyBackups) -> None:
+    def _back_up(self, instructions: ValkeyBackups, *, is_requested: bool) -> None:
         try:
             taken_at = now_ms()
             save_dump(instructions["passwords"]["replicator"], DUMP, "-h", HOST, "-p", str(PEER_PORT))
@@ -63,7 +63,9 @@ class Backups:
             self._failure, self._failure_count, delay = None, 0, HOUR // 1000
         except EXPECTED_ERRORS as error:
             log(f"the backup failed: {error}")
-            self._failure, self._failure_count = one_line(error), self._failure_count + 1
+            self._failure_count += 1
+            if is_requested or self._failure or self._failure_count >= MIN_BACKUP_FAILURES:
+                self._failure = one_line(error)
             delay = min(1 << self._failure_count, MAX_RETRY_SECONDS)
             self._free_space(instructions["keep_days"])
         self._due_at = time.monotonic() + delay
