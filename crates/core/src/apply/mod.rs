@@ -97,8 +97,6 @@ pub fn apply(state: &mut ClusterState, index: Index, entry: &Entry) -> Receipt {
         // Older log formats kept repositories connected after their project was removed.
         change.prune_repositories();
         change.migrate_from(previous_format);
-        // The rules of pruning depend on the format, so every node must scan all environments now.
-        change.state.derived.orphans = None;
     }
     let outcome =
         change.run(&entry.command).unwrap_or_else(|rejection| Outcome::Rejected(rejection.shortened()));

@@ -3,15 +3,14 @@
 //! Only the environments that a log entry changed are scanned, because no other records can have become
 //! prunable. All nodes must prune the same records at the same log index, or their states would diverge.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use super::MAX_IDEMPOTENCY_KEYS;
 use crate::model::{
-    ClusterState, Deployment, DeploymentGroup, DeploymentId, DesiredState, EnvironmentId, EventGroup,
-    EventId, Instance, InstanceGroup, InstanceId, ReleaseId,
+    ClusterState, DeploymentGroup, DeploymentId, DesiredState, EnvironmentId, EventGroup, EventId, Instance,
+    InstanceGroup, InstanceId, ReleaseId,
 };
-use crate::version::FORMAT_0_17;
 
 /// Number of finished deployments retained per environment.
 pub(super) const RETAINED_DEPLOYMENTS: usize = 50;
@@ -113,21 +112,7 @@ fn prunable_deployments(state: &ClusterState, environment: EnvironmentId) -> Vec
     let retained_releases = state.retained_releases_of(environment);
     let old_deployments =
         state.deployments_of(environment).filter(|d| d.phase.is_terminal()).skip(RETAINED_DEPLOYMENTS);
-    if state.version < FORMAT_0_17 {
-        return old_deployments.filter(|d| !retained_releases.contains(&d.to)).map(|d| d.id).collect();
-    }
-    // A retained release needs its first deployment, which has the build, and its last successful one, which ranks it.
-    // Keeping the others would let repeated rollbacks add records without limit.
-    let (mut first, mut last_successful) = (BTreeMap::new(), BTreeMap::new());
-    for deployment in state.deployments_of(environment).filter(|d| retained_releases.contains(&d.to)) {
-        first.insert(deployment.to, deployment.id);
-        if deployment.took_effect() {
-            last_successful.entry(deployment.to).or_insert(deployment.id);
-        }
-    }
-    let is_needed =
-        |d: &Deployment| [&first, &last_successful].iter().any(|ids| ids.get(&d.to) == Some(&d.id));
-    old_deployments.filter(|d| !is_needed(d)).map(|d| d.id).collect()
+    old_deployments.filter(|d| !retained_releases.contains(&d.to)).map(|d| d.id).collect()
 }
 
 /// Returns the environment's releases that nothing references any more.

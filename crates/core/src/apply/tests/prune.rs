@@ -3,8 +3,7 @@
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 
-use super::{Cluster, deploy, rollback, spec};
-use crate::apply::prune::RETAINED_DEPLOYMENTS;
+use super::{Cluster, deploy, spec};
 use crate::command::{Action, Command, Observation, Resource};
 use crate::model::{
     DeploymentId, DesiredState, EventGroup, Exit, Instance, NodeId, ObservedState, Phase, Spec,
@@ -140,26 +139,4 @@ fn incremental_pruning_matches_full_scan() {
     assert_eq!(state.events.count(EventGroup::ByDeployment(DeploymentId(2))), 0);
     let has_release = |i: &Instance| state.releases.contains_key(&i.release);
     assert!(state.instances.values().all(has_release), "an instance refers to a pruned release");
-}
-
-#[test]
-fn repeated_rollbacks_add_no_records_without_limit() {
-    let mut cluster = Cluster::with_three_nodes();
-    let succeed = |cluster: &mut Cluster, command| {
-        let Some(Resource::Deployment(deployment)) = cluster.write_checked(command) else {
-            panic!("no deployment")
-        };
-        cluster.apply_action_checked(Action::Begin { deployment });
-        cluster.apply_action_checked(Action::End { deployment, phase: Phase::Succeeded });
-        deployment
-    };
-    let [oldest, second, third] = ['a', 'b', 'c'].map(|digest| succeed(&mut cluster, deploy(digest, spec())));
-    let retained_releases = cluster.state.retained_releases();
-    for _ in 0..RETAINED_DEPLOYMENTS {
-        succeed(&mut cluster, rollback(Some(second.0)));
-        succeed(&mut cluster, rollback(Some(third.0)));
-    }
-    assert_eq!(cluster.state.deployments.len(), RETAINED_DEPLOYMENTS + 3);
-    assert_eq!(cluster.state.retained_releases(), retained_releases);
-    succeed(&mut cluster, rollback(Some(oldest.0)));
 }
