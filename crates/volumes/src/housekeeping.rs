@@ -14,7 +14,7 @@ use tokio::sync::watch;
 use tokio::time::sleep;
 use tracing::debug;
 
-use crate::{VolumeEngine, VolumeNode, image, kept, location, scans};
+use crate::{VolumeEngine, VolumeNode, kept, location, scans};
 
 const INTERVAL: Duration = Duration::from_secs(2);
 const MIN_MEASURE_INTERVAL: Duration = Duration::from_secs(15);
@@ -48,14 +48,6 @@ pub(crate) async fn run(node: &VolumeNode) {
             }
             tasks.record("the deletion of volumes", result);
             tasks.record("the cleanup after volume moves", delete_finished_moves(node).await);
-            if state
-                .volumes
-                .values()
-                .flat_map(VolumeSet::current)
-                .all(|volume| volume.node != node.ledger.node())
-            {
-                tasks.clear(image::SAVING_TASK);
-            }
         }
     };
     match &node.engine {

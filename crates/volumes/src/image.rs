@@ -9,7 +9,6 @@ use tracing::warn;
 use crate::Result;
 use crate::stages::Stage;
 
-pub(crate) const SAVING_TASK: &str = "the saving of restic's image";
 const SAVE_TIMEOUT: Duration = Duration::from_secs(10 * 60);
 
 /// Returns the image's ID. A restore loads the image from the destination before it tries a registry.
@@ -34,12 +33,11 @@ pub(crate) async fn ensure(stage: &Stage<'_>) -> Result<String> {
 pub(crate) async fn save(stage: &Stage<'_>) {
     let Some(target) = destination(stage) else { return };
     let upload = tool_image::save(&stage.engine.images, &stage.engine.restic_image, target, &stage.node.seal);
-    let result =
-        tokio::time::timeout(SAVE_TIMEOUT, upload).await.unwrap_or_else(|elapsed| Err(elapsed.into()));
-    let warning = result.err().map(|error| {
-        format!("restic's image could not be saved, so a recovery would have to pull it: {error}")
-    });
-    stage.node.ledger.tasks().record_warning(SAVING_TASK, warning.as_deref());
+    if let Err(error) =
+        tokio::time::timeout(SAVE_TIMEOUT, upload).await.unwrap_or_else(|elapsed| Err(elapsed.into()))
+    {
+        warn!(%error, "failed to save restic's image, so a recovery would have to pull it");
+    }
 }
 
 fn destination<'a>(stage: &Stage<'a>) -> Option<&'a BackupTarget> {

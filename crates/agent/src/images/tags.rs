@@ -139,8 +139,9 @@ impl ImageManager {
 
     /// Frees space before a build, a pull or an import, which goes ahead even if this fails.
     pub(crate) async fn remove_unused_images(&self) {
-        let result = self.prune_images(&self.store.list_with_partial()).await;
-        self.record_cleanup("the removal of unused images", result);
+        if let Err(error) = self.prune_images(&self.store.list_with_partial()).await {
+            tracing::warn!(%error, "failed to remove old images");
+        }
     }
 
     /// Removes the images in `ids` that are untagged and were created at or after `since` (Unix seconds).

@@ -242,11 +242,14 @@ impl Reconciler {
         self.store.mark_unavailable(&digest);
         let store = Arc::clone(&self.store);
         let runtime = Arc::clone(&self.runtime);
-        let ledger = Arc::clone(&self.ledger);
         self.tasks.spawn(async move {
             tracing::info!(digest, "artifact deleted");
-            ledger.tasks().record("the deletion of stored releases", store.delete(&digest).await);
-            ledger.tasks().record("the deletion of unpacked releases", runtime.discard(&digest).await);
+            if let Err(error) = store.delete(&digest).await {
+                tracing::warn!(digest, %error, "failed to delete artifact");
+            }
+            if let Err(error) = runtime.discard(&digest).await {
+                tracing::warn!(digest, %error, "failed to remove the runtime's copy of the artifact");
+            }
         });
     }
 }

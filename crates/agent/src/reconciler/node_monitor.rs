@@ -18,6 +18,7 @@ const RUNTIME_CHECK_INTERVAL: Duration = Duration::from_secs(2);
 const RUNTIME_CHECK_TIMEOUT: Duration = Duration::from_secs(5);
 const DISK_CHECK_INTERVAL: Duration = Duration::from_secs(5);
 const QUORUM_TIMEOUT: Duration = Duration::from_secs(10);
+const SAVING_TASK: &str = "the saving of the time of the last quorum";
 
 /// The node's own condition and lease, and the checks that update them.
 #[derive(Debug)]
@@ -115,7 +116,7 @@ impl Reconciler {
     pub(super) fn enforce_lease(&mut self, now: Instant) {
         let exclusive_instance_ids = self.exclusive_instances();
         if exclusive_instance_ids.is_empty() {
-            return;
+            return self.ledger.tasks().clear(SAVING_TASK);
         }
         if self.node_monitor.lease.try_start_check(now) {
             let ledger = Arc::clone(&self.ledger);
@@ -130,7 +131,7 @@ impl Reconciler {
                 if has_quorum {
                     let result = tokio::task::spawn_blocking(move || timestamp.write(&file)).await;
                     if let Ok(result) = result {
-                        ledger.tasks().record("the saving of the time of the last quorum", result);
+                        ledger.tasks().record(SAVING_TASK, result);
                     }
                 }
             });
