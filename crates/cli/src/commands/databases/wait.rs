@@ -15,8 +15,8 @@ use crate::screen::escape;
 use crate::watch::{get_deployment, wait_for_interrupt};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
-/// The cluster retries a failed backup several times in this time.
-const BACKUP_PATIENCE: Duration = Duration::from_secs(60);
+/// Must exceed a slow attempt, because a failure stays in the status until the next attempt has succeeded.
+const BACKUP_PATIENCE: Duration = Duration::from_secs(10 * 60);
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Goal {
@@ -109,6 +109,10 @@ async fn await_goal(
             Goal::Settled if database.detail.is_empty() => return Ok(database),
             Goal::Settled if failing_since.is_some_and(|since| since.elapsed() > BACKUP_PATIENCE) => {
                 return Err(fail(&format!("{name} runs, but its first backup fails"), &backups.failure));
+            }
+            Goal::Settled if lacks_backup => {
+                database.detail =
+                    format!("trying the first backup again after this error: {}", backups.failure);
             }
             Goal::Switched if !database.switch_failure.is_empty() => {
                 return Err(fail("the switchover failed", &database.switch_failure));
