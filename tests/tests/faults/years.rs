@@ -1,7 +1,7 @@
 //! Five years of a cluster, in monthly rounds of simulated time.
 //!
 //! Every year has the same work and the same failures, so whatever is larger in the fifth year than in the fourth has no
-//! limit. The server runs through the last three years without a restart, and the edge through all five.
+//! limit. The server and the edge run through the last three years without a restart.
 
 mod clock;
 mod duties;
@@ -58,6 +58,10 @@ fn cluster_stays_correct_and_bounded_for_five_years() -> Result {
             writeln!(stderr(), "{round}: {:.0?}, the server has {memory} MiB", started.elapsed())?;
         }
         years.push(samples);
+        if year == LAST_RESTART_YEAR {
+            // As in an upgrade, the next start replaces the edge, and the new one inherits its counters.
+            site.cluster.nodes[0].configure("edge", "trusted = [\"10.0.0.0/8\"]")?;
+        }
         if year <= LAST_RESTART_YEAR || year == YEARS {
             restart_times.push(expire_tokens_across_restarts(&mut site).context(format!("year {year}"))?);
         }

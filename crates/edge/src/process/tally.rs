@@ -122,7 +122,14 @@ impl TrafficTally {
             for (release, count) in meter.recent_urls.regression_counts() {
                 total.releases.or_default(release).regressed = count;
             }
-            if let Some(inherited_stats) = self.inherited_totals.get(&environment) {
+            if let Some(inherited_stats) = self.inherited_totals.get_mut(&environment) {
+                // Inherited releases share the limit, or each handover would add its own for good.
+                let idle_releases =
+                    inherited_stats.releases.keys().rev().filter(|id| !release_meters.contains_key(id));
+                let free_places = MAX_IDLE_RELEASES.saturating_sub(release_meters.len());
+                for release in idle_releases.skip(free_places).copied().collect::<Vec<_>>() {
+                    inherited_stats.releases.remove(&release);
+                }
                 total.add(inherited_stats);
             }
             self.totals.insert(environment, total);
@@ -139,7 +146,7 @@ impl TrafficTally {
 mod tests {
     use std::sync::atomic::{AtomicU64, Ordering};
 
-    use super::{EnvironmentId, Instant, ReleaseId, SWEEP_INTERVAL, TrafficTally};
+    use super::{EnvironmentId, Instant, ReleaseId, SWEEP_INTERVAL, TrafficTally, TrafficTotals};
     use crate::counters::{CounterHandle, Fault};
 
     const SHOP: EnvironmentId = EnvironmentId(1);
@@ -216,5 +223,19 @@ mod tests {
         assert!(
             totals.get(&SHOP).unwrap().releases.keys().map(|id| id.0).eq([1].into_iter().chain(50..=100))
         );
+    }
+
+    #[test]
+    fn handovers_do_not_raise_the_limit_of_old_releases() {
+        let mut totals = TrafficTotals::default();
+        for first_release in [1, 41, 81] {
+            let mut tally = TrafficTally::new(1);
+            let _meter_in_use = tally.release_meter(SHOP, ReleaseId(0));
+            tally.inherit_totals(&totals);
+            (first_release..first_release + 40).for_each(|id| drop(tally.release_meter(SHOP, ReleaseId(id))));
+            totals = tally.collect().0;
+        }
+        let releases = totals.get(&SHOP).unwrap().releases.keys().map(|id| id.0);
+        assert!(releases.eq([0].into_iter().chain(72..=120)));
     }
 }

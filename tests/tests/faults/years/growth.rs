@@ -19,9 +19,9 @@ use super::site::{DESTINATION, RECOVERY_KEY, Site};
 
 /// Allowed growth from the fourth year to the fifth. Something that grows steadily from the start gains 32 %.
 const TOLERANCE_PERCENT: u64 = 10;
-/// The Raft store shrinks in cycles of more than a year, so it has a fixed limit: 32 MiB of write-ahead log, and four
-/// tables that await compaction. The case writes more than this before the fifth year.
-const MAX_STORE_BYTES: u64 = 64 << 20;
+/// The Raft store's size depends on the moment of its last compaction, so it has a fixed limit. The case writes more than
+/// this in each year.
+const MAX_STORE_BYTES: u64 = 16 << 20;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Unit {
@@ -64,7 +64,14 @@ pub(super) fn compare(years: &[Vec<Sample>]) -> Result<(String, String)> {
             Unit::Files => 6,
             Unit::Bytes => 1_024,
         };
-        let [.., before, last] = sizes[..] else { continue };
+        let [.., mut before, last] = sizes[..] else { continue };
+        // What a deployment records depends on when requests happen to arrive, so its size varies from year to year. The
+        // third year's largest sample is 13 rounds before the fifth year, so steady growth still exceeds it.
+        if key.0.starts_with("state.deployments.")
+            && let [.., third_year, _, _] = years
+        {
+            before = third_year.iter().filter_map(|sample| sample.get(key).copied()).fold(before, u64::max);
+        }
         let limit = match (key.0.as_str(), key.1) {
             ("node/raft", Unit::Bytes) => MAX_STORE_BYTES,
             _ => before + (before * TOLERANCE_PERCENT / 100).max(noise),
