@@ -111,16 +111,18 @@ fn add_repository(list: &mut List<'_>, project: ProjectId, repository: &Reposito
     let (state, owner) = (list.state, Owner::Project(project));
     let label = format!("the repository of {}", owner.names(state).0);
     let (subject, details) = ((owner, label.as_str()), "temps repositories list");
-    let connect = "temps repositories connect --help";
     let time_left = repository.token_expires_at.map(|at| at.saturating_sub(list.clocks.wall_now));
     if let Some(left @ 0..=EXPIRY_NOTICE) = time_left {
         let when = if left == 0 { "has expired".to_owned() } else { format!("expires in {}", days(left)) };
         let text = format!("the access token for {label} {when}");
-        list.add(Kind::TokenExpiring, subject, text, connect).step("To replace it");
+        list.add(Kind::TokenExpiring, subject, text, "temps repositories connect --help")
+            .step("To replace it");
     }
     if let Some(reason) = &repository.failure {
-        list.add(Kind::RepositoryUnreadable, subject, format!("{label} is unreadable: {reason}"), connect)
-            .step("Check the forge, or connect it again with a valid URL and token");
+        let sync = format!("temps repositories sync -p {}", owner.names(state).0);
+        list.add(Kind::RepositoryUnreadable, subject, format!("{label} is unreadable: {reason}"), sync).step(
+            "Check the forge, or run `temps repositories connect` with a valid URL and token. To try again",
+        );
         return;
     }
     for (part, reason) in &repository.problems {
