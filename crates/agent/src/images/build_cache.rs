@@ -64,9 +64,11 @@ impl ImageManager {
             age = age.max(min_age);
             let filters = HashMap::from([("until".to_owned(), vec![format!("{age}s")])]);
             let options = PruneBuildOptions { filters: Some(filters), ..PruneBuildOptions::default() };
-            let bytes = self.prune_build_cache(options).await?;
-            if bytes > 0 {
-                tracing::info!(bytes, unused_seconds = age, "trimmed the build cache");
+            match self.prune_build_cache(options).await {
+                // An engine without BuildKit may lack this call.
+                Ok(0) | Err(EngineError::NotFound(_)) => {}
+                Ok(bytes) => tracing::info!(bytes, unused_seconds = age, "trimmed the build cache"),
+                Err(error) => return Err(error),
             }
             if age == min_age {
                 break;
