@@ -68,6 +68,9 @@ fn instance_waits_for_the_host_name_of_its_link() -> Result {
     builder.finish()?;
     docker(&cluster, 0, &["import", &archive.to_string_lossy(), "temps-names:1"])?;
 
+    // An application without links does not wait for the names of its own processes.
+    cluster.deploy_ok(&App::named("plain", "v1")?.set("processes.worker.command", "/hello")?)?;
+
     let number = cluster.deploy_detached(&frontend_app("backend", "api", 80)?)?;
     wait::until("the status to name the cause", DEPLOY_TIMEOUT, || {
         let status = cluster.cli().text(&["status", "-p", "front"]);

@@ -56,8 +56,9 @@ impl HostNameConfig {
     }
 }
 
-/// Ensures that a helper container is running for each host name that the instance links to. Every error
-/// postpones the instance's start, because nothing would add a missing name while the instance runs.
+/// Ensures that a helper container is running for each host name that the instance links to. An error
+/// postpones the instance's start, because nothing would add a missing name while the instance runs. The exception is a
+/// refusal for one of the application's own processes, which get names whether or not it uses them.
 pub(super) async fn ensure_host_names(
     runtime: &DockerRuntime,
     network: &SharedNetwork,
@@ -73,11 +74,27 @@ pub(super) async fn ensure_host_names(
         .iter()
         .map(|name| ensure_name_container(runtime, host_name_config, network, task, name));
     for (result, name) in join_all(futures).await.into_iter().zip(&task.link_names) {
-        result.map_err(|error| {
-            StartError::Unavailable(format!("cannot set up the host name {name}: {error}"))
-        })?;
+        match result {
+            Ok(()) => {}
+            Err(error @ (EngineError::Refused(_) | EngineError::NotFound(_)))
+                if is_own_process(runtime, task, name) =>
+            {
+                tracing::warn!(name, %error, "starting an instance without the host name of one of its processes");
+            }
+            Err(error) => {
+                return Err(StartError::Unavailable(format!("cannot set up the host name {name}: {error}")));
+            }
+        }
     }
     Ok(())
+}
+
+fn is_own_process(runtime: &DockerRuntime, task: &InstanceTask, name: &str) -> bool {
+    let Some(state) = runtime.ledger.as_ref().map(|ledger| ledger.state()) else { return false };
+    state
+        .releases
+        .get(&task.instance.release)
+        .is_some_and(|release| release.spec.processes.contains_key(name))
 }
 
 async fn ensure_name_container(
