@@ -142,7 +142,12 @@ fn do_routine_work(site: &Site, month: u32) -> Result {
     let rolled_back_at = site.clock.now();
     site.run("backups run nas")?;
     site.churn()?;
-    site.await_json("backups list", |list| is_since(&list["places"][0]["last"]["taken_at"], rolled_back_at))?;
+    let is_saved = |list: &Value| is_since(&list["places"][0]["last"]["taken_at"], rolled_back_at);
+    // The request has joined an earlier backup if one was still being saved.
+    if !is_saved(&site.json("backups list")?) {
+        site.run("backups run nas")?;
+    }
+    site.await_json("backups list", is_saved)?;
     run_suggested_commands(site, earlier_webhooks)?;
     check_status(site, None)
 }
