@@ -5,6 +5,7 @@ import hashlib
 import json
 import os
 import shutil
+import subprocess
 import time
 import unittest
 from pathlib import Path
@@ -128,6 +129,16 @@ class Failures(unittest.TestCase):
         # pgBackRest would try to connect for a minute.
         with mock.patch.dict(os.environ, PGBACKREST_IO_TIMEOUT="1"):
             self.check_reports(backups.Repository, "unable to find primary.*unable to connect to 'database:8432")
+
+    def test_postgres_waits_for_a_transfer_of_wal_on_the_primary(self):
+        output = (
+            "WARN: unable to check pg1: [LockAcquireError] raised from remote-0 tls protocol on 'database'\n"
+            "ERROR: [056]: unable to find primary cluster - cannot proceed\n"
+        )
+        results = [subprocess.CompletedProcess([], code, "", text) for code, text in ((56, output), (0, ""))]
+        with mock.patch("subprocess.run", side_effect=results) as program:
+            pgbackrest.create_stanza()
+        self.assertEqual(program.call_count, 2)
 
     def test_valkey_reports_the_third_failure_or_a_requested_one(self):
         with mock.patch.object(valkey_backups, "save_dump", side_effect=OSError("no primary")):

@@ -23,7 +23,8 @@ REPOSITORY_PORT = 8433
 MARKER_FILE = "restorable.json"
 # What precedes the 32 bytes of an Ed25519 key in PKCS #8.
 KEY_PREFIX = "302e020100300506032b657004220420"
-LOCK_ERROR = "ERROR: [050]"
+# A held lock has the first code here. One that is held on the primary is only a warning beside "unable to find primary".
+LOCK_ERRORS = ("ERROR: [050]", "[LockAcquireError]")
 LOCK_WAIT_SECONDS = 60
 # How long a backup waits for its WAL, which may be queued behind a bulk write.
 ARCHIVE_WAIT_SECONDS = 600
@@ -157,10 +158,11 @@ def create_stanza(has_backups: bool = False) -> None:
             _run(CONFIG, "stanza-create")
             return
         except Failure as error:
+            is_locked = any(code in str(error) for code in LOCK_ERRORS)
             # Under a backlog, the lock is hardly ever free, and the transfers show that the stanza exists.
-            if LOCK_ERROR in str(error) and has_backups:
+            if is_locked and has_backups:
                 return
-            if LOCK_ERROR not in str(error) or time.monotonic() >= deadline:
+            if not is_locked or time.monotonic() >= deadline:
                 raise
             time.sleep(0.3)
 
