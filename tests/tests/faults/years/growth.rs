@@ -129,7 +129,8 @@ impl Field {
         if self.text_bytes > 0 {
             sample.insert((path.to_owned(), Unit::Bytes), self.text_bytes);
         }
-        for (name, field) in &self.fields {
+        // A histogram of response times has a fixed set of buckets, and the machine's load decides how many are in use.
+        for (name, field) in self.fields.iter().filter(|(name, _)| *name != "times") {
             field.record(&format!("{path}.{name}"), sample);
         }
     }
