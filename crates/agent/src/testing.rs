@@ -35,6 +35,7 @@ pub(crate) fn instance_task(desired: DesiredState, observed: ObservedState) -> I
         run_once: false,
         extra_files: BTreeMap::new(),
         link_names: Default::default(),
+        optional_link_names: Default::default(),
         scratch_hosts: Default::default(),
         preview: false,
         volumes: BTreeMap::new(),

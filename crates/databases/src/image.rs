@@ -10,6 +10,7 @@ macro_rules! files {
 
 const SHARED_FILES: &[(&str, &str)] = &files![
     "temps_database/__init__.py",
+    "temps_database/backup_failures.py",
     "temps_database/contract.py",
     "temps_database/imports/__init__.py",
     "temps_database/imports/client.py",

@@ -5,7 +5,7 @@ use std::path::Path;
 use nix::sys::signal::Signal;
 
 use super::deployment::json_str;
-use super::{Cluster, START_TIMEOUT};
+use super::{Cluster, DEPLOY_TIMEOUT, START_TIMEOUT};
 use crate::error::{Context, Result, TestError};
 use crate::{check, check_eq, faults, parallel, wait};
 
@@ -61,7 +61,7 @@ impl Cluster {
             Ok((status["index"].as_u64(), json_str(&status, "state_hash")))
         };
         (1..self.nodes.len()).try_for_each(|node| {
-            let (first, other) = wait::find("two nodes at the same log index", START_TIMEOUT, || {
+            let (first, other) = wait::find("two nodes at the same log index", DEPLOY_TIMEOUT, || {
                 parallel::both(|| state_on(0), || state_on(node))
                     .ok()
                     .filter(|(first, other)| first.0 == other.0)

@@ -79,7 +79,7 @@ fn run_with_seed(cluster: &mut Cluster, seed: u64) -> Result {
     check_linearizable(&history).map_err(TestError::new)?;
     check_exactly_once(&history, &verifier.write_counts()?).map_err(TestError::new)?;
     check_detects_anomalies(cluster, &registers, &mut verifier)?;
-    await_equal_hashes(cluster)
+    cluster.await_equal_hashes()
 }
 
 /// Injects each fault once into the leader and once into a follower, in random order.
@@ -154,19 +154,4 @@ fn check_detects_anomalies(cluster: &Cluster, registers: &Registers, verifier: &
         "{duplicate_value} took effect twice but was counted once"
     );
     Ok(())
-}
-
-/// Waits until all nodes report the same log index and state hash.
-fn await_equal_hashes(cluster: &Cluster) -> Result {
-    let mut hashes = Vec::new();
-    let nodes: Vec<usize> = (0..cluster.nodes.len()).collect();
-    let result = wait::until("equal states", DEPLOY_TIMEOUT, || {
-        let hash_of = |i: &usize| {
-            let status = cluster.cli_at(&[*i]).json(&["cluster", "status"]).ok()?;
-            Some((status.get("index")?.clone(), status.get("state_hash")?.clone()))
-        };
-        hashes = nodes.iter().map(hash_of).collect();
-        hashes.iter().all(|hash| hash.is_some() && *hash == hashes[0])
-    });
-    result.map_err(|error| TestError::new(format!("{error}: {hashes:?}")))
 }

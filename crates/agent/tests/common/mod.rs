@@ -34,6 +34,7 @@ pub(crate) fn web_task(instance: Instance, artifact: Artifact, command: &str) ->
         files: Default::default(),
         extra_files: Default::default(),
         link_names: Default::default(),
+        optional_link_names: Default::default(),
         scratch_hosts: Default::default(),
         preview: false,
         project: "shop".to_owned(),

@@ -137,6 +137,8 @@ pub struct InstanceTask {
     pub extra_files: InjectedFiles,
     /// Host names through which the instance reaches other processes and linked projects.
     pub link_names: BTreeSet<String>,
+    /// The `link_names` of the application's own processes, which get names whether or not it uses them.
+    pub optional_link_names: BTreeSet<String>,
     /// For a rehearsal, the host names of each database. They lead to its scratch server.
     pub scratch_hosts: BTreeMap<String, BTreeSet<String>>,
     /// Whether the instance is a part of a managed database, which reaches its node's server through a socket.
@@ -343,6 +345,7 @@ fn instance_task(state: &ClusterState, instance: &Instance) -> Option<InstanceTa
         files: release.files.clone(),
         extra_files: release.spec.files.clone(),
         link_names: database_names.chain(links::names(&release.spec)).collect(),
+        optional_link_names: links::process_names(&release.spec).cloned().collect(),
         scratch_hosts: BTreeMap::new(),
         is_database: Workload::of(state, environment).is_database(),
         preview: environment.preview.is_some(),

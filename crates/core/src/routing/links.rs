@@ -53,12 +53,13 @@ pub struct LinkTarget<'a> {
 /// Returns the host names available to a release's containers.
 #[must_use]
 pub fn names(spec: &Spec) -> BTreeSet<String> {
-    // A release with a single process needs no internal host name for that process.
-    let sibling_processes =
-        Some(&spec.processes).filter(|processes| processes.len() > 1).into_iter().flatten();
-    let process_names =
-        sibling_processes.filter(|(_, process)| process.http || process.port.is_some()).map(|(name, _)| name);
-    process_names.chain(spec.network.links.keys()).cloned().collect()
+    process_names(spec).chain(spec.network.links.keys()).cloned().collect()
+}
+
+/// Returns the host names of a release's own processes. A release with a single process needs none.
+pub(crate) fn process_names(spec: &Spec) -> impl Iterator<Item = &String> {
+    let siblings = Some(&spec.processes).filter(|processes| processes.len() > 1).into_iter().flatten();
+    siblings.filter(|(_, process)| process.http || process.port.is_some()).map(|(name, _)| name)
 }
 
 /// Resolves a host name to its target process.

@@ -6,8 +6,9 @@ import time
 from pathlib import Path
 
 from . import pgbackrest
+from .backup_failures import BackupFailures
 from .contract import BackupInstructions, RepositoryStatus, WalArchiveStatus
-from .node import MIN_BACKUP_FAILURES, Node, disk_space
+from .node import Node, disk_space
 from .pgbackrest import Backup, Restorable
 from .processes import EXPECTED_ERRORS, Failure, background, log, now_ms, one_line, run, supervise
 from .restore import MARKER_SECONDS, NoSpace, restored_server
@@ -62,8 +63,8 @@ class Repository:
         # When a test has cast doubt on the backups. The cause of an earlier container's failure is unknown, so it counts.
         self._failed_test_at = self._status["tested_at"] if self._status["test_failure"] else None
         self._backups: list[Backup] = []
-        self._failure: str | None = None
-        self._failure_count, self._retry_at = 0, 0.0
+        self._failures = BackupFailures()
+        self._retry_at = 0.0
         self._saved_marker: Restorable | None = None
 
     def step(self, instructions: BackupInstructions) -> None:
@@ -71,7 +72,7 @@ class Repository:
         is_ready = instructions["has_primary"] and instructions["archive"]["timeline"]
         if is_ready and (is_requested or time.monotonic() >= self._retry_at):
             self._back_up_if_due(instructions, "diff" if is_requested else None)
-            if not self._failure_count and (is_requested or is_test_due(self._status, now_ms())):
+            if not self._failures.count and (is_requested or is_test_due(self._status, now_ms())):
                 self._report()
                 self._test()
             self._status["handled_request"] = instructions["request"]
@@ -79,28 +80,25 @@ class Repository:
 
     def _report(self) -> None:
         disk = None if self._node.instructions["repository"]["bucket"] else disk_space()
-        self._node.report("part", {"failure": self._failure, "disk": disk})
+        self._node.report("part", {"failure": self._failures.reported, "disk": disk})
         self._node.report("backups", self._status)
 
     def _back_up_if_due(self, instructions: BackupInstructions, requested_kind: str | None) -> None:
         try:
             self._backups = self._backups or pgbackrest.list_backups()
             kind = due_backup(self._backups, instructions["archive"], self._failed_test_at, now_ms()) or requested_kind
-            if not self._backups or self._failure_count:
+            if not self._backups or self._failures.count:
                 pgbackrest.create_stanza(has_backups=bool(self._backups))
-            if kind or self._failure_count:
+            if kind or self._failures.count:
                 pgbackrest.back_up(kind or "diff", instructions["keep_days"])
                 self._backups = pgbackrest.list_backups()
                 log(f"saved backup {self._backups[-1].label}")
         except EXPECTED_ERRORS as error:
-            log(f"the backup failed: {error}")
-            self._retry_at = time.monotonic() + min(MIN_RETRY_SECONDS << self._failure_count, MAX_RETRY_SECONDS)
-            self._failure_count += 1
-            if requested_kind or self._failure or self._failure_count >= MIN_BACKUP_FAILURES:
-                self._failure = one_line(error)
+            self._retry_at = time.monotonic() + min(MIN_RETRY_SECONDS << self._failures.count, MAX_RETRY_SECONDS)
+            self._failures.record(error, is_requested=bool(requested_kind))
             self._free_space(instructions["keep_days"])
             return
-        self._failure, self._failure_count = None, 0
+        self._failures.clear()
         self._update_status()
 
     def _free_space(self, keep_days: int) -> None:

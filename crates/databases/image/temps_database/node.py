@@ -35,8 +35,6 @@ ACTIVITY_PORT = 8009
 ACTIVITY_SECONDS = 2
 # Each attempt of a restore may download the whole database.
 MAX_RETRY_SECONDS = 16 * 60
-# Fewer failures of a scheduled backup in a row are not reported, because a start or a failover can cause them.
-MIN_BACKUP_FAILURES = 3
 # For data that is not in the contract, such as the output of other programs.
 Json = dict[str, Any]
 T = TypeVar("T", bound=Instructions)

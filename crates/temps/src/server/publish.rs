@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 use std::pin::pin;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::Result;
 use temps_agent::runtime::Runtime;
@@ -21,6 +21,7 @@ use tokio_util::sync::CancellationToken;
 use super::authorities;
 
 const RUNTIME_CHECK_INTERVAL: Duration = Duration::from_secs(2);
+const SAVE_RETRY_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Waits until the container runtime stops responding. Containers keep running during such an outage, so
 /// their addresses cannot be reused by other programs.
@@ -53,7 +54,7 @@ pub(super) async fn publish_routing_tables(
     let mut routing_tables = LocalRoutingTables::new(node);
     let mut published_certificates = None;
     let mut used_authorities = authorities::load(&tls.data_dir);
-    let mut are_authorities_saved = true;
+    let mut save_authorities_at = None;
     let mut caught_up = false;
     let mut outage = pin!(wait_for_runtime_outage(runtime));
     let mut is_runtime_down = false;
@@ -74,13 +75,13 @@ pub(super) async fn publish_routing_tables(
         if caught_up && used_authorities != state.authorities {
             tls.resolver.set_authorities(&tls.identity, &state.authorities);
             used_authorities = state.authorities.clone();
-            are_authorities_saved = false;
+            save_authorities_at = Some(Instant::now());
         }
-        if !are_authorities_saved {
+        if save_authorities_at.is_some_and(|at| at <= Instant::now()) {
             let error = authorities::save(&tls.data_dir, &used_authorities).err();
             let warning = error.map(|error| format!("the cluster's new CA could not be saved: {error:#}"));
             ledger.tasks().record_warning("the saving of the cluster's CA", warning.as_deref());
-            are_authorities_saved = warning.is_none();
+            save_authorities_at = warning.map(|_| Instant::now() + SAVE_RETRY_INTERVAL);
         }
         // Decrypting the keys is slow, and most changes do not affect certificates.
         if (caught_up || state.index > 0) && published_certificates.as_ref() != Some(&state.tls.certificates)

@@ -25,6 +25,7 @@ const SYNC_INTERVAL: Duration = Duration::from_millis(500);
 /// If the helper is disconnected or unresponsive for this long, this node reports itself as ineligible for
 /// virtual IPs. Shorter than the kernel lifetime of an address.
 const HELPER_TIMEOUT: Duration = Duration::from_secs(3);
+const FLOATING_IP_CHECK_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Communicates with this node's address helper process. Never returns. `edge_listens` returns whether the
 /// edge accepts connections on an address.
@@ -65,12 +66,17 @@ pub async fn serve(ledger: Arc<dyn Ledger>, data_dir: PathBuf, edge_listens: imp
                     debug!(%error, "failed to commit the status of public addresses");
                 }
             }
-            let warning = describe_missing_floating_ip(&ledger.state(), ledger.node());
-            ledger.tasks().record_warning("the check of floating IPs", warning.as_deref());
             sleep(SYNC_INTERVAL).await;
         }
     };
-    tokio::join!(accept_loop, report_loop);
+    let floating_ip_loop = async {
+        loop {
+            let warning = describe_missing_floating_ip(&ledger.state(), ledger.node());
+            ledger.tasks().record_warning("the check of floating IPs", warning.as_deref());
+            sleep(FLOATING_IP_CHECK_INTERVAL).await;
+        }
+    };
+    tokio::join!(accept_loop, report_loop, floating_ip_loop);
 }
 
 /// The helper's latest status, or the reason it is unavailable.

@@ -58,7 +58,7 @@ impl HostNameConfig {
 
 /// Ensures that a helper container is running for each host name that the instance links to. An error
 /// postpones the instance's start, because nothing would add a missing name while the instance runs. The exception is a
-/// refusal for one of the application's own processes, which get names whether or not it uses them.
+/// refusal of an optional name.
 pub(super) async fn ensure_host_names(
     runtime: &DockerRuntime,
     network: &SharedNetwork,
@@ -77,7 +77,7 @@ pub(super) async fn ensure_host_names(
         match result {
             Ok(()) => {}
             Err(error @ (EngineError::Refused(_) | EngineError::NotFound(_)))
-                if is_own_process(runtime, task, name) =>
+                if task.optional_link_names.contains(name) =>
             {
                 tracing::warn!(name, %error, "starting an instance without the host name of one of its processes");
             }
@@ -87,14 +87,6 @@ pub(super) async fn ensure_host_names(
         }
     }
     Ok(())
-}
-
-fn is_own_process(runtime: &DockerRuntime, task: &InstanceTask, name: &str) -> bool {
-    let Some(state) = runtime.ledger.as_ref().map(|ledger| ledger.state()) else { return false };
-    state
-        .releases
-        .get(&task.instance.release)
-        .is_some_and(|release| release.spec.processes.contains_key(name))
 }
 
 async fn ensure_name_container(

@@ -5,8 +5,9 @@ import signal
 import time
 from pathlib import Path
 
+from ..backup_failures import BackupFailures
 from ..contract import StoredBackups, ValkeyBackups
-from ..node import MIN_BACKUP_FAILURES, Node, disk_space
+from ..node import Node, disk_space
 from ..processes import EXPECTED_ERRORS, log, now_ms, one_line
 from . import repository
 from .repository import Repository
@@ -36,8 +37,7 @@ class Backups:
         self.location = node.instructions["repository"]
         self._node = node
         self._status = node.instructions["status"].copy()
-        self._failure: str | None = None
-        self._failure_count = 0
+        self._failures = BackupFailures()
         # A new container begins with a backup, because the recorded status may describe another repository.
         self._due_at = 0.0
 
@@ -47,11 +47,11 @@ class Backups:
         if instructions["has_primary"] and (is_requested or time.monotonic() >= self._due_at):
             self._back_up(instructions, is_requested=is_requested)
             is_test_due = is_requested or status["test_failure"] or now_ms() - (status["tested_at"] or 0) >= TEST_INTERVAL
-            if is_test_due and not self._failure_count:
+            if is_test_due and not self._failures.count:
                 status.update({"test_failure": self._test(), "tested_at": now_ms()})
             DUMP.unlink(missing_ok=True)
             status["handled_request"] = instructions["request"]
-        self._node.report("part", {"failure": self._failure, "disk": None if self.location["bucket"] else disk_space()})
+        self._node.report("part", {"failure": self._failures.reported, "disk": None if self.location["bucket"] else disk_space()})
         self._node.report("backups", status)
 
     def _back_up(self, instructions: ValkeyBackups, *, is_requested: bool) -> None:
@@ -60,13 +60,11 @@ class Backups:
             save_dump(instructions["passwords"]["replicator"], DUMP, "-h", HOST, "-p", str(PEER_PORT))
             self._record(Repository(self.location).save(DUMP, taken_at, instructions["keep_days"]))
             log("saved a backup")
-            self._failure, self._failure_count, delay = None, 0, HOUR // 1000
+            self._failures.clear()
+            delay = HOUR // 1000
         except EXPECTED_ERRORS as error:
-            log(f"the backup failed: {error}")
-            self._failure_count += 1
-            if is_requested or self._failure or self._failure_count >= MIN_BACKUP_FAILURES:
-                self._failure = one_line(error)
-            delay = min(1 << self._failure_count, MAX_RETRY_SECONDS)
+            self._failures.record(error, is_requested=is_requested)
+            delay = min(1 << self._failures.count, MAX_RETRY_SECONDS)
             self._free_space(instructions["keep_days"])
         self._due_at = time.monotonic() + delay
 

@@ -1,0 +1,23 @@
+"""Decides when a failing backup is reported."""
+
+from .processes import log, one_line
+
+# Fewer failures of a scheduled backup in a row are not reported, because a start or a failover can cause them.
+MIN_REPORTED_FAILURES = 3
+
+
+class BackupFailures:
+    """The failures since the last backup that succeeded."""
+
+    def __init__(self) -> None:
+        self.count = 0
+        self.reported: str | None = None
+
+    def record(self, error: Exception, *, is_requested: bool) -> None:
+        log(f"the backup failed: {error}")
+        self.count += 1
+        if is_requested or self.reported or self.count >= MIN_REPORTED_FAILURES:
+            self.reported = one_line(error)
+
+    def clear(self) -> None:
+        self.count, self.reported = 0, None
