@@ -102,6 +102,7 @@ impl Simulation {
                 spec: Spec { processes: [("web".to_owned(), web)].into(), ..Spec::default() },
                 supersede: false,
                 upload_time: None,
+                no_rollback: false,
             });
             simulation.run_until_stable();
             if digest == 'a' {

@@ -19,6 +19,7 @@ use temps_core::assets::{ArchiveTask, MAX_FILE_BYTES, MAX_RELEASE_BYTES, MAX_REL
 use temps_core::command::ArchiveResult;
 use temps_core::model::InstanceId;
 use tokio::task::spawn_blocking;
+use tokio::time::{Instant, sleep_until};
 
 use self::discover::{Candidates, FRAMEWORK_DIRS};
 use self::writer::ArchiveWriter;
@@ -29,6 +30,7 @@ use client::AssetResponse;
 
 const MAX_ATTEMPTS: u32 = 3;
 const RETRY_DELAY: Duration = Duration::from_secs(1);
+const HOME_PAGE_INTERVAL: Duration = Duration::from_secs(5);
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(180);
 const CONCURRENCY: usize = 4;
 /// Maximum number of pages to crawl while looking for references to hashed files.
@@ -46,16 +48,38 @@ pub(crate) struct AssetCollector {
 }
 
 impl AssetCollector {
-    /// Collects the assets, with retries. A failure is recorded in the result and is not fatal, because a
-    /// release can serve traffic without an archive.
+    /// Collects the assets, and then checks the home page.
     pub(crate) async fn run(self) -> ArchiveResult {
+        let result = self.collect_with_retries().await;
+        ArchiveResult { home_status: self.home_status().await, ..result }
+    }
+
+    /// Returns the status of the home page. A server error counts only if it outlasts the warm-up.
+    async fn home_status(&self) -> Option<u16> {
+        let deadline = Instant::now() + Duration::from_millis(self.task.warm_up?);
+        let path = format!("{}/", self.task.path_prefix);
+        loop {
+            let status = self.client.fetch_status(self.upstream_path(&path)).await.ok()?;
+            if !status.is_server_error() || Instant::now() >= deadline {
+                return Some(status.as_u16());
+            }
+            sleep_until(deadline.min(Instant::now() + HOME_PAGE_INTERVAL)).await;
+        }
+    }
+
+    /// A failure is recorded in the result and is not fatal, because a release can serve traffic without an archive.
+    async fn collect_with_retries(&self) -> ArchiveResult {
         let mut attempt = 1;
         loop {
             let timed_attempt = tokio::time::timeout(ATTEMPT_TIMEOUT, self.collect(attempt == MAX_ATTEMPTS));
             match timed_attempt.await.unwrap_or_else(|elapsed| Err(elapsed.into())) {
                 Ok(result) => return result,
                 Err(error) if attempt == MAX_ATTEMPTS => {
-                    return ArchiveResult { stored: None, problem: Some(error.to_string()), failed: true };
+                    return ArchiveResult {
+                        problem: Some(error.to_string()),
+                        failed: true,
+                        ..ArchiveResult::default()
+                    };
                 }
                 Err(error) => {
                     tracing::debug!(instance = %self.instance, %error, "failed to collect assets; retrying")
@@ -125,7 +149,7 @@ impl AssetCollector {
         Ok(ArchiveResult {
             stored: stored_archive,
             problem: (!problems.is_empty()).then(|| problems.join("; ")),
-            failed: false,
+            ..ArchiveResult::default()
         })
     }
 

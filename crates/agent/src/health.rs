@@ -123,6 +123,7 @@ impl HealthMonitor {
         let mut gate = ReadinessGate::new(health.clone(), initial_status.observed)
             .with_proven_release(self.task.is_proven);
         let mut status = initial_status;
+        let mut silent_since = None;
         let mut was_ready = self.task.instance.was_ready;
         // Run the first check as soon as a starting application listens on its port.
         let mut address_to_wait_for = method.address().filter(|_| gate.state() == ObservedState::Starting);
@@ -149,10 +150,10 @@ impl HealthMonitor {
                     result.text.starts_with(&probe::connection_refused_message(address.port()))
                 };
                 address_to_wait_for = method.address().filter(was_refused);
-                // The check waited in the backlog of an instance that serves. A replacement would meet the same load.
-                let is_only_busy = gate.state() == ObservedState::Ready
-                    && started_at.elapsed() >= Duration::from_millis(health.timeout)
-                    && self.edge_reports.borrow().busy_instances.contains(&self.task.instance.id);
+                let has_timed_out = gate.state() == ObservedState::Ready
+                    && started_at.elapsed() >= Duration::from_millis(health.timeout);
+                let is_only_busy =
+                    self.excuses_timeout(has_timed_out.then_some(started_at), &mut silent_since);
                 delay = gate.record_check(
                     self.uptime_at(monitor_started_at, started_at),
                     result.passed || is_only_busy,
@@ -177,6 +178,19 @@ impl HealthMonitor {
             }
             next_check_at = started_at + Duration::from_millis(delay);
         }
+    }
+
+    /// Whether a check that began at `timed_out_check` only waited behind requests. It did if the instance works through
+    /// a backlog, which a replacement would meet too, or has been silent for no longer than its longest request.
+    fn excuses_timeout(&self, timed_out_check: Option<Instant>, silent_since: &mut Option<Instant>) -> bool {
+        let (report, id) = (self.edge_reports.borrow(), self.task.instance.id);
+        let is_busy = report.busy_instances.contains(&id);
+        // The silence goes on while no visitor waits, or else visitors who come and go would excuse a hang for ever.
+        *silent_since =
+            timed_out_check.filter(|_| !is_busy).map(|started_at| silent_since.unwrap_or(started_at));
+        let is_within_limit = |since: Instant| since.elapsed() < Duration::from_millis(self.task.max_silence);
+        timed_out_check.is_some() && is_busy
+            || report.stalled_instances.contains(&id) && silent_since.is_some_and(is_within_limit)
     }
 
     /// Runs one check. Returns `None` if a runtime problem made the check fail; such a failure does not count

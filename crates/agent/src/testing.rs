@@ -36,6 +36,7 @@ pub(crate) fn instance_task(desired: DesiredState, observed: ObservedState) -> I
         extra_files: BTreeMap::new(),
         link_names: Default::default(),
         optional_link_names: Default::default(),
+        max_silence: 0,
         scratch_hosts: Default::default(),
         preview: false,
         volumes: BTreeMap::new(),

@@ -1,7 +1,7 @@
 //! Converts the planner's waits to API messages.
 
 use temps_core::model::{ClusterState, Environment, Millis, NodeId, WaitSubject};
-use temps_core::waits::{self, Wait};
+use temps_core::waits::{self, Wait, WayOut};
 use temps_wire::proto;
 
 pub(crate) fn of_environment(
@@ -30,6 +30,7 @@ fn to_proto(state: &ClusterState, wait: &Wait, now: Millis) -> proto::Wait {
         command: wait.way_out.command(state),
         command_ends_wait: wait.way_out.ends_wait(),
         problem: wait.is_problem,
-        lines: wait.lines(state, now).into(),
+        lines: wait.lines(state, now),
+        keep_command: wait.keep.map(|id| WayOut::Promote(id).command(state)).unwrap_or_default(),
     }
 }

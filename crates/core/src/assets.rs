@@ -6,6 +6,7 @@ pub mod name;
 use std::collections::BTreeMap;
 
 use crate::model::{ArchiveContent, AssetRules, ClusterState, Instance, Millis, ObservedState};
+use crate::version;
 
 pub const MAX_FILE_BYTES: u64 = 16 << 20;
 pub const MAX_RELEASE_FILES: usize = 20_000;
@@ -17,6 +18,8 @@ pub const MAX_ARCHIVES: usize = 50;
 /// Upper limit for `assets.keep`.
 pub const MAX_RETENTION: Millis = 90 * 24 * 60 * 60 * 1_000;
 
+const MIN_WARM_UP: Millis = 10_000;
+const MAX_WARM_UP: Millis = 60_000;
 const MAX_DIRECTORIES: usize = 20;
 const MAX_PATH_BYTES: usize = 500;
 
@@ -29,6 +32,9 @@ pub struct ArchiveTask {
     pub path_prefix: String,
     /// Whether the edge strips the path prefix before forwarding requests.
     pub strip_prefix: bool,
+    /// How long a home page may respond with server errors before that is reported. `None` if the log format cannot
+    /// record its status.
+    pub warm_up: Option<Millis>,
 }
 
 /// Returns an archive task if the release's archive is pending and `instance` is the release's oldest
@@ -48,6 +54,8 @@ pub(crate) fn archive_task(state: &ClusterState, instance: &Instance) -> Option<
         directories: spec.assets.directories.clone(),
         path_prefix: spec.routes.path_prefix.trim_end_matches('/').to_owned(),
         strip_prefix: spec.routes.options.strip_prefix,
+        warm_up: (version::current(state) >= version::FORMAT_0_17)
+            .then(|| (spec.rollback.watch / 2).clamp(MIN_WARM_UP, MAX_WARM_UP)),
     })
 }
 

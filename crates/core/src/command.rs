@@ -27,8 +27,8 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use crate::model::{
-    Acme, Certificate, CertificateId, DeploymentId, InstanceId, Maintenance, Millis, NodeId, Source, Spec,
-    Variables,
+    Acme, Certificate, CertificateId, DeploymentId, InstanceId, Maintenance, Millis, NodeId, RotatedSecrets,
+    Source, Spec, Variables,
 };
 
 pub use access::{Access, CodeSignIn, NewCode, NewToken, SecondFactorCommand};
@@ -146,6 +146,9 @@ pub enum Command {
         /// How long the client took to pack and upload the source.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         upload_time: Option<Millis>,
+        /// See [`Deployment::no_rollback`](crate::model::Deployment::no_rollback).
+        #[serde(default, skip_serializing_if = "crate::model::is_default")]
+        no_rollback: bool,
     },
     /// Rolls an environment back to the release of a successful deployment.
     Rollback {
@@ -153,10 +156,15 @@ pub enum Command {
         environment: String,
         /// The deployment to roll back to. Defaults to the last successful deployment of a different release.
         to: Option<DeploymentId>,
+        /// `None` leaves the choice to the environment's default.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        secrets: Option<RotatedSecrets>,
     },
     /// Deploys the source of an earlier deployment as a new release, with the current variables and settings.
     Redeploy {
         deployment: DeploymentId,
+        #[serde(default, skip_serializing_if = "crate::model::is_default")]
+        no_rollback: bool,
     },
     /// Cancels a deployment. A queued one ends immediately; a running one is rolled back.
     Cancel {
@@ -169,7 +177,8 @@ pub enum Command {
     Resume {
         deployment: DeploymentId,
     },
-    /// Skips the remaining wait time of a deployment's current step and resumes the deployment.
+    /// Skips the remaining wait time of a deployment's current step and resumes the deployment. After the last
+    /// step, ends the watch period or the probation of its release.
     Promote {
         deployment: DeploymentId,
         /// Also skip the wait times of all later steps.

@@ -42,7 +42,7 @@ pub fn check(state: &ClusterState, command: &Command) -> Result<(), String> {
     } else if let Command::SetVariables { set, remove, .. } = command {
         check_names([set.len(), remove.len()].map(|count| ("the list of variables", count)))?;
     } else if let Command::SetSecrets(change) = command {
-        let counts = [change.set.len(), change.remove.len(), change.retire.len()];
+        let counts = [change.set.len(), change.remove.len(), change.retire.len(), change.withdraw.len()];
         check_names(counts.map(|count| ("the list of secrets", count)))?;
     }
     check_growth(state, command)

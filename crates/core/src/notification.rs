@@ -103,7 +103,10 @@ fn describe_application(state: &ClusterState, event: &Event, notification: &mut 
         }
         notification.details.push(format!("Next: temps databases show {name}"));
     } else if let EventKind::AppDown { process } = &event.kind {
-        notification.title = format!("{subject} is down: no instance of {process} is serving.");
+        notification.title = match outage::fails_only_checks(state, environment, process) {
+            true => format!("{subject} may be down: no instance of {process} passes its health check."),
+            false => format!("{subject} is down: no instance of {process} is serving."),
+        };
         notification.details.push(format!("Why: {}", outage::cause(state, environment, process)));
         notification.details.push(format!("Next: temps status {target}, temps logs {target}"));
     } else if let EventKind::AppRecovered { downtime } = &event.kind {
@@ -376,6 +379,7 @@ fn failed_instance_lines(state: &ClusterState, d: &Deployment) -> Vec<String> {
             | Cause::Schema { .. }
             | Cause::Migration { .. }
             | Cause::Unserved { .. }
+            | Cause::HomePage { .. }
             | Cause::WorkerErrors { .. }
             | Cause::Cancelled { .. },
         )

@@ -10,6 +10,7 @@ mod credentials;
 mod data;
 mod kind;
 mod records;
+mod values;
 
 use crate::model::{ClusterState, CronSchedule, DAY, EnvironmentId, Millis, NodeId, ProjectId, TokenId};
 use crate::workload::Workload;

@@ -192,6 +192,7 @@ fn strip_cause_text(cause: &mut Cause) {
         | Cause::Migration { .. }
         | Cause::SmokeTest { .. }
         | Cause::Unserved { .. }
+        | Cause::HomePage { .. }
         | Cause::WorkerErrors { .. }
         | Cause::Cancelled { .. } => {}
     }

@@ -10,6 +10,10 @@ pub mod summary;
 
 use crate::model::Millis;
 
+/// Follows each report of requests that a drain has cut off.
+pub(crate) const DRAIN_ADVICE: &str =
+    "if they need more time, raise `drain_timeout` or set `response_timeout`";
+
 /// Returns the flags that select an environment in a suggested command.
 pub(crate) fn flags(project: &str, environment: &str) -> String {
     format!("-p {project} -e {environment}")

@@ -13,6 +13,7 @@ mod release;
 use crate::apply::{has_stale_build_secrets, retires_inherited_secret};
 use crate::command::{Command, LOG_FORMAT, Lifecycle, Rejection};
 use crate::model::{ClusterState, NodeId, NodeStatus};
+use crate::rollout::promotion::release_to_keep;
 use crate::routing::{address, moved_domains, shared_hosts};
 
 pub use release::{Feature, newest_feature};
@@ -165,6 +166,11 @@ pub fn for_command(state: &ClusterState, command: &Command) -> Result<u16, Rejec
     {
         required_format = required_format.max(ISOLATION_FORMAT);
     }
+    // With an older log format, a promotion after the last step would be refused.
+    if matches!(command, Command::Promote { deployment, .. } if release_to_keep(state, *deployment).is_some())
+    {
+        required_format = required_format.max(FORMAT_0_17);
+    }
     let desired_format = required_format.max(preferred_format(state, command));
     if desired_format <= active_format {
         return Ok(active_format);
@@ -239,7 +245,7 @@ fn needs_isolation_format(state: &ClusterState, command: &Command) -> bool {
         existing.is_some_and(|e| {
             state.releases.in_group(e.id).any(|release| has_overlapping_host(project, &release.spec))
         })
-    } else if let Command::Redeploy { deployment } = command {
+    } else if let Command::Redeploy { deployment, .. } = command {
         let release = state.release(state.deployments.get(deployment).map(|d| d.to));
         release.zip(state.project_of(*deployment)).is_some_and(|(release, project)| {
             has_overlapping_host(project, &release.spec) || has_stale_build_secrets(state, release)

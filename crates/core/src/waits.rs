@@ -3,9 +3,11 @@
 //! The planner finds the waits while it plans, so they cannot disagree with its decisions.
 
 use crate::model::{
-    ClusterState, Deployment, DeploymentId, EnvironmentId, InstanceId, Millis, NodeId, WaitSubject,
+    ClusterState, Deployment, DeploymentId, Environment, EnvironmentId, InstanceId, Millis, NodeId,
+    RotatedSecrets, WaitSubject,
 };
-use crate::text;
+use crate::rollout::rollback_target::rotated_names;
+use crate::{text, version};
 
 pub use crate::plan::waits::{of_environment, of_nodes};
 
@@ -22,6 +24,8 @@ pub struct Wait {
     /// What happens at the deadline, or for as long as the wait lasts if there is none.
     pub on_expiry: String,
     pub way_out: WayOut,
+    /// The deployment whose promotion keeps the release that is being watched, as an alternative to `way_out`.
+    pub keep: Option<DeploymentId>,
     /// Whether something is wrong, as opposed to being under way.
     pub is_problem: bool,
 }
@@ -42,9 +46,9 @@ pub enum WayOut {
 }
 
 impl Wait {
-    /// Returns the wait as three lines without final periods: what waits for what, what comes next, and the command.
+    /// Returns the wait as lines without final periods: what waits for what, what comes next, and the commands.
     #[must_use]
-    pub fn lines(&self, state: &ClusterState, now: Millis) -> [String; 3] {
+    pub fn lines(&self, state: &ClusterState, now: Millis) -> Vec<String> {
         let seconds = |time: Millis| text::duration(time.div_ceil(1_000).saturating_mul(1_000));
         let waited = self.since.map(|since| now.saturating_sub(since)).filter(|time| *time >= 1_000);
         let verb = waited.map_or_else(|| "waits".to_owned(), |time| format!("has waited {}", seconds(time)));
@@ -66,11 +70,18 @@ impl Wait {
             _ if self.way_out.ends_wait() => "To end the wait".to_owned(),
             _ => "For details".to_owned(),
         };
+        let keep = self
+            .keep
+            .filter(|_| has_format_0_17(state))
+            .map(|id| format!("To keep this release: {}", WayOut::Promote(id).command(state)));
         [
             format!("{} {verb} for {}", describe_subject(state, &self.subject), self.blocker),
             format!("{deadline}: {}", self.on_expiry),
             format!("{purpose}: {}", self.way_out.command(state)),
         ]
+        .into_iter()
+        .chain(keep)
+        .collect()
     }
 }
 
@@ -91,7 +102,12 @@ impl WayOut {
             Self::Promote(id) => format!("temps deployments promote {}", id.0),
             Self::Resume(id) => format!("temps deployments resume {}", id.0),
             Self::RollBackTo(id, target) => {
-                format!("temps deployments rollback {} --to {}", flags(id), target.0)
+                let restores = |e: &Environment| e.rotated_secrets() == RotatedSecrets::Restore;
+                let needs_flag = has_format_0_17(state)
+                    && state.environments.get(id).is_some_and(restores)
+                    && state.deployments.get(target).is_some_and(|d| !rotated_names(state, d).is_empty());
+                let flag = if needs_flag { " --keep-secrets" } else { "" };
+                format!("temps deployments rollback {} --to {}{flag}", flags(id), target.0)
             }
             Self::Uncordon(node) => format!("temps nodes uncordon {}", state.node_name(*node)),
             Self::CancelJob(id, job) => format!("temps jobs cancel {job} {}", flags(id)),
@@ -101,6 +117,11 @@ impl WayOut {
             Self::Doctor => "temps doctor".to_owned(),
         }
     }
+}
+
+/// In an older format, a command that needs this one is refused, or rules out a downgrade.
+fn has_format_0_17(state: &ClusterState) -> bool {
+    version::current(state) >= version::FORMAT_0_17
 }
 
 #[must_use]

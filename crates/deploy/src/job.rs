@@ -126,6 +126,7 @@ impl DeployJob {
             spec: codec::encode(&self.file.spec).into(),
             supersede: false,
             upload_ms: None,
+            no_rollback: false,
         }
     }
 }

@@ -29,6 +29,15 @@ pub fn event(e: &Event) -> Value {
 }
 
 pub fn deployment(d: &Deployment) -> Value {
+    let commit = d.commit.as_ref().map(|commit| {
+        json!({
+            "hash": commit.hash,
+            "subject": commit.subject,
+            "author": commit.author,
+            "reference": text_or_null(&commit.reference),
+            "changed": commit.changed,
+        })
+    });
     json!({
         "deployment": d.number,
         "project": d.project,
@@ -56,6 +65,8 @@ pub fn deployment(d: &Deployment) -> Value {
         "caveats": d.caveats,
         "sockets_closed": d.sockets_closed,
         "rollback_target": d.rollback_target,
+        "promotable": d.promotable,
+        "serves_again": d.serves_again,
         "source": text_or_null(&d.source),
         "image": text_or_null(&d.image),
         "paused": text_or_null(&d.paused),
@@ -64,13 +75,7 @@ pub fn deployment(d: &Deployment) -> Value {
         "waiting": waits::to_json(&d.waiting),
         "verdict": text_or_null(&d.verdict),
         "covered": setting_overrides(&d.covered),
-        "commit": d.commit.as_ref().map(|commit| json!({
-            "hash": commit.hash,
-            "subject": commit.subject,
-            "author": commit.author,
-            "reference": text_or_null(&commit.reference),
-            "changed": commit.changed,
-        })),
+        "commit": commit,
     })
 }
 

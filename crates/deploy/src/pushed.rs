@@ -181,6 +181,7 @@ impl Deployer {
         let options = SubmitOptions {
             confirm_mode: ConfirmMode::AssumeYes,
             supersede: false,
+            no_rollback: false,
             idempotency_key,
             database_timeout: DATABASE_TIMEOUT,
         };

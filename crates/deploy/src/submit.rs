@@ -19,6 +19,8 @@ pub struct SubmitOptions<'a> {
     pub confirm_mode: ConfirmMode,
     /// Whether to cancel a deployment in progress instead of waiting for it.
     pub supersede: bool,
+    /// Whether the release stays once it is live, even if it fails.
+    pub no_rollback: bool,
     pub idempotency_key: &'a str,
     /// How long to wait for linked databases that are still being created.
     pub database_timeout: Duration,
@@ -31,7 +33,7 @@ pub async fn submit(
     job: &mut DeployJob,
     options: SubmitOptions<'_>,
 ) -> Result<Accepted, Failure> {
-    let SubmitOptions { confirm_mode, supersede, idempotency_key, database_timeout } = options;
+    let SubmitOptions { confirm_mode, supersede, no_rollback, idempotency_key, database_timeout } = options;
     // Fail early, before the slow packing and upload.
     confirmation::confirm(screen, client, job, confirm_mode).await?;
     let (source, upload_ms) = tokio::select! {
@@ -39,7 +41,7 @@ pub async fn submit(
         () = wait_for_interrupt() => return Err(Failure::new(Code::Interrupted, "interrupted; nothing was deployed")),
         prepared = prepare_source(screen, client, job, database_timeout) => prepared?,
     };
-    let request = DeployRequest { supersede, upload_ms, ..job.request(&source) };
+    let request = DeployRequest { supersede, no_rollback, upload_ms, ..job.request(&source) };
     tokio::select! {
         biased;
         () = wait_for_interrupt() => Err(unknown_outcome_error()),

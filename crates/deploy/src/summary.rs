@@ -9,11 +9,12 @@ use temps_wire::wording::timings;
 
 use crate::screen::escape;
 
-/// Formats the phase of a deployment, and whether it is paused.
+/// Formats the phase of a deployment, and whether it is paused or its release has come back.
 #[must_use]
 pub fn format_phase(d: &Deployment) -> String {
     let pause_suffix = if d.paused.is_empty() { "" } else { ", paused" };
-    format!("{}{pause_suffix}", escape(&d.phase))
+    let return_suffix = if d.serves_again { ", serves again" } else { "" };
+    format!("{}{pause_suffix}{return_suffix}", escape(&d.phase))
 }
 
 #[must_use]

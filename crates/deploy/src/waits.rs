@@ -25,6 +25,7 @@ pub fn to_json(waits: &[Wait]) -> Value {
             "on_expiry": wait.on_expiry,
             "command": wait.command,
             "command_ends_wait": wait.command_ends_wait,
+            "keep_command": Some(&wait.keep_command).filter(|command| !command.is_empty()),
             "problem": wait.problem,
         })
     };

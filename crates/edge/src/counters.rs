@@ -11,8 +11,10 @@ use temps_core::model::{EnvironmentId, LATENCY_BUCKETS, Traffic, latency_bucket}
 
 use crate::assets::recent::{RecentUrls, ServedRequest};
 use crate::client::hedge_limits::HedgeLimits;
-use crate::patience::Patience;
+use crate::outcome::{Fault, Outcome};
 use crate::process::activity::ChangeMarker;
+use crate::routing::stall::LATE_RESPONSE;
+use crate::slow_paths::SlowPaths;
 use crate::suspect::Suspect;
 
 /// A counter on its own cache line.
@@ -48,26 +50,6 @@ impl ShardedCounter {
     }
 }
 
-/// Why a client got no successful and complete response.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) enum Fault {
-    /// No instance accepted the connection.
-    Refused,
-    /// The application closed or reset the connection.
-    #[default]
-    Reset,
-    /// The instance, or the peer edge in between, was stopped before it could respond.
-    Interrupted,
-    /// The request was rejected because no instance was available.
-    Shed,
-    /// The application responded with a server error.
-    Application,
-    /// The client left after a long wait, or the response timeout expired.
-    Unanswered,
-    /// The instance stayed at its concurrency limit.
-    Overloaded,
-}
-
 /// One worker's counters for an environment.
 #[repr(align(64))]
 #[derive(Debug, Default)]
@@ -95,7 +77,7 @@ pub(crate) struct EnvironmentMeter {
     shards: Box<[EnvironmentCounts]>,
     pub(crate) recent_urls: RecentUrls,
     pub(crate) hedge_limits: HedgeLimits,
-    pub(crate) patience: Patience,
+    pub(crate) slow_paths: SlowPaths,
     activity: Arc<ChangeMarker>,
 }
 
@@ -105,7 +87,7 @@ impl EnvironmentMeter {
             shards: (0..worker_count).map(|_| EnvironmentCounts::default()).collect(),
             recent_urls: RecentUrls::default(),
             hedge_limits: HedgeLimits::default(),
-            patience: Patience::default(),
+            slow_paths: SlowPaths::default(),
             activity,
         }
     }
@@ -134,9 +116,10 @@ impl EnvironmentMeter {
             cancelled: sum(|counts| &counts.cancelled),
             accepted: sum(|counts| &counts.accepted),
         };
-        self.patience
-            .observe_successes(traffic.requests.saturating_sub(traffic.app_errors + traffic.failed()));
-        self.hedge_limits.observe_requests(traffic.accepted, Instant::now());
+        let now = Instant::now();
+        self.slow_paths
+            .observe_successes(traffic.requests.saturating_sub(traffic.app_errors + traffic.failed()), now);
+        self.hedge_limits.observe_requests(traffic.accepted, now);
         traffic
     }
 }
@@ -172,8 +155,8 @@ impl CounterHandle {
         &self.meter.shards[self.worker]
     }
 
-    pub(crate) fn patience(&self) -> &Patience {
-        &self.meter.patience
+    pub(crate) fn slow_paths(&self) -> &SlowPaths {
+        &self.meter.slow_paths
     }
 
     pub(crate) fn record_accepted(&self) {
@@ -257,67 +240,89 @@ struct ReleaseCounts {
 #[derive(Debug)]
 pub(crate) struct ReleaseMeter {
     shards: Box<[ReleaseCounts]>,
-    pub(crate) patience: Patience,
+    pub(crate) slow_paths: SlowPaths,
     failing_client: Suspect,
     slow_client: Suspect,
     activity: Arc<ChangeMarker>,
 }
 
 impl ReleaseMeter {
-    pub(crate) fn new(worker_count: usize, activity: Arc<ChangeMarker>, patience: Patience) -> Self {
+    pub(crate) fn new(worker_count: usize, activity: Arc<ChangeMarker>, slow_paths: SlowPaths) -> Self {
         Self {
             shards: (0..worker_count).map(|_| ReleaseCounts::default()).collect(),
             activity,
-            patience,
+            slow_paths,
             failing_client: Suspect::default(),
             slow_client: Suspect::default(),
         }
     }
 
-    /// Records who got an error, which is excused if that client alone keeps getting them.
-    pub(crate) fn attribute_error(&self, worker: usize, client: Option<IpAddr>) {
-        if self.failing_client.record_failure(client) {
-            self.activity.increment(&self.shards[worker].excused_errors);
-        }
-    }
-
-    /// Like [`attribute_error`](Self::attribute_error), for a long wait.
-    pub(crate) fn attribute_delay(&self, worker: usize, client: Option<IpAddr>) {
-        if self.slow_client.record_failure(client) {
-            self.activity.increment(&self.shards[worker].excused_slow);
-        }
-    }
-
-    /// Records who got a successful response.
-    pub(crate) fn attribute_success(&self, is_prompt: bool, client: impl Fn() -> Option<IpAddr>) {
-        self.failing_client.record_success(&client);
-        if is_prompt {
-            self.slow_client.record_success(client);
-        }
-    }
-
-    /// Records a response head and its latency.
-    pub(crate) fn record_response(&self, worker: usize, status: http::StatusCode, latency: Duration) {
+    /// Counts a request that has ended after its client had `waited` that long for the head of a response.
+    pub(crate) fn record(
+        &self,
+        worker: usize,
+        outcome: Outcome,
+        waited: Duration,
+        client: impl Fn() -> Option<IpAddr>,
+    ) {
         let shard = &self.shards[worker];
-        self.activity.increment(&shard.requests);
-        if status.is_server_error() {
-            self.activity.increment(&shard.errors);
-        } else if status.is_client_error() {
-            self.activity.increment(&shard.client_errors);
+        let (counter, has_latency) = match outcome {
+            Outcome::Answered | Outcome::Failed(Fault::Application) => (&shard.requests, true),
+            Outcome::Failed(Fault::Refused | Fault::Reset) => (&shard.requests, false),
+            Outcome::Cancelled | Outcome::Failed(Fault::Unanswered) => (&shard.aborted, true),
+            // The instance was being stopped, or never got the request.
+            Outcome::Failed(Fault::Interrupted | Fault::Shed | Fault::Overloaded) => return,
+        };
+        self.activity.increment(counter);
+        if has_latency {
+            self.activity.increment(shard.bucket(waited));
         }
-        self.activity.increment(shard.bucket(latency));
+        if has_latency && waited >= LATE_RESPONSE && self.slow_client.record_failure(client(), Instant::now())
+        {
+            self.activity.increment(&shard.excused_slow);
+        }
+        if let Outcome::Failed(fault) = outcome {
+            self.record_fault(worker, fault, client());
+        }
     }
 
-    /// Records that a gRPC call with a successful HTTP status has failed.
-    pub(crate) fn record_call_error(&self, worker: usize) {
-        self.activity.increment(&self.shards[worker].errors);
+    /// Counts the failure of a request that has been counted already. One that a client can bring about is excused if
+    /// that client alone keeps getting them.
+    #[cold]
+    fn record_fault(&self, worker: usize, fault: Fault, client: Option<IpAddr>) {
+        let shard = &self.shards[worker];
+        let (counter, excused) = match fault {
+            Fault::Application => (&shard.errors, Some(&shard.excused_errors)),
+            Fault::Unanswered => (&shard.unanswered, Some(&shard.excused_unanswered)),
+            Fault::Refused => (&shard.refused, None),
+            Fault::Reset => (&shard.reset, None),
+            Fault::Interrupted | Fault::Shed | Fault::Overloaded => return,
+        };
+        if let Some(excused) = excused.filter(|_| self.failing_client.record_failure(client, Instant::now()))
+        {
+            self.activity.increment(excused);
+        }
+        self.activity.increment(counter);
     }
 
-    pub(crate) fn record_unanswered(&self, worker: usize, client: Option<IpAddr>) {
-        if !self.patience.may_count(client) {
-            self.activity.increment(&self.shards[worker].excused_unanswered);
+    /// Records who got a successful response, which shows that the release serves others.
+    pub(crate) fn record_witness(&self, waited: Duration, client: impl Fn() -> Option<IpAddr>) {
+        if self.failing_client.is_watched() {
+            self.failing_client.record_success(client(), Instant::now());
         }
-        self.activity.increment(&self.shards[worker].unanswered);
+        if self.slow_client.is_watched() && waited < LATE_RESPONSE {
+            self.slow_client.record_success(client(), Instant::now());
+        }
+    }
+
+    /// Counts the failure of a response whose head was a success.
+    pub(crate) fn record_late_fault(&self, worker: usize, fault: Fault, client: Option<IpAddr>) {
+        self.failing_client.retract_success(client);
+        self.record_fault(worker, fault, client);
+    }
+
+    pub(crate) fn record_client_error(&self, worker: usize) {
+        self.activity.increment(&self.shards[worker].client_errors);
     }
 
     pub(crate) fn record_stalled(&self, count: u64) {
@@ -325,32 +330,9 @@ impl ReleaseMeter {
         self.activity.mark_changed();
     }
 
-    /// Records that the instance refused the connection.
-    pub(crate) fn record_refused(&self, worker: usize) {
-        self.activity.increment(&self.shards[worker].requests);
-        self.activity.increment(&self.shards[worker].refused);
-    }
-
-    /// Records that the instance failed before responding.
-    pub(crate) fn record_no_response(&self, worker: usize) {
-        self.activity.increment(&self.shards[worker].requests);
-        self.record_reset(worker);
-    }
-
-    /// Records that the instance failed in the middle of a response.
-    pub(crate) fn record_reset(&self, worker: usize) {
-        self.activity.increment(&self.shards[worker].reset);
-    }
-
     /// Records that the edge closed a WebSocket or an event stream of a draining instance.
     pub(crate) fn record_socket_closed(&self, worker: usize) {
         self.activity.increment(&self.shards[worker].sockets_closed);
-    }
-
-    /// Records that the client disconnected before the response started.
-    pub(crate) fn record_aborted(&self, worker: usize, latency: Duration) {
-        self.activity.increment(&self.shards[worker].aborted);
-        self.activity.increment(self.shards[worker].bucket(latency));
     }
 
     pub(crate) fn counts(&self) -> temps_core::model::ReleaseCounts {
@@ -374,7 +356,8 @@ impl ReleaseMeter {
                 *sum.latency.0.or_default(bucket) += n;
             }
         }
-        self.patience.observe_successes(sum.requests.saturating_sub(sum.failed() + sum.client_errors));
+        self.slow_paths
+            .observe_successes(sum.requests.saturating_sub(sum.failed() + sum.client_errors), Instant::now());
         sum
     }
 }

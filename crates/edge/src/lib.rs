@@ -17,16 +17,24 @@ mod client;
 pub(crate) mod counters;
 mod http1;
 mod names;
-mod patience;
+mod outcome;
 mod process;
 mod routing;
+mod slow_paths;
 mod suspect;
 mod upstream;
 pub(crate) mod worker;
 mod write_errors;
+
+use std::sync::{Mutex, MutexGuard, PoisonError};
 
 pub use client::network::{Network, NetworkError};
 pub use names::holder::run_name_container;
 pub use process::config::{EdgeConfig, EdgeError, Limits, Listen};
 pub use process::run::{MAX_WORKERS, run};
 pub use process::server_link::{Link, LinkOptions};
+
+/// Locks a mutex even if a thread has panicked with it, because the edge must keep serving.
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}

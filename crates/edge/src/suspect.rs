@@ -3,11 +3,13 @@
 //! A proxy also sends many requests from one address, but it gets most of the successes as well.
 
 use std::net::IpAddr;
+use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use temps_core::routing::clients::client_key;
+
+use crate::lock;
 
 /// A client's failures always count while its [`Record::lead`] is at most this value.
 const TOLERATED_LEAD: u8 = 2;
@@ -39,18 +41,18 @@ struct Record {
 }
 
 impl Record {
-    fn is_excused(&self) -> bool {
-        let recent_witnesses = self.witnesses.iter().filter(|(_, at)| at.elapsed() < RETENTION);
+    fn is_excused(&self, now: Instant) -> bool {
+        let recent_witnesses = self.witnesses.iter().filter(|(_, at)| now.duration_since(*at) < RETENTION);
         self.lead > TOLERATED_LEAD && self.others_served > 0 && recent_witnesses.count() >= MIN_WITNESSES
     }
 
-    fn add_success(&mut self, client: Option<IpAddr>) {
+    fn add_success(&mut self, client: Option<IpAddr>, now: Instant) {
         if client == self.client {
             return self.weigh(-1);
         }
         self.weigh(1);
         self.witnesses.retain(|(witness, _)| *witness != client);
-        self.witnesses.push((client, Instant::now()));
+        self.witnesses.push((client, now));
         if self.witnesses.len() > MIN_WITNESSES {
             self.witnesses.remove(0);
         }
@@ -64,10 +66,9 @@ impl Record {
 impl Suspect {
     /// Records a failure. Returns true if it should not be held against the release.
     #[cold]
-    pub(crate) fn record_failure(&self, client: Option<IpAddr>) -> bool {
+    pub(crate) fn record_failure(&self, client: Option<IpAddr>, now: Instant) -> bool {
         let client = client.map(client_key);
-        let now = Instant::now();
-        let mut slot = self.record.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut slot = lock(&self.record);
         slot.take_if(|record| record.lead == 0 || now.duration_since(record.failed_at) >= RETENTION);
         let record = slot.get_or_insert(Record {
             client,
@@ -84,22 +85,28 @@ impl Suspect {
             record.weigh(-1);
         }
         self.is_watched.store(record.lead >= TOLERATED_LEAD, Ordering::Relaxed);
-        record.client == client && record.is_excused()
+        record.client == client && record.is_excused(now)
     }
 
-    /// Records a success. This costs one load unless a client keeps failing.
-    pub(crate) fn record_success(&self, client: impl FnOnce() -> Option<IpAddr>) {
-        if self.is_watched.load(Ordering::Relaxed) {
-            self.weigh_success(client());
+    /// Takes back the success that was recorded for the head of a response that has then failed.
+    #[cold]
+    pub(crate) fn retract_success(&self, client: Option<IpAddr>) {
+        if let Some(record) = lock(&self.record).as_mut().filter(|_| self.is_watched()) {
+            record.weigh(if record.client == client.map(client_key) { 1 } else { -1 });
         }
     }
 
+    /// Whether a client keeps failing. Successes need to be recorded only then.
+    pub(crate) fn is_watched(&self) -> bool {
+        self.is_watched.load(Ordering::Relaxed)
+    }
+
     #[cold]
-    fn weigh_success(&self, client: Option<IpAddr>) {
+    pub(crate) fn record_success(&self, client: Option<IpAddr>, now: Instant) {
         // Skip this success if another worker holds the lock. A sample of the successes is enough.
         let Ok(mut slot) = self.record.try_lock() else { return };
-        match slot.as_mut().filter(|record| record.failed_at.elapsed() < RETENTION) {
-            Some(record) => record.add_success(client.map(client_key)),
+        match slot.as_mut().filter(|record| now.duration_since(record.failed_at) < RETENTION) {
+            Some(record) => record.add_success(client.map(client_key), now),
             None => self.is_watched.store(false, Ordering::Relaxed),
         }
     }
@@ -110,17 +117,27 @@ mod tests {
     use super::*;
 
     /// Repeats a pattern 100 times, and returns how many failures count. A letter is a client, and a capital one fails.
+    /// A dot is a pause of 20 seconds.
     fn counted(pattern: &str) -> usize {
-        let suspect = Suspect::default();
+        let (suspect, mut now) = (Suspect::default(), Instant::now());
         let counts = |letter: &u8| {
             let client = Some(IpAddr::from([192, 0, 2, letter.to_ascii_lowercase()]));
-            if letter.is_ascii_uppercase() {
-                return !suspect.record_failure(client);
+            match letter {
+                b'.' => now += Duration::from_secs(20),
+                b'A'..=b'Z' => return !suspect.record_failure(client, now),
+                _ if suspect.is_watched() => suspect.record_success(client, now),
+                _ => {}
             }
-            suspect.record_success(|| client);
             false
         };
         pattern.repeat(100).bytes().filter(counts).count()
+    }
+
+    #[test]
+    fn suspects_and_witnesses_are_forgotten() {
+        assert_eq!(counted("AAAbcd.A"), 3);
+        assert_eq!(counted("AAAbcd.."), 300);
+        assert_eq!(counted("AAAbcd.A.A"), 3 + 100 + 99 * 3);
     }
 
     #[test]

@@ -78,7 +78,7 @@ redacted_debug! {
     RaftMessage { kind }
     SetAcmeRequest { directory, email, terms_agreed }
     SetRegistryRequest { host, user }
-    SetSecretsRequest { project, environment, set, remove, retire }
+    SetSecretsRequest { project, environment, set, remove, retire, withdraw }
     SetVariablesRequest { project, environment, remove }
     SlackReceiver { channel }
     StartCommand { project, environment, instance, process }

@@ -14,6 +14,7 @@ use http::{HeaderMap, Method, Request, Response, StatusCode};
 use http_body_util::combinators::UnsyncBoxBody;
 use http_body_util::{BodyExt, Full, StreamBody};
 use hyper::body::{Frame, Incoming};
+use tokio::sync::Semaphore;
 
 use crate::in_flight::{BodyError, GuardedBody, RequestGuard};
 use crate::line_sender::LineSender;
@@ -21,11 +22,14 @@ use crate::logger::Logger;
 use crate::settings::Settings;
 use crate::{gate, websocket};
 
+const COLD_DELAY: Duration = Duration::from_millis(1_500);
+
 #[derive(Debug)]
 pub(crate) struct App {
     pub(crate) settings: Settings,
     pub(crate) logger: Logger,
     side_effect_sender: Option<LineSender>,
+    threads: Semaphore,
     started_at: Instant,
     health_check_count: AtomicU64,
     error_injection_counter: AtomicU64,
@@ -39,6 +43,7 @@ impl App {
     pub(crate) fn new(settings: Settings, logger: Logger) -> Self {
         Self {
             side_effect_sender: settings.side_effect_addr.map(LineSender::new),
+            threads: Semaphore::new(settings.thread_count),
             settings,
             logger,
             started_at: Instant::now(),
@@ -73,8 +78,10 @@ impl App {
                 self.logger.log(&format!("LATE {} {}", request.method(), request.uri()));
             }
         }
+        let _thread = self.threads.acquire().await;
         if !is_health_check {
-            tokio::time::sleep(self.settings.response_delay).await;
+            let is_cold = self.started_at.elapsed() < self.settings.cold_time;
+            tokio::time::sleep(if is_cold { COLD_DELAY } else { self.settings.response_delay }).await;
         }
         let mut response = match (request.method(), path.as_str()) {
             (_, "/up") => self.serve_health_check(request.headers()).await,
@@ -105,7 +112,7 @@ impl App {
                 StatusCode::OK,
                 format!("hello from {} ({} on {})", settings.version, settings.instance, settings.node),
             ),
-            (&Method::GET, "/slow") => {
+            (&Method::GET | &Method::POST, "/slow") => {
                 let delay_ms = query_param(&request, "ms").unwrap_or(2_000);
                 tokio::time::sleep(Duration::from_millis(delay_ms)).await;
                 text_response(StatusCode::OK, format!("slept {delay_ms} ms in {}", settings.version))

@@ -156,6 +156,12 @@ impl HttpClient {
         Ok(ResponseStream { client: self, body })
     }
 
+    /// Changes how long the client waits for each response.
+    #[must_use]
+    pub fn with_timeout(self, timeout: Duration) -> Self {
+        Self { timeout, ..self }
+    }
+
     /// Sends a request with the given method, extra headers and body.
     ///
     /// # Errors

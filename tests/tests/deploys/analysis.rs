@@ -23,9 +23,11 @@ const SAMPLE_PERIOD: Duration = Duration::from_secs(3);
 /// Maximum delay between a release becoming clearly bad and its rollback.
 pub(crate) const MAX_ROLLBACK_DELAY: Duration = Duration::from_secs(10);
 
-/// Returns an app whose watch period is long enough for the analysis to reach a verdict.
+/// Long enough for the analysis to reach a verdict.
+const WATCH_PERIOD: Duration = Duration::from_secs(30);
+
 fn watched_app(version: &str) -> Result<App> {
-    App::quick(version)?.set("rollback.watch", "30s")
+    App::quick(version)?.set("rollback.watch", format!("{}s", WATCH_PERIOD.as_secs()))
 }
 
 fn deployment_metrics(cluster: &Cluster, deployment: &Deployment) -> Result<Value> {
@@ -55,13 +57,16 @@ fn rolls_back_when_error_rate_or_latency_rises_timed() -> Result {
             let await_event = |kind: &str| {
                 cluster.await_deployment(number, kind, DEPLOY_TIMEOUT, |d| d.has_event(kind) || d.ended)
             };
-            await_event("admitted")?;
+            // Latency is judged at the end of the watch period, when the instances are warm.
+            let (first_event, patience) =
+                if version == "slow" { ("watching", WATCH_PERIOD) } else { ("admitted", SAMPLE_PERIOD) };
+            await_event(first_event)?;
             let start = Instant::now();
             await_event("reverting")?;
             let elapsed = start.elapsed();
             let deployment = cluster.await_finished(number, DEPLOY_TIMEOUT)?;
             check_eq!(deployment.phase, "rolled_back", "{}", deployment.timeline());
-            check!(elapsed < SAMPLE_PERIOD + MAX_ROLLBACK_DELAY, "{elapsed:?}\n{}", deployment.timeline());
+            check!(elapsed < patience + MAX_ROLLBACK_DELAY, "{elapsed:?}\n{}", deployment.timeline());
             check!(deployment.reason.contains(reason), "{}", deployment.reason);
             check!(deployment.reason.contains("previously"), "{}", deployment.reason);
             check_eq!(deployment.count_events("reverting"), 1, "{}", deployment.timeline());

@@ -10,6 +10,7 @@ mod diagnostics;
 mod drain;
 mod fidelity;
 mod health;
+mod incidents;
 mod legacy_defaults;
 mod live;
 mod order;

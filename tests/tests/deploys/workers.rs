@@ -28,9 +28,11 @@ fn check_worker_finishes_its_job_behind_any_shell(cluster: &mut Cluster) -> Resu
         ("exec", "cd . && exec ./hello worker"),
         ("loop", "while :; do ./hello worker; done"),
         ("script", "sh start"),
+        ("trap", "QUEUE=mail sh work; exit 3"),
     ];
     let mut app = App::named("shells", "v1")?.without_key("processes").env("JOB_MS", "3000")?;
     app = app.with_file("start", "./hello worker\nexit 3\n").with_build_step("COPY busybox /bin/sh");
+    app = app.with_file("work", "trap 'kill $!; wait; exit' TERM\n./hello worker &\nwait\n");
     for (name, command) in commands {
         app = app.set(&format!("processes.{name}.command"), command)?;
     }

@@ -95,6 +95,11 @@ impl AssetClient {
         Ok(Page { html: String::from_utf8_lossy(&body).into_owned(), location: location.map(str::to_owned) })
     }
 
+    pub(super) async fn fetch_status(&self, path: &str) -> io::Result<StatusCode> {
+        let read = |response: Response<Incoming>| std::future::ready(Ok(response.status()));
+        tokio::time::timeout(PAGE_TIMEOUT, self.send(path, "text/html", read)).await?
+    }
+
     /// Fetches an asset that is expected to be `size` bytes long.
     pub(super) async fn fetch_asset(&self, path: &str, size: u64) -> io::Result<AssetResponse> {
         let size = usize::try_from(size).map_err(io::Error::other)?;
@@ -126,6 +131,15 @@ impl AssetClient {
         accept: &str,
         body_limit: impl FnOnce(&Response<()>) -> usize,
     ) -> io::Result<(Response<()>, Vec<u8>)> {
+        self.send(path, accept, |response| read_response(response, body_limit)).await
+    }
+
+    async fn send<T, F: Future<Output = io::Result<T>>>(
+        &self,
+        path: &str,
+        accept: &str,
+        read: impl FnOnce(Response<Incoming>) -> F,
+    ) -> io::Result<T> {
         let path = utf8_percent_encode(path, PATH_ENCODE_SET);
         let request = http_client::get(self.protocol, &self.host, &path.to_string())
             .header(header::USER_AGENT, USER_AGENT)
@@ -136,7 +150,6 @@ impl AssetClient {
             .body(Empty::<Bytes>::new())
             .map_err(io::Error::other)?;
         let stream = TcpStream::connect(self.address).await?;
-        let read = |response| read_response(response, body_limit);
         http_client::send(stream, self.protocol, request, read).await.map_err(io::Error::other)?
     }
 }

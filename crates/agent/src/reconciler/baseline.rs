@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use temps_core::model::{BaselineTraffic, DeploymentId, EnvironmentId, SharedMap, TrafficStats};
 use temps_core::routing::table::EdgeReport;
 
-use super::failing_requests::{self, Failures};
+use super::failing_requests::{self, Failures, Streaks};
 
 /// How long samples are retained.
 const BASELINE_WINDOW: Duration = Duration::from_secs(300);
@@ -18,6 +18,7 @@ const SAMPLE_INTERVAL: Duration = Duration::from_secs(10);
 pub(crate) struct TrafficHistory {
     samples: VecDeque<(Instant, SharedMap<EnvironmentId, TrafficStats>)>,
     baselines: BTreeMap<DeploymentId, BaselineTraffic>,
+    streaks: Streaks,
     failures: Option<Failures>,
 }
 
@@ -40,12 +41,17 @@ impl TrafficHistory {
             if !self.baselines.contains_key(deployment) {
                 let baseline = self.compute_baseline(*environment, edge, now);
                 self.baselines.insert(*deployment, baseline);
+                self.streaks.forget(*environment);
             }
         }
         if self.samples.back().is_none_or(|(at, _)| now.duration_since(*at) >= SAMPLE_INTERVAL) {
+            if let Some((_, previous)) = self.samples.back() {
+                self.streaks.record(&edge.traffic, previous, now);
+            }
             self.samples.push_back((now, edge.traffic.clone()));
             let newest_first: Vec<_> = self.samples.iter().rev().map(|(_, sample)| sample).collect();
-            self.failures = failing_requests::find(&newest_first);
+            self.failures = failing_requests::find(&newest_first)
+                .map(|recent| self.streaks.failures(now).chain(recent).collect());
         }
     }
 
@@ -111,6 +117,25 @@ mod tests {
         assert_eq!((baseline.duration, baseline.stats.traffic.requests), (300_000, 300));
         history.record(&edge_report(1_450), &no_missing_baselines, at_second(411));
         assert!(history.baselines().is_empty(), "the cluster has recorded the baseline");
+    }
+
+    #[test]
+    fn quiet_site_is_reported_once_five_visits_in_a_row_have_failed() {
+        let (mut history, mut now, mut report) = (TrafficHistory::default(), Instant::now(), edge_report(0));
+        let mut visit = |app_errors| {
+            let mut stats = report.traffic.get(&EnvironmentId(1)).unwrap().clone();
+            for sample in 0..60 {
+                history.record(&report, &[].into(), now);
+                now += Duration::from_secs(10);
+                if sample == 0 {
+                    stats.traffic.add(Traffic { requests: 1, app_errors, ..Traffic::default() });
+                    report.traffic.insert(EnvironmentId(1), stats.clone());
+                }
+            }
+            history.failures().unwrap().values().next().map(|ratio| ratio.count)
+        };
+        let reports = [1, 0, 1, 1, 1, 1, 1, 1, 0].map(&mut visit);
+        assert_eq!(reports, [None, None, None, None, None, None, Some(5), Some(6), None]);
     }
 
     #[test]

@@ -2,7 +2,7 @@
 //! environment writes nothing to the log.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use temps_core::command::Observation;
 use temps_core::model::{EnvironmentId, MILLION, Ratio, SharedMap, TrafficStats};
@@ -17,7 +17,65 @@ const MIN_RATE: u64 = MILLION / 10;
 const PERIODS: [usize; 2] = [2, 8];
 const UPDATE_INTERVAL: Duration = Duration::from_secs(60);
 
+/// A streak counts once it has this many failures, which are at least `MIN_STREAK_TIME` apart.
+const MIN_STREAK: u64 = 5;
+const MIN_STREAK_TIME: Duration = Duration::from_secs(60);
+/// For how long after its last failure a streak is reported. Its edge may get no more requests, while others succeed.
+const STREAK_REPORT_TIME: Duration = Duration::from_secs(60 * 60);
+const STREAK_RETENTION: Duration = Duration::from_secs(24 * 60 * 60);
+
 pub(super) type Failures = BTreeMap<EnvironmentId, Ratio>;
+
+/// The environments whose latest requests have all failed. On a quiet site, they are too far apart for [`find`].
+#[derive(Debug, Default)]
+pub(super) struct Streaks(BTreeMap<EnvironmentId, Streak>);
+
+#[derive(Debug)]
+struct Streak {
+    count: u64,
+    first_at: Instant,
+    last_at: Instant,
+}
+
+impl Streaks {
+    /// Adds the requests between two samples of the edge's counters.
+    pub(super) fn record(
+        &mut self,
+        newer: &SharedMap<EnvironmentId, TrafficStats>,
+        older: &SharedMap<EnvironmentId, TrafficStats>,
+        now: Instant,
+    ) {
+        self.0.retain(|_, streak| now.duration_since(streak.last_at) < STREAK_RETENTION);
+        for id in newer.differing_keys(older) {
+            let [new, old] =
+                [newer, older].map(|sample| sample.get(&id).map(|stats| stats.traffic).unwrap_or_default());
+            let traffic = new.since(old);
+            // Requests that reached no instance are left out. An outage has its own report, which ends with it.
+            let count = traffic.app_errors + traffic.reset + traffic.unanswered;
+            if traffic.requests > traffic.app_errors + traffic.failed() {
+                self.0.remove(&id);
+            } else if count > 0 {
+                let streak = self.0.entry(id).or_insert(Streak { count: 0, first_at: now, last_at: now });
+                (streak.count, streak.last_at) = (streak.count + count, now);
+            }
+        }
+    }
+
+    /// Forgets an environment's streak, because a deployment may have ended it.
+    pub(super) fn forget(&mut self, id: EnvironmentId) {
+        self.0.remove(&id);
+    }
+
+    pub(super) fn failures(&self, now: Instant) -> impl Iterator<Item = (EnvironmentId, Ratio)> {
+        let has_lasted = move |streak: &Streak| {
+            now.duration_since(streak.last_at) < STREAK_REPORT_TIME
+                && streak.count >= MIN_STREAK
+                && streak.last_at.duration_since(streak.first_at) >= MIN_STREAK_TIME
+        };
+        let streaks = self.0.iter().filter(move |(_, streak)| has_lasted(streak));
+        streaks.map(|(id, streak)| (*id, Ratio { count: streak.count, total: streak.count }))
+    }
+}
 
 /// Returns the environments with lasting failures, or `None` if there are too few samples. `samples` are the edge's
 /// counters, newest first.

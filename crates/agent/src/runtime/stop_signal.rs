@@ -83,7 +83,7 @@ pub(super) struct Recipients {
 }
 
 impl Recipients {
-    /// Returns `None` if no program handles the signal, or if a shell has a trap and so decides for itself.
+    /// Returns `None` if no program handles the signal, or if the instance is itself a shell with a trap, which decides on its own.
     pub(super) fn find(processes: &[ProcessInfo], signal: Signal) -> Option<Self> {
         let mut found = Self::default();
         let mut candidates = vec![processes.first()?];
@@ -96,7 +96,10 @@ impl Recipients {
             if process.is_one_of(&INITS) {
                 candidates.extend(children);
             } else if process.is_one_of(&SHELLS) && process.handles(signal) {
-                return None;
+                if found.wrappers.is_empty() {
+                    return None;
+                }
+                found.programs.push(process.pid);
             } else if process.is_wrapper() && !children.is_empty() {
                 found.wrappers.push(process.pid);
                 candidates.extend(children);
@@ -230,6 +233,8 @@ mod tests {
         assert_eq!(find("/bin/bash ./start > shoryuken!"), Some((vec![1], vec![2])));
         assert_eq!(find("bun run worker! > bun run app.js! > ffmpeg!"), Some((vec![1], vec![2])));
         assert_eq!(find("/bin/sh ./start! > node w.js!"), None);
+        assert_eq!(find("tini > sh -c > /bin/sh /app/work! > sleep 5"), Some((vec![2], vec![3])));
+        assert_eq!(find("npm run work! > sh -c > bash ./work! > node w.js!"), Some((vec![1, 2], vec![3])));
         assert_eq!(find("sh -c > python plain.py > python helper.py!"), None);
     }
 }

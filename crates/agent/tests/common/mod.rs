@@ -35,6 +35,7 @@ pub(crate) fn web_task(instance: Instance, artifact: Artifact, command: &str) ->
         extra_files: Default::default(),
         link_names: Default::default(),
         optional_link_names: Default::default(),
+        max_silence: 0,
         scratch_hosts: Default::default(),
         preview: false,
         project: "shop".to_owned(),

@@ -229,6 +229,7 @@ impl Cluster {
             spec,
             supersede: false,
             upload_time: None,
+            no_rollback: false,
         };
         match self.propose(command).await {
             Resource::Deployment(id) => id,

@@ -176,7 +176,10 @@ async fn drain_timeout_cuts_and_counts_connections() {
     let second_deployment = cluster.deploy("two", short_drain_spec).await;
     assert_eq!(cluster.wait_until_finished(second_deployment).await.phase, Phase::Succeeded);
     let lines = cluster.timeline(second_deployment);
-    assert!(lines.iter().any(|l| l == "Drain timeout expired, 3 connections aborted"), "{lines:?}");
+    assert!(
+        lines.iter().any(|l| l.starts_with("Drain timeout expired, 3 connections aborted; ")),
+        "{lines:?}"
+    );
     assert!(!lines.iter().any(|l| l.starts_with("All connections drained")), "{lines:?}");
 }
 

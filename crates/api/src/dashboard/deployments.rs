@@ -113,6 +113,9 @@ impl DeploymentPage {
                 format!("{release} is live")
             }
             Some(Phase::Succeeded) => format!("{release} was live"),
+            Some(Phase::RolledBack) if self.deployment.serves_again => {
+                format!("{release} was rolled back, and serves again")
+            }
             Some(Phase::RolledBack) => format!("{release} was rolled back"),
             Some(Phase::Failed) => format!("{release} failed to deploy"),
             Some(Phase::Cancelled) => format!("{release} was cancelled"),
@@ -124,6 +127,12 @@ impl DeploymentPage {
                     .text
             }
         }
+    }
+
+    /// Describes the rollback that differs from the environment's default in what it does with rotated secrets.
+    fn other_secrets_choice(&self) -> String {
+        let verb = if self.detail.keeps_secrets { "restoring the earlier" } else { "keeping the new" };
+        format!("{verb} {}", self.detail.rotated_secrets.join(", "))
     }
 
     /// Returns the milliseconds until the release was live, unless the deployment has failed since.
@@ -297,8 +306,9 @@ pub(super) async fn handle_action(
         "pause" => Operations::pause(&context, caller, PauseRequest { deployment }).await?,
         "resume" => Operations::resume(&context, caller, ResumeRequest { deployment }).await?,
         "redeploy" => {
-            let rebuild = form.fields.is_set("rebuild");
-            Operations::redeploy(&context, caller, RedeployRequest { deployment, rebuild }).await?
+            let [rebuild, no_rollback] = ["rebuild", "no_rollback"].map(|name| form.fields.is_set(name));
+            Operations::redeploy(&context, caller, RedeployRequest { deployment, rebuild, no_rollback })
+                .await?
         }
         "promote" => {
             let all = form.fields.is_set("all");
@@ -312,6 +322,7 @@ pub(super) async fn handle_action(
                 project: target.project,
                 environment: target.environment,
                 to: Some(deployment),
+                keep_secrets: form.fields.get("keep_secrets").parse().ok(),
             };
             Operations::rollback(&context, caller, request).await?
         }

@@ -51,6 +51,7 @@ pub(super) async fn deploy(State(context): State<ApiContext>, form: PostedForm) 
         environment,
         supersede: fields.is_set("supersede"),
         upload_ms: None,
+        no_rollback: false,
     };
     let response = Operations::deploy(&context, caller, request).await?;
     redirect_to_deployment(&response)

@@ -40,7 +40,7 @@ pub(super) async fn handle_action(
     let path = format!("/projects/{project}/{environment}");
     let PostedForm { session, fields } = form;
     if action == "rollback" {
-        let request = RollbackRequest { project, environment, to: None };
+        let request = RollbackRequest { project, environment, to: None, keep_secrets: None };
         return redirect_to_deployment(&Operations::rollback(&context, session.caller, request).await?);
     }
     if action == "remove" {
@@ -116,6 +116,8 @@ async fn apply_change(
                 request.remove.push(name);
             } else if fields.is_set("retire") {
                 request.retire.push(name);
+            } else if fields.is_set("withdraw") {
+                request.withdraw.push(name);
             } else {
                 let value = fields.raw("value").replace("\r\n", "\n");
                 request.set.push(NewSecret {

@@ -4,7 +4,7 @@ use std::cmp::Reverse;
 
 use temps_core::command::{Command, Outcome};
 use temps_core::databases::routing::find_unlinked;
-use temps_core::model::{ClusterState, Deployment, DeploymentId, EventGroup};
+use temps_core::model::{ClusterState, Deployment, DeploymentId, EventGroup, RotatedSecrets};
 use temps_core::rollout::rollback_target;
 use temps_core::version;
 use temps_wire::proto::{
@@ -61,6 +61,7 @@ pub(crate) async fn get_deployment(
     let state = context.read_best_effort().await.state;
     let id = DeploymentId(request.number);
     let deployment = find(&state, id)?;
+    let environment = state.environments.get(&deployment.environment);
     let instances = state.instances_created_by(id);
     let events = state.events.in_group(EventGroup::ByDeployment(id));
     Ok(DeploymentDetail {
@@ -69,6 +70,11 @@ pub(crate) async fn get_deployment(
         ),
         instances: instances.map(|i| views::instance_to_proto(&state, i)).collect(),
         events: events.map(|e| views::event_to_proto(&state, e)).collect(),
+        rotated_secrets: environment
+            .filter(|e| state.is_rollback_target(e, deployment))
+            .map(|_| rollback_target::rotated_names(&state, deployment))
+            .unwrap_or_default(),
+        keeps_secrets: environment.is_some_and(|e| e.rotated_secrets() == RotatedSecrets::Keep),
     })
 }
 
@@ -105,6 +111,7 @@ pub(crate) async fn deploy(
         spec,
         supersede: request.supersede,
         upload_time,
+        no_rollback: request.no_rollback,
     };
     Ok(settings::add_overrides(context, accepted_response(&context.propose(&caller, command).await?)?).await)
 }
@@ -115,15 +122,15 @@ pub(crate) async fn rollback(
     request: RollbackRequest,
 ) -> ApiResult<Accepted> {
     limits::check_environment(&request.project, &request.environment)?;
+    let secrets =
+        request.keep_secrets.map(|keep| if keep { RotatedSecrets::Keep } else { RotatedSecrets::Restore });
     let target = match request.to {
         Some(target) => Some(DeploymentId(target)),
-        None => {
-            default_rollback_target(&*context.read_fresh().await?, &request.project, &request.environment)?
-        }
+        None => default_rollback_target(&*context.read_fresh().await?, &request, secrets)?,
     };
     check_database_links(&context.ledger.state(), &request, target)?;
     let command =
-        Command::Rollback { project: request.project, environment: request.environment, to: target };
+        Command::Rollback { project: request.project, environment: request.environment, to: target, secrets };
     accepted_response(&context.propose(&caller, command).await?)
 }
 
@@ -151,14 +158,21 @@ fn check_database_links(
 /// target.
 fn default_rollback_target(
     state: &ClusterState,
-    project: &str,
-    environment: &str,
+    RollbackRequest { project, environment, .. }: &RollbackRequest,
+    secrets: Option<RotatedSecrets>,
 ) -> ApiResult<Option<DeploymentId>> {
     let Some(env) = state.environment(project, environment) else { return Ok(None) };
     if !rollback_target::goes_further_back(state, env) {
         return Ok(None);
     }
-    let older_target = rollback_target::next_older_target(state, env);
+    let older_with = |secrets| rollback_target::next_older_target_with(state, env, secrets);
+    let older_target = older_with(secrets.unwrap_or(env.rotated_secrets()));
+    if older_target.is_none() && older_with(RotatedSecrets::Restore).is_some() {
+        return Err(Status::invalid_argument(format!(
+            "the earlier releases of {project} {environment} differ only in secrets that have been rotated, which a rollback keeps. \
+             To restore their earlier values, run: temps deployments rollback -p {project} -e {environment} --restore-secrets"
+        )));
+    }
     // With nothing older, a rollback that is still being watched is the answer to this one too.
     match state.rollback_targets(env).next().filter(|_| state.active_deployment(env.id).is_none()) {
         Some(newer_target) if older_target.is_none() => Err(Status::invalid_argument(format!(

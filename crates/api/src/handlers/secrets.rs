@@ -24,11 +24,12 @@ pub(crate) async fn set_secrets(
     caller: Caller,
     request: SetSecretsRequest,
 ) -> ApiResult<SecretsChanged> {
-    let SetSecretsRequest { project, environment, set: new_secrets, remove, retire } = request;
+    let SetSecretsRequest { project, environment, set: new_secrets, remove, retire, withdraw } = request;
     limits::check_environment(&project, &environment)?;
     limits::check_names("secret name", remove.iter())?;
     limits::check_names("secret name", retire.iter())?;
-    let mut change = SecretsChange { project, environment, set: [].into(), remove, retire };
+    limits::check_names("secret name", withdraw.iter())?;
+    let mut change = SecretsChange { project, environment, set: [].into(), remove, retire, withdraw };
     for secret in new_secrets {
         limits::check_text_length("the secret name", &secret.name)?;
         let name = secret.name.clone();

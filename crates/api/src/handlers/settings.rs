@@ -83,9 +83,10 @@ pub(crate) async fn redeploy(
 ) -> ApiResult<Accepted> {
     let deployment = DeploymentId(request.deployment);
     if request.rebuild {
-        return rebuild::rebuild(context, caller, deployment).await;
+        return rebuild::rebuild(context, caller, deployment, request.no_rollback).await;
     }
-    let receipt = context.propose(&caller, Command::Redeploy { deployment }).await?;
+    let receipt =
+        context.propose(&caller, Command::Redeploy { deployment, no_rollback: request.no_rollback }).await?;
     Ok(add_overrides(context, accepted_response(&receipt)?).await)
 }
 

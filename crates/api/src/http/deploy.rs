@@ -43,6 +43,8 @@ struct DeployBody {
     settings: Option<serde_json::Value>,
     /// Cancel the deployment in progress instead of waiting for it.
     supersede: bool,
+    /// Keep the release once it is live, even if it fails.
+    no_rollback: bool,
 }
 
 /// A reference to an uploaded bundle.
@@ -146,6 +148,7 @@ async fn deploy_request(context: &ApiContext, head: &Parts, body: DeployBody) ->
         spec: codec::encode(&spec).into(),
         supersede: body.supersede,
         upload_ms: None,
+        no_rollback: body.no_rollback,
     })
 }
 

@@ -146,7 +146,7 @@ table! {
     post "/deployments/{deployment}/cancel" cancel body CancelRequest => Accepted, "deployments", "Cancel a deployment";
     post "/deployments/{deployment}/pause" pause body PauseRequest => Accepted, "deployments", "Pause a deployment after its current step";
     post "/deployments/{deployment}/resume" resume body ResumeRequest => Accepted, "deployments", "Resume a paused deployment";
-    post "/deployments/{deployment}/promote" promote body PromoteRequest => Accepted, "deployments", "Advance a deployment to its next step now, optionally skipping all remaining hold times";
+    post "/deployments/{deployment}/promote" promote body PromoteRequest => Accepted, "deployments", "Advance a deployment to its next step now, or keep its release and stop watching it";
     get "/instances/{instance}" explain_instance query ExplainInstanceRequest => InstanceStory, "deployments", "Explain why an instance was started, removed from routing or stopped";
     post "/images/resolve" resolve_image body ResolveImageRequest => ResolveImageResponse, "deployments", "Resolve an image name to an image ID";
     get "/bundles/{digest}" has_bundle query HasBundleRequest => HasBundleResponse, "deployments", "Check whether a bundle is stored";

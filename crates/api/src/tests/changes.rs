@@ -102,8 +102,11 @@ async fn invalid_requests_get_descriptive_errors() {
         Err(ClientError::NotFound { message: "there is no deployment #9".to_owned() })
     );
 
-    let request =
-        RollbackRequest { project: "shop".to_owned(), environment: "production".to_owned(), to: None };
+    let request = RollbackRequest {
+        project: "shop".to_owned(),
+        environment: "production".to_owned(),
+        ..Default::default()
+    };
     let rollback_call = client.send(&request, Api::rollback);
     assert!(matches!(rollback_call.await, Err(ClientError::NotFound { .. })));
 }

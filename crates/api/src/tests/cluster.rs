@@ -275,6 +275,7 @@ pub(super) fn deploy_request_for(source: &Source) -> DeployRequest {
         spec: codec::encode(&spec).into(),
         supersede: false,
         upload_ms: None,
+        no_rollback: false,
     }
 }
 

@@ -32,7 +32,9 @@ async fn get_settings(client: &Client) -> GetSettingsResponse {
 
 async fn redeploy(client: &Client, deployment: u64) -> Result<Accepted, ClientError> {
     client
-        .call(|mut api| async move { api.redeploy(RedeployRequest { deployment, rebuild: false }).await })
+        .call(
+            |mut api| async move { api.redeploy(RedeployRequest { deployment, ..Default::default() }).await },
+        )
         .await
 }
 

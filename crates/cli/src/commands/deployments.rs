@@ -9,16 +9,19 @@ mod wait;
 use std::time::Duration;
 
 use serde_json::json;
+use temps_core::model::EventType;
 use temps_core::text;
+use temps_core::version::FORMAT_0_17;
 use temps_deploy::outcome::{describe_override, report_no_change};
 use temps_wire::client::Api;
 use temps_wire::proto::{
-    CancelRequest, Deployment, ListDeploymentsRequest, PauseRequest, PromoteRequest, ResumeRequest,
+    CancelRequest, Deployment, GetDeploymentRequest, ListDeploymentsRequest, PauseRequest, PromoteRequest,
+    ResumeRequest,
 };
 use temps_wire::wording::{commit, responses, timings};
 
 use super::project_argument::WithProject;
-use super::{Console, parse_deployment_number, parse_duration, why};
+use super::{Console, parse_deployment_number, parse_duration, versions, why};
 use crate::exit::{Code, Failure};
 use crate::screen::{Table, escape};
 use crate::settings::{ConfirmArgs, Target};
@@ -116,7 +119,11 @@ pub enum DeploymentsCommand {
         #[arg(value_name = "ID", value_parser = parse_deployment_number)]
         number: u64,
     },
-    /// Skip the current step's hold and continue with the next step
+    /// Skip the current step's hold, or keep a release that is being watched
+    #[command(
+        after_help = "After the last step, this ends the watch period or the probation of the deployment's release. The release\n\
+        then counts as good, and is not rolled back automatically. `temps status --check` still reports failing requests."
+    )]
     Promote {
         /// The deployment number
         #[arg(value_name = "ID", value_parser = parse_deployment_number)]
@@ -131,6 +138,23 @@ pub enum DeploymentsCommand {
         A rollback is a new deployment of a stored release: nothing is rebuilt or uploaded."
     )]
     Rollback(WithProject<RollbackArgs>),
+}
+
+#[derive(Clone, Copy, Debug, clap::Args)]
+pub(super) struct NoRollbackArgs {
+    /// Keep the release once it is live, even if it fails
+    #[arg(long)]
+    no_rollback: bool,
+}
+
+impl NoRollbackArgs {
+    /// Returns the flag, and fails if a node would ignore it.
+    pub(super) async fn checked(self, console: &mut Console) -> Result<bool, Failure> {
+        if self.no_rollback {
+            versions::require(console, FORMAT_0_17, "--no-rollback").await?;
+        }
+        Ok(self.no_rollback)
+    }
 }
 
 pub(super) const EXIT_CODES_HELP: &str = "Exit codes:\n  0    live\n  3    failed or cancelled; the previous release is live\n  \
@@ -344,9 +368,20 @@ async fn send_control_action(
             ControlAction::Promote { all } => api.promote(PromoteRequest { deployment, all }).await,
         }
     };
-    let response = console.client()?.call(call).await?;
+    let client = console.client()?;
+    let response = client.call(call).await?;
     if console.screen.is_json() {
         console.screen.print_json(&json!({ "deployment": deployment, "no_change": response.no_change }))?;
+        return Ok(Code::Success);
+    }
+    if let ControlAction::Promote { .. } = action
+        && let Ok(detail) =
+            client.send(&GetDeploymentRequest { number: deployment }, Api::get_deployment).await
+        && detail.events.iter().any(|event| event.kind() == Some(EventType::ReleasePromoted))
+    {
+        console.screen.print(&format!(
+            "The release of deployment #{deployment} is kept, and will not be rolled back automatically."
+        ))?;
         return Ok(Code::Success);
     }
     let status = match (action, response.no_change) {

@@ -12,7 +12,7 @@ use temps_wire::proto::{
     StopEnvironmentRequest,
 };
 
-use super::deployments::{WaitArgs, wait_for_deployment};
+use super::deployments::{NoRollbackArgs, WaitArgs, wait_for_deployment};
 use super::{Console, risks, versions};
 use crate::exit::{Code, Failure};
 use crate::screen::escape;
@@ -56,6 +56,8 @@ pub struct RestartArgs {
     consent: ConfirmArgs,
     #[command(flatten)]
     waiting: WaitArgs,
+    #[command(flatten)]
+    no_rollback: NoRollbackArgs,
 }
 
 #[derive(Clone, Debug, clap::Args)]
@@ -119,6 +121,7 @@ pub(super) async fn start(console: &mut Console, args: StartArgs) -> Result<Code
 pub(super) async fn restart(console: &mut Console, args: RestartArgs) -> Result<Code, Failure> {
     let (project, environment) = (console.project(&args.target)?, console.environment(&args.target)?);
     let confirm_mode = console.settings.confirm_mode(args.consent);
+    let no_rollback = args.no_rollback.checked(console).await?;
     let client = console.client()?;
     let request = GetSettingsRequest { project, environment };
     let current_deployment = client.send(&request, Api::get_settings).await?.deployment;
@@ -128,9 +131,9 @@ pub(super) async fn restart(console: &mut Console, args: RestartArgs) -> Result<
             .help("deploy a release with `temps deploy`"));
     };
     console.screen.confirm(&format!("Restart all instances of {project} ({environment})?"), confirm_mode)?;
-    let call = client
-        .call(|mut api| async move { api.redeploy(RedeployRequest { deployment, rebuild: false }).await });
-    let code = wait_for_deployment(console, &call.await?, args.waiting).await?;
+    let accepted =
+        client.send(&RedeployRequest { deployment, rebuild: false, no_rollback }, Api::redeploy).await?;
+    let code = wait_for_deployment(console, &accepted, args.waiting).await?;
     // Until a detached restart has finished, the risks are those of the old release.
     if code == Code::Success && !args.waiting.detach {
         risks::warn_about_risks(&mut console.screen, &client, &project, &environment).await;

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::json;
-use temps_core::version::REFS_FORMAT;
+use temps_core::version::{FORMAT_0_17, REFS_FORMAT};
 use temps_project::{names, text_file};
 use temps_wire::client::Api;
 use temps_wire::proto::{ListSecretsRequest, NewSecret, SetSecretsRequest};
@@ -56,9 +56,21 @@ pub enum SecretsCommand {
         #[command(flatten)]
         target: Target,
     },
+    /// Take back a new value that has not been applied
+    #[command(
+        after_help = "The secret gets the value with which the live release runs, or is removed if that release has none. Use this\n\
+        when a deployment has failed because the new value is wrong."
+    )]
+    Withdraw {
+        /// Names of the secrets
+        #[arg(required = true, value_name = "NAME")]
+        names: Vec<String>,
+        #[command(flatten)]
+        target: Target,
+    },
     /// Erase old, revoked values of secrets from all releases
     #[command(
-        after_help = "Each release keeps the secret values it was deployed with, so that a rollback restores them. This command gives all\n\
+        after_help = "Each release keeps the secret values it was deployed with, and a rollback can restore them. This command gives all\n\
         releases the latest value instead. Running instances keep the values they were started with.\n\n\
         Example:\n  temps secrets set DB_PASSWORD < new.txt\n  temps restart\n  temps secrets retire DB_PASSWORD"
     )]
@@ -91,6 +103,7 @@ pub(super) async fn run(console: &mut Console, subcommand: SecretsCommand) -> Re
             update(console, &target, SetSecretsRequest { remove: names, ..Default::default() }, &summary)
                 .await
         }
+        SecretsCommand::Withdraw { names, target } => withdraw_secrets(console, &target, names).await,
         SecretsCommand::Retire { names, target } => retire_secrets(console, &target, names).await,
     }
 }
@@ -199,6 +212,27 @@ async fn send_changes(
     let request = SetSecretsRequest { project, environment, ..changes };
     let no_change = console.client()?.send(&request, Api::set_secrets).await?.no_change;
     Ok((request, no_change))
+}
+
+async fn withdraw_secrets(
+    console: &mut Console,
+    target: &Target,
+    names: Vec<String>,
+) -> Result<Code, Failure> {
+    versions::require(console, FORMAT_0_17, "`secrets withdraw`").await?;
+    let changes = SetSecretsRequest { withdraw: names, ..Default::default() };
+    let (request, no_change) = send_changes(console, target, changes).await?;
+    if console.screen.is_json() {
+        console.screen.print_json(&json!({ "withdrawn": request.withdraw, "no_change": no_change }))?;
+    } else if no_change {
+        console.screen.print("Nothing changed: the live release has these values.")?;
+    } else {
+        let names = escape(&request.withdraw.join(", "));
+        console.screen.print(&format!(
+            "Withdrew the new value of {names}. The next deployment runs with what the live release has."
+        ))?;
+    }
+    Ok(Code::Success)
 }
 
 async fn retire_secrets(console: &mut Console, target: &Target, names: Vec<String>) -> Result<Code, Failure> {

@@ -81,6 +81,7 @@ impl Simulation {
             spec,
             supersede: false,
             upload_time: None,
+            no_rollback: false,
         };
         simulation.write(START, deploy);
         simulation.settle(START);

@@ -35,6 +35,7 @@ async fn drives_deployment_to_completion() {
             spec,
             supersede: false,
             upload_time: None,
+            no_rollback: false,
         },
     )
     .await;

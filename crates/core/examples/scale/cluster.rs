@@ -115,6 +115,7 @@ impl Cluster {
             spec: Spec { processes: [("web".to_owned(), web)].into(), ..Spec::default() },
             supersede: false,
             upload_time: None,
+            no_rollback: false,
         });
     }
 

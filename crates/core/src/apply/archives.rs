@@ -46,6 +46,7 @@ impl ApplyContext<'_> {
                     expires_at: None,
                     allow,
                     login,
+                    home_status: None,
                 }
             }
         };
@@ -71,7 +72,8 @@ impl ApplyContext<'_> {
         let pending_archive =
             environment.archives.get_mut(&release).filter(|a| a.content == ArchiveContent::Pending);
         let Some(archive) = pending_archive.filter(|archive| archive.source <= source) else { return false };
-        let ArchiveResult { stored, problem, failed } = result.clone();
+        let ArchiveResult { stored, problem, failed, home_status } = result.clone();
+        archive.home_status = home_status;
         let (files, bytes) = stored.as_ref().map_or((0, 0), |stored| (stored.files, stored.artifact.bytes));
         if let (Some(stored), Some(node)) = (&stored, self.state.nodes.get_mut(&node)) {
             Arc::make_mut(&mut node.artifacts).insert(stored.artifact.digest.clone());

@@ -9,7 +9,8 @@ use crate::command::{
     TaskRequest, VolumeCommand,
 };
 use crate::model::{
-    ActorKind, AuditEntry, AuditOutcome, ClusterState, DeploymentId, Grant, Index, NodeId, UserId, short_hash,
+    ActorKind, AuditEntry, AuditOutcome, ClusterState, DeploymentId, Grant, Index, NodeId, RotatedSecrets,
+    UserId, short_hash,
 };
 use crate::routing::domains;
 use crate::version::FORMAT_0_16;
@@ -18,6 +19,7 @@ use crate::version::FORMAT_0_16;
 const MAX_TEXT_CHARS: usize = 2_000;
 /// Maximum length of a setting's value in an audit entry, in characters.
 const MAX_VALUE_CHARS: usize = 40;
+const NO_ROLLBACK: &str = ", without automatic rollback";
 
 struct AuditAction {
     operation: &'static str,
@@ -192,16 +194,23 @@ fn describe_command(state: &ClusterState, command: &Command) -> Option<AuditActi
         Command::SetAcme { acme: None } => cluster_action("acme off", String::new()),
         Command::SetAcme { acme: Some(acme) } => cluster_action("acme set", url_host(&acme.directory)),
         Command::CreateProject { name } => project_action("project create", name, name.clone()),
-        Command::Deploy { project, environment, .. } => {
-            project_action("deploy", project, target_label(project, environment))
+        Command::Deploy { project, environment, no_rollback, .. } => {
+            let suffix = if *no_rollback { NO_ROLLBACK } else { "" };
+            project_action("deploy", project, target_label(project, environment) + suffix)
         }
-        Command::Rollback { project, environment, to } => {
-            let suffix = to.map_or_else(String::new, |suffix| format!(" to {}", suffix.0));
-            project_action("rollback", project, target_label(project, environment) + &suffix)
+        Command::Rollback { project, environment, to, secrets } => {
+            let target = to.map_or_else(String::new, |target| format!(" to {}", target.0));
+            let suffix = match secrets {
+                Some(RotatedSecrets::Keep) => ", keeping rotated secrets",
+                Some(RotatedSecrets::Restore) => ", restoring earlier secrets",
+                None => "",
+            };
+            project_action("rollback", project, target_label(project, environment) + &target + suffix)
         }
-        Command::Redeploy { deployment } => match deployment_target(state, *deployment) {
+        Command::Redeploy { deployment, no_rollback } => match deployment_target(state, *deployment) {
             Some((project, label)) => {
-                project_action("redeploy", project, format!("{label} as {}", deployment.0))
+                let suffix = if *no_rollback { NO_ROLLBACK } else { "" };
+                project_action("redeploy", project, format!("{label} as {}{suffix}", deployment.0))
             }
             None => deployment_action(state, "redeploy", *deployment),
         },
@@ -250,11 +259,13 @@ fn describe_command(state: &ClusterState, command: &Command) -> Option<AuditActi
                 format!("{}: {}", target_label(project, environment), describe_changes(set.keys(), remove));
             project_action("variables set", project, object)
         }
-        Command::SetSecrets(SecretsChange { project, environment, set, remove, retire }) => {
+        Command::SetSecrets(SecretsChange { project, environment, set, remove, retire, withdraw }) => {
             let mut changes = describe_changes(set.keys(), remove);
-            for name in retire {
-                let separator = if changes.is_empty() { "" } else { ", " };
-                changes.push_str(&format!("{separator}retire {name}"));
+            for (verb, names) in [("retire", retire), ("withdraw", withdraw)] {
+                for name in names {
+                    let separator = if changes.is_empty() { "" } else { ", " };
+                    changes.push_str(&format!("{separator}{verb} {name}"));
+                }
             }
             let object = format!("{}: {changes}", target_label(project, environment));
             project_action("secrets set", project, object)

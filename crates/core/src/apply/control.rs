@@ -1,9 +1,12 @@
-//! Manual control of a running deployment: cancel, pause, resume and promote.
+//! Manual control of a deployment: cancel, pause, resume, promote, and running it without automatic rollback.
 
 use super::{ApplyContext, ApplyResult, not_found};
 use crate::command::{Outcome, Rejection, Resource};
-use crate::model::{Cause, Deployment, DeploymentId, EventKind, Phase};
-use crate::version::FORMAT_0_16;
+use crate::model::{
+    Cause, Deployment, DeploymentId, EventKind, Phase, ReleaseId, ReleaseVerdict, TargetEvent,
+};
+use crate::rollout::promotion::release_to_keep;
+use crate::version::{FORMAT_0_16, FORMAT_0_17};
 
 impl ApplyContext<'_> {
     pub(super) fn cancel(&mut self, id: DeploymentId) -> ApplyResult {
@@ -78,6 +81,9 @@ impl ApplyContext<'_> {
     }
 
     pub(super) fn promote(&mut self, id: DeploymentId, skip_all_holds: bool) -> ApplyResult {
+        if let Some(release) = release_to_keep(self.state, id).filter(|_| self.version >= FORMAT_0_17) {
+            return Ok(self.keep_release(id, release));
+        }
         let deployment = self.require_in_progress(id, "promoted")?;
         let steps_to_skip = if skip_all_holds { usize::MAX } else { 1 };
         let has_hold = deployment
@@ -107,6 +113,37 @@ impl ApplyContext<'_> {
             EventKind::Promoted { skip_all_holds, actor: self.actor.to_owned() },
         );
         Ok(Outcome::Done(Resource::Deployment(id)))
+    }
+
+    /// Ends a watch period or a probation with the verdict `Good`.
+    fn keep_release(&mut self, id: DeploymentId, release: ReleaseId) -> Outcome {
+        let (clock, resource) = (self.state.clock, Resource::Deployment(id));
+        if let Some(watched) = self.state.deployments.get_mut(&id).filter(|d| d.phase == Phase::Watching) {
+            if std::mem::replace(&mut watched.is_promoted, true) {
+                return Outcome::NoChange(resource);
+            }
+            watched.watch_until = watched.watch_until.min(Some(clock));
+        }
+        self.judge(release, ReleaseVerdict::Good, None);
+        let environment = self.state.releases.get(&release).map(|release| release.environment);
+        let event = TargetEvent::ReleasePromoted { release, actor: self.actor.to_owned() };
+        self.emit_target_event(Some(id), environment, event);
+        Outcome::Done(resource)
+    }
+
+    /// Turns off automatic rollback for the deployment that a request has started, or has found under way.
+    pub(super) fn turn_off_rollback(&mut self, outcome: Outcome) -> Outcome {
+        let (Outcome::Done(Resource::Deployment(id)) | Outcome::NoChange(Resource::Deployment(id))) = outcome
+        else {
+            return outcome;
+        };
+        match self.state.deployments.get_mut(&id).filter(|d| !d.phase.is_terminal() && !d.no_rollback) {
+            Some(deployment) => {
+                deployment.no_rollback = true;
+                Outcome::Done(Resource::Deployment(id))
+            }
+            None => outcome,
+        }
     }
 
     /// Resumes the deployment and restarts the timeout of its current phase. A running release command keeps

@@ -5,7 +5,7 @@ use crate::databases::failover;
 use crate::model::{
     EnvironmentId, EventKind, Exit, Instance, InstanceId, Millis, NodeId, Phase, ProcessFailures,
 };
-use crate::version::FORMAT_0_16;
+use crate::version::{FORMAT_0_16, FORMAT_0_17};
 
 /// The restart delay doubles with each further failure.
 const INITIAL_BACKOFF: Millis = 1_000;
@@ -47,10 +47,22 @@ impl ApplyContext<'_> {
         Some(())
     }
 
+    /// Whether declared long requests may hold up an instance's checks. If it really hangs, its requests time out, and
+    /// those count. That can take longer than the watch period, so a new release must have answered something.
+    fn may_be_busy(&self, id: InstanceId) -> bool {
+        let Some(instance) = self.state.instances.get(&id).filter(|i| i.hung) else { return false };
+        let spec =
+            self.state.releases.get(&instance.release).and_then(|r| r.spec.processes.get(&instance.process));
+        let rollout = self.state.active_deployment(instance.environment).filter(|d| d.to == instance.release);
+        spec.is_some_and(|spec| spec.requests.response_timeout.is_some())
+            && rollout.is_none_or(|d| d.traffic.release_counts(d.to).requests > 0)
+    }
+
     /// Delays the next instance of a process that fails repeatedly. A minute without failures resets the delay.
     pub(super) fn back_off(&mut self, id: InstanceId) -> Option<()> {
         let (now, environment) = (self.state.clock, self.state.instances.get(&id)?.environment);
         let is_excused = failover::affects(self.state, environment, now);
+        let may_be_busy = self.version >= FORMAT_0_17 && self.may_be_busy(id);
         let environment = self.state.environments.get_mut(&environment)?;
         if self.version < FORMAT_0_16 {
             if now > environment.backoff_until.saturating_add(MAX_BACKOFF) {
@@ -62,7 +74,7 @@ impl ApplyContext<'_> {
         }
         let instance = self.state.instances.get_mut(&id)?;
         // An instance that had been healthy is expected to recover with its database.
-        instance.excused = is_excused && !instance.was_ready;
+        instance.excused = is_excused && !instance.was_ready || may_be_busy;
         let (release, process) = (instance.release, instance.process.clone());
         let previous =
             environment.failures.extract_if(.., |f| f.release == release && f.process == process).last();

@@ -3,16 +3,18 @@
 use super::ApplyContext;
 use crate::model::{
     Decision, DeploymentId, DesiredState, EnvironmentId, EventKind, Instance, InstanceGroup, InstanceId,
-    Millis, NodeId, ObservedState, Reason, ReleaseId, ReleaseVerdict,
+    Millis, NodeId, ObservedState, Reason, Release, ReleaseId, ReleaseVerdict,
 };
 use crate::nodes::assignment::{drain_timeout, instance_spec};
 use crate::rollout::strategy::limits;
 use crate::routing::acknowledged::withdrawn_everywhere;
-use crate::version::FORMAT_0_16;
+use crate::version::{FORMAT_0_16, FORMAT_0_17};
 
 /// Maximum time to wait for a live node's edge to stop routing to an instance. After this, the drain proceeds
 /// anyway.
 pub(super) const WITHDRAWAL_TIMEOUT: Millis = 60_000;
+/// The drain timeout of a hung instance whose replacement cannot start beside it. Its checks fail only once it has been
+/// silent for longer than its longest request.
 const HUNG_DRAIN_TIMEOUT: Millis = 5_000;
 /// The drain timeout of a failing release whose replacement cannot start beside it.
 const FAILING_DRAIN_TIMEOUT: Millis = 2_000;
@@ -109,10 +111,14 @@ impl ApplyContext<'_> {
     /// Sets the instance's drain deadline to the current time plus its drain timeout plus `extra`.
     pub(super) fn set_drain_deadline(&mut self, id: InstanceId, extra: Millis) {
         let clock = self.state.clock;
-        let Some(instance) = self.state.instances.get_mut(&id) else { return };
+        let Some(instance) = self.state.instances.get(&id) else { return };
         let release = self.state.releases.get(&instance.release);
         let timeout = release
             .map_or(0, |r| instance_spec(r, instance).map_or(0, |process| drain_timeout(&r.spec, &process)));
+        let next = self.state.release(self.state.active_deployment(instance.environment).map(|d| d.to));
+        let longest_wait = |r: &Release| r.spec.processes.get(&instance.process)?.requests.longest_wait();
+        let declared = release.into_iter().chain(next).filter_map(longest_wait).max();
+        let timeout = timeout.max(declared.filter(|_| self.version >= FORMAT_0_17).unwrap_or_default());
         let target = self
             .state
             .environments
@@ -124,16 +130,18 @@ impl ApplyContext<'_> {
                 && (limits(&target.spec, &instance.process).surge == 0
                     || limits(&own.spec, &instance.process).no_overlap)
         });
-        // Shorten a hung instance's timeout only if its health checks also fail. An instance that is only
-        // briefly busy still passes them.
-        let timeout = if instance.hung && instance.observed == ObservedState::Unready {
+        let blocks_repair = self.version < FORMAT_0_17
+            || release.is_some_and(|own| limits(&own.spec, &instance.process).surge == 0);
+        let timeout = if instance.hung && instance.observed == ObservedState::Unready && blocks_repair {
             timeout.min(HUNG_DRAIN_TIMEOUT)
         } else if blocks_rollback {
             timeout.min(FAILING_DRAIN_TIMEOUT)
         } else {
             timeout
         };
-        instance.drain_deadline = Some(clock.saturating_add(timeout).saturating_add(extra));
+        if let Some(instance) = self.state.instances.get_mut(&id) {
+            instance.drain_deadline = Some(clock.saturating_add(timeout).saturating_add(extra));
+        }
     }
 
     /// Starts an instance's drain timer once every live edge has stopped routing to the instance. Requests

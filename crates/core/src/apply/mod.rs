@@ -174,15 +174,20 @@ impl ApplyContext<'_> {
             Command::CreateToken(token) => self.create_token(token),
             Command::Access(access) => self.apply_access(access),
             Command::CreateProject { name } => self.create_project(name),
-            Command::Deploy { project, environment, source, spec, supersede, upload_time } => {
+            Command::Deploy { project, environment, source, spec, supersede, upload_time, no_rollback } => {
                 let outcome = self.deploy(project, environment, source, spec, *supersede)?;
                 if let Outcome::Done(Resource::Deployment(id)) = outcome {
                     self.record_timing(id, |timings, _| timings.upload_time = *upload_time);
                 }
-                Ok(outcome)
+                Ok(if *no_rollback { self.turn_off_rollback(outcome) } else { outcome })
             }
-            Command::Rollback { project, environment, to } => self.rollback(project, environment, *to),
-            Command::Redeploy { deployment } => self.redeploy(*deployment),
+            Command::Rollback { project, environment, to, secrets } => {
+                self.rollback(project, environment, *to, *secrets)
+            }
+            Command::Redeploy { deployment, no_rollback } => {
+                let outcome = self.redeploy(*deployment)?;
+                Ok(if *no_rollback { self.turn_off_rollback(outcome) } else { outcome })
+            }
             Command::Cancel { deployment } => self.cancel(*deployment),
             Command::Pause { deployment } => self.pause(*deployment),
             Command::Resume { deployment } => self.resume(*deployment),

@@ -4,8 +4,11 @@ use std::sync::Arc;
 
 use super::{ApplyContext, ApplyResult, invalid};
 use crate::command::{Outcome, Rejection, Resource};
-use crate::model::{Deployment, DeploymentId, DeploymentKind, EventKind, Phase, ReleaseId, ReleaseVerdict};
-use crate::rollout::schema;
+use crate::model::{
+    Deployment, DeploymentId, DeploymentKind, EventKind, Phase, Release, ReleaseId, ReleaseVerdict,
+    RotatedSecrets, TargetEvent, Variables,
+};
+use crate::rollout::{schema, values};
 use crate::routing::{moved_domains, shared_hosts};
 use crate::version::{FORMAT_0_16, ISOLATION_FORMAT, LIFECYCLE_FORMAT};
 
@@ -14,19 +17,22 @@ impl ApplyContext<'_> {
         &mut self,
         project: &str,
         environment: &str,
-        to: Option<DeploymentId>,
+        mut to: Option<DeploymentId>,
+        secrets: Option<RotatedSecrets>,
     ) -> ApplyResult {
         let env = self.require_environment(project, environment)?;
         let (id, current) = (env.id, env.current);
         // If a deployment is queued or active, it is the one to roll back. A repeated request returns the
-        // existing rollback.
+        // existing rollback, unless it makes a choice about secrets.
         let newest_deployment = self.state.queued_deployment(id).or_else(|| self.state.active_deployment(id));
-        let matches_request = |target: &DeploymentId| to.is_none_or(|to| to == *target);
         if let Some(Deployment { id, kind: DeploymentKind::Rollback { target }, cancelled_by: None, .. }) =
             newest_deployment
-            && matches_request(target)
+            && to.is_none_or(|to| to == *target)
         {
-            return Ok(Outcome::Done(Resource::Deployment(*id)));
+            if secrets.is_none() {
+                return Ok(Outcome::Done(Resource::Deployment(*id)));
+            }
+            to = Some(*target);
         }
         let in_progress = newest_deployment.is_some();
         let targets: Vec<_> = self.state.rollback_targets(env).collect();
@@ -47,10 +53,11 @@ impl ApplyContext<'_> {
         };
         // Naming the current release takes back its rejection.
         let is_rejected = current.is_some_and(|id| self.state.verdict(id) == ReleaseVerdict::Rejected);
+        let leaves_copy = original.is_some() && secrets == Some(RotatedSecrets::Restore);
         let target = match to {
             None if in_progress => current_deployment,
             None => targets.iter().copied().find(|target| self.has_different_release(*target, current)),
-            Some(to) if Some(to) == current_deployment && !in_progress && !is_rejected => {
+            Some(to) if Some(to) == current_deployment && !in_progress && !is_rejected && !leaves_copy => {
                 return Ok(Outcome::NoChange(Resource::Deployment(to)));
             }
             Some(to) => Some(to)
@@ -82,16 +89,42 @@ impl ApplyContext<'_> {
         };
         // The current release may be a copy of its deployment's release.
         let release = current
-            .filter(|_| Some(target) == current_deployment)
+            .filter(|_| Some(target) == current_deployment && !leaves_copy)
             .unwrap_or(self.state.deployments[&target].to);
         self.check_shared_paths(project, release)?;
+        let kept = match (self.state.releases.get(&release), secrets.unwrap_or(env.rotated_secrets())) {
+            (Some(original), RotatedSecrets::Keep) => {
+                values::rotated_secrets(self.state, env, original, None)
+            }
+            (None, _) | (_, RotatedSecrets::Restore) => Variables::new(),
+        };
+        let original = release;
+        let release = self.with_secrets(original, &kept, current);
+        if Some(release) == current && !kept.is_empty() && !in_progress && !is_rejected {
+            return Ok(Outcome::NoChange(Resource::Deployment(current_deployment.unwrap_or(target))));
+        }
         let (release, names) = self.without_moved_domains(release);
         let rollback_id = self.queue_deployment(id, release, DeploymentKind::Rollback { target }, true);
+        if let Some(rollback) = self.state.deployments.get_mut(&rollback_id).filter(|_| !kept.is_empty()) {
+            rollback.keeps_secrets = Some(release) != current;
+            let event = TargetEvent::LinksKept { original, release, names: kept.into_keys().collect() };
+            self.emit_target_event(Some(rollback_id), Some(id), event);
+        }
         self.reject_others(id, release, rollback_id);
         if !names.is_empty() {
             self.emit(Some(rollback_id), Some(id), EventKind::DomainsSkipped { names });
         }
         Ok(Outcome::Done(Resource::Deployment(rollback_id)))
+    }
+
+    /// Returns a release like `id` with the values `kept`: that one itself, the current one, or a new copy.
+    fn with_secrets(&mut self, id: ReleaseId, kept: &Variables, current: Option<ReleaseId>) -> ReleaseId {
+        let Some(original) = self.state.releases.get(&id).filter(|_| !kept.is_empty()) else { return id };
+        let copy = values::copy_with(original, kept);
+        match self.state.release(current).filter(|current| current.is_equivalent(&copy)) {
+            Some(current) => current.id,
+            None => self.new_release(Release { verdict: ReleaseVerdict::Unproven, copy_of: None, ..copy }),
+        }
     }
 
     /// Rejects a rollback if the release needs a path on a shared host that another project now serves. The

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::{ApplyContext, ApplyResult, done, invalid, not_found, unchanged, validate};
-use crate::command::{NewLogin, RegistryChange, Rejection, SecretsChange};
+use crate::command::{NewLogin, NewSecret, RegistryChange, Rejection, SecretsChange};
 use crate::derived::{self, Inputs, Site};
 use crate::model::{
     ClusterState, Environment, EnvironmentId, PREVIEW_ENVIRONMENT, Redacted, RegistryLogin, Release, Secret,
@@ -47,7 +47,7 @@ pub(crate) fn next_values(
 
 impl ApplyContext<'_> {
     pub(super) fn set_secrets(&mut self, change: &SecretsChange) -> ApplyResult {
-        let SecretsChange { project, environment, set, remove, retire } = change;
+        let SecretsChange { project, environment, set, remove, retire, withdraw } = change;
         validate::name("project", project)?;
         validate::name("environment", environment)?;
         for (name, secret) in set {
@@ -56,7 +56,9 @@ impl ApplyContext<'_> {
         self.check_not_removing(project, environment)?;
         let existing = self.state.environment(project, environment);
         let previous_secrets = existing.map(|e| e.secrets.clone()).unwrap_or_default();
-        if let Some(missing_name) = remove.iter().find(|name| !previous_secrets.contains_key(*name)) {
+        if let Some(missing_name) =
+            remove.iter().chain(withdraw).find(|name| !previous_secrets.contains_key(*name))
+        {
             return Err(not_found(format!("secret {missing_name:?} of {project} {environment}")));
         }
         let mut variables = existing.map(|e| e.variables.clone()).unwrap_or_default();
@@ -64,7 +66,27 @@ impl ApplyContext<'_> {
         for name in remove {
             secrets.remove(name);
         }
-        for (name, new_secret) in set {
+        let mut set = set.clone();
+        for name in withdraw {
+            if set.contains_key(name) || remove.contains(name) || retire.contains(name) {
+                return Err(invalid(format!("the secret {name:?} cannot be both withdrawn and changed")));
+            }
+            let live = existing.and_then(|e| self.state.live_release(e)).ok_or_else(|| {
+                invalid(format!(
+                    "{project} {environment} has no live release to take the value of {name} from"
+                ))
+            })?;
+            // A preview that ran with an inherited secret must follow its later changes.
+            let inherited =
+                config_layers(self.state, project, None, &live.spec).pop().and_then(|e| e.secrets.get(name));
+            match running_secret(live, name)
+                .filter(|own| inherited.is_none_or(|secret| secret.value != own.value))
+            {
+                Some(secret) => _ = set.insert(name.clone(), secret),
+                None => _ = secrets.remove(name),
+            }
+        }
+        for (name, new_secret) in &set {
             // Remove any variable with the same name, so that its value can no longer be read back.
             variables.remove(name);
             let is_same =
@@ -130,6 +152,13 @@ impl ApplyContext<'_> {
         self.state.registries.insert(host.clone(), login);
         done()
     }
+}
+
+/// Returns the value with which a release runs, unless it has none or takes it from `temps.toml`.
+fn running_secret(release: &Release, name: &str) -> Option<NewSecret> {
+    let value = release.value(name).filter(|value| release.spec.variables.get(name) != Some(value))?;
+    let form = if release.files.contains_key(name) { SecretForm::File } else { SecretForm::Variable };
+    Some(NewSecret { value: value.clone(), form })
 }
 
 /// Writes a secret's current value into each of the environment's releases that uses the secret. Returns

@@ -128,6 +128,7 @@ fn deploy(digest: char, spec: Spec) -> Command {
         spec,
         supersede: false,
         upload_time: None,
+        no_rollback: false,
     }
 }
 
@@ -136,6 +137,7 @@ fn rollback(to: Option<u64>) -> Command {
         project: "shop".to_owned(),
         environment: "production".to_owned(),
         to: to.map(DeploymentId),
+        secrets: None,
     }
 }
 
@@ -357,6 +359,7 @@ fn two_environments_cannot_claim_one_domain() {
         spec: domain_spec,
         supersede: false,
         upload_time: None,
+        no_rollback: false,
     };
     let reason = cluster.write_err(blog_deploy);
     assert!(reason.starts_with(r#"the domain "shop.test" belongs to project "shop""#), "{reason}");

@@ -99,7 +99,7 @@ impl ApplyContext<'_> {
         // Nobody wants a release any more whose rollout was superseded halfway.
         let is_abandoned = self.state.verdict(from) == ReleaseVerdict::Unproven
             && active.is_some_and(|d| d.to == from && !d.is_rollback() && d.watch_until.is_none());
-        let target = self.with_links_of(from, to, deployment).unwrap_or(to);
+        let target = self.with_values_of(from, to, deployment).unwrap_or(to);
         self.begin_probation(id, target, failed_deployment)?;
         let probation = self.state.environments.get_mut(&id)?.probation.as_mut()?;
         probation.alternatives.retain(|other| ![from, to].contains(other));
@@ -117,8 +117,9 @@ impl ApplyContext<'_> {
             Some(active) if active.to == target && change != TargetChange::Rollback => {
                 active.cause.get_or_insert_with(|| Box::new(cause.clone()));
                 active.is_kept = true;
+                let event = TargetEvent::ReleaseKept { release: target, no_rollback: active.no_rollback };
                 let kept = active.id;
-                self.emit_target_event(Some(kept), Some(id), TargetEvent::ReleaseKept { release: target });
+                self.emit_target_event(Some(kept), Some(id), event);
                 self.end_deployment(kept, Phase::Failed);
             }
             Some(active) => active.from = Some(target),
@@ -185,6 +186,9 @@ impl ApplyContext<'_> {
         let alternatives = &mut probation.alternatives;
         alternatives.retain(|other| *other != release && Some(*other) != previous);
         alternatives.extend(previous.filter(|previous| *previous != release));
+        if ended.is_some_and(|d| d.no_rollback && d.to == release) {
+            alternatives.clear();
+        }
         while alternatives.len() >= MAX_ALTERNATIVES {
             let worst = alternatives.iter().rev().copied().max_by_key(|other| self.state.verdict(*other));
             alternatives.retain(|other| Some(*other) != worst);
@@ -193,8 +197,8 @@ impl ApplyContext<'_> {
         self.extend_probation(id)
     }
 
-    /// Returns a copy of `to` that uses the databases of `from`, or `None` if `to` can run as it is.
-    fn with_links_of(
+    /// Returns a copy of `to` with the databases of `from` and the rotated secrets, or `None` if `to` can run as it is.
+    fn with_values_of(
         &mut self,
         from: ReleaseId,
         to: ReleaseId,
@@ -202,13 +206,12 @@ impl ApplyContext<'_> {
     ) -> Option<ReleaseId> {
         let (left, target) = (self.state.releases.get(&from)?, self.state.releases.get(&to)?);
         let environment = self.state.environments.get(&target.environment)?;
-        let links = values::links_to_keep(self.state, environment, left, target);
-        if links.is_empty() {
+        let kept = values::to_keep(self.state, environment, left, target);
+        if kept.is_empty() {
             return None;
         }
-        let (id, names) = (environment.id, links.keys().cloned().collect());
-        let mut copy = Release { copy_of: Some(target.origin()), ..target.clone() };
-        copy.variables.extend(links);
+        let (id, names) = (environment.id, kept.keys().cloned().collect());
+        let copy = Release { copy_of: Some(target.origin()), ..values::copy_with(target, &kept) };
         let release = self.new_release(copy);
         self.emit_target_event(deployment, Some(id), TargetEvent::LinksKept { original: to, release, names });
         Some(release)

@@ -47,7 +47,11 @@ pub(crate) fn releases_of<'a>(
     let replaced = environment
         .current
         .filter(|id| Some(*id) != live.map(|release| release.id) && !goes_further_back(state, environment));
-    let older = || older_deployments(state, environment).find(|d| d.took_effect()).map(|d| d.to);
+    let older = || {
+        older_deployments(state, environment, environment.rotated_secrets())
+            .find(|d| d.took_effect())
+            .map(|d| state.retained_release(d))
+    };
     let previous =
         replaced.or_else(|| older().filter(|id| state.retained_releases_of(environment.id).contains(id)));
     live.into_iter().chain(state.release(previous))

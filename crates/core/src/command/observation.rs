@@ -17,6 +17,9 @@ pub struct ArchiveResult {
     /// Whether collection failed for a reason specific to this node or instance. If so, it is retried on
     /// another instance.
     pub failed: bool,
+    /// See [`Archive::home_status`](crate::model::Archive::home_status).
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub home_status: Option<u16>,
 }
 
 /// A status update that a node reports to the cluster.

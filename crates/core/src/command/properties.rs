@@ -88,7 +88,7 @@ fn row(command: &Command) -> Row<'_> {
         | Command::SetVariables { project, .. }
         | Command::SetMaintenance { project, .. }
         | Command::AddDomain { project, .. } => (FIRST_FORMAT, Stale, ByKey, Application(project)),
-        Command::Redeploy { deployment } => (FIRST_FORMAT, Stale, ByKey, Guard::Deployment(*deployment)),
+        Command::Redeploy { deployment, .. } => (FIRST_FORMAT, Stale, ByKey, Guard::Deployment(*deployment)),
         Command::SetSettings(change) => (FIRST_FORMAT, Valid, ByKey, Application(&change.project)),
         Command::SetSecrets(change) => (SECRETS_FORMAT, Stale, ByKey, Application(&change.project)),
         Command::Init { .. }

@@ -17,6 +17,9 @@ pub struct SecretsChange {
     /// Secrets whose old values are revoked. Earlier releases are updated to use the latest value.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub retire: Vec<String>,
+    /// Secrets that get the value of the live release back, or are removed if it has none.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub withdraw: Vec<String>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

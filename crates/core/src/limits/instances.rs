@@ -24,7 +24,7 @@ struct Totals {
 pub(crate) fn check_growth(state: &ClusterState, command: &Command) -> Result<(), String> {
     if let Command::Deploy { project, environment, spec, .. } = command {
         check_release(state, project, state.environment(project, environment), spec)
-    } else if let Command::Redeploy { deployment } = command
+    } else if let Command::Redeploy { deployment, .. } = command
         && let Some(release) = state.release(state.deployments.get(deployment).map(|d| d.to))
     {
         let project = state.project_of(*deployment).unwrap_or_default();

@@ -50,6 +50,9 @@ pub struct Archive {
     /// Whether the release required a password.
     #[serde(default)]
     pub login: bool,
+    /// The status with which the release's home page responded once its assets were collected.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub home_status: Option<u16>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -105,6 +105,8 @@ pub enum Cause {
         /// Total number of requests during the deployment.
         requests: u64,
     },
+    /// The home page responds with a server error, and did not in the previous release.
+    HomePage { status: u16, previous_status: u16 },
     /// A worker logs far more errors than before, and `rollback.on_worker_errors` is set.
     WorkerErrors { jump: ErrorJump },
     /// An operator cancelled the deployment.
@@ -139,6 +141,9 @@ impl Cause {
                 format!("crash loop: {crashes} exits after becoming healthy (last: {exit_reason})")
             }
             Cause::Traffic { finding } => finding.describe(),
+            Cause::HomePage { status, previous_status } => {
+                format!("the home page responds with status {status}, previously {previous_status}")
+            }
             Cause::WorkerErrors { jump } => jump.describe(),
             Cause::Schema { reason } | Cause::Migration { reason, .. } => reason.clone(),
             Cause::Deadline { timeout, waiting_for, .. } => {
@@ -184,6 +189,7 @@ impl Cause {
             Cause::Traffic { .. }
             | Cause::Schema { .. }
             | Cause::Unserved { .. }
+            | Cause::HomePage { .. }
             | Cause::WorkerErrors { .. }
             | Cause::Cancelled { .. } => &[],
         }

@@ -28,6 +28,7 @@ use super::public_address::PublicAddress;
 use super::pushed_refs::PushedRefs;
 use super::records::{MAX_GROUPS, Record, Records};
 use super::recovery::{Era, RecoveryKey, RecoveryRecord};
+use super::redacted::Redacted;
 use super::repository::Repository;
 use super::secret::{RegistryLogin, Secret};
 use super::settings::{OverriddenValues, Settings};
@@ -193,7 +194,7 @@ pub struct Release {
     pub created_at: Millis,
     #[serde(default, skip_serializing_if = "super::is_default")]
     pub verdict: ReleaseVerdict,
-    /// The release that a rollback copied to give it the current database links.
+    /// The release that an automatic rollback copied to give it the current database links and secrets.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub copy_of: Option<ReleaseId>,
     /// Identifies the addresses in its derived variables when it was deployed, which its image may contain.
@@ -205,6 +206,11 @@ impl Release {
     /// Returns the release that was deployed: this one, or the one that it is a copy of.
     pub(crate) fn origin(&self) -> ReleaseId {
         self.copy_of.unwrap_or(self.id)
+    }
+
+    /// Returns the value of a variable or of a secret file.
+    pub(crate) fn value(&self, name: &str) -> Option<&Redacted> {
+        self.files.get(name).or_else(|| self.variables.get(name))
     }
 
     /// Replaces this release's spec with a clone of the `other` pointer if the two specs are equal, to save

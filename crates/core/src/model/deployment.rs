@@ -204,6 +204,15 @@ pub struct Deployment {
     /// Whether the release became the current one although the deployment did not succeed.
     #[serde(default, skip_serializing_if = "super::is_default")]
     pub is_kept: bool,
+    /// Whether the operator wants the release to stay, however its requests fare.
+    #[serde(default, skip_serializing_if = "super::is_default")]
+    pub no_rollback: bool,
+    /// Whether an operator has ended the watch period.
+    #[serde(default, skip_serializing_if = "super::is_default")]
+    pub is_promoted: bool,
+    /// Whether `to` is a copy of the rollback's target, with the secrets that have been rotated since.
+    #[serde(default, skip_serializing_if = "super::is_default")]
+    pub keeps_secrets: bool,
     #[serde(default, skip_serializing_if = "super::is_default")]
     pub incidents: super::Incidents,
     /// Set while the end of the deployment waits for the last counts.
@@ -308,6 +317,9 @@ impl Deployment {
             evidence: Evidence::default(),
             expects_downtime: false,
             is_kept: false,
+            no_rollback: false,
+            is_promoted: false,
+            keeps_secrets: false,
             incidents: super::Incidents::default(),
             final_reports: None,
             uncounted_nodes: BTreeSet::new(),

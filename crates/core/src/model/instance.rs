@@ -182,7 +182,8 @@ pub struct Instance {
     /// Whether the instance is being replaced because it uses an old password or pool of a database.
     #[serde(default, skip_serializing_if = "is_default")]
     pub must_reconnect: bool,
-    /// Whether the instance failed to start while a linked database was failing over.
+    /// Whether its failure says nothing about its release: it failed to start while a linked database was failing over,
+    /// or stopped responding to its checks in a process that has declared long requests.
     #[serde(default, skip_serializing_if = "is_default")]
     pub excused: bool,
     /// When the instance was told to stop, on the cluster clock.

@@ -122,7 +122,7 @@ pub use redacted::Redacted;
 pub use repository::{CommitOutcome, Forge, ProcessedCommit, PullRequest, Repository, RepositorySecret};
 pub use request_limits::RequestLimits;
 pub use route_rules::{Https, RouteOptions, RouteRules};
-pub use secret::{DOCKER_HUB, RegistryLogin, Secret, SecretForm, canonical_registry};
+pub use secret::{DOCKER_HUB, RegistryLogin, RotatedSecrets, Secret, SecretForm, canonical_registry};
 pub use settings::{
     Kind as SettingKind, OverriddenValues, Setting, SettingOverride, Settings, SettingsChanged, Value,
 };

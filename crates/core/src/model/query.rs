@@ -6,8 +6,9 @@ use super::cluster::name_hash;
 use super::{
     Artifact, ClusterState, Deployment, DeploymentGroup, DeploymentId, Environment, EnvironmentGroup,
     EnvironmentId, Instance, InstanceGroup, Node, NodeId, NodeStatus, Phase, ProcessFailures, ProcessSpec,
-    Project, ProjectId, Release, ReleaseId, ReleaseVerdict, RuntimeKind, Spec,
+    Project, ProjectId, Release, ReleaseId, ReleaseVerdict, RotatedSecrets, RuntimeKind, Spec,
 };
+use crate::version::FORMAT_0_17;
 use crate::workload::Workload;
 
 impl Node {
@@ -30,6 +31,16 @@ impl Node {
 }
 
 impl Environment {
+    /// Returns what rollbacks do unless a person chooses. Older environments keep the behaviour of version 0.16.
+    #[must_use]
+    pub fn rotated_secrets(&self) -> RotatedSecrets {
+        if self.created_in_format >= Some(FORMAT_0_17) {
+            RotatedSecrets::Keep
+        } else {
+            RotatedSecrets::Restore
+        }
+    }
+
     /// Returns the releases that may replace the current one if it fails its probation.
     pub(crate) fn alternatives(&self) -> impl Iterator<Item = ReleaseId> {
         self.probation.iter().flat_map(|probation| probation.alternatives.iter().copied())

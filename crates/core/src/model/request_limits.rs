@@ -35,6 +35,12 @@ impl RequestLimits {
         self.queue_timeout.unwrap_or(DEFAULT_QUEUE_TIMEOUT)
     }
 
+    /// Returns how long a normal request may wait for its response, if `response_timeout` declares that.
+    #[must_use]
+    pub fn longest_wait(self) -> Option<Millis> {
+        Some(self.response_timeout?.saturating_add(self.concurrency.map_or(0, |_| self.max_queue_time())))
+    }
+
     /// Under a concurrency limit, a few slow uploads would otherwise occupy an instance.
     #[must_use]
     pub fn buffers_uploads(self) -> bool {

@@ -16,6 +16,14 @@ pub enum SecretForm {
     File,
 }
 
+/// What a rollback does with the secrets that have been changed since its target ran.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum RotatedSecrets {
+    Keep,
+    Restore,
+}
+
 /// A write-only value. Users can set or replace it, but cannot read it back.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Secret {

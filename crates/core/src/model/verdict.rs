@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use super::cause::Cause;
 use super::deployment_traffic::DeploymentTraffic;
-use super::evidence::Evidence;
+use super::evidence::{Evidence, MILLION};
 use super::id::{Millis, NodeId, ReleaseId};
 
 /// The variants are ordered from the best target to the worst.
@@ -30,6 +30,11 @@ impl ReleaseVerdict {
     #[must_use]
     pub fn is_bad(self) -> bool {
         self > Self::Unproven
+    }
+
+    /// Whether the release cannot start, fails at least half of its requests, or must not run.
+    pub(crate) fn is_down(self) -> bool {
+        self >= Self::Failing { severity: MILLION / 2 }
     }
 
     #[must_use]

@@ -17,7 +17,7 @@ use crate::model::{
     JobSpec, Millis, NodeId, ObservedState, Order, ProcessSpec, RELEASE_PROCESS, Records, Release,
     ReleaseCommand, ReleaseId, SmokeTest, Source, Spec, Variables, job_of_process,
 };
-use crate::rollout::smoke_test;
+use crate::rollout::{smoke_test, strategy};
 use crate::routing::acknowledged::{awaited_index, withdrawn_everywhere};
 use crate::routing::links;
 use crate::workload::Workload;
@@ -139,6 +139,8 @@ pub struct InstanceTask {
     pub link_names: BTreeSet<String>,
     /// The `link_names` of the application's own processes, which get names whether or not it uses them.
     pub optional_link_names: BTreeSet<String>,
+    /// How long the instance may respond to none of its requests before health checks that time out count against it.
+    pub max_silence: Millis,
     /// For a rehearsal, the host names of each database. They lead to its scratch server.
     pub scratch_hosts: BTreeMap<String, BTreeSet<String>>,
     /// Whether the instance is a part of a managed database, which reaches its node's server through a socket.
@@ -355,6 +357,11 @@ fn instance_task(state: &ClusterState, instance: &Instance) -> Option<InstanceTa
         host,
         min_uptime: health.interval * u64::from(health.healthy_threshold),
         stop_grace: stop_grace_period(&release.spec, &process),
+        // A suspect instance is replaced at once if that costs nothing. If it would have to stop first, it gets time.
+        max_silence: match strategy::limits(&release.spec, &instance.process).surge {
+            0 => process.requests.longest_wait().unwrap_or(drain_timeout(&release.spec, &process)),
+            _ => 0,
+        },
         process,
         withdrawn_everywhere: withdrawn_everywhere(state, instance),
         archive: assets::archive_task(state, instance),

@@ -44,6 +44,13 @@ pub(crate) fn missing_processes<'a>(state: &'a ClusterState, environment: &Envir
     names
 }
 
+/// Whether a missing process still has an instance that gets requests and may answer them, because only its check fails.
+pub(crate) fn fails_only_checks(state: &ClusterState, environment: &Environment, process: &str) -> bool {
+    state
+        .instances_of(environment.id, process)
+        .any(|i| i.is_routed() && i.is_unhealthy() && !i.hung && !reach::is_on_unreachable_node(state, i))
+}
+
 /// Returns the cause of an environment's unplanned outage, if there is one.
 #[must_use]
 pub fn current_cause(state: &ClusterState, environment: &Environment) -> Option<String> {

@@ -4,7 +4,10 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use super::retained::{ARTIFACT_REPLICAS, RetainedIndex};
-use crate::model::{ClusterState, EnvironmentId, InstanceId, Node, NodeId, NodeStatus, Release, ReleaseId};
+use crate::model::{
+    ClusterState, Deployment, DeploymentKind, EnvironmentId, InstanceId, Node, NodeId, NodeStatus, Release,
+    ReleaseId,
+};
 use crate::plan::active::ActiveEnvironments;
 
 /// Whether `node` should store an artifact. `stored_on` lists the nodes that currently store it.
@@ -62,6 +65,16 @@ impl ClusterState {
         RetainedIndex::update(self.derived.retained_index.clone(), self)
     }
 
+    /// A rollback that kept secrets counts as its target, so that going back step by step displaces no older release.
+    pub(crate) fn retained_release(&self, deployment: &Deployment) -> ReleaseId {
+        match deployment.kind {
+            DeploymentKind::Rollback { target } if deployment.keeps_secrets => {
+                self.deployments.get(&target).map_or(deployment.to, |target| target.to)
+            }
+            DeploymentKind::Rollback { .. } | DeploymentKind::Deploy => deployment.to,
+        }
+    }
+
     /// Returns the [`ClusterState::retained_releases`] of one environment.
     #[must_use]
     pub fn retained_releases_of(&self, environment: EnvironmentId) -> BTreeSet<ReleaseId> {
@@ -71,7 +84,7 @@ impl ClusterState {
         let keep_count = self.release(current).map_or(1, |r| r.spec.rollback.keep as usize);
         let successful_deployments = self.deployments_of(environment).filter(|d| d.took_effect());
         let mut distinct_releases = Vec::<&Release>::new();
-        for release in successful_deployments.filter_map(|d| self.releases.get(&d.to)) {
+        for release in successful_deployments.filter_map(|d| self.releases.get(&self.retained_release(d))) {
             // A redeployed release does not count twice.
             if distinct_releases.iter().any(|other| other.is_equivalent(release)) {
                 continue;

@@ -22,8 +22,18 @@ pub(super) fn reword(line: &str) -> String {
     if !line.starts_with("Traffic: ") && !line.starts_with("Analysis: ") {
         return line.to_owned();
     }
-    let line = reword_too_few_requests(line).unwrap_or_else(|| line.to_owned());
+    let line = reword_too_few_requests(line)
+        .or_else(|| separate_app_errors(line))
+        .unwrap_or_else(|| line.to_owned());
     FRAGMENTS.iter().fold(line, |line, (current, old)| line.replace(current, old))
+}
+
+/// The old versions did not count the application's errors among the failed requests.
+fn separate_app_errors(line: &str) -> Option<String> {
+    let (start, rest) = line.split_once(" failed, of which ")?;
+    let (start, failed) = start.rsplit_once(' ')?;
+    let app_errors: u64 = rest.split(' ').next()?.parse().ok()?;
+    Some(format!("{start} {} failed, {rest}", failed.parse::<u64>().ok()?.saturating_sub(app_errors)))
 }
 
 fn reword_too_few_requests(line: &str) -> Option<String> {

@@ -4,15 +4,16 @@
 //! Rollout, rollback, scaling and repair all call [`converge`] with different goals.
 
 use std::cell::LazyCell;
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-use super::evict::{self, should_evict};
+use super::evict::{self, Remaining, should_evict};
 use super::goal::Goal;
 use super::{Plan, count_serving_target, reason, serving_instances, starts, waits};
 use crate::command::Action;
 use crate::model::{ClusterState, DesiredState, Instance, Millis, NodeId, ObservedState};
 use crate::nodes::reach;
-use crate::rollout::smoke_test;
+use crate::rollout::{ranking, smoke_test};
 use crate::sort;
 
 /// Plans the actions that are possible now. Returns true once the goal is reached, and records a wait until then.
@@ -86,7 +87,15 @@ fn drain_surplus(state: &ClusterState, goal: &Goal<'_>, active_instances: &[&Ins
     let mut surplus_instances = Vec::new();
     let excess_count = old_instances.len().saturating_sub(goal.keep_old as usize);
     let mut old_instances = in_removal_order(state, old_instances);
-    sort::by_key(&mut old_instances, |i| !(i.is_unhealthy() || goal.is_holding && goal.is_unsound(state, i)));
+    sort::by_key(&mut old_instances, |i| {
+        let is_unsound = i.is_unhealthy() || goal.is_holding && goal.is_unsound(state, i);
+        (
+            !is_unsound,
+            !should_evict(state, i),
+            i.admitted.is_some(),
+            Reverse(ranking::rank(state, goal.environment, i.release)),
+        )
+    });
     surplus_instances.extend(old_instances.drain(..excess_count));
     // Instances that are being evicted from their node are handled separately.
     let (evicted_instances, target_instances): (Vec<&Instance>, Vec<&Instance>) =
@@ -125,10 +134,10 @@ fn drain_surplus(state: &ClusterState, goal: &Goal<'_>, active_instances: &[&Ins
                 || remaining_count > 0 && reach::dependent_edge(state, instance, &serving_ids).is_none();
             remaining_count >= min_serving && (goal.limits.allow_zero || goal.desired == 0 || is_replaced())
         } else {
-            // While none is healthy, the minimum stays in routing, because their dependency may return.
-            remaining_count > 0
-                || min_serving == 0
-                || instance.is_unhealthy() && routed_count > min_serving && !is_joining
+            // It leaves only in exchange for a ready one, because the dependency that it lacks may return.
+            min_serving == 0
+                || routed_count > min_serving
+                    && (remaining_count > 0 || instance.is_unhealthy() && !is_joining)
         };
         if can_drain {
             routed_count -= 1;
@@ -136,9 +145,10 @@ fn drain_surplus(state: &ClusterState, goal: &Goal<'_>, active_instances: &[&Ins
             plan.actions.push(Action::Drain { instance: instance.id, reason: stop_reason });
         }
     }
-    evict::evict(state, goal, &evicted_instances, goal.ready_count, &mut serving_ids, plan);
+    let mut remaining = Remaining { serving_ids, routed_count };
+    evict::evict(state, goal, &evicted_instances, goal.ready_count, &mut remaining, plan);
     old_instances.retain(|i| goal.is_holding && should_evict(state, i));
-    evict::evict(state, goal, &old_instances, goal.keep_old, &mut serving_ids, plan);
+    evict::evict(state, goal, &old_instances, goal.keep_old, &mut remaining, plan);
 }
 
 /// Sorts a process's instances in removal order: evicted instances first, then non-serving instances, then
@@ -155,13 +165,7 @@ fn in_removal_order<'a>(state: &ClusterState, mut instances: Vec<&'a Instance>) 
             (Some(_), ObservedState::Unready) => 1,
             (Some(_), _) => 2,
         };
-        (
-            !should_evict(state, i),
-            rank,
-            std::cmp::Reverse(count_by_node.get(&i.node)),
-            std::cmp::Reverse(i.slot),
-            i.id,
-        )
+        (!should_evict(state, i), rank, Reverse(count_by_node.get(&i.node)), Reverse(i.slot), i.id)
     });
     instances
 }

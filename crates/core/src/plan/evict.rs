@@ -10,6 +10,13 @@ use crate::nodes::reach;
 use crate::rollout::strategy::Limits;
 use crate::version::{self, MACHINES_FORMAT};
 
+/// The instances of a process that stay in routing after the drains that are planned so far.
+pub(super) struct Remaining {
+    pub(super) serving_ids: Vec<InstanceId>,
+    /// Includes the unhealthy ones.
+    pub(super) routed_count: usize,
+}
+
 pub(super) fn should_evict(state: &ClusterState, instance: &Instance) -> bool {
     reason(state, instance).is_some()
 }
@@ -96,7 +103,7 @@ pub(super) fn evict(
     goal: &Goal<'_>,
     evicted: &[&Instance],
     target_count: u32,
-    serving_ids: &mut Vec<InstanceId>,
+    Remaining { serving_ids, routed_count }: &mut Remaining,
     plan: &mut Plan,
 ) {
     let limits = limits(goal);
@@ -122,10 +129,13 @@ pub(super) fn evict(
                     // The instance is not serving. Drain it only if it is unhealthy; otherwise the edges are
                     // about to start routing to it.
                     instance.observed == ObservedState::Unready
-                        && (!serving_ids.is_empty() || limits.allow_zero || goal.desired == 0)
+                        && (!serving_ids.is_empty() && *routed_count > min_total
+                            || limits.allow_zero
+                            || goal.desired == 0)
                 };
                 if can_drain {
                     serving_in_group -= usize::from(is_serving);
+                    *routed_count -= 1;
                     serving_ids.retain(|id| *id != instance.id);
                     plan.actions.push(Action::Drain { instance: instance.id, reason: evict_reason });
                 }

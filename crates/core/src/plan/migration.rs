@@ -1,14 +1,10 @@
-//! Ends a deployment because of its rehearsal, its lock guard, or the harm that its release command has done.
+//! Ends a deployment because of its rehearsal or its lock guard.
 
-use super::target::judge;
-use crate::command::Action;
 use crate::databases::{DatabaseView, migrations};
 use crate::model::{
-    Cause, ClusterState, Deployment, MILLION, MigrationChecks, MigrationOutcome, MigrationReport,
-    MigrationStage, Millis, Ratio, ReleaseVerdict, TargetChange, Verdict,
+    Cause, ClusterState, Deployment, MigrationChecks, MigrationOutcome, MigrationReport, MigrationStage,
+    Millis,
 };
-use crate::rollout::analysis::Analysis;
-use crate::rollout::command_harm;
 
 const OVERRIDE: &str =
     "The database is unchanged. To run the release command anyway, use `temps deploy --skip-rehearsal`.";
@@ -70,32 +66,4 @@ fn rehearsal_failure(state: &ClusterState, checks: &MigrationChecks) -> Option<C
 fn could_not_run(why: &str) -> Cause {
     let reason = format!("the rehearsal could not run: {why}");
     Cause::Migration { reason, details: vec![OVERRIDE.to_owned()], log_tail: Vec::new() }
-}
-
-/// Ends a deployment whose release fails about as much as the previous one has since the release command. That is no
-/// success, but a rollback would not help.
-pub(super) fn plan_common_failure(
-    state: &ClusterState,
-    deployment: &Deployment,
-    now: Millis,
-) -> Option<[Action; 3]> {
-    let (previous, old) =
-        command_harm::failures(deployment).filter(|_| command_harm::spoils_baseline(deployment))?;
-    let (release, rules) = (deployment.to, &state.releases.get(&deployment.to)?.spec.rollback);
-    let finding = Analysis::of_deployment(deployment, rules).evaluate(now);
-    let (new, meanwhile) = (finding.new, deployment.evidence.failing.observed.old);
-    if finding.verdict != Verdict::Inconclusive || meanwhile.rate() < new.rate() / 2 {
-        return None;
-    }
-    let reason = format!(
-        "since the release command started, {release} has failed {} of {} requests, and {previous} {} of {}",
-        new.count, new.total, old.count, old.total
-    );
-    let cause = Cause::Migration { reason, details: Vec::new(), log_tail: Vec::new() };
-    let failing = |ratio: Ratio| ReleaseVerdict::Failing { severity: ratio.rate().min(MILLION) };
-    Some([
-        judge(previous, failing(meanwhile), None),
-        judge(release, failing(new), None),
-        Action::Retarget { from: release, to: release, change: TargetChange::Return, cause },
-    ])
 }

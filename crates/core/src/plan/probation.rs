@@ -2,7 +2,8 @@
 
 use std::mem::discriminant;
 
-use super::target::{self, TieBreak, judge};
+use super::target::{self, judge};
+use super::waits::requests;
 use super::{Plan, rollback};
 use crate::command::Action;
 use crate::databases::failover;
@@ -11,7 +12,6 @@ use crate::model::{
     ProcessFailures, Release, ReleaseId, ReleaseVerdict, TargetChange, WaitSubject,
 };
 use crate::rollout::analysis::Analysis;
-use crate::rollout::strategy::limits;
 use crate::sort;
 
 /// How long a release must answer its requests to show that it works again, or that a rollback has helped.
@@ -65,29 +65,63 @@ pub(super) fn plan_probation(
             ReleaseVerdict::Good => (has_proof || has_ended).then_some(ReleaseVerdict::Good),
             ReleaseVerdict::Unproven => has_ended.then_some(ReleaseVerdict::Good),
             ReleaseVerdict::CannotStart => Some(ReleaseVerdict::Unproven),
-            ReleaseVerdict::Failing { .. } => (has_proof || has_ended).then_some(ReleaseVerdict::Unproven),
+            ReleaseVerdict::Failing { .. }
+                if requests::failing_edges(state, environment).next().is_some() =>
+            {
+                None
+            }
+            ReleaseVerdict::Failing { .. } => {
+                // Nothing checks a home page again, so time shows nothing unless another release has failed too.
+                let status = environment.archives.get(&release.id).and_then(|archive| archive.home_status);
+                let needs_proof =
+                    status >= Some(500) && !environment.alternatives().any(|id| state.verdict(id).is_bad());
+                (has_proof || has_ended && !needs_proof).then_some(ReleaseVerdict::Unproven)
+            }
             ReleaseVerdict::Rejected => None,
         };
         return next.map(|verdict| judge(release.id, verdict, None)).into_iter().collect();
     };
-    let tie_break = if probation.may_return { TieBreak::Return } else { TieBreak::Stay };
-    let alternatives = target::alternatives(state, environment, release);
-    let is_news = probation.cause.is_none() || differs(verdict, release.verdict);
-    let retry = next_retry(state, environment, now).filter(|(_, at)| !is_news && now >= *at);
-    let change = target::better_target(state, verdict, &alternatives, tie_break)
+    let alternatives = alternatives(state, environment, (probation, release), verdict);
+    let is_news =
+        probation.cause.as_deref().is_none_or(|known| differs((known, release.verdict), (&cause, verdict)));
+    let retry =
+        next_retry(state, environment, now).filter(|(_, at)| !is_news && verdict.is_down() && now >= *at);
+    let change = target::better_target(state, verdict, &alternatives, probation.may_return)
         .or(retry.map(|(id, _)| (id, TargetChange::Retry)));
     let judgement = (is_news || change.is_some()).then(|| judge(release.id, verdict, Some(cause.clone())));
     let retarget = change.map(|(to, change)| Action::Retarget { from: release.id, to, change, cause });
     judgement.into_iter().chain(retarget).collect()
 }
 
-/// Whether two verdicts differ by more than the noise of a measurement.
-fn differs(a: ReleaseVerdict, b: ReleaseVerdict) -> bool {
+/// Returns the releases for which the current one may be left, given its bad verdict. Temps goes back once: after that,
+/// it leaves a release only if that is down.
+fn alternatives<'a>(
+    state: &'a ClusterState,
+    environment: &Environment,
+    (probation, release): (&Probation, &Release),
+    verdict: ReleaseVerdict,
+) -> Vec<&'a Release> {
+    let has_gone_back = probation.may_return || environment.alternatives().any(|id| id > release.origin());
+    if has_gone_back && !verdict.is_down() {
+        Vec::new()
+    } else {
+        target::alternatives(state, environment, release)
+    }
+}
+
+/// Whether two failures differ by more than the noise of a measurement.
+fn differs(a: (&Cause, ReleaseVerdict), b: (&Cause, ReleaseVerdict)) -> bool {
     match (a, b) {
-        (ReleaseVerdict::Failing { severity: a }, ReleaseVerdict::Failing { severity: b }) => {
+        ((Cause::Traffic { finding: a }, _), (Cause::Traffic { finding: b }, _))
+            if a.verdict != b.verdict =>
+        {
+            true
+        }
+        _ if discriminant(a.0) != discriminant(b.0) => true,
+        ((_, ReleaseVerdict::Failing { severity: a }), (_, ReleaseVerdict::Failing { severity: b })) => {
             a.abs_diff(b) > MILLION / 10
         }
-        _ => discriminant(&a) != discriminant(&b),
+        _ => a.1 != b.1,
     }
 }
 
@@ -117,23 +151,21 @@ pub(super) fn next_retry(
     now: Millis,
 ) -> Option<(ReleaseId, Millis)> {
     let (probation, release) = watched_release(state, environment)?;
-    let is_useless = |verdict| verdict >= ReleaseVerdict::Failing { severity: target::MAJOR };
-    if !is_useless(release.verdict)
+    // A rejected release that has to stop for the attempt cannot come back, so its failure must have lasted.
+    let has_been_down = |cause: Cause| {
+        target::verdict_for(state, release, &cause).is_some_and(ReleaseVerdict::is_down)
+            && has_lasted(state, release, &cause, now)
+    };
+    if !release.verdict.is_down()
+        || release.verdict == ReleaseVerdict::Rejected
+            && !failure(state, environment, (probation, release), now).is_some_and(has_been_down)
         || !state.can_start(release.id) && target::routed_instances(state, release).next().is_some()
         || state.open_deployments_of(environment.id).next().is_some()
     {
         return None;
     }
-    // A rejected release that had to stop for the attempt could not come back. That matters while it serves visitors.
-    let is_worth_keeping = release.verdict == ReleaseVerdict::Rejected
-        && !failure(state, environment, (probation, release), now).is_some_and(|cause| {
-            target::verdict_for(state, release, &cause).is_some_and(is_useless)
-                && has_lasted(state, release, &cause, now)
-        });
-    let stops_first = |r: &Release| r.spec.processes.keys().any(|p| limits(&r.spec, p).allow_zero);
-    let is_safe = |r: &Release| !is_worth_keeping || !stops_first(r) && !stops_first(release);
-    let mut alternatives = target::alternatives(state, environment, release);
-    alternatives.retain(|r| r.verdict != ReleaseVerdict::Rejected && is_safe(r));
+    let mut alternatives = alternatives(state, environment, (probation, release), release.verdict);
+    alternatives.retain(|r| r.verdict != ReleaseVerdict::Rejected);
     let next = alternatives.first()?;
     let repeats = probation.retries.saturating_add(1).saturating_sub(u32::try_from(alternatives.len()).ok()?);
     (repeats <= MAX_REPEATS).then(|| (next.id, probation.since.saturating_add(RETRY_PAUSE << repeats)))
@@ -190,7 +222,7 @@ fn failure(
     // The state of a worker says little while the HTTP process is still starting.
     let (first, others) = processes.split_first()?;
     process_failure(first)
-        .or_else(|| Analysis::of_probation(probation, release).breach(now))
+        .or_else(|| Analysis::of_probation(probation, release).breach(now, Some(probation.until)))
         .or_else(|| others.iter().filter(|_| is_serving(state, release, first)).find_map(process_failure))
 }
 

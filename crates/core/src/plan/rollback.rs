@@ -4,15 +4,16 @@ use std::collections::BTreeSet;
 
 use super::converge::is_stuck_stopping;
 use super::placement::candidate_nodes;
+use super::watch;
 use crate::databases::{failover, migrations};
 use crate::limits::check_workload;
 use crate::model::{
-    Cause, ClusterState, Deployment, DesiredState, Exit, Instance, Millis, NodeId, NodeStatus, ObservedState,
-    Phase, RELEASE_PROCESS, Release, Source,
+    Cause, ClusterState, Deployment, DesiredState, Exit, Instance, MILLION, Millis, NodeId, NodeStatus,
+    ObservedState, Phase, RELEASE_PROCESS, Ratio, Release, RollbackRules, Source,
 };
 use crate::nodes::assignment::instance_grace_period;
 use crate::nodes::{outage, reach};
-use crate::rollout::analysis::{Analysis, burst, has_control_group};
+use crate::rollout::analysis::{Analysis, has_control_group};
 use crate::rollout::smoke_test;
 use crate::rollout::strategy::limits;
 use crate::routing::acknowledged::is_served_by_all_edges;
@@ -25,7 +26,7 @@ pub(super) fn rollback_cause(state: &ClusterState, deployment: &Deployment, now:
     if let Some(cancelled_by) = &deployment.cancelled_by {
         return Some(Cause::Cancelled { actor: cancelled_by.clone() });
     }
-    let release = state.releases.get(&deployment.to)?;
+    let release = state.releases.get(&deployment.to).filter(|_| !deployment.is_promoted)?;
     if let Some(cause) = oversized_release(state, deployment, release) {
         return Some(cause);
     }
@@ -50,23 +51,10 @@ pub(super) fn rollback_cause(state: &ClusterState, deployment: &Deployment, now:
     {
         return Some(cause);
     }
-    let is_excused =
-        failover::affects(state, deployment.environment, now) && !has_control_group(state, deployment);
-    let mut breach = Analysis::of_deployment(deployment, &release.spec.rollback).breach(now);
-    // A burst only postpones the decision: a release that is still slow when its deployment must end is rolled back.
-    if breach.is_some()
-        && super::watch::awaits_verdict(state, deployment, deployment.watch_until.or(Some(now)), now)
-    {
-        breach = burst::breach_despite_burst(deployment, &release.spec.rollback, now);
-    }
-    if breach.is_some() && !is_excused {
-        return breach;
-    }
-    // A person who rolls back has chosen the release. Without a baseline, the previous one may be no better.
-    let jump =
-        deployment.error_jump.as_deref().filter(|jump| jump.is_conclusive() && !deployment.is_rollback());
-    if let Some(jump) = jump.filter(|_| release.spec.rollback.on_worker_errors) {
-        return Some(Cause::WorkerErrors { jump: jump.clone() });
+    // Without automatic rollback, the rollout goes on, and the deployment fails once its release is live.
+    let is_judged = !deployment.no_rollback || deployment.phase == Phase::Watching;
+    if let Some(cause) = work_failure(state, deployment, release, now).filter(|_| is_judged) {
+        return Some(cause);
     }
     let is_overdue = || deadline(state, deployment).is_some_and(|deadline| now >= deadline);
     if deployment.phase == Phase::Stepping && is_overdue() && !can_proceed(state, deployment, release) {
@@ -85,6 +73,40 @@ pub(super) fn rollback_cause(state: &ClusterState, deployment: &Deployment, now:
         });
     }
     None
+}
+
+/// Returns a cause if the release's instances are healthy, but do not do their work.
+fn work_failure(
+    state: &ClusterState,
+    deployment: &Deployment,
+    release: &Release,
+    now: Millis,
+) -> Option<Cause> {
+    let rules = &release.spec.rollback;
+    let is_excused =
+        failover::affects(state, deployment.environment, now) && !has_control_group(state, deployment);
+    let latency_counts_at = watch::latency_counts_at(state, deployment, rules, now);
+    let breach =
+        Analysis::of_deployment(deployment, rules).breach(now, latency_counts_at).filter(|_| !is_excused);
+    // A person who rolls back has chosen the release, so weaker evidence does not count against it.
+    if breach.is_some() || deployment.is_rollback() {
+        return breach;
+    }
+    // Without a baseline of error lines, the previous release may be no better.
+    let jump = deployment.error_jump.as_deref().filter(|jump| jump.is_conclusive() && rules.on_worker_errors);
+    home_page_failure(state, deployment, rules)
+        .filter(|_| !is_excused)
+        .or_else(|| Some(Cause::WorkerErrors { jump: jump?.clone() }))
+}
+
+/// Returns a cause if the release has broken the home page of a site that has too few visitors to judge it by.
+fn home_page_failure(state: &ClusterState, deployment: &Deployment, rules: &RollbackRules) -> Option<Cause> {
+    let archives = &state.environments.get(&deployment.environment)?.archives;
+    let status = archives.get(&deployment.to)?.home_status.filter(|status| *status >= 500)?;
+    let previous_status = archives.get(&deployment.from?)?.home_status.filter(|status| *status < 400)?;
+    let Ratio { count, total } = deployment.traffic.release_counts(deployment.to).failure_ratio();
+    (total.saturating_sub(count) < rules.min_requests && rules.error_rate_floor < MILLION)
+        .then_some(Cause::HomePage { status, previous_status })
 }
 
 /// Returns a cause if an earlier version has accepted a release with too many processes or instances, unless the

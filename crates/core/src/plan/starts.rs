@@ -132,7 +132,10 @@ fn start_budget(
         if may_overlap { (goal.min_serving(goal.limits) as usize).saturating_sub(healthy_count) } else { 0 };
     let counted =
         || present_instances.iter().filter(|i| !goal.is_restoring || goal.is_target(i) && i.is_active());
-    let leaving_count = counted().filter(|i| !i.is_active()).count();
+    // Once the new release serves, unhealthy old instances only wait for their replacements.
+    let has_served = active_instances.iter().any(|i| goal.is_target(i) && i.is_serving());
+    let is_leaving = |i: &Instance| !i.is_active() || has_served && !goal.is_target(i) && i.is_unhealthy();
+    let leaving_count = counted().filter(|i| is_leaving(i)).count();
     let replaces_old = may_overlap
         && goal.is_holding
         && active_instances.iter().any(|i| !goal.is_target(i) && goal.is_unsound(state, i));

@@ -41,7 +41,7 @@ pub(super) fn plan_takeover(
             if rollback::rollback_cause(state, deployment, now).is_none()
                 && !watch::awaits_verdict(state, deployment, deployment.timings.live_at, now) =>
         {
-            vec![end(Phase::Succeeded), begin]
+            [watch::end(state, deployment, now), vec![begin]].concat()
         }
         (Phase::Reverting, _) => vec![end(phase_after_revert(deployment)), begin],
         _ => Vec::new(),

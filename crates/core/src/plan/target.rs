@@ -15,9 +15,9 @@ use crate::routing::{moved_domains, shared_hosts};
 use crate::version;
 
 /// The severity of a failure that leaves most requests answered, such as slow responses or a broken worker.
-const MINOR: u64 = MILLION / 4;
+pub(super) const MINOR: u64 = MILLION / 4;
 /// The severity of a crash loop of the HTTP process.
-pub(super) const MAJOR: u64 = MILLION / 2;
+const MAJOR: u64 = MILLION / 2;
 /// How long a crash counts as a part of a crash loop. This is longer than the longest backoff.
 const RECENT: Millis = 120_000;
 
@@ -59,6 +59,9 @@ fn target_after(
     deployment: &Deployment,
     (failed, verdict): (&Release, ReleaseVerdict),
 ) -> Option<ReleaseId> {
+    if deployment.no_rollback && deployment.phase == Phase::Watching {
+        return Some(failed.id);
+    }
     let alternatives = alternatives(state, environment, failed);
     let previous = alternatives.iter().find(|r| Some(r.id) == deployment.from);
     let is_replacing = deployment.kind == DeploymentKind::Deploy && deployment.phase == Phase::Stepping;
@@ -73,7 +76,7 @@ fn target_after(
         return deployment.from;
     }
     // A newer release that fails may have been deployed because the others fail too, so it wins a tie.
-    let better = better_target(state, verdict, &alternatives, TieBreak::Stay).map(|(id, _)| id);
+    let better = better_target(state, verdict, &alternatives, false).map(|(id, _)| id);
     if better.is_none() && is_replacing && !state.has_served(failed) {
         let is_rejected = previous.is_some_and(|r| r.verdict == ReleaseVerdict::Rejected);
         return if is_rejected { Some(failed.id) } else { deployment.from };
@@ -81,21 +84,15 @@ fn target_after(
     better.or(Some(failed.id)).filter(|_| deployment.from.is_some() || !is_replacing)
 }
 
-/// What happens if an alternative has failed about as badly as the target.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum TieBreak {
-    Stay,
-    Return,
-}
-
-/// Returns the release that should replace a target with the bad verdict `verdict`, if any should.
+/// Returns the release that should replace a target with the bad verdict `verdict`, if any should. With `may_return`, an
+/// alternative that has failed about as badly does.
 pub(super) fn better_target(
     state: &ClusterState,
     verdict: ReleaseVerdict,
     alternatives: &[&Release],
-    tie_break: TieBreak,
+    may_return: bool,
 ) -> Option<(ReleaseId, TargetChange)> {
-    let (cannot_start, may_return) = (verdict == ReleaseVerdict::CannotStart, tie_break == TieBreak::Return);
+    let cannot_start = verdict == ReleaseVerdict::CannotStart;
     let is_better = |other: &&&Release| match (other.verdict, verdict) {
         (ReleaseVerdict::Good | ReleaseVerdict::Unproven, _) => true,
         // Severities are measured at different times, so a difference of a quarter counts as a tie.
@@ -161,22 +158,20 @@ fn keeps_to_its_hosts(state: &ClusterState, release: &Release, failed: &Release)
                 .all(|(host, _)| served.domains.contains(host) && served.path_prefix == routes.path_prefix)
 }
 
-/// Whether a release, with the database links that it would get, is the same as one that is already known.
+/// Whether a release, with the values that it would keep, is the same as one that is already known.
 fn is_duplicate(
     state: &ClusterState,
     environment: &Environment,
     failed: &Release,
     release: &Release,
 ) -> bool {
-    let links = values::links_to_keep(state, environment, failed, release);
-    if links.is_empty() {
+    let kept = values::to_keep(state, environment, failed, release);
+    if kept.is_empty() {
         return false;
     }
-    let variables = release.variables.clone().into_iter().chain(links).collect();
+    let copy = values::copy_with(release, &kept);
     let known = environment.alternatives().chain(environment.current).chain([failed.id]);
-    known
-        .filter_map(|id| state.releases.get(&id))
-        .any(|r| r.has_config(&release.source, &release.spec, (&variables, &release.files)))
+    known.filter_map(|id| state.releases.get(&id)).any(|r| r.is_equivalent(&copy))
 }
 
 /// Whether going back to a release keeps the password, the allowlist and the volumes that the current one has added.
@@ -212,6 +207,7 @@ pub(super) fn verdict_for(state: &ClusterState, release: &Release, cause: &Cause
     Some(match cause {
         Cause::Traffic { finding } if finding.verdict == Verdict::Slow => failing(MINOR),
         Cause::Traffic { finding } => failing(finding.new.rate().min(MILLION)),
+        Cause::HomePage { .. } => failing(MILLION),
         Cause::WorkerErrors { .. } => failing(MINOR),
         Cause::CrashLoop { .. } => {
             let processes = release.spec.processes.keys().filter(|name| is_essential(release, name));

@@ -158,7 +158,15 @@ fn deploy_command(project: &str, source: Source, spec: Spec) -> Command {
 
 fn deploy_command_in(project: &str, environment: &str, source: Source, spec: Spec) -> Command {
     let (project, environment) = (project.to_owned(), environment.to_owned());
-    Command::Deploy { project, environment, source, spec, supersede: false, upload_time: None }
+    Command::Deploy {
+        project,
+        environment,
+        source,
+        spec,
+        supersede: false,
+        upload_time: None,
+        no_rollback: false,
+    }
 }
 
 fn web_spec(instances: u32) -> Spec {

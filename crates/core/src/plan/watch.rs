@@ -1,11 +1,16 @@
-//! Ends the watch period of a deployment whose release has not failed.
+//! Ends the watch period of a deployment whose release has not been rolled back.
 
 use super::probation::CHECK_INTERVAL;
-use super::{Plan, migration, prepare, receipt, target};
+use super::target::{MINOR, judge};
+use super::{Plan, prepare, receipt};
 use crate::command::Action;
 use crate::databases::failover;
-use crate::model::{Cause, ClusterState, Deployment, Environment, Millis, Phase, ReleaseVerdict};
+use crate::model::{
+    Cause, ClusterState, Deployment, Environment, Finding, Millis, Phase, Progress, ReleaseVerdict,
+    RollbackRules, TargetChange,
+};
 use crate::rollout::analysis::Analysis;
+use crate::rollout::visitors;
 use crate::version;
 
 /// How long the end of a deployment waits to see whether failures last.
@@ -30,10 +35,11 @@ pub(super) fn plan_end(
     {
         return false;
     }
-    let has_passed = !is_doubtful && !is_excused || !is_watched(state, deployment);
+    let has_passed = !is_doubtful && !is_excused && visitor_failures(state, deployment, now).is_none()
+        || !is_watched(state, deployment);
     if has_passed && version::has_verdicts(state) && state.verdict(deployment.to) == ReleaseVerdict::Unproven
     {
-        plan.actions.push(target::judge(deployment.to, ReleaseVerdict::Good, None));
+        plan.actions.push(judge(deployment.to, ReleaseVerdict::Good, None));
     }
     if deployment.contracts_schema
         && !deployment.is_irreversible()
@@ -48,14 +54,62 @@ pub(super) fn plan_end(
         }
     } else if deployment.contracts_schema {
         prepare::plan_schema_contraction(state, environment, deployment, now, plan);
-    } else if let Some(actions) =
-        migration::plan_common_failure(state, deployment, now).filter(|_| !has_passed && !is_excused)
-    {
-        plan.actions.extend(actions);
     } else {
-        plan.actions.push(Action::End { deployment: deployment.id, phase: Phase::Succeeded });
+        plan.actions.extend(end(state, deployment, now));
     }
     true
+}
+
+/// Returns the actions that end a deployment and leave its release live. The visitors' result decides whether it has
+/// succeeded. If it has not, the probation decides whether going back can help.
+pub(super) fn end(state: &ClusterState, deployment: &Deployment, now: Millis) -> Vec<Action> {
+    let (Some(finding), Some(release)) =
+        (visitor_failures(state, deployment, now), state.releases.get(&deployment.to))
+    else {
+        return vec![Action::End { deployment: deployment.id, phase: Phase::Succeeded }];
+    };
+    let (id, cause) = (release.id, Cause::Traffic { finding });
+    let mut actions =
+        vec![Action::Retarget { from: id, to: id, change: TargetChange::Return, cause: cause.clone() }];
+    if finding.window.is_some() {
+        actions.push(judge(id, ReleaseVerdict::Failing { severity: MINOR }, Some(cause)));
+        let shared_rate =
+            Analysis::of_deployment(deployment, &release.spec.rollback).shared_failure_rate(now);
+        let previous =
+            deployment.from.filter(|previous| *previous != id && !state.verdict(*previous).is_bad());
+        actions.extend(
+            previous
+                .zip(shared_rate)
+                .map(|(previous, severity)| judge(previous, ReleaseVerdict::Failing { severity }, None)),
+        );
+    }
+    actions
+}
+
+fn visitor_failures(state: &ClusterState, deployment: &Deployment, now: Millis) -> Option<Finding> {
+    let release = state
+        .releases
+        .get(&deployment.to)
+        .filter(|_| version::has_verdicts(state) && !deployment.is_promoted)?;
+    visitors::failures(deployment, &release.spec.rollback, now)
+}
+
+/// Returns when slow responses begin to count: at the end of the watch period, and at the end of a canary's hold that
+/// lasts at least half as long.
+pub(super) fn latency_counts_at(
+    state: &ClusterState,
+    deployment: &Deployment,
+    rules: &RollbackRules,
+    now: Millis,
+) -> Option<Millis> {
+    let end_of_hold = |progress: &Progress| {
+        let step = progress.steps.get(progress.current_step)?;
+        progress.hold_until.filter(|_| step.hold >= (rules.watch / 2).max(1))
+    };
+    match deployment.watch_until {
+        Some(end) => (rules.watch > 0 && !awaits_verdict(state, deployment, Some(end), now)).then_some(end),
+        None => deployment.progress.values().find_map(end_of_hold),
+    }
 }
 
 /// Whether a deployment that could have ended at `since` waits a little longer, because its requests are failing.
@@ -71,7 +125,8 @@ pub(super) fn awaits_verdict(
 }
 
 fn is_watched(state: &ClusterState, deployment: &Deployment) -> bool {
-    state.releases.get(&deployment.to).is_some_and(|release| release.spec.rollback.watch > 0)
+    !deployment.is_promoted
+        && state.releases.get(&deployment.to).is_some_and(|release| release.spec.rollback.watch > 0)
 }
 
 fn is_doubtful(state: &ClusterState, deployment: &Deployment, now: Millis) -> bool {

@@ -1,6 +1,6 @@
 //! The problems of environments: outages, waits, jobs, and advice about their releases.
 
-use super::{Advice, List, Owner, Problem, ProblemKind as Kind, ProblemSeverity, basic_auth, days};
+use super::{Advice, List, Owner, Problem, ProblemKind as Kind, ProblemSeverity, basic_auth, days, values};
 use crate::apply::MAX_CLOCK_SKEW;
 use crate::model::{DAY, Environment, Job, Millis, RunOutcome, Source, WaitSubject};
 use crate::nodes::drain::display_name;
@@ -24,6 +24,7 @@ pub(super) fn add(list: &mut List<'_>) {
                 add_outage(list, Owner::Environment(environment.id), environment);
                 environment.jobs.iter().for_each(|(name, job)| add_job(list, environment, name, job));
                 add_old_image(list, environment);
+                values::add(list, environment);
             }
             Workload::DatabasePart(..) => add_outage(list, Owner::DatabasePart(environment.id), environment),
             Workload::Preview | Workload::DatabaseImage(_) => {}
@@ -64,10 +65,11 @@ pub(super) fn add_wait(list: &mut List<'_>, environment: Option<&Environment>, w
     let owner = environment.map_or(Owner::Cluster, |e| Owner::Environment(e.id));
     let prefix = environment.map_or_else(String::new, |_| format!("{}: ", display_name(state, environment)));
     let subject = format!("{prefix}{}", waits::describe_subject(state, &wait.subject));
-    let [summary, next, step] = wait.lines(state, list.clocks.now);
+    let lines = wait.lines(state, list.clocks.now);
+    let [summary, next, steps @ ..] = lines.as_slice() else { return };
     let (text, since) = (format!("{prefix}{summary}. {next}"), wait.since.map(|time| list.wall_time(time)));
     let problem = list.add(Kind::Blocked, (owner, &subject), text, wait.way_out.command(state));
-    (problem.advice, problem.since) = (Advice::Step(step), since);
+    (problem.advice, problem.since) = (Advice::Step(steps.join(". ")), since);
 }
 
 fn add_outage(list: &mut List<'_>, owner: Owner, environment: &Environment) {

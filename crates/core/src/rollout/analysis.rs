@@ -13,8 +13,6 @@
 //! baseline, the limit is about 25%. After 180 successful baseline requests, it has dropped to the configured
 //! floor.
 
-pub(crate) mod burst;
-
 use crate::model::{
     AllowedRates, Cause, ClusterState, Deployment, DeploymentTraffic, Evidence, Excused, Finding,
     LATENCY_BUCKETS, MILLION, Millis, Phase, Probation, Ratio, RatioPair, Release, ReleaseCounts, ReleaseId,
@@ -25,7 +23,7 @@ use crate::model::{
 const PRIOR_COUNTS: Ratio = Ratio { count: 2, total: 40 };
 
 /// A release that fails more than this share of its requests does not pass, however bad its baseline is.
-const MAX_PASSING_RATE: u64 = MILLION / 3;
+pub(super) const MAX_PASSING_RATE: u64 = MILLION / 3;
 
 /// If this share of the previous release's responses took longer than [`LONG_WAIT`], long waits are no failures.
 const LONG_POLL_RATE: u64 = MILLION / 4;
@@ -104,9 +102,7 @@ impl Baseline {
 
     /// Maximum failure rate, in parts per million.
     fn max_failure_rate(&self, rules: &RollbackRules) -> u64 {
-        let rate = with_prior(self.failures(&self.counts)).rate();
-        let scaled_rate = rate.saturating_mul(rules.error_rate_factor.into());
-        rate.midpoint(scaled_rate).min(halfway_to_max(rate)).min(self.ceiling).max(rules.error_rate_floor)
+        failure_limit(self.failures(&self.counts), rules, self.ceiling)
     }
 
     /// Maximum share of slow responses, in parts per million. The limit is at least 50%, because "slow" is
@@ -122,6 +118,13 @@ impl Baseline {
             regressed: Some(rules.not_found_limit).filter(|limit| *limit < MILLION && !self.is_rollback),
         }
     }
+}
+
+/// Returns the highest tolerated failure rate for a baseline, in parts per million.
+pub(super) fn failure_limit(baseline: Ratio, rules: &RollbackRules, ceiling: u64) -> u64 {
+    let rate = with_prior(baseline).rate();
+    let scaled_rate = rate.saturating_mul(rules.error_rate_factor.into());
+    rate.midpoint(scaled_rate).min(halfway_to_max(rate)).min(ceiling).max(rules.error_rate_floor)
 }
 
 fn with_prior(mut share: Ratio) -> Ratio {
@@ -177,11 +180,24 @@ impl<'a> Analysis<'a> {
         }
     }
 
-    /// Returns the cause for leaving the release, if its requests are one.
-    pub(crate) fn breach(self, now: Millis) -> Option<Cause> {
-        let finding = self.evaluate(now);
+    /// Returns the cause for leaving the release, if its requests are one. Slow responses count only from
+    /// `latency_counts_at` on, because new instances start cold and bursts of requests pass.
+    pub(crate) fn breach(self, now: Millis, latency_counts_at: Option<Millis>) -> Option<Cause> {
+        let mut evidence = self.scored(&Baseline::new(self), now);
+        if latency_counts_at.is_none_or(|at| now < at) {
+            evidence.slow = Score::default();
+        }
+        let finding = Analysis { evidence: &evidence, ..self }.evaluate(now);
         matches!(finding.verdict, Verdict::Failing | Verdict::Slow | Verdict::NotFound)
             .then_some(Cause::Traffic { finding })
+    }
+
+    /// Returns the previous release's failure rate if this one keeps failing, and that one failed about as often.
+    pub(crate) fn shared_failure_rate(self, now: Millis) -> Option<u64> {
+        let Finding { new, old, .. } = self.evaluate(now);
+        let rate = old.rate().max(self.evidence.failing.observed.old.rate()).min(MILLION);
+        (self.is_doubtful(now) && new.rate() > self.rules.error_rate_floor && rate >= new.rate() / 2)
+            .then_some(rate)
     }
 
     /// Whether the release fails too much to pass, even if that is no breach.

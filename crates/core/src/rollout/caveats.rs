@@ -2,17 +2,21 @@
 
 use super::command_harm;
 use crate::model::{
-    Cause, ClusterState, DAY, Deployment, Environment, EventGroup, EventKind, Excused, MigrationEvent,
-    Millis, Phase, Release,
+    Cause, ClusterState, DAY, Deployment, Environment, EventGroup, EventKind, Excused, Instance,
+    InstanceGroup, MigrationEvent, Millis, Phase, Reason, Release, Traffic,
 };
+use crate::text::DRAIN_ADVICE;
 
 const HARM_WARNING_TIME: Millis = 60 * 60_000;
+/// Bounds the search for a warning among the instances of an environment.
+const RECENT_INSTANCES: usize = 100;
 
 /// Returns the deployment's incidents, and what could not be checked, as sentences without final periods.
 #[must_use]
 pub fn caveats(state: &ClusterState, deployment: &Deployment) -> Vec<String> {
     let mut caveats: Vec<_> = deployment.incidents.describe_faults().collect();
     caveats.extend(release_command_caveat(deployment));
+    caveats.extend(limit_caveats(state, deployment));
     if deployment.command_instance.is_some() {
         // A first deployment is never rehearsed, so that fact would only distract from the cause of its failure.
         let is_failed_first = deployment.from.is_none() && deployment.cause.is_some();
@@ -31,8 +35,8 @@ pub fn caveats(state: &ClusterState, deployment: &Deployment) -> Vec<String> {
             names.join(", ")
         ));
     }
-    if let Some(release) = state.releases.get(&deployment.to).filter(|_| deployment.phase == Phase::Succeeded)
-    {
+    let stays = deployment.phase == Phase::Succeeded || deployment.is_kept;
+    if let Some(release) = state.releases.get(&deployment.to).filter(|_| stays) {
         caveats.extend(unchecked_processes(deployment, release).chain(excused_requests(deployment)));
     }
     caveats
@@ -47,7 +51,38 @@ pub fn warnings(state: &ClusterState, environment: &Environment) -> Vec<String> 
         .filter(|d| d.phase.is_active() || environment.current == Some(d.to));
     let own =
         deployment.into_iter().flat_map(|d| worker_warning(state, d).into_iter().chain(migration_warning(d)));
-    own.chain(harm_warning(state, environment)).collect()
+    own.chain(harm_warning(state, environment)).chain(cut_warning(state, environment)).collect()
+}
+
+/// Names the settings at whose limits requests have failed.
+fn limit_caveats(state: &ClusterState, deployment: &Deployment) -> impl Iterator<Item = String> {
+    let Traffic { cut, overloaded, .. } = deployment.traffic.total().traffic;
+    let mut events = state.events.in_group(EventGroup::ByDeployment(deployment.id));
+    let has_timed_out = cut > 0 && events.any(|event| matches!(event.kind, EventKind::DrainTimedOut { .. }));
+    let cut = has_timed_out.then(|| format!("Requests cut off at the drain timeout: {cut}; {DRAIN_ADVICE}"));
+    let overloaded = (overloaded > 0).then(|| {
+        format!("Requests refused at the `concurrency` limit: {overloaded}; raise it, or add instances")
+    });
+    cut.into_iter().chain(overloaded)
+}
+
+/// Warns for a while if the repair of an instance has cut requests off, which no deployment's summary would show.
+fn cut_warning(state: &ClusterState, environment: &Environment) -> Option<String> {
+    let is_repair = |i: &Instance| {
+        matches!(
+            i.decisions.withdrawn.as_ref().map(|decision| &decision.reason),
+            Some(Reason::Unhealthy { .. })
+        )
+    };
+    let is_recent =
+        |i: &Instance| i.stopped_at.is_some_and(|at| state.clock < at.saturating_add(HARM_WARNING_TIME));
+    let mut newest =
+        state.instances.in_group(InstanceGroup::ByEnvironment(environment.id)).rev().take(RECENT_INSTANCES);
+    let instance = newest.find(|i| i.aborted_requests > 0 && is_repair(i) && is_recent(i))?;
+    Some(format!(
+        "Requests were cut off when {} was replaced for failing its health check; {DRAIN_ADVICE}.",
+        instance.id
+    ))
 }
 
 /// Warns while the deployment runs, and for a while afterwards unless a working release has replaced the harmed one.

@@ -74,6 +74,7 @@ pub fn simulate(
         spec: spec.clone(),
         supersede: false,
         upload_time: None,
+        no_rollback: false,
     })?;
     let (Outcome::Done(Resource::Deployment(id)) | Outcome::NoChange(Resource::Deployment(id))) = outcome
     else {

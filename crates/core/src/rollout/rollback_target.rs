@@ -1,18 +1,53 @@
 //! Finds the next older release of an environment, so that repeated rollbacks go further back.
 
-use crate::model::{ClusterState, Deployment, DeploymentId, DeploymentKind, Environment, Phase};
+use super::values;
+use crate::model::{
+    ClusterState, Deployment, DeploymentId, DeploymentKind, Environment, Phase, Release, ReleaseVerdict,
+    RotatedSecrets,
+};
 
 /// Returns the newest rollback target that predates the first deployment of the current release, or `None` if
 /// no older one is retained.
 #[must_use]
 pub fn next_older_target(state: &ClusterState, environment: &Environment) -> Option<DeploymentId> {
-    older_deployments(state, environment).find(|d| state.is_rollback_target(environment, d)).map(|d| d.id)
+    next_older_target_with(state, environment, environment.rotated_secrets())
 }
 
-/// Returns the deployments of other releases that predate the first deployment of the current one, newest first.
+/// Like [`next_older_target`], for a person's choice about secrets.
+#[must_use]
+pub fn next_older_target_with(
+    state: &ClusterState,
+    environment: &Environment,
+    secrets: RotatedSecrets,
+) -> Option<DeploymentId> {
+    // A restart after a rollback is newer than the release that the rollback has left, but its code is not.
+    let was_left = |left: &Deployment| {
+        let earlier = state.deployments_of(environment.id).filter(|d| d.id < left.id);
+        let mut pairs =
+            earlier.filter_map(|d| state.releases.get(&d.to).zip(state.release(environment.current)));
+        state.verdict(left.to) == ReleaseVerdict::Rejected
+            && pairs.any(|(release, current)| is_same(state, release, current, secrets))
+    };
+    older_deployments(state, environment, secrets)
+        .find(|d| state.is_rollback_target(environment, d) && !was_left(d))
+        .map(|d| d.id)
+}
+
+/// Returns the names of the secrets that have been rotated since a deployment's release ran.
+#[must_use]
+pub fn rotated_names(state: &ClusterState, deployment: &Deployment) -> Vec<String> {
+    let found = state.environments.get(&deployment.environment).zip(state.releases.get(&deployment.to));
+    found.map_or_else(Vec::new, |(environment, release)| {
+        values::rotated_secrets(state, environment, release, None).into_keys().collect()
+    })
+}
+
+/// Returns the deployments of other releases that predate the first deployment of the current one, newest first. If
+/// secrets are kept, a release must differ in more than those.
 pub(crate) fn older_deployments<'a>(
     state: &'a ClusterState,
-    environment: &Environment,
+    environment: &'a Environment,
+    secrets: RotatedSecrets,
 ) -> impl Iterator<Item = &'a Deployment> + use<'a> {
     let watched = watched_rollback(state, environment);
     let current_release = state.release(watched.map(|d| d.to).or(environment.current));
@@ -24,8 +59,25 @@ pub(crate) fn older_deployments<'a>(
     state.deployments_of(environment.id).filter(move |deployment| {
         let releases = state.releases.get(&deployment.to).zip(current_release);
         first_deployment.is_some_and(|first| deployment.id < first.id)
-            && releases.is_some_and(|(release, current)| !release.is_equivalent(current))
+            && releases.is_some_and(|(release, current)| !is_same(state, release, current, secrets))
     })
+}
+
+/// Whether a rollback to `release` would run the same as `current`.
+pub(crate) fn is_same(
+    state: &ClusterState,
+    release: &Release,
+    current: &Release,
+    secrets: RotatedSecrets,
+) -> bool {
+    let with_secrets = |e| values::copy_with(release, &values::rotated_secrets(state, e, release, None));
+    release.is_equivalent(current)
+        || secrets == RotatedSecrets::Keep
+            && release.source.is_same(&current.source)
+            && state
+                .environments
+                .get(&release.environment)
+                .is_some_and(|e| with_secrets(e).is_equivalent(current))
 }
 
 /// Whether a rollback without a target goes to [`next_older_target`]. Otherwise it undoes the unfinished deployment, or

@@ -1,9 +1,13 @@
-//! The variables and secrets that a rollback changes, and the database links that it keeps.
+//! The variables and secrets that a rollback changes, and the database links and rotated secrets that it keeps.
 
 use std::collections::BTreeSet;
 
 use crate::databases::routing::{find_unlinked, linked};
-use crate::model::{ClusterState, Environment, Redacted, Release, ReleaseVerdict, Variables};
+use crate::model::{
+    ClusterState, Deployment, Environment, Phase, Redacted, Release, ReleaseId, ReleaseVerdict,
+    RotatedSecrets, Variables,
+};
+use crate::previews::config_layers;
 
 /// Returns the names of the variables and secrets whose values differ between two releases.
 #[must_use]
@@ -14,8 +18,73 @@ pub fn changed_names(from: &Release, to: &Release) -> Vec<String> {
     names.cloned().collect::<BTreeSet<_>>().into_iter().collect()
 }
 
-/// Returns the values that `to` must take over when it replaces `failed`, so that the database stays the same.
-pub(crate) fn links_to_keep(
+/// Returns the values that `to` must take over when it replaces `failed` automatically.
+pub(crate) fn to_keep(
+    state: &ClusterState,
+    environment: &Environment,
+    failed: &Release,
+    to: &Release,
+) -> Variables {
+    let mut values = links_to_keep(state, environment, failed, to);
+    // A release that is the target already has the secrets that a person has chosen.
+    let is_target = to.id == failed.id || environment.current == Some(to.id);
+    if environment.rotated_secrets() == RotatedSecrets::Keep && !is_target {
+        values.extend(rotated_secrets(state, environment, to, Some(failed.id)));
+    }
+    values
+}
+
+/// Returns a copy of a release in which `values` replace those of the same names.
+pub(crate) fn copy_with(release: &Release, values: &Variables) -> Release {
+    let mut copy = release.clone();
+    for (name, value) in copy.variables.iter_mut().chain(&mut copy.files) {
+        if let Some(kept) = values.get(name) {
+            value.clone_from(kept);
+        }
+    }
+    copy
+}
+
+/// Returns the secrets of `to` that a later deployment has changed with success, with their new values. `failed` is the
+/// release that is being rolled back automatically, if any.
+#[must_use]
+pub fn rotated_secrets(
+    state: &ClusterState,
+    environment: &Environment,
+    to: &Release,
+    failed: Option<ReleaseId>,
+) -> Variables {
+    let has_succeeded = |d: &&Deployment| {
+        let verdict = state.verdict(d.to);
+        let was_left = Some(d.to) == failed
+            || Some(d.to) != environment.current
+                && matches!(verdict, ReleaseVerdict::Failing { .. } | ReleaseVerdict::CannotStart);
+        // If the next deployment cut the watch period short, the probation decides.
+        d.phase == Phase::Succeeded && d.ended_at >= d.watch_until
+            || !was_left
+                && (d.phase == Phase::Succeeded || d.took_effect() && verdict == ReleaseVerdict::Good)
+    };
+    let deployments = state.deployments_of(environment.id).filter(has_succeeded);
+    let releases: Vec<_> = deployments.filter_map(|d| state.releases.get(&d.to)).collect();
+    let project = state.project_of_environment(environment.id).unwrap_or_default();
+    let layers = config_layers(state, project, Some(environment), &to.spec);
+    let rotation = |name: &String| {
+        let old = to.value(name)?;
+        let new = releases.iter().find(|r| r.value(name).is_some()).filter(|r| r.id > to.id)?.value(name)?;
+        let fits = !new.is_binary() || to.files.contains_key(name);
+        // The URLs of managed databases follow their links.
+        (new != old && fits && !is_database_url(state, old) && !is_database_url(state, new))
+            .then(|| (name.clone(), new.clone()))
+    };
+    layers.iter().flat_map(|layer| layer.secrets.keys()).filter_map(rotation).collect()
+}
+
+pub(crate) fn is_database_url(state: &ClusterState, value: &Redacted) -> bool {
+    state.databases.values().any(|database| database.has_url(value))
+}
+
+/// Returns the values that keep the database the same when `to` replaces `failed`.
+fn links_to_keep(
     state: &ClusterState,
     environment: &Environment,
     failed: &Release,

@@ -13,10 +13,13 @@ use super::table::{
 use super::{address, websockets};
 use crate::model::{
     Certificate, ClusterState, Deployment, DesiredState, Environment, EnvironmentId, EnvironmentStatus,
-    Https, Instance, Maintenance, NodeId, ObservedState, Phase, ProcessSpec, Project, Release, ReleaseId,
-    RouteOptions, RouteRules, Spec, Strategy,
+    Https, Instance, Maintenance, Millis, NodeId, ObservedState, Phase, ProcessSpec, Project, Release,
+    ReleaseId, RouteOptions, RouteRules, Spec, Strategy,
 };
-use crate::rollout::rollback_traffic;
+use crate::rollout::ranking;
+
+/// Is divisible by the usual instance counts, so that dividing a share among instances needs no rounding.
+const WEIGHT_PER_PERCENT: u32 = 27_720;
 
 /// Cluster-wide inputs for resolving the host names of environments.
 pub(crate) struct HostContext<'a> {
@@ -85,6 +88,7 @@ pub(crate) fn environment_routes(
     let local_instances = local_targets(state, node, &instances, &choices);
     let hung_nodes: BTreeSet<_> =
         instances.iter().filter(|(i, _)| is_bypassed(i, &instances)).map(|(i, _)| i.node).collect();
+    let longest_wait = longest_wait(state, &instances);
     let maintenance = environment.maintenance.clone();
     let maintenance =
         maintenance.or_else(|| stopped_response(state, environment).filter(|_| choices.is_empty()));
@@ -96,6 +100,7 @@ pub(crate) fn environment_routes(
         maintenance: maintenance.clone(),
         local_targets: local_instances.clone(),
         hung_nodes: hung_nodes.clone(),
+        longest_wait,
         options: Options { long_wait: options.long_wait, ..Options::default() },
         ..Route::default()
     };
@@ -118,6 +123,7 @@ pub(crate) fn environment_routes(
             archives: archives.clone(),
             incoming_release,
             hung_nodes: hung_nodes.clone(),
+            longest_wait,
         }
     });
     [internal_route].into_iter().chain(public_routes).collect()
@@ -293,6 +299,11 @@ fn routable_instances<'a>(
     state.with_process_specs(instances).filter_map(with_protocol).collect()
 }
 
+fn longest_wait(state: &ClusterState, routable: &[(&Instance, Protocol)]) -> Option<Millis> {
+    let specs = state.with_process_specs(routable.iter().map(|(instance, _)| *instance));
+    specs.filter_map(|(_, process)| process?.requests.longest_wait()).max()
+}
+
 /// Whether an instance is hung and another one can take its requests.
 fn is_bypassed(instance: &Instance, routable: &[(&Instance, Protocol)]) -> bool {
     instance.hung
@@ -321,44 +332,48 @@ fn select_backends(
             *counts.entry((instance.release, instance.node)).or_default() += 1;
         }
         if !counts.is_empty() {
-            return assign_rollback_weights(state, environment, counts);
+            return assign_weights_by_rank(state, environment, counts);
         }
     }
     (Vec::new(), None)
 }
 
-/// Weights the backends so that a release being rolled back gets only the traffic that the other releases
-/// cannot handle.
-fn assign_rollback_weights(
+/// Weights the backends so that a release gets only the traffic that those of a better rank cannot handle.
+fn assign_weights_by_rank(
     state: &ClusterState,
     environment: &Environment,
-    mut good_backends: BTreeMap<(ReleaseId, NodeId), u32>,
+    counts: BTreeMap<(ReleaseId, NodeId), u32>,
 ) -> (Vec<Backend>, Option<StickyCookie>) {
-    let releases = || good_backends.keys().map(|(release, _)| release);
+    let releases = || counts.keys().map(|(release, _)| release);
     if releases().min() == releases().max() {
-        return assign_weights(state, environment, good_backends);
+        return assign_weights(state, environment, counts);
     }
-    let bad_backends: BTreeMap<_, _> = good_backends
-        .extract_if(.., |(release, _), _| rollback_traffic::is_fallback_only(state, environment, *release))
-        .collect();
-    if good_backends.is_empty() {
-        return assign_weights(state, environment, bad_backends);
+    let mut groups = BTreeMap::<_, BTreeMap<_, _>>::new();
+    for ((release, node), count) in counts {
+        groups.entry(ranking::rank(state, environment, release)).or_default().insert((release, node), count);
     }
-    let (good_count, bad_count) = (good_backends.values().sum::<u32>(), bad_backends.values().sum::<u32>());
-    let share = rollback_traffic::sustainable_percent(good_count, desired_instances(state, environment));
-    let choice = |release, node, instances, weight| Backend { release, node, weight, instances };
-    if bad_count == 0 || share == 100 {
-        let (mut choices, sticky) = assign_weights(state, environment, good_backends);
-        choices.extend(bad_backends.into_iter().map(|((release, node), n)| choice(release, node, n, 0)));
-        return (choices, sticky);
+    let desired_count = desired_instances(state, environment);
+    let (mut backends, mut sticky, mut remaining) = (Vec::new(), None, 100);
+    while let Some((_, group)) = groups.pop_first() {
+        let size = group.values().sum::<u32>();
+        let capacity =
+            if groups.is_empty() { 100 } else { ranking::sustainable_percent(size, desired_count) };
+        let share = capacity.min(remaining);
+        remaining -= share;
+        if share == 100 {
+            let weighted;
+            (weighted, sticky) = assign_weights(state, environment, group);
+            backends.extend(weighted);
+            continue;
+        }
+        backends.extend(group.into_iter().map(|((release, node), instances)| Backend {
+            release,
+            node,
+            weight: share * WEIGHT_PER_PERCENT / size * instances,
+            instances,
+        }));
     }
-    let good_weights = good_backends
-        .into_iter()
-        .map(|((r, node), n)| choice(r, node, n, n.saturating_mul(share * bad_count)));
-    let bad_weights = bad_backends
-        .into_iter()
-        .map(|((r, node), n)| choice(r, node, n, n.saturating_mul((100 - share) * good_count)));
-    (good_weights.chain(bad_weights).collect(), None)
+    (backends, sticky)
 }
 
 /// Returns the desired number of HTTP instances of an environment.

@@ -175,6 +175,9 @@ pub struct Route {
     /// waiting on such a node is also sent to another node.
     #[serde(rename = "hung", default, skip_serializing_if = "BTreeSet::is_empty")]
     pub hung_nodes: BTreeSet<NodeId>,
+    /// See [`RequestLimits::longest_wait`]. A client that leaves sooner has cancelled its request.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub longest_wait: Option<Millis>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

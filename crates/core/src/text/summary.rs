@@ -15,7 +15,7 @@ pub enum Stage {
     Finalizing,
     /// All instances were replaced, but too many requests did not reach any instance.
     Serving,
-    /// The release failed, but stays because no other is better.
+    /// The deployment failed, but its release stays.
     Kept,
 }
 
@@ -84,10 +84,7 @@ impl DeploymentSummary<'_> {
                 return format!("{subject} failed in its last step; release r{} stays live.", self.release);
             }
             (_, Stage::Kept) => {
-                return format!(
-                    "{subject} failed; r{} stays, because there is no better release to return to.",
-                    self.release
-                );
+                return format!("{subject} failed and was not rolled back; r{} stays.", self.release);
             }
             (_, Stage::Serving) => {
                 return format!(
@@ -165,14 +162,15 @@ impl Disruptions {
     }
 }
 
-/// Returns a line such as `1204 requests during the deployment, 0 failed, 3 got a 5xx from the application, 2
-/// assets missed.` All counts except the first two are omitted if they are 0.
+/// Returns a line such as `1204 requests during the deployment, 3 failed, of which 3 got a 5xx from the application, 2
+/// assets missed.` `failed` excludes the `app_errors`. All counts except the first two are omitted if they are 0.
 #[must_use]
 pub fn format_traffic(requests: u64, failed: u64, app_errors: u64, disruptions: Disruptions) -> String {
     let unit = if requests == 1 { "request" } else { "requests" };
-    let mut line = format!("{requests} {unit} during the deployment, {failed} failed");
+    let mut line =
+        format!("{requests} {unit} during the deployment, {} failed", failed.saturating_add(app_errors));
     if app_errors > 0 {
-        line.push_str(&format!(", {app_errors} got a 5xx from the application"));
+        line.push_str(&format!(", of which {app_errors} got a 5xx from the application"));
     }
     for (count, noun, outcome) in [
         (disruptions.assets_missed, "asset", "missed"),

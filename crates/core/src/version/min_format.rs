@@ -25,6 +25,10 @@ pub(super) fn for_command(command: &Command) -> u16 {
 #[expect(clippy::wildcard_enum_match_arm, reason = "the contents of a new command are as new as the command")]
 fn for_contents(command: &Command) -> u16 {
     match command {
+        Command::Deploy { no_rollback: true, .. }
+        | Command::Redeploy { no_rollback: true, .. }
+        | Command::Rollback { secrets: Some(_), .. } => super::FORMAT_0_17,
+        Command::SetSecrets(change) if !change.withdraw.is_empty() => super::FORMAT_0_17,
         Command::Deploy { source, spec, upload_time, .. } => newest_feature(source, spec)
             .format
             .max(max_required_format([(upload_time.is_some(), TIMINGS_FORMAT)])),
@@ -181,7 +185,7 @@ fn for_reason(reason: &Reason) -> u16 {
 fn for_cause(cause: &Cause) -> u16 {
     match cause {
         Cause::WorkerErrors { .. } | Cause::Migration { .. } | Cause::SmokeTest { .. } => FORMAT_0_16,
-        Cause::Build { out_of_memory: true, .. } => super::FORMAT_0_17,
+        Cause::Build { out_of_memory: true, .. } | Cause::HomePage { .. } => super::FORMAT_0_17,
         Cause::Unserved { .. } => MACHINES_FORMAT,
         Cause::Exited { .. }
         | Cause::Unhealthy { .. }
@@ -208,6 +212,7 @@ fn for_observation(observation: &Observation) -> u16 {
             max_required_format([(image.architecture().is_some(), NETWORK_FORMAT)])
         }
         Observation::PreviewRequested { .. } => PREVIEWS_FORMAT,
+        Observation::Archived { result, .. } if result.home_status.is_some() => super::FORMAT_0_17,
         Observation::Archived { .. } => ASSETS_FORMAT,
         Observation::Traffic { stats, .. } => for_traffic(stats),
         Observation::Baseline { baseline, .. } => for_traffic(&baseline.stats),

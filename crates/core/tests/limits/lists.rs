@@ -68,6 +68,7 @@ pub(crate) const LISTS: &[List] = &[
     ("set_secrets.set", 2_000, |n| map(n, "S#", json!({ "value": "secret", "form": "variable" }))),
     ("set_secrets.remove", 2_000, |n| list(n, "S#")),
     ("set_secrets.retire", 2_000, |n| list(n, "S#")),
+    ("set_secrets.withdraw", 2_000, |n| list(n, "S#")),
     ("create_token.role/Projects", 100, |n| map(n, "project#", "viewer")),
     ("access/add_person.grant/Projects", 100, |n| map(n, "project#", "viewer")),
     ("access/set_person.grant/Projects", 100, |n| map(n, "project#", "viewer")),

@@ -211,6 +211,7 @@ fn random_action(world: &mut World) {
                 project: world.project.clone(),
                 environment: "production".to_owned(),
                 to: None,
+                secrets: None,
             });
         }
         5 => {

@@ -46,7 +46,7 @@ fn success_summary_includes_duration_and_traffic() {
     let rollback_detail = DeploymentDetail { deployment: Some(rollback), ..DeploymentDetail::default() };
     assert_eq!(
         render(&rollback_detail),
-        "Rollback #42 of my-app (production) succeeded: r7 is live after 31s. 1204 requests during the deployment, 0 failed, 3 got a 5xx from the application."
+        "Rollback #42 of my-app (production) succeeded: r7 is live after 31s. 1204 requests during the deployment, 3 failed, of which 3 got a 5xx from the application."
     );
 }
 
@@ -66,7 +66,7 @@ fn failure_summary_includes_reason_instance_and_log() {
     let detail = DeploymentDetail {
         deployment: Some(failed_deployment),
         instances: vec![instance("i3", 6, "serving"), instance("i4", 6, "serving"), crashed_instance],
-        events: Vec::new(),
+        ..DeploymentDetail::default()
     };
     assert_eq!(
         render(&detail),
@@ -105,6 +105,7 @@ fn failed_release_command_reports_no_instance_replaced() {
         deployment: Some(failed_deployment),
         instances: vec![instance("i3", 6, "serving"), release_instance],
         events: ["building", "built", "release_started", "reverting", "ended"].map(event).into(),
+        ..DeploymentDetail::default()
     };
     assert_eq!(
         render(&detail),
@@ -130,6 +131,7 @@ fn failure_to_store_the_image_is_a_build_failure_even_if_an_instance_started() {
         deployment: Some(Deployment { build_failed: true, ..deployment("rolled_back") }),
         instances: Vec::new(),
         events: ["building", "storing", "starting", "reverting", "ended"].map(event).into(),
+        ..DeploymentDetail::default()
     });
     assert!(
         text.contains("failed to build; r6 is still live") && text.contains("deployments logs 42"),
@@ -189,6 +191,7 @@ fn finds_failed_instance_from_events_if_not_in_reason() {
         deployment: Some(failed_deployment),
         instances: vec![instance("i8", 7, "gone"), instance("i9", 7, "gone")],
         events: vec![event("crashed", "i8"), event("starting", "i9"), event("removed", "i9")],
+        ..DeploymentDetail::default()
     };
     assert!(render(&detail).contains("Instance  i8 (web, r7) on n2"), "{}", render(&detail));
 }
@@ -205,6 +208,7 @@ fn failure_in_last_step_keeps_new_release() {
         deployment: Some(failed_deployment),
         instances: vec![instance("i7", 7, "serving")],
         events: ["watching", "release_started", "failed", "ended"].map(event).into(),
+        ..DeploymentDetail::default()
     };
     let text = render(&detail);
     assert!(

@@ -49,7 +49,7 @@ pub(crate) struct ServedRequest<'a> {
     pub(crate) minute: u16,
 }
 
-/// Whether a response took a [long time](crate::patience::LONG_WAIT).
+/// Whether a response took a [long time](crate::outcome::LONG_WAIT).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Pace {
     Prompt,

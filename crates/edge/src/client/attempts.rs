@@ -7,15 +7,16 @@ use temps_core::model::{InstanceId, NodeId, ReleaseId};
 
 use super::body_watch::Remainder;
 use super::local_reply::{LocalReply, peer_fault};
-use super::outcome::PendingRequest;
+use super::pending::PendingRequest;
 use crate::client::body::ResponseBody;
 use crate::client::connections::ActiveRequest;
 use crate::client::headers::{ANSWERED_BY, FAILED_HEADER, FAILED_ONCE};
 use crate::client::log_entry::LogRecord;
 use crate::client::request_id::RequestContext;
 use crate::client::requested_host::{Refusal, RequestedHost};
-use crate::counters::{CounterHandle, Fault};
+use crate::counters::CounterHandle;
 use crate::http1::body::Incoming;
+use crate::outcome::{Ending, Fault, Outcome, classify};
 use crate::routing::affinity::InstancePin;
 use crate::routing::pick::{Exclusions, Selector};
 use crate::routing::wait::Waiter;
@@ -29,6 +30,8 @@ use crate::worker::{Forward, Worker};
 /// An application's response and where it came from.
 pub(crate) struct UpstreamResponse {
     pub(crate) response: Response<Incoming>,
+    /// What the head says. The body may still fail.
+    pub(crate) outcome: Outcome,
     pub(crate) remainder: Remainder,
     pub(crate) connection: Option<UpstreamConnection>,
     pub(crate) lease: Option<Lease>,
@@ -107,10 +110,11 @@ impl Attempts {
         let uid = lease.pool.instance.uid;
         match instance::send(&lease, call, &worker.shared.retries).await {
             SendResult::Response(response, connection) => {
-                let remainder = lease.record_response(call, &response);
+                let (outcome, remainder) = lease.record_response(call, &response);
                 let release = Some(lease.pool.instance.release);
                 return Some(UpstreamResponse {
                     response,
+                    outcome,
                     remainder,
                     connection,
                     lease: Some(lease),
@@ -120,7 +124,7 @@ impl Attempts {
             }
             SendResult::OverLimit(fault) => return self.give_up(fault),
             SendResult::Unsent(reason) => {
-                lease.record_refused();
+                lease.record(call, Ending::ConnectionRefused);
                 self.connect_error = reason;
             }
             SendResult::NoResponse(reason) => {
@@ -165,8 +169,16 @@ impl Attempts {
                     Selector::Any => None,
                 };
                 let remainder = Remainder::of(&response);
+                let outcome = match classify(Ending::of_head(&response)) {
+                    // The peer responds with an error of its own if it got no response from the application.
+                    Outcome::Failed(fault) => {
+                        Outcome::Failed(peer_fault(response.headers()).unwrap_or(fault))
+                    }
+                    outcome => outcome,
+                };
                 return Some(UpstreamResponse {
                     response,
+                    outcome,
                     remainder,
                     connection,
                     lease: None,

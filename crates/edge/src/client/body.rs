@@ -17,9 +17,8 @@ use crate::assets::body::FileBody;
 use crate::client::connections::ActiveRequest;
 use crate::client::headers::sanitize_trailers;
 use crate::client::log_entry::LogRecord;
-use crate::client::outcome::has_grpc_error;
-use crate::counters::Fault;
 use crate::http1::body::Incoming;
+use crate::outcome::{Ending, Fault, classify};
 use crate::upstream::event_stream::EventStream;
 use crate::upstream::peer_client;
 use crate::upstream::upload::{BodyError, Upload};
@@ -94,8 +93,10 @@ impl ResponseBody {
     fn pass_on(&mut self, mut frame: Frame<Bytes>, is_last: bool) -> Frame<Bytes> {
         if let Some(trailers) = frame.trailers_mut() {
             sanitize_trailers(trailers);
-            if let Some(guard) = self.guard.as_mut().filter(|_| has_grpc_error(trailers)) {
-                guard.record_call_error(trailers);
+            if let Some((guard, fault)) =
+                self.guard.as_mut().zip(classify(Ending::of_trailers(trailers)).fault())
+            {
+                guard.record_fault(fault);
             }
         }
         if let Some(data) = frame.data_mut() {

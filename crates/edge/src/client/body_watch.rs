@@ -8,7 +8,8 @@ use http::{Response, Uri};
 use http_body::Body;
 
 use crate::http1::body::Incoming;
-use crate::patience::Patience;
+use crate::outcome::Ending;
+use crate::slow_paths::SlowPaths;
 
 /// What is left of a response when its head arrives.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -63,8 +64,9 @@ impl BodyWatch {
         self.silent_since.take().map_or(Duration::ZERO, |since| since.elapsed())
     }
 
-    /// Whether the application should have sent more by now.
-    pub(crate) fn is_overdue(&self, patience: &Patience) -> bool {
-        self.silent_since.is_some_and(|since| patience.is_exceeded(self.path(), since.elapsed()))
+    /// Describes the departure of the client, if it was waiting for the application.
+    pub(crate) fn departure(&self, slow_paths: &SlowPaths) -> Option<Ending> {
+        let now = Instant::now();
+        Some(slow_paths.departure(self.path(), now.duration_since(self.silent_since?), now))
     }
 }

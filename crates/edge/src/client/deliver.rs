@@ -10,7 +10,7 @@ use crate::client::body_watch::{BodyWatch, Remainder};
 use crate::client::connections::ActiveRequest;
 use crate::client::headers::{contains_token, sanitize_response};
 use crate::client::log_entry::LogRecord;
-use crate::client::outcome::PendingBody;
+use crate::client::pending::PendingBody;
 use crate::client::response_guard::ResponseGuard;
 use crate::http1::body::Incoming;
 use crate::upstream::call::Call;

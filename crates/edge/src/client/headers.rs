@@ -50,8 +50,15 @@ pub(crate) fn sanitize_request(headers: &mut HeaderMap, client: &Client) -> Requ
             || (client.trusted_proxies.is_none() && is_forwarding_header(name))
     };
     // One pass over the names is cheaper than the lookups below.
-    if !headers.keys().any(|name| name == header::EXPECT || is_removed(name.as_str())) {
-        merge_cookies(headers);
+    let mut has_cookies = false;
+    let needs_cleaning = headers.keys().any(|name| {
+        has_cookies |= name == header::COOKIE;
+        name != header::HOST && (name == header::EXPECT || is_removed(name.as_str()))
+    });
+    if !needs_cleaning {
+        if has_cookies {
+            merge_cookies(headers);
+        }
         return options;
     }
     let mut accepts_trailers = false;
@@ -103,12 +110,16 @@ pub(crate) fn sanitize_peer_request(headers: &mut HeaderMap) -> RequestOptions {
 
 /// Sanitizes an application's response headers for the client.
 pub(crate) fn sanitize_response(headers: &mut HeaderMap) {
+    let is_removed = |name: &str| is_hop_by_hop(name) || name.starts_with("temps-");
+    if !headers.keys().any(|name| name == header::SET_COOKIE || is_removed(name.as_str())) {
+        return;
+    }
     // If both headers are present, `Content-Length` must be ignored.
     if headers.contains_key(header::TRANSFER_ENCODING) {
         headers.remove(header::CONTENT_LENGTH);
     }
     remove_connection_headers(headers);
-    remove_matching(headers, |name| is_hop_by_hop(name) || name.starts_with("temps-"));
+    remove_matching(headers, is_removed);
     if headers.get_all(header::SET_COOKIE).iter().any(sets_session_cookie) {
         let other_cookies =
             headers.get_all(header::SET_COOKIE).iter().filter(|value| !sets_session_cookie(value));

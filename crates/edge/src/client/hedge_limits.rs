@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use foldhash::fast::FixedState;
 use temps_core::model::NodeId;
 
-use crate::patience::lock;
+use crate::lock;
 
 /// Over the previous and the current period, the budget is `MIN_HEDGES` plus one hedge per `REQUESTS_PER_HEDGE`
 /// requests.

@@ -12,7 +12,7 @@ use crate::client::headers::{
     FAILED_HEADER, FAILED_ONCE, FAILURE_CAUSE, INSTANCE_STOPPED, NO_LOCAL_INSTANCE,
 };
 use crate::client::requested_host::Refusal;
-use crate::counters::Fault;
+use crate::outcome::Fault;
 
 /// The faults that edges report to each other by name. Any other, and an unknown name, is a reset.
 const FAULT_NAMES: [(Fault, &str); 3] = [

@@ -23,7 +23,7 @@ pub(crate) mod local_reply;
 pub(crate) mod log_entry;
 pub(crate) mod maintenance;
 pub(crate) mod network;
-pub(crate) mod outcome;
+pub(crate) mod pending;
 pub(crate) mod proxy_protocol;
 pub(crate) mod request_id;
 pub(crate) mod requested_host;

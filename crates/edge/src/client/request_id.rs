@@ -22,6 +22,16 @@ pub(crate) const REQUEST_ID: HeaderName = HeaderName::from_static("x-request-id"
 /// Maximum length of an ID supplied by a proxy.
 const MAX_ID_BYTES: usize = 128;
 
+/// The two hexadecimal digits of each byte.
+const HEX_PAIRS: [[u8; 2]; 256] = {
+    let (mut pairs, mut byte) = ([[0; 2]; 256], 0);
+    while byte < 256 {
+        pairs[byte] = [b"0123456789abcdef"[byte >> 4], b"0123456789abcdef"[byte & 15]];
+        byte += 1;
+    }
+    pairs
+};
+
 /// A request's ID and access log record.
 #[derive(Debug)]
 pub(crate) struct RequestContext {
@@ -99,8 +109,7 @@ fn uuid_v7(ms: u128, random: u128) -> [u8; 36] {
     // Where the two digits of each byte go.
     let positions = [0, 2, 4, 6, 9, 11, 14, 16, 19, 21, 24, 26, 28, 30, 32, 34];
     for (byte, position) in bits.to_be_bytes().into_iter().zip(positions) {
-        text[position] = b"0123456789abcdef"[usize::from(byte >> 4)];
-        text[position + 1] = b"0123456789abcdef"[usize::from(byte & 15)];
+        text[position..position + 2].copy_from_slice(&HEX_PAIRS[usize::from(byte)]);
     }
     text
 }

@@ -3,16 +3,16 @@
 use std::pin::Pin;
 use std::rc::Rc;
 use std::task::{Context, Poll, Waker};
+use std::time::Instant;
 
 use bytes::Bytes;
 use http_body::{Body, Frame};
 
 use super::body_watch::BodyWatch;
 use super::connections::ActiveRequest;
-use super::outcome::PendingBody;
-use crate::counters::Fault;
+use super::pending::PendingBody;
 use crate::http1::body::Incoming;
-use crate::patience::LONG_WAIT;
+use crate::outcome::{Ending, Fault, LONG_WAIT, classify};
 use crate::upstream::lease::Lease;
 use crate::upstream::peer_client;
 use crate::upstream::pool::UpstreamConnection;
@@ -44,9 +44,9 @@ impl ResponseGuard {
         let pause = watch.set_silent(polled.is_pending());
         self.lease.iter().for_each(|lease| lease.set_awaits_instance(polled.is_pending()));
         if pause >= LONG_WAIT && !matches!(polled, Poll::Ready(Some(Err(_)))) {
-            let of_edge = self.counters.as_ref().map(PendingBody::patience);
-            for patience in of_edge.into_iter().chain(self.lease.as_ref().map(Lease::patience)) {
-                patience.record_slow_path(watch.path(), pause);
+            let of_edge = self.counters.as_ref().map(PendingBody::slow_paths);
+            for slow_paths in of_edge.into_iter().chain(self.lease.as_ref().map(Lease::slow_paths)) {
+                slow_paths.record_pause(watch.path(), pause, Instant::now());
             }
         }
         polled
@@ -76,10 +76,11 @@ impl ResponseGuard {
         drop(lease);
     }
 
-    pub(super) fn record_call_error(&mut self, trailers: &http::HeaderMap) {
+    /// Records that a response has failed after its head.
+    pub(super) fn record_fault(&mut self, fault: Fault) {
         let client = self.watch.as_ref().and_then(|watch| watch.client);
-        self.lease.iter().for_each(|lease| lease.record_call_error(trailers, client));
-        self.counters.iter_mut().for_each(|counters| counters.fail(Fault::Application));
+        self.lease.iter().for_each(|lease| lease.record_late_fault(fault, client));
+        self.counters.iter_mut().for_each(|counters| counters.fail(fault));
     }
 
     /// Records that the client's side has stopped reading before the end of the stream.
@@ -100,17 +101,15 @@ impl ResponseGuard {
 
     /// Records an interrupted response and returns its cause.
     pub(super) fn fail(mut self, error: &BodyError) -> Fault {
-        let is_client_fault = self.upload.as_ref().is_some_and(|upload| upload.has_failed());
-        let fault = match &self.lease {
-            Some(lease) if !is_client_fault => lease.record_reset(),
-            Some(_) => Fault::Reset,
-            None => peer_client::classify_fault(&**error),
+        let has_client_failed = self.upload.as_ref().is_some_and(|upload| upload.has_failed());
+        let is_instance_stopping = match &self.lease {
+            Some(lease) => lease.is_withdrawn(),
+            None => peer_client::classify_fault(&**error) == Fault::Interrupted,
         };
-        if let (Some(counters), false) = (&mut self.counters, is_client_fault) {
-            counters.fail(fault);
-        }
+        let fault = classify(Ending::ConnectionClosed { is_instance_stopping, has_client_failed }).fault();
+        fault.into_iter().for_each(|fault| self.record_fault(fault));
         self.abandon();
-        fault
+        fault.unwrap_or_default()
     }
 
     /// Discards the exchange without reusing its connection, after a client disconnect or an interrupted

@@ -16,7 +16,7 @@ use http::{Request, Response, Uri, Version};
 use super::attempts::{Attempts, UpstreamResponse};
 use super::half_close::WatchedBody;
 use super::local_reply::LocalReply;
-use super::outcome::{PendingRequest, PendingUpload};
+use super::pending::{PendingRequest, PendingUpload};
 use super::response_rules::ResponseRules;
 use super::upload_buffer;
 use crate::assets::miss::{self, AssetMiss, Recovery};
@@ -32,8 +32,8 @@ use crate::client::request_id::RequestContext;
 use crate::client::requested_host::RequestedHost;
 use crate::client::unread_body::{discard, discard_request};
 use crate::client::{admission, compression, health, maintenance, tls, webhooks};
-use crate::counters::Fault;
 use crate::http1::body::Incoming;
+use crate::outcome::Fault;
 use crate::routing::access::{self, Requester};
 use crate::routing::affinity::Session;
 use crate::routing::pick::Exclusions;
@@ -55,15 +55,15 @@ pub(crate) async fn serve(
     let context = RequestContext::new(&worker, &client, &request);
     let host = RequestedHost::from_request(&request)
         .map(|host| host.with_internal_host(client.internal_host.as_ref()));
-    let negotiation =
-        host.as_ref().ok().and_then(|host| compression::negotiate(&worker, host.name(), &request));
+    let hostname = host.as_ref().map_or("", RequestedHost::name);
+    let negotiation = host.as_ref().ok().and_then(|_| compression::negotiate(&worker, hostname, &request));
     let requester = Requester::from_client(&client, &request);
-    let mut response = match (health::health_check_reply(&worker, &request, &host), host) {
+    let mut response = match (health::health_check_reply(&worker, &request, &host), &host) {
         (Some(reply), _) => discard_request(request, context.reply(&reply, "", active_request)),
         (None, Ok(host)) if webhooks::is_webhook(&request) => {
-            Box::pin(webhooks::forward(&worker, &client, &host, &context, active_request, request)).await
+            Box::pin(webhooks::forward(&worker, &client, host, &context, active_request, request)).await
         }
-        (None, Ok(host)) => match admit(&worker, &client, &requester, &host, &request) {
+        (None, Ok(host)) => match admit(&worker, &client, &requester, (host, hostname), &request) {
             Err((reply, delay)) => {
                 if let Some(delay) = delay {
                     Box::pin(tokio::time::sleep(delay)).await;
@@ -71,16 +71,23 @@ pub(crate) async fn serve(
                 discard_request(request, context.reply(&reply, host.display_name(), active_request))
             }
             Ok(response_rules) => {
-                let mut response =
-                    respond(&worker, &client, &host, (&context, &requester), active_request, request).await;
+                let mut response = respond(
+                    &worker,
+                    &client,
+                    (host, hostname),
+                    (&context, &requester),
+                    active_request,
+                    request,
+                )
+                .await;
                 if let Some(response_rules) = response_rules {
-                    response_rules.apply(&host, &mut response);
+                    response_rules.apply(host, &mut response);
                 }
                 response
             }
         },
         (None, Err(refusal)) => {
-            discard_request(request, context.reply(&LocalReply::Refused(refusal), "", active_request))
+            discard_request(request, context.reply(&LocalReply::Refused(*refusal), "", active_request))
         }
     };
     if worker.stopped_accepting_at.get().is_some()
@@ -98,10 +105,10 @@ fn admit(
     worker: &Worker,
     client: &Client,
     requester: &Requester<'_>,
-    host: &RequestedHost,
+    (host, hostname): (&RequestedHost, &str),
     request: &Request<Incoming>,
 ) -> Result<Option<ResponseRules>, (LocalReply, Option<Duration>)> {
-    if let Some(reply) = tls::challenge_or_redirect(worker, client, host, request) {
+    if let Some(reply) = tls::challenge_or_redirect(worker, client, hostname, request) {
         return Err((reply, None));
     }
     let admit_to = |route: &Route| {
@@ -114,7 +121,7 @@ fn admit(
             None => Ok(ResponseRules::for_request(route, client, requester, request.headers())),
         }
     };
-    worker.with_route(host.name(), request.uri().path(), admit_to).unwrap_or(Ok(None))
+    worker.with_route(hostname, request.uri().path(), admit_to).unwrap_or(Ok(None))
 }
 
 /// Inserts the path `/` into a target that has a query but no path, such as `http://a.example?b`.
@@ -135,7 +142,7 @@ fn add_root_path(uri: &mut Uri) {
 async fn respond(
     worker: &Rc<Worker>,
     client: &Client,
-    host: &RequestedHost,
+    (host, hostname): (&RequestedHost, &str),
     (context, requester): (&RequestContext, &Requester<'_>),
     active_request: ActiveRequest,
     mut request: Request<Incoming>,
@@ -145,7 +152,6 @@ async fn respond(
     let mut headers = parts.headers;
     let mut options = sanitize_request(&mut headers, client);
     insert_forwarding_headers(&mut headers, client, &host.header, &context.id);
-    let hostname = host.name();
     let path = parts.uri.path();
     let begin_buffering = |route: &Route| {
         let is_enabled = route.maintenance.is_none()
@@ -266,7 +272,7 @@ async fn respond(
             }
             continue;
         };
-        let counters = pending.respond(&upstream.response, upstream.remainder);
+        let counters = pending.respond(upstream.outcome, upstream.remainder);
         let instance = session.and_then(|_| upstream.instance(worker));
         match &attempts.counters {
             Some(counters) if miss::is_file_missing(&call, &upstream.response) => {

@@ -18,7 +18,6 @@ use super::local_reply::LocalReply;
 use crate::client::body::ResponseBody;
 use crate::client::certificates::{ACME_ALPN, ServerCert, challenge_config};
 use crate::client::connections::{self, Client};
-use crate::client::requested_host::RequestedHost;
 use crate::upstream::forwarded_headers::FORWARDED_PROTO;
 use crate::upstream::read_ahead::ReadAhead;
 use crate::worker::Worker;
@@ -112,10 +111,9 @@ pub(super) const MAX_NONCE_BYTES: usize = 64;
 pub(crate) fn challenge_or_redirect<B>(
     worker: &Worker,
     client: &Client,
-    requested_host: &RequestedHost,
+    host: &str,
     request: &Request<B>,
 ) -> Option<LocalReply> {
-    let host = requested_host.name();
     let uri = request.uri();
     if let Some(token) = uri.path().strip_prefix(ACME_CHALLENGE_PATH)
         && let Some(authorization) = worker.challenge(host, |challenge| challenge.token == token)

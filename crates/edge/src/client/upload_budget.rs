@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex};
 use foldhash::HashMap;
 use temps_core::routing::clients::client_key;
 
-use crate::patience::lock;
+use crate::lock;
 
 /// One client address may use this fraction of a budget, so that it cannot take the buffering away from the others.
 const CLIENT_SHARE: u64 = 4;

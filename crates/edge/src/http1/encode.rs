@@ -4,7 +4,7 @@ use std::cell::RefCell;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use http::header::{
-    CONNECTION, CONTENT_LENGTH, DATE, EXPECT, HeaderMap, HeaderName, TE, TRAILER, TRANSFER_ENCODING,
+    CONNECTION, CONTENT_LENGTH, DATE, EXPECT, HeaderMap, HeaderName, TRAILER, TRANSFER_ENCODING,
 };
 use http::{Method, StatusCode, response};
 use http_body::SizeHint;
@@ -139,8 +139,8 @@ pub(super) fn write_request_head(out: &mut Vec<u8>, head: &OutgoingHead<'_>) -> 
     framing
 }
 
+#[inline]
 pub(super) fn write_header(out: &mut Vec<u8>, name: &str, value: &[u8]) {
-    out.reserve(name.len() + value.len() + 4);
     out.extend_from_slice(name.as_bytes());
     out.extend_from_slice(b": ");
     out.extend_from_slice(value);
@@ -148,7 +148,14 @@ pub(super) fn write_header(out: &mut Vec<u8>, name: &str, value: &[u8]) {
 }
 
 fn write_content_length(out: &mut Vec<u8>, length: u64) {
-    write_header(out, "content-length", length.to_string().as_bytes());
+    out.extend_from_slice(b"content-length: ");
+    let (start, mut rest) = (out.len(), length);
+    while rest > 0 || out.len() == start {
+        out.push(b"0123456789"[(rest % 10) as usize]);
+        rest /= 10;
+    }
+    out[start..].reverse();
+    out.extend_from_slice(b"\r\n");
 }
 
 /// Returns the names listed in the `Trailer` header.
@@ -160,11 +167,6 @@ fn declared_trailers(headers: &HeaderMap) -> Vec<HeaderName> {
 /// Whether the `Connection` header contains `close`.
 pub(super) fn has_connection_close(headers: &HeaderMap) -> bool {
     headers.get_all(CONNECTION).iter().any(|line| contains_token(line, "close"))
-}
-
-/// Whether the `TE` header contains `trailers`.
-pub(super) fn accepts_trailers(headers: &HeaderMap) -> bool {
-    headers.get_all(TE).iter().any(|te| contains_token(te, "trailers"))
 }
 
 /// Writes the `Date` header, which is formatted at most once a second.

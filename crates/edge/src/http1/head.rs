@@ -1,8 +1,10 @@
 //! Parses request and response heads.
 
+use std::mem::MaybeUninit;
+
 use bytes::Bytes;
 use http::header::{
-    CONNECTION, CONTENT_LENGTH, EXPECT, HeaderMap, HeaderName, HeaderValue, TRANSFER_ENCODING, UPGRADE,
+    CONNECTION, CONTENT_LENGTH, EXPECT, HeaderMap, HeaderName, HeaderValue, TE, TRANSFER_ENCODING, UPGRADE,
 };
 use http::{Method, Request, Response, StatusCode, Uri, Version};
 use httparse::{EMPTY_HEADER, Header, ParserConfig, Status};
@@ -36,6 +38,7 @@ pub(super) enum ParseResult<T> {
 pub(super) struct RequestHead {
     pub(super) request: Request<()>,
     pub(super) body_length: u64,
+    pub(super) accepts_trailers: bool,
     /// Whether the client closes the connection after this request.
     pub(super) is_last: bool,
 }
@@ -59,11 +62,38 @@ pub(super) enum BadResponse {
     Framing,
 }
 
+/// The headers that concern framing or the connection. One pass over the names is cheaper than a lookup for each.
+#[derive(Default)]
+struct Present {
+    connection: bool,
+    content_length: bool,
+    te: bool,
+    transfer_encoding: bool,
+    upgrade_or_expect: bool,
+}
+
+impl Present {
+    fn of(headers: &HeaderMap) -> Self {
+        let mut present = Self::default();
+        for name in headers.keys() {
+            match *name {
+                CONNECTION => present.connection = true,
+                CONTENT_LENGTH => present.content_length = true,
+                TE => present.te = true,
+                TRANSFER_ENCODING => present.transfer_encoding = true,
+                UPGRADE | EXPECT => present.upgrade_or_expect = true,
+                _ => {}
+            }
+        }
+        present
+    }
+}
+
 /// Consumes a request head from `buffer`. An unsupported request is left in the buffer.
 pub(super) fn parse_request(buffer: &mut Bytes) -> ParseResult<RequestHead> {
-    let mut raw_headers = [EMPTY_HEADER; TYPICAL_HEADER_COUNT];
-    let mut raw_request = httparse::Request::new(&mut raw_headers);
-    let head_length = match raw_request.parse(buffer) {
+    let mut raw_headers = [MaybeUninit::uninit(); TYPICAL_HEADER_COUNT];
+    let mut raw_request = httparse::Request::new(&mut []);
+    let head_length = match raw_request.parse_with_uninit_headers(buffer, &mut raw_headers) {
         Ok(Status::Complete(head_length)) => head_length,
         Ok(Status::Partial) => return ParseResult::Incomplete,
         Err(_) => return ParseResult::Unsupported,
@@ -72,16 +102,18 @@ pub(super) fn parse_request(buffer: &mut Bytes) -> ParseResult<RequestHead> {
         let method = Method::from_bytes(raw_request.method?.as_bytes()).ok()?;
         let uri = Uri::from_maybe_shared(buffer.slice_ref(raw_request.path?.as_bytes())).ok()?;
         (raw_request.version? == 1 && method != Method::CONNECT).then_some(())?;
-        let headers = header_map(buffer, raw_request.headers, EXTRA_REQUEST_HEADERS)?;
-        let is_unsupported = headers.keys().any(|name| matches!(*name, UPGRADE | EXPECT | TRANSFER_ENCODING));
-        (!is_unsupported).then_some(())?;
-        let body_length = request_body_length(&headers)?;
-        let closes_connection = connection_has_token(&headers, "close");
+        let headers = header_map(buffer, raw_request.headers, EXTRA_REQUEST_HEADERS, |_| false)?;
+        let present = Present::of(&headers);
+        (!present.upgrade_or_expect && !present.transfer_encoding).then_some(())?;
+        let body_length = if present.content_length { request_body_length(&headers)? } else { 0 };
+        let is_last = present.connection && connection_has_token(&headers, "close");
+        let accepts_trailers =
+            present.te && headers.get_all(TE).iter().any(|te| contains_token(te, "trailers"));
         let mut request = Request::new(());
         *request.method_mut() = method;
         *request.uri_mut() = uri;
         *request.headers_mut() = headers;
-        Some(RequestHead { request, body_length, is_last: closes_connection })
+        Some(RequestHead { request, body_length, accepts_trailers, is_last })
     };
     let Some(head) = build_head() else { return ParseResult::Unsupported };
     consume(buffer, head_length);
@@ -94,17 +126,25 @@ pub(super) fn parse_response(
     buffer: &mut Bytes,
     method: &Method,
 ) -> Result<Option<ResponseHead>, BadResponse> {
-    let mut typical_headers = [EMPTY_HEADER; TYPICAL_HEADER_COUNT];
-    let mut raw_response = httparse::Response::new(&mut typical_headers);
-    let parsed = match raw_response.parse(buffer) {
-        Ok(Status::Complete(length)) => {
-            let headers = header_map(buffer, raw_response.headers, EXTRA_RESPONSE_HEADERS);
-            let headers = headers.ok_or(BadResponse::Syntax(httparse::Error::HeaderName))?;
-            Some((response_head(&raw_response, headers, method)?, length))
-        }
-        Ok(Status::Partial) => None,
-        Err(_) => parse_unusual_response(buffer, method)?,
-    };
+    let mut typical_headers = [MaybeUninit::uninit(); TYPICAL_HEADER_COUNT];
+    let mut raw_response = httparse::Response::new(&mut []);
+    let config = ParserConfig::default();
+    let parsed =
+        match config.parse_response_with_uninit_headers(&mut raw_response, buffer, &mut typical_headers) {
+            Ok(Status::Complete(length)) => {
+                // Many servers state this default of HTTP/1.1. Leaving it out now is cheaper than removing it later.
+                let is_default = |header: &Header<'_>| {
+                    raw_response.version == Some(1)
+                        && header.value == b"keep-alive"
+                        && header.name.eq_ignore_ascii_case("connection")
+                };
+                let headers = header_map(buffer, raw_response.headers, EXTRA_RESPONSE_HEADERS, is_default);
+                let headers = headers.ok_or(BadResponse::Syntax(httparse::Error::HeaderName))?;
+                Some((response_head(&raw_response, headers, method)?, length))
+            }
+            Ok(Status::Partial) => None,
+            Err(_) => parse_unusual_response(buffer, method)?,
+        };
     if parsed.as_ref().map_or(buffer.len(), |(_, length)| *length) > MAX_RESPONSE_HEAD_BYTES {
         return Err(BadResponse::TooLarge);
     }
@@ -160,10 +200,12 @@ fn response_head(
     let bad_status = || BadResponse::Syntax(httparse::Error::Status);
     let status = raw_response.code.and_then(|code| StatusCode::from_u16(code).ok()).ok_or_else(bad_status)?;
     let version = if raw_response.version == Some(1) { Version::HTTP_11 } else { Version::HTTP_10 };
+    let present = Present::of(&headers);
     let (decoder, must_close) =
-        response_framing(&headers, version, method, status).ok_or(BadResponse::Framing)?;
+        response_framing((&headers, &present), version, method, status).ok_or(BadResponse::Framing)?;
     let keep_alive = version == Version::HTTP_11 || connection_has_token(&headers, "keep-alive");
-    let closes_connection = must_close || !keep_alive || connection_has_token(&headers, "close");
+    let closes_connection =
+        must_close || !keep_alive || present.connection && connection_has_token(&headers, "close");
     let mut response = Response::new(());
     if let Some(reason) = raw_response.reason.filter(|reason| Some(*reason) != status.canonical_reason()) {
         let reason = ReasonPhrase::try_from(reason.as_bytes()).map_err(|_| bad_status())?;
@@ -178,7 +220,7 @@ fn response_head(
 /// Parses trailers. Returns `None` if they are invalid.
 pub(super) fn parse_trailers(lines: &Bytes) -> Option<HeaderMap> {
     match httparse::parse_headers(lines, &mut header_buffer(lines)) {
-        Ok(Status::Complete((_, raw_headers))) => header_map(lines, raw_headers, 0),
+        Ok(Status::Complete((_, raw_headers))) => header_map(lines, raw_headers, 0, |_| false),
         Ok(Status::Partial) | Err(_) => None,
     }
 }
@@ -189,9 +231,14 @@ fn header_buffer(text: &[u8]) -> Vec<Header<'_>> {
 }
 
 /// Builds a header map whose values are slices of `text`, with capacity for `extra` more headers.
-fn header_map(text: &Bytes, raw_headers: &[Header<'_>], extra: usize) -> Option<HeaderMap> {
+fn header_map(
+    text: &Bytes,
+    raw_headers: &[Header<'_>],
+    extra: usize,
+    is_left_out: impl Fn(&Header<'_>) -> bool,
+) -> Option<HeaderMap> {
     let mut headers = HeaderMap::with_capacity(raw_headers.len() + extra);
-    for header in raw_headers {
+    for header in raw_headers.iter().filter(|header| !is_left_out(header)) {
         let name = HeaderName::from_bytes(header.name.as_bytes()).ok()?;
         headers.append(name, HeaderValue::from_maybe_shared(text.slice_ref(header.value)).ok()?);
     }
@@ -219,7 +266,7 @@ fn parse_decimal(text: &[u8]) -> Option<u64> {
 /// Returns the body decoder and whether the connection must close afterwards, or `None` if the framing is
 /// invalid (RFC 9112, section 6.3).
 fn response_framing(
-    headers: &HeaderMap,
+    (headers, present): (&HeaderMap, &Present),
     version: Version,
     method: &Method,
     status: StatusCode,
@@ -230,8 +277,9 @@ fn response_framing(
     if method == Method::HEAD {
         return Some((Decoder::Exact(0), false));
     }
-    let has_length = headers.contains_key(CONTENT_LENGTH);
-    if let Some(coding) = headers.get_all(TRANSFER_ENCODING).iter().next_back() {
+    let has_length = present.content_length;
+    if present.transfer_encoding {
+        let coding = headers.get_all(TRANSFER_ENCODING).iter().next_back()?;
         let last_coding = coding.to_str().ok()?.rsplit(',').next().unwrap_or_default();
         let is_chunked = last_coding.trim().eq_ignore_ascii_case("chunked");
         let decoder = if is_chunked { Decoder::chunked() } else { Decoder::UntilClose };

@@ -115,11 +115,8 @@ impl Http1Session {
         conn: &Rc<BufferedConn<S>>,
         request_head: RequestHead,
     ) -> Option<bool> {
-        let RequestHead { request, body_length, is_last } = request_head;
-        let info = RequestInfo {
-            method: request.method().clone(),
-            accepts_trailers: encode::accepts_trailers(request.headers()),
-        };
+        let RequestHead { request, body_length, accepts_trailers, is_last } = request_head;
+        let info = RequestInfo { method: request.method().clone(), accepts_trailers };
         let reader = if body_length == 0 {
             BodyReader::empty()
         } else {
@@ -129,11 +126,10 @@ impl Http1Session {
         let request = request.map(|()| Incoming::FastPath(reader));
         let active_request = ActiveRequest::begin(&self.connection);
         // Box this large future, so that idle connections stay small.
-        let mut future = Box::pin(service::serve(
-            Rc::clone(&self.worker),
-            Rc::clone(&self.client),
-            active_request,
-            request,
+        // Allocating first lets the compiler build it in place.
+        let mut future = Box::into_pin(Box::write(
+            Box::new_uninit(),
+            service::serve(Rc::clone(&self.worker), Rc::clone(&self.client), active_request, request),
         ));
         let result = poll_fn(|cx| match future.as_mut().poll(cx) {
             Poll::Ready(result) => Poll::Ready(result.ok()),

@@ -68,7 +68,7 @@ impl TrafficTally {
         Arc::clone(release_meters.entry(release).or_insert(Arc::new(ReleaseMeter::new(
             worker_count,
             Arc::clone(activity),
-            environment_meter.patience.for_release(),
+            environment_meter.slow_paths.for_release(),
         ))))
     }
 
@@ -147,7 +147,8 @@ mod tests {
     use std::sync::atomic::{AtomicU64, Ordering};
 
     use super::{EnvironmentId, Instant, ReleaseId, SWEEP_INTERVAL, TrafficTally, TrafficTotals};
-    use crate::counters::{CounterHandle, Fault};
+    use crate::counters::CounterHandle;
+    use crate::outcome::Fault;
 
     const SHOP: EnvironmentId = EnvironmentId(1);
 

@@ -165,7 +165,7 @@ impl Compiler {
         let now = self.uptime.now();
         let mut stalled = BTreeSet::new();
         for TrackedInstance { instance, .. } in self.instances.values() {
-            stalled.extend(instance.stall_detector.is_stalled(now).then_some(instance.id));
+            stalled.extend(instance.stall_detector.sample(now).then_some(instance.id));
             instance.stall_detector.count_backlog(now, &instance.meter);
         }
         stalled
@@ -319,6 +319,7 @@ impl Compiler {
         let worker_count = self.worker_count;
         let node = self.node;
         let meter = self.tally.meter(spec.environment);
+        meter.slow_paths.declare(spec.longest_wait);
         let backends = spec.backends.iter().map(|choice| {
             let key = (spec.environment, choice.release, choice.node);
             Backend {

@@ -4,7 +4,7 @@
 //! which then runs a health check.
 
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use crate::counters::{ReleaseMeter, ShardedCounter};
 
@@ -22,7 +22,7 @@ pub(crate) struct StallDetector {
     pending_requests: ShardedCounter,
     response_count: ShardedCounter,
     /// The response count at the last sample, and the time since which requests have been pending without a
-    /// new response. Only `is_stalled` writes these two fields.
+    /// new response. Only `sample` writes these two fields.
     last_response_count: AtomicU64,
     pending_since: AtomicU64,
     /// The most pending requests since the silence became excessive. Only further ones count as stalled.
@@ -102,14 +102,14 @@ impl StallDetector {
     /// Counts the requests that pile up in a long silence, because a browser waits for minutes before it gives up.
     pub(crate) fn count_backlog(&self, now: u64, meter: &ReleaseMeter) {
         let pending = self.pending_requests();
-        if !meter.patience.is_silence_excessive(self.silence(now)) {
+        if !meter.slow_paths.is_silence_excessive(self.silence(now), Instant::now()) {
             return self.peak_backlog.store(pending, Ordering::Relaxed);
         }
         meter.record_stalled(pending.saturating_sub(self.peak_backlog.fetch_max(pending, Ordering::Relaxed)));
     }
 
     /// Samples the counters and returns whether the instance is stalled. `now` is in milliseconds.
-    pub(crate) fn is_stalled(&self, now: u64) -> bool {
+    pub(crate) fn sample(&self, now: u64) -> bool {
         let response_count = self.response_count.sum();
         let new_responses = response_count - self.last_response_count.swap(response_count, Ordering::Relaxed);
         self.sample_lateness(new_responses, now);
@@ -133,7 +133,7 @@ mod tests {
         let respond = |now, late_count, other_count| {
             (0..late_count).for_each(|_| detector.record_late_success());
             (0..late_count + other_count).for_each(|_| detector.record_response(0));
-            detector.is_stalled(now);
+            detector.sample(now);
             detector.is_busy(now)
         };
         assert!(!respond(0, 1, 0) && respond(1_000, 1, 0) && respond(4_000, 0, 0));
@@ -144,15 +144,15 @@ mod tests {
     #[test]
     fn stalls_only_while_requests_are_pending_without_responses() {
         let detector = StallDetector::new(1);
-        assert!(!detector.is_stalled(0) && !detector.is_stalled(5_000), "an idle instance is not stalled");
+        assert!(!detector.sample(0) && !detector.sample(5_000), "an idle instance is not stalled");
         detector.record_request(0);
         detector.record_request(0);
-        assert!(!detector.is_stalled(6_000) && detector.is_stalled(6_600));
+        assert!(!detector.sample(6_000) && detector.sample(6_600));
         detector.record_response(0);
         detector.finish_request(0);
-        assert!(!detector.is_stalled(7_000), "one slow request is not a stall while others get responses");
-        assert!(detector.is_stalled(7_600));
+        assert!(!detector.sample(7_000), "one slow request is not a stall while others get responses");
+        assert!(detector.sample(7_600));
         detector.finish_request(0);
-        assert!(!detector.is_stalled(9_000));
+        assert!(!detector.sample(9_000));
     }
 }

@@ -2,16 +2,17 @@
 
 use std::convert::Infallible;
 use std::rc::Rc;
+use std::time::Instant;
 
 use http::header::CONTENT_TYPE;
 use http::{Response, StatusCode};
 use temps_core::routing::table::Protocol;
 use tracing::{debug, info};
 
-use crate::counters::{Fault, ShardedCounter};
+use crate::counters::ShardedCounter;
 use crate::http1::body::Incoming;
 use crate::http1::exchange::SendError;
-use crate::patience::LONG_WAIT;
+use crate::outcome::{Ending, Fault, LONG_WAIT};
 use crate::upstream::call::Call;
 use crate::upstream::event_stream::{is_event_stream, is_subscription};
 use crate::upstream::lease::Lease;
@@ -38,10 +39,13 @@ struct AbandonGuard<'a>(&'a Lease, &'a Call);
 impl Drop for AbandonGuard<'_> {
     fn drop(&mut self) {
         let Self(lease, call) = *self;
+        let waited = lease.waited(call);
         // Some event streams send their head only with their first event.
-        lease.record_abandoned(call, |waited| {
-            !is_subscription(call) && lease.patience().is_exceeded(call.path_only(), waited)
-        });
+        let ending = match is_subscription(call) {
+            true => Ending::ClientLeft { waited, is_wait_expected: true },
+            false => lease.slow_paths().departure(call.path_only(), waited, Instant::now()),
+        };
+        lease.record(call, ending);
     }
 }
 
@@ -62,8 +66,7 @@ async fn send_within_limits(
     limiter: &Limiter,
 ) -> SendResult {
     let Some(slot) = limiter.acquire().await else {
-        lease.record_overloaded();
-        return SendResult::OverLimit(Fault::Overloaded);
+        return SendResult::OverLimit(lease.record(call, Ending::QueueTimeout));
     };
     tokio::select! {
         biased;
@@ -74,10 +77,7 @@ async fn send_within_limits(
             result
         }
         never = excuse_slow_upload(lease, call), if call.upload.is_some() => match never {},
-        () = limiter.response_deadline(call) => {
-            lease.record_abandoned(call, |_| true);
-            SendResult::OverLimit(Fault::Unanswered)
-        }
+        () = limiter.response_deadline(call) => SendResult::OverLimit(lease.record(call, Ending::ResponseTimeout)),
     }
 }
 

@@ -6,19 +6,18 @@ use std::net::IpAddr;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
-use http::header::HeaderMap;
-use http::{Response, StatusCode};
+use http::Response;
 use temps_core::model::ReleaseId;
 use temps_core::routing::table::Protocol;
 use tokio::sync::OwnedSemaphorePermit;
 
 use crate::client::body_watch::{BodyWatch, Remainder};
-use crate::client::outcome;
-use crate::counters::{Fault, ReleaseMeter};
+use crate::counters::ReleaseMeter;
 use crate::http1::body::Incoming;
-use crate::patience::{LONG_WAIT, Patience};
+use crate::outcome::{Ending, Fault, LONG_WAIT, Outcome, classify};
 use crate::routing::outlier::Failure;
 use crate::routing::stall::LATE_RESPONSE;
+use crate::slow_paths::SlowPaths;
 use crate::upstream::call::Call;
 use crate::upstream::limiter::HeldSlot;
 use crate::upstream::multiplex::Stream;
@@ -36,8 +35,8 @@ pub(crate) struct Lease {
     started_at: Instant,
     /// Whether the request waits for the instance: for the head, or for more of an unfinished body.
     is_waiting: Cell<bool>,
-    /// The latency of the head, while [more is required](Remainder::Required).
-    unfinished_head: Cell<Option<Duration>>,
+    /// The latency of the head and who got it, while [more is required](Remainder::Required).
+    unfinished_head: Cell<Option<(Duration, Option<IpAddr>)>>,
     /// Whether the request's outcome has been recorded.
     is_recorded: Cell<bool>,
     /// The request's stream, if it uses a multiplexed connection.
@@ -71,75 +70,86 @@ impl Lease {
         self.slot.get_or_init(|| HeldSlot::spawn(permit));
     }
 
-    /// Records that the request got no slot. That does not count against the release as long as its queue advances.
-    pub(super) fn record_overloaded(&self) {
-        let instance = &self.pool.instance;
-        self.is_recorded.set(true);
-        if self.patience().is_silence_excessive(instance.stall_detector.silence(instance.uptime.now())) {
-            self.meter().record_stalled(1);
-        }
-    }
-
     /// Returns whether the request asks for an upgrade that an HTTP/2-only instance cannot perform.
     pub(crate) fn is_unsupported_upgrade(&self, call: &Call) -> bool {
         call.upgrade.is_some() && self.pool.instance.protocol == Protocol::Http2
     }
 
     /// Records the arrival of the response head.
-    pub(crate) fn record_response(&self, call: &Call, response: &Response<Incoming>) -> Remainder {
-        let status = response.status();
-        let waited = self.waited(call);
-        if waited >= LATE_RESPONSE {
-            self.meter().attribute_delay(self.pool.worker, call.client_address());
+    pub(crate) fn record_response(&self, call: &Call, response: &Response<Incoming>) -> (Outcome, Remainder) {
+        let (status, waited) = (response.status(), self.waited(call));
+        let (outcome, remainder) = (classify(Ending::of_head(response)), Remainder::of(response));
+        if outcome == Outcome::Answered && remainder == Remainder::Required {
+            self.unfinished_head
+                .set(Some((waited, (waited >= LATE_RESPONSE).then(|| call.client_address()).flatten())));
+        } else {
+            self.count_response(outcome, waited, || call.client_address());
         }
-        if status.is_server_error() {
-            self.meter().attribute_error(self.pool.worker, call.client_address());
-        } else if status.is_success() && outcome::is_error(response) {
-            self.record_call_error(response.headers(), call.client_address());
-        } else if status < StatusCode::BAD_REQUEST {
+        if status.is_client_error() {
+            self.meter().record_client_error(self.pool.worker);
+        } else if outcome == Outcome::Answered {
             self.record_successful_head(call, waited);
         }
         self.end_wait();
         self.pool.instance.record_status(status);
-        let remainder = Remainder::of(response);
-        if remainder == Remainder::Required {
-            self.unfinished_head.set(Some(waited));
-        } else {
-            self.count_response(status, waited);
-        }
-        remainder
+        (outcome, remainder)
     }
 
     fn record_successful_head(&self, call: &Call, waited: Duration) {
-        self.meter().attribute_success(waited < LATE_RESPONSE, || call.client_address());
+        self.meter().record_witness(waited, || call.client_address());
         if waited >= LATE_RESPONSE {
             self.pool.instance.stall_detector.record_late_success();
         }
         if waited >= LONG_WAIT {
-            self.patience().record_slow_success(call.path_only(), waited);
+            self.slow_paths().record_slow_success(call.path_only(), waited, Instant::now());
         }
     }
 
-    fn count_response(&self, status: StatusCode, latency: Duration) {
+    fn count_response(&self, outcome: Outcome, latency: Duration, client: impl Fn() -> Option<IpAddr>) {
         self.is_recorded.set(true);
         self.pool.instance.stall_detector.record_response(self.pool.worker);
-        self.meter().record_response(self.pool.worker, status, latency);
+        self.meter().record(self.pool.worker, outcome, latency, client);
     }
 
-    /// Records the gRPC error in a response's headers or trailers.
-    pub(crate) fn record_call_error(&self, fields: &HeaderMap, client: Option<IpAddr>) {
-        if !outcome::is_provokable(fields) || self.patience().may_count(client) {
-            self.meter().attribute_error(self.pool.worker, client);
-            self.meter().record_call_error(self.pool.worker);
-        } else {
-            self.patience().record_false_success();
+    /// Records a request that has ended without a response. Returns the fault to report if its client is still there.
+    #[cold]
+    pub(crate) fn record(&self, call: &Call, ending: Ending) -> Fault {
+        let (instance, outcome) = (&self.pool.instance, classify(ending));
+        self.is_recorded.set(true);
+        self.meter().record(self.pool.worker, outcome, self.waited(call), || call.client_address());
+        let silence = instance.stall_detector.silence(instance.uptime.now());
+        match outcome {
+            Outcome::Failed(Fault::Reset) => instance.record_failure(Failure::Connection),
+            // A full queue does not count against the release as long as it advances.
+            Outcome::Failed(Fault::Overloaded)
+                if self.slow_paths().is_silence_excessive(silence, Instant::now()) =>
+            {
+                self.meter().record_stalled(1);
+            }
+            _ => {}
         }
+        outcome.fault().unwrap_or_default()
+    }
+
+    /// Records that the connection failed before the response.
+    pub(crate) fn record_no_response(&self, call: &Call) -> Fault {
+        let (is_instance_stopping, has_client_failed) = (self.is_withdrawn(), call.client_error().is_some());
+        self.record(call, Ending::ConnectionClosed { is_instance_stopping, has_client_failed })
+    }
+
+    /// Records that a response has failed after its head.
+    pub(crate) fn record_late_fault(&self, fault: Fault, client: Option<IpAddr>) {
+        self.is_recorded.set(true);
+        if fault != Fault::Interrupted {
+            self.record_body_end();
+        }
+        self.meter().record_late_fault(self.pool.worker, fault, client);
     }
 
     /// Records whether the body waits for the instance, and not for the client.
     pub(crate) fn set_awaits_instance(&self, awaits_instance: bool) {
         self.slot.get().inspect(|slot| slot.awaits_instance.set(awaits_instance));
-        let Some(head_latency) = self.unfinished_head.get() else { return };
+        let Some((head_latency, _)) = self.unfinished_head.get() else { return };
         if awaits_instance {
             self.begin_wait();
         } else {
@@ -154,34 +164,21 @@ impl Lease {
 
     /// Counts an unfinished response now that its body has ended.
     pub(crate) fn record_body_end(&self) {
-        if let Some(head_latency) = self.unfinished_head.take() {
-            self.count_response(StatusCode::OK, head_latency);
+        if let Some((head_latency, client)) = self.unfinished_head.take() {
+            self.count_response(Outcome::Answered, head_latency, || client);
         }
     }
 
     /// Records that the client has left in the middle of the body.
     pub(crate) fn record_abandoned_body(&self, watch: &BodyWatch) {
-        if self.unfinished_head.get().is_some() && watch.is_overdue(self.patience()) {
-            self.meter().record_unanswered(self.pool.worker, watch.client);
+        let ending = watch.departure(self.slow_paths()).filter(|_| self.unfinished_head.get().is_some());
+        if let Some(Outcome::Failed(fault)) = ending.map(classify) {
+            self.meter().record_late_fault(self.pool.worker, fault, watch.client);
         }
     }
 
-    pub(crate) fn patience(&self) -> &Patience {
-        &self.meter().patience
-    }
-
-    /// Records that nobody waits for the response any longer.
-    #[cold]
-    pub(super) fn record_abandoned(&self, call: &Call, is_overdue: impl FnOnce(Duration) -> bool) {
-        let waited = self.waited(call);
-        self.is_recorded.set(true);
-        if waited >= LATE_RESPONSE {
-            self.meter().attribute_delay(self.pool.worker, call.client_address());
-        }
-        self.meter().record_aborted(self.pool.worker, waited);
-        if is_overdue(waited) {
-            self.meter().record_unanswered(self.pool.worker, call.client_address());
-        }
+    pub(crate) fn slow_paths(&self) -> &SlowPaths {
+        &self.meter().slow_paths
     }
 
     /// Returns for how long the instance has owed a response. A slow upload is not its fault.
@@ -189,33 +186,11 @@ impl Lease {
         call.time_since_sent(self.started_at.elapsed())
     }
 
-    /// Records that the instance refused the connection.
-    pub(crate) fn record_refused(&self) {
-        self.is_recorded.set(true);
-        self.meter().record_refused(self.pool.worker);
-    }
-
-    /// Records that the connection failed before the response. The failure does not count against the
-    /// instance if the instance was removed from routing or the client aborted first.
-    pub(crate) fn record_no_response(&self, call: &Call) -> Fault {
-        if call.client_error().is_some() {
-            self.record_abandoned(call, |_| false);
-            return Fault::Reset;
-        }
-        self.is_recorded.set(true);
-        if self.is_withdrawn() {
-            return Fault::Interrupted;
-        }
-        self.meter().record_no_response(self.pool.worker);
-        self.pool.instance.record_failure(Failure::Connection);
-        Fault::Reset
-    }
-
     /// Records a failure that the client does not see because the request is retried. A quick failure on a
     /// long-idle connection is not counted, because the instance may have been closing that connection.
     pub(crate) fn record_retried_failure(&self, was_idle: bool) {
         if !was_idle || self.started_at.elapsed() >= CLOSE_RACE_WINDOW {
-            self.meter().record_no_response(self.pool.worker);
+            self.meter().record(self.pool.worker, Outcome::Failed(Fault::Reset), Duration::ZERO, || None);
         }
     }
 
@@ -232,17 +207,6 @@ impl Lease {
     /// If the instance is being stopped, returns its release, whose other instances may be stopping too.
     pub(crate) fn stopping_release(&self) -> Option<ReleaseId> {
         (self.is_withdrawn() && !self.pool.has_exited()).then_some(self.pool.instance.release)
-    }
-
-    /// Records that the connection failed in the middle of the response.
-    pub(crate) fn record_reset(&self) -> Fault {
-        self.is_recorded.set(true);
-        if self.is_withdrawn() {
-            return Fault::Interrupted;
-        }
-        self.record_body_end();
-        self.meter().record_reset(self.pool.worker);
-        Fault::Reset
     }
 
     fn begin_wait(&self) {
@@ -276,8 +240,9 @@ impl Drop for Lease {
     fn drop(&mut self) {
         self.end_wait();
         if !self.is_recorded.get() {
-            let latency = self.unfinished_head.get().unwrap_or_else(|| self.started_at.elapsed());
-            self.meter().record_aborted(self.pool.worker, latency);
+            let (latency, client) =
+                self.unfinished_head.get().unwrap_or_else(|| (self.started_at.elapsed(), None));
+            self.meter().record(self.pool.worker, Outcome::Cancelled, latency, || client);
         }
         let remaining_requests = self.pool.instance.in_flight.decrement(self.pool.worker);
         if remaining_requests == 0 && self.is_withdrawn() && self.pool.instance.in_flight.sum() == 0 {

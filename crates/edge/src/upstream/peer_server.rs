@@ -35,8 +35,8 @@ use crate::client::local_reply::{
 use crate::client::request_id::REQUEST_ID;
 use crate::client::socket::Socket;
 use crate::client::unread_body::discard;
-use crate::counters::Fault;
 use crate::names::relay;
+use crate::outcome::{Ending, Fault};
 use crate::routing::access::{ForwardedAccess, PASSED_RULES, Requester};
 use crate::routing::affinity;
 use crate::routing::pick::{Exclusions, Selector};
@@ -178,7 +178,7 @@ async fn handle_request(
         exclusions.instances.push(lease.pool.instance.uid);
         match instance::send(&lease, &call, &worker.shared.retries).await {
             SendResult::Response(response, connection) => {
-                let remainder = lease.record_response(&call, &response);
+                let (_, remainder) = lease.record_response(&call, &response);
                 let report = is_logged.then(|| answered_by_value(&lease, &call));
                 let delivery = Delivery {
                     response,
@@ -209,7 +209,7 @@ async fn handle_request(
                 let response = final_failure_response(&reply, fault, &host_name, id.as_ref(), active_request);
                 break discard(version, call.upload, response);
             }
-            SendResult::Unsent(_) => lease.record_refused(),
+            SendResult::Unsent(_) => _ = lease.record(&call, Ending::ConnectionRefused),
             SendResult::NoResponse(reason) => {
                 let fault = lease.record_no_response(&call);
                 if !call.can_replay() || Box::pin(lease.may_crash_last_instance(fault)).await {

@@ -10,7 +10,8 @@ use http::{HeaderMap, HeaderName, HeaderValue, Request, Response};
 use temps_edge::Limits;
 
 use crate::support::http2::{
-    connect, header_lines, http2_target, read_body_text, read_chunk, read_trailers, send_chunk, start_app,
+    connect, connect_from, header_lines, http2_target, read_body_text, read_chunk, read_trailers, send_chunk,
+    start_app,
 };
 use crate::support::{
     App, Authority, Edge, EdgeBuilder, choice, patient_limits, table, wait_until, with_timeout,
@@ -250,16 +251,21 @@ async fn server_errors_count_in_headers_and_in_trailers() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn malformed_calls_of_one_client_count_five_times_against_a_release_that_serves() {
+async fn malformed_calls_of_one_client_stop_counting_once_others_are_served() {
     let app = grpc_app(&Log::default()).await;
     let [edge, _] = start_edge_pair(&app).await;
-    for (path, count, total) in [("/unary", 1, 1), ("/malformed", 20, 21)] {
-        for _ in 0..count {
-            let (response, _) = connect(edge.http).await.send_request(grpc_request(path), true).unwrap();
-            read_body_text(response.await.unwrap().body_mut()).await;
-        }
-        wait_until("the calls are counted", || edge.release_counts(1).requests == total).await;
+    let calls = [
+        &[(1, "/malformed"); 5][..],
+        &[(2, "/unary"), (3, "/unary"), (4, "/unary")],
+        &[(1, "/malformed"); 15],
+    ];
+    for (total, (client, path)) in (1..).zip(calls.concat()) {
+        let (response, _) =
+            connect_from(client, edge.http).await.send_request(grpc_request(path), true).unwrap();
+        read_body_text(response.await.unwrap().body_mut()).await;
+        wait_until("the call is counted", || edge.release_counts(1).requests == total).await;
     }
     wait_until("the receipt has all failures", || edge.traffic().errors() == 20).await;
-    assert_eq!(edge.release_counts(1).errors, 5);
+    let counts = edge.release_counts(1);
+    assert_eq!(counts.errors - counts.excused.errors, 5);
 }

@@ -162,8 +162,14 @@ fn describe_serving_release(detail: &DeploymentDetail, deployment: &Deployment, 
     {
         return "the release has changed since; see temps status".to_owned();
     }
+    if stage == Stage::Kept && !deployment.promotable {
+        return format!("r{} has stayed; see temps status", deployment.release);
+    }
     if stage == Stage::Kept {
-        return format!("r{} is the target, and is watched until it has recovered", deployment.release);
+        return format!(
+            "r{} stays, and is watched until it has recovered; temps status shows how to keep it or to go back",
+            deployment.release
+        );
     }
     if stage == Stage::Serving {
         return format!(

@@ -20,6 +20,7 @@ fn deploy((project, source): (&str, &str)) -> Command {
         spec: Spec { processes: [("web".to_owned(), web)].into(), ..Spec::default() },
         supersede: true,
         upload_time: None,
+        no_rollback: false,
     }
 }
 

@@ -11,7 +11,12 @@ use crate::handlers::{bundles, deployments, images};
 use crate::refusal::truncate_message;
 use crate::result::ApiResult;
 
-pub(super) async fn rebuild(context: &ApiContext, caller: Caller, id: DeploymentId) -> ApiResult<Accepted> {
+pub(super) async fn rebuild(
+    context: &ApiContext,
+    caller: Caller,
+    id: DeploymentId,
+    no_rollback: bool,
+) -> ApiResult<Accepted> {
     let (mut source, request) = original_request(context, id).await?;
     let newest = newest_deployment(&context.ledger.state(), id);
     let refusal = |reason: &str| {
@@ -42,8 +47,8 @@ pub(super) async fn rebuild(context: &ApiContext, caller: Caller, id: Deployment
     if newest.is_none() || newest_deployment(&*context.read_fresh().await?, id) != newest {
         return Err(refusal("its environment was deployed to or removed in the meantime"));
     }
-    deployments::deploy(context, caller, DeployRequest { source: codec::encode(&source).into(), ..request })
-        .await
+    let request = DeployRequest { source: codec::encode(&source).into(), no_rollback, ..request };
+    deployments::deploy(context, caller, request).await
 }
 
 /// Returns the newest deployment in the environment of deployment `id`.

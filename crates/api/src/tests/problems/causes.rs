@@ -98,6 +98,7 @@ impl World {
                 self.scale(3);
                 self.advance(self.state.releases[&self.newest_instance().release].spec.deploy.deadline);
             }
+            Kind::ValueNotApplied => self.fail_with_new_variable(),
             Kind::SingleInstance => self.scale(1),
             Kind::DataAtRisk => {
                 let Instance { id, node, .. } = self.newest_instance();
@@ -220,14 +221,26 @@ impl World {
         }));
     }
 
-    fn deploy_with_login(&mut self, login: &str, pass_authorization: Option<bool>) {
-        let set = [("LOGIN".to_owned(), Redacted(login.into()))].into();
+    fn set_variable(&mut self, name: &str, value: &str) {
+        let set = [(name.to_owned(), Redacted(value.into()))].into();
         self.write(Command::SetVariables {
             project: "shop".into(),
             environment: "production".into(),
             set,
             remove: vec![],
         });
+    }
+
+    fn fail_with_new_variable(&mut self) {
+        self.set_variable("MAINTENANCE", "1");
+        self.starts_instances = false;
+        self.begin_deployment("production", |spec| spec.deploy.deadline = MINUTE);
+        self.advance(2 * MINUTE);
+        self.starts_instances = true;
+    }
+
+    fn deploy_with_login(&mut self, login: &str, pass_authorization: Option<bool>) {
+        self.set_variable("LOGIN", login);
         self.deploy("production", |spec| {
             spec.routes.options.basic_auth = Some("LOGIN".into());
             spec.routes.options.pass_authorization = pass_authorization;

@@ -115,6 +115,7 @@ impl World {
             spec,
             supersede: false,
             upload_time: None,
+            no_rollback: false,
         });
         self.finish_build();
     }

@@ -14,7 +14,7 @@ use temps_project::push::PreviewPolicy;
 use temps_project::{Directory, build_plan, git, names};
 use temps_wire::client::new_idempotency_key;
 
-use super::deployments::WaitArgs;
+use super::deployments::{NoRollbackArgs, WaitArgs};
 use super::{Console, no_project_error};
 use crate::exit::{Code, Failure};
 use crate::screen::escape;
@@ -44,6 +44,8 @@ pub struct DeployArgs {
     /// Cancel a deployment in progress instead of waiting for it
     #[arg(long)]
     supersede: bool,
+    #[command(flatten)]
+    no_rollback: NoRollbackArgs,
     /// Show what would be deployed and how, including defaults, without changing anything
     #[arg(long)]
     dry_run: bool,
@@ -93,6 +95,7 @@ pub(super) async fn run(console: &mut Console, args: DeployArgs) -> Result<Code,
     let options = SubmitOptions {
         confirm_mode: console.settings.confirm_mode(args.consent),
         supersede: args.supersede,
+        no_rollback: args.no_rollback.checked(console).await?,
         idempotency_key: &new_idempotency_key(),
         database_timeout: args.waiting.timeout,
     };

@@ -7,7 +7,7 @@ use temps_wire::client::Api;
 use temps_wire::proto::{GetDeploymentRequest, RedeployRequest};
 
 use super::super::{Console, parse_deployment_number, versions};
-use super::{WaitArgs, wait_for_deployment};
+use super::{NoRollbackArgs, WaitArgs, wait_for_deployment};
 use crate::exit::{Code, Failure};
 use crate::settings::ConfirmArgs;
 
@@ -30,6 +30,8 @@ pub struct RedeployArgs {
     consent: ConfirmArgs,
     #[command(flatten)]
     waiting: WaitArgs,
+    #[command(flatten)]
+    no_rollback: NoRollbackArgs,
 }
 
 pub(super) async fn run(console: &mut Console, args: RedeployArgs) -> Result<Code, Failure> {
@@ -37,12 +39,11 @@ pub(super) async fn run(console: &mut Console, args: RedeployArgs) -> Result<Cod
     if rebuild {
         versions::require(console, FORMAT_0_17, "--rebuild").await?;
     }
+    let no_rollback = args.no_rollback.checked(console).await?;
     let confirm_mode = console.settings.confirm_mode(args.consent);
     let client = console.client()?;
     console.screen.confirm(&format!("Deploy the source of deployment #{deployment} again?"), confirm_mode)?;
-    let call =
-        client.call(|mut api| async move { api.redeploy(RedeployRequest { deployment, rebuild }).await });
-    let accepted = call.await?;
+    let accepted = client.send(&RedeployRequest { deployment, rebuild, no_rollback }, Api::redeploy).await?;
     let request = GetDeploymentRequest { number: accepted.deployment };
     let fetch =
         async || client.send(&request, Api::get_deployment).await.map(|d| d.deployment.unwrap_or_default());

@@ -1,6 +1,7 @@
 //! `temps deployments rollback`: rolls back to the release of an earlier deployment.
 
 use temps_core::text;
+use temps_core::version::FORMAT_0_17;
 use temps_wire::client::{Api, Client};
 use temps_wire::proto::{
     Deployment, GetDeploymentRequest, ListDeploymentsRequest, RollbackRequest, StatusRequest,
@@ -8,8 +9,9 @@ use temps_wire::proto::{
 
 use super::super::{Console, parse_deployment_number};
 use super::{WaitArgs, report_no_change, wait_for_deployment};
-use crate::commands::risks;
+use crate::commands::{risks, versions};
 use crate::exit::{Code, Failure};
+use crate::screen::escape;
 use crate::settings::{ConfirmArgs, Target};
 
 #[derive(Clone, Debug, clap::Args)]
@@ -20,6 +22,12 @@ pub struct RollbackArgs {
     /// of a different release
     #[arg(long, value_name = "ID|COMMIT", value_parser = parse_target)]
     to: Option<RollbackTarget>,
+    /// Keep the secrets that have been rotated since the release ran; the default in environments created with 0.17 or later
+    #[arg(long)]
+    keep_secrets: bool,
+    /// Restore the secrets with which the release ran; the default in older environments
+    #[arg(long, conflicts_with = "keep_secrets")]
+    restore_secrets: bool,
     #[command(flatten)]
     consent: ConfirmArgs,
     #[command(flatten)]
@@ -79,9 +87,13 @@ pub(in crate::commands) async fn rollback(
     console: &mut Console,
     args: RollbackArgs,
 ) -> Result<Code, Failure> {
-    let RollbackArgs { target, to, consent, waiting } = args;
+    let RollbackArgs { target, to, keep_secrets, restore_secrets, consent, waiting } = args;
     let (project, environment) = (console.project(&target)?, console.environment(&target)?);
     let confirm_mode = console.settings.confirm_mode(consent);
+    if keep_secrets {
+        versions::require(console, FORMAT_0_17, "--keep-secrets").await?;
+    }
+    let keep_secrets = (keep_secrets || restore_secrets).then_some(keep_secrets);
     let client = console.client()?;
     let target_number = match to {
         Some(RollbackTarget::Deployment(number)) => Some(number),
@@ -90,14 +102,36 @@ pub(in crate::commands) async fn rollback(
         }
         None => None,
     };
-    let description = match target_number {
-        Some(number) => format!("the release of deployment #{number}"),
-        None => describe_default_target(&client, &project, &environment).await?,
+    let number = match target_number {
+        // The default target depends on the choice about secrets, and the status has it only for the default choice.
+        None if keep_secrets.is_none() => default_target(&client, &project, &environment).await?,
+        number => number,
     };
+    let detail = match number {
+        Some(number) => client.send(&GetDeploymentRequest { number }, Api::get_deployment).await.ok(),
+        None => None,
+    };
+    let description = match (target_number, detail.as_ref().and_then(|detail| detail.deployment.as_ref())) {
+        (Some(number), _) => format!("the release of deployment #{number}"),
+        (None, Some(deployment)) => describe_release(deployment),
+        (None, None) => "the previous release".to_owned(),
+    };
+    if let Some(detail) = detail.filter(|detail| keep_secrets.is_none() && !detail.rotated_secrets.is_empty())
+    {
+        let names = escape(&detail.rotated_secrets.join(", "));
+        match detail.keeps_secrets {
+            true => console.screen.note(&format!(
+                "The rollback keeps the new value of {names}. To restore the earlier one, add --restore-secrets."
+            )),
+            false => console.screen.warn(&format!(
+                "the rollback restores the earlier value of {names}, which may be revoked; to keep the new one, add --keep-secrets"
+            )),
+        }
+    }
     console
         .screen
         .confirm(&format!("Roll {project} ({environment}) back to {description}?"), confirm_mode)?;
-    let request = RollbackRequest { project, environment, to: target_number };
+    let request = RollbackRequest { project, environment, to: target_number, keep_secrets };
     let response = client.send(&request, Api::rollback).await?;
     if response.no_change {
         let code = report_no_change(&mut console.screen, &response, &request.project, &request.environment)?;
@@ -111,23 +145,22 @@ pub(in crate::commands) async fn rollback(
     Ok(code)
 }
 
-/// Describes the default rollback target for the confirmation prompt.
-async fn describe_default_target(
-    client: &Client,
-    project: &str,
-    environment: &str,
-) -> Result<String, Failure> {
+/// Returns the deployment to which a rollback without a target leads.
+async fn default_target(client: &Client, project: &str, environment: &str) -> Result<Option<u64>, Failure> {
     let request = StatusRequest { project: project.to_owned(), environment: environment.to_owned() };
-    let status = client.send(&request, Api::status).await?.environments.into_iter().next();
-    let Some(number) = status.and_then(|e| e.back_to) else {
-        return Ok("the previous release".to_owned());
-    };
-    let call = |mut api: Api| async move { api.get_deployment(GetDeploymentRequest { number }).await };
-    let deployment = client.call(call).await?.deployment.unwrap_or_default();
+    Ok(client.send(&request, Api::status).await?.environments.first().and_then(|e| e.back_to))
+}
+
+fn describe_release(deployment: &Deployment) -> String {
     let now =
         std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).unwrap_or_default().as_secs();
     let age_ms = now.saturating_sub(deployment.created_ms / 1_000) * 1_000;
-    Ok(format!("r{} (deployment #{number}, created {} ago)", deployment.release, text::duration(age_ms)))
+    format!(
+        "r{} (deployment #{}, created {} ago)",
+        deployment.release,
+        deployment.number,
+        text::duration(age_ms)
+    )
 }
 
 #[cfg(test)]

@@ -114,6 +114,7 @@ impl ApplyContext<'_> {
                 .collect(),
             remove: Vec::new(),
             retire: Vec::new(),
+            withdraw: Vec::new(),
         })
     }
 

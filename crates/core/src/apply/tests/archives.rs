@@ -104,7 +104,12 @@ fn archives_from_another_instance_after_failure_or_loss() {
     assert_eq!(cluster.archiving_instances(), [first]);
     cluster.observe_state(first, ObservedState::Exited);
     assert_eq!(cluster.archiving_instances(), [failing]);
-    let result = ArchiveResult { stored: None, problem: Some("the disk is full".to_owned()), failed: true };
+    let result = ArchiveResult {
+        stored: None,
+        problem: Some("the disk is full".to_owned()),
+        failed: true,
+        home_status: None,
+    };
     cluster.report(Observation::Archived { instance: failing, result });
     assert_eq!(cluster.archiving_instances(), [second]);
     cluster.report_archive(second, release, 100);

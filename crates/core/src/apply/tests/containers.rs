@@ -33,7 +33,15 @@ fn deploy_image(reference: &str, id: char, node: u64) -> Command {
 
 fn deploy_source(source: Source, spec: Spec) -> Command {
     let (project, environment) = ("shop".to_owned(), "production".to_owned());
-    Command::Deploy { project, environment, source, spec, supersede: false, upload_time: None }
+    Command::Deploy {
+        project,
+        environment,
+        source,
+        spec,
+        supersede: false,
+        upload_time: None,
+        no_rollback: false,
+    }
 }
 
 #[test]

@@ -104,6 +104,7 @@ fn domain_belongs_to_one_environment() {
         spec,
         supersede: false,
         upload_time: None,
+        no_rollback: false,
     });
     assert!(reason.contains("belongs to project \"shop\""), "{reason}");
     for (name, expected) in
@@ -295,6 +296,7 @@ fn wildcard_certificate_enables_https_redirect_only_for_its_environment() {
         spec,
         supersede: false,
         upload_time: None,
+        no_rollback: false,
     });
     let table = routes(&cluster.state, NodeId(1));
     let redirects = |host: &str| table.routes.iter().any(|r| r.redirect && r.hosts.iter().any(|h| h == host));

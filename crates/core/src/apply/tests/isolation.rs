@@ -49,6 +49,7 @@ fn set_secret(environment: &str, value: &str, retire: &[&str]) -> Command {
         set: [("KEY".to_owned(), new_secret)].into(),
         remove: Vec::new(),
         retire: retire.iter().map(|name| (*name).to_owned()).collect(),
+        withdraw: [].into(),
     })
 }
 
@@ -165,7 +166,7 @@ fn redeploy_rebuilds_after_build_secret_changes() {
     let release = cluster.state.deployments[&deployment].to;
     cluster.state.releases.get_mut(&release).unwrap().artifact = Some(context);
     propose(&mut cluster, "ann", set_secret("production", "two", &[])).unwrap();
-    propose(&mut cluster, "ann", Command::Redeploy { deployment }).unwrap();
+    propose(&mut cluster, "ann", Command::Redeploy { deployment, no_rollback: false }).unwrap();
     assert_eq!(
         cluster.state.releases.last().unwrap().artifact,
         None,

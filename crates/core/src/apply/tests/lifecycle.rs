@@ -12,7 +12,15 @@ use crate::version::for_command;
 pub(super) fn deploy_to(project: &str, environment: &str) -> Command {
     let Command::Deploy { source, spec, .. } = deploy('a', spec()) else { panic!() };
     let (project, environment) = (project.to_owned(), environment.to_owned());
-    Command::Deploy { project, environment, source, spec, supersede: false, upload_time: None }
+    Command::Deploy {
+        project,
+        environment,
+        source,
+        spec,
+        supersede: false,
+        upload_time: None,
+        no_rollback: false,
+    }
 }
 
 fn default_hosts(cluster: &Cluster) -> Vec<String> {
@@ -62,6 +70,7 @@ fn rollback_skips_domains_owned_by_others() {
         spec: with_domain("www.trial.test"),
         supersede: false,
         upload_time: None,
+        no_rollback: false,
     };
     cluster.succeed(deploy_newsite(source));
     cluster.succeed(rollback(Some(first.0)));

@@ -27,6 +27,7 @@ pub(super) fn deploy_preview(branch: &str, pull_request: Option<u64>) -> Command
         spec,
         supersede: false,
         upload_time: None,
+        no_rollback: false,
     }
 }
 

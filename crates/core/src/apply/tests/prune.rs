@@ -51,6 +51,7 @@ fn deploy_to(environment: &str, digest: char) -> Command {
             spec,
             supersede,
             upload_time: None,
+            no_rollback: false,
         },
         other => other,
     }

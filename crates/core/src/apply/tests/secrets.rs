@@ -17,6 +17,7 @@ fn set_secrets(set: &[(&str, &str)], retire: &[&str]) -> Command {
         set: set.iter().map(to_entry).collect(),
         remove: Vec::new(),
         retire: retire.iter().map(|name| (*name).to_owned()).collect(),
+        withdraw: [].into(),
     })
 }
 
@@ -65,6 +66,21 @@ fn rollbacks_use_old_secret_value_until_it_is_retired() {
         !format!("{:?}", serde_json::to_string(&cluster.state)).contains("k1"),
         "the retired value is erased"
     );
+}
+
+#[test]
+fn preview_that_withdraws_its_own_secret_inherits_again() {
+    let change = |environment: &str, set: &[(&str, &str)], withdraw: Vec<String>| {
+        let Command::SetSecrets(change) = set_secrets(set, &[]) else { unreachable!() };
+        Command::SetSecrets(SecretsChange { environment: environment.to_owned(), withdraw, ..change })
+    };
+    let mut cluster = Cluster::new();
+    cluster.succeed(deploy('a', spec()));
+    cluster.write_ok(change("preview", &[("KEY", "shared")], vec![]));
+    cluster.succeed(super::previews::deploy_preview("x", None));
+    cluster.write_ok(change("x", &[("KEY", "own")], vec![]));
+    cluster.write_ok(change("x", &[], vec!["KEY".to_owned()]));
+    assert!(cluster.state.environment("shop", "x").unwrap().secrets.is_empty());
 }
 
 #[test]

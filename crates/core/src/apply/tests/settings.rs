@@ -34,7 +34,7 @@ fn set_raw(setting: Setting, value: Value) -> Command {
 }
 
 fn redeploy(deployment: DeploymentId) -> Command {
-    Command::Redeploy { deployment }
+    Command::Redeploy { deployment, no_rollback: false }
 }
 
 fn health_spec(path: &str) -> Spec {
@@ -281,6 +281,7 @@ fn stored_image_is_not_rebuilt() {
         spec,
         supersede: false,
         upload_time: None,
+        no_rollback: false,
     }) else {
         panic!("no deployment")
     };

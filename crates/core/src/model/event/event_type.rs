@@ -39,6 +39,7 @@ crate::named_enum! {
         VolumeUnmounted = "volume_unmounted",
         TargetChanged = "target_changed",
         ReleaseKept = "release_kept",
+        ReleasePromoted = "release_promoted",
         ValuesRestored = "values_restored",
         LinksKept = "links_kept",
         AlreadyLive = "already_live",

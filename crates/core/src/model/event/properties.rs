@@ -10,7 +10,7 @@ use self::EventSubject::{Instance, Nodes, Other, Rollout};
 use super::{DatabaseEvent, EventKind, MachineEvent, TargetEvent};
 use crate::model::{InstanceId, JobProblem, NodeId, Phase, TargetChange, Topic};
 use crate::version::{
-    ASSETS_FORMAT, DATABASES_FORMAT, FIRST_FORMAT, FORMAT_0_16, JOBS_FORMAT, LIFECYCLE_FORMAT,
+    ASSETS_FORMAT, DATABASES_FORMAT, FIRST_FORMAT, FORMAT_0_16, FORMAT_0_17, JOBS_FORMAT, LIFECYCLE_FORMAT,
     MACHINES_FORMAT, PREVIEWS_FORMAT, SECRETS_FORMAT, TIMINGS_FORMAT, VOLUMES_FORMAT,
 };
 
@@ -175,6 +175,7 @@ fn target_row(event: &TargetEvent) -> Row<'_> {
         | TargetEvent::ValuesRestored { .. }
         | TargetEvent::LinksKept { .. }
         | TargetEvent::AlreadyLive { .. } => (FORMAT_0_16, None, Other),
+        TargetEvent::ReleasePromoted { .. } => (FORMAT_0_17, None, Rollout),
         TargetEvent::ProcessRecovered { .. } => (FORMAT_0_16, Some(Topic::AppRecovered), Other),
         TargetEvent::WorkerErrors { .. } => (FORMAT_0_16, Some(Topic::WorkerErrors), Other),
         TargetEvent::Blocked { .. } => (FORMAT_0_16, Some(Topic::Blocked), Other),

@@ -14,15 +14,22 @@ pub enum TargetEvent {
         change: TargetChange,
         cause: Cause,
     },
-    /// A deployment's release stays although it failed, because no other is better.
+    /// A deployment's release stays although it failed, because no other is better or because the operator wants that.
     ReleaseKept {
         release: ReleaseId,
+        #[serde(default, skip_serializing_if = "crate::model::is_default")]
+        no_rollback: bool,
+    },
+    /// An operator has ended a watch period or a probation.
+    ReleasePromoted {
+        release: ReleaseId,
+        actor: String,
     },
     /// A rollback changes the values of these variables and secrets.
     ValuesRestored {
         names: Vec<String>,
     },
-    /// A rollback runs `release`, a copy of `original` with the current values of these database URLs.
+    /// A rollback runs `release`, a copy of `original` with the current values of these database URLs and secrets.
     LinksKept {
         original: ReleaseId,
         release: ReleaseId,
@@ -52,17 +59,27 @@ impl TargetEvent {
     pub(super) fn describe(&self, node_name: &dyn Fn(NodeId) -> String) -> String {
         match self {
             Self::TargetChanged { from, to, change, cause } => {
+                let is_shared = matches!(cause, Cause::Traffic { .. });
                 let cause = cause.describe_with(node_name);
                 match change {
                     TargetChange::Rollback => format!("Rolling back to {to}, because {from} fails: {cause}"),
+                    TargetChange::Return if is_shared => format!(
+                        "Returning to {to}, because {from} is no better: {cause}. Both releases fail, so a dependency is the likely cause"
+                    ),
                     TargetChange::Return => {
                         format!("Returning to {to}, because {from} is no better: {cause}")
                     }
                     TargetChange::Retry => format!("Trying {to} again in place of {from}: {cause}"),
                 }
             }
-            Self::ReleaseKept { release } => {
-                format!("Release {release} remains the target, because no other is both better and permitted")
+            Self::ReleaseKept { release, no_rollback: false } => {
+                format!("Release {release} stays, because going back is not expected to help")
+            }
+            Self::ReleaseKept { release, no_rollback: true } => {
+                format!("Release {release} stays, because it was deployed without automatic rollback")
+            }
+            Self::ReleasePromoted { release, actor } => {
+                format!("Promoted by {actor}: {release} is kept, and will not be rolled back automatically")
             }
             Self::ValuesRestored { names } => {
                 format!("The rollback changes these variables and secrets: {}", names.join(", "))

@@ -134,6 +134,7 @@ fn stages_add_up_to_the_time_until_live() {
         spec,
         supersede: false,
         upload_time: Some(300),
+        no_rollback: false,
     });
     cluster.plan();
     cluster.now += 15_000;

@@ -249,6 +249,7 @@ fn starting_on_empty_volumes_requires_explicit_request() {
         spec: database_spec(),
         supersede: false,
         upload_time: None,
+        no_rollback: false,
     };
     assert!(cluster.rejection_message(deploy).contains("--empty-volumes"));
     let (project, environment) = names();

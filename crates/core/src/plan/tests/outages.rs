@@ -91,7 +91,7 @@ fn hung_instance_gets_no_requests_while_another_serves() {
 
 #[test]
 fn busy_instance_sends_no_notification_and_keeps_drain_timeout() {
-    for (is_unhealthy, drain_timeout, notifications) in [(false, 30_000, 0), (true, 5_000, 1)] {
+    for (is_unhealthy, notifications) in [(false, 0), (true, 1)] {
         let mut cluster = Cluster::with_deployment(web_spec(1));
         cluster.set_hung(1, true);
         if is_unhealthy {
@@ -106,7 +106,7 @@ fn busy_instance_sends_no_notification_and_keeps_drain_timeout() {
             cluster.plan();
             cluster.ack_routing_tables();
         }
-        assert_eq!(cluster.state.instances[&InstanceId(1)].drain_deadline, Some(cluster.now + drain_timeout));
+        assert_eq!(cluster.state.instances[&InstanceId(1)].drain_deadline, Some(cluster.now + 30_000));
         assert_eq!(cluster.notification_topics().len(), notifications);
     }
 }

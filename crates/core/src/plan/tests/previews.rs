@@ -29,6 +29,7 @@ fn cluster_with_preview() -> Cluster {
         spec,
         supersede: false,
         upload_time: None,
+        no_rollback: false,
     });
     cluster.observe(NodeId(1), Observation::Artifact { digest: "a".repeat(64), stored: true });
     run_until_settled(&mut cluster);

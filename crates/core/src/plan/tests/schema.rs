@@ -29,7 +29,7 @@ impl Cluster {
 
     pub(super) fn try_rollback(&mut self, to: Option<u64>) -> Result<Resource, Rejection> {
         let (project, environment) = ("shop".to_owned(), "production".to_owned());
-        self.try_write(Command::Rollback { project, environment, to: to.map(DeploymentId) })
+        self.try_write(Command::Rollback { project, environment, to: to.map(DeploymentId), secrets: None })
     }
 
     /// Makes the newest instance ready and drains the instance that it replaces.

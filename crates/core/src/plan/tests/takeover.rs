@@ -63,7 +63,15 @@ fn superseding_mid_rollout_does_not_restore_old_instances() {
     let mut cluster = with_first_drain();
     let (project, environment) = ("shop".to_owned(), "production".to_owned());
     let (source, spec) = (bundle('c'), web_spec(3));
-    cluster.write(Command::Deploy { project, environment, source, spec, supersede: true, upload_time: None });
+    cluster.write(Command::Deploy {
+        project,
+        environment,
+        source,
+        spec,
+        supersede: true,
+        upload_time: None,
+        no_rollback: false,
+    });
     let actions = cluster.plan();
     assert_eq!(actions[..2], ["revert", "cancelled"]);
     cluster.drain_and_remove(1);
@@ -79,7 +87,15 @@ fn superseding_keeps_a_first_release_that_is_live() {
     assert_eq!(cluster.phase_of(DeploymentId(1)), Phase::Watching);
     let (project, environment) = ("shop".to_owned(), "production".to_owned());
     let (source, spec) = (bundle('b'), web_spec(1));
-    cluster.write(Command::Deploy { project, environment, source, spec, supersede: true, upload_time: None });
+    cluster.write(Command::Deploy {
+        project,
+        environment,
+        source,
+        spec,
+        supersede: true,
+        upload_time: None,
+        no_rollback: false,
+    });
     cluster.plan();
     cluster.now += web_spec(1).deploy.deadline;
     assert!(cluster.plan().contains(&"revert".to_owned()));

@@ -21,9 +21,10 @@ fn counts(requests: u64, errors: u64) -> ReleaseCounts {
 impl Cluster {
     /// Reports the cumulative request counts of n1's edge.
     fn report_traffic(&mut self, old: ReleaseCounts, new: ReleaseCounts) {
+        let (requests, app_errors) = (old.requests + new.requests, old.errors + new.errors);
         let stats = TrafficStats {
+            traffic: Traffic { requests, app_errors, ..Traffic::default() },
             releases: [(OLD_RELEASE, old), (NEW_RELEASE, new)].into(),
-            ..TrafficStats::default()
         };
         self.observe(NodeId(1), Observation::Traffic { environment: EnvironmentId(1), stats });
     }
@@ -32,8 +33,10 @@ impl Cluster {
     fn deploy_with_baseline(&mut self, spec: Spec, requests: u64) {
         self.deploy_with(bundle('b'), spec);
         self.plan();
-        let stats =
-            TrafficStats { releases: [(OLD_RELEASE, counts(requests, 0))].into(), ..TrafficStats::default() };
+        let stats = TrafficStats {
+            traffic: Traffic { requests, ..Traffic::default() },
+            releases: [(OLD_RELEASE, counts(requests, 0))].into(),
+        };
         let baseline = BaselineTraffic { duration: 300_000, stats };
         self.observe(NodeId(1), Observation::Baseline { deployment: SECOND_DEPLOY, baseline });
         self.report_traffic(counts(requests, 0), ReleaseCounts::default());
@@ -188,8 +191,8 @@ fn receipt_has_the_last_failures_and_names_a_silent_node() {
     assert_eq!(cluster.plan(), [""; 0]);
     assert!(!table.is_equivalent(&routes(&cluster.state, NodeId(1))), "the edge itself must answer");
     let stats = TrafficStats {
-        traffic: Traffic { requests: 90, cut: 2, ..Traffic::default() },
-        releases: [(NEW_RELEASE, counts(88, 0))].into(),
+        traffic: Traffic { requests: 1_090, cut: 2, ..Traffic::default() },
+        releases: [(OLD_RELEASE, counts(1_000, 0)), (NEW_RELEASE, counts(88, 0))].into(),
     };
     cluster.observe(NodeId(1), Observation::Traffic { environment: EnvironmentId(1), stats });
     for node in [1, 2] {
@@ -230,7 +233,9 @@ fn summary_names_the_failures_that_were_excused() {
     cluster.now += 120_000;
     cluster.plan();
     cluster.ack_routing_tables();
-    assert_eq!(cluster.plan(), ["succeeded"]);
+    cluster.plan();
+    assert_eq!(cluster.phase_of(SECOND_DEPLOY), Phase::Failed, "visitors have failed, whoever is to blame");
+    assert_eq!(cluster.state.environments[&EnvironmentId(1)].current, Some(NEW_RELEASE));
     let caveats = caveats(&cluster.state, &cluster.state.deployments[&SECOND_DEPLOY]);
     assert!(
         caveats[0].ends_with("while other requests succeeded: 400 failed and 7 slow requests"),
@@ -279,14 +284,8 @@ fn release_command_that_breaks_both_releases_is_no_success() {
     }
     let deployment = &cluster.state.deployments[&SECOND_DEPLOY];
     assert_eq!(deployment.phase, Phase::Failed);
-    assert!(
-        deployment
-            .cause
-            .as_ref()
-            .unwrap()
-            .describe()
-            .starts_with("since the release command started, r2 has failed")
-    );
+    assert!(deployment.cause.as_ref().unwrap().describe().starts_with("error rate 100%"));
+    assert!(caveats(&cluster.state, deployment)[0].contains("the command is the likely reason"));
     assert_eq!(
         cluster.state.environments[&EnvironmentId(1)].current,
         Some(NEW_RELEASE),

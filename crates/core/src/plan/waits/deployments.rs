@@ -4,6 +4,7 @@ use super::{processes, wait};
 use crate::databases::migrations;
 use crate::model::{ClusterState, Deployment, Environment, Millis, Phase, Timings, WaitSubject};
 use crate::plan::{Plan, builders, placement, rollback};
+use crate::rollout::promotion::release_to_keep;
 use crate::rollout::waiting::{activity, max_remaining_time};
 use crate::waits::{Wait, WayOut};
 
@@ -96,12 +97,9 @@ pub(super) fn find(
                 cancel,
             );
         }
-        wait(
-            subject,
-            "the end of its watch period",
-            (deployment.watch_until, "the release has passed"),
-            cancel,
-        )
+        let expiry = (deployment.watch_until, "the release has passed");
+        let keep = release_to_keep(state, id).filter(|_| !deployment.is_promoted).map(|_| id);
+        Wait { keep, ..wait(subject, "the end of its watch period", expiry, cancel) }
     } else if hold_end.is_some() {
         let step = deployment.shifting_process().map_or(0, |(_, progress)| progress.current_step) + 1;
         wait(

@@ -3,11 +3,12 @@
 use super::{deployments, processes, requests, wait};
 use crate::databases::failover;
 use crate::model::{
-    ClusterState, Environment, Millis, RELEASE_PROCESS, ReleaseVerdict, TaskKind, WaitSubject,
+    ClusterState, DeploymentId, Environment, Millis, RELEASE_PROCESS, ReleaseId, ReleaseVerdict,
+    RotatedSecrets, TaskKind, WaitSubject,
 };
-use crate::plan::target::MAJOR;
 use crate::plan::{JobWait, Plan, place_job, probation};
-use crate::rollout::rollback_target::next_older_target;
+use crate::rollout::promotion::deployment_to_promote;
+use crate::rollout::rollback_target::{is_same, next_older_target};
 use crate::volumes;
 use crate::waits::{Wait, WayOut};
 
@@ -34,13 +35,15 @@ fn for_release(state: &ClusterState, environment: &Environment, now: Millis) -> 
     let subject = WaitSubject::Release(environment.id);
     let id = release.id;
     let logs = WayOut::ShowLogs(environment.id);
+    let keep =
+        deployment_to_promote(state, environment).filter(|_| release.verdict != ReleaseVerdict::CannotStart);
     let cause = probation.cause.as_ref().map(|cause| cause.describe_with(&|node| state.node_name(node)));
     let problem = match (release.verdict, cause) {
         (ReleaseVerdict::Good | ReleaseVerdict::Unproven, _) => {
             let is_excused = failover::affects(state, environment.id, now);
             let deadline = Some(probation.until).filter(|until| *until > now && !is_excused);
             let expiry = (deadline, "it passes if its instances and its requests are healthy");
-            return Some(wait(subject, format!("{id} to prove itself"), expiry, logs));
+            return Some(Wait { keep, ..wait(subject, format!("{id} to prove itself"), expiry, logs) });
         }
         (ReleaseVerdict::Rejected, _) => {
             format!("{id} was rejected by a person, but nothing has replaced it")
@@ -55,22 +58,33 @@ fn for_release(state: &ClusterState, environment: &Environment, now: Millis) -> 
         Some((other, at)) => (Some(at.max(now)), format!("{other} is tried again")),
         None => (None, format!("{id} stays until it recovers or you deploy another release")),
     };
-    // Only a person may bring back a rejected release, which may be better than one that is almost useless.
-    let is_worth_trying = |target: &_| match state.deployments.get(target).map(|d| state.verdict(d.to)) {
-        Some(ReleaseVerdict::Rejected) => release.verdict >= ReleaseVerdict::Failing { severity: MAJOR },
-        verdict => verdict.is_some_and(|verdict| !verdict.is_bad()),
+    let has_failed = |id: &ReleaseId| {
+        matches!(state.verdict(*id), ReleaseVerdict::Failing { .. } | ReleaseVerdict::CannotStart)
     };
-    let mut targets =
+    let hint = environment
+        .alternatives()
+        .find(|other| has_failed(other) && has_failed(&id))
+        .map(|other| format!(". Both {id} and {other} have failed, so a dependency is the likely cause"));
+    let blocker = format!("a release that works: {problem}{}", hint.unwrap_or_default());
+    let way_out =
+        way_back(state, environment).map_or(logs, |target| WayOut::RollBackTo(environment.id, target));
+    Some(Wait { is_problem: true, keep, ..wait(subject, blocker, (deadline, &outcome), way_out) })
+}
+
+/// Returns the deployment with the most promising release, for a person who wants to leave the current one.
+fn way_back(state: &ClusterState, environment: &Environment) -> Option<DeploymentId> {
+    if state.open_deployments_of(environment.id).next().is_some() {
+        return None;
+    }
+    let current = state.release(environment.current)?;
+    let targets =
         next_older_target(state, environment).into_iter().chain(state.rollback_targets(environment));
-    let target = targets.find(is_worth_trying);
-    let accepted = state.deployment_of(release).filter(|_| release.verdict == ReleaseVerdict::Rejected);
-    let target = accepted
-        .map(|d| d.id)
-        .or(target)
-        .filter(|_| state.open_deployments_of(environment.id).next().is_none());
-    let way_out = target.map_or(logs, |target| WayOut::RollBackTo(environment.id, target));
-    let found = wait(subject, format!("a release that works: {problem}"), (deadline, &outcome), way_out);
-    Some(Wait { is_problem: true, ..found })
+    let releases = targets.filter_map(|id| Some((id, state.releases.get(&state.deployments.get(&id)?.to)?)));
+    releases
+        .filter(|(_, release)| !is_same(state, release, current, RotatedSecrets::Keep))
+        // A rejected release may work, but only a person can bring it back.
+        .min_by_key(|(_, release)| (release.verdict.is_bad(), release.verdict != ReleaseVerdict::Rejected))
+        .map(|(id, _)| id)
 }
 
 fn for_job(state: &ClusterState, environment: &Environment, name: &str, now: Millis) -> Option<Wait> {

@@ -4,7 +4,7 @@ mod deployments;
 mod environments;
 mod nodes;
 pub(super) mod processes;
-mod requests;
+pub(super) mod requests;
 
 use std::collections::BTreeMap;
 
@@ -69,6 +69,9 @@ pub(super) fn plan_records(state: &ClusterState, now: Millis, plan: &mut Plan) {
         let mut record =
             stored.unwrap_or(WaitRecord { since: now, changed_at: now, ..WaitRecord::default() });
         let is_problem = wait.is_some_and(|wait| wait.is_problem);
+        if !is_problem && record.is_reported && has_other_problem(state, subject, &waits) {
+            continue;
+        }
         if is_problem != record.is_problem {
             (record.is_problem, record.changed_at) = (is_problem, now);
         }
@@ -80,7 +83,7 @@ pub(super) fn plan_records(state: &ClusterState, now: Millis, plan: &mut Plan) {
         {
             record.is_reported = is_problem;
             report = match wait.filter(|_| is_problem) {
-                Some(wait) => wait.lines(state, now).into(),
+                Some(wait) => wait.lines(state, now),
                 None => vec![describe_subject(state, subject)],
             };
         }
@@ -89,6 +92,13 @@ pub(super) fn plan_records(state: &ClusterState, now: Millis, plan: &mut Plan) {
             plan.actions.push(Action::RecordWait { subject: subject.clone(), record, report });
         }
     }
+}
+
+/// Whether the subject is an application that still has a problem, so that nobody may hear that it is no longer blocked.
+fn has_other_problem(state: &ClusterState, subject: &WaitSubject, waits: &[Wait]) -> bool {
+    let (WaitSubject::Release(id) | WaitSubject::Requests(id)) = subject else { return false };
+    state.notifications.outages.contains_key(id)
+        || waits.iter().any(|wait| wait.is_problem && wait.subject.environment() == Some(*id))
 }
 
 /// Outages and lost nodes have their own notifications.
@@ -116,5 +126,5 @@ fn wait(
     way_out: WayOut,
 ) -> Wait {
     let (blocker, on_expiry) = (blocker.into(), on_expiry.to_owned());
-    Wait { subject, blocker, since: None, deadline, on_expiry, way_out, is_problem: false }
+    Wait { subject, blocker, since: None, deadline, on_expiry, way_out, keep: None, is_problem: false }
 }

@@ -1,13 +1,23 @@
 //! Reports requests that keep failing, whether or not a release is being watched.
 
 use super::wait;
-use crate::model::{ClusterState, Environment, Millis, NodeStatus, Ratio, WaitSubject, format_percent};
+use crate::model::{ClusterState, Environment, Millis, Node, NodeStatus, Ratio, WaitSubject, format_percent};
 use crate::plan::Plan;
 use crate::text;
 use crate::waits::{Wait, WayOut};
 
 /// For this long after a release went live, the nodes may still report the failures of its predecessor.
 const REPORT_LAG: Millis = 90_000;
+
+/// Returns the live nodes at whose edges the environment's requests keep failing, with the failed share.
+pub(in crate::plan) fn failing_edges<'a>(
+    state: &'a ClusterState,
+    environment: &'a Environment,
+) -> impl Iterator<Item = (&'a Node, Ratio)> {
+    let edges =
+        environment.failing_edges.iter().filter_map(|(id, ratio)| Some((state.nodes.get(id)?, *ratio)));
+    edges.filter(|(node, _)| node.status == NodeStatus::Up)
+}
 
 pub(super) fn find(
     state: &ClusterState,
@@ -16,18 +26,15 @@ pub(super) fn find(
     plan: &mut Plan,
 ) -> Option<Wait> {
     // An outage and a bad verdict have their own reports.
-    let release = state.release(environment.current).filter(|release| !release.verdict.is_bad())?;
+    state.release(environment.current).filter(|release| !release.verdict.is_bad())?;
     if !environment.status.is_active() || state.notifications.outages.contains_key(&environment.id) {
         return None;
     }
     let mut failures = Ratio::default();
     let mut names = Vec::new();
-    for (id, ratio) in &environment.failing_edges {
-        let node = state.nodes.get(id).filter(|node| node.status == NodeStatus::Up);
-        if let Some(node) = node.filter(|_| ratio.rate() > release.spec.rollback.error_rate_floor) {
-            failures.add(*ratio);
-            names.push(node.name.as_str());
-        }
+    for (node, ratio) in failing_edges(state, environment) {
+        failures.add(ratio);
+        names.push(node.name.as_str());
     }
     let live_at = || state.deployments_of(environment.id).find_map(|d| d.timings.live_at);
     if names.is_empty() || live_at().is_some_and(|at| !plan.check_due(now, at.saturating_add(REPORT_LAG))) {

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::{Analysis, burst, record};
+use super::{Analysis, record};
 use crate::model::{
     BaselineTraffic, Deployment, DeploymentId, DeploymentKind, EnvironmentId, Excused, Finding,
     LatencyHistogram, Millis, NodeId, Phase, ReleaseCounts, ReleaseId, RollbackRules, TrafficStats, Verdict,
@@ -72,11 +72,11 @@ impl Scenario {
         })
     }
 
-    /// Like [`Self::run_for`], but ignores the latency that a burst explains.
-    fn run_allowing_bursts(&mut self, n: u64, new: &ReleaseCounts, old: &ReleaseCounts) -> Option<u64> {
+    /// Like [`Self::run_for`], at a time at which slow responses do not count yet.
+    fn run_before_latency_counts(&mut self, n: u64, new: &ReleaseCounts) -> Option<u64> {
         (1..=n).find(|_| {
-            self.tick(new, old);
-            burst::breach_despite_burst(&self.deployment, &self.rules, self.now).is_some()
+            self.tick(new, &no_traffic());
+            Analysis::of_deployment(&self.deployment, &self.rules).breach(self.now, None).is_some()
         })
     }
 
@@ -249,37 +249,22 @@ fn connection_failures_count_but_client_aborts_do_not() {
     assert_eq!(sim.run_for(60, &aborted_counts, &counts(10, 0, 5)), None);
 }
 
-/// Returns a deployment whose release has promptly answered six requests a second for ten seconds.
-fn prompt_release(baseline_requests: u64) -> Scenario {
-    let mut sim = Scenario::with_baseline(counts(baseline_requests, 0, 5));
-    assert_eq!(sim.run_for(10, &counts(2, 0, 5), &no_traffic()), None);
-    sim
-}
-
 #[test]
-fn burst_that_slows_a_prompt_release_is_reported_without_a_rollback() {
-    for per_node in [5, 20] {
-        let mut sim = prompt_release(1_800);
-        assert_eq!(sim.run_allowing_bursts(60, &counts(per_node, 0, 2_500), &no_traffic()), None);
+fn slow_start_or_burst_is_reported_without_a_rollback() {
+    for per_node in [2, 20] {
+        let mut sim = Scenario::with_baseline(counts(1_800, 0, 5));
+        assert_eq!(sim.run_before_latency_counts(60, &counts(per_node, 0, 2_500)), None);
         assert_eq!(sim.finding().verdict, Verdict::Slow);
-        assert_eq!(sim.run_allowing_bursts(600, &counts(2, 0, 5), &no_traffic()), None);
+        assert_eq!(sim.run_before_latency_counts(600, &counts(2, 0, 5)), None);
         assert_eq!(sim.finding().verdict, Verdict::WithinLimit);
     }
 }
 
 #[test]
-fn burst_excuses_no_bad_release() {
-    let burst = || counts(20, 0, 2_500);
-    for (case, mut sim, new, old) in [
-        ("slow from the start", Scenario::with_baseline(counts(1_800, 0, 5)), burst(), no_traffic()),
-        ("slow at the same load", prompt_release(1_800), counts(2, 0, 2_500), no_traffic()),
-        ("the load began with the deployment", prompt_release(50), counts(2, 0, 2_500), no_traffic()),
-        ("the previous release had that load", prompt_release(18_000), burst(), no_traffic()),
-        ("the previous release copes", prompt_release(1_800), burst(), counts(20, 0, 5)),
-        ("errors", prompt_release(1_800), counts(20, 10, 2_500), no_traffic()),
-        ("lost pages", prompt_release(1_800), ReleaseCounts { regressed: 10, ..burst() }, no_traffic()),
-    ] {
-        assert!(sim.run_allowing_bursts(10, &new, &old).is_some(), "{case}");
+fn slow_responses_hide_no_errors_or_lost_pages() {
+    for new in [counts(20, 10, 2_500), ReleaseCounts { regressed: 10, ..counts(20, 0, 2_500) }] {
+        let mut sim = Scenario::with_baseline(counts(1_800, 0, 5));
+        assert!(sim.run_before_latency_counts(10, &new).is_some(), "{new:?}");
     }
 }
 

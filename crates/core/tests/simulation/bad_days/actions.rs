@@ -6,7 +6,7 @@ use temps_core::command::{Command, JobCommand, JobOperation, Lifecycle, Reboot};
 use temps_core::model::{CronSchedule, JobSpec, Order, ProcessSpec, Schema, Spec};
 
 use super::day::{Day, names};
-use crate::world::instance::PASSWORD;
+use crate::world::instance::{API_KEY, PASSWORD};
 use crate::world::{Behaviour, World};
 use crate::{migration, set_strategy};
 
@@ -54,6 +54,13 @@ pub(super) fn random_application(world: &mut World) -> Spec {
         spec.volumes.insert("data".to_owned(), "/data".to_owned());
     }
     spec.schema = rng.random_bool(0.15).then_some(Schema { provides: 1, min: 1, max: 1 });
+    world.conditions.is_quiet = rng.random_bool(0.15);
+    world.conditions.warm_up = if rng.random_bool(0.3) { 15_000 } else { 0 };
+    if rng.random_bool(0.3) {
+        world.conditions.longest_request = 55_000;
+        let response_timeout = (spec.deploy.drain_timeout < 60_000).then_some(60_000);
+        spec.processes.get_mut("web").unwrap().requests.response_timeout = response_timeout;
+    }
     spec
 }
 
@@ -64,7 +71,8 @@ pub(super) fn act(day: &mut Day) {
     let active_deployment = day.state().active_deployment(id).map(|d| d.id);
     let (node, (project, environment)) = (day.world.random_node(), names());
     let rng = &mut day.world.rng;
-    let command = match (rng.random_range(0..100), current, active_deployment) {
+    let command = match (rng.random_range(0..115), current, active_deployment) {
+        (0..22 | 35..47 | 100..107, ..) if day.is_calm => return day.send_long_requests(),
         (0..16, ..) => {
             let length = *[5_000, 5_000, 12_000, 25_000, 70_000].choose(rng).unwrap();
             return day.begin_outage(length);
@@ -102,6 +110,13 @@ pub(super) fn act(day: &mut Day) {
             day.run_for(1_000);
             return push(day);
         }
+        (100..107, ..) => return day.send_long_requests(),
+        (107..111, ..) => {
+            day.set_secret(API_KEY, &day.state().index.to_string());
+            day.restart();
+            return;
+        }
+        (111.., _, Some(deployment)) if day.is_calm => Command::Promote { deployment, all: false },
         _ => return push(day),
     };
     _ = day.send(command);
@@ -125,7 +140,8 @@ fn push(day: &mut Day) {
         Behaviour::ExitsOn(node),
         Behaviour::WorkerExits,
     ];
-    let behaviour = *if rng.random_bool(0.5) { good.choose(rng) } else { bad.choose(rng) }.unwrap();
+    let behaviour =
+        *if day.is_calm || rng.random_bool(0.5) { good.choose(rng) } else { bad.choose(rng) }.unwrap();
     if let Some(web) = spec.processes.get_mut("web").filter(|web| !web.exclusive) {
         web.instances = rng.random_range(1..4);
     }
@@ -141,7 +157,7 @@ fn push(day: &mut Day) {
         let provides = min + u64::from(spec.release.is_some());
         Schema { provides, min, max: provides }
     });
-    let is_breaking = spec.release.is_some() && spec.schema.is_none() && rng.random_bool(0.5);
+    let is_breaking = !day.is_calm && spec.release.is_some() && spec.schema.is_none() && rng.random_bool(0.5);
     if let Some(deployment) = day.deploy(spec, behaviour).filter(|_| is_breaking) {
         day.note(format!("The migration of {deployment} breaks the start of earlier releases"));
         day.breaking_deployments.push(deployment);
@@ -154,7 +170,7 @@ fn rotate_password(day: &mut Day) {
         day.note("The new password is wrong".to_owned());
         day.world.conditions.wrong_passwords.insert(password.clone());
     }
-    day.set_password(&password);
+    day.set_secret(PASSWORD, &password);
     day.restart();
 }
 

@@ -12,9 +12,10 @@ use temps_core::rollout::rollback_target::{goes_further_back, next_older_target}
 use temps_core::version::has_verdicts;
 use temps_core::waits::Wait;
 
+use super::harmlessness::Harmlessness;
 use super::oracle::Oracle;
 use super::{actions, waits};
-use crate::world::instance::PASSWORD;
+use crate::world::instance::{API_KEY, PASSWORD};
 use crate::world::{Behaviour, World};
 
 /// How long after the last fault a release that works must serve. A bad release that was first seen during an outage
@@ -31,7 +32,10 @@ pub(super) struct Day {
     pub(super) power_cuts: BTreeMap<NodeId, Millis>,
     /// The deployments after whose migration the earlier releases no longer start.
     pub(super) breaking_deployments: Vec<DeploymentId>,
+    /// Whether the day brings only good releases, commands and long requests.
+    pub(super) is_calm: bool,
     pub(super) oracle: Oracle,
+    harmlessness: Harmlessness,
     notes: Vec<(Millis, String)>,
 }
 
@@ -46,11 +50,14 @@ impl Day {
             outage_until: 0,
             power_cuts: BTreeMap::new(),
             breaking_deployments: Vec::new(),
+            is_calm: false,
             oracle: Oracle::default(),
+            harmlessness: Harmlessness::default(),
             notes: Vec::new(),
         };
         day.run_until(|day| day.world.are_databases_up());
-        day.set_password("first");
+        day.set_secret(PASSWORD, "first");
+        day.set_secret(API_KEY, "0");
         let first = day.deploy(spec, Behaviour::ConnectsAtStart).unwrap();
         day.run_until(|day| day.phase(first) == Phase::Succeeded);
         day
@@ -66,7 +73,7 @@ impl Day {
             }
         }
         let spec = actions::random_application(&mut world);
-        Self::begin(world, spec)
+        Self { is_calm: seed.is_multiple_of(5), ..Self::begin(world, spec) }
     }
 
     pub(super) fn state(&self) -> &ClusterState {
@@ -139,13 +146,13 @@ impl Day {
             None
         };
         let (project, environment) = names();
-        accepted(self.send(Command::Rollback { project, environment, to }))
+        accepted(self.send(Command::Rollback { project, environment, to, secrets: None }))
     }
 
     pub(super) fn restart(&mut self) -> Option<DeploymentId> {
         let live = self.state().live_release(self.environment()?)?;
         let deployment = self.state().deployments_of(live.environment).find(|d| d.to == live.id)?.id;
-        accepted(self.send(Command::Redeploy { deployment }))
+        accepted(self.send(Command::Redeploy { deployment, no_rollback: false }))
     }
 
     pub(super) fn scale(&mut self, count: u32) {
@@ -153,11 +160,30 @@ impl Day {
         _ = self.send(Command::Scale { project, environment, instances: [("web".to_owned(), count)].into() });
     }
 
-    pub(super) fn set_password(&mut self, value: &str) {
+    pub(super) fn set_secret(&mut self, name: &str, value: &str) {
         let (project, environment) = names();
         let secret = NewSecret { value: Redacted(value.to_owned()), form: SecretForm::Variable };
-        let (set, remove, retire) = ([(PASSWORD.to_owned(), secret)].into(), Vec::new(), Vec::new());
-        self.world.write(Command::SetSecrets(SecretsChange { project, environment, set, remove, retire }));
+        let (set, remove, retire) = ([(name.to_owned(), secret)].into(), Vec::new(), Vec::new());
+        self.world.write(Command::SetSecrets(SecretsChange {
+            project,
+            environment,
+            set,
+            remove,
+            retire,
+            withdraw: [].into(),
+        }));
+    }
+
+    /// Occupies all threads of the oldest serving instance with the longest normal requests.
+    pub(super) fn send_long_requests(&mut self) {
+        let Some((id, node)) =
+            self.instances().find(|i| i.is_serving() && i.process == "web").map(|i| (i.id, i.node))
+        else {
+            return;
+        };
+        self.note(format!("Long requests occupy {id}"));
+        let time = self.world.now..self.world.now + self.world.conditions.longest_request;
+        self.world.nodes.entry(node).and_modify(|node| node.occupy(id, time));
     }
 
     /// Makes the shared dependency fail.
@@ -239,6 +265,7 @@ impl Day {
         world.tick();
         world.run_services();
         self.oracle.observe(world);
+        self.oracle.record(self.harmlessness.check(world).map_err(str::to_owned));
         if world.rng.random_bool(0.1) && has_verdicts(&world.state) {
             self.oracle.record(waits::check(&world.state, world.now));
         }

@@ -2,6 +2,8 @@
 
 mod actions;
 mod day;
+mod harmlessness;
+mod incidents;
 mod oracle;
 mod repairs;
 mod rollbacks;

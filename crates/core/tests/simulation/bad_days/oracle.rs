@@ -50,6 +50,9 @@ impl Oracle {
                 self.rejected.remove(&deployment.to);
                 self.permitted.clear();
             }
+            (Command::Promote { .. }, _) if deployment.phase.is_terminal() => {
+                self.rejected.retain(|release| Some(*release) != current);
+            }
             (Command::Cancel { .. }, DeploymentKind::Rollback { .. }) => {
                 self.rejected.retain(|release| Some(*release) != current);
                 self.permitted.remove(&deployment.to);
@@ -142,6 +145,8 @@ impl Oracle {
                 {
                     Ok(())
                 }
+                // Too few visitors show that the requests of healthy instances fail.
+                Some(_) if world.conditions.is_quiet && is_complete(world, environment) => Ok(()),
                 Some(_) if runs_well(world, environment.current) => {
                     Err("the target cannot start, although another release works")
                 }
@@ -160,15 +165,17 @@ impl Oracle {
 
 /// Whether the current release alone serves, with all its instances and without errors.
 pub(super) fn serves_well(world: &World, environment: &Environment) -> bool {
+    runs_well(world, environment.current) && is_complete(world, environment)
+}
+
+pub(super) fn is_complete(world: &World, environment: &Environment) -> bool {
     let Some(release) = world.state.release(environment.current) else { return false };
     let serving = || world.state.instances_in(environment.id).filter(|i| i.is_serving());
-    let is_complete = |process: &String| {
+    let has_all_instances = |process: &String| {
         serving().filter(|i| i.process == *process).count()
             == environment.instance_count(&release.spec, process) as usize
     };
-    runs_well(world, environment.current)
-        && serving().all(|i| i.release == release.id)
-        && release.spec.processes.keys().all(is_complete)
+    serving().all(|i| i.release == release.id) && release.spec.processes.keys().all(has_all_instances)
 }
 
 fn lacks_only_worker(world: &World, environment: &Environment) -> bool {
@@ -192,7 +199,9 @@ fn runs_well(world: &World, release: Option<ReleaseId>) -> bool {
             | Behaviour::ExitsImmediately
             | Behaviour::Crashes(_)
             | Behaviour::FailsRequests
-            | Behaviour::FailsAllRequests,
+            | Behaviour::FailsAllRequests
+            | Behaviour::Slow
+            | Behaviour::Overloaded,
         )
         | None => false,
         Some(Behaviour::WorkerExits) => !release.spec.processes.contains_key("worker"),

@@ -2,11 +2,13 @@
 
 use temps_core::model::{CanaryStep, DeploymentId, Phase, ReleaseId, ReleaseVerdict, Spec, Strategy, Topic};
 use temps_core::version::FORMAT_0_16;
+use temps_core::waits::WayOut;
 
 use super::actions::{application, make_exclusive, revoke_old_passwords};
 use super::day::Day;
 use super::waits;
 use crate::migration;
+use crate::world::instance::PASSWORD;
 use crate::world::{Behaviour, World};
 
 impl Day {
@@ -62,11 +64,15 @@ pub(super) fn canary(instances: u32) -> Spec {
 
 #[test]
 fn five_seconds_of_errors_roll_nothing_back() {
-    let mut day = Day::with(application(2));
-    let second = day.deploy_until(Behaviour::Good, Phase::Watching);
-    day.begin_outage(5_000);
-    day.assert_ends_with(2);
-    assert_eq!(day.phase(second), Phase::Succeeded);
+    // In the shorter watch period, they are more than the limit.
+    for (watch, phase) in [(120_000, Phase::Succeeded), (40_000, Phase::Failed)] {
+        let mut day = Day::with(application(2));
+        day.spec.rollback.watch = watch;
+        let second = day.deploy_until(Behaviour::Good, Phase::Watching);
+        day.begin_outage(5_000);
+        day.assert_ends_with(2);
+        assert!(day.phase(second) == phase && !day.timeline().contains("Rolling back"), "{}", day.timeline());
+    }
 }
 
 #[test]
@@ -140,7 +146,7 @@ fn bad_push_keeps_an_unproven_release_that_has_served_well() {
 fn revoked_secret_does_not_stay() {
     let mut day = Day::with(application(2));
     day.change_behaviour(ReleaseId(1), Behaviour::Good);
-    day.set_password("second");
+    day.set_secret(PASSWORD, "second");
     let restart = day.restart().unwrap();
     day.run_until(|day| day.phase(restart) == Phase::Watching);
     revoke_old_passwords(&mut day);
@@ -155,7 +161,7 @@ fn revoked_secret_does_not_stay() {
 fn restart_with_a_wrong_secret_is_rolled_back() {
     let mut day = Day::with(application(2));
     day.world.conditions.wrong_passwords.insert("typo".to_owned());
-    day.set_password("typo");
+    day.set_secret(PASSWORD, "typo");
     day.restart();
     day.assert_ends_with(1);
     assert!(day.notifications(Topic::RolledBack)[0].contains("variables and secrets: PASSWORD"));
@@ -178,7 +184,7 @@ fn automatic_rollback_keeps_the_restored_database() {
         day.assert_says(if has_new_code {
             "with the current value of DATABASE_URL"
         } else {
-            "remains the target"
+            "stays, because going back is not expected to help"
         });
         assert!(day.problems().is_empty());
         for instance in day.instances() {
@@ -197,7 +203,8 @@ fn failover_of_a_linked_database_rolls_nothing_back() {
     day.cut_power(view.node(view.database.primary().unwrap()).unwrap().id, 60_000);
     day.begin_outage(20_000);
     day.assert_ends_with(day.state().deployments[&second].to.0);
-    assert_eq!(day.phase(second), Phase::Succeeded);
+    assert!(!day.timeline().contains("Rolling back"), "{}", day.timeline());
+    assert_eq!(day.phase(second), Phase::Failed, "half of its visitors have failed");
 }
 
 #[test]
@@ -223,7 +230,8 @@ fn rejected_release_stays_if_it_runs_and_returns_only_on_request() {
         assert!(day.run_until(|day| day.phase(rollback).is_terminal()) < 15_000);
         day.run_for(60_000);
         assert_eq!(day.instances().any(|i| i.release == ReleaseId(2)), !is_stopped, "{}", day.timeline());
-        day.send(waits::command(&day.problems()[0].way_out)).unwrap();
+        let problem = &day.problems()[0];
+        day.send(waits::command(&problem.keep.map_or(problem.way_out.clone(), WayOut::Promote))).unwrap();
         day.assert_ends_with(2);
         assert!(day.problems().is_empty());
     }

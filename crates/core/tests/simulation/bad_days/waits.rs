@@ -9,7 +9,7 @@ use temps_core::waits::{self, Wait, WayOut};
 
 use super::actions::JOB;
 use super::day::names;
-use super::oracle::{serves_well, works};
+use super::oracle::{is_complete, serves_well, works};
 use crate::world::World;
 
 pub(super) fn all(state: &ClusterState, now: Millis) -> Vec<Wait> {
@@ -27,6 +27,12 @@ pub(super) fn check(state: &ClusterState, now: Millis) -> Result<(), String> {
         |subject: &WaitSubject| waits.iter().any(|w| w.subject == *subject && w.since.is_some());
     if let Some(subject) = differences(state).into_iter().find(|subject| !is_recorded(subject)) {
         return Err(format!("{subject:?} has no wait"));
+    }
+    for (wait, deployment) in waits.iter().filter_map(|wait| Some((wait, wait.keep?))) {
+        let kept = after(state, now, Command::Promote { deployment, all: false });
+        if kept.is_none_or(|state| all(&state, now).iter().any(|other| other.keep == wait.keep)) {
+            return Err(format!("a promotion does not end the wait for {}", wait.blocker));
+        }
     }
     for wait in waits.iter().filter(|wait| wait.way_out.ends_wait()) {
         let is_same = |other: &Wait| {
@@ -73,11 +79,18 @@ pub(super) fn should_report_problem(world: &World) -> Option<bool> {
     let mut draining = state.nodes.values().filter(|n| n.rebooting.is_some() || n.draining && !n.drained);
     if !serves_well(world, environment) {
         // Requests are judged only until a release has passed.
-        let is_unseen =
-            environment.probation.is_none() && world.conditions.has_wrong_password(&release.variables);
+        let is_unseen = environment.probation.is_none()
+            && world.conditions.has_wrong_password(&release.variables)
+            || world.conditions.is_quiet && is_complete(world, environment);
         return (!is_unseen).then_some(true);
     }
     let is_stuck = draining.any(|n| !drain::stuck_environments(state, n.id, Departure::Drain).is_empty());
+    // Only visitors can show that a home page works again.
+    if world.conditions.is_quiet
+        && environment.archives.get(&release.id).is_some_and(|a| a.home_status == Some(500))
+    {
+        return None;
+    }
     // A release that cannot start again is a problem only once it has to.
     (is_stuck || works(world, release)).then_some(is_stuck)
 }
@@ -117,7 +130,7 @@ pub(super) fn command(way_out: &WayOut) -> Command {
         WayOut::Cancel(deployment) => Command::Cancel { deployment },
         WayOut::Promote(deployment) => Command::Promote { deployment, all: false },
         WayOut::Resume(deployment) => Command::Resume { deployment },
-        WayOut::RollBackTo(_, to) => Command::Rollback { project, environment, to: Some(to) },
+        WayOut::RollBackTo(_, to) => Command::Rollback { project, environment, to: Some(to), secrets: None },
         WayOut::Uncordon(node) => Command::UncordonNode { node },
         WayOut::CancelJob(_, job) => {
             Command::Jobs(JobCommand::Control { project, environment, job, operation: JobOperation::Cancel })

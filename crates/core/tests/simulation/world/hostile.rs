@@ -45,7 +45,7 @@ pub(crate) fn random_command(rng: &mut StdRng, revision: u64) -> Command {
             let deployment = DeploymentId(random_number(rng));
             match rng.random_range(0..6) {
                 5 => Command::Lifecycle(random_lifecycle(rng, project, environment)),
-                4 => Command::Redeploy { deployment },
+                4 => Command::Redeploy { deployment, no_rollback: false },
                 0 => Command::Cancel { deployment },
                 1 => Command::Pause { deployment },
                 2 => Command::Resume { deployment },
@@ -58,7 +58,12 @@ pub(crate) fn random_command(rng: &mut StdRng, revision: u64) -> Command {
             let refs = [("refs/heads/main".to_owned(), target)].into();
             Command::RecordRefs(RefChanges { project, directory: String::new(), refs, sender: None })
         }
-        1 => Command::Rollback { project, environment, to: Some(DeploymentId(random_number(rng))) },
+        1 => Command::Rollback {
+            project,
+            environment,
+            to: Some(DeploymentId(random_number(rng))),
+            secrets: None,
+        },
         2 if revision.is_multiple_of(4) => Command::Jobs(random_job_command(rng, project, environment)),
         2 if revision % 4 == 1 => Command::Volumes(random_volume_command(rng, project, environment)),
         2 => Command::Scale {

@@ -1,6 +1,7 @@
 //! A simulated instance, and everything that decides how it behaves.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 
 use rand::Rng;
 use rand::rngs::StdRng;
@@ -9,6 +10,8 @@ use temps_core::nodes::assignment::InstanceTask;
 
 /// The secret with which applications use their shared dependency.
 pub(crate) const PASSWORD: &str = "PASSWORD";
+/// A secret that so few requests use that no error rate shows a revoked value. Its values are rising numbers.
+pub(crate) const API_KEY: &str = "API_KEY";
 /// How long health checks take to notice a failure.
 const CHECK_TIME: Millis = 8_000;
 
@@ -31,6 +34,10 @@ pub(crate) enum Behaviour {
     /// Responds to most requests with an error.
     FailsRequests,
     FailsAllRequests,
+    /// Responds slowly, also after its warm-up.
+    Slow,
+    /// Is so slow that the edge refuses half of its requests at the concurrency limit.
+    Overloaded,
     /// Exits at its start on one node.
     ExitsOn(NodeId),
     /// The process `worker` exits at its start.
@@ -52,6 +59,12 @@ pub(crate) struct Conditions {
     pub(crate) outage_since: Option<Millis>,
     /// The values of [`PASSWORD`] with which every request fails.
     pub(crate) wrong_passwords: BTreeSet<String>,
+    /// For how long a new instance responds slowly.
+    pub(crate) warm_up: Millis,
+    /// How long the longest normal request takes, or 0 if all are short.
+    pub(crate) longest_request: Millis,
+    /// Whether the site has only a visitor every few minutes.
+    pub(crate) is_quiet: bool,
 }
 
 impl Conditions {
@@ -90,7 +103,11 @@ pub(super) struct VirtualInstance {
     pub(super) exited: bool,
     pub(super) reported_state: Option<ObservedState>,
     pub(super) reported_draining: bool,
+    pub(super) reported_hung: bool,
     pub(super) drained_at: Millis,
+    /// When long requests occupy all threads, so that health checks time out.
+    pub(super) busy_time: Range<Millis>,
+    max_silence: Millis,
 }
 
 impl VirtualInstance {
@@ -113,7 +130,10 @@ impl VirtualInstance {
             exited: false,
             reported_state: None,
             reported_draining: false,
+            reported_hung: false,
             drained_at: now + rng.random_range(0..8_000),
+            busy_time: 0..0,
+            max_silence: task.max_silence,
         }
     }
 
@@ -137,6 +157,7 @@ impl VirtualInstance {
         let outage_since = conditions.outage_since.filter(|_| !self.is_database);
         self.is_unhealthy = self.is_disconnected
             || self.behaviour == Behaviour::NeverHealthy
+            || self.looks_hung(now) && now > self.busy_time.start + self.max_silence + CHECK_TIME
             || outage_since.is_some_and(|since| self.ready_at.is_none() || now > since + CHECK_TIME);
         if !self.is_unhealthy && age >= self.ready_after {
             self.ready_at.get_or_insert(now);
@@ -144,6 +165,14 @@ impl VirtualInstance {
         if let (Behaviour::Crashes(after), Some(ready_at)) = (self.behaviour, self.ready_at) {
             self.exited = now - ready_at > after;
         }
+    }
+
+    pub(super) fn looks_hung(&self, now: Millis) -> bool {
+        self.busy_time.contains(&now) && now > self.busy_time.start + CHECK_TIME / 2
+    }
+
+    pub(super) fn is_slow(&self, conditions: &Conditions, now: Millis) -> bool {
+        self.behaviour == Behaviour::Slow || self.ready_at.is_some_and(|at| now < at + conditions.warm_up)
     }
 
     pub(super) fn observed_state(&self, now: Millis) -> ObservedState {

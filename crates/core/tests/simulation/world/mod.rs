@@ -213,6 +213,7 @@ impl World {
             spec,
             supersede: false,
             upload_time: None,
+            no_rollback: false,
         })
     }
 

@@ -4,10 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use rand::Rng;
 use rand::rngs::StdRng;
-use temps_core::command::{Command, Observation};
+use temps_core::command::{ArchiveResult, Command, Observation};
 use temps_core::model::{
     Artifact, BaselineTraffic, ClusterState, DeploymentId, DesiredState, Endpoint, Exit, Index, InstanceId,
-    Millis, NodeFacts, NodeId, ObservedState, RuntimeKind, Source, TrafficStats,
+    Millis, NodeFacts, NodeId, ObservedState, RuntimeKind, Source, TrafficStats, latency_bucket,
 };
 use temps_core::nodes::assignment::{Assignment, AssignmentUpdater, InstanceTask, assignment};
 
@@ -41,6 +41,10 @@ pub(crate) struct VirtualNode {
     /// The edge's request counters.
     stats: TrafficStats,
     last_traffic_report: Millis,
+    /// Since when the home page of each instance has responded with errors to the collector of its assets.
+    home_page_errors: BTreeMap<InstanceId, Millis>,
+    /// The instances that were stopped while a long request was running.
+    pub(crate) cut_instances: Vec<InstanceId>,
 }
 
 impl VirtualNode {
@@ -64,6 +68,8 @@ impl VirtualNode {
             build_end_times: BTreeMap::new(),
             stats: TrafficStats::default(),
             last_traffic_report: 0,
+            home_page_errors: BTreeMap::new(),
+            cut_instances: Vec::new(),
         }
     }
 
@@ -102,6 +108,13 @@ impl VirtualNode {
 
     pub(crate) fn is_running(&self, id: InstanceId) -> bool {
         self.instances.get(&id).is_some_and(|instance| !instance.exited)
+    }
+
+    /// Occupies all threads of an instance with requests.
+    pub(crate) fn occupy(&mut self, id: InstanceId, time: std::ops::Range<Millis>) {
+        if let Some(instance) = self.instances.get_mut(&id).filter(|i| i.busy_time.end <= time.start) {
+            instance.busy_time = time;
+        }
     }
 
     pub(crate) fn advance_instances(&mut self, conditions: &Conditions, now: Millis) {
@@ -179,6 +192,7 @@ impl VirtualNode {
         }
         for (id, task) in &current_assignment.instances {
             self.reconcile_instance(*id, task, conditions, now, rng, &mut observations);
+            observations.extend(self.check_home_page(task, conditions, now));
         }
         self.simulate_traffic(&current_assignment, conditions, now, rng, &mut observations);
         // Remove orphaned instances that are no longer assigned.
@@ -189,6 +203,24 @@ impl VirtualNode {
         }
         self.seq += 1;
         vec![Command::Report { node: self.id, boot: self.boot, seq: self.seq, observations }]
+    }
+
+    fn check_home_page(
+        &mut self,
+        task: &InstanceTask,
+        conditions: &Conditions,
+        now: Millis,
+    ) -> Option<Observation> {
+        let (instance, warm_up) = (task.instance.id, task.archive.as_ref()?.warm_up?);
+        let is_broken = conditions.error_rate(task) >= 1.0;
+        if is_broken && now < *self.home_page_errors.entry(instance).or_insert(now) + warm_up {
+            return None;
+        }
+        let home_status = Some(if is_broken { 500 } else { 200 });
+        Some(Observation::Archived {
+            instance,
+            result: ArchiveResult { home_status, ..ArchiveResult::default() },
+        })
     }
 
     /// Simulates one second of requests to each serving instance.
@@ -205,17 +237,27 @@ impl VirtualNode {
         }
         self.last_traffic_report = now;
         for (id, task) in assignment.instances.iter().filter(|(_, task)| task.instance.is_serving()) {
-            if !self.is_running(*id) || !task.process.http {
+            let is_free = |i: &&VirtualInstance| !i.exited && !i.busy_time.contains(&now);
+            let Some(instance) = self.instances.get(id).filter(is_free).filter(|_| task.process.http) else {
                 continue;
-            }
-            let requests = rng.random_range(0..40);
+            };
+            let requests =
+                if conditions.is_quiet { rng.random_bool(0.005).into() } else { rng.random_range(0..40) };
             let error_rate = conditions.error_rate(task);
-            let errors = (0..requests).filter(|_| rng.random_bool(error_rate)).count();
+            let errors = (0..requests).map(|_| u64::from(rng.random_bool(error_rate))).sum::<u64>();
+            let overloaded = if instance.behaviour == Behaviour::Overloaded { requests } else { 0 };
+            let bucket = if instance.is_slow(conditions, now) {
+                latency_bucket(1_500)
+            } else {
+                rng.random_range(3..9)
+            };
             let counts = self.stats.releases.or_default(task.instance.release);
             counts.requests += requests;
-            counts.errors += u64::try_from(errors).unwrap_or(0);
-            *counts.latency.0.or_default(rng.random_range(3..9)) += requests;
-            self.stats.traffic.requests += requests;
+            counts.errors += errors;
+            *counts.latency.0.or_default(bucket) += requests;
+            self.stats.traffic.requests += requests + overloaded;
+            self.stats.traffic.app_errors += errors;
+            self.stats.traffic.overloaded += overloaded;
         }
         for (environment, releases) in &assignment.monitored_releases {
             let stats = self.stats.filter_releases(releases);
@@ -253,10 +295,16 @@ impl VirtualNode {
             return;
         };
         instance.advance(&task.instance.process, conditions, now);
+        if instance.reported_hung != instance.looks_hung(now) {
+            instance.reported_hung = !instance.reported_hung;
+            observations.push(Observation::Hung { instance: id, hung: instance.reported_hung });
+        }
+        let has_long_requests = conditions.longest_request > 0 && task.process.http && !task.is_database;
         if desired_state == DesiredState::Drain && !instance.exited {
             if !instance.reported_draining {
                 instance.reported_draining = true;
-                instance.drained_at = now + rng.random_range(0..8_000);
+                let longest = if has_long_requests { conditions.longest_request } else { 8_000 };
+                instance.drained_at = (now + rng.random_range(0..longest)).max(instance.busy_time.end);
                 observations.push(Observation::Draining { instance: id, in_flight: 3 });
             }
             let is_idle = instance.behaviour != Behaviour::NeverDrains
@@ -268,6 +316,15 @@ impl VirtualNode {
         }
         if desired_state == DesiredState::Stop {
             if !instance.exited {
+                if has_long_requests
+                    && (instance.reported_draining && now < instance.drained_at
+                        || now < instance.busy_time.end)
+                {
+                    self.cut_instances.push(id);
+                }
+                if instance.reported_draining && !task.instance.drained {
+                    observations.push(Observation::DrainTimedOut { instance: id, in_flight: 1 });
+                }
                 instance.stop_requested = true;
                 instance.exited = true;
             }

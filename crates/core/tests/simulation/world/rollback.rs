@@ -29,8 +29,8 @@ fn check_bad_release_gets_no_traffic(state: &ClusterState, environment: &Environ
     let Some(route) = routes(state, NodeId(1)).routes.get(environment.id).first().cloned() else {
         return Ok(());
     };
-    let good_instances: u32 =
-        route.backends.iter().filter(|c| !has_failed(state, c.release)).map(|c| c.instances).sum();
+    let is_good = |release| !has_failed(state, release) && !state.verdict(release).is_bad();
+    let good_instances: u32 = route.backends.iter().filter(|c| is_good(c.release)).map(|c| c.instances).sum();
     let bad_weight: u32 =
         route.backends.iter().filter(|c| c.release == deployment.to).map(|c| c.weight).sum();
     if good_instances > 0

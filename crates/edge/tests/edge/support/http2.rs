@@ -7,7 +7,7 @@ use h2::server::SendResponse;
 use h2::{RecvStream, SendStream, client, server};
 use http::{HeaderMap, Request, Response};
 use temps_core::routing::table::{Protocol, Target};
-use tokio::net::TcpStream;
+use tokio::net::{TcpSocket, TcpStream};
 
 use super::{App, target, with_timeout};
 
@@ -39,7 +39,17 @@ pub(crate) fn http2_target(instance: u64, release: u64, app: &App) -> Target {
 
 /// Connects a plaintext HTTP/2 client.
 pub(crate) async fn connect(address: SocketAddr) -> client::SendRequest<Bytes> {
-    let stream = TcpStream::connect(address).await.unwrap();
+    handshake(TcpStream::connect(address).await.unwrap()).await
+}
+
+/// Connects from the loopback address that ends in `n`.
+pub(crate) async fn connect_from(n: u8, address: SocketAddr) -> client::SendRequest<Bytes> {
+    let socket = TcpSocket::new_v4().unwrap();
+    socket.bind(SocketAddr::from(([127, 0, 0, n], 0))).unwrap();
+    handshake(socket.connect(address).await.unwrap()).await
+}
+
+async fn handshake(stream: TcpStream) -> client::SendRequest<Bytes> {
     stream.set_nodelay(true).unwrap();
     let (sender, connection) = client::handshake(stream).await.unwrap();
     tokio::spawn(connection);

@@ -1,26 +1,17 @@
 //! Gives every request that the edge sets out to forward exactly one outcome.
 
 use std::rc::Rc;
-use std::time::Duration;
-
-use http::header::{HeaderMap, HeaderName};
-use http::{Response, Version};
+use std::time::{Duration, Instant};
 
 use super::body_watch::{BodyWatch, Remainder};
 use super::connections::{TICK, TickClock};
-use super::local_reply::peer_fault;
 use crate::assets::recent::Pace;
-use crate::counters::{CounterHandle, Fault};
-use crate::http1::body::Incoming;
-use crate::patience::{LONG_WAIT, Patience};
+use crate::counters::CounterHandle;
+use crate::outcome::{Fault, LONG_WAIT, Outcome, classify};
+use crate::slow_paths::SlowPaths;
 use crate::upstream::call::Call;
 use crate::upstream::event_stream::is_subscription;
 use crate::upstream::upload::Upload;
-
-const GRPC_STATUS: HeaderName = HeaderName::from_static("grpc-status");
-const GRPC_MESSAGE: HeaderName = HeaderName::from_static("grpc-message");
-/// How the gRPC libraries describe a request that they cannot decode. Their status for that is INTERNAL.
-const DECODING_ERRORS: [&str; 3] = ["unmarshal", "deserializ", "protobuf"];
 
 /// A request without an outcome. If it is dropped, for whatever reason, it counts as unanswered or as cancelled.
 pub(crate) struct PendingRequest<'a> {
@@ -55,18 +46,13 @@ impl<'a> PendingRequest<'a> {
 
     /// Records a response's head. Unless the head reports a failure, returns a guard that records the outcome of
     /// the body.
-    pub(crate) fn respond(
-        &mut self,
-        response: &Response<Incoming>,
-        remainder: Remainder,
-    ) -> Option<PendingBody> {
-        let error = is_error(response).then(|| peer_fault(response.headers()).unwrap_or(Fault::Application));
-        if let Some(fault) = error {
+    pub(crate) fn respond(&mut self, outcome: Outcome, remainder: Remainder) -> Option<PendingBody> {
+        if let Outcome::Failed(fault) = outcome {
             self.fail(fault);
         }
         let counters = self.counters.take()?;
         if self.pace() == Pace::Slow {
-            counters.patience().record_slow_success(self.path, self.waited());
+            counters.slow_paths().record_slow_success(self.path, self.waited(), Instant::now());
         }
         let mut body = PendingBody { counters, is_counted: false };
         if remainder != Remainder::Required {
@@ -91,14 +77,11 @@ impl<'a> PendingRequest<'a> {
 
 impl Drop for PendingRequest<'_> {
     fn drop(&mut self) {
-        match &self.counters {
-            Some(counters)
-                if !self.is_subscription && counters.patience().is_exceeded(self.path, self.waited()) =>
-            {
-                counters.record_failure(Fault::Unanswered);
-            }
-            Some(counters) => counters.record_cancelled(),
-            None => {}
+        let Some(counters) = &self.counters else { return };
+        let ending = counters.slow_paths().departure(self.path, self.waited(), Instant::now());
+        match classify(ending).fault().filter(|_| !self.is_subscription) {
+            Some(fault) => counters.record_failure(fault),
+            None => counters.record_cancelled(),
         }
     }
 }
@@ -112,8 +95,8 @@ pub(crate) struct PendingBody {
 }
 
 impl PendingBody {
-    pub(crate) fn patience(&self) -> &Patience {
-        self.counters.patience()
+    pub(crate) fn slow_paths(&self) -> &SlowPaths {
+        self.counters.slow_paths()
     }
 
     /// Counts the request, if that has not happened yet. Without a fault, it is a success.
@@ -130,8 +113,9 @@ impl PendingBody {
 
     /// Records that the client has left in the middle of the body.
     pub(crate) fn abandon(&mut self, watch: &BodyWatch) {
-        if !self.is_counted && watch.is_overdue(self.patience()) {
-            self.fail(Fault::Unanswered);
+        let ending = watch.departure(self.slow_paths()).filter(|_| !self.is_counted);
+        if let Some(Outcome::Failed(fault)) = ending.map(classify) {
+            self.fail(fault);
         }
     }
 }
@@ -164,31 +148,4 @@ impl Drop for PendingUpload {
             counters.record_cancelled();
         }
     }
-}
-
-/// Whether a response's head reports a failure of the server.
-pub(crate) fn is_error<B>(response: &Response<B>) -> bool {
-    response.status().is_server_error()
-        || response.version() == Version::HTTP_2 && has_grpc_error(response.headers())
-}
-
-/// Whether headers or trailers have the gRPC status UNKNOWN, DEADLINE_EXCEEDED, UNIMPLEMENTED, INTERNAL, UNAVAILABLE or
-/// DATA_LOSS. The others are the caller's concern, like a 4xx.
-pub(crate) fn has_grpc_error(headers: &HeaderMap) -> bool {
-    headers
-        .get(GRPC_STATUS)
-        .is_some_and(|status| matches!(status.as_bytes(), b"2" | b"4" | b"12" | b"13" | b"14" | b"15"))
-}
-
-/// Whether a gRPC call failed in a way that any caller can bring about: a short deadline, an unknown method, or a
-/// malformed message.
-pub(crate) fn is_provokable(headers: &HeaderMap) -> bool {
-    let is_malformed = || {
-        let message = headers.get(GRPC_MESSAGE).and_then(|message| message.to_str().ok());
-        let message = message.unwrap_or_default().to_ascii_lowercase();
-        DECODING_ERRORS.iter().any(|word| message.contains(word))
-    };
-    headers
-        .get(GRPC_STATUS)
-        .is_some_and(|status| status == "4" || status == "12" || status == "13" && is_malformed())
 }

@@ -1,0 +1,41 @@
+//! The variables and secrets that are set, but that the application lacks because their deployment has failed or was rolled
+//! back.
+
+use super::{List, Owner, ProblemKind as Kind};
+use crate::model::{Deployment, Environment};
+use crate::nodes::drain::display_name;
+use crate::rollout::values::is_database_url;
+
+pub(super) fn add(list: &mut List<'_>, environment: &Environment) {
+    let state = list.state;
+    let Some(live) = state.live_release(environment).filter(|_| environment.status.is_active()) else {
+        return;
+    };
+    let secrets = environment.secrets.iter().map(|(name, secret)| (name, &secret.value));
+    let mut unapplied = secrets.chain(&environment.variables).filter_map(|(name, value)| {
+        if live.value(name) == Some(value) || is_database_url(state, value) {
+            return None;
+        }
+        let has_value =
+            |d: &&Deployment| state.releases.get(&d.to).is_some_and(|r| r.value(name) == Some(value));
+        Some((
+            name.as_str(),
+            state.deployments_of(environment.id).find(has_value).filter(|d| d.phase.is_terminal())?.id,
+        ))
+    });
+    let Some((first, deployment)) = unapplied.next() else { return };
+    let names: Vec<_> = std::iter::once(first).chain(unapplied.map(|(name, _)| name)).collect();
+    let (owner, name) = (Owner::Environment(environment.id), display_name(state, Some(environment)));
+    let flags = owner.flags(state);
+    let withdrawal = match environment.secrets.contains_key(first) {
+        true => format!("run `temps secrets withdraw {first} {flags}`"),
+        false => "set the earlier one with `temps env`".to_owned(),
+    };
+    let text = format!(
+        "{name}: {} runs without the new value of {}, which deployment {deployment} had. To withdraw the value, {withdrawal}",
+        live.id,
+        names.join(", ")
+    );
+    list.add(Kind::ValueNotApplied, (owner, &name), text, format!("temps restart {flags}"))
+        .step("To apply it");
+}

@@ -1,0 +1,48 @@
+//! Judges a deployment by its receipt: by what its visitors got, whoever is to blame.
+//!
+//! Requests that reached no instance are left out. `apply/outages.rs` judges those, because they need other advice.
+
+use super::analysis::{MAX_PASSING_RATE, failure_limit};
+use crate::model::{Deployment, Finding, MILLION, Millis, Ratio, RollbackRules, Traffic, Verdict};
+
+/// How many failures beyond the limit are no chance result. This takes the place of `min_requests`, which a quiet
+/// site may never reach.
+const MIN_EXCESS: u64 = 4;
+
+/// Returns the counts if too many visitors failed since the release is live. Otherwise returns those of the whole
+/// deployment, without a `window`, if too many failed in it although the application worked before.
+pub(crate) fn failures(deployment: &Deployment, rules: &RollbackRules, now: Millis) -> Option<Finding> {
+    let before = failure_ratio(deployment.traffic.baseline_total().traffic);
+    let limit = failure_limit(before, rules, MAX_PASSING_RATE);
+    let judge = |traffic: Traffic, window| {
+        let new = failure_ratio(traffic);
+        let allowed = new.total.saturating_mul(limit) / MILLION;
+        (new.count >= allowed.saturating_add(MIN_EXCESS)).then_some(Finding {
+            verdict: Verdict::Failing,
+            new,
+            window,
+            old: before,
+            limit,
+            min_requests: rules.min_requests,
+            slow_threshold: None,
+            failures_by_kind: [
+                traffic.app_errors,
+                traffic.overloaded,
+                traffic.reset.saturating_add(traffic.cut),
+            ],
+            unanswered: traffic.unanswered,
+            p95: [None, None],
+        })
+    };
+    let live_for = now.saturating_sub(deployment.timings.live_at?);
+    let worked_before = before.rate() <= rules.error_rate_floor && !deployment.expects_downtime;
+    judge(deployment.traffic.split_at_watch().1?.traffic, Some(live_for))
+        .or_else(|| judge(deployment.traffic.total().traffic, None).filter(|_| worked_before))
+}
+
+fn failure_ratio(traffic: Traffic) -> Ratio {
+    let unserved = traffic.refused.saturating_add(traffic.shed);
+    let count = traffic.failed().saturating_add(traffic.app_errors);
+    // A stream that is cut may have been counted as a request before the deployment.
+    Ratio { count, total: traffic.requests.max(count) }.without(unserved)
+}

@@ -1,0 +1,166 @@
+//! Decides whether a long wait for a response is expected.
+//!
+//! A long wait alone proves nothing, because a long poll is meant to wait. Nothing here runs for a request that is
+//! answered promptly.
+
+use std::hash::{BuildHasher, Hash, Hasher};
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex};
+use std::time::{Duration, Instant};
+
+use foldhash::HashMap;
+use foldhash::fast::FixedState;
+use temps_core::model::Millis;
+
+use crate::lock;
+use crate::outcome::Ending;
+
+/// How far a response on a slow path may exceed the longest successful wait on that path.
+const SLOW_PATH_MARGIN: Duration = Duration::from_secs(5);
+/// How long an instance must respond to nothing before the requests that are still waiting count against it.
+const MIN_SILENCE: Duration = Duration::from_secs(15);
+/// An instance that responds to nothing for longer than this is at fault, even if the application has slow paths.
+const MAX_SILENCE: Duration = Duration::from_secs(65);
+/// How long slow paths are remembered. `MAX_PATHS` limits their number.
+const RETENTION: Duration = Duration::from_secs(15 * 60);
+const MAX_PATHS: usize = 256;
+
+/// What the responses of an environment, or of one of its releases, say about long waits.
+#[derive(Debug, Default)]
+pub(crate) struct SlowPaths {
+    /// An environment shares this with its releases.
+    waits: Arc<UsualWaits>,
+    slow_successes: AtomicU64,
+    /// The number of prompt successes, and when it last rose.
+    prompt_successes: Mutex<(u64, Option<Instant>)>,
+}
+
+#[derive(Debug, Default)]
+struct UsualWaits {
+    /// The longest normal wait on any path according to `response_timeout`, in milliseconds, or 0.
+    declared: AtomicU64,
+    /// The longest successful wait on each slow path, and when that path last responded slowly.
+    observed: Mutex<HashMap<u64, (Duration, Instant)>>,
+}
+
+impl SlowPaths {
+    pub(crate) fn for_release(&self) -> Self {
+        Self { waits: Arc::clone(&self.waits), ..Self::default() }
+    }
+
+    pub(crate) fn declare(&self, longest_wait: Option<Millis>) {
+        self.waits.declared.store(longest_wait.unwrap_or_default(), Ordering::Relaxed);
+    }
+
+    /// Records a successful response after a [long wait](crate::outcome::LONG_WAIT).
+    #[cold]
+    pub(crate) fn record_slow_success(&self, path: &str, waited: Duration, now: Instant) {
+        self.slow_successes.fetch_add(1, Ordering::SeqCst);
+        self.record_pause(path, waited, now);
+    }
+
+    /// Records that a response on this path went on after a long wait.
+    #[cold]
+    pub(crate) fn record_pause(&self, path: &str, waited: Duration, now: Instant) {
+        let mut observed = lock(&self.waits.observed);
+        observed.retain(|_, (_, at)| now.duration_since(*at) < RETENTION);
+        let key = path_key(path);
+        let longest = observed.remove(&key).map_or(waited, |(longest, _)| longest.max(waited));
+        if observed.len() < MAX_PATHS {
+            observed.insert(key, (longest, now));
+        }
+    }
+
+    /// Updates the count of prompt successes from the running total of all successes. It is called for each report
+    /// to the server.
+    pub(crate) fn observe_successes(&self, total: u64, now: Instant) {
+        let count = total.saturating_sub(self.slow_successes.load(Ordering::SeqCst));
+        let mut known = lock(&self.prompt_successes);
+        if count > known.0 {
+            *known = (count, Some(now));
+        }
+    }
+
+    /// Describes the departure of a client. Its wait is expected if it is shorter than the declared one, or usual for
+    /// the path while not all requests have become slow.
+    #[cold]
+    pub(crate) fn departure(&self, path: &str, waited: Duration, now: Instant) -> Ending {
+        let (prompt_count, served_at) = *lock(&self.prompt_successes);
+        let has_served_meanwhile = served_at.is_some_and(|at| now.duration_since(at) < waited);
+        let is_often_slow = self.slow_successes.load(Ordering::SeqCst) * 3 >= prompt_count;
+        let is_usual = |entry: &(Duration, Instant)| {
+            explains(entry, waited, now) && (has_served_meanwhile || entry.0 >= MIN_SILENCE && is_often_slow)
+        };
+        let is_wait_expected =
+            waited < self.declared() || lock(&self.waits.observed).get(&path_key(path)).is_some_and(is_usual);
+        Ending::ClientLeft { waited, is_wait_expected }
+    }
+
+    /// Whether an instance has responded to nothing for longer than the declared wait or any slow path explains.
+    pub(crate) fn is_silence_excessive(&self, silence: Duration, now: Instant) -> bool {
+        silence >= MIN_SILENCE.max(self.declared())
+            && (silence > MAX_SILENCE
+                || !lock(&self.waits.observed).values().any(|entry| explains(entry, silence, now)))
+    }
+
+    fn declared(&self) -> Duration {
+        Duration::from_millis(self.waits.declared.load(Ordering::Relaxed))
+    }
+}
+
+fn explains((longest, at): &(Duration, Instant), waited: Duration, now: Instant) -> bool {
+    now.duration_since(*at) < RETENTION && waited <= *longest + SLOW_PATH_MARGIN
+}
+
+/// Segments with a digit are left out, because long polls often have a client's ID in their path.
+fn path_key(path: &str) -> u64 {
+    let mut hasher = FixedState::default().build_hasher();
+    for segment in path.split('/') {
+        Some(segment).filter(|segment| !segment.bytes().any(|byte| byte.is_ascii_digit())).hash(&mut hasher);
+    }
+    hasher.finish()
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::{Duration, Instant};
+
+    use super::{RETENTION, SlowPaths};
+    use crate::outcome::{Outcome, classify};
+
+    fn is_failure(paths: &SlowPaths, path: &str, seconds: u64, now: Instant) -> bool {
+        classify(paths.departure(path, Duration::from_secs(seconds), now)) != Outcome::Cancelled
+    }
+
+    #[test]
+    fn long_poll_is_excused_only_for_its_usual_time() {
+        let (paths, seconds, now) = (SlowPaths::default(), Duration::from_secs, Instant::now());
+        let fails = |path, waited| is_failure(&paths, path, waited, now);
+        assert!(!fails("/", 3) && paths.is_silence_excessive(seconds(20), now));
+        paths.record_slow_success("/bus/7f3a/poll", seconds(25), now);
+        paths.record_slow_success("/report", seconds(9), now);
+        paths.observe_successes(2, now);
+        assert!(!fails("/bus/91bc/poll", 20), "the application has only long polls");
+        assert!(fails("/report", 9), "the application is overloaded");
+        paths.observe_successes(100, now);
+        assert!(!fails("/report", 9) && !fails("/bus/91bc/poll", 20));
+        assert!(fails("/bus/91bc/poll", 40) && fails("/", 5));
+        assert!(!paths.for_release().is_silence_excessive(seconds(20), now));
+
+        let later = now + RETENTION;
+        paths.observe_successes(200, later);
+        assert!(is_failure(&paths, "/report", 9, later) && paths.is_silence_excessive(seconds(20), later));
+    }
+
+    #[test]
+    fn declared_wait_is_expected_on_a_path_that_has_never_responded() {
+        let (paths, seconds, now) = (SlowPaths::default(), Duration::from_secs, Instant::now());
+        let release = paths.for_release();
+        assert!(is_failure(&release, "/poll", 30, now));
+        paths.declare(Some(90_000));
+        assert!(!is_failure(&release, "/poll", 30, now) && is_failure(&release, "/poll", 90, now));
+        assert!(
+            !release.is_silence_excessive(seconds(80), now) && release.is_silence_excessive(seconds(91), now)
+        );
+    }
+}
