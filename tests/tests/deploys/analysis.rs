@@ -23,6 +23,9 @@ const SAMPLE_PERIOD: Duration = Duration::from_secs(3);
 /// Maximum delay between a release becoming clearly bad and its rollback.
 pub(crate) const MAX_ROLLBACK_DELAY: Duration = Duration::from_secs(10);
 
+/// How long after its watch period a slow release may still recover.
+const RECOVERY_TIME: Duration = Duration::from_secs(12);
+
 /// Long enough for the analysis to reach a verdict.
 const WATCH_PERIOD: Duration = Duration::from_secs(30);
 
@@ -58,8 +61,11 @@ fn rolls_back_when_error_rate_or_latency_rises_timed() -> Result {
                 cluster.await_deployment(number, kind, DEPLOY_TIMEOUT, |d| d.has_event(kind) || d.ended)
             };
             // Latency is judged at the end of the watch period, when the instances are warm.
-            let (first_event, patience) =
-                if version == "slow" { ("watching", WATCH_PERIOD) } else { ("admitted", SAMPLE_PERIOD) };
+            let (first_event, patience) = if version == "slow" {
+                ("watching", WATCH_PERIOD + RECOVERY_TIME)
+            } else {
+                ("admitted", SAMPLE_PERIOD)
+            };
             await_event(first_event)?;
             let start = Instant::now();
             await_event("reverting")?;

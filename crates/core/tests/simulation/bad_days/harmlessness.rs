@@ -10,7 +10,7 @@ use crate::world::{Behaviour, World};
 #[derive(Default)]
 pub(super) struct Harmlessness {
     has_seen_fault: bool,
-    /// Whether the owner has accepted a time without instances.
+    /// Whether the owner has accepted a time without instances, by a strategy or by moving volumes.
     has_accepted_downtime: bool,
     /// The newest key whose deployment has passed its whole watch period.
     rotated_key: u64,
@@ -70,6 +70,7 @@ impl Harmlessness {
         }
         self.has_accepted_downtime |=
             state.releases.in_group(environment.id).any(|r| limits(&r.spec, "web").allow_zero);
+        self.has_accepted_downtime |= temps_core::volumes::is_held(state, environment.id);
         let has_instance = state.instances_of(environment.id, "web").any(Instance::is_routed);
         if environment.current.is_some() && !has_instance && !self.has_accepted_downtime {
             return Err("a healthy application was left without an instance");
