@@ -1,10 +1,10 @@
 //! Measures how quickly traffic leaves a release after an automatic or manual rollback, and how quickly a
 //! deployment starts while the previous one is still being watched.
 
-use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, SystemTime};
 
 use jiff::Timestamp;
+use parking_lot::Mutex;
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 use serde_json::{Value, json};
@@ -46,7 +46,7 @@ pub(crate) fn run(console: Console, deployment_count: usize) -> Result<Verdict> 
     parallel::all(PROJECT_COUNT, |n| {
         let project = Project { cluster: &cluster, name: format!("back{n}"), console };
         let project_results = project.run(deployment_count.div_ceil(PROJECT_COUNT), n)?;
-        let mut total = results.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut total = results.lock();
         total.bad_releases += project_results.bad_releases;
         total.verdict_delays.extend(project_results.verdict_delays);
         total.late_failures += project_results.late_failures;
@@ -55,7 +55,7 @@ pub(crate) fn run(console: Console, deployment_count: usize) -> Result<Verdict> 
         total.platform_failures += project_results.platform_failures;
         Ok(())
     })?;
-    let results = results.into_inner().unwrap_or_else(PoisonError::into_inner);
+    let results = results.into_inner();
     let mut failures = Vec::new();
     let mut check_limit = |label: &str, times: &[f64], limit: Duration| {
         let exceeded_count = times.iter().filter(|time| **time > limit.as_secs_f64()).count();

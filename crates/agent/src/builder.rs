@@ -15,7 +15,7 @@ mod steps;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use async_trait::async_trait;
@@ -25,6 +25,7 @@ use bollard::errors::Error;
 use bollard::models::BuildInfo;
 use bollard::query_parameters::BuildImageOptions;
 use futures_util::StreamExt;
+use parking_lot::Mutex;
 use temps_core::model::{Artifact, BuildOptions, DeploymentId, Millis, NodeId, Redacted, Source};
 use temps_core::nodes::assignment::BuildTask;
 use temps_core::text;
@@ -376,10 +377,6 @@ impl DockerBuilder {
         Ok(())
     }
 
-    fn removal_attempts(&self) -> MutexGuard<'_, BTreeMap<DeploymentId, Instant>> {
-        self.removal_attempts.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     fn labels(&self, task: &BuildTask) -> HashMap<String, String> {
         HashMap::from([
             (CLUSTER_LABEL.to_owned(), self.cluster.clone()),
@@ -461,11 +458,11 @@ impl Build for DockerBuilder {
         let now = Instant::now();
         let pending_deployments: BTreeSet<_> =
             pruned_builds.iter().map(|(deployment, _)| *deployment).collect();
-        self.removal_attempts().retain(|deployment, attempted_at| {
+        self.removal_attempts.lock().retain(|deployment, attempted_at| {
             pending_deployments.contains(deployment) && now - *attempted_at < LAYER_REMOVAL_RETRY_DELAY
         });
         for (deployment, attempts) in pruned_builds {
-            if *self.removal_attempts().entry(deployment).or_insert(now) != now {
+            if *self.removal_attempts.lock().entry(deployment).or_insert(now) != now {
                 continue;
             }
             let mut all_removed = true;

@@ -1,11 +1,9 @@
 //! Compresses chunks, and decompresses chunks and bundles, with zstd.
 
 use std::io::{self, BufRead, BufReader, Read};
-use std::sync::Mutex;
 
+use parking_lot::Mutex;
 use zstd::zstd_safe::{self, CCtx, DCtx, DParameter, InBuffer, OutBuffer, ResetDirective};
-
-use crate::mutex::lock;
 
 pub(crate) const ZSTD_MAGIC: [u8; 4] = [0x28, 0xb5, 0x2f, 0xfd];
 const MAX_IDLE_ENCODERS: usize = 4;
@@ -15,9 +13,9 @@ static IDLE_ENCODERS: Mutex<Vec<CCtx<'static>>> = Mutex::new(Vec::new());
 
 /// Replaces the content of `out`, which must have enough capacity, and returns its length.
 pub(crate) fn compress(bytes: &[u8], level: i32, out: &mut Vec<u8>) -> io::Result<usize> {
-    let mut context = lock(&IDLE_ENCODERS).pop().unwrap_or_default();
+    let mut context = IDLE_ENCODERS.lock().pop().unwrap_or_default();
     let result = context.compress(out, bytes, level);
-    let mut idle_encoders = lock(&IDLE_ENCODERS);
+    let mut idle_encoders = IDLE_ENCODERS.lock();
     idle_encoders.push(context);
     idle_encoders.truncate(MAX_IDLE_ENCODERS);
     result.map_err(zstd_error)

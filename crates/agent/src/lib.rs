@@ -20,7 +20,6 @@ mod keyed_lock;
 mod local;
 pub mod logs;
 mod mask;
-mod mutex;
 mod options;
 mod reconciler;
 pub mod runtime;

@@ -21,10 +21,10 @@ use std::collections::BTreeSet;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::pin::Pin;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
 use futures_util::{Stream, StreamExt};
+use parking_lot::Mutex;
 use sha2::{Digest, Sha256};
 use temps_core::model::{Artifact, ArtifactKind};
 use tokio::fs::{self, File};
@@ -109,25 +109,25 @@ impl Store {
     /// Returns whether an artifact is completely stored.
     #[must_use]
     pub fn has(&self, digest: &str) -> bool {
-        self.index().has(digest)
+        self.index.lock().has(digest)
     }
 
     /// Returns the digests of all stored artifacts.
     #[must_use]
     pub fn list(&self) -> BTreeSet<String> {
-        self.index().list()
+        self.index.lock().list()
     }
 
     /// Returns the digests of all stored artifacts and partially stored images.
     #[must_use]
     pub fn list_with_partial(&self) -> BTreeSet<String> {
-        self.index().list_with_partial()
+        self.index.lock().list_with_partial()
     }
 
     /// Returns the store's disk usage in bytes, excluding partially written files.
     #[must_use]
     pub fn used_bytes(&self) -> u64 {
-        self.index().used_bytes()
+        self.index.lock().used_bytes()
     }
 
     /// Checks that the store's disk has `bytes` plus [`FREE_SPACE_MARGIN`] free.
@@ -222,7 +222,7 @@ impl Store {
     /// Returns the path of an artifact or chunk, if it is stored.
     #[must_use]
     pub fn find(&self, digest: &str) -> Option<PathBuf> {
-        let index = self.index();
+        let index = self.index.lock();
         match index.get(digest) {
             Some(artifact) => Some(self.dir.join(artifact.dir()).join(digest)),
             None => ChunkId::parse(digest)
@@ -234,7 +234,7 @@ impl Store {
     /// Returns the file size of an artifact or chunk in bytes, if it is stored.
     #[must_use]
     pub fn size_of(&self, digest: &str) -> Option<u64> {
-        let index = self.index();
+        let index = self.index.lock();
         let size = index
             .get(digest)
             .map(StoredArtifact::bytes)
@@ -244,7 +244,7 @@ impl Store {
 
     /// Returns the digests of the stored images that contain any of `blobs`, starting with those that contain the most.
     pub(crate) fn images_with_blobs(&self, blobs: &[String]) -> Vec<String> {
-        self.index().images_with_blobs(blobs)
+        self.index.lock().images_with_blobs(blobs)
     }
 
     /// Returns the path of an artifact. For an artifact that is not stored, returns the path at which a
@@ -261,7 +261,7 @@ impl Store {
     /// Fails if the file cannot be removed.
     pub async fn delete(&self, digest: &str) -> Result<(), StoreError> {
         check_digest(digest)?;
-        let result = self.index().remove(&self.dir, digest);
+        let result = self.index.lock().remove(&self.dir, digest);
         self.changed.send_replace(());
         Ok(result?)
     }
@@ -276,14 +276,14 @@ impl Store {
 
     /// Marks an artifact as not stored, without removing its file.
     pub(crate) fn mark_unavailable(&self, digest: &str) {
-        self.index().mark_unavailable(digest);
+        self.index.lock().mark_unavailable(digest);
         self.changed.send_replace(());
     }
 
     /// Removes a corrupt chunk or manifest. Images that use the file count as not stored until the file is
     /// fetched again. Their other chunks are kept.
     pub(crate) fn evict_corrupt(&self, digest: &str) {
-        if let Err(error) = self.index().evict_corrupt(&self.dir, digest) {
+        if let Err(error) = self.index.lock().evict_corrupt(&self.dir, digest) {
             tracing::warn!(digest, %error, "failed to remove corrupt file");
         }
         self.changed.send_replace(());
@@ -297,7 +297,7 @@ impl Store {
         for entry in std::fs::read_dir(self.dir.join(PARTIAL_DIR))? {
             let name = entry?.file_name().to_string_lossy().into_owned();
             if is_digest(&name) && !keep.contains(&name) && !self.locks.is_locked(&name) {
-                self.index().discard_partial(&self.dir, &name)?;
+                self.index.lock().discard_partial(&self.dir, &name)?;
             }
         }
         Ok(())
@@ -307,13 +307,9 @@ impl Store {
     async fn commit(&self, file: &Path, artifact: &Artifact) -> io::Result<()> {
         fs::rename(file, self.dir.join(&artifact.digest)).await?;
         sync_dir(self.dir.clone()).await?;
-        self.index().add(&self.dir, &artifact.digest, StoredArtifact::File { bytes: artifact.bytes });
+        self.index.lock().add(&self.dir, &artifact.digest, StoredArtifact::File { bytes: artifact.bytes });
         self.changed.send_replace(());
         Ok(())
-    }
-
-    fn index(&self) -> MutexGuard<'_, Index> {
-        self.index.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn chunk_path(&self, chunk: &ChunkId) -> PathBuf {

@@ -15,13 +15,14 @@ use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::os::unix::process::{CommandExt, ExitStatusExt};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitCode, Stdio};
-use std::sync::{Arc, Mutex, PoisonError, mpsc};
+use std::sync::{Arc, mpsc};
 use std::time::{Duration, Instant};
 
 use nix::errno::Errno;
 use nix::sys::signal::{Signal, kill};
 use nix::sys::wait::{Id, WaitPidFlag, waitid, waitpid};
 use nix::unistd::Pid;
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use temps_core::model::Millis;
 use temps_ledger::wall_clock;
@@ -391,9 +392,9 @@ fn copy_to_log(mut pipe: impl Read, source: Source, log: &Mutex<RotatedLog>, don
             Err(_) => break,
         };
         if !lines.is_empty() {
-            log.lock().unwrap_or_else(PoisonError::into_inner).write(&lines);
+            log.lock().write(&lines);
         }
     }
-    log.lock().unwrap_or_else(PoisonError::into_inner).write(&splitter.finish(wall_clock()));
+    log.lock().write(&splitter.finish(wall_clock()));
     let _ = done_tx.send(());
 }

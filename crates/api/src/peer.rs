@@ -5,9 +5,10 @@ pub(crate) mod join;
 pub(crate) mod ports;
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use futures_util::StreamExt;
+use parking_lot::Mutex;
 use temps_core::model::{DeploymentId, InstanceId, NodeId};
 use temps_wire::proto::peer_server::Peer;
 use temps_wire::proto::{
@@ -44,7 +45,7 @@ impl PeerService {
     }
 
     fn download_semaphore(&self, node: NodeId) -> Arc<Semaphore> {
-        let mut semaphores = self.download_semaphores.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut semaphores = self.download_semaphores.lock();
         Arc::clone(semaphores.entry(node).or_insert_with(|| Arc::new(Semaphore::new(MAX_DOWNLOADS_PER_PEER))))
     }
 

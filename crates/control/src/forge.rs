@@ -46,7 +46,7 @@ pub(crate) struct ForgeClient {
     token: Option<String>,
     app: Option<GithubApp>,
     /// The name under which the forge shows this client's comments, once it is known.
-    account: std::sync::Mutex<Option<String>>,
+    account: parking_lot::Mutex<Option<String>>,
     root_cert: Option<String>,
     allow_private: bool,
     rate_limit: RateLimit,
@@ -106,7 +106,7 @@ impl ForgeClient {
             address,
             connection: repository.secret.clone(),
             app: app.map(|(id, key)| GithubApp::new(id, key)).transpose()?,
-            account: std::sync::Mutex::default(),
+            account: parking_lot::Mutex::default(),
             user: secret.user,
             token: secret.token,
             root_cert: repository.root_cert.clone(),

@@ -1,8 +1,9 @@
 //! A loopback HTTP server that mocks third-party APIs and records the requests it receives.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use http::{HeaderMap, HeaderName};
+use parking_lot::Mutex;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::{TcpListener, TcpStream};
 use tokio_util::task::AbortOnDropHandle;
@@ -56,7 +57,7 @@ impl MockHttpServer {
 
     /// Returns the requests received so far, each as a request line such as `POST /path` and a body.
     pub(crate) fn requests(&self) -> Vec<(String, String)> {
-        self.requests.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.requests.lock().clone()
     }
 }
 
@@ -82,7 +83,7 @@ async fn serve(
     let line = request_line.rsplit_once(' ').map_or("", |(request, _)| request).to_owned();
     let request = MockRequest { line, headers, body };
     let MockResponse { status, headers, body } = handler(&request);
-    requests.lock().unwrap_or_else(PoisonError::into_inner).push((request.line, request.body));
+    requests.lock().push((request.line, request.body));
     let mut head = format!("HTTP/1.1 {status} OK\r\ncontent-length: {}\r\nconnection: close\r\n", body.len());
     for (name, value) in &headers {
         head.extend([name, ": ", value.as_str(), "\r\n"]);

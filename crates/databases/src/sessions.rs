@@ -2,9 +2,9 @@
 //! leader ends the sessions of a lost node.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
+use parking_lot::Mutex;
 use temps_core::command::StoreWrite;
 use temps_core::model::{CopySession, Index};
 use tracing::warn;
@@ -21,16 +21,16 @@ pub(crate) struct Renewals(Mutex<BTreeMap<Index, Instant>>);
 
 impl Renewals {
     pub(crate) fn record(&self, session: Index) {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).insert(session, Instant::now());
+        self.0.lock().insert(session, Instant::now());
     }
 
     fn restart_all(&self) {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).clear();
+        self.0.lock().clear();
     }
 
     /// Returns the expired ones of `sessions`, and forgets all others than `sessions`.
     fn expired(&self, mut sessions: Vec<CopySession>) -> Vec<CopySession> {
-        let mut times = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut times = self.0.lock();
         times.retain(|id, _| sessions.iter().any(|session| session.id == *id));
         sessions
             .retain(|session| times.entry(session.id).or_insert_with(Instant::now).elapsed() >= SESSION_TTL);

@@ -26,15 +26,8 @@ mod upstream;
 pub(crate) mod worker;
 mod write_errors;
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
-
 pub use client::network::{Network, NetworkError};
 pub use names::holder::run_name_container;
 pub use process::config::{EdgeConfig, EdgeError, Limits, Listen};
 pub use process::run::{MAX_WORKERS, run};
 pub use process::server_link::{Link, LinkOptions};
-
-/// Locks a mutex and ignores poisoning, because the edge must keep serving after a panic.
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}

@@ -4,15 +4,15 @@
 //! request that gets a prompt response.
 
 use std::hash::{BuildHasher, Hash, Hasher};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use foldhash::HashMap;
 use foldhash::fast::FixedState;
+use parking_lot::Mutex;
 use temps_core::model::Millis;
 
-use crate::lock;
 use crate::outcome::Ending;
 
 /// How far a response on a slow path may exceed the longest successful wait on that path.
@@ -63,7 +63,7 @@ impl SlowPaths {
     /// Records that a response on this path resumed after a long pause.
     #[cold]
     pub(crate) fn record_pause(&self, path: &str, waited: Duration, now: Instant) {
-        let mut observed = lock(&self.waits.observed);
+        let mut observed = self.waits.observed.lock();
         observed.retain(|_, (_, at)| now.duration_since(*at) < RETENTION);
         let key = path_key(path);
         let longest = observed.remove(&key).map_or(waited, |(longest, _)| longest.max(waited));
@@ -76,7 +76,7 @@ impl SlowPaths {
     /// to the server.
     pub(crate) fn observe_successes(&self, total: u64, now: Instant) {
         let count = total.saturating_sub(self.slow_successes.load(Ordering::SeqCst));
-        let mut known = lock(&self.prompt_successes);
+        let mut known = self.prompt_successes.lock();
         if count > known.0 {
             *known = (count, Some(now));
         }
@@ -87,14 +87,14 @@ impl SlowPaths {
     /// have become slow.
     #[cold]
     pub(crate) fn departure(&self, path: &str, waited: Duration, now: Instant) -> Ending {
-        let (prompt_count, served_at) = *lock(&self.prompt_successes);
+        let (prompt_count, served_at) = *self.prompt_successes.lock();
         let has_served_meanwhile = served_at.is_some_and(|at| now.duration_since(at) < waited);
         let is_often_slow = self.slow_successes.load(Ordering::SeqCst) * 3 >= prompt_count;
         let is_usual = |entry: &(Duration, Instant)| {
             explains(entry, waited, now) && (has_served_meanwhile || entry.0 >= MIN_SILENCE && is_often_slow)
         };
         let is_wait_expected =
-            waited < self.declared() || lock(&self.waits.observed).get(&path_key(path)).is_some_and(is_usual);
+            waited < self.declared() || self.waits.observed.lock().get(&path_key(path)).is_some_and(is_usual);
         Ending::ClientLeft { waited, is_wait_expected }
     }
 
@@ -102,7 +102,7 @@ impl SlowPaths {
     pub(crate) fn is_silence_excessive(&self, silence: Duration, now: Instant) -> bool {
         silence >= MIN_SILENCE.max(self.declared())
             && (silence > MAX_SILENCE
-                || !lock(&self.waits.observed).values().any(|entry| explains(entry, silence, now)))
+                || !self.waits.observed.lock().values().any(|entry| explains(entry, silence, now)))
     }
 
     fn declared(&self) -> Duration {

@@ -4,13 +4,11 @@
 //! of the successes too.
 
 use std::net::IpAddr;
-use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
+use parking_lot::Mutex;
 use temps_core::routing::clients::client_key;
-
-use crate::lock;
 
 /// A client's failures always count while its [`Record::lead`] is at most this value.
 const TOLERATED_LEAD: u8 = 2;
@@ -69,7 +67,7 @@ impl Suspect {
     #[cold]
     pub(crate) fn record_failure(&self, client: Option<IpAddr>, now: Instant) -> bool {
         let client = client.map(client_key);
-        let mut slot = lock(&self.record);
+        let mut slot = self.record.lock();
         slot.take_if(|record| record.lead == 0 || now.duration_since(record.failed_at) >= RETENTION);
         let record = slot.get_or_insert(Record {
             client,
@@ -92,7 +90,7 @@ impl Suspect {
     /// Undoes the success that was recorded for a response's head, because its body has failed.
     #[cold]
     pub(crate) fn retract_success(&self, client: Option<IpAddr>) {
-        if let Some(record) = lock(&self.record).as_mut().filter(|_| self.is_watched()) {
+        if let Some(record) = self.record.lock().as_mut().filter(|_| self.is_watched()) {
             record.weigh(if record.client == client.map(client_key) { 1 } else { -1 });
         }
     }
@@ -105,7 +103,7 @@ impl Suspect {
     #[cold]
     pub(crate) fn record_success(&self, client: Option<IpAddr>, now: Instant) {
         // Skip this success if another worker holds the lock. A sample of the successes is enough.
-        let Ok(mut slot) = self.record.try_lock() else { return };
+        let Some(mut slot) = self.record.try_lock() else { return };
         match slot.as_mut().filter(|record| now.duration_since(record.failed_at) < RETENTION) {
             Some(record) => record.add_success(client.map(client_key), now),
             None => self.is_watched.store(false, Ordering::Relaxed),

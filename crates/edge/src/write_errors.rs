@@ -3,13 +3,14 @@
 
 use std::collections::BTreeMap;
 use std::io;
-use std::sync::{Mutex, PoisonError};
+
+use parking_lot::Mutex;
 
 static ERRORS: Mutex<BTreeMap<&str, String>> = Mutex::new(BTreeMap::new());
 
 /// Records the result of a write, and returns it. `file` is a noun phrase, such as "the access log".
 pub(crate) fn record<T>(file: &'static str, result: io::Result<T>) -> io::Result<T> {
-    let mut errors = ERRORS.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut errors = ERRORS.lock();
     match &result {
         Ok(_) => errors.remove(file),
         Err(error) => errors.insert(file, format!("the edge could not write {file}: {error}")),
@@ -18,6 +19,6 @@ pub(crate) fn record<T>(file: &'static str, result: io::Result<T>) -> io::Result
 }
 
 pub(crate) fn describe() -> Option<String> {
-    let errors = ERRORS.lock().unwrap_or_else(PoisonError::into_inner);
+    let errors = ERRORS.lock();
     errors.values().cloned().reduce(|all, error| format!("{all}; {error}"))
 }

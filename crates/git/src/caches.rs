@@ -8,9 +8,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use temps_core::model::ClusterState;
 use temps_ledger::Ledger;
 use temps_project::git::ObjectFormat;
@@ -108,12 +109,12 @@ impl GitCaches {
                 if let Some((project, _)) = name.split_once('.').filter(|_| name.ends_with(".git")) {
                     self.0.clean_cache(project, &path, &mut last_commits).await;
                 } else if name.starts_with(workspace::DIR_NAME_PREFIX)
-                    && !lock(&self.0.workspaces).contains(&path)
+                    && !self.0.workspaces.lock().contains(&path)
                 {
                     remove_dir(&path).await;
                 }
             }
-            lock(&self.0.locks).retain(|_, locks| Arc::strong_count(locks) > 1);
+            self.0.locks.lock().retain(|_, locks| Arc::strong_count(locks) > 1);
         }
     }
 }
@@ -133,7 +134,7 @@ impl SharedState {
     }
 
     pub(crate) fn locks(&self, project: &str) -> Arc<CacheLocks> {
-        Arc::clone(lock(&self.locks).entry(project.to_owned()).or_default())
+        Arc::clone(self.locks.lock().entry(project.to_owned()).or_default())
     }
 
     pub(crate) async fn git_installation(&self) -> Result<&GitInstallation, String> {
@@ -289,10 +290,6 @@ impl GitInstallation {
             .env("NO_COLOR", "1");
         command
     }
-}
-
-pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// Returns the hashes of a project's releases and refs, or `None` if the project does not exist. The ref of a

@@ -9,17 +9,16 @@ mod lfs;
 mod remote;
 
 use std::collections::BTreeMap;
-use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
 use async_trait::async_trait;
+use parking_lot::Mutex;
 use temps_api::ApiContext;
 use temps_control::{GitClient, Origin, PendingCommit, RemoteRefs, Verdict};
 use temps_core::model::{CommitOutcome, DeploymentId};
 use temps_project::git::ObjectFormat;
 
 use crate::GitCaches;
-use crate::caches::lock;
 use crate::limits::MAX_CPU_SECS;
 use crate::process::run_git;
 use crate::protocol::{CANDIDATE_PREFIX, FETCHED_REF, FetchedCommit, HookReport, RefUpdate};
@@ -113,7 +112,7 @@ impl GitFetcher {
             None => None,
         };
         let keeps_failing =
-            lock(&self.backoff).keeps_failing(&origin.project, pending_commit, Instant::now());
+            self.backoff.lock().keeps_failing(&origin.project, pending_commit, Instant::now());
         let fetched_commit = FetchedCommit {
             update: RefUpdate { reference: pending_commit.reference.clone(), commit },
             branch: pending_commit.branch.clone(),
@@ -175,11 +174,11 @@ impl GitClient for GitFetcher {
 
     async fn deploy(&self, origin: &Origin, pending: &PendingCommit) -> Result<Verdict, String> {
         let started_at = Instant::now();
-        lock(&self.backoff).check(&origin.project, pending, started_at)?;
+        self.backoff.lock().check(&origin.project, pending, started_at)?;
         let report = self.process(origin, pending, &[]).await;
         let result = report.as_ref().map(outcome_of).map_err(String::clone);
         let outcome =
-            lock(&self.backoff).record(&origin.project, pending, (started_at, Instant::now()), result)?;
+            self.backoff.lock().record(&origin.project, pending, (started_at, Instant::now()), result)?;
         let HookReport { environment, is_skipped, warnings, .. } = report.unwrap_or_default();
         Ok(Verdict { outcome, environment, is_skipped, warnings })
     }

@@ -19,7 +19,7 @@ use tokio::process::Command;
 use tokio::sync::OwnedRwLockReadGuard;
 use tracing::warn;
 
-use crate::caches::{CacheLocks, History, SharedState, lock};
+use crate::caches::{CacheLocks, History, SharedState};
 use crate::limits::{
     MAX_CACHED_PER_PUSH, MAX_CONCURRENT_PUSHES, MAX_PACK_BYTES, RESERVED_DISK_BYTES, free_space,
 };
@@ -83,7 +83,7 @@ impl Workspace {
         }
         fs::create_dir_all(queue_dir(&cache_dir)).map_err(map_error)?;
         let path = {
-            let mut active_workspaces = lock(&shared.workspaces);
+            let mut active_workspaces = shared.workspaces.lock();
             let path = tempfile::Builder::new()
                 .prefix(DIR_NAME_PREFIX)
                 .tempdir_in(&shared.directory)
@@ -251,7 +251,7 @@ impl Drop for Workspace {
         if let Ok(runtime) = tokio::runtime::Handle::try_current() {
             runtime.spawn(async move {
                 remove_dir(&path).await;
-                lock(&shared.workspaces).remove(&path);
+                shared.workspaces.lock().remove(&path);
             });
         }
     }

@@ -2,9 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::{fs, io};
 
+use parking_lot::Mutex;
 use temps_core::history::{Columns, NodeSeries, Point, Resolution, Span};
 use temps_core::model::{EnvironmentId, Traffic, TrafficStats};
 use temps_core::routing::table::EdgeReport;
@@ -35,7 +35,7 @@ const RETENTION_SECS: u32 = 31 * 86_400;
 pub struct History {
     dir: PathBuf,
     pub(crate) max_series: usize,
-    state: Mutex<State>,
+    pub(crate) state: Mutex<State>,
     /// Held while files are written, so that readers never see a partial write.
     file_lock: Mutex<()>,
     /// The cached result of the last-hour traffic query.
@@ -99,7 +99,7 @@ impl History {
     /// sample.
     pub fn observe(&self, report: &EdgeReport) {
         if report.pid > 0 {
-            self.state().in_flight.observe(report);
+            self.state.lock().in_flight.observe(report);
         }
     }
 
@@ -113,7 +113,7 @@ impl History {
         if report.pid == 0 || now == 0 {
             return;
         }
-        let mut state = self.state();
+        let mut state = self.state.lock();
         let newest_end = state.time_series.values().map(TimeSeries::end).max();
         let last_end = state.recorded_until.or(newest_end);
         if let Some(end) = last_end.filter(|end| now <= *end) {
@@ -149,8 +149,8 @@ impl History {
     }
 
     fn rewind(&self, now: u32) {
-        let _file_guard = self.file_lock.lock().unwrap_or_else(PoisonError::into_inner);
-        let mut state = self.state();
+        let _file_guard = self.file_lock.lock();
+        let mut state = self.state.lock();
         let previous_end = state.recorded_until;
         for series_data in state.time_series.values_mut() {
             if let Some(end) = previous_end {
@@ -171,7 +171,7 @@ impl History {
 
     /// Returns whether there is a series that has not been written to disk even once.
     pub(crate) fn has_unwritten_series(&self) -> bool {
-        self.state().time_series.values().any(|series_data| series_data.generation == 0)
+        self.state.lock().time_series.values().any(|series_data| series_data.generation == 0)
     }
 
     /// Writes the changes since the last flush, and returns the last error. The next flush retries failed writes.
@@ -187,12 +187,12 @@ impl History {
     }
 
     fn write(&self, scope: FlushScope) -> Option<io::Error> {
-        let _file_guard = self.file_lock.lock().unwrap_or_else(PoisonError::into_inner);
-        let series = self.state().series_to_flush(scope);
+        let _file_guard = self.file_lock.lock();
+        let series = self.state.lock().series_to_flush(scope);
         let mut last_error = None;
         for series in series {
             // Release the lock between series so that reports can still be recorded.
-            let mut state = self.state();
+            let mut state = self.state.lock();
             let State { time_series, meter, recorded_until, .. } = &mut *state;
             let Some(series_data) = time_series.get_mut(&series) else { continue };
             if let Some(end) = *recorded_until {
@@ -204,7 +204,7 @@ impl History {
             let pending_count = series_data.pending_slots.len();
             drop(state);
             let result = file::write(&self.dir.join(series.file_name()), &mut snapshot);
-            let mut state = self.state();
+            let mut state = self.state.lock();
             match (result, state.time_series.get_mut(&series)) {
                 (Ok(()), Some(series_data)) => {
                     series_data.pending_slots.drain(..pending_count.min(series_data.pending_slots.len()));
@@ -217,7 +217,7 @@ impl History {
                 }
             }
         }
-        let mut state = self.state();
+        let mut state = self.state.lock();
         for series in std::mem::take(&mut state.series_to_delete) {
             if let Err(error) = fs::remove_file(self.dir.join(series.file_name())) {
                 debug!(series = series.file_name(), %error, "failed to remove an unused history file");
@@ -231,7 +231,7 @@ impl History {
     #[must_use]
     pub fn query_environment(&self, environment: EnvironmentId, span: Span) -> NodeSeries {
         let matching_series: Vec<_> = {
-            let state = self.state();
+            let state = self.state.lock();
             let is_match = |series_data: &&TimeSeries| match series_data.id {
                 Series::Release(id, _) => id == environment && u64::from(series_data.last_active) > span.from,
                 Series::InFlight(id, _) => {
@@ -276,17 +276,19 @@ impl History {
         let is_match = |series_data: &&TimeSeries| {
             matches!(series_data.id, Series::Environment(_)) && u64::from(series_data.last_active) > since
         };
-        self.state().time_series.values().filter(is_match).map(|series_data| series_data.id).collect()
+        self.state.lock().time_series.values().filter(is_match).map(|series_data| series_data.id).collect()
     }
 
     pub(crate) fn query(&self, series: Series, span: Span) -> Vec<Point<Values>> {
         let clamp = |second: u64| u32::try_from(second).unwrap_or(u32::MAX);
         let from = clamp(span.from);
         let to = clamp(span.to);
-        let Some((ring, pending)) = self.state().ring_snapshot(series, span.step) else { return Vec::new() };
+        let Some((ring, pending)) = self.state.lock().ring_snapshot(series, span.step) else {
+            return Vec::new();
+        };
         let path = self.dir.join(series.file_name());
         let result = {
-            let _file_guard = self.file_lock.lock().unwrap_or_else(PoisonError::into_inner);
+            let _file_guard = self.file_lock.lock();
             file::read(&path, series, &ring, from, to)
         };
         let mut slots = result.unwrap_or_else(|error| {
@@ -301,10 +303,6 @@ impl History {
             value: values.unwrap_or_else(|| Values::zero(series.width())),
         };
         steps.map(to_point).collect()
-    }
-
-    pub(crate) fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

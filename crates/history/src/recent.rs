@@ -2,7 +2,6 @@
 //! requests it frequently.
 
 use std::collections::BTreeMap;
-use std::sync::PoisonError;
 use std::time::{Duration, Instant};
 
 use temps_core::history::{Point, Resolution, Span, sum_by_minute};
@@ -31,7 +30,7 @@ impl History {
     #[must_use]
     pub fn traffic(&self, from: u64, to: u64) -> TrafficByMinute {
         // Hold the lock during the query so that concurrent callers share its result.
-        let mut cache = self.recent_traffic.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut cache = self.recent_traffic.lock();
         if let Some(cached) =
             cache.as_ref().filter(|r| r.span == (from, to) && r.read_at.elapsed() < CACHE_TTL)
         {

@@ -22,7 +22,7 @@ impl History {
     ) {
         let now = u32::try_from(now).unwrap_or_default();
         let series = Series::Usage(environment, instance);
-        let mut state = self.state();
+        let mut state = self.state.lock();
         if now == 0 || !state.ensure_series(series, now, self.max_series) {
             return;
         }
@@ -45,7 +45,8 @@ impl History {
             }
             _ => None,
         };
-        let matching_series: Vec<_> = self.state().time_series.values().filter_map(match_series).collect();
+        let matching_series: Vec<_> =
+            self.state.lock().time_series.values().filter_map(match_series).collect();
         let by_instance = matching_series
             .into_iter()
             .map(|(series, instance)| (instance, typed_points(self.query(series, span))));

@@ -2,8 +2,9 @@
 //! presents that certificate, which browsers trust. Otherwise the node presents its own node certificate,
 //! which other nodes and the CLI verify.
 
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::Arc;
 
+use parking_lot::RwLock;
 use rustls::crypto::aws_lc_rs::default_provider;
 use rustls::server::{ClientHello, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
@@ -41,7 +42,7 @@ impl SniCertificates {
                 Err(error) => warn!(names = ?certificate.names, error, "skipping an unusable certificate"),
             }
         }
-        *self.by_host.write().unwrap_or_else(PoisonError::into_inner) = by_host;
+        *self.by_host.write() = by_host;
     }
 
     /// Reissues this node's client-facing certificates from the given CAs.
@@ -52,13 +53,13 @@ impl SniCertificates {
             authority::server_chains(identity, authorities, &default_provider())
         };
         match chains {
-            Ok(chains) => *self.by_authority.write().unwrap_or_else(PoisonError::into_inner) = chains,
+            Ok(chains) => *self.by_authority.write() = chains,
             Err(error) => warn!(%error, "cannot issue a certificate for this node from the cluster's new CA"),
         }
     }
 
     fn find(&self, host: &str) -> Option<Arc<CertifiedKey>> {
-        let host_cert = self.by_host.read().unwrap_or_else(PoisonError::into_inner).find(host).cloned();
+        let host_cert = self.by_host.read().find(host).cloned();
         // Nodes always verify each other with the original CA.
         host_cert
             .or_else(|| if parse_node_name(host).is_some() { None } else { self.chain_for_authority(host) })
@@ -66,7 +67,7 @@ impl SniCertificates {
 
     /// Returns the chain for the CA with this SNI name, falling back to the current CA.
     fn chain_for_authority(&self, name: &str) -> Option<Arc<CertifiedKey>> {
-        let chains = self.by_authority.read().unwrap_or_else(PoisonError::into_inner);
+        let chains = self.by_authority.read();
         let chain = chains.iter().find(|(ca_name, _)| ca_name == name).or_else(|| chains.first())?;
         Some(Arc::clone(&chain.1))
     }

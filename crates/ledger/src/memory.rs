@@ -1,10 +1,11 @@
 //! An unreplicated in-memory ledger, for testing code that depends on a ledger.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
+use parking_lot::Mutex;
 use temps_core::apply::apply;
 use temps_core::command::{Entry, LOG_FORMAT, Receipt};
 use temps_core::model::{ClusterState, Index, Millis, NodeId};
@@ -49,7 +50,7 @@ impl Ledger for MemoryLedger {
     }
 
     fn state(&self) -> Arc<ClusterState> {
-        Arc::clone(&self.state.lock().unwrap_or_else(PoisonError::into_inner))
+        Arc::clone(&self.state.lock())
     }
 
     fn changes(&self) -> watch::Receiver<Index> {
@@ -70,7 +71,7 @@ impl Ledger for MemoryLedger {
             command: proposal.command,
         };
         let (receipt, index) = {
-            let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut state = self.state.lock();
             let state = Arc::make_mut(&mut state);
             let index = state.index + 1;
             (apply(state, index, &entry), index)

@@ -5,9 +5,9 @@
 
 use std::collections::BTreeMap;
 use std::fmt::Display;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
+use parking_lot::Mutex;
 use temps_core::model::FailingTask;
 use temps_core::text;
 use tracing::{info, warn};
@@ -57,7 +57,7 @@ impl TaskResults {
     /// Like [`Self::record`], for an error that no retry can fix. It is persistent at once.
     pub fn record_final(&self, task: &str, result: Result<(), impl Display>) {
         self.record(task, result);
-        if let Some(streak) = self.streaks().get_mut(task) {
+        if let Some(streak) = self.0.lock().get_mut(task) {
             streak.is_persistent = true;
             streak.failure.is_warning = false;
         }
@@ -68,7 +68,7 @@ impl TaskResults {
     pub fn record_warning(&self, task: &str, message: Option<&str>) {
         let Some(message) = message else { return self.clear(task) };
         self.add_failure(task, message, Instant::now());
-        if let Some(streak) = self.streaks().get_mut(task) {
+        if let Some(streak) = self.0.lock().get_mut(task) {
             streak.is_persistent = true;
             streak.failure.is_warning = true;
         }
@@ -76,20 +76,20 @@ impl TaskResults {
 
     /// Forgets a task's errors. Call this when the task no longer runs on this node.
     pub fn clear(&self, task: &str) {
-        if self.streaks().remove(task).is_some() {
+        if self.0.lock().remove(task).is_some() {
             info!(task, "a background task no longer fails");
         }
     }
 
     /// Restarts the count of failed rounds for all tasks. Errors that are already persistent stay so.
     pub fn discount_recent_errors(&self) {
-        self.streaks().values_mut().for_each(|streak| streak.counted = None);
+        self.0.lock().values_mut().for_each(|streak| streak.counted = None);
     }
 
     /// Returns the persistent errors by task.
     #[must_use]
     pub fn failures(&self) -> BTreeMap<String, FailingTask> {
-        let streaks = self.streaks();
+        let streaks = self.0.lock();
         let persistent = streaks.iter().filter(|(_, streak)| streak.is_persistent).take(MAX_FAILURES);
         persistent.map(|(task, streak)| (task.clone(), streak.failure.clone())).collect()
     }
@@ -99,7 +99,7 @@ impl TaskResults {
         while reason.len() > MAX_REASON_BYTES {
             reason.pop();
         }
-        let mut streaks = self.streaks();
+        let mut streaks = self.0.lock();
         let streak = streaks.entry(task.to_owned()).or_insert_with(|| {
             warn!(task, error, "a background task failed");
             let failure = FailingTask { since: wall_clock(), reason: reason.clone(), is_warning: false };
@@ -118,10 +118,6 @@ impl TaskResults {
             streak.reason_updated_at = now;
             streak.is_persistent = true;
         }
-    }
-
-    fn streaks(&self) -> MutexGuard<'_, BTreeMap<String, Streak>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

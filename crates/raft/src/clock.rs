@@ -4,8 +4,7 @@
 //! received, even while there is no leader. Deadlines therefore expire on every node, even in an idle
 //! cluster. On a follower, a deadline may expire slightly early but never late.
 
-use std::sync::{Mutex, PoisonError};
-
+use parking_lot::Mutex;
 use temps_core::model::Millis;
 use temps_ledger::ClusterClock;
 
@@ -23,12 +22,12 @@ struct ClockState {
 
 impl Clock {
     fn state(&self) -> ClockState {
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        *self.0.lock()
     }
 
     /// Starts the leader clock at `base`, or stops it if `base` is `None`.
     pub(crate) fn set_leader_clock(&self, base: Option<Millis>) {
-        let mut state = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut state = self.0.lock();
         state.leader = base.map(ClusterClock::starting_at);
     }
 
@@ -39,7 +38,7 @@ impl Clock {
 
     /// Records the cluster time received from a leader.
     pub(crate) fn record_leader_time(&self, leader_time: Millis) {
-        let mut state = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut state = self.0.lock();
         state.last_received = Some((leader_time, ClusterClock::starting_at(leader_time)));
     }
 

@@ -4,10 +4,10 @@
 //! keep the cluster running. The reserved space is enough for a long period of such entries.
 
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use openraft::EntryPayload;
+use parking_lot::Mutex;
 use temps_core::text;
 
 use crate::types::LogEntry;
@@ -36,7 +36,7 @@ impl DiskSpace {
 
     /// Returns an error message if the disk is too full for non-essential writes.
     pub(crate) fn low_space_error(&self) -> Option<String> {
-        let mut last_check = self.last_check.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut last_check = self.last_check.lock();
         if let Some((checked_at, space_error)) = &*last_check
             && checked_at.elapsed() < CACHE_TTL
         {

@@ -8,8 +8,9 @@ use std::collections::BTreeSet;
 use std::io;
 use std::os::unix::fs::{MetadataExt, chown};
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use temps_core::command::{Entry, Outcome, Receipt, Resource};
 use temps_core::model::{ClusterState, Index};
@@ -73,11 +74,11 @@ impl FailedEntries {
     }
 
     pub(crate) fn skipped(&self) -> BTreeSet<Index> {
-        self.record().skipped.clone()
+        self.record.lock().skipped.clone()
     }
 
     pub(crate) fn apply(&self, state: &mut ClusterState, index: Index, entry: &Entry) -> io::Result<Receipt> {
-        if self.record().skipped.contains(&index) {
+        if self.record.lock().skipped.contains(&index) {
             tracing::warn!(index, "skipping an entry of the log, as an operator has requested");
             state.index = index;
             return Ok(Receipt { index, outcome: Outcome::NoChange(Resource::Nothing) });
@@ -85,11 +86,11 @@ impl FailedEntries {
         let result = panics::catch(|| (self.applier.apply)(state, index, entry));
         // Clear the failure, because a fixed version has applied the entry. Skipping it now would make this
         // node diverge.
-        if result.is_ok() && self.record().last_failed == Some(index) {
+        if result.is_ok() && self.record.lock().last_failed == Some(index) {
             self.update(|record| record.last_failed = None)?;
         }
         result.map_err(|message| {
-            let is_new = self.record().last_failed != Some(index);
+            let is_new = self.record.lock().last_failed != Some(index);
             if is_new && let Err(error) = self.update(|record| record.last_failed = Some(index)) {
                 tracing::error!(%error, "cannot record the entry that has failed");
             }
@@ -127,16 +128,12 @@ impl FailedEntries {
     }
 
     fn update(&self, change: impl FnOnce(&mut Record)) -> io::Result<()> {
-        let mut record = self.record();
+        let mut record = self.record.lock();
         let mut changed = record.clone();
         change(&mut changed);
         files::write_atomically(&self.file, &codec::encode(&changed), FileMode::OwnerOnly)?;
         *record = changed;
         Ok(())
-    }
-
-    fn record(&self) -> MutexGuard<'_, Record> {
-        self.record.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -146,7 +143,7 @@ impl FailedEntries {
 /// Fails if `index` is not the entry that failed, or if the decision cannot be stored.
 pub fn skip_entry(data_dir: &Path, index: Index) -> io::Result<()> {
     let entries = FailedEntries::open(data_dir, Applier::default())?;
-    let Record { last_failed, skipped } = entries.record().clone();
+    let Record { last_failed, skipped } = entries.record.lock().clone();
     match last_failed {
         _ if skipped.contains(&index) => Ok(()),
         Some(failed) if failed == index => {

@@ -3,12 +3,11 @@
 //!
 //! A heartbeat that times out is not cancelled, so a busy member still receives it eventually.
 
-use std::sync::{Mutex, PoisonError};
-
 use futures_util::StreamExt;
 use futures_util::future::FutureExt;
 use futures_util::stream::BoxStream;
 use openraft::raft::AppendEntriesRequest;
+use parking_lot::Mutex;
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 
@@ -69,7 +68,7 @@ impl OpenStream {
     async fn send(&mut self, heartbeat: Request) -> Option<AppendOutcome> {
         self.requests.send(heartbeat).ok()?;
         self.pending += 1;
-        let outcomes = self.outcomes.get_mut().unwrap_or_else(PoisonError::into_inner);
+        let outcomes = self.outcomes.get_mut();
         loop {
             let outcome = outcomes.next().await?;
             self.pending -= 1;

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::future::Future;
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -15,6 +15,7 @@ use openraft::raft::{
     TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use openraft::{OptionalSend, RaftNetworkFactory, RaftNetworkV2};
+use parking_lot::RwLock;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use sha2::{Digest, Sha256};
@@ -50,11 +51,11 @@ impl AddressBook {
     /// Replaces all addresses with those in `membership`.
     pub(crate) fn update(&self, membership: &StoredMembership) {
         let members = membership.nodes().map(|(id, member)| (*id, member.clone())).collect();
-        *self.members.write().unwrap_or_else(PoisonError::into_inner) = members;
+        *self.members.write() = members;
     }
 
     pub(crate) fn get(&self, node: u64) -> Option<Member> {
-        self.members.read().unwrap_or_else(PoisonError::into_inner).get(&node).cloned()
+        self.members.read().get(&node).cloned()
     }
 }
 

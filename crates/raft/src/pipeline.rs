@@ -1,7 +1,7 @@
 //! Sends messages to one member over a stream, which is cheaper than one call per message.
 
 use std::collections::{BTreeSet, VecDeque};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -10,6 +10,7 @@ use futures_util::{Stream, StreamExt};
 use openraft::errors::{RPCError, Timeout, Unreachable};
 use openraft::network::RPCTypes;
 use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, StreamAppendResult};
+use parking_lot::Mutex;
 use serde::Serialize;
 use temps_core::model::Index;
 use tokio::sync::{mpsc, oneshot};
@@ -117,14 +118,7 @@ struct PendingRequest {
 }
 
 /// Requests awaiting a response, oldest first.
-#[derive(Clone, Default)]
-struct PendingQueue(Arc<Mutex<VecDeque<PendingRequest>>>);
-
-impl PendingQueue {
-    fn lock(&self) -> MutexGuard<'_, VecDeque<PendingRequest>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
+type PendingQueue = Arc<Mutex<VecDeque<PendingRequest>>>;
 
 struct ResponseReader {
     stream: BoxStream<'static, Result<Bytes, TransportError>>,

@@ -2,11 +2,12 @@
 //!
 //! Senders are authenticated before their messages reach this module.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse};
+use parking_lot::Mutex;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -64,7 +65,7 @@ impl MessageReceiver {
     /// Returns the time since the last contact with a leader. The value keeps growing while this node is
     /// itself the leader.
     pub(crate) fn since_leader_contact(&self) -> Duration {
-        self.last_contact.lock().unwrap_or_else(PoisonError::into_inner).elapsed()
+        self.last_contact.lock().elapsed()
     }
 
     /// Handles a Raft message and returns the encoded response.
@@ -80,7 +81,7 @@ impl MessageReceiver {
                 let response = self.raft.append_entries(request).await;
                 // A message from a deposed leader does not count as leader contact.
                 if !matches!(response, Err(_) | Ok(AppendEntriesResponse::HigherVote(_))) {
-                    *self.last_contact.lock().unwrap_or_else(PoisonError::into_inner) = Instant::now();
+                    *self.last_contact.lock() = Instant::now();
                     leader_time.inspect(|leader_time| self.clock.record_leader_time(*leader_time));
                 }
                 encode_reply(response)

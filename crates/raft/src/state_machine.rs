@@ -5,11 +5,12 @@
 
 use std::collections::BTreeSet;
 use std::io;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use futures_util::{Stream, StreamExt};
 use openraft::storage::{EntryResponder, RaftStateMachine};
 use openraft::{EntryPayload, OptionalSend, RaftSnapshotBuilder, Snapshot as RaftSnapshot};
+use parking_lot::Mutex;
 use temps_core::command::{Entry, LOG_FORMAT, Outcome, Receipt, Resource};
 use temps_core::model::{ClusterState, Index};
 use tokio::sync::watch;
@@ -44,7 +45,7 @@ impl AppliedState {
     }
 
     pub(crate) fn state(&self) -> Arc<ClusterState> {
-        Arc::clone(&self.state.lock().unwrap_or_else(PoisonError::into_inner))
+        Arc::clone(&self.state.lock())
     }
 
     /// Runs a closure on the cluster state under the lock. The closure must be quick, because no entry can be
@@ -52,7 +53,7 @@ impl AppliedState {
     ///
     /// Prefer this to [`Self::state`]: holding that `Arc` forces the next update to clone the whole state.
     pub(crate) fn read<T>(&self, f: impl FnOnce(&ClusterState) -> T) -> T {
-        f(&self.state.lock().unwrap_or_else(PoisonError::into_inner))
+        f(&self.state.lock())
     }
 
     /// Subscribes to the applied index.
@@ -63,7 +64,7 @@ impl AppliedState {
     fn replace(&self, new_state: ClusterState) {
         let index = new_state.index;
         let mut new_state = Arc::new(new_state);
-        std::mem::swap(&mut *self.state.lock().unwrap_or_else(PoisonError::into_inner), &mut new_state);
+        std::mem::swap(&mut *self.state.lock(), &mut new_state);
         self.changes.send_replace(index);
         // Drop the old cluster state outside the lock, because dropping a large state is slow.
         drop(new_state);
@@ -72,7 +73,7 @@ impl AppliedState {
     /// Updates the cluster state in place. Clones the state first if a reader still holds a reference.
     fn update<T>(&self, update: impl FnOnce(&mut ClusterState) -> T) -> T {
         let (result, index) = {
-            let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut state = self.state.lock();
             let state = Arc::make_mut(&mut state);
             (update(state), state.index)
         };

@@ -5,7 +5,7 @@
 use std::io;
 use std::os::fd::AsRawFd;
 use std::path::Path;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use axum::body::{Body, to_bytes};
@@ -16,6 +16,7 @@ use hyper::body::Incoming;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
+use parking_lot::Mutex;
 use temps_control::failure_reason;
 use tokio::net::{UnixListener, UnixStream};
 use tokio::sync::watch;
@@ -153,7 +154,7 @@ impl Shared {
         let status = response.status();
         let has_failed = status.is_server_error() || status == StatusCode::FORBIDDEN;
         let failing_since = {
-            let mut since = self.failing_since.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut since = self.failing_since.lock();
             *since = has_failed.then(|| since.unwrap_or_else(Instant::now));
             *since
         };

@@ -3,11 +3,12 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::pin::Pin;
-use std::sync::{Arc, OnceLock, PoisonError, RwLock};
+use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
 use hyper_util::rt::TokioIo;
+use parking_lot::RwLock;
 use rustls::ClientConfig;
 use rustls_pki_types::ServerName;
 use temps_core::model::{ClusterState, NodeId};
@@ -41,20 +42,20 @@ pub(crate) struct NodeKeys(Arc<RwLock<BTreeMap<NodeId, String>>>);
 impl NodeKeys {
     /// Replaces the key fingerprints with those recorded in the cluster state.
     pub(crate) fn update(&self, state: &ClusterState) {
-        let known_keys = self.0.read().unwrap_or_else(PoisonError::into_inner);
+        let known_keys = self.0.read();
         let is_unchanged = known_keys.len() == state.nodes.len()
             && state.nodes.values().all(|node| known_keys.get(&node.id) == Some(&node.fingerprint));
         drop(known_keys);
         if !is_unchanged {
             let keys = state.nodes.values().map(|node| (node.id, node.fingerprint.clone())).collect();
-            *self.0.write().unwrap_or_else(PoisonError::into_inner) = keys;
+            *self.0.write() = keys;
         }
     }
 
     /// Returns whether the certificate's key matches the key recorded for that node. Returns `true` if no key
     /// is recorded.
     fn accepts_key(&self, subject: &CertSubject) -> bool {
-        let known_keys = self.0.read().unwrap_or_else(PoisonError::into_inner);
+        let known_keys = self.0.read();
         known_keys.get(&subject.node).is_none_or(|key| *key == subject.key)
     }
 }

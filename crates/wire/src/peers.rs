@@ -2,9 +2,10 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use rustls::ClientConfig;
 use temps_core::model::{ClusterState, NodeId};
 use tonic::transport::Channel;
@@ -105,7 +106,7 @@ impl Peers {
     }
 
     fn channel(&self, class: TrafficClass, node: NodeId, address: &str) -> Channel {
-        let mut channels = self.inner.channels.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut channels = self.inner.channels.lock();
         match channels.get(&(node, class)) {
             Some((cached_address, channel)) if cached_address == address => channel.clone(),
             _ => {

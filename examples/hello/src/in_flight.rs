@@ -1,14 +1,15 @@
 //! Exact tracking of in-flight requests, from arrival until the response body is sent.
 
 use std::pin::Pin;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use http_body_util::combinators::UnsyncBoxBody;
 use hyper::body::{Body, Frame, SizeHint};
+use parking_lot::Mutex;
 
 /// Counts a request as in flight until its response body or WebSocket is dropped.
 #[derive(Debug)]
@@ -47,13 +48,13 @@ impl ConnectionActivity {
     }
 
     fn touch(&self) {
-        *self.last_used.lock().unwrap_or_else(PoisonError::into_inner) = Instant::now();
+        *self.last_used.lock() = Instant::now();
     }
 
     /// Waits until the connection has been idle for `duration`.
     pub(crate) async fn wait_until_idle(&self, duration: Duration) {
         loop {
-            let idle_time = self.last_used.lock().unwrap_or_else(PoisonError::into_inner).elapsed();
+            let idle_time = self.last_used.lock().elapsed();
             let remaining = duration.saturating_sub(idle_time);
             if remaining.is_zero() && self.in_flight.load(Ordering::SeqCst) == 0 {
                 self.touch();

@@ -5,8 +5,9 @@
 
 use std::io::{self, Read, Write};
 use std::net::{SocketAddr, TcpStream};
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
+
+use parking_lot::Mutex;
 
 /// Timeout for connecting, writing and reading. The I/O is synchronous, so it blocks the whole application.
 const IO_TIMEOUT: Duration = Duration::from_secs(2);
@@ -28,7 +29,7 @@ impl LineSender {
     /// # Errors
     /// Fails if the line was not acknowledged.
     pub(crate) fn send(&self, line: &str) -> io::Result<()> {
-        let mut cached_connection = self.connection.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut cached_connection = self.connection.lock();
         let mut stream = match cached_connection.take() {
             Some(stream) => stream,
             None => self.connect()?,

@@ -3,9 +3,9 @@
 
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
+use parking_lot::Mutex;
 use temps_tests::app::App;
 use temps_tests::cluster::Cluster;
 use temps_tests::cluster::backend::Backend;
@@ -25,14 +25,14 @@ pub(super) fn measure_update(hosts: &InstanceLauncher<'_>, case: Case) -> Result
     let old_instances = (0..case.instances).map(|_| hosts.start()).collect::<Result<Vec<_>>>()?;
     parallel::all(old_instances.len(), |n| old_instances[n].await_health(HEALTH_CHECK))?;
     let (old_instances, new_instances) = (Mutex::new(old_instances), Mutex::new(Vec::new()));
-    let next_old_instance = || old_instances.lock().unwrap_or_else(PoisonError::into_inner).pop();
+    let next_old_instance = || old_instances.lock().pop();
     let started = Instant::now();
     // Stop an old instance once its replacement is healthy. Only then may the next replacement start.
     parallel::all(case.surge, |_| {
         while let Some(old_instance) = next_old_instance() {
             let instance = hosts.start()?;
             instance.await_health(HEALTH_CHECK)?;
-            new_instances.lock().unwrap_or_else(PoisonError::into_inner).push(instance);
+            new_instances.lock().push(instance);
             old_instance.stop()?;
         }
         Ok(())

@@ -3,7 +3,9 @@
 
 use std::io::{BufRead, BufReader};
 use std::net::{SocketAddr, TcpListener, TcpStream};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
+
+use parking_lot::Mutex;
 
 use super::App;
 use crate::cluster::{Cluster, DEPLOY_TIMEOUT};
@@ -53,7 +55,7 @@ impl Gate {
                 std::thread::spawn(move || {
                     let line = BufReader::new(&stream).lines().next();
                     if let (Some(Ok(line)), Some(state)) = (line, state.upgrade()) {
-                        state.lock().unwrap_or_else(PoisonError::into_inner).arrive(line, stream);
+                        state.lock().arrive(line, stream);
                     }
                 });
             }
@@ -77,33 +79,29 @@ impl Gate {
     /// Holds the instances of `version` that reach `point` from now on, and releases those held so far.
     pub fn hold(&self, version: &str, point: Point) {
         let point = format!("{point:?}").to_lowercase();
-        *self.state() = State { prefix: Some(format!("{version} {point} ")), ..State::default() };
+        *self.state.lock() = State { prefix: Some(format!("{version} {point} ")), ..State::default() };
     }
 
     /// Lets one more instance pass: the first that is held, or else the next to arrive.
     pub fn pass_one(&self) {
-        let state = &mut *self.state();
+        let state = &mut *self.state.lock();
         state.passes += 1;
         state.held.retain(|(index, _)| *index >= state.passes);
     }
 
     pub fn release(&self) {
-        *self.state() = State::default();
+        *self.state.lock() = State::default();
     }
 
     #[must_use]
     pub fn held_instances(&self) -> usize {
-        let state = self.state();
+        let state = self.state.lock();
         state.arrivals.len().saturating_sub(state.passes)
     }
 
     /// Waits until an instance is held.
     pub fn await_held(&self) -> Result {
         wait::until("an instance to reach the gate", DEPLOY_TIMEOUT, || self.held_instances() > 0)
-    }
-
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -7,8 +7,9 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::SystemTime;
+
+use parking_lot::{Mutex, MutexGuard};
 
 struct Records {
     cluster_by_address: BTreeMap<SocketAddr, PathBuf>,
@@ -44,5 +45,5 @@ pub(crate) fn count_within(cluster: &Path, period: Range<SystemTime>) -> u64 {
 fn records() -> MutexGuard<'static, Records> {
     static RECORDS: Mutex<Records> =
         Mutex::new(Records { cluster_by_address: BTreeMap::new(), failures: Vec::new() });
-    RECORDS.lock().unwrap_or_else(PoisonError::into_inner)
+    RECORDS.lock()
 }

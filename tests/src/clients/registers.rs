@@ -6,10 +6,10 @@
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use http::Method;
+use parking_lot::Mutex;
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 use serde_json::{Value, json};
@@ -80,7 +80,7 @@ impl Registers {
     /// Returns all operations recorded so far.
     #[must_use]
     pub fn history(&self) -> Vec<Operation> {
-        self.history.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.history.lock().clone()
     }
 
     /// Returns the number of writes acknowledged so far.
@@ -265,7 +265,7 @@ impl Client<'_> {
             started_at,
             ended_at,
         };
-        self.registers.history.lock().unwrap_or_else(PoisonError::into_inner).push(operation);
+        self.registers.history.lock().push(operation);
     }
 }
 

@@ -3,10 +3,12 @@
 use std::collections::BTreeSet;
 use std::io::{self, Read, Write};
 use std::net::{SocketAddr, TcpStream};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
 
 use super::TIMEOUT;
 use crate::clients::http_client;
@@ -76,7 +78,7 @@ impl Writer {
                             let failure = post(edge, &state.host, number)
                                 .err()
                                 .map(|error| format!("row {number} at {edge}: {error}"));
-                            let mut records = state.records.lock().unwrap_or_else(PoisonError::into_inner);
+                            let mut records = state.records.lock();
                             records.push(Record { number, sent, ended: Instant::now(), failure });
                         });
                     }
@@ -163,7 +165,7 @@ impl Writer {
     }
 
     fn read<T>(&self, read: impl FnOnce(&[Record]) -> T) -> T {
-        read(&self.shared.records.lock().unwrap_or_else(PoisonError::into_inner))
+        read(&self.shared.records.lock())
     }
 }
 

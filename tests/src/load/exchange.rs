@@ -1,7 +1,6 @@
 //! Sends a single HTTP request and verifies the response byte by byte.
 
 use std::net::SocketAddr;
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -11,6 +10,7 @@ use http_body_util::{BodyExt, Full, StreamBody};
 use hyper::body::{Frame, Incoming};
 use hyper::client::conn::http1::{self, SendRequest};
 use hyper_util::rt::TokioIo;
+use parking_lot::Mutex;
 use tokio::net::TcpStream;
 
 use super::multiplex::SharedConnection;
@@ -61,7 +61,7 @@ impl ConnectionPool {
     /// connections; that is not a failure, because nothing was sent on them.
     async fn checkout(&self) -> RequestResult<SendRequest<RequestBody>> {
         loop {
-            let idle_sender = self.idle_senders.lock().unwrap_or_else(PoisonError::into_inner).pop();
+            let idle_sender = self.idle_senders.lock().pop();
             let Some(mut sender) = idle_sender else {
                 return self.connect().await;
             };
@@ -73,7 +73,7 @@ impl ConnectionPool {
 
     fn checkin(&self, sender: SendRequest<RequestBody>) {
         if !sender.is_closed() {
-            self.idle_senders.lock().unwrap_or_else(PoisonError::into_inner).push(sender);
+            self.idle_senders.lock().push(sender);
         }
     }
 }

@@ -16,11 +16,12 @@ mod report;
 mod socket;
 
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant, SystemTime};
 
+use parking_lot::Mutex;
 use tokio_util::task::TaskTracker;
 
 pub use self::kind::RequestKind;
@@ -181,14 +182,14 @@ impl Load {
 
     /// Returns the completed requests that were due since `time`.
     pub(crate) fn records_since(&self, time: Duration) -> Vec<RequestRecord> {
-        let records = self.records.lock().unwrap_or_else(PoisonError::into_inner);
+        let records = self.records.lock();
         records.iter().filter(|record| record.scheduled_at >= time).cloned().collect()
     }
 
     /// Returns the number of requests completed so far.
     #[must_use]
     pub fn completed_count(&self) -> usize {
-        self.records.lock().unwrap_or_else(PoisonError::into_inner).len()
+        self.records.lock().len()
     }
 
     /// Returns a report of the requests completed so far.
@@ -214,13 +215,13 @@ impl Load {
         let injected_at = injected_at
             .map_or(recovered_at, |injected_at| injected_at.saturating_duration_since(self.started));
         let window = FaultWindow { target, started_at, injected_at, recovered_at };
-        self.faults.lock().unwrap_or_else(PoisonError::into_inner).push(window);
+        self.faults.lock().push(window);
         Ok(())
     }
 
     fn report(&self) -> Report {
-        let faults = self.faults.lock().unwrap_or_else(PoisonError::into_inner);
-        Report::new(&self.records.lock().unwrap_or_else(PoisonError::into_inner), &faults)
+        let faults = self.faults.lock();
+        Report::new(&self.records.lock(), &faults)
     }
 
     /// Stops sending, waits for all in-flight requests and returns the report.
@@ -229,7 +230,7 @@ impl Load {
     /// Fails if Temps's reports differ from what the clients saw, or if the load generator itself failed.
     pub fn stop(mut self) -> Result<Report> {
         let faults = std::mem::take(&mut self.faults);
-        let faults = faults.into_inner().unwrap_or_else(PoisonError::into_inner);
+        let faults = faults.into_inner();
         Ok(Report::new(&self.stop_with_records()?, &faults))
     }
 
@@ -244,7 +245,7 @@ impl Load {
 
     /// Like [`Load::stop_with_records`], but returns the records even if the audit fails.
     pub(crate) fn stop_and_audit(self) -> Result<(Vec<RequestRecord>, Result)> {
-        let records = || self.records.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let records = || self.records.lock().clone();
         let alarm = self.audit.iter().try_for_each(|audit| audit.await_alarm(self.started, records));
         self.stop_flag.store(true, Ordering::SeqCst);
         self.thread.join().map_err(|_| TestError::new("the load generator thread panicked"))??;
@@ -313,5 +314,5 @@ async fn send_and_record(state: Arc<LoadState>, kind: RequestKind, due_at: Insta
             SystemTime::now() - due_at.elapsed()..SystemTime::now(),
         );
     }
-    state.records.lock().unwrap_or_else(PoisonError::into_inner).push(record);
+    state.records.lock().push(record);
 }

@@ -3,8 +3,10 @@
 
 use std::io::{BufRead, BufReader, Write};
 use std::net::{IpAddr, SocketAddr, TcpListener, TcpStream};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+
+use parking_lot::Mutex;
 
 use crate::error::Result;
 
@@ -44,7 +46,7 @@ impl LogCollector {
     /// Returns all lines received so far.
     #[must_use]
     pub fn lines(&self) -> Vec<String> {
-        self.lines.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.lines.lock().clone()
     }
 
     /// Returns the number of lines that contain `text`.
@@ -69,7 +71,7 @@ fn collect_lines(mut stream: &TcpStream, lines: &Mutex<Vec<String>>) {
         let Ok(line) = line else {
             return;
         };
-        lines.lock().unwrap_or_else(PoisonError::into_inner).push(line);
+        lines.lock().push(line);
         if stream.write_all(b"\n").is_err() {
             return;
         }

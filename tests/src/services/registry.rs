@@ -5,9 +5,10 @@ use std::fs;
 use std::io::{self, BufRead, BufReader, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::process::Command;
-use std::sync::{Arc, Mutex, PoisonError, RwLock};
+use std::sync::Arc;
 use std::thread;
 
+use parking_lot::{Mutex, RwLock};
 use serde_json::{Value, json};
 
 use crate::error::Result;
@@ -106,7 +107,7 @@ impl Registry {
     }
 
     fn insert(&self, name: &str, blob: Blob) {
-        self.shared.blobs.lock().unwrap_or_else(PoisonError::into_inner).insert(name.to_owned(), blob);
+        self.shared.blobs.lock().insert(name.to_owned(), blob);
     }
 }
 
@@ -129,7 +130,7 @@ fn respond(mut stream: &TcpStream, shared: &Shared) -> io::Result<()> {
     }
     let head: String = reader.lines().map_while(io::Result::ok).take_while(|line| !line.is_empty()).collect();
     let name = head.split(' ').nth(1).and_then(|path| path.rsplit('/').next()).unwrap_or_default();
-    let blob = shared.blobs.lock().unwrap_or_else(PoisonError::into_inner).get(name).cloned();
+    let blob = shared.blobs.lock().get(name).cloned();
     let Blob { digest, content, is_withheld } = blob.unwrap_or_default();
     if is_withheld {
         drop(shared.gate.read());

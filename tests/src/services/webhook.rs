@@ -1,11 +1,12 @@
 //! An HTTP server that records the webhooks it receives.
 
 use std::net::{IpAddr, SocketAddr};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use http_body_util::Full;
 use hyper::Response;
+use parking_lot::Mutex;
 use serde_json::Value;
 use tokio_util::sync::DropGuard;
 
@@ -51,7 +52,7 @@ impl WebhookReceiver {
                 signature: header("webhook-signature"),
                 body: serde_json::from_slice(body).unwrap_or_default(),
             };
-            shared_webhooks.lock().unwrap_or_else(PoisonError::into_inner).push(webhook);
+            shared_webhooks.lock().push(webhook);
             Response::new(Full::default())
         })?;
         Ok(Self { address, received_webhooks, _shutdown: shutdown })
@@ -84,6 +85,6 @@ impl WebhookReceiver {
     /// Returns the webhooks received so far, in order.
     #[must_use]
     pub fn received_webhooks(&self) -> Vec<Webhook> {
-        self.received_webhooks.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.received_webhooks.lock().clone()
     }
 }

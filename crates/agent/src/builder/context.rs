@@ -5,11 +5,12 @@ mod rewrite;
 use std::fs::File;
 use std::io::{self, Read};
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use futures_util::StreamExt;
 use futures_util::stream::BoxStream;
+use parking_lot::Mutex;
 use temps_ledger::wall_clock;
 use tokio::sync::mpsc;
 
@@ -62,8 +63,7 @@ pub(super) async fn open(
     let dockerfile = strip_syntax_from.map(str::to_owned);
     tokio::task::spawn_blocking(move || {
         if let Err(error) = unpack(path, dockerfile, &tx) {
-            *error_slot.0.lock().unwrap_or_else(PoisonError::into_inner) =
-                Some(format!("the source is not a valid build archive: {error}"));
+            *error_slot.0.lock() = Some(format!("the source is not a valid build archive: {error}"));
             // Fail the stream so that the engine does not treat a truncated archive as complete.
             let _ = tx.blocking_send(Err(error));
         }
@@ -76,7 +76,7 @@ pub(super) async fn open(
 
 impl ErrorSlot {
     pub(super) fn message(&self) -> Option<String> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.0.lock().clone()
     }
 }
 

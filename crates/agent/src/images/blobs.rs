@@ -4,9 +4,10 @@
 
 use std::collections::BTreeMap;
 use std::io::{self, BufReader, Read};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use flate2::read::MultiGzDecoder;
+use parking_lot::Mutex;
 use temps_core::model::Artifact;
 
 use super::archive;
@@ -54,12 +55,12 @@ impl Blobs {
 
     /// Returns the uncompressed size of a blob, if it is present.
     pub(super) fn size_of(&self, digest: &str) -> Option<u64> {
-        self.entries().get(digest).map(|entry| entry.size)
+        self.entries.lock().get(digest).map(|entry| entry.size)
     }
 
     /// Whether a blob is present, and none of its chunks has been found to be corrupt since.
     pub(super) fn is_intact(&self, digest: &str) -> bool {
-        self.entries().get(digest).is_some_and(|entry| self.pin.has_chunks_of(entry))
+        self.entries.lock().get(digest).is_some_and(|entry| self.pin.has_chunks_of(entry))
     }
 
     pub(super) fn intact_sizes(&self) -> Vec<u64> {
@@ -94,14 +95,14 @@ impl Blobs {
         let mut reader = BufReader::with_capacity(PART_BYTES, HashingReader::new(content));
         let entry = self.pin.write_file(&mut reader, self.split_headers)?;
         let digest = reader.into_inner().into_digest();
-        self.entries().insert(digest.clone(), Entry { name: blob_name(&digest), ..entry });
+        self.entries.lock().insert(digest.clone(), Entry { name: blob_name(&digest), ..entry });
         Ok(digest)
     }
 
     /// Stores the image with the configuration `config`. Fails if any of its blobs is missing.
     pub(super) fn publish(&self, config: &str) -> io::Result<Artifact> {
         let find_entry = |digest: &str| {
-            let entry = self.entries().get(digest).cloned();
+            let entry = self.entries.lock().get(digest).cloned();
             entry.ok_or_else(|| archive::invalid_image_error(&format!("the engine did not export {digest}")))
         };
         let config_entry = find_entry(config)?;
@@ -116,9 +117,5 @@ impl Blobs {
         let index = self.pin.write_file(&mut archive::docker_manifest(config, &layers).as_slice(), false)?;
         entries.push(Entry { name: archive::MANIFEST_FILE.to_owned(), ..index });
         self.pin.publish(&Manifest::new(format!("sha256:{config}"), entries))
-    }
-
-    fn entries(&self) -> MutexGuard<'_, BTreeMap<String, Entry>> {
-        self.entries.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

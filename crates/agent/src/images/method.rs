@@ -1,11 +1,9 @@
 //! Chooses how to export an image.
 
 use std::collections::BTreeMap;
-use std::sync::Mutex;
 
+use parking_lot::Mutex;
 use tokio_util::task::AbortOnDropHandle;
-
-use crate::mutex::lock;
 
 /// How many times longer the engine takes to push a byte, which it compresses with gzip, than to put it in an archive.
 const PUSH_COST: u64 = 3;
@@ -28,7 +26,7 @@ pub(super) struct LargeChanges(Mutex<BTreeMap<String, AbortOnDropHandle<()>>>);
 impl LargeChanges {
     /// Chooses the method for an image of `size` bytes, of which `new_size` are in new layers.
     pub(super) fn choose_method(&self, scope: &str, new_size: u64, size: u64) -> Method {
-        let mut scopes = lock(&self.0);
+        let mut scopes = self.0.lock();
         let is_large = new_size > LARGE_CHANGE_BYTES.max(size / PUSH_COST);
         match scopes.get(scope) {
             // If every image is mostly new, no later push would gain from a warm-up.
@@ -42,7 +40,7 @@ impl LargeChanges {
     }
 
     pub(super) fn spawn_warm_up(&self, scope: &str, warm_up: impl Future<Output = ()> + Send + 'static) {
-        lock(&self.0).insert(scope.to_owned(), AbortOnDropHandle::new(tokio::spawn(warm_up)));
+        self.0.lock().insert(scope.to_owned(), AbortOnDropHandle::new(tokio::spawn(warm_up)));
     }
 }
 

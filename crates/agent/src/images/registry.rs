@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use std::convert::Infallible;
 use std::io;
 use std::net::Ipv4Addr;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use futures_util::{StreamExt, TryStreamExt};
@@ -18,6 +18,7 @@ use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper::{Method, Request, Response, StatusCode, header};
 use hyper_util::rt::TokioIo;
+use parking_lot::Mutex;
 use serde::Deserialize;
 use sha2::{Digest, Sha256};
 use tokio::net::TcpListener;
@@ -25,7 +26,6 @@ use tokio::sync::mpsc;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::blobs::Blobs;
-use crate::mutex::lock;
 use crate::stream;
 
 const MAX_MANIFEST_BYTES: usize = 4 << 20;
@@ -80,11 +80,11 @@ impl Registry {
 
     /// Asks the engine for the blobs with these digests, when it pushes next.
     pub(super) fn want(&self, digests: impl IntoIterator<Item = String>) {
-        lock(&self.shared.wanted).extend(digests);
+        self.shared.wanted.lock().extend(digests);
     }
 
     pub(super) fn take_manifests(&self) -> Vec<PushedManifest> {
-        std::mem::take(&mut lock(&self.shared.manifests))
+        std::mem::take(&mut self.shared.manifests.lock())
     }
 
     /// Waits until an upload fails. The engine would retry it for a minute.
@@ -130,7 +130,7 @@ impl Shared {
                 .header(header::RANGE, format!("0-{}", bytes.saturating_sub(1)))
         };
         Ok(match (head.method, resource) {
-            (Method::HEAD, Some(("blobs", digest))) if !lock(&self.wanted).contains(digest) => {
+            (Method::HEAD, Some(("blobs", digest))) if !self.wanted.lock().contains(digest) => {
                 // The engine copies the size into its manifest, where it is ignored.
                 with_status(StatusCode::OK).header(DIGEST_HEADER, digest).header(header::CONTENT_LENGTH, 1)
             }
@@ -143,7 +143,7 @@ impl Shared {
                 }
                 let mut query = url::form_urlencoded::parse(head.uri.query().unwrap_or_default().as_bytes());
                 let (_, digest) = query.find(|(name, _)| name == "digest").unwrap_or_default();
-                lock(&self.wanted).remove(&*digest);
+                self.wanted.lock().remove(&*digest);
                 with_status(StatusCode::CREATED).header(DIGEST_HEADER, &*digest)
             }
             (Method::PUT, Some(("manifests", _))) => {
@@ -153,7 +153,7 @@ impl Shared {
                     .map_err(io::Error::other)?
                     .to_bytes();
                 // Anything else is an index of manifests.
-                lock(&self.manifests).extend(serde_json::from_slice::<PushedManifest>(&body));
+                self.manifests.lock().extend(serde_json::from_slice::<PushedManifest>(&body));
                 with_status(StatusCode::CREATED)
                     .header(DIGEST_HEADER, format!("sha256:{:x}", Sha256::digest(&body)))
             }

@@ -9,16 +9,15 @@ use std::fs::File;
 use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
-use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
 use super::ImageManager;
 use crate::files;
 use crate::host::proc;
-use crate::mutex::lock;
 
 /// Maximum wait for a sync, so that a slow disk does not block all deployments.
 const SYNC_TIMEOUT: Duration = Duration::from_secs(120);
@@ -100,33 +99,35 @@ impl UnsyncedWrites {
     }
 
     pub(super) fn has_import(&self, tag: &str) -> bool {
-        lock(&self.records)
+        self.records
+            .lock()
             .values()
             .any(|record| matches!(&record.operation, Operation::Import(import) if import.tag == tag))
     }
 
     /// Returns the operations that a power loss may have interrupted.
     pub(super) fn interrupted(&self) -> Vec<(RecordId, Operation)> {
-        let records = lock(&self.records);
+        let records = self.records.lock();
         let interrupted = records.iter().filter(|(_, record)| record.predates_boot());
         interrupted.map(|(id, record)| (*id, record.operation.clone())).collect()
     }
 
     /// Returns the start time of the running build, if there is one.
     pub(super) fn build_start(&self) -> Option<Instant> {
-        lock(&self.records)
+        self.records
+            .lock()
             .values()
             .filter(|record| matches!(record.operation, Operation::Build))
             .find_map(|record| record.running_since)
     }
 
     pub(super) fn needs_repair(&self) -> bool {
-        lock(&self.records).values().any(Record::predates_boot)
+        self.records.lock().values().any(Record::predates_boot)
     }
 
     /// Returns the operations of this boot that have ended, and need only a sync.
     pub(super) fn ended(&self) -> Vec<RecordId> {
-        let records = lock(&self.records);
+        let records = self.records.lock();
         let ended =
             records.iter().filter(|(_, record)| record.running_since.is_none() && !record.predates_boot());
         ended.map(|(id, _)| *id).collect()
@@ -150,7 +151,7 @@ impl UnsyncedWrites {
     }
 
     fn update(&self, change: impl FnOnce(&mut BTreeMap<RecordId, Record>)) -> io::Result<()> {
-        let mut records = lock(&self.records);
+        let mut records = self.records.lock();
         change(&mut records);
         files::write_json(&self.file, &*records)?;
         self.file.parent().map_or(Ok(()), files::sync_dir)
@@ -159,7 +160,7 @@ impl UnsyncedWrites {
 
 impl Drop for WriteGuard<'_> {
     fn drop(&mut self) {
-        lock(&self.writes.records).entry(self.id).and_modify(|record| record.running_since = None);
+        self.writes.records.lock().entry(self.id).and_modify(|record| record.running_since = None);
     }
 }
 

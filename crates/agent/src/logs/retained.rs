@@ -8,9 +8,9 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, SystemTime};
 
+use parking_lot::Mutex;
 use temps_core::model::InstanceId;
 
 use super::{LOG_FILES, LogLine, MAX_FILE_BYTES, RotatedLog};
@@ -130,7 +130,7 @@ impl RetainedLogs {
 
     /// Deletes an instance's log, if there is one.
     pub(crate) fn remove(&self, instance: InstanceId) -> io::Result<()> {
-        let mut index = self.index();
+        let mut index = self.index.lock();
         if index.contains_key(&instance) {
             files::remove_tree(&self.log_dir(instance))?;
             index.remove(&instance);
@@ -140,7 +140,7 @@ impl RetainedLogs {
 
     /// Deletes the logs that exceed a limit, and continues with the others if one cannot be deleted.
     pub(crate) fn evict(&self) -> io::Result<()> {
-        let (mut index, mut result) = (self.index(), Ok(()));
+        let (mut index, mut result) = (self.index.lock(), Ok(()));
         for instance in logs_to_evict(&index, SystemTime::now()) {
             result =
                 result.and(files::remove_tree(&self.log_dir(instance)).map(|()| _ = index.remove(&instance)));
@@ -148,13 +148,9 @@ impl RetainedLogs {
         result
     }
 
-    fn index(&self) -> MutexGuard<'_, BTreeMap<InstanceId, LogInfo>> {
-        self.index.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     fn add(&self, instance: InstanceId) {
         let info = LogInfo::read(&self.log_dir(instance));
-        self.index().insert(instance, info);
+        self.index.lock().insert(instance, info);
         // Ignore errors: the periodic cleanup tries again, and reports them.
         let _ = self.evict();
     }

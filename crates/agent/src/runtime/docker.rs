@@ -150,7 +150,7 @@ pub struct DockerRuntime {
     host_name_config: Option<HostNameConfig>,
     network_options: NetworkOptions,
     /// Why the engine refused IPv6 for the last network that should have had it.
-    ipv6_refusal: std::sync::Mutex<Option<String>>,
+    ipv6_refusal: parking_lot::Mutex<Option<String>>,
     ledger: Option<Arc<dyn Ledger>>,
     file_limits: file_limits::DefaultFileLimits,
     /// Has the server's socket for the containers of managed databases.
@@ -230,7 +230,7 @@ impl DockerRuntime {
             capabilities: options.capabilities,
             host_name_config: options.host_name_config,
             network_options: options.networks,
-            ipv6_refusal: std::sync::Mutex::default(),
+            ipv6_refusal: parking_lot::Mutex::default(),
             ledger: options.ledger,
             file_limits: file_limits::DefaultFileLimits::default(),
             database_socket_dir: fs::canonicalize(&options.data_dir)?.join(temps_core::databases::SOCKET_DIR),

@@ -19,13 +19,14 @@ use std::ffi::OsString;
 use std::net::SocketAddr;
 use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 use std::{fs, io};
 
 use async_trait::async_trait;
 use futures_util::stream::BoxStream;
 use nix::sys::signal::Signal;
+use parking_lot::Mutex;
 use temps_core::history::Usage;
 use temps_core::model::{Artifact, ClusterState, Exit, InstanceId, RuntimeKind};
 use tokio::time::{Instant, sleep};
@@ -386,7 +387,7 @@ impl Runtime for ProcessRuntime {
             DirState::Orphaned(start_record) => drop(dir.kill_orphan(&start_record).await),
             DirState::Missing | DirState::Unstarted | DirState::Exited(_) => {}
         }
-        self.environments.lock().unwrap_or_else(PoisonError::into_inner).remove(&instance);
+        self.environments.lock().remove(&instance);
         let trash_dir = self.instances_dir.join(format!("{TRASH_PREFIX}{instance}"));
         let owner = dir.read_record()?.map(|record| record.owner).unwrap_or_default();
         let retained_logs = Arc::clone(&self.retained_logs);
@@ -437,8 +438,7 @@ impl ProcessRuntime {
         let (Ok(DirState::Running(start_record)), Some(record)) = (dir.state(), record) else {
             return Err("the instance is not running".to_owned());
         };
-        let cached_variables =
-            self.environments.lock().unwrap_or_else(PoisonError::into_inner).get(&instance).cloned();
+        let cached_variables = self.environments.lock().get(&instance).cloned();
         let variables = match cached_variables {
             Some(cached_variables) => {
                 cached_variables.into_iter().map(|(name, value)| (name.into(), value.into())).collect()

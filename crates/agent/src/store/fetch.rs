@@ -4,11 +4,11 @@ use std::convert::Infallible;
 use std::fs::{File, OpenOptions};
 use std::io::{self, BufRead, Seek, Write};
 use std::path::{Path, PathBuf};
-use std::sync::Mutex;
 use std::time::Duration;
 
 use async_trait::async_trait;
 use futures_util::{StreamExt, TryStreamExt};
+use parking_lot::Mutex;
 use temps_core::model::{Artifact, ArtifactKind, NodeId};
 use tokio::sync::Semaphore;
 
@@ -17,7 +17,6 @@ use super::{
     ByteStream, CHUNKS_DIR, ChunkId, IMAGES_DIR, Manifest, PARTIAL_CHUNKS_DIR, PARTIAL_DIR, Store,
     StoreError, check_digest, hash_reader, sync_dir,
 };
-use crate::mutex::lock;
 use crate::stream;
 
 /// If a node sends no data for this long, the download moves on to the next node.
@@ -107,15 +106,15 @@ impl Store {
         let manifest = match parse_result {
             Ok(manifest) => manifest,
             Err(reason) => {
-                self.index().discard_partial(&self.dir, &artifact.digest)?;
+                self.index.lock().discard_partial(&self.dir, &artifact.digest)?;
                 return Err(StoreError::InvalidManifest(reason));
             }
         };
-        self.index().begin_image(&artifact.digest, manifest.parts());
+        self.index.lock().begin_image(&artifact.digest, manifest.parts());
         let chunks = manifest.chunks().into_iter().map(|chunk| (&chunk.digest, chunk.bytes)).collect();
         self.fetch_chunks(chunks, downloader).await?;
         sync_dir(self.dir.join(CHUNKS_DIR)).await?;
-        if !self.index().finish_image(&self.dir, &artifact.digest, artifact.bytes)? {
+        if !self.index.lock().finish_image(&self.dir, &artifact.digest, artifact.bytes)? {
             // A chunk was found to be corrupt in the meantime.
             return Err(
                 io::Error::new(io::ErrorKind::Interrupted, "a chunk was removed during the fetch").into()
@@ -133,7 +132,7 @@ impl Store {
         mut chunks: Vec<(&ChunkId, u64)>,
         downloader: &Downloader<'_>,
     ) -> Result<(), StoreError> {
-        chunks.retain(|(digest, bytes)| self.index().chunk_size(digest) != Some(*bytes));
+        chunks.retain(|(digest, bytes)| self.index.lock().chunk_size(digest) != Some(*bytes));
         self.check_space(chunks.iter().fold(0, |sum, (_, bytes)| bytes.saturating_add(sum)))?;
         // After a failure, let the running downloads finish: dropping them would not stop their writes.
         let first_error = Mutex::new(None);
@@ -144,15 +143,15 @@ impl Store {
                 async move {
                     let permit_count = u32::try_from(bytes).unwrap_or(u32::MAX).min(MAX_REQUESTED_BYTES);
                     let _permits = downloader.byte_permits.acquire_many(permit_count).await;
-                    if lock(first_error).is_none()
+                    if first_error.lock().is_none()
                         && let Err(error) = self.fetch_chunk(digest, bytes, downloader).await
                     {
-                        lock(first_error).get_or_insert(error);
+                        first_error.lock().get_or_insert(error);
                     }
                 }
             })
             .await;
-        lock(&first_error).take().map_or(Ok(()), Err)
+        first_error.lock().take().map_or(Ok(()), Err)
     }
 
     async fn fetch_chunk(
@@ -163,12 +162,12 @@ impl Store {
     ) -> Result<(), StoreError> {
         let digest = &chunk.to_string();
         let _guard = self.locks.lock(digest).await;
-        if self.index().chunk_size(chunk) == Some(bytes) {
+        if self.index.lock().chunk_size(chunk) == Some(bytes) {
             return Ok(());
         }
         let path = self.dir.join(PARTIAL_CHUNKS_DIR).join(digest);
         downloader.download(&path, digest, bytes).await?;
-        self.index().commit_chunk(&self.dir, &path, chunk, bytes)?;
+        self.index.lock().commit_chunk(&self.dir, &path, chunk, bytes)?;
         Ok(())
     }
 }
@@ -185,7 +184,7 @@ impl<'a> Downloader<'a> {
     /// Resumes downloading the file at `path`, then verifies the file and syncs it to disk.
     async fn download(&self, path: &Path, digest: &str, expected_bytes: u64) -> Result<(), StoreError> {
         let mut result = Ok(());
-        let mut nodes = lock(&self.source_nodes).clone();
+        let mut nodes = self.source_nodes.lock().clone();
         // Even without a node, an earlier download may turn out to be complete.
         for _ in 0..nodes.len().max(1) {
             result = self.try_download(&nodes, path, digest, expected_bytes).await;
@@ -193,7 +192,7 @@ impl<'a> Downloader<'a> {
                 break;
             }
             nodes.rotate_left(1);
-            lock(&self.source_nodes).clone_from(&nodes);
+            self.source_nodes.lock().clone_from(&nodes);
         }
         result
     }

@@ -3,9 +3,10 @@
 use std::collections::BTreeSet;
 use std::fs;
 use std::io::{self, Read, Write};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 
+use parking_lot::Mutex;
 use temps_core::model::{Artifact, ArtifactKind};
 
 use super::chunk_id::ChunkId;
@@ -52,7 +53,7 @@ impl ChunkPin {
     pub(crate) fn for_image(store: Arc<Store>, digest: &str) -> io::Result<Option<(Self, Manifest)>> {
         let mut pin = Self::new(store);
         {
-            let mut index = pin.store.index();
+            let mut index = pin.store.index.lock();
             let Some(StoredArtifact::Image { parts, .. }) = index.get(digest) else { return Ok(None) };
             pin.image_chunks = Arc::clone(&parts.chunks);
             index.add_refs(pin.image_chunks.iter());
@@ -69,8 +70,8 @@ impl ChunkPin {
 
     /// Pins a chunk, which need not be stored yet.
     pub(super) fn hold(&self, chunk: ChunkId) {
-        if self.chunks.lock().unwrap_or_else(PoisonError::into_inner).insert(chunk) {
-            self.store.index().add_refs([&chunk].into_iter());
+        if self.chunks.lock().insert(chunk) {
+            self.store.index.lock().add_refs([&chunk].into_iter());
         }
     }
 
@@ -87,13 +88,13 @@ impl ChunkPin {
         let digest = ChunkId::of(chunk);
         let bytes = chunk.len() as u64;
         self.hold(digest);
-        let stored_size = self.store.index().chunk_size(&digest);
+        let stored_size = self.store.index.lock().chunk_size(&digest);
         if stored_size != Some(bytes)
             || !fs::File::open(self.store.chunk_path(&digest)).is_ok_and(|file| has_content(file, chunk))
         {
             self.store.check_space(bytes).map_err(io::Error::other)?;
             let file = self.write_temp(chunk)?;
-            self.store.index().commit_chunk(&self.store.dir, file.path(), &digest, bytes)?;
+            self.store.index.lock().commit_chunk(&self.store.dir, file.path(), &digest, bytes)?;
             // The file was renamed, so there is nothing to delete at the temporary path.
             let _ = file.into_temp_path().keep();
             self.new_bytes.fetch_add(bytes, Ordering::Relaxed);
@@ -103,7 +104,7 @@ impl ChunkPin {
     }
 
     pub(crate) fn has_chunks_of(&self, entry: &Entry) -> bool {
-        let index = self.store.index();
+        let index = self.store.index.lock();
         entry.chunk_refs().all(|chunk| index.has_chunk(&chunk.digest))
     }
 
@@ -145,7 +146,7 @@ impl ChunkPin {
         files::sync_dir(&self.store.dir.join(CHUNKS_DIR))?;
         let parts = manifest.parts();
         {
-            let mut index = self.store.index();
+            let mut index = self.store.index.lock();
             if let Some(missing_chunk) = parts.chunks.iter().find(|chunk| !index.has_chunk(chunk)) {
                 return Err(invalid_data_error(format!("chunk {missing_chunk} is no longer in the store")));
             }
@@ -177,8 +178,8 @@ impl Drop for ChunkPin {
         if let Some(list) = &self.progress_list {
             self.store.progress_lists.close(list);
         }
-        let chunks = self.chunks.get_mut().unwrap_or_else(PoisonError::into_inner);
-        self.store.index().release_refs(&self.store.dir, chunks.iter().chain(&*self.image_chunks));
+        let chunks = self.chunks.get_mut();
+        self.store.index.lock().release_refs(&self.store.dir, chunks.iter().chain(&*self.image_chunks));
     }
 }
 

@@ -5,11 +5,12 @@
 
 use std::collections::{BTreeMap, HashMap};
 use std::io::{self, Write};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::TryStreamExt;
+use parking_lot::Mutex;
 use sha2::{Digest, Sha256};
 use temps_core::model::NodeId;
 
@@ -32,34 +33,30 @@ pub(super) fn list_digest(image_id: &str) -> String {
 
 impl ProgressLists {
     pub(super) fn open(&self, list: &str) {
-        self.lock().entry(list.to_owned()).or_default();
+        self.0.lock().entry(list.to_owned()).or_default();
     }
 
     pub(super) fn close(&self, list: &str) {
-        self.lock().remove(list);
+        self.0.lock().remove(list);
     }
 
     pub(super) fn append(&self, list: &str, chunk: &ChunkId, bytes: u64) {
-        if let Some(chunks) = self.lock().get_mut(list) {
+        if let Some(chunks) = self.0.lock().get_mut(list) {
             chunks.extend(u32::try_from(bytes).map(|bytes| (*chunk, bytes)));
         }
     }
 
     pub(super) fn size_of(&self, list: &str) -> Option<u64> {
-        self.lock().get(list).map(|chunks| (chunks.len() * LINE_BYTES) as u64)
+        self.0.lock().get(list).map(|chunks| (chunks.len() * LINE_BYTES) as u64)
     }
 
     pub(super) fn read(&self, list: &str, offset: u64) -> Option<Bytes> {
         let offset = usize::try_from(offset).ok()?;
         let mut lines = Vec::new();
-        for (chunk, bytes) in self.lock().get(list)?.get(offset / LINE_BYTES..)? {
+        for (chunk, bytes) in self.0.lock().get(list)?.get(offset / LINE_BYTES..)? {
             let _ = writeln!(lines, "{chunk} {bytes:010}");
         }
         lines.get(offset % LINE_BYTES..).map(Bytes::copy_from_slice)
-    }
-
-    fn lock(&self) -> MutexGuard<'_, HashMap<String, Vec<(ChunkId, u32)>>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

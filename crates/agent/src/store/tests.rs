@@ -2,11 +2,11 @@ mod images;
 
 use std::collections::BTreeMap;
 use std::io;
-use std::sync::Mutex;
 
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures_util::{StreamExt, TryStreamExt, stream};
+use parking_lot::Mutex;
 use sha2::{Digest, Sha256};
 use temps_core::model::{Artifact, ArtifactKind, NodeId};
 
@@ -95,7 +95,7 @@ impl Fetch for FakeNodes {
     async fn fetch(&self, from: &[NodeId], _digest: &str, offset: u64) -> io::Result<ByteStream> {
         for node in from {
             let Some((content, limit)) = self.content.get(node) else { continue };
-            self.requests.lock().expect("not poisoned").push((*node, offset));
+            self.requests.lock().push((*node, offset));
             let remaining_content = &content[usize::try_from(offset).expect("the offset fits in usize")..];
             let mut response = split_into_chunks(&remaining_content[..remaining_content.len().min(*limit)]);
             if remaining_content.len() > *limit {
@@ -125,7 +125,7 @@ async fn fetch_resumes_from_last_offset() {
     let store = Store::open(dir.path().join("artifacts")).expect("opened");
     store.fetch(&bundle, &source_nodes[1..], &nodes).await.expect("fetched");
     assert_eq!(read_all(&store, &bundle.digest, 0).await, data);
-    let requests = nodes.requests.lock().expect("not poisoned").clone();
+    let requests = nodes.requests.lock().clone();
     assert_eq!(requests, [(NodeId(2), 0), (NodeId(2), 7), (NodeId(2), 14)]);
 }
 
@@ -153,6 +153,6 @@ async fn fetch_skips_stalled_holder() {
     let content = BTreeMap::from([(NodeId(1), (data.clone(), 7)), (NodeId(2), (data.clone(), 100))]);
     let nodes = FakeNodes { content, stall: true, ..FakeNodes::default() };
     store.fetch(&bundle, &[NodeId(1), NodeId(2)], &nodes).await.expect("fetched");
-    let requests = nodes.requests.lock().expect("not poisoned").clone();
+    let requests = nodes.requests.lock().clone();
     assert_eq!(requests, [(NodeId(1), 0), (NodeId(2), 7)]);
 }

@@ -3,12 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::io;
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use async_trait::async_trait;
 use futures_util::stream::BoxStream;
+use parking_lot::Mutex;
 use temps_core::command::{Command, Observation, Outcome, Receipt};
 use temps_core::model::{
     Artifact, ClusterState, DeploymentId, Endpoint, Exit, Index, InstanceId, Millis, NodeId, RuntimeKind,
@@ -22,10 +23,6 @@ use crate::logs::{LogLine, Until};
 use crate::runtime::exec::{Exec, ExecTarget};
 use crate::runtime::{InstanceJob, ListedInstance, RunInfo, RunState, Runtime, StartError};
 use crate::store::{ByteStream, Fetch};
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
 
 /// Returns the state of a running instance, with an endpoint if `address` is given.
 pub(crate) fn run_info(incarnation: &str, address: Option<&str>) -> RunInfo {
@@ -73,12 +70,12 @@ impl FakeRuntime {
 
     /// Sets the state that `list` reports for an instance.
     pub(crate) fn set_state(&self, id: InstanceId, state: RunState) {
-        lock(&self.instances).insert(id, state);
+        self.instances.lock().insert(id, state);
     }
 
     /// Removes an instance from the results of `list`.
     pub(crate) fn remove_from_listing(&self, id: InstanceId) {
-        lock(&self.instances).remove(&id);
+        self.instances.lock().remove(&id);
     }
 
     /// Marks an instance as stopped, with its exit status still unknown.
@@ -102,7 +99,7 @@ impl FakeRuntime {
     }
 
     pub(crate) fn calls(&self) -> Vec<String> {
-        lock(&self.calls).clone()
+        self.calls.lock().clone()
     }
 
     pub(crate) fn call_count(&self, call: &str) -> usize {
@@ -110,7 +107,7 @@ impl FakeRuntime {
     }
 
     fn record_call(&self, call: String) {
-        lock(&self.calls).push(call);
+        self.calls.lock().push(call);
     }
 }
 
@@ -119,7 +116,7 @@ impl Runtime for FakeRuntime {
     async fn start(&self, job: &InstanceJob) -> Result<RunInfo, StartError> {
         let id = job.task.instance.id;
         self.record_call(format!("start {id}"));
-        if let Some(error) = lock(&self.start_errors).pop_front() {
+        if let Some(error) = self.start_errors.lock().pop_front() {
             return Err(error);
         }
         let new_run = run_info("first", None);
@@ -137,7 +134,7 @@ impl Runtime for FakeRuntime {
             stop_grace: Duration::from_secs(1),
             state: state.clone(),
         };
-        Ok(lock(&self.instances).iter().map(to_listed_instance).collect())
+        Ok(self.instances.lock().iter().map(to_listed_instance).collect())
     }
 
     async fn wait_stopped(&self, instance: InstanceId) {
@@ -164,12 +161,12 @@ impl Runtime for FakeRuntime {
     }
 
     async fn problem(&self) -> Option<String> {
-        lock(&self.problem).clone()
+        self.problem.lock().clone()
     }
 
     async fn check(&self, instance: InstanceId, command: &str, _timeout: Duration) -> Result<(), String> {
         self.record_call(format!("check {instance} {command}"));
-        lock(&self.check_errors).pop_front().map_or(Ok(()), Err)
+        self.check_errors.lock().pop_front().map_or(Ok(()), Err)
     }
 
     async fn exec(&self, _: ExecTarget<'_>, exec: Exec) -> Result<(), String> {
@@ -178,12 +175,12 @@ impl Runtime for FakeRuntime {
     }
 
     async fn listen_addresses(&self, _: InstanceId) -> BTreeSet<SocketAddr> {
-        lock(&self.addresses).clone()
+        self.addresses.lock().clone()
     }
 
     async fn has_incarnation(&self, instance: InstanceId, incarnation: &str) -> bool {
         self.is_hung.load(Ordering::SeqCst)
-            || matches!(lock(&self.instances).get(&instance), Some(RunState::Running(running)) if running.incarnation == incarnation)
+            || matches!(self.instances.lock().get(&instance), Some(RunState::Running(running)) if running.incarnation == incarnation)
     }
 
     async fn stop(&self, instance: InstanceId, _grace: Duration) -> io::Result<()> {
@@ -228,7 +225,7 @@ impl FakeLedger {
     }
 
     pub(crate) fn observations(&self) -> Vec<Observation> {
-        lock(&self.observations).clone()
+        self.observations.lock().clone()
     }
 }
 
@@ -238,7 +235,7 @@ impl Ledger for FakeLedger {
         NodeId(1)
     }
     fn state(&self) -> Arc<ClusterState> {
-        Arc::clone(&lock(&self.state))
+        Arc::clone(&self.state.lock())
     }
     fn changes(&self) -> watch::Receiver<Index> {
         self.index.subscribe()
@@ -249,7 +246,7 @@ impl Ledger for FakeLedger {
     async fn propose(&self, proposal: Proposal) -> Result<Receipt, LedgerError> {
         self.barrier().await?;
         if let Command::Report { observations, .. } = proposal.command {
-            lock(&self.observations).extend(observations);
+            self.observations.lock().extend(observations);
         }
         Ok(Receipt { index: 1, outcome: Outcome::Done(temps_core::command::Resource::Nothing) })
     }
@@ -293,15 +290,15 @@ pub(crate) struct FakeBuilder {
 
 impl FakeBuilder {
     pub(crate) fn push_result(&self, result: Result<Artifact, BuildError>) {
-        lock(&self.results).push_back(result);
+        self.results.lock().push_back(result);
     }
 
     pub(crate) fn started_builds(&self) -> Vec<DeploymentId> {
-        lock(&self.started_builds).clone()
+        self.started_builds.lock().clone()
     }
 
     pub(crate) fn prune_calls(&self) -> Vec<BTreeSet<DeploymentId>> {
-        lock(&self.prune_calls).clone()
+        self.prune_calls.lock().clone()
     }
 }
 
@@ -321,11 +318,11 @@ impl Build for FakeBuilder {
         _task: &BuildTask,
         on_built: OnBuilt<'_>,
     ) -> Result<Artifact, BuildError> {
-        lock(&self.started_builds).push(deployment);
+        self.started_builds.lock().push(deployment);
         self.active_builds.fetch_add(1, Ordering::SeqCst);
         let _guard = InProgressGuard(&self.active_builds);
         on_built(Artifact::unstored_image(format!("built for {deployment}"), None));
-        let result = lock(&self.results).pop_front();
+        let result = self.results.lock().pop_front();
         match result {
             Some(result) => result,
             None => std::future::pending().await,
@@ -333,6 +330,6 @@ impl Build for FakeBuilder {
     }
 
     async fn prune(&self, keep: &BTreeSet<DeploymentId>) {
-        lock(&self.prune_calls).push(keep.clone());
+        self.prune_calls.lock().push(keep.clone());
     }
 }

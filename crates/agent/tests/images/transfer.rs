@@ -2,12 +2,13 @@
 
 use std::collections::BTreeSet;
 use std::io;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use async_trait::async_trait;
 use bollard::query_parameters::TagImageOptions;
 use bytes::Bytes;
 use futures_util::{StreamExt, stream};
+use parking_lot::Mutex;
 use temps_agent::runtime::StartError;
 use temps_agent::runtime::docker::ImageSource;
 use temps_agent::store::{ByteStream, Fetch, Store};
@@ -94,12 +95,12 @@ impl FakePeers {
 impl Fetch for FakePeers {
     async fn fetch(&self, from: &[NodeId], digest: &str, offset: u64) -> io::Result<ByteStream> {
         let node = from[0].0;
-        self.requests.lock().expect("not poisoned").push((node, digest.to_owned()));
+        self.requests.lock().push((node, digest.to_owned()));
         let mut reader = self.store.read(digest, offset).await?;
         let mut parts = Vec::new();
         while let Some(part) = reader.next().await {
             let part = part?;
-            let mut remaining_bytes = self.remaining_bytes.lock().expect("not poisoned");
+            let mut remaining_bytes = self.remaining_bytes.lock();
             if node == 2 && *remaining_bytes < part.len() {
                 parts.push(Err(io::Error::other("connection lost")));
                 break;
@@ -124,15 +125,14 @@ async fn fetches_only_missing_chunks_from_two_nodes() {
     let peers = FakePeers::new(&remote_node, 6 * MIB);
     let source_nodes = [NodeId(2), NodeId(3)];
     local_node.store.fetch(&image1, &source_nodes, &peers).await.expect("fetched");
-    let requests = std::mem::take(&mut *peers.requests.lock().expect("not poisoned"));
+    let requests = std::mem::take(&mut *peers.requests.lock());
     assert!(requests[0].0 == 2 && requests.last().expect("at least one request").0 == 3, "{requests:?}");
     local_node.images.ensure(&image1).await.expect("loaded");
     assert!(local_node.has_image(image_id(&image1)).await);
 
     let stored_chunks: BTreeSet<_> = local_node.chunk_digests(&image1).await.into_iter().collect();
     local_node.store.fetch(&image2, &source_nodes[1..], &peers).await.expect("fetched");
-    let requests: BTreeSet<_> =
-        peers.requests.lock().expect("not poisoned").iter().map(|(_, digest)| digest.clone()).collect();
+    let requests: BTreeSet<_> = peers.requests.lock().iter().map(|(_, digest)| digest.clone()).collect();
     let missing_chunks: BTreeSet<_> =
         local_node.chunk_digests(&image2).await.into_iter().filter(|c| !stored_chunks.contains(c)).collect();
     assert_eq!(requests, missing_chunks.into_iter().chain([image2.digest.clone()]).collect());
@@ -254,10 +254,10 @@ async fn corrupt_chunk_never_reaches_engine() {
     assert!(!local_node.has_image(image_id(&image)).await && !local_node.store.has(&image.digest));
     let retry_result = local_node.images.ensure(&image).await;
     assert!(matches!(retry_result, Err(StartError::Unavailable(_))), "{retry_result:?}");
-    peers.requests.lock().expect("not poisoned").clear();
+    peers.requests.lock().clear();
     drop(local_node.images.clone());
     local_node.store.fetch(&image, &source_nodes, &peers).await.expect("fetched");
-    assert_eq!(*peers.requests.lock().expect("not poisoned"), [(3, chunk.clone())]);
+    assert_eq!(*peers.requests.lock(), [(3, chunk.clone())]);
     local_node.images.ensure(&image).await.expect("loaded");
     assert!(Store::open(local_node.artifacts_dir()).expect("opened").has(&image.digest));
 }

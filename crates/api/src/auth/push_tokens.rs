@@ -1,7 +1,9 @@
 //! Short-lived tokens that let the git receive hook act on behalf of the user who pushed.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
+
+use parking_lot::Mutex;
 
 use super::caller::Caller;
 
@@ -13,13 +15,13 @@ impl PushTokens {
     /// Registers a token by its hash. The token authenticates as `caller` until the returned guard is
     /// dropped.
     pub(crate) fn insert(self: &Arc<Self>, hash: String, caller: Caller) -> PushTokenGuard {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).insert(hash.clone(), caller);
+        self.0.lock().insert(hash.clone(), caller);
         PushTokenGuard { tokens: Arc::clone(self), hash }
     }
 
     /// Looks up the caller for a token hash.
     pub(crate) fn caller(&self, hash: &str) -> Option<Caller> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).get(hash).cloned()
+        self.0.lock().get(hash).cloned()
     }
 }
 
@@ -32,6 +34,6 @@ pub struct PushTokenGuard {
 
 impl Drop for PushTokenGuard {
     fn drop(&mut self) {
-        self.tokens.0.lock().unwrap_or_else(PoisonError::into_inner).remove(&self.hash);
+        self.tokens.0.lock().remove(&self.hash);
     }
 }

@@ -4,9 +4,10 @@
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use parking_lot::Mutex;
 use temps_core::model::AuditEntry;
 use temps_core::routing::clients::client_key;
 use temps_ledger::Ledger;
@@ -65,7 +66,7 @@ impl RefusalLog {
         operation: &str,
         reason: &str,
     ) {
-        let mut tallies = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut tallies = self.0.lock();
         let Some(suppressed) = tallies.entry(kind).or_default().count(name, address) else { return };
         drop(tallies);
         let [operation, reason] =
@@ -76,7 +77,7 @@ impl RefusalLog {
 
     /// Returns the number of refusals of each kind since the server started.
     pub(crate) fn totals(&self) -> [(&'static str, u64); 4] {
-        let tallies = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let tallies = self.0.lock();
         [Refusal::Unauthenticated, Refusal::Forbidden, Refusal::SignIn, Refusal::Limit]
             .map(|kind| (kind.label(), tallies.get(&kind).map_or(0, |tally| tally.total)))
     }

@@ -7,11 +7,12 @@
 use std::collections::BTreeMap;
 use std::fmt;
 use std::net::IpAddr;
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use argon2::Argon2;
 use argon2::password_hash::{PasswordHash, PasswordHasher, PasswordVerifier, SaltString};
+use parking_lot::Mutex;
 use temps_core::model::Redacted;
 use temps_core::routing::clients::client_key;
 use tokio::sync::Semaphore;
@@ -99,7 +100,7 @@ impl SignInLimiter {
         client_ip: Option<IpAddr>,
         now: Instant,
     ) -> ApiResult<()> {
-        let mut counts = self.counts.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut counts = self.counts.lock();
         let client_ip = client_ip.map(client_key);
         let name_lockout =
             name.and_then(|name| lockout_for(&mut counts.names, name, MAX_FAILURES_PER_NAME, now));
@@ -123,7 +124,7 @@ impl SignInLimiter {
 
     /// Records that the last attempt succeeded.
     pub(crate) fn record_success(&self, name: Option<&str>, client_ip: Option<IpAddr>) {
-        let mut counts = self.counts.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut counts = self.counts.lock();
         if let Some(name) = name {
             counts.names.remove(name);
         }
@@ -296,7 +297,7 @@ mod tests {
             now += Duration::from_millis(1);
             limiter.begin_attempt(Some(&format!("n{n}")), None, now).unwrap();
         }
-        let counts = limiter.counts.lock().unwrap();
+        let counts = limiter.counts.lock();
         assert_eq!(counts.names.len(), MAX_TRACKED_KEYS);
         assert!(!counts.names.contains_key("n0") && counts.names.contains_key("n100"));
     }

@@ -5,7 +5,8 @@
 //! the record in memory. If the record is missing, the client is asked to upload the bundle again.
 
 use std::collections::VecDeque;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use parking_lot::Mutex;
 
 /// Maximum number of upload records that a node keeps.
 const MAX_UPLOAD_RECORDS: usize = 10_000;
@@ -16,7 +17,7 @@ pub struct UploadRecords(Mutex<VecDeque<(String, String)>>);
 
 impl UploadRecords {
     pub(crate) fn record(&self, digest: &str, uploader: &str) {
-        let mut entries = self.lock();
+        let mut entries = self.0.lock();
         entries.retain(|(entry_digest, entry_uploader)| entry_digest != digest || entry_uploader != uploader);
         if entries.len() == MAX_UPLOAD_RECORDS {
             entries.pop_front();
@@ -25,12 +26,9 @@ impl UploadRecords {
     }
 
     pub(crate) fn contains(&self, digest: &str, uploader: &str) -> bool {
-        self.lock()
+        self.0
+            .lock()
             .iter()
             .any(|(entry_digest, entry_uploader)| entry_digest == digest && entry_uploader == uploader)
-    }
-
-    fn lock(&self) -> MutexGuard<'_, VecDeque<(String, String)>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

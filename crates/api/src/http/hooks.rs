@@ -2,7 +2,7 @@
 //! payload is ignored, so missed, late, duplicate or replayed webhooks are harmless.
 
 use std::collections::BTreeMap;
-use std::sync::{LazyLock, Mutex, PoisonError};
+use std::sync::LazyLock;
 use std::time::{Duration, Instant};
 
 use aws_lc_rs::hmac;
@@ -13,6 +13,7 @@ use axum::response::{IntoResponse, Response};
 use axum::routing::post;
 use http::{HeaderMap, StatusCode};
 use http_body_util::{BodyExt, Limited};
+use parking_lot::Mutex;
 use temps_core::command::{Command, RepositoryCommand};
 use temps_core::model::{ClusterState, NodeId, RepositorySecret};
 use temps_core::routing::{address, domains, routes};
@@ -130,7 +131,7 @@ pub(crate) fn signing_secret(context: &ApiContext, state: &ClusterState, project
 
 /// Returns how long to wait before requesting a poll, or `None` if a postponed poll covers this webhook.
 fn schedule_poll(project: &str) -> Option<Duration> {
-    let mut last_polls = LAST_POLLS.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut last_polls = LAST_POLLS.lock();
     let now = Instant::now();
     last_polls.retain(|_, polled_at| *polled_at + MIN_POLL_INTERVAL > now);
     let poll_at = match last_polls.get(project) {

@@ -76,7 +76,7 @@ async fn any_node_merges_history_of_all_nodes() {
         (2, vec![(start_secs + 21, 2)], 2),
     ] {
         let series = (EnvironmentId(1), request_series(&points, latency_bucket));
-        cluster.nodes[node].history.series.lock().unwrap().extend([series]);
+        cluster.nodes[node].history.series.lock().extend([series]);
     }
     for node in 0..3 {
         let response = get_history(&cluster, node, |request| request.step_ms = 10_000).await.unwrap();
@@ -103,7 +103,7 @@ async fn reports_recent_traffic_by_environment_and_node() {
     let start_secs = now_secs() - now_secs() % 60 - 120;
     for (node, requests) in [(0, 5), (1, 7)] {
         let series = (EnvironmentId(1), request_series(&[(start_secs, requests), (start_secs + 30, 1)], 2));
-        cluster.nodes[node].history.series.lock().unwrap().extend([series]);
+        cluster.nodes[node].history.series.lock().extend([series]);
     }
     let client = cluster.client();
     let response =
@@ -133,7 +133,7 @@ async fn reports_instance_and_node_usage_from_all_nodes() {
         |cpu_ms| vec![Point { at: start_secs, seconds: 10, value: Usage { cpu_ms, ..Usage::default() } }];
     for (node, cpu_ms) in [(0, 5_000), (1, 10_000)] {
         let id = node as u64;
-        let mut usage = cluster.nodes[node].history.usage.lock().unwrap();
+        let mut usage = cluster.nodes[node].history.usage.lock();
         usage.insert(EnvironmentId(1), [(InstanceId(7 + id), usage_points(cpu_ms))].into());
         usage.insert(EnvironmentId(0), [(InstanceId(0), usage_points(2 * cpu_ms))].into());
     }
@@ -171,7 +171,7 @@ async fn sums_in_flight_requests_across_nodes() {
     let start_secs = now_secs() - now_secs() % 10 - 100;
     for (node, old, new) in [(0, vec![8, 6, 2, 0, 0], vec![]), (1, vec![4, 3, 1, 0], vec![0, 2, 5, 9, 9])] {
         let series = (EnvironmentId(1), in_flight_series(start_secs, &old, &new));
-        cluster.nodes[node].history.series.lock().unwrap().extend([series]);
+        cluster.nodes[node].history.series.lock().extend([series]);
     }
     let in_flight_of = |response: &GetHistoryResponse, release: u64| {
         let in_flight =
@@ -213,7 +213,7 @@ async fn query_with_missing_nodes() -> Duration {
     deploy(&cluster.client(), "v1").await;
     let start_secs = now_secs() - 100;
     for node in &cluster.nodes {
-        node.history.series.lock().unwrap().insert(EnvironmentId(1), request_series(&[(start_secs, 5)], 2));
+        node.history.series.lock().insert(EnvironmentId(1), request_series(&[(start_secs, 5)], 2));
     }
     cluster.nodes[1].history.should_hang.store(true, Ordering::SeqCst);
     cluster.nodes[2].stop().await;

@@ -19,9 +19,8 @@ async fn resolve_image(cluster: &Cluster, reference: &str) -> Result<ResolveImag
 }
 
 fn pull_flags_by_node(cluster: &Cluster) -> Vec<Vec<bool>> {
-    let flags_of_node = |node: &super::cluster::TestNode| {
-        node.engine.lookups.lock().unwrap().iter().map(|(_, pull)| *pull).collect()
-    };
+    let flags_of_node =
+        |node: &super::cluster::TestNode| node.engine.lookups.lock().iter().map(|(_, pull)| *pull).collect();
     cluster.nodes.iter().map(flags_of_node).collect()
 }
 
@@ -32,7 +31,7 @@ async fn pulls_image_on_local_node_first() {
     let response = resolve_image(&cluster, "app:1.2").await.unwrap();
     assert_eq!((response.id.as_str(), response.node, response.node_name.as_str()), (IMAGE_ID, 1, "node-1"));
     assert_eq!(response.warning, "the registry did not answer; the local image is used");
-    assert_eq!(cluster.nodes[0].engine.lookups.lock().unwrap()[..], [("app:1.2".to_owned(), true)]);
+    assert_eq!(cluster.nodes[0].engine.lookups.lock()[..], [("app:1.2".to_owned(), true)]);
     assert_eq!(pull_flags_by_node(&cluster)[1], [false; 0]);
 }
 

@@ -47,7 +47,7 @@ async fn join_is_idempotent() {
 
     let second_response = join(&cluster.nodes[1].address, &token, join_request("third", &csr)).await.unwrap();
     assert_eq!(second_response.node, 3);
-    let members = cluster.nodes.iter().flat_map(|node| node.membership.members.lock().unwrap().clone());
+    let members = cluster.nodes.iter().flat_map(|node| node.membership.members.lock().clone());
     assert!(members.into_iter().all(|member| member == (NodeId(3), "127.0.0.1:7001".to_owned())));
 
     // The machine is now a member, so other nodes accept its peer requests.

@@ -2,13 +2,14 @@
 
 use std::collections::BTreeMap;
 use std::io;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures_util::stream::{self, BoxStream, StreamExt, TryStreamExt, unfold};
+use parking_lot::Mutex;
 use temps_core::command::Receipt;
 use temps_core::history::{NodeSeries, Point, Resolution, Span, sum_by_minute};
 use temps_core::model::{
@@ -123,11 +124,11 @@ pub(super) struct FakeArtifacts {
 #[async_trait]
 impl Artifacts for FakeArtifacts {
     async fn has(&self, digest: &str) -> bool {
-        self.contents.lock().unwrap().contains_key(digest)
+        self.contents.lock().contains_key(digest)
     }
 
     async fn open(&self, digest: &str, offset: u64) -> io::Result<StoredArtifact> {
-        let content = self.contents.lock().unwrap().get(digest).cloned().ok_or(io::ErrorKind::NotFound)?;
+        let content = self.contents.lock().get(digest).cloned().ok_or(io::ErrorKind::NotFound)?;
         let size = content.len() as u64;
         let remaining_bytes = content.slice(usize::try_from(offset).unwrap()..);
         Ok(StoredArtifact { bytes: size, content: Box::pin(io::Cursor::new(remaining_bytes)) })
@@ -136,10 +137,7 @@ impl Artifacts for FakeArtifacts {
     fn open_file(&self, digest: &str) -> io::Result<std::fs::File> {
         drop(self.disk.blocking_lock());
         let mut file = tempfile::tempfile()?;
-        io::Write::write_all(
-            &mut file,
-            self.contents.lock().unwrap().get(digest).ok_or(io::ErrorKind::NotFound)?,
-        )?;
+        io::Write::write_all(&mut file, self.contents.lock().get(digest).ok_or(io::ErrorKind::NotFound)?)?;
         Ok(file)
     }
 
@@ -154,7 +152,7 @@ impl Artifacts for FakeArtifacts {
         content: BoxStream<'static, io::Result<Bytes>>,
     ) -> io::Result<()> {
         let chunks: Vec<Bytes> = content.try_collect().await?;
-        self.contents.lock().unwrap().insert(digest.to_owned(), chunks.concat().into());
+        self.contents.lock().insert(digest.to_owned(), chunks.concat().into());
         Ok(())
     }
 }
@@ -265,17 +263,17 @@ pub(super) struct FakeMembership {
 #[async_trait]
 impl Membership for FakeMembership {
     async fn add_member(&self, node: NodeId, control: String) -> Result<(), String> {
-        self.members.lock().unwrap().push((node, control));
+        self.members.lock().push((node, control));
         Ok(())
     }
 
     async fn yield_leadership(&self, node: NodeId) -> Result<(), String> {
-        self.calls.lock().unwrap().push(format!("yield {node}"));
+        self.calls.lock().push(format!("yield {node}"));
         Ok(())
     }
 
     async fn remove_member(&self, node: NodeId) -> Result<(), String> {
-        self.calls.lock().unwrap().push(format!("remove {node}"));
+        self.calls.lock().push(format!("remove {node}"));
         Ok(())
     }
 }
@@ -357,20 +355,20 @@ impl MetricsHistory for FakeHistory {
         fn retain_span<T>(points: &mut Vec<Point<T>>, span: Span) {
             points.retain(|point| (span.from..span.to).contains(&point.at));
         }
-        let mut series = self.series.lock().unwrap().get(&environment).cloned().unwrap_or_default();
+        let mut series = self.series.lock().get(&environment).cloned().unwrap_or_default();
         retain_span(&mut series.traffic, span);
         series.releases.values_mut().for_each(|points| retain_span(points, span));
         series
     }
 
     async fn usage(&self, environment: EnvironmentId, span: Span) -> UsageByInstance {
-        let mut usage = self.usage.lock().unwrap().get(&environment).cloned().unwrap_or_default();
+        let mut usage = self.usage.lock().get(&environment).cloned().unwrap_or_default();
         usage.values_mut().for_each(|points| points.retain(|p| (span.from..span.to).contains(&p.at)));
         usage
     }
 
     async fn traffic(&self, from: u64, to: u64) -> BTreeMap<EnvironmentId, Vec<Point<Traffic>>> {
-        let environments: Vec<_> = self.series.lock().unwrap().keys().copied().collect();
+        let environments: Vec<_> = self.series.lock().keys().copied().collect();
         let span = Span { from, to, step: Resolution::TenSeconds };
         let mut traffic = BTreeMap::new();
         for id in environments {
@@ -392,20 +390,20 @@ pub(super) struct FakeEngine {
 impl FakeEngine {
     pub(super) fn set_image(&self, id: &str, warning: &str) {
         let warning = Some(warning.to_owned()).filter(|warning| !warning.is_empty());
-        *self.result.lock().unwrap() =
+        *self.result.lock() =
             Some(Ok(ResolvedImage { id: id.to_owned(), has_external_name: Some(true), warning }));
     }
 
     pub(super) fn set_error(&self, error: FindImageError) {
-        *self.result.lock().unwrap() = Some(Err(error));
+        *self.result.lock() = Some(Err(error));
     }
 }
 
 #[async_trait]
 impl Images for FakeEngine {
     async fn find(&self, reference: &str, pull: bool) -> Result<ResolvedImage, FindImageError> {
-        self.lookups.lock().unwrap().push((reference.to_owned(), pull));
-        self.result.lock().unwrap().clone().unwrap_or(Err(FindImageError::NoContainers))
+        self.lookups.lock().push((reference.to_owned(), pull));
+        self.result.lock().clone().unwrap_or(Err(FindImageError::NoContainers))
     }
 
     async fn check_login(&self, _: &str, _: &temps_core::command::NewLogin) -> crate::backends::LoginCheck {

@@ -182,7 +182,7 @@ async fn removed_node_loses_membership_and_peer_access() {
         "{error:?}"
     );
     let membership_calls =
-        || cluster.nodes.iter().flat_map(|n| n.membership.calls.lock().unwrap().clone()).collect::<Vec<_>>();
+        || cluster.nodes.iter().flat_map(|n| n.membership.calls.lock().clone()).collect::<Vec<_>>();
     assert!(membership_calls().is_empty(), "a refused removal changes nothing: {:?}", membership_calls());
     drain_node(&cluster, 2).await.unwrap();
     let remove_response = remove_node(&cluster, 2).await.unwrap();

@@ -61,7 +61,7 @@ async fn untagged_image_is_private_to_its_project() {
     let shop_clients = deployer_clients(&cluster).await;
     let id = format!("sha256:{}", "b".repeat(64));
     let set_image_has_name = |named| {
-        *cluster.nodes[1].engine.result.lock().unwrap() =
+        *cluster.nodes[1].engine.result.lock() =
             Some(Ok(ResolvedImage { id: id.clone(), has_external_name: Some(named), warning: None }));
     };
     let request = deploy_request_for(&Source::Image {

@@ -1,5 +1,4 @@
-use std::sync::Mutex;
-
+use parking_lot::Mutex;
 use temps_ledger::Ledger;
 use temps_wire::client::{Api, Client, ClientError};
 use temps_wire::proto::{
@@ -49,18 +48,18 @@ async fn prefers_node_with_quorum_and_warns_about_stale_reads() {
     static WARNINGS: Mutex<Vec<String>> = Mutex::new(Vec::new());
     let cluster = Cluster::start(2).await;
     deploy(&cluster.client(), "v1").await;
-    let record_warning = |note: &str| WARNINGS.lock().unwrap().push(note.to_owned());
+    let record_warning = |note: &str| WARNINGS.lock().push(note.to_owned());
     let list_projects = async |client: &Client| {
         let call = |mut api: Api| async move { api.list_projects(ListProjectsRequest {}).await };
         client.call(call).await.unwrap().names
     };
     cluster.nodes[0].ledger.lose_quorum();
     assert_eq!(list_projects(&cluster.client().with_warning_handler(record_warning)).await, ["shop"]);
-    assert_eq!(WARNINGS.lock().unwrap().len(), 0, "the other node has a quorum");
+    assert_eq!(WARNINGS.lock().len(), 0, "the other node has a quorum");
 
     cluster.nodes[1].ledger.lose_quorum();
     assert_eq!(list_projects(&cluster.client().with_warning_handler(record_warning)).await, ["shop"]);
-    let warnings = WARNINGS.lock().unwrap().join(" ");
+    let warnings = WARNINGS.lock().join(" ");
     assert!(warnings.contains("has had no quorum for"), "{warnings}");
 }
 

@@ -1,11 +1,12 @@
 //! The content of an upload, which each attempt reads again from its start.
 
 use std::io::{self, Read, Seek, SeekFrom};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use base64::prelude::{BASE64_STANDARD, Engine};
 use bytes::Bytes;
 use futures_util::{Stream, stream};
+use parking_lot::Mutex;
 
 use crate::store::run_blocking;
 
@@ -41,7 +42,7 @@ impl Upload {
             run_blocking(move || {
                 let length = CHUNK_BYTES.min(bytes - position);
                 let mut chunk = vec![0; length as usize];
-                let mut content = content.lock().unwrap_or_else(PoisonError::into_inner);
+                let mut content = content.lock();
                 content.seek(SeekFrom::Start(position))?;
                 content.read_exact(&mut chunk)?;
                 Ok((length > 0).then(|| (chunk.into(), position + length)))

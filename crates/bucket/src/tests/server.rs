@@ -1,7 +1,8 @@
 //! A loopback server that sends one prepared reply on each connection, and records the requests.
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::TcpListener;
 
@@ -39,7 +40,7 @@ impl Server {
                 let length = head.lines().find_map(|line| line.strip_prefix("content-length: "));
                 let mut body = vec![0; length.map_or(0, |length| length.parse().unwrap())];
                 stream.read_exact(&mut body).await.unwrap();
-                requests.lock().unwrap().push((head, body));
+                requests.lock().push((head, body));
                 stream.write_all(text.as_bytes()).await.unwrap();
             }
         });
@@ -54,7 +55,7 @@ impl Server {
     }
 
     pub(super) fn requests(&self) -> Vec<Request> {
-        self.requests.lock().unwrap().clone()
+        self.requests.lock().clone()
     }
 }
 

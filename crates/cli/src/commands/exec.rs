@@ -4,8 +4,8 @@
 //! CLI exits with the remote command's exit code.
 
 use std::io::{BufRead, Read};
-use std::sync::{Mutex, PoisonError};
 
+use parking_lot::Mutex;
 use serde_json::json;
 use temps_core::version::FORMAT_0_17;
 use temps_wire::client::{Api, Client, ClientError};
@@ -184,11 +184,11 @@ where
     let sender_slot = Mutex::<Option<mpsc::Sender<CommandInput>>>::default();
     let call = client.call(|api| {
         let (input_tx, input) = mpsc::channel(INPUT_QUEUE_LEN);
-        *sender_slot.lock().unwrap_or_else(PoisonError::into_inner) = Some(input_tx);
+        *sender_slot.lock() = Some(input_tx);
         rpc(api, ReceiverStream::new(input))
     });
     let responses = call.await?;
-    let input_tx = sender_slot.lock().unwrap_or_else(PoisonError::into_inner).take();
+    let input_tx = sender_slot.lock().take();
     let input_tx = input_tx.ok_or_else(|| Failure::other("the connection was lost"))?;
     // If the send fails, the response stream reports the error.
     let _ = input_tx.send(CommandInput { start: Some(start), ..CommandInput::default() }).await;

@@ -26,9 +26,9 @@ mod variable_values;
 
 use std::fs;
 use std::path::Path;
-use std::sync::MutexGuard;
 
 use clap::{CommandFactory, Parser};
+use parking_lot::MutexGuard;
 use temps_core::model::{EventKind, InstanceId, NodeId, Phase};
 use temps_wire::proto::{Deployment, DeploymentDetail, Event, EventId};
 
@@ -96,7 +96,7 @@ impl TestUser {
     }
 
     fn cluster(&self) -> MutexGuard<'_, FakeCluster> {
-        self.cluster_handle.state.lock().unwrap()
+        self.cluster_handle.state.lock()
     }
 
     async fn run(&self, line: &str) -> CliOutput {

@@ -42,7 +42,9 @@ pub(crate) mod testing {
     //! A screen that captures its output for tests.
 
     use std::io::{self, Cursor, Write};
-    use std::sync::{Arc, Mutex};
+    use std::sync::Arc;
+
+    use parking_lot::Mutex;
 
     use super::{OutputOptions, Screen};
 
@@ -51,13 +53,13 @@ pub(crate) mod testing {
 
     impl CapturedOutput {
         pub(crate) fn text(&self) -> String {
-            String::from_utf8(self.0.lock().expect("no writer panics").clone()).expect("the output is UTF-8")
+            String::from_utf8(self.0.lock().clone()).expect("the output is UTF-8")
         }
     }
 
     impl Write for CapturedOutput {
         fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-            self.0.lock().expect("no writer panics").write(bytes)
+            self.0.lock().write(bytes)
         }
 
         fn flush(&mut self) -> io::Result<()> {

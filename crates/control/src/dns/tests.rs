@@ -1,9 +1,9 @@
 //! Tests of the DNS providers that cannot run locally, against mocks based on their API documentation.
 
-use std::sync::Mutex;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use serde_json::json;
 
 use super::{Action, RecordValue};
@@ -118,7 +118,7 @@ async fn start_route53(change_status: fn(u32) -> (u16, String)) -> MockHttpServe
     let values = Mutex::new(vec!["other".to_owned()]);
     let (request_count, poll_count) = (AtomicU32::new(0), AtomicU32::new(0));
     MockHttpServer::start(move |request, body| {
-        let mut values = values.lock().unwrap();
+        let mut values = values.lock();
         if request_count.fetch_add(1, Ordering::SeqCst) == 0 {
             return route53_error(400, "Throttling");
         }

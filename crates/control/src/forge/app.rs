@@ -1,7 +1,6 @@
 //! Authenticates as a GitHub App: signs a JSON Web Token with the app's key, and exchanges it for a token of
 //! the app's installation on the repository.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use aws_lc_rs::rand::SystemRandom;
@@ -10,6 +9,7 @@ use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use http::Method;
 use jiff::Timestamp;
+use parking_lot::Mutex;
 use rustls_pki_types::PrivateKeyDer;
 use rustls_pki_types::pem::PemObject;
 use serde_json::{Value, json};
@@ -53,7 +53,7 @@ impl GithubApp {
         }
         match self.request_token(client).await {
             Ok(token) => {
-                *self.lock() = Some((token.clone(), Instant::now()));
+                *self.token.lock() = Some((token.clone(), Instant::now()));
                 Ok(token)
             }
             Err(error) => self.token_younger_than(MAX_TOKEN_AGE).ok_or_else(|| ForgeError {
@@ -70,20 +70,16 @@ impl GithubApp {
 
     /// Drops a token that GitHub no longer accepts.
     pub(super) fn forget(&self, rejected_token: &str) {
-        self.lock().take_if(|(token, _)| token == rejected_token);
+        self.token.lock().take_if(|(token, _)| token == rejected_token);
     }
 
     #[cfg(test)]
     pub(super) fn age_token(&self, by: Duration) {
-        self.lock().as_mut().unwrap().1 -= by;
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Option<(String, Instant)>> {
-        self.token.lock().unwrap_or_else(PoisonError::into_inner)
+        self.token.lock().as_mut().unwrap().1 -= by;
     }
 
     fn token_younger_than(&self, age: Duration) -> Option<String> {
-        self.lock().clone().filter(|(_, issued_at)| issued_at.elapsed() < age).map(|(token, _)| token)
+        self.token.lock().clone().filter(|(_, issued_at)| issued_at.elapsed() < age).map(|(token, _)| token)
     }
 
     async fn request_token(&self, client: &ForgeClient) -> Result<String, ForgeError> {

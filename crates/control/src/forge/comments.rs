@@ -2,7 +2,6 @@
 //! Anybody can post the heading, and many tokens may edit other people's comments.
 
 use std::collections::BTreeMap;
-use std::sync::PoisonError;
 
 use http::Method;
 use serde_json::{Value, json};
@@ -87,13 +86,13 @@ impl ForgeClient {
     }
 
     fn account(&self) -> Option<String> {
-        self.account.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.account.lock().clone()
     }
 
     /// Remembers the name of the token's account, if a response contained it.
     pub(super) fn set_account(&self, name: Option<String>) {
         if name.is_some() {
-            *self.account.lock().unwrap_or_else(PoisonError::into_inner) = name;
+            *self.account.lock() = name;
         }
     }
 

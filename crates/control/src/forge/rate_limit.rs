@@ -1,10 +1,10 @@
 //! Remembers that a forge asked for a pause. GitHub bans clients that keep sending during one.
 
-use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use http::{HeaderMap, StatusCode};
 use jiff::Timestamp;
+use parking_lot::Mutex;
 
 use super::{ErrorKind, ForgeError};
 use crate::request;
@@ -22,7 +22,7 @@ impl RateLimit {
     /// Fails during a pause.
     pub(super) fn check(&self) -> Result<(), ForgeError> {
         let now = Instant::now();
-        match &*self.0.lock().unwrap_or_else(PoisonError::into_inner) {
+        match &*self.0.lock() {
             Some((until, reason)) if *until > now => {
                 Err(ForgeError { reason: reason.clone(), kind: ErrorKind::RateLimited(*until - now) })
             }
@@ -38,7 +38,7 @@ impl RateLimit {
         let end = Timestamp::from_second(now.as_second() + seconds).unwrap_or_default();
         let reason = format!("the forge's rate limit pauses requests until {end}");
         let until = Instant::now() + Duration::from_secs(seconds.unsigned_abs());
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Some((until, reason));
+        *self.0.lock() = Some((until, reason));
     }
 }
 

@@ -3,10 +3,11 @@
 mod ageing;
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU16, Ordering};
-use std::sync::{Arc, Mutex};
 
 use async_trait::async_trait;
+use parking_lot::Mutex;
 use serde_json::{Value, json};
 use temps_core::command::{Command, RepositoryCommand};
 use temps_core::model::{CommitOutcome, Forge, Repository};
@@ -37,13 +38,12 @@ impl GitClient for FakeGit {
         if token.starts_with("wrong") {
             return Err(format!("{token} is refused"));
         }
-        let main = ("refs/heads/main".to_owned(), self.main.lock().unwrap().clone());
+        let main = ("refs/heads/main".to_owned(), self.main.lock().clone());
         if main.1 == "empty" {
             return Ok(RemoteRefs::default());
         }
         let mut commits = BTreeMap::from([main, ("refs/heads/checkout".to_owned(), "6dcb09b".to_owned())]);
-        commits
-            .extend(self.tags.lock().unwrap().iter().map(|tag| (format!("refs/tags/{tag}"), "t".to_owned())));
+        commits.extend(self.tags.lock().iter().map(|tag| (format!("refs/tags/{tag}"), "t".to_owned())));
         Ok(RemoteRefs { commits, default_ref: Some("refs/heads/main".to_owned()) })
     }
 
@@ -68,7 +68,7 @@ impl GitClient for FakeGit {
         if commit.commit == "broken" || commit.commit == "delayed" && !commit.is_requested {
             return Err("the disk is full".to_owned());
         }
-        self.deployed.lock().unwrap().push(format!("{} {}", commit.reference, commit.commit));
+        self.deployed.lock().push(format!("{} {}", commit.reference, commit.commit));
         Ok(Verdict {
             outcome: CommitOutcome::Deployed { deployment: None },
             environment,
@@ -99,9 +99,9 @@ impl Fixture {
 
     /// Polls with `main` at this commit, and returns what was deployed.
     async fn poll(&self, poller: &mut Poller, main: &str) -> Vec<String> {
-        main.clone_into(&mut self.git.main.lock().unwrap());
+        main.clone_into(&mut self.git.main.lock());
         poller.poll().await;
-        std::mem::take(&mut *self.git.deployed.lock().unwrap())
+        std::mem::take(&mut *self.git.deployed.lock())
     }
 }
 
@@ -261,7 +261,7 @@ async fn deploys_only_the_chosen_tag() {
     let (fixture, mock) = (Fixture::new().await, MockHttpServer::start(|_, _| (200, "[]".to_owned())).await);
     let mut poller = fixture.connect(Forge::Github, &mock).await;
     fixture.poll(&mut poller, "m1").await;
-    fixture.git.tags.lock().unwrap().extend(["v3.10.0", "v3.9.0"]);
+    fixture.git.tags.lock().extend(["v3.10.0", "v3.9.0"]);
     assert_eq!(fixture.poll(&mut poller, "m1").await, ["refs/tags/v3.10.0 t"]);
     assert!(fixture.poll(&mut poller, "m1").await.is_empty());
 }
@@ -271,7 +271,7 @@ async fn handles_tags_one_by_one_if_choosing_keeps_failing() {
     let (fixture, mock) = (Fixture::new().await, MockHttpServer::start(|_, _| (200, "[]".to_owned())).await);
     let mut poller = fixture.connect(Forge::Github, &mock).await;
     fixture.poll(&mut poller, "m1").await;
-    fixture.git.tags.lock().unwrap().extend(["v1-unreadable", "v2"]);
+    fixture.git.tags.lock().extend(["v1-unreadable", "v2"]);
     for _ in 0..3 {
         assert!(fixture.poll(&mut poller, "m1").await.is_empty());
     }
@@ -295,7 +295,7 @@ async fn new_url_deploys_neither_known_commits_nor_existing_tags() {
             }
             write(&fixture.ledger, command).await;
         }
-        fixture.git.tags.lock().unwrap().push(tag);
+        fixture.git.tags.lock().push(tag);
         poller =
             Poller::new(fixture.ledger.clone(), fixture.git.clone(), &seal(), "shop", &fixture.repository());
         assert_eq!(fixture.poll(&mut poller, "m1").await, expected, "{suffixes:?}");

@@ -1,7 +1,7 @@
 use std::collections::BTreeMap;
-use std::sync::{Condvar, Mutex};
 use std::time::Duration;
 
+use parking_lot::{Condvar, Mutex};
 use temps_core::command::{Command, Observation};
 use temps_core::model::{
     Artifact, ClusterState, Endpoint, InstanceId, Millis, NodeId, ObservedState, Phase, ProcessSpec, Source,
@@ -94,9 +94,9 @@ async fn liveness_is_recorded_while_the_planner_is_busy() {
     static PLANNING: (Mutex<bool>, Condvar) = (Mutex::new(false), Condvar::new());
     fn slow_planner(_: &ClusterState, _: Millis) -> Plan {
         let (others_ran, condvar) = &PLANNING;
-        let (others_ran, timeout) = (others_ran.lock().unwrap(), HANG_TIMEOUT);
-        let result = condvar.wait_timeout_while(others_ran, timeout, |ran| !*ran).unwrap();
-        assert!(*result.0, "planning blocked the other tasks");
+        let mut others_ran = others_ran.lock();
+        condvar.wait_while_for(&mut others_ran, |ran| !*ran, HANG_TIMEOUT);
+        assert!(*others_ran, "planning blocked the other tasks");
         Plan::default()
     }
     let ledger = bootstrap_ledger().await;
@@ -106,7 +106,7 @@ async fn liveness_is_recorded_while_the_planner_is_busy() {
     let other_task = async {
         LivenessMonitor::new(ledger.clone(), Duration::from_secs(15)).tick().await.unwrap();
         assert_eq!(ledger.state().up_nodes().count(), 1);
-        *PLANNING.0.lock().unwrap() = true;
+        *PLANNING.0.lock() = true;
         PLANNING.1.notify_all();
     };
     tokio::join!(scheduler.tick(), other_task).0.unwrap();

@@ -2,11 +2,11 @@
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use cap::Cap;
 use mimalloc::MiMalloc;
+use parking_lot::{Mutex, MutexGuard};
 use rustix::time::{ClockId, clock_gettime};
 use serde_json::{Value, json};
 use temps_core::apply::apply;
@@ -32,7 +32,7 @@ thread_local! {
 /// Lets one test run at a time, because all threads share the allocator's counters and its limit.
 pub(crate) fn run_alone() -> MutexGuard<'static, ()> {
     static TURN: Mutex<()> = Mutex::new(());
-    TURN.lock().unwrap_or_else(PoisonError::into_inner)
+    TURN.lock()
 }
 
 #[derive(Clone, Copy, Debug, Default)]

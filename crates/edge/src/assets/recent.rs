@@ -6,12 +6,13 @@
 
 use std::collections::BTreeMap;
 use std::hash::BuildHasher;
+use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
 
 use foldhash::HashMap;
 use foldhash::fast::RandomState;
 use http::header::{ACCEPT, AUTHORIZATION, COOKIE, HeaderMap, HeaderValue};
+use parking_lot::Mutex;
 use temps_core::model::ReleaseId;
 
 use crate::assets::miss::{is_html, is_subresource};
@@ -163,7 +164,7 @@ impl RecentUrls {
         let clients = clients.load(Ordering::Relaxed);
         let client = self.client_hash(visit);
         let has_served_clients = clients & !MULTIPLE_CLIENTS == release_bits;
-        let mut by_release = self.lock();
+        let mut by_release = self.regressions.lock();
         if by_release.len() >= MAX_RELEASES && !by_release.contains_key(&visit.release) {
             by_release.pop_first();
         }
@@ -187,7 +188,12 @@ impl RecentUrls {
 
     /// Returns the number of 404 responses that count against each release.
     pub(crate) fn regression_counts(&self) -> Vec<(ReleaseId, u64)> {
-        self.lock().iter().map(|(release, counts)| (*release, counts.total)).filter(|(_, n)| *n > 0).collect()
+        self.regressions
+            .lock()
+            .iter()
+            .map(|(release, counts)| (*release, counts.total))
+            .filter(|(_, n)| *n > 0)
+            .collect()
     }
 
     fn slot(&self, host: &str, target: &str) -> (&AtomicU64, [u8; 3]) {
@@ -204,10 +210,6 @@ impl RecentUrls {
     /// Returns a 31-bit hash of the client's address.
     fn client_hash(&self, visit: ServedRequest<'_>) -> u64 {
         self.hasher.hash_one(visit.headers.get(REAL_IP).map(HeaderValue::as_bytes)) >> 33
-    }
-
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<ReleaseId, RegressionCounts>> {
-        self.regressions.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -2,8 +2,9 @@
 
 use std::collections::HashMap;
 use std::net::IpAddr;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use temps_core::routing::clients::client_key;
 
 /// Open connections per address, across all workers. Checked once per connection.
@@ -25,7 +26,7 @@ impl ConnectionLimiter {
         max_connections: usize,
     ) -> Option<ConnectionPermit> {
         let address = client_key(peer);
-        let mut counts = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut counts = self.0.lock();
         let count = counts.entry(address).or_default();
         if *count >= max_connections.max(1) {
             return None;
@@ -37,7 +38,7 @@ impl ConnectionLimiter {
 
 impl Drop for ConnectionPermit {
     fn drop(&mut self) {
-        let mut counts = self.limiter.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut counts = self.limiter.0.lock();
         if let Some(count) = counts.get_mut(&self.address) {
             *count -= 1;
             if *count == 0 {
@@ -72,7 +73,7 @@ mod tests {
         drop(first);
         assert!(limiter.try_acquire(address("192.0.2.1"), 2).is_some());
         drop(second_permit);
-        assert!(limiter.0.lock().unwrap().is_empty(), "disconnected clients leave no entries");
+        assert!(limiter.0.lock().is_empty(), "disconnected clients leave no entries");
 
         let _permit = limiter.try_acquire(address("2001:db8:1:2::1"), 1);
         assert!(

@@ -12,10 +12,10 @@
 use std::collections::{HashMap, HashSet};
 use std::hash::{BuildHasher, Hash, Hasher, RandomState};
 use std::net::IpAddr;
-use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use http::header::{HeaderMap, USER_AGENT};
+use parking_lot::Mutex;
 use temps_core::model::EnvironmentId;
 use temps_core::routing::clients::client_key;
 
@@ -85,7 +85,7 @@ impl GuessLimiter {
         route.access.rules().for_each(|rules| rules.hash_login(requester, headers, &mut guess));
 
         let now = Instant::now();
-        let mut debts = self.debts.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut debts = self.debts.lock();
         let debt = debts.paid_at.get(&visitor).map_or(Duration::ZERO, |at| at.saturating_duration_since(now));
         let is_known = client.logged_in.take() == Some(id) || debts.known_clients.contains(id);
         // At the maximum, ignore even repeated logins. Otherwise an attacker could discover a neighbour's old

@@ -2,13 +2,11 @@
 
 use std::collections::BTreeMap;
 use std::hash::BuildHasher;
-use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
 use foldhash::fast::FixedState;
+use parking_lot::Mutex;
 use temps_core::model::NodeId;
-
-use crate::lock;
 
 /// Over the previous and the current period, the budget is `MIN_HEDGES` plus one hedge per `REQUESTS_PER_HEDGE`
 /// requests.
@@ -42,7 +40,7 @@ pub(crate) struct Suspect<'a> {
 impl HedgeLimits {
     /// Updates the budget from the running total of requests. It is called for each report to the server.
     pub(crate) fn observe_requests(&self, total: u64, now: Instant) {
-        let mut budget = lock(&self.budget);
+        let mut budget = self.budget.lock();
         budget.advance(now);
         budget.requests[1] += total.saturating_sub(budget.total_requests);
         budget.total_requests = total;
@@ -50,7 +48,7 @@ impl HedgeLimits {
 
     /// Counts a hedged request, unless the budget is used up.
     pub(crate) fn try_spend(&self, now: Instant) -> bool {
-        let mut budget = lock(&self.budget);
+        let mut budget = self.budget.lock();
         budget.advance(now);
         let [requests, hedges] =
             [budget.requests, budget.hedges].map(|[previous, current]| previous + current);
@@ -60,7 +58,7 @@ impl HedgeLimits {
     }
 
     pub(crate) fn add_suspect(&self, node: NodeId, url: &str) -> Suspect<'_> {
-        let mut waiting_urls = lock(&self.waiting_urls);
+        let mut waiting_urls = self.waiting_urls.lock();
         let newest = waiting_urls.range((node, 0)..=(node, u64::MAX)).next_back();
         let key = (node, newest.map_or(0, |((_, position), _)| position + 1));
         waiting_urls.insert(key, FixedState::default().hash_one(url));
@@ -83,14 +81,14 @@ impl Budget {
 impl Suspect<'_> {
     /// Whether this request has the same URL as the one that has waited longest at its node.
     pub(crate) fn is_likely_cause(&self) -> bool {
-        let waiting_urls = lock(&self.limits.waiting_urls);
+        let waiting_urls = self.limits.waiting_urls.lock();
         waiting_urls.range((self.key.0, 0)..).next().map(|(_, url)| url) == waiting_urls.get(&self.key)
     }
 }
 
 impl Drop for Suspect<'_> {
     fn drop(&mut self) {
-        lock(&self.limits.waiting_urls).remove(&self.key);
+        self.limits.waiting_urls.lock().remove(&self.key);
     }
 }
 

@@ -6,12 +6,13 @@
 use std::fmt;
 use std::io;
 use std::pin::Pin;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::task::{Context, Poll, Waker, ready};
 use std::time::Duration;
 
 use bytes::{Buf, Bytes};
+use parking_lot::Mutex;
 use rustix::net::SendFlags;
 use socket2::SockRef;
 use tokio::io::{AsyncRead, AsyncWrite, Interest, ReadBuf};
@@ -72,7 +73,7 @@ impl FlushState {
         if !self.is_blocked() {
             return Poll::Ready(());
         }
-        self.wakers.lock().unwrap_or_else(PoisonError::into_inner).push(cx.waker().clone());
+        self.wakers.lock().push(cx.waker().clone());
         Poll::Pending
     }
 
@@ -83,7 +84,7 @@ impl FlushState {
         }
         self.is_blocked.store(is_blocked, Ordering::Release);
         if !is_blocked {
-            let wakers = std::mem::take(&mut *self.wakers.lock().unwrap_or_else(PoisonError::into_inner));
+            let wakers = std::mem::take(&mut *self.wakers.lock());
             wakers.into_iter().for_each(Waker::wake);
         }
         true

@@ -1,12 +1,11 @@
 //! Limits the bytes that buffered uploads hold, for all clients together and for each one.
 
 use std::net::IpAddr;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use foldhash::HashMap;
+use parking_lot::Mutex;
 use temps_core::routing::clients::client_key;
-
-use crate::lock;
 
 /// One client address may use at most 1/`CLIENT_SHARE` of a budget, so that it cannot starve the others.
 const CLIENT_SHARE: u64 = 4;
@@ -44,7 +43,7 @@ impl Reservation {
 
     /// Adds `bytes`, unless that exceeds the budget or the client's share of it.
     pub(super) fn try_grow(&mut self, bytes: u64) -> bool {
-        let mut usage = lock(&self.budget.usage);
+        let mut usage = self.budget.usage.lock();
         let client_bytes = usage.by_client.get(&self.client).unwrap_or(&0) + bytes;
         let fits =
             usage.total + bytes <= self.budget.limit && client_bytes <= self.budget.limit / CLIENT_SHARE;
@@ -59,7 +58,7 @@ impl Reservation {
 
 impl Drop for Reservation {
     fn drop(&mut self) {
-        let mut usage = lock(&self.budget.usage);
+        let mut usage = self.budget.usage.lock();
         usage.total -= self.bytes;
         let remaining_bytes = usage.by_client.remove(&self.client).unwrap_or(0) - self.bytes;
         if remaining_bytes > 0 {

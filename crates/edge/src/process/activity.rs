@@ -5,9 +5,10 @@
 //! consistent, so either that report sees the update, or the environment is listed for the next one. A worker
 //! takes the lock only for an environment's first update in a round.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering, fence};
-use std::sync::{Arc, Mutex, PoisonError};
 
+use parking_lot::Mutex;
 use temps_core::model::EnvironmentId;
 
 /// The environments whose counters have changed.
@@ -29,7 +30,7 @@ impl ChangedEnvironments {
     /// Takes the list and starts a new round. The caller must read the listed environments' counters
     /// afterwards.
     pub(crate) fn take(&self) -> Vec<EnvironmentId> {
-        let mut environments = self.0.environments.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut environments = self.0.environments.lock();
         self.0.generation.fetch_add(1, Ordering::SeqCst);
         fence(Ordering::SeqCst);
         std::mem::take(&mut environments)
@@ -55,7 +56,7 @@ impl ChangeMarker {
     pub(crate) fn mark_changed(&self) {
         let current_generation = || self.list.generation.load(Ordering::SeqCst);
         if self.listed_generation.load(Ordering::SeqCst) != current_generation() {
-            let mut environments = self.list.environments.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut environments = self.list.environments.lock();
             environments.push(self.environment);
             self.listed_generation.store(current_generation(), Ordering::SeqCst);
         }

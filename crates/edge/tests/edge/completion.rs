@@ -1,9 +1,10 @@
 //! Tests of how exchanges finish: half-closed tunnels, responses without a body, upload backpressure, and
 //! HTTP/2 graceful shutdown.
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::io::AsyncWriteExt;
 use tokio::sync::Notify;
 
@@ -40,7 +41,7 @@ async fn tunnel_supports_half_close() {
             conn.stream.shutdown().await.unwrap();
             // The write half is closed, but the application can still read.
             let trailing_bytes = conn.read_bytes(GOING_AWAY_FRAME.len() + 5).await;
-            log.lock().unwrap().push(trailing_bytes);
+            log.lock().push(trailing_bytes);
             while conn.fill_buffer().await.is_some() {}
         }
     })
@@ -56,9 +57,8 @@ async fn tunnel_supports_half_close() {
         assert_eq!(client.read_to_end().await, GOING_AWAY_FRAME);
         client.send(GOING_AWAY_FRAME).await;
         client.send("after").await;
-        wait_until("the application receives the data", || received_bytes.lock().unwrap().len() == n + 1)
-            .await;
-        assert_eq!(received_bytes.lock().unwrap()[n].as_deref(), Some(&b"\x88\x02\x03\xe9after"[..]));
+        wait_until("the application receives the data", || received_bytes.lock().len() == n + 1).await;
+        assert_eq!(received_bytes.lock()[n].as_deref(), Some(&b"\x88\x02\x03\xe9after"[..]));
         assert_eq!(app.open_connections(), 1, "the other direction should stay open");
         client.stream.shutdown().await.unwrap();
         wait_until("both directions are closed", || app.open_connections() == 0).await;

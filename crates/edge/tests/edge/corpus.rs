@@ -4,9 +4,10 @@
 //! Each request is followed by `GET /next`, because request smuggling exploits disagreement about where one
 //! request ends and the next begins.
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use temps_core::model::EnvironmentId;
 use temps_core::routing::table::{ByEnvironment, Route, Table};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -58,7 +59,7 @@ impl RecordingApp {
                     for trailer in conn.trailers.drain(..) {
                         line.push_str(&format!(" {trailer}"));
                     }
-                    log.lock().unwrap().push(line);
+                    log.lock().push(line);
                     let response = if head.method == "HEAD" {
                         "HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\n"
                     } else {
@@ -141,7 +142,7 @@ async fn run_cases(edge: &Edge, recorders: &[RecordingApp], label: &str) -> Vec<
     let statuses = futures_util::future::join_all(requests).await;
     let mut mismatches = Vec::new();
     for ((case, statuses), recorder) in CASES.iter().zip(statuses).zip(recorders) {
-        let received_requests = std::mem::take(&mut *recorder.received_requests.lock().unwrap());
+        let received_requests = std::mem::take(&mut *recorder.received_requests.lock());
         if received_requests != case.received || statuses != case.statuses {
             mismatches.push(format!(
                 "{label}: {}\n    received {received_requests:?}\n    expected {:?}\n    statuses {statuses:?}, expected {:?}",

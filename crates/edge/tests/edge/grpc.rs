@@ -1,12 +1,13 @@
 //! End-to-end tests of gRPC over plaintext HTTP/2, through one or two edges.
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use h2::server::SendResponse;
 use h2::{Reason, RecvStream};
 use http::{HeaderMap, HeaderName, HeaderValue, Request, Response};
+use parking_lot::Mutex;
 use temps_edge::Limits;
 
 use crate::support::http2::{
@@ -35,13 +36,13 @@ fn status_trailers(code: &'static str) -> HeaderMap {
 async fn handle_call(request: Request<RecvStream>, mut respond: SendResponse<Bytes>, log: Log) {
     let response_builder = || Response::builder().header("content-type", "application/grpc");
     let (parts, mut request_body) = request.into_parts();
-    log.lock().unwrap().push(format!("{} {}", parts.method, parts.uri));
-    log.lock().unwrap().extend(header_lines(&parts.headers));
+    log.lock().push(format!("{} {}", parts.method, parts.uri));
+    log.lock().extend(header_lines(&parts.headers));
     match parts.uri.path() {
         "/unary" => {
             let message = read_body_text(&mut request_body).await;
             let request_trailers = read_trailers(&mut request_body).await;
-            log.lock().unwrap().extend(request_trailers);
+            log.lock().extend(request_trailers);
             let mut body = respond.send_response(response_builder().body(()).unwrap(), false).unwrap();
             send_chunk(&mut body, &message);
             body.send_trailers(status_trailers("0")).unwrap();
@@ -90,13 +91,13 @@ async fn handle_call(request: Request<RecvStream>, mut respond: SendResponse<Byt
         "/breaks" => {
             let mut body = respond.send_response(response_builder().body(()).unwrap(), false).unwrap();
             send_chunk(&mut body, "half");
-            wait_until("the client has the data", || log.lock().unwrap().last().unwrap() == "received").await;
+            wait_until("the client has the data", || log.lock().last().unwrap() == "received").await;
             body.send_reset(Reason::INTERNAL_ERROR);
         }
         _ => {
             let mut body = respond.send_response(response_builder().body(()).unwrap(), false).unwrap();
             let reason = std::future::poll_fn(|cx| body.poll_reset(cx)).await;
-            log.lock().unwrap().push(format!("left: {}", reason.unwrap()));
+            log.lock().push(format!("left: {}", reason.unwrap()));
         }
     }
 }
@@ -129,7 +130,7 @@ async fn proxies_unary_and_streaming_calls() {
     let edges = start_edge_pair(&app).await;
     for edge in &edges {
         let mut client = connect(edge.http).await;
-        log.lock().unwrap().clear();
+        log.lock().clear();
         let (response, mut body) = client.send_request(grpc_request("/unary"), false).unwrap();
         send_chunk(&mut body, "hello");
         body.send_trailers(HeaderMap::from_iter(
@@ -141,7 +142,7 @@ async fn proxies_unary_and_streaming_calls() {
         assert_eq!(response.headers()["content-type"], "application/grpc");
         assert_eq!(read_body_text(response.body_mut()).await, "hello");
         assert_eq!(read_trailers(response.body_mut()).await, ["grpc-status: 0"]);
-        let mut log_lines = std::mem::take(&mut *log.lock().unwrap());
+        let mut log_lines = std::mem::take(&mut *log.lock());
         log_lines.retain(|line| !line.starts_with("x-request-id: "));
         log_lines[1..].sort();
         assert_eq!(
@@ -208,7 +209,7 @@ async fn propagates_stream_resets_in_both_directions() {
         let (response, _) = client.send_request(grpc_request("/breaks"), true).unwrap();
         let mut response = with_timeout("waiting for the response", response).await.unwrap();
         assert_eq!(read_chunk(response.body_mut()).await.unwrap(), "half");
-        log.lock().unwrap().push("received".to_owned());
+        log.lock().push("received".to_owned());
         let result = with_timeout("waiting for the reset", response.body_mut().data()).await;
         assert!(result.unwrap().is_err(), "a truncated response should be an error");
         wait_until("the reset is counted", || edges[0].release_counts(1).reset == n as u64 + 1).await;
@@ -219,7 +220,7 @@ async fn propagates_stream_resets_in_both_directions() {
         body.send_reset(Reason::CANCEL);
         drop(response);
         wait_until("the application sees the cancellation", || {
-            log.lock().unwrap().iter().filter(|line| line.starts_with("left")).count() == n + 1
+            log.lock().iter().filter(|line| line.starts_with("left")).count() == n + 1
         })
         .await;
         wait_until("nothing is in flight", || edges[0].in_flight(1) == 0).await;

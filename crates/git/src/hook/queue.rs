@@ -62,7 +62,7 @@ fn parse_number(path: &Path) -> Option<u64> {
 
 #[cfg(test)]
 mod tests {
-    use std::sync::Mutex;
+    use parking_lot::Mutex;
 
     use super::join;
 
@@ -77,12 +77,12 @@ mod tests {
                 let order = &order;
                 scope.spawn(move || {
                     ticket.wait().unwrap();
-                    order.lock().unwrap().push(n);
+                    order.lock().push(n);
                     drop(ticket);
                 });
             }
         });
-        assert_eq!(order.into_inner().unwrap(), (0..8).collect::<Vec<_>>());
+        assert_eq!(order.into_inner(), (0..8).collect::<Vec<_>>());
         assert_eq!(queue.path().read_dir().unwrap().count(), 0);
     }
 }

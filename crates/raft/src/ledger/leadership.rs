@@ -1,7 +1,7 @@
 //! Tracks leadership, the leader's contact with each member, and the leader's clock.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
 use openraft::Instant as _;
@@ -96,7 +96,7 @@ impl Inner {
             Some(leader) if leader == self.node => is_ready.then_some(leader),
             other => other.filter(|_| is_running),
         };
-        let mut leaderless_since = self.leaderless_since.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut leaderless_since = self.leaderless_since.lock();
         *leaderless_since = leader.is_none().then(|| leaderless_since.unwrap_or_else(Instant::now));
         drop(leaderless_since);
         let new_leadership = Leadership { term: metrics.current_term, leader };
@@ -126,7 +126,7 @@ impl Inner {
     }
 
     fn update_leader_state(&self, term: u64, is_leader: bool, is_ready: bool) -> LeadershipChange {
-        let mut leader_state = self.leader_state.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut leader_state = self.leader_state.lock();
         if !is_leader {
             *leader_state = None;
             self.clock.set_leader_clock(None);
@@ -161,7 +161,7 @@ impl Inner {
 
     /// Returns the time since each other member last acknowledged a message.
     pub(super) fn time_since_contact(&self) -> BTreeMap<NodeId, Duration> {
-        let leader_state = self.leader_state.lock().unwrap_or_else(PoisonError::into_inner);
+        let leader_state = self.leader_state.lock();
         let Some(leader_state) = leader_state.as_ref() else { return BTreeMap::new() };
         let since_election = leader_state.elected_at.elapsed();
         let metrics = self.raft.metrics();
@@ -180,11 +180,11 @@ impl Inner {
     /// On a follower, returns the time without contact with a leader. On the leader, returns the time without
     /// contact with a majority.
     pub(super) fn time_without_quorum(&self) -> Duration {
-        let leaderless_since = *self.leaderless_since.lock().unwrap_or_else(PoisonError::into_inner);
+        let leaderless_since = *self.leaderless_since.lock();
         if let Some(since) = leaderless_since {
             return since.elapsed();
         }
-        if self.leader_state.lock().unwrap_or_else(PoisonError::into_inner).is_none() {
+        if self.leader_state.lock().is_none() {
             // A follower that cannot win a pre-vote keeps reporting the old leader, so check the last contact
             // instead.
             return zero_if_within_lease(self.lease, self.receiver.since_leader_contact());

@@ -16,12 +16,13 @@ mod timer;
 mod unknown_peers;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, OnceLock};
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use async_trait::async_trait;
 use bytes::Bytes;
 use openraft::async_runtime::watch::WatchReceiver;
+use parking_lot::Mutex;
 use temps_core::command::{Command, Receipt};
 use temps_core::model::{ClusterState, Index, Millis, NodeId};
 use temps_identity::CertSubject;

@@ -1,7 +1,7 @@
 //! Proposals and read barriers: finds the leader, retries, and waits until the result is applied locally.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
 use openraft::ReadPolicy;
@@ -247,12 +247,7 @@ impl Inner {
     /// Handles a full disk by transferring leadership. Reports a retryable failure instead of a rejection,
     /// because an earlier attempt may already have written the command.
     async fn yield_for_disk_space(&self, reason: String) -> Attempt<Receipt> {
-        let tenure = self
-            .leader_state
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .as_ref()
-            .map(LeaderState::elapsed);
+        let tenure = self.leader_state.lock().as_ref().map(LeaderState::elapsed);
         // Every disk may be full, so limit how quickly leadership moves from node to node.
         if tenure.is_some_and(|tenure| tenure > MIN_LEADER_TENURE)
             && let Some(successor) = self.pick_successor()

@@ -4,7 +4,6 @@
 //! only from that leader. A cluster certificate does not prove membership, because a removed node could issue
 //! one. So this node asks known peers for the caller's key.
 
-use std::sync::PoisonError;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -47,7 +46,7 @@ impl Inner {
         // members, so it accepts the caller.
         let is_joining =
             !state.nodes.contains_key(&self.node) && !state.removed_nodes.contains_key(&self.node);
-        if is_joining || self.confirmed_peers().contains(subject) {
+        if is_joining || self.confirmed_peers.lock().contains(subject) {
             return true;
         }
         let other_nodes = state.nodes.values().filter(|node| node.id != self.node);
@@ -58,7 +57,7 @@ impl Inner {
         while let Some(reply) = replies.next().await {
             match reply {
                 KeyLookupResult::Key(key) if key == subject.key => {
-                    self.confirmed_peers().insert(subject.clone());
+                    self.confirmed_peers.lock().insert(subject.clone());
                     return true;
                 }
                 KeyLookupResult::Key(_) => return false,
@@ -69,10 +68,6 @@ impl Inner {
         tracing::debug!(node = %self.node, unknown = %subject.node, unknown_count, unsupported_count, "received a request from an unknown node");
         // During a rolling upgrade, older versions identify nodes by certificate only.
         unsupported_count > 0
-    }
-
-    fn confirmed_peers(&self) -> std::sync::MutexGuard<'_, std::collections::BTreeSet<CertSubject>> {
-        self.confirmed_peers.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     async fn lookup_key(&self, member: &Node, subject: NodeId) -> KeyLookupResult {

@@ -7,10 +7,11 @@
 use std::fmt::Debug;
 use std::io;
 use std::ops::{Bound, RangeBounds};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use openraft::storage::{IOFlushed, LogState, RaftLogStorage};
 use openraft::{EntryPayload, OptionalSend, RaftLogReader};
+use parking_lot::Mutex;
 use rocksdb::WriteBatch;
 use temps_wire::codec;
 
@@ -61,21 +62,13 @@ impl LogStore {
         Ok(Self { inner: Arc::new(Inner { disk, syncer, meta: Mutex::new(meta), cache }) })
     }
 
-    fn meta(&self) -> MutexGuard<'_, CachedMeta> {
-        self.inner.meta.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn cache(&self) -> MutexGuard<'_, TailCache> {
-        self.inner.cache.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Reads the entries in `[start, end)`, stopping after about `max_bytes`. The size limit never excludes
     /// the first entry.
     fn read(&self, start: u64, end: u64, max_bytes: usize) -> io::Result<Vec<LogEntry>> {
         if start >= end {
             return Ok(Vec::new());
         }
-        if let Some(entries) = self.cache().read(start, end, max_bytes) {
+        if let Some(entries) = self.inner.cache.lock().read(start, end, max_bytes) {
             return Ok(entries);
         }
         let mut entries = Vec::new();
@@ -123,7 +116,7 @@ impl RaftLogReader<TypeConfig> for LogStore {
     }
 
     async fn read_vote(&mut self) -> io::Result<Option<Vote>> {
-        Ok(self.meta().vote)
+        Ok(self.inner.meta.lock().vote)
     }
 }
 
@@ -131,7 +124,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     type LogReader = Self;
 
     async fn get_log_state(&mut self) -> io::Result<LogState<TypeConfig>> {
-        let meta = self.meta();
+        let meta = self.inner.meta.lock();
         Ok(LogState { last_purged_log_id: meta.last_purged, last_log_id: meta.last_log_id })
     }
 
@@ -144,7 +137,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         self.inner.disk.put(&mut batch, META, VOTE_KEY, vote);
         self.inner.disk.write(batch)?;
         self.inner.syncer.sync().await?;
-        self.meta().vote = Some(*vote);
+        self.inner.meta.lock().vote = Some(*vote);
         Ok(())
     }
 
@@ -175,9 +168,9 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         }
         self.inner.disk.write(batch)?;
         if let Some((last, _)) = appended_entries.last() {
-            self.meta().last_log_id = Some(last.log_id);
+            self.inner.meta.lock().last_log_id = Some(last.log_id);
         }
-        let mut cache = self.cache();
+        let mut cache = self.inner.cache.lock();
         for (entry, length) in appended_entries {
             cache.add(entry, length);
         }
@@ -191,23 +184,23 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         let mut batch = WriteBatch::default();
         self.inner.disk.remove_range(&mut batch, LOG, from.to_be_bytes(), u64::MAX.to_be_bytes());
         self.inner.disk.write(batch)?;
-        self.cache().truncate(from);
+        self.inner.cache.lock().truncate(from);
         {
-            let mut meta = self.meta();
+            let mut meta = self.inner.meta.lock();
             meta.last_log_id = meta.last_log_id.min(last_log_id).max(meta.last_purged);
         }
         self.inner.syncer.sync().await
     }
 
     async fn purge(&mut self, log_id: LogId) -> io::Result<()> {
-        let from = self.meta().last_purged.map_or(0, |id| id.index + 1);
+        let from = self.inner.meta.lock().last_purged.map_or(0, |id| id.index + 1);
         let end = from.max(log_id.index + 1);
         let mut batch = WriteBatch::default();
         self.inner.disk.put(&mut batch, META, PURGED_KEY, &log_id);
         self.inner.disk.remove_range(&mut batch, LOG, from.to_be_bytes(), end.to_be_bytes());
         self.inner.disk.write(batch)?;
-        self.cache().purge(log_id.index);
-        let mut meta = self.meta();
+        self.inner.cache.lock().purge(log_id.index);
+        let mut meta = self.inner.meta.lock();
         meta.last_purged = Some(log_id);
         meta.last_log_id = meta.last_log_id.max(Some(log_id));
         Ok(())

@@ -1,9 +1,10 @@
 //! Stores the latest snapshot atomically, and never replaces it with an older one.
 
 use std::io;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use openraft::Snapshot as RaftSnapshot;
+use parking_lot::Mutex;
 use rocksdb::WriteBatch;
 use temps_wire::codec;
 
@@ -31,7 +32,7 @@ impl SnapshotStore {
     }
 
     pub(crate) fn load(&self) -> io::Result<Option<Snapshot>> {
-        let _guard = self.lock.lock().unwrap_or_else(PoisonError::into_inner);
+        let _guard = self.lock.lock();
         let Some(meta) = self.disk.get::<SnapshotMeta>(SNAPSHOT, META_KEY)? else { return Ok(None) };
         match self.disk.get_bytes(SNAPSHOT, DATA_KEY)? {
             None => Err(corruption_error("the snapshot data is missing")),
@@ -47,7 +48,7 @@ impl SnapshotStore {
 
     /// Saves a snapshot durably. This call blocks.
     pub(crate) fn save(&self, meta: &SnapshotMeta, data: &[u8]) -> io::Result<()> {
-        let _guard = self.lock.lock().unwrap_or_else(PoisonError::into_inner);
+        let _guard = self.lock.lock();
         let stored_meta: Option<SnapshotMeta> = self.disk.get(SNAPSHOT, META_KEY)?;
         if stored_meta.is_some_and(|stored_meta| stored_meta.last_log_id > meta.last_log_id) {
             return Ok(());

@@ -12,8 +12,9 @@ use std::fs::File;
 use std::io::{self, Read, Seek, SeekFrom, Write};
 use std::os::unix::fs::FileExt;
 use std::path::Path;
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
+
+use parking_lot::Mutex;
 
 use super::{corruption_error, record};
 
@@ -96,7 +97,7 @@ impl SyncMarker {
 
     /// Records that all writes up to `sequence` are durable.
     pub(super) fn advance(&self, sequence: u64) -> io::Result<()> {
-        let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut state = self.state.lock();
         if sequence > state.sequence {
             // Write to the other slot, so that the last synced value survives a torn write.
             self.file.write_all_at(&encode(sequence), SLOT_OFFSETS[1 - state.synced_slot])?;
@@ -106,7 +107,7 @@ impl SyncMarker {
     }
 
     pub(super) fn sync(&self) -> io::Result<()> {
-        let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut state = self.state.lock();
         if state.sequence > state.synced_sequence {
             self.file.sync_data()?;
             state.synced_sequence = state.sequence;

@@ -1,12 +1,13 @@
 //! An in-process transport with fault injection.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures_util::{FutureExt, StreamExt};
+use parking_lot::Mutex;
 use temps_core::model::NodeId;
 use temps_ledger::Ledger;
 use temps_raft::{Peer, Pipeline, RaftLedger, Transport, TransportError};
@@ -44,27 +45,23 @@ pub(crate) struct Faults {
 }
 
 impl SimNetwork {
-    fn inner(&self) -> MutexGuard<'_, Inner> {
-        self.inner.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     pub(crate) fn seeded(seed: u64) -> Arc<Self> {
         let net = Self::default();
-        net.inner().rng_state = seed;
+        net.inner.lock().rng_state = seed;
         Arc::new(net)
     }
 
     pub(crate) fn listen(&self, address: &str, node: RaftLedger) {
-        self.inner().listeners.insert(address.to_owned(), node);
+        self.inner.lock().listeners.insert(address.to_owned(), node);
     }
 
     pub(crate) fn disconnect(&self, address: &str) {
-        self.inner().listeners.remove(address);
+        self.inner.lock().listeners.remove(address);
     }
 
     /// Silently drops all messages between `node` and `others`, in both directions.
     pub(crate) fn isolate(&self, node: u64, others: impl IntoIterator<Item = u64>) {
-        let mut inner = self.inner();
+        let mut inner = self.inner.lock();
         for other in others {
             inner.partitions.insert((node, other));
             inner.partitions.insert((other, node));
@@ -72,54 +69,54 @@ impl SimNetwork {
     }
 
     pub(crate) fn heal(&self) {
-        self.inner().partitions.clear();
-        self.inner().timeout_message_kind = None;
+        self.inner.lock().partitions.clear();
+        self.inner.lock().timeout_message_kind = None;
     }
 
     pub(crate) fn set_faults(&self, faults: Faults) {
-        self.inner().faults = faults;
+        self.inner.lock().faults = faults;
     }
 
     pub(crate) fn delay_votes(&self, delay: Duration) {
-        self.inner().vote_delay = delay;
+        self.inner.lock().vote_delay = delay;
     }
 
     /// Until the network is healed, calls of this kind time out unless they complete immediately.
     pub(crate) fn time_out_calls(&self, kind: &'static str) {
-        self.inner().timeout_message_kind = Some(kind);
+        self.inner.lock().timeout_message_kind = Some(kind);
     }
 
     /// Holds back the responses to messages that contain `text`, until [`Self::release_response`] is called.
     pub(crate) fn hold_responses_to(&self, text: &'static str) {
-        self.inner().hold_pattern = Some(text);
+        self.inner.lock().hold_pattern = Some(text);
     }
 
     pub(crate) fn held_count(&self) -> usize {
-        self.inner().held_responses.len()
+        self.inner.lock().held_responses.len()
     }
 
     pub(crate) fn release_response(&self, node: u64) {
-        self.inner().held_responses.remove(&node);
+        self.inner.lock().held_responses.remove(&node);
     }
 
     async fn hold_if_matching(&self, node: u64, message: &[u8]) {
-        let hold_pattern = self.inner().hold_pattern;
+        let hold_pattern = self.inner.lock().hold_pattern;
         if hold_pattern
             .is_some_and(|text| message.windows(text.len()).any(|window| window == text.as_bytes()))
         {
             let (release_tx, release_rx) = oneshot::channel();
-            self.inner().held_responses.insert(node, release_tx);
+            self.inner.lock().held_responses.insert(node, release_tx);
             let _ = release_rx.await;
         }
     }
 
     pub(crate) fn sent_count(&self, kind: &str) -> u64 {
-        self.inner().sent_counts.get(kind).copied().unwrap_or(0)
+        self.inner.lock().sent_counts.get(kind).copied().unwrap_or(0)
     }
 
     /// Returns the delay for a message, or `None` if it is dropped.
     fn sample_delay(&self, from: u64, to: u64) -> Option<Duration> {
-        let mut inner = self.inner();
+        let mut inner = self.inner.lock();
         if inner.partitions.contains(&(from, to)) {
             return None;
         }
@@ -159,7 +156,7 @@ impl SimTransport {
     }
 
     fn find_node(&self, address: &str) -> Result<RaftLedger, TransportError> {
-        let node = self.net.inner().listeners.get(address).cloned();
+        let node = self.net.inner.lock().listeners.get(address).cloned();
         node.ok_or_else(|| TransportError::Unreachable(format!("no node is listening at {address}")))
     }
 
@@ -213,13 +210,13 @@ impl RemoteCall<ReadIndexResponse, temps_raft::MessageError> for ReadIndexCall {
 #[async_trait]
 impl Transport for SimTransport {
     async fn raft(&self, peer: Peer<'_>, kind: &'static str, body: Bytes) -> Result<Bytes, TransportError> {
-        *self.net.inner().sent_counts.entry(kind.to_owned()).or_default() += 1;
+        *self.net.inner.lock().sent_counts.entry(kind.to_owned()).or_default() += 1;
         let call = self.round_trip(peer, RaftCall(kind, body.clone()));
-        if self.net.inner().timeout_message_kind == Some(kind) {
+        if self.net.inner.lock().timeout_message_kind == Some(kind) {
             return call.now_or_never().unwrap_or(Err(TransportError::Unreachable("timed out".to_owned())));
         }
         let response = call.await;
-        let delay = self.net.inner().vote_delay;
+        let delay = self.net.inner.lock().vote_delay;
         if kind == "vote" && !delay.is_zero() {
             tokio::time::sleep(delay).await;
         }
@@ -228,7 +225,7 @@ impl Transport for SimTransport {
     }
 
     async fn pipeline(&self, peer: Peer<'_>) -> Result<Option<Pipeline>, TransportError> {
-        *self.net.inner().sent_counts.entry("stream".to_owned()).or_default() += 1;
+        *self.net.inner.lock().sent_counts.entry("stream".to_owned()).or_default() += 1;
         self.find_node(peer.address)?;
         let (messages, outgoing) = Pipeline::channel();
         let (link, node, address) = (self.clone(), peer.node, peer.address.to_owned());

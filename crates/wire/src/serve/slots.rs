@@ -5,8 +5,9 @@
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use temps_core::routing::clients::client_key;
 use tokio::sync::Notify;
 
@@ -47,7 +48,7 @@ impl Slots {
     #[must_use]
     pub fn take(&self, address: PeerAddress) -> Option<Slot> {
         let address = address.0.map(client_key);
-        let mut holders = lock(&self.holders);
+        let mut holders = self.holders.lock();
         if holders.counts.get(&address).is_some_and(|count| *count >= self.max_per_address) {
             return None;
         }
@@ -90,7 +91,7 @@ impl Slot {
 
     /// Releases the slot early, because its holder is no longer anonymous. Returns whether it was still held.
     pub fn release(&self) -> bool {
-        lock(&self.holders).remove(self.id).is_some()
+        self.holders.lock().remove(self.id).is_some()
     }
 }
 
@@ -98,10 +99,6 @@ impl Drop for Slot {
     fn drop(&mut self) {
         self.release();
     }
-}
-
-fn lock(holders: &Mutex<Holders>) -> MutexGuard<'_, Holders> {
-    holders.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 #[cfg(test)]
@@ -122,6 +119,6 @@ mod tests {
             assert_eq!(held.iter().position(is_displaced), Some(expected));
         }
         drop(held);
-        assert!(slots.holders.lock().unwrap().counts.is_empty());
+        assert!(slots.holders.lock().counts.is_empty());
     }
 }

@@ -4,7 +4,7 @@
 use std::convert::Infallible;
 use std::io::{self, Read};
 use std::net::Ipv4Addr;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use futures_util::StreamExt;
@@ -15,6 +15,7 @@ use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper::{Method, Request, Response, StatusCode};
 use hyper_util::rt::TokioIo;
+use parking_lot::Mutex;
 use tokio::net::TcpListener;
 use tokio_util::task::AbortOnDropHandle;
 
@@ -41,9 +42,8 @@ pub(super) async fn serve(chunks: ChunkStream) -> io::Result<ContextServer> {
             let chunks = Arc::clone(&chunks);
             let service = service_fn(move |request: Request<hyper::body::Incoming>| {
                 let path_matches = request.uri().path() == path;
-                let body = (path_matches && request.method() == Method::GET)
-                    .then(|| chunks.lock().unwrap_or_else(PoisonError::into_inner).take())
-                    .flatten();
+                let body =
+                    (path_matches && request.method() == Method::GET).then(|| chunks.lock().take()).flatten();
                 async move {
                     let mut response = Response::new(match body {
                         Some(chunks) => {

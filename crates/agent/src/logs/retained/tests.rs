@@ -84,7 +84,7 @@ fn retains_log_without_other_instance_files() {
     let log_dir = retained_logs.log_dir(InstanceId(7));
     assert_eq!(last_lines(&log_dir, 9), ["before", "last words"]);
     assert!(!log_dir.join("home").exists());
-    assert_eq!(retained_logs.index()[&InstanceId(7)].owner, "shop");
+    assert_eq!(retained_logs.index.lock()[&InstanceId(7)].owner, "shop");
 }
 
 #[test]

@@ -8,7 +8,6 @@ use temps_core::model::{
 };
 
 use super::Harness;
-use crate::mutex::lock;
 use crate::testing::digest;
 
 fn deploy((project, source): (&str, &str)) -> Command {
@@ -56,7 +55,7 @@ async fn keeps_the_source_of_a_live_release_for_a_rebuild() {
     let mut state = state_after(["a", "b", "c", "d", "e"].map(|source| deploy(("small", source))));
     let id = state.environment("small", "production").unwrap().id;
     state.environments.get_mut(&id).unwrap().current = state.releases.keys().next().copied();
-    *lock(&harness.ledger.state) = Arc::new(state);
+    *harness.ledger.state.lock() = Arc::new(state);
     let (stored_digests, start) = (["a", "b"].map(digest).into(), Instant::now());
     let later = start + Duration::from_secs(100 * 86_400);
     harness.reconciler.track_unused_artifacts(&stored_digests, start);
@@ -69,7 +68,7 @@ async fn keeps_the_newest_stored_source_of_each_project_while_the_disk_has_space
     let mut harness = Harness::new();
     let deployments =
         [("shop", "a"), ("blog", "b"), ("shop", "c"), ("shop", "d"), ("small", "e")].map(deploy);
-    *lock(&harness.ledger.state) = Arc::new(state_after(deployments));
+    *harness.ledger.state.lock() = Arc::new(state_after(deployments));
     let (stored_digests, start) = (["a", "b", "c", "e"].map(digest).into(), Instant::now());
     harness.reconciler.track_unused_artifacts(&stored_digests, start);
     for now in (1..4).map(|days| start + Duration::from_secs(days * 86_400)) {
@@ -102,7 +101,7 @@ async fn keeps_the_image_of_the_last_failed_deployment_until_a_later_one_succeed
                 image.map(|image| Artifact::bundle(digest(image), 1));
         }
         let mut harness = Harness::new();
-        *lock(&harness.ledger.state) = Arc::new(state);
+        *harness.ledger.state.lock() = Arc::new(state);
         harness.reconciler.node_monitor.condition.free_disk = Some(free_disk);
         let (stored_digests, start) = (["c", "d"].map(digest).into(), Instant::now());
         let later = start + Duration::from_secs(86_400);

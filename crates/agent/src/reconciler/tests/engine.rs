@@ -1,6 +1,5 @@
 //! Tests with a container engine that hangs, loses containers, or is shared with other clients.
 
-use std::sync::PoisonError;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
@@ -250,7 +249,7 @@ async fn check_transient_start_error(time_limit: Duration) {
     let mut harness = Harness::new();
     for _ in 0..2 {
         let error = StartError::Unavailable("the engine does not answer".to_owned());
-        harness.runtime.start_errors.lock().unwrap_or_else(PoisonError::into_inner).push_back(error);
+        harness.runtime.start_errors.lock().push_back(error);
     }
     harness.assign(worker_task(DesiredState::Run, ObservedState::Pending));
     harness.reconciler.initialize();
@@ -273,7 +272,7 @@ async fn removes_instance_stopped_during_start_backoff() {
     let mut harness = Harness::new();
     for _ in 0..100 {
         let error = StartError::Unavailable("the engine does not answer".to_owned());
-        harness.runtime.start_errors.lock().unwrap_or_else(PoisonError::into_inner).push_back(error);
+        harness.runtime.start_errors.lock().push_back(error);
     }
     harness.assign(worker_task(DesiredState::Run, ObservedState::Pending));
     harness.reconciler.initialize();
@@ -291,7 +290,7 @@ async fn reports_real_exit_when_start_response_was_lost() {
     // The response to the first start request never arrived, and the instance exited before the second
     // request.
     let errors = [StartError::Unavailable("no answer".to_owned()), StartError::AlreadyExited];
-    harness.runtime.start_errors.lock().unwrap_or_else(PoisonError::into_inner).extend(errors);
+    harness.runtime.start_errors.lock().extend(errors);
     harness.assign(worker_task(DesiredState::Run, ObservedState::Pending));
     harness.reconciler.initialize();
     harness.run_until("first start attempt", |h| h.runtime.call_count("start i7") == 1).await;
@@ -333,15 +332,15 @@ async fn check_command_decides_readiness_unless_engine_hangs() {
         .await;
     assert!(harness.runtime.call_count("check i7 am-i-well") >= 2);
     let fail_checks = |harness: &Harness, times: usize| {
-        let mut check_errors = harness.runtime.check_errors.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut check_errors = harness.runtime.check_errors.lock();
         check_errors.extend(std::iter::repeat_n("no queue".to_owned(), times));
     };
-    *harness.runtime.problem.lock().unwrap_or_else(PoisonError::into_inner) = Some("it hangs".to_owned());
+    *harness.runtime.problem.lock() = Some("it hangs".to_owned());
     fail_checks(&harness, 5);
     let initial_call_count = harness.runtime.calls().len();
     harness.run_until("five checks failed", |h| h.runtime.calls().len() >= initial_call_count + 5).await;
     assert_eq!(harness.local_instance().map(|l| l.health.observed), Some(ObservedState::Ready));
-    *harness.runtime.problem.lock().unwrap_or_else(PoisonError::into_inner) = None;
+    *harness.runtime.problem.lock() = None;
     fail_checks(&harness, 1_000);
     harness.run_until("instance marked unready", |h| h.view.borrow().unready.contains(&I7)).await;
     assert_eq!(

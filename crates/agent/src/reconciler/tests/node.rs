@@ -2,7 +2,6 @@
 //! the lease.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::PoisonError;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
@@ -240,7 +239,7 @@ async fn check_node_reports(time_limit: Duration) {
     harness.reconciler.assignment.facts = harness.reported_facts().expect("facts were reported");
 
     let problem = "the engine does not answer".to_owned();
-    *harness.runtime.problem.lock().unwrap_or_else(PoisonError::into_inner) = Some(problem.clone());
+    *harness.runtime.problem.lock() = Some(problem.clone());
     let started_at = std::time::Instant::now();
     harness.run_until("problem reported", |h| h.reported_facts().is_some_and(|f| f.problem.is_some())).await;
     assert!(
@@ -250,7 +249,7 @@ async fn check_node_reports(time_limit: Duration) {
     );
     harness.reconciler.assignment.facts = harness.reported_facts().expect("facts were reported");
     assert_eq!(harness.reconciler.assignment.facts.problem, Some(problem));
-    *harness.runtime.problem.lock().unwrap_or_else(PoisonError::into_inner) = None;
+    *harness.runtime.problem.lock() = None;
     harness.run_until("problem cleared", |h| h.reported_facts().is_some_and(|f| f.problem.is_none())).await;
 }
 

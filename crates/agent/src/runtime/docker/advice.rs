@@ -5,7 +5,7 @@ use std::net::Ipv4Addr;
 use bollard::models::Network;
 use ipnet::Ipv4Net;
 
-use super::engine::{Engine, EngineError, QUICK_TIMEOUT, lock};
+use super::engine::{Engine, EngineError, QUICK_TIMEOUT};
 use super::network::{self, daemon_settings, ipv6, mtu};
 use super::{DockerRuntime, Limitation};
 use crate::host::routes;
@@ -79,7 +79,7 @@ impl DockerRuntime {
         }
         let settings = daemon_settings::read(&self.engine).await;
         let Advice { text, fix } = ipv6::obstacle(&self.engine, &settings).await.or_else(|| {
-            let reason = lock(&self.ipv6_refusal).clone()?;
+            let reason = self.ipv6_refusal.lock().clone()?;
             Some(Advice::new(format!("Docker refused it: {reason}"), "see `journalctl -u docker`"))
         })?;
         Some(Advice::new(

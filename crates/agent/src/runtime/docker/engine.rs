@@ -8,7 +8,7 @@ use std::collections::{HashMap, VecDeque};
 use std::future::Future;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use bollard::Docker;
@@ -18,11 +18,11 @@ use bollard::query_parameters::{
     ListContainersOptionsBuilder, RemoveContainerOptionsBuilder, WaitContainerOptionsBuilder,
 };
 use futures_util::StreamExt;
+use parking_lot::Mutex;
 use temps_core::text::docker::DockerMessage;
 
 use super::api_version;
 use super::container::CLUSTER_LABEL;
-pub(super) use crate::mutex::lock;
 
 /// Timeout for calls that the engine serves from memory.
 pub(super) const QUICK_TIMEOUT: Duration = Duration::from_secs(5);
@@ -104,7 +104,7 @@ impl Engine {
     /// # Errors
     /// Fails if the engine is unavailable.
     pub async fn docker(&self) -> Result<Docker, EngineError> {
-        if let Some(docker) = lock(&self.docker).clone() {
+        if let Some(docker) = self.docker.lock().clone() {
             return Ok(docker);
         }
         let socket = self.socket.to_string_lossy();
@@ -113,8 +113,8 @@ impl Engine {
             Ok(result) => self.map_result(result)?,
             Err(_) => return Err(self.timeout_error(QUICK_TIMEOUT)),
         };
-        *lock(&self.info) = None;
-        *lock(&self.docker) = Some(docker.clone());
+        *self.info.lock() = None;
+        *self.docker.lock() = Some(docker.clone());
         Ok(docker)
     }
 
@@ -128,11 +128,11 @@ impl Engine {
     pub(crate) async fn info(&self) -> Result<Arc<SystemInfo>, EngineError> {
         // Reconnecting clears the cache.
         self.docker().await?;
-        if let Some(info) = lock(&self.info).clone() {
+        if let Some(info) = self.info.lock().clone() {
             return Ok(info);
         }
         let info = Arc::new(self.call(SLOW_TIMEOUT, |docker| async move { docker.info().await }).await?);
-        *lock(&self.info) = Some(Arc::clone(&info));
+        *self.info.lock() = Some(Arc::clone(&info));
         Ok(info)
     }
 
@@ -227,8 +227,8 @@ impl Engine {
 
     /// Records the start of an outage and drops the client, so that the API version is renegotiated.
     pub(super) fn mark_down(&self) {
-        *lock(&self.docker) = None;
-        let mut outages = lock(&self.outages);
+        *self.docker.lock() = None;
+        let mut outages = self.outages.lock();
         if outages.back().is_none_or(|last_outage| last_outage.end.is_some()) {
             if outages.len() == MAX_OUTAGES {
                 outages.pop_front();
@@ -239,7 +239,7 @@ impl Engine {
 
     /// Returns the recorded outages, oldest first.
     pub(super) fn outages(&self) -> Vec<Outage> {
-        lock(&self.outages).iter().copied().collect()
+        self.outages.lock().iter().copied().collect()
     }
 
     fn map_result<T>(&self, result: Result<T, BollardError>) -> Result<T, EngineError> {
@@ -271,7 +271,7 @@ impl Engine {
     }
 
     fn mark_up(&self) {
-        if let Some(last_outage) = lock(&self.outages).back_mut()
+        if let Some(last_outage) = self.outages.lock().back_mut()
             && last_outage.end.is_none()
         {
             last_outage.end = Some(SystemTime::now());
@@ -284,7 +284,7 @@ impl Engine {
             409 => EngineError::Conflict(message),
             400 if DockerMessage::UnsupportedApiVersion.matches(&message) => {
                 // The engine was replaced by one that supports other API versions.
-                *lock(&self.docker) = None;
+                *self.docker.lock() = None;
                 self.unavailable_error(message)
             }
             500.. if DockerMessage::Restarting.matches(&message) => self.unavailable_error(message),

@@ -4,12 +4,11 @@
 //! millisecond normally, but seconds while the engine is busy.
 
 use std::collections::BTreeMap;
-use std::sync::Mutex;
 
+use parking_lot::Mutex;
 use temps_core::model::InstanceId;
 
 use super::container::Container;
-use super::engine::lock;
 use crate::host::proc::Process;
 
 /// For each instance, the ID of its current run and its init process. Omits instances whose process this
@@ -21,14 +20,16 @@ impl LivenessTracker {
     /// Records a container that the engine has just reported as running.
     pub(super) fn track(&self, container: &Container) {
         if let Some((instance, process)) = container.instance.zip(init_process(container)) {
-            lock(&self.0).insert(instance, (container.incarnation(), process));
+            self.0.lock().insert(instance, (container.incarnation(), process));
         }
     }
 
     /// Returns whether this run of the instance is known to be alive. If the result is `false`, the caller
     /// must query the engine.
     pub(super) fn is_running(&self, instance: InstanceId, incarnation: &str) -> bool {
-        let process = lock(&self.0)
+        let process = self
+            .0
+            .lock()
             .get(&instance)
             .filter(|(known_incarnation, _)| known_incarnation == incarnation)
             .map(|(_, process)| *process);
@@ -36,7 +37,7 @@ impl LivenessTracker {
     }
 
     pub(super) fn forget(&self, instance: InstanceId) {
-        lock(&self.0).remove(&instance);
+        self.0.lock().remove(&instance);
     }
 }
 

@@ -4,11 +4,8 @@
 //! common on a busy machine. The kernel's log would name the container, but only root may read it. So a SIGKILL
 //! that has no other explanation counts as an OOM kill if the machine had one at about that time.
 
-use std::sync::Mutex;
-
 use jiff::{SignedDuration, Timestamp};
-
-use super::engine::lock;
+use parking_lot::Mutex;
 
 /// Maximum time from an OOM kill to the exit that the engine records.
 const MAX_EXIT_DELAY: SignedDuration = SignedDuration::from_secs(30);
@@ -23,14 +20,14 @@ impl OomKills {
 
     /// Call this every few seconds while an instance runs, because a kill gets the time at which it is observed.
     pub(super) fn observe(&self, count: u64, now: Timestamp) {
-        let mut state = lock(&self.0);
+        let mut state = self.0.lock();
         if count > state.0 {
             *state = (count, Some(now));
         }
     }
 
     pub(super) fn explains_exit_at(&self, exited_at: Timestamp) -> bool {
-        lock(&self.0).1.is_some_and(|killed_at| exited_at.duration_since(killed_at) <= MAX_EXIT_DELAY)
+        self.0.lock().1.is_some_and(|killed_at| exited_at.duration_since(killed_at) <= MAX_EXIT_DELAY)
     }
 }
 

@@ -7,18 +7,19 @@
 //! all containers.
 
 use std::collections::{HashMap, VecDeque};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use bollard::errors::Error as BollardError;
 use bollard::models::{EventMessage, EventMessageTypeEnum};
 use bollard::query_parameters::{EventsOptions, EventsOptionsBuilder};
 use futures_util::StreamExt;
+use parking_lot::Mutex;
 use tokio::sync::{broadcast, watch};
 use tokio::task::AbortHandle;
 
 use super::container::{CLUSTER_LABEL, ResourceOwner};
-use super::engine::{Engine, lock};
+use super::engine::Engine;
 
 /// Delay before reconnecting to an unavailable engine.
 const RETRY_DELAY: Duration = Duration::from_millis(500);
@@ -73,7 +74,7 @@ impl EventWatcher {
 
     /// Returns whether a `die` event was received for the container.
     pub(super) fn has_died(&self, container: &str) -> bool {
-        lock(&self.hub.dead_containers).iter().any(|dead_id| dead_id == container)
+        self.hub.dead_containers.lock().iter().any(|dead_id| dead_id == container)
     }
 }
 
@@ -102,7 +103,7 @@ impl EventSubscription {
 }
 
 fn push_bounded<T>(queue: &Mutex<VecDeque<T>>, item: T) {
-    let mut queue = lock(queue);
+    let mut queue = queue.lock();
     if queue.len() == QUEUE_CAPACITY {
         queue.pop_front();
     }
@@ -159,7 +160,7 @@ impl EventHub {
 
     /// Wakes all waiters after connecting, since events may have been missed.
     fn on_connect(&self) {
-        lock(&self.expected_events).clear();
+        self.expected_events.lock().clear();
         let _ = self.events.send(None);
         self.changes.send_modify(|n| *n += 1);
     }
@@ -190,7 +191,7 @@ impl EventHub {
         }
         // There may be no receivers.
         let _ = self.events.send(container.map(Arc::from));
-        let mut expected_events = lock(&self.expected_events);
+        let mut expected_events = self.expected_events.lock();
         match expected_events
             .iter()
             .position(|(id, expected_action)| Some(id.as_str()) == container && *expected_action == action)

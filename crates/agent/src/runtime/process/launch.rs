@@ -5,7 +5,6 @@ use std::fs::File;
 use std::io;
 use std::path::Path;
 use std::process::Stdio;
-use std::sync::PoisonError;
 use std::time::Duration;
 
 use temps_core::model::RuntimeKind;
@@ -39,8 +38,7 @@ pub(super) async fn launch(
         directory: bundle,
         environment: build_environment(job, &dir.home(), record.port),
     };
-    let lock_environments = || runtime.environments.lock().unwrap_or_else(PoisonError::into_inner);
-    lock_environments().insert(dir.id, launch.environment.clone());
+    runtime.environments.lock().insert(dir.id, launch.environment.clone());
     let mut supervisor = spawn_supervisor(runtime, dir, acquire_lock(dir).await?)?;
     // Set the application's priority first, so that it is inherited. Then protect the supervisor, which must
     // outlive the application to record its exit.

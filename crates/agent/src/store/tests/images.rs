@@ -1,11 +1,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures_util::{StreamExt, stream};
+use parking_lot::Mutex;
 use sha2::{Digest, Sha256};
 use temps_core::model::{Artifact, ArtifactKind, NodeId};
 
@@ -65,12 +66,7 @@ impl FakeNodes {
     }
 
     fn requests(&self) -> Vec<(u64, String)> {
-        self.requests
-            .lock()
-            .expect("not poisoned")
-            .iter()
-            .map(|(node, digest, _)| (node.0, digest.clone()))
-            .collect()
+        self.requests.lock().iter().map(|(node, digest, _)| (node.0, digest.clone())).collect()
     }
 }
 
@@ -80,13 +76,13 @@ impl Fetch for FakeNodes {
         let reachable_node = from.iter().find_map(|node| Some((node, self.stores.get(node)?)));
         let (node, (store, limit)) =
             reachable_node.ok_or_else(|| io::Error::other("no node is reachable"))?;
-        self.requests.lock().expect("not poisoned").push((*node, digest.to_owned(), offset));
+        self.requests.lock().push((*node, digest.to_owned(), offset));
         let mut content = Vec::new();
         let mut reader = store.read(digest, offset).await?;
         while let Some(part) = reader.next().await {
             content.extend_from_slice(&part?);
         }
-        let mut remaining_bytes = limit.lock().expect("not poisoned");
+        let mut remaining_bytes = limit.lock();
         let send_len = content.len().min(*remaining_bytes);
         *remaining_bytes -= send_len;
         let mut response = vec![Ok(Bytes::copy_from_slice(&content[..send_len]))];
@@ -180,7 +176,7 @@ async fn image_fetch_resumes_from_another_holder() {
     let nodes = FakeNodes::new([(2, &remote_store, 0), (3, &remote_store, usize::MAX)]);
     local_store.fetch(&image, &SOURCE_NODES, &nodes).await.expect("fetched");
     assert!(local_store.has(&image.digest) && changes.has_changed().expect("the channel is open"));
-    let requests = nodes.requests.lock().expect("not poisoned").clone();
+    let requests = nodes.requests.lock().clone();
     let missing_bytes =
         |(_, name, offset): &(NodeId, String, u64)| remote_store.size_of(name).expect("stored") - offset;
     let fetched_bytes: u64 = requests.iter().filter(|(node, ..)| node.0 == 3).map(missing_bytes).sum();
@@ -212,7 +208,7 @@ async fn copies_chunks_while_the_image_is_being_stored() {
         tokio::join!(store_slowly, Arc::clone(&local_store).follow_export("image", NodeId(2), &nodes))
     };
     let (image, _pin) = tokio::time::timeout(Duration::from_secs(60), both).await.expect("both finish");
-    nodes.requests.lock().expect("not poisoned").clear();
+    nodes.requests.lock().clear();
     local_store.fetch(&image, &SOURCE_NODES, &nodes).await.expect("fetched");
     assert_eq!(nodes.requests(), [(2, image.digest)]);
 }
@@ -225,7 +221,7 @@ async fn fetches_only_missing_chunks() {
     let image2 = store_image(&remote_store, &[b"base", b"libs", b"two", b"two"]);
     let nodes = FakeNodes::new([(2, &remote_store, usize::MAX)]);
     local_store.fetch(&image1, &SOURCE_NODES, &nodes).await.expect("fetched");
-    nodes.requests.lock().expect("not poisoned").clear();
+    nodes.requests.lock().clear();
     let (result1, result2) = tokio::join!(
         local_store.fetch(&image2, &SOURCE_NODES, &nodes),
         local_store.fetch(&image2, &SOURCE_NODES, &nodes)
@@ -248,7 +244,7 @@ async fn detects_and_refetches_only_corrupt_chunk() {
     assert!(local_store.read(&digest(b"evil"), 0).await.is_err());
     assert!(!local_store.has(&image.digest), "the image is now incomplete");
     local_store.delete(&image.digest).await.expect("deleting an incomplete image is a no-op");
-    nodes.requests.lock().expect("not poisoned").clear();
+    nodes.requests.lock().clear();
     local_store.fetch(&image, &SOURCE_NODES, &nodes).await.expect("fetched");
     assert_eq!(nodes.requests(), [(2, digest(b"evil"))]);
     assert_eq!(read_all(&local_store, &digest(b"evil"), 0).await, b"evil");

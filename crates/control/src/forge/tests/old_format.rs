@@ -1,10 +1,11 @@
 //! The ledger of a cluster that cannot store problems and refusals yet.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
+use parking_lot::Mutex;
 use temps_core::apply::apply;
 use temps_core::command::{Entry, Receipt};
 use temps_core::model::{ClusterState, Index, Millis, NodeId};
@@ -37,7 +38,7 @@ impl Ledger for OldFormatLedger {
     }
 
     fn state(&self) -> Arc<ClusterState> {
-        Arc::clone(&self.state.lock().unwrap())
+        Arc::clone(&self.state.lock())
     }
 
     fn changes(&self) -> watch::Receiver<Index> {
@@ -54,7 +55,7 @@ impl Ledger for OldFormatLedger {
         assert_eq!(version, MACHINES_FORMAT, "{command:?}");
         let entry = Entry { version, clock: self.now(), wall_time: wall_clock(), key, actor, command };
         let index = self.state().index + 1;
-        let receipt = apply(Arc::make_mut(&mut *self.state.lock().unwrap()), index, &entry);
+        let receipt = apply(Arc::make_mut(&mut *self.state.lock()), index, &entry);
         self.changes.send_replace(index);
         Ok(receipt)
     }

@@ -2,10 +2,11 @@
 //! crash, restart, become leader, and be paused at breakpoints.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use async_trait::async_trait;
+use parking_lot::Mutex;
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 use temps_core::apply::apply;
@@ -52,7 +53,7 @@ impl Replica {
     }
 
     fn apply(&self, index: Index, entry: &Entry) -> Receipt {
-        let receipt = apply(Arc::make_mut(&mut self.state.lock().unwrap()), index, entry);
+        let receipt = apply(Arc::make_mut(&mut self.state.lock()), index, entry);
         self.changes.send_replace(index);
         receipt
     }
@@ -89,7 +90,7 @@ impl FakeRaftGroup {
 
     /// Starts a node and rebuilds its state by replaying the log.
     pub(super) fn join(self: &Arc<Self>, node: NodeId) -> Arc<dyn Ledger> {
-        let mut inner = self.inner.lock().unwrap();
+        let mut inner = self.inner.lock();
         let replica = Arc::new(Replica::replay(&inner.entries, inner.leadership));
         inner.replicas.insert(node, Arc::clone(&replica));
         Arc::new(ReplicaLedger { node, replica, group: Arc::clone(self) })
@@ -97,11 +98,11 @@ impl FakeRaftGroup {
 
     /// Removes a crashed node, which then receives no more log entries.
     pub(super) fn leave(&self, node: NodeId) {
-        self.inner.lock().unwrap().replicas.remove(&node);
+        self.inner.lock().replicas.remove(&node);
     }
 
     pub(super) fn elect(&self, leader: Option<NodeId>) {
-        let mut inner = self.inner.lock().unwrap();
+        let mut inner = self.inner.lock();
         inner.leadership = Leadership { term: inner.leadership.term + 1, leader };
         for replica in inner.replicas.values() {
             replica.leadership.send_replace(inner.leadership);
@@ -109,7 +110,7 @@ impl FakeRaftGroup {
     }
 
     pub(super) fn leader(&self) -> Option<NodeId> {
-        self.inner.lock().unwrap().leadership.leader
+        self.inner.lock().leadership.leader
     }
 
     /// Commits a command from a client other than the notifiers. Returns `None` if there is no leader.
@@ -119,7 +120,7 @@ impl FakeRaftGroup {
 
     /// Commits a proposal from any running node, provided that there is a leader.
     fn append(&self, proposer: NodeId, proposal: Proposal) -> Option<Receipt> {
-        let mut inner = self.inner.lock().unwrap();
+        let mut inner = self.inner.lock();
         inner.leadership.leader?;
         inner.replicas.get(&proposer)?;
         let Proposal { key, actor, command } = proposal;
@@ -128,7 +129,7 @@ impl FakeRaftGroup {
         inner.entries.push(entry.clone());
         let index = inner.entries.len() as Index;
         let receipts: Vec<_> = inner.replicas.values().map(|replica| replica.apply(index, &entry)).collect();
-        let state = inner.replicas.values().next()?.state.lock().unwrap().clone();
+        let state = inner.replicas.values().next()?.state.lock().clone();
         let new_notifications = state.notifications.queue.range(EventId { index, position: 0 }..);
         inner
             .all_notifications
@@ -140,13 +141,13 @@ impl FakeRaftGroup {
     }
 
     pub(super) fn all_notifications(&self) -> BTreeMap<EventId, Notification> {
-        self.inner.lock().unwrap().all_notifications.clone()
+        self.inner.lock().all_notifications.clone()
     }
 
     /// Returns the states of all running nodes.
     pub(super) fn states(&self) -> Vec<Arc<ClusterState>> {
-        let inner = self.inner.lock().unwrap();
-        inner.replicas.values().map(|replica| replica.state.lock().unwrap().clone()).collect()
+        let inner = self.inner.lock();
+        inner.replicas.values().map(|replica| replica.state.lock().clone()).collect()
     }
 
     /// Waits until the state satisfies `predicate`.
@@ -159,13 +160,13 @@ impl FakeRaftGroup {
     /// forever.
     pub(super) fn set_breakpoint(&self, point: PausePoint) -> oneshot::Receiver<()> {
         let (tx, rx) = oneshot::channel();
-        *self.breakpoint.lock().unwrap() = Some((point, tx));
+        *self.breakpoint.lock() = Some((point, tx));
         rx
     }
 
     /// Blocks forever if a breakpoint is set at `point`; otherwise returns immediately.
     pub(super) async fn pause_if_breakpoint(&self, point: PausePoint) {
-        let breakpoint = self.breakpoint.lock().unwrap().take_if(|(target, _)| *target == point);
+        let breakpoint = self.breakpoint.lock().take_if(|(target, _)| *target == point);
         if let Some((_, tx)) = breakpoint {
             tx.send(()).unwrap();
             std::future::pending::<()>().await;
@@ -173,7 +174,7 @@ impl FakeRaftGroup {
     }
 
     fn random_fault_code(&self) -> u32 {
-        self.rng.lock().unwrap().random_range(0..PROPOSALS_PER_TIMEOUT * 2)
+        self.rng.lock().random_range(0..PROPOSALS_PER_TIMEOUT * 2)
     }
 
     fn now(&self) -> Millis {
@@ -195,7 +196,7 @@ impl Ledger for ReplicaLedger {
     }
 
     fn state(&self) -> Arc<ClusterState> {
-        Arc::clone(&self.replica.state.lock().unwrap())
+        Arc::clone(&self.replica.state.lock())
     }
 
     fn changes(&self) -> watch::Receiver<Index> {

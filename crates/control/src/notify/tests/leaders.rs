@@ -2,13 +2,14 @@
 //! and that no receiver blocks another.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use aws_lc_rs::hmac;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use parking_lot::Mutex;
 use rand::rngs::StdRng;
 use rand::seq::{IteratorRandom, SliceRandom};
 use rand::{Rng, SeedableRng};
@@ -209,10 +210,8 @@ async fn run_simulation(seed: u64) {
     );
     let rng = Mutex::new(StdRng::seed_from_u64(seed));
     let failing_server =
-        WebhookServer::start(
-            move |_| if rng.lock().unwrap().random_ratio(1, 20) { (500, "") } else { (200, "") },
-        )
-        .await;
+        WebhookServer::start(move |_| if rng.lock().random_ratio(1, 20) { (500, "") } else { (200, "") })
+            .await;
     let hanging_requests: BTreeSet<usize> = (0..2).map(|_| nodes.rng.random_range(0..EVENT_COUNT)).collect();
     let hanging_server = WebhookServer::start_slow(move |number| {
         let should_hang = hanging_requests.contains(&number);

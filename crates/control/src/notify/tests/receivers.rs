@@ -3,8 +3,8 @@
 use std::convert::Infallible;
 use std::net::SocketAddr;
 use std::pin::Pin;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex};
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -14,6 +14,7 @@ use http_body_util::{BodyExt, Full, Limited};
 use hyper::body::Incoming;
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
+use parking_lot::Mutex;
 use rcgen::{BasicConstraints, CertificateParams, IsCa, Issuer, KeyPair};
 use rustls::ServerConfig;
 use rustls::crypto::aws_lc_rs::default_provider;
@@ -136,7 +137,7 @@ impl WebhookServer {
 
     /// Adds a `Location` header with this URL to all further responses.
     pub(super) fn set_location_header(&self, url: &str) {
-        *self.shared.location_header.lock().unwrap() = Some(url.to_owned());
+        *self.shared.location_header.lock() = Some(url.to_owned());
     }
 
     pub(super) async fn wait_for_requests(&self, count: usize) {
@@ -164,7 +165,7 @@ async fn serve<S: AsyncRead + AsyncWrite + Unpin>(stream: S, shared: Arc<ServerS
             let (status, text) = (shared.responder)(request_index).await;
             shared.requests.send_modify(|requests| requests[request_index].status = Some(status));
             let mut response = Response::builder().status(status);
-            if let Some(url) = &*shared.location_header.lock().unwrap() {
+            if let Some(url) = &*shared.location_header.lock() {
                 response = response.header("location", url);
             }
             Ok::<_, Infallible>(response.body(Full::new(Bytes::from_static(text.as_bytes()))).unwrap())
@@ -221,7 +222,7 @@ impl SmtpServer {
     }
 
     pub(super) fn mails(&self) -> Vec<Mail> {
-        self.mails.lock().unwrap().clone()
+        self.mails.lock().clone()
     }
 }
 
@@ -275,7 +276,7 @@ async fn serve_smtp<S: AsyncRead + AsyncWrite + Unpin>(
                     mail.text.push_str(&line);
                     mail.text.push('\n');
                 }
-                mails.lock().unwrap().push(std::mem::take(&mut mail));
+                mails.lock().push(std::mem::take(&mut mail));
                 write_line(&mut stream, "250 ok").await?;
             }
             "QUIT" => return write_line(&mut stream, "221 bye").await,

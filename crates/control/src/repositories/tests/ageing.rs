@@ -9,7 +9,7 @@ use temps_ledger::Ledger;
 use super::{Fixture, MockHttpServer, OldFormatLedger, Poller, respond, seal};
 
 fn add_tags(fixture: &Fixture, numbers: Range<usize>) {
-    fixture.git.tags.lock().unwrap().extend(numbers.map(|n| &*format!("v{n}").leak()));
+    fixture.git.tags.lock().extend(numbers.map(|n| &*format!("v{n}").leak()));
 }
 
 async fn empty_api() -> MockHttpServer {
@@ -41,7 +41,7 @@ async fn only_new_tags_deploy_however_many_there_are() {
     assert!(fixture.poll(&mut poller, "m2").await.is_empty());
     assert_eq!(fixture.ledger.state().index, index, "an idle poll writes nothing");
 
-    fixture.git.tags.lock().unwrap().truncate(1);
+    fixture.git.tags.lock().truncate(1);
     assert!(fixture.poll(&mut poller, "m2").await.is_empty());
     assert_eq!(fixture.repository().archived_refs.len(), 1);
 }
@@ -55,7 +55,7 @@ async fn default_branch_deploys_while_other_refs_are_ignored() {
     add_tags(&fixture, 0..3_000);
     assert_eq!(fixture.poll(&mut poller, "m1").await, ["refs/heads/main m1"]);
     assert!(poller.problems["branches and tags"].contains("upgrade"));
-    fixture.git.tags.lock().unwrap().truncate(3);
+    fixture.git.tags.lock().truncate(3);
     assert_eq!(fixture.poll(&mut poller, "m2").await, ["refs/heads/main m2"]);
     assert!(poller.problems.is_empty());
 }

@@ -4,9 +4,10 @@
 //! The inputs are fixed, unless `TEMPS_FUZZ_SEED` or `TEMPS_SIM_SEED` sets the seed, or `TEMPS_NEW_SEEDS=1` draws one.
 //! `TEMPS_FUZZ_SECONDS` sets a minimum duration.
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use parking_lot::Mutex;
 use temps_core::model::EnvironmentId;
 use temps_core::routing::table::{ByEnvironment, Route, Table};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -58,7 +59,7 @@ impl FuzzLane {
                             drop(bytes.drain(..length));
                             sent_continue = false;
                             let number = {
-                                let mut log = log.lock().unwrap();
+                                let mut log = log.lock();
                                 log.count += 1;
                                 let number = log.count.to_string();
                                 log.completed_requests.push(number.clone());
@@ -80,7 +81,7 @@ impl FuzzLane {
                         Ok(ParseStatus::Partial(_)) => {}
                         Err(reason) => {
                             let text = String::from_utf8_lossy(&bytes).into_owned();
-                            log.lock().unwrap().errors.push(format!("{reason}: {text:?}"));
+                            log.lock().errors.push(format!("{reason}: {text:?}"));
                             return;
                         }
                     }
@@ -98,7 +99,7 @@ impl FuzzLane {
     /// Sends `bytes` through `edge` and returns a description of the violation, if there is one.
     async fn check_input(&self, edge: &Edge, bytes: &[u8]) -> Option<String> {
         {
-            let mut log = self.request_log.lock().unwrap();
+            let mut log = self.request_log.lock();
             log.completed_requests.clear();
             log.errors.clear();
         }
@@ -138,7 +139,7 @@ impl FuzzLane {
     }
 
     fn find_violation(&self, responses: &[u8]) -> Option<String> {
-        let log = self.request_log.lock().unwrap();
+        let log = self.request_log.lock();
         let mut response_numbers = Vec::new();
         let mut rest = responses;
         while let Some(pos) = find_bytes(rest, b"x-number: ") {
@@ -211,7 +212,7 @@ async fn mutated_requests_cannot_smuggle_a_request() {
         while Instant::now() < deadline || iterations < MIN_ITERATIONS {
             let bytes = mutate(&mut rng, &seeds);
             iterations += 1;
-            request_count += lane.request_log.lock().unwrap().completed_requests.len();
+            request_count += lane.request_log.lock().completed_requests.len();
             if let Some(violation) = lane.check_input(edge, &bytes).await {
                 println!("{violation}\n  {}", bytes.escape_ascii());
                 let minimal_input =

@@ -1,10 +1,11 @@
 //! Mock applications that run a script for each connection and log every request they receive.
 
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
+use parking_lot::Mutex;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::sync::watch;
@@ -119,11 +120,11 @@ impl App {
     }
 
     pub(crate) fn requests(&self) -> Vec<RequestHead> {
-        self.log.heads.lock().unwrap().iter().map(|(_, head)| head.clone()).collect()
+        self.log.heads.lock().iter().map(|(_, head)| head.clone()).collect()
     }
 
     pub(crate) fn request_count(&self) -> usize {
-        self.log.heads.lock().unwrap().len()
+        self.log.heads.lock().len()
     }
 
     pub(crate) fn connection_count(&self) -> usize {
@@ -160,7 +161,7 @@ impl AppConnection {
         let mut parts = raw_head.split(' ');
         let (method, path) = (parts.next()?.to_owned(), parts.next()?.to_owned());
         let head = RequestHead { raw: raw_head, method, path };
-        self.log.heads.lock().unwrap().push((Instant::now(), head.clone()));
+        self.log.heads.lock().push((Instant::now(), head.clone()));
         Some(head)
     }
 

@@ -2,10 +2,11 @@
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::task::JoinHandle;
 
 use super::{Client, HOST};
@@ -64,7 +65,7 @@ impl LoadGenerator {
                         if result.is_err() {
                             client = None;
                         }
-                        results.lock().unwrap().record(result, uses_new_connection);
+                        results.lock().record(result, uses_new_connection);
                         if uses_new_connection {
                             client = None;
                         }
@@ -78,11 +79,11 @@ impl LoadGenerator {
 
     /// Returns the number of responses received so far whose body equals `body`.
     pub(crate) fn count_with_body(&self, body: &str) -> usize {
-        self.results.lock().unwrap().counts_by_body.get(body).copied().unwrap_or(0)
+        self.results.lock().counts_by_body.get(body).copied().unwrap_or(0)
     }
 
     pub(crate) fn total(&self) -> usize {
-        self.results.lock().unwrap().total()
+        self.results.lock().total()
     }
 
     pub(crate) async fn stop(self) -> LoadResults {
@@ -90,7 +91,7 @@ impl LoadGenerator {
         for client in self.clients {
             client.await.unwrap();
         }
-        std::mem::take(&mut self.results.lock().unwrap())
+        std::mem::take(&mut self.results.lock())
     }
 }
 

@@ -14,7 +14,7 @@ use temps_core::nodes::assignment::InstanceTask;
 use temps_core::text::docker::DockerMessage;
 
 use super::super::DockerRuntime;
-use super::super::engine::{EngineError, SLOW_TIMEOUT, lock};
+use super::super::engine::{EngineError, SLOW_TIMEOUT};
 use super::subnet::{self, Size};
 use super::{daemon_settings, ipv6, list_all, mtu, network_labels, subnets_of};
 use crate::host::routes;
@@ -67,7 +67,7 @@ pub(super) async fn create(runtime: &DockerRuntime, task: &InstanceTask) -> Resu
             // A conflict means that the network was created concurrently.
             Ok(_) | Err(EngineError::Conflict(_)) => {
                 if has_ipv6 {
-                    *lock(&runtime.ipv6_refusal) = ipv6_error;
+                    *runtime.ipv6_refusal.lock() = ipv6_error;
                 }
                 return Ok(());
             }

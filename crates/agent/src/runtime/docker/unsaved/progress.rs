@@ -1,13 +1,11 @@
 //! Tracks the scans and copies of instances' unsaved data, in memory.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Mutex;
 
+use parking_lot::Mutex;
 use temps_core::container_data::layer::Finding;
 use temps_core::model::InstanceId;
 use tokio::sync::watch;
-
-use crate::mutex::lock;
 
 #[derive(Debug, Default)]
 pub(in super::super) struct Progress {
@@ -29,15 +27,15 @@ pub(super) struct KeepGuard<'a>(&'a Progress, InstanceId);
 
 impl Progress {
     pub(super) fn last_scan(&self, instance: InstanceId) -> Option<Scan> {
-        lock(&self.last_scans).get(&instance).cloned()
+        self.last_scans.lock().get(&instance).cloned()
     }
 
     pub(super) fn record_scan(&self, instance: InstanceId, scan: Scan) {
-        lock(&self.last_scans).insert(instance, scan);
+        self.last_scans.lock().insert(instance, scan);
     }
 
     pub(in super::super) fn forget(&self, instance: InstanceId) {
-        lock(&self.last_scans).remove(&instance);
+        self.last_scans.lock().remove(&instance);
     }
 
     pub(super) fn begin_keeping(&self, instance: InstanceId) -> KeepGuard<'_> {

@@ -3,17 +3,16 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
-use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::{fs, io};
 
 use bollard::query_parameters::ListVolumesOptions;
+use parking_lot::Mutex;
 use temps_core::model::KeptData;
 
 use super::super::DockerRuntime;
 use super::super::engine::{EngineError, QUICK_TIMEOUT};
 use crate::files;
-use crate::mutex::lock;
 
 #[derive(Debug)]
 pub struct KeptRecords {
@@ -50,7 +49,7 @@ impl KeptRecords {
                 records.extend(files::read_json(&path)?.value());
             }
         }
-        let unwritten = lock(&self.unwritten).clone();
+        let unwritten = self.unwritten.lock().clone();
         records.retain(|record| !unwritten.contains_key(&record.engine_name));
         records.extend(unwritten.into_values().inspect(|record| _ = self.write(record)));
         records.sort_by_key(|record| record.removed_at);
@@ -60,7 +59,7 @@ impl KeptRecords {
     /// # Errors
     /// Fails if the data directory cannot be written.
     pub fn write(&self, record: &KeptData) -> io::Result<()> {
-        let mut unwritten = lock(&self.unwritten);
+        let mut unwritten = self.unwritten.lock();
         unwritten.insert(record.engine_name.clone(), record.clone());
         let result = files::write_json(&self.path(&record.engine_name), record);
         self.writes.fetch_add(1, Ordering::Release);
@@ -70,7 +69,7 @@ impl KeptRecords {
     }
 
     pub(super) fn contains(&self, engine_name: &str) -> bool {
-        self.path(engine_name).exists() || lock(&self.unwritten).contains_key(engine_name)
+        self.path(engine_name).exists() || self.unwritten.lock().contains_key(engine_name)
     }
 
     fn path(&self, engine_name: &str) -> PathBuf {
@@ -90,7 +89,7 @@ impl DockerRuntime {
     /// Fails if the engine is unavailable, or a container uses the volume.
     pub async fn delete_kept(&self, engine_name: &str) -> io::Result<()> {
         self.delete_volume(engine_name).await?;
-        lock(&self.kept.unwritten).remove(engine_name);
+        self.kept.unwritten.lock().remove(engine_name);
         fs::remove_file(self.kept.path(engine_name))
     }
 

@@ -8,9 +8,9 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::path::PathBuf;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use bollard::models::Volume;
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use temps_core::model::{ClusterState, Environment, EnvironmentId};
 
@@ -45,12 +45,15 @@ impl VolumeClaims {
     }
 
     pub(super) fn owner(&self, volume: &str) -> Option<EnvironmentId> {
-        self.lock().get(volume)?.owner
+        self.by_volume.lock().get(volume)?.owner
     }
 
     /// Whether a volume that a preview created can be deleted.
     pub(super) fn is_disposable(&self, volume: &str, is_removed: impl Fn(EnvironmentId) -> bool) -> bool {
-        self.lock().get(volume).is_some_and(|claim| !claim.keep && claim.owner.is_none_or(is_removed))
+        self.by_volume
+            .lock()
+            .get(volume)
+            .is_some_and(|claim| !claim.keep && claim.owner.is_none_or(is_removed))
     }
 
     /// Returns whether an environment may mount a volume. If so, the environment becomes the volume's owner,
@@ -97,7 +100,7 @@ impl VolumeClaims {
         &self,
         change: impl FnOnce(&mut BTreeMap<String, VolumeClaim>) -> T,
     ) -> io::Result<T> {
-        let mut claims = self.lock();
+        let mut claims = self.by_volume.lock();
         let mut new_claims = claims.clone();
         let result = change(&mut new_claims);
         if new_claims != *claims {
@@ -105,10 +108,6 @@ impl VolumeClaims {
             *claims = new_claims;
         }
         Ok(result)
-    }
-
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<String, VolumeClaim>> {
-        self.by_volume.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

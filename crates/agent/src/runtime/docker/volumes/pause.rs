@@ -4,19 +4,20 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 use std::{fs, io};
 
 use bollard::models::ContainerSummaryStateEnum as State;
 use bollard::query_parameters::ListContainersOptionsBuilder;
 use futures_util::future::join_all;
+use parking_lot::Mutex;
 use temps_core::model::EnvironmentId;
 use tokio::sync::{OwnedRwLockReadGuard, OwnedRwLockWriteGuard, RwLock};
 
 use super::super::DockerRuntime;
 use super::super::container::COMMAND_LABEL;
-use super::super::engine::{EngineError, QUICK_TIMEOUT, lock};
+use super::super::engine::{EngineError, QUICK_TIMEOUT};
 use crate::files;
 
 /// Time for an application to work off the requests that have waited.
@@ -78,11 +79,11 @@ impl Pauses {
     pub(in super::super) fn was_paused_since(&self, environment: EnvironmentId, since: Instant) -> bool {
         let is_recent =
             |gate: &Gate| gate.is_paused || gate.resumed_at.is_some_and(|at| since < at + CATCH_UP_TIME);
-        lock(&self.environments).get(&environment).is_some_and(is_recent)
+        self.environments.lock().get(&environment).is_some_and(is_recent)
     }
 
     fn update<T>(&self, environment: EnvironmentId, change: impl FnOnce(&mut Gate) -> T) -> T {
-        change(lock(&self.environments).entry(environment).or_default())
+        change(self.environments.lock().entry(environment).or_default())
     }
 }
 

@@ -36,7 +36,7 @@ impl FakeNode {
         if (hex::encode(hasher.finalize()), received_size) != (digest.clone(), declared_size) {
             return Err(Status::invalid_argument("the bundle is damaged"));
         }
-        self.0.lock().unwrap().bundles.insert(digest);
+        self.0.lock().bundles.insert(digest);
         Ok(Response::new(PutBundleResponse { nodes: vec!["n1".to_owned(), "n2".to_owned()] }))
     }
 

@@ -1,8 +1,9 @@
 //! Starts the nodes of a fake cluster. Each node authenticates requests and records mutating calls.
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use axum::Router;
+use parking_lot::Mutex;
 use temps_core::model::NodeId;
 use temps_identity::NodeIdentity;
 use temps_identity::token::ApiToken;
@@ -50,8 +51,8 @@ impl FakeNode {
     pub(super) fn authorize<T>(
         &self,
         request: &Request<T>,
-    ) -> Result<std::sync::MutexGuard<'_, FakeCluster>, Status> {
-        let cluster = self.0.lock().unwrap();
+    ) -> Result<parking_lot::MutexGuard<'_, FakeCluster>, Status> {
+        let cluster = self.0.lock();
         let header = request.metadata().get("authorization").and_then(|value| value.to_str().ok());
         // Compare only the secret, because the CA fingerprint in a token changes when the CA is rotated.
         let secret_hash = |token: &str| token.parse::<ApiToken>().unwrap().hash();
@@ -69,7 +70,7 @@ impl FakeNode {
         &self,
         method: &'static str,
         request: &Request<T>,
-    ) -> Result<std::sync::MutexGuard<'_, FakeCluster>, Status> {
+    ) -> Result<parking_lot::MutexGuard<'_, FakeCluster>, Status> {
         let mut cluster = self.authorize(request)?;
         let key = request.metadata().get("temps-key").and_then(|key| key.to_str().ok()).unwrap_or_default();
         cluster.mutating_calls.push((method, key.to_owned()));

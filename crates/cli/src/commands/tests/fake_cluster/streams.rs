@@ -33,7 +33,7 @@ impl FakeNode {
             let held_events = events.split_off(hold_index.min(events.len()));
             let cluster = Arc::clone(&self.0);
             let delayed_events = stream::once(async move {
-                while cluster.lock().unwrap().hold_events_after.is_some() {
+                while cluster.lock().hold_events_after.is_some() {
                     tokio::task::yield_now().await;
                 }
                 stream::iter(held_events)
