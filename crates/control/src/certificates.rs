@@ -11,6 +11,7 @@ use std::future::pending;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use temps_core::backoff;
 use temps_core::command::{AcmeUpdate, Command, Receipt};
 use temps_core::model::{
     Acme, AcmeDns, Certificate, CertificateId, CertificateOrigin, ClusterState, Index, Millis, Redacted,
@@ -392,7 +393,7 @@ fn backoff(attempts: u32, retry_after: Option<Duration>) -> Millis {
     const MAX_PAUSE: Millis = 7 * 24 * 60 * MINUTE;
     if let Some(pause) = retry_after {
         // All waiting orders are given the same time, but only one may get through, so the minimum grows.
-        let min_pause = (MINUTE / 2) << attempts.min(7);
+        let min_pause = backoff::delay(MINUTE / 2, 64 * MINUTE, attempts);
         return Millis::try_from(pause.as_millis()).unwrap_or(MAX_PAUSE).clamp(min_pause, MAX_PAUSE);
     }
     // ACME servers allow about five failed validations per name per hour, and each attempt can cause two.

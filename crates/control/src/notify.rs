@@ -17,6 +17,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use http::{HeaderMap, HeaderValue, Method};
+use temps_core::backoff;
 use temps_core::command::{Command, DeliveryAttempt, DeliveryFailure, NotifyCommand};
 use temps_core::model::{
     Channel, ChannelId, ChannelSecret, ClusterState, EventId, Millis, Notification, Receiver, Topic,
@@ -349,7 +350,7 @@ fn redact(secret: &ChannelSecret, mut text: String) -> String {
 /// Returns the exponential backoff after `failures` consecutive failures. Adds 25% jitter, so that channels
 /// that share a failing receiver do not retry at the same time.
 fn backoff(failures: u32, retry_after: Option<Duration>) -> Millis {
-    let delay = INITIAL_BACKOFF.saturating_mul(1 << failures.min(16)).min(MAX_BACKOFF);
+    let delay = backoff::delay(INITIAL_BACKOFF, MAX_BACKOFF, failures);
     let retry_after =
         retry_after.map_or(0, |retry_after| Millis::try_from(retry_after.as_millis()).unwrap_or(MAX_BACKOFF));
     let delay = delay.max(retry_after.min(MAX_BACKOFF));

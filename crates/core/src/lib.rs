@@ -12,6 +12,7 @@ pub mod access;
 pub mod apply;
 pub mod assets;
 pub mod audit;
+pub mod backoff;
 pub mod backups;
 mod changes;
 pub mod command;

@@ -8,6 +8,7 @@
 use std::time::Duration;
 
 use sha2::{Digest, Sha256};
+use temps_core::backoff;
 
 use crate::options::Timings;
 
@@ -44,7 +45,8 @@ impl ElectionBackoff {
             return Duration::ZERO;
         };
         // Add jitter, so that the nodes do not all start their elections at once.
-        (timings.election_timeout_max * (1 << doublings.min(3))).mul_f64(1.0 + rand::random::<f64>() / 2.0)
+        let timeout = timings.election_timeout_max;
+        backoff::delay(timeout, timeout * 8, doublings).mul_f64(1.0 + rand::random::<f64>() / 2.0)
     }
 }
 

@@ -13,6 +13,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use aws_lc_rs::rand;
+use temps_core::backoff;
 use temps_identity::token::{ApiToken, Fingerprint};
 use temps_identity::{authority, tls};
 use tonic::metadata::{Ascii, MetadataValue};
@@ -175,7 +176,7 @@ impl Client {
         })?;
         let started = Instant::now();
         let mut has_warned = false;
-        let mut backoff = Duration::from_millis(100);
+        let mut retries = 0;
         loop {
             let failure = match self.try_endpoints(&key, &send).await {
                 Ok(response) => return Ok(response),
@@ -188,6 +189,7 @@ impl Client {
                 }
                 AttemptFailure::Transient(_) => self.retry_timeout,
             };
+            let backoff = backoff::delay(Duration::from_millis(100), Duration::from_secs(1), retries);
             if started.elapsed() + backoff > retry_timeout {
                 return Err(failure.into_error());
             }
@@ -197,7 +199,7 @@ impl Client {
                 (self.on_warning)(&format!("{}; retrying for another {remaining_secs}s", failure.message()));
             }
             tokio::time::sleep(backoff).await;
-            backoff = (backoff * 2).min(Duration::from_secs(1));
+            retries += 1;
         }
     }
 

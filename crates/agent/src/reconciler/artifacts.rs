@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use temps_core::backoff;
 use temps_core::model::DeploymentId;
 use temps_core::nodes::assignment::IncomingImage;
 use tokio::sync::Semaphore;
@@ -230,7 +231,8 @@ impl Reconciler {
                 tracing::warn!(digest, %error, "failed to fetch artifact");
                 if let Some(fetch) = self.fetches.pending.get_mut(digest) {
                     fetch.failures += 1;
-                    let backoff = Duration::from_millis(500 << fetch.failures.min(4));
+                    let backoff =
+                        backoff::delay(Duration::from_millis(500), Duration::from_secs(8), fetch.failures);
                     fetch.retry_at = Some(Instant::now() + backoff);
                 }
             }

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::mem::discriminant;
 use std::time::{Duration, Instant};
 
+use temps_core::backoff;
 use temps_core::command::Observation;
 use temps_core::model::{Artifact, ArtifactKind, DeploymentId};
 use temps_core::nodes::assignment::{Assignment, BuildTask};
@@ -131,7 +132,7 @@ impl Builds {
             }
             Err(BuildError::Transient(reason)) => {
                 tracing::warn!(%deployment, reason, "builder unavailable; will retry");
-                let backoff = INITIAL_BACKOFF.saturating_mul(1 << failure_count.min(8)).min(MAX_BACKOFF);
+                let backoff = backoff::delay(INITIAL_BACKOFF, MAX_BACKOFF, failure_count);
                 BuildState::Backoff(failure_count.saturating_add(1), Instant::now() + backoff)
             }
         };

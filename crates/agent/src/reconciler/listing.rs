@@ -8,6 +8,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use temps_core::backoff;
 use temps_core::model::{Exit, InstanceId};
 
 use super::{Event, Reconciler};
@@ -65,7 +66,7 @@ impl ListSchedule {
             self.failures = 0;
             self.next_due_at = self.next_due_at.max(requested_at + MIN_LIST_INTERVAL);
         } else {
-            let backoff = INITIAL_BACKOFF.saturating_mul(1 << self.failures.min(8)).min(MAX_BACKOFF);
+            let backoff = backoff::delay(INITIAL_BACKOFF, MAX_BACKOFF, self.failures);
             self.failures = self.failures.saturating_add(1);
             self.next_due_at = now + backoff;
         }

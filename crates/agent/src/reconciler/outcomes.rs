@@ -2,6 +2,7 @@
 
 use std::time::{Duration, Instant};
 
+use temps_core::backoff;
 use temps_core::model::{Exit, InstanceId};
 
 use super::{RETRY_DELAY, Reconciler};
@@ -27,8 +28,7 @@ impl Reconciler {
             }
             Err(StartError::Unavailable(reason)) => {
                 tracing::warn!(instance = %id, reason, "instance cannot start yet; will retry");
-                let backoff =
-                    INITIAL_BACKOFF.saturating_mul(1 << instance.start_attempts.min(8)).min(MAX_BACKOFF);
+                let backoff = backoff::delay(INITIAL_BACKOFF, MAX_BACKOFF, instance.start_attempts);
                 instance.start_attempts = instance.start_attempts.saturating_add(1);
                 instance.retry_at = Some(Instant::now() + backoff);
                 instance.health.last_check = Some(format!("waiting: {reason}"));

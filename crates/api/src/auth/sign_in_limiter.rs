@@ -13,6 +13,7 @@ use std::time::Duration;
 use argon2::Argon2;
 use argon2::password_hash::{PasswordHash, PasswordHasher, PasswordVerifier, SaltString};
 use parking_lot::Mutex;
+use temps_core::backoff;
 use temps_core::model::Redacted;
 use temps_core::routing::clients::client_key;
 use tokio::sync::Semaphore;
@@ -83,7 +84,7 @@ struct FailureRecord {
 impl FailureRecord {
     fn remaining_lockout(self, limit: u32, now: Instant) -> Option<Duration> {
         let excess_failures = self.count.checked_sub(limit)?;
-        let lockout = INITIAL_LOCKOUT.saturating_mul(1 << excess_failures.min(10)).min(MAX_LOCKOUT);
+        let lockout = backoff::delay(INITIAL_LOCKOUT, MAX_LOCKOUT, excess_failures);
         (self.last_failure_at + lockout).checked_duration_since(now).filter(|remaining| !remaining.is_zero())
     }
 }

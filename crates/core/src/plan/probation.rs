@@ -5,6 +5,7 @@ use std::mem::discriminant;
 use super::target::{self, judge};
 use super::waits::requests;
 use super::{Plan, rollback};
+use crate::backoff;
 use crate::command::Action;
 use crate::databases::failover;
 use crate::model::{
@@ -150,7 +151,8 @@ pub(super) fn next_retry(
     alternatives.retain(|r| r.verdict != ReleaseVerdict::Rejected);
     let next = alternatives.first()?;
     let repeats = probation.retries.saturating_add(1).saturating_sub(u32::try_from(alternatives.len()).ok()?);
-    (repeats <= MAX_REPEATS).then(|| (next.id, probation.since.saturating_add(RETRY_PAUSE << repeats)))
+    let pause = backoff::delay(RETRY_PAUSE, Millis::MAX, repeats);
+    (repeats <= MAX_REPEATS).then_some((next.id, probation.since.saturating_add(pause)))
 }
 
 /// Whether a failure has outlasted a reboot, a repair or a short outage of a dependency.

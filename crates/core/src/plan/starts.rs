@@ -5,6 +5,7 @@ use super::goal::{Goal, LOST_NODE_STOP_MARGIN};
 use super::placement::TopologySpread;
 use super::waits::processes::StartBlocker;
 use super::{Plan, overlap, placement, reason};
+use crate::backoff;
 use crate::command::Action;
 use crate::model::{ClusterState, DesiredState, Instance, Millis, ObservedState, Reason, ReleaseId};
 use crate::nodes::assignment::instance_grace_period;
@@ -171,9 +172,8 @@ fn give_up_attempt(
     }
     let at = match goal.environment.failures_of(failed.release, goal.process) {
         Some(failures) => {
-            let extra_time =
-                INITIAL_EXTRA_TIME << failures.failed_starts.values().sum::<u32>().saturating_sub(1).min(16);
-            failures.last_at.saturating_add(extra_time.min(MAX_EXTRA_TIME))
+            let doublings = failures.failed_starts.values().sum::<u32>().saturating_sub(1);
+            failures.last_at.saturating_add(backoff::delay(INITIAL_EXTRA_TIME, MAX_EXTRA_TIME, doublings))
         }
         // The backoff was reset, so retry at once.
         None if goal.environment.crashes == 0 => now,

@@ -13,6 +13,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use command_fds::{CommandFdExt, FdMapping};
+use temps_core::backoff;
 use temps_core::model::Index;
 use temps_core::routing::table::{Certificates, EdgeReport, Table};
 use tokio::net::UnixStream;
@@ -235,12 +236,12 @@ struct LinkTask {
 impl LinkTask {
     async fn run(mut self, mut stop_rx: oneshot::Receiver<Duration>) {
         let socket = EdgeConfig::socket_path(&self.options.data_dir);
-        let mut backoff = INITIAL_BACKOFF;
+        let mut failures: u32 = 0;
         loop {
             // Not cancellable: an edge that was just started must still receive the shutdown request.
             match self.connect(&socket).await {
                 Ok(channel) => {
-                    backoff = INITIAL_BACKOFF;
+                    failures = 0;
                     match self.run_session(channel, &mut stop_rx).await {
                         Ok(SessionEnd::Stopped) => return,
                         Ok(SessionEnd::Disconnected) => warn!("the connection to the edge was lost"),
@@ -250,10 +251,10 @@ impl LinkTask {
                 Err(error) => {
                     warn!(%error, log = %self.options.data_dir.join("edge.log").display(), "cannot connect to the edge");
                     tokio::select! {
-                        () = tokio::time::sleep(backoff) => {}
+                        () = tokio::time::sleep(backoff::delay(INITIAL_BACKOFF, MAX_BACKOFF, failures)) => {}
                         _ = &mut stop_rx => return,
                     }
-                    backoff = (backoff * 2).min(MAX_BACKOFF);
+                    failures = failures.saturating_add(1);
                 }
             }
         }

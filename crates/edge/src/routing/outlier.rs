@@ -9,6 +9,8 @@
 
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 
+use temps_core::backoff;
+
 /// An instance is ejected when the weights of its consecutive failures add up to this value.
 const EJECTION_THRESHOLD: u32 = 15;
 
@@ -180,7 +182,7 @@ impl OutlierState {
             return None;
         }
         let ejection_count = self.ejection_count.load(Ordering::Relaxed);
-        let ejection_ms = (BASE_EJECTION_MS << ejection_count.min(10)).min(MAX_EJECTION_MS);
+        let ejection_ms = backoff::delay(BASE_EJECTION_MS, MAX_EJECTION_MS, ejection_count);
         let is_ejected = self.transition(bits, Phase::Ejected(now + ejection_ms));
         is_ejected.then(|| {
             self.ejection_count.store(ejection_count + 1, Ordering::Relaxed);

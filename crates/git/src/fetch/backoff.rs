@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use temps_control::PendingCommit;
+use temps_core::backoff;
 use temps_core::model::CommitOutcome;
 
 const MIN_ATTEMPT_TIME: Duration = Duration::from_secs(1);
@@ -82,8 +83,8 @@ impl Backoff {
             let reason = format!("{attempts} attempts failed; push a new commit to try again: {reason}");
             return Ok(CommitOutcome::NotDeployed { reason });
         }
-        let delay = (now - started_at).max(MIN_ATTEMPT_TIME).saturating_mul(2_u32.saturating_pow(attempts));
-        let (commit, retry_at) = (pending.commit.clone(), now + delay.min(MAX_DELAY));
+        let delay = backoff::delay((now - started_at).max(MIN_ATTEMPT_TIME), MAX_DELAY, attempts);
+        let (commit, retry_at) = (pending.commit.clone(), now + delay);
         self.0.insert(
             key,
             FailedCommit {

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use temps_control::failure_reason;
+use temps_core::backoff;
 use temps_core::command::VolumeCommand;
 use temps_core::model::{BackupPlace, PendingPlace, VolumeKeyId};
 use temps_core::volumes::key;
@@ -36,7 +37,7 @@ pub(crate) async fn run(node: &VolumeNode) {
 async fn keep_applying(node: &VolumeNode, id: VolumeKeyId) {
     let own_node = node.ledger.node();
     let mut leadership = node.ledger.leadership();
-    let mut delay = RETRY_DELAY;
+    let mut retries: u32 = 0;
     loop {
         let leader = leadership.borrow().leader;
         let is_own = |pending: &&PendingPlace| match pending.place {
@@ -45,9 +46,10 @@ async fn keep_applying(node: &VolumeNode, id: VolumeKeyId) {
         };
         let places: Vec<_> = key::pending(&node.ledger.state()).filter(is_own).cloned().collect();
         join_all(places.into_iter().map(|pending| apply_and_report(node, id, pending))).await;
+        let delay = backoff::delay(RETRY_DELAY, MAX_RETRY_DELAY, retries);
         tokio::select! {
             true = async { leadership.wait_for(|now| now.leader != leader).await.is_ok() } => {}
-            () = tokio::time::sleep(delay) => delay = (delay * 2).min(MAX_RETRY_DELAY),
+            () = tokio::time::sleep(delay) => retries = retries.saturating_add(1),
         }
     }
 }

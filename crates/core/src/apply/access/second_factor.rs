@@ -5,6 +5,7 @@
 
 use super::{denied_error, has_admin};
 use crate::apply::{ApplyContext, ApplyResult, done, invalid, unchanged};
+use crate::backoff;
 use crate::command::{CodeSignIn, Rejection, SecondFactorCommand};
 use crate::model::{DAY, Millis, Redacted, SecondFactor, UserId};
 
@@ -67,8 +68,7 @@ impl ApplyContext<'_> {
         let factor = self.unlocked_factor(user)?;
         factor.failures = factor.failures.saturating_add(1);
         if let Some(excess) = factor.failures.checked_sub(MAX_FAILURES) {
-            let lockout = INITIAL_LOCKOUT.saturating_mul(2_u64.saturating_pow(excess));
-            factor.locked_until = clock.saturating_add(lockout.min(MAX_LOCKOUT));
+            factor.locked_until = clock.saturating_add(backoff::delay(INITIAL_LOCKOUT, MAX_LOCKOUT, excess));
         }
         done()
     }

@@ -1,6 +1,7 @@
 //! Records the instances that exit or become unhealthy, and delays the next attempt.
 
 use crate::apply::ApplyContext;
+use crate::backoff;
 use crate::databases::failover;
 use crate::model::{
     EnvironmentId, EventKind, Exit, Instance, InstanceId, Millis, NodeId, Phase, ProcessFailures,
@@ -133,5 +134,5 @@ impl ApplyContext<'_> {
 
 /// Returns the restart delay. The first failure of a series causes an immediate restart.
 pub(crate) fn delay_after(earlier_failures: u32) -> Millis {
-    if earlier_failures == 0 { 0 } else { (INITIAL_BACKOFF << earlier_failures.min(16)).min(MAX_BACKOFF) }
+    if earlier_failures == 0 { 0 } else { backoff::delay(INITIAL_BACKOFF, MAX_BACKOFF, earlier_failures) }
 }

@@ -1,6 +1,7 @@
 //! Determines from node reports which nodes are unreachable, degraded or stable.
 
 use crate::apply::ApplyContext;
+use crate::backoff;
 use crate::model::{Degraded, EventKind, MachineEvent, Millis, NodeFacts, NodeId, NodeStatus};
 use crate::nodes::reach;
 
@@ -9,9 +10,9 @@ const STABLE_AFTER: Millis = 30_000;
 /// A failure within this time after the node became stable counts as flapping.
 const FLAP_WINDOW: Millis = 10 * 60_000;
 /// Number of flaps allowed before the wait for stability grows. Each further flap doubles the `STABLE_AFTER`
-/// wait, up to `MAX_BACKOFF_EXPONENT` times.
+/// wait, up to `MAX_STABLE_AFTER`.
 const MAX_TOLERATED_FLAPS: u32 = 1;
-const MAX_BACKOFF_EXPONENT: u32 = 5;
+const MAX_STABLE_AFTER: Millis = 32 * STABLE_AFTER;
 
 impl ApplyContext<'_> {
     pub(in crate::apply) fn update_facts(&mut self, id: NodeId, facts: &NodeFacts) -> bool {
@@ -37,9 +38,10 @@ impl ApplyContext<'_> {
         if self.format.tracks_node_health()
             && let Some(node) = self.state.nodes.get_mut(&id)
         {
-            let exponent = node.stability.flaps.saturating_sub(MAX_TOLERATED_FLAPS).min(MAX_BACKOFF_EXPONENT);
+            let doublings = node.stability.flaps.saturating_sub(MAX_TOLERATED_FLAPS);
             node.stability.index = index;
-            node.stability.stable_at = clock.saturating_add(STABLE_AFTER << exponent);
+            node.stability.stable_at =
+                clock.saturating_add(backoff::delay(STABLE_AFTER, MAX_STABLE_AFTER, doublings));
         }
     }
 

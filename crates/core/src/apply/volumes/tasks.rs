@@ -6,6 +6,7 @@
 use std::collections::BTreeSet;
 
 use super::super::{ApplyContext, ApplyResult, done, unchanged};
+use crate::backoff;
 use crate::command::{Outcome, Rejection, Resource, TaskRequest};
 use crate::model::{
     Adoption, BackupPlace, DAY, Deletion, DesiredState, EnvironmentId, EnvironmentStatus, EventKind,
@@ -449,7 +450,7 @@ fn update_failures(set: &mut VolumeSet, task: &FinishedTask, now: Millis) -> boo
         series.last.kind() == failure.kind() && now < series.reported_at.saturating_add(DAY)
     };
     let reported_at = previous.filter(is_known).map(|series| series.reported_at);
-    let retry_at = now.saturating_add((RETRY_DELAY << (count - 1).min(10)).min(MAX_RETRY_DELAY));
+    let retry_at = now.saturating_add(backoff::delay(RETRY_DELAY, MAX_RETRY_DELAY, count - 1));
     *series = Some(FailureSeries {
         count,
         last: failure.clone(),
