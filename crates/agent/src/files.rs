@@ -1,12 +1,13 @@
 //! File helpers, including atomic writes of small files.
 
 use std::fs::{self, File};
-use std::io::{self, Write};
+use std::io;
 use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
 use std::path::Path;
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use temps_identity::files::{AtomicWrite, Durability};
 use tokio::runtime::{Handle, RuntimeFlavor};
 
 /// Runs blocking disk I/O after moving this thread's other tasks to another worker. Otherwise, a busy disk
@@ -18,17 +19,12 @@ fn blocking_io<T>(f: impl FnOnce() -> T) -> T {
     }
 }
 
-/// Atomically replaces a file. Readers never see partial content, even if this process crashes.
+/// Atomically replaces a file. Readers never see partial content, even if this process crashes. The directory
+/// is not synced, because instances wait for these writes when they start and stop: see [`sync_dir`].
 pub(crate) fn write(path: &Path, bytes: &[u8]) -> io::Result<()> {
-    let dir = path.parent().ok_or(io::ErrorKind::InvalidInput)?;
-    let mut file = tempfile::Builder::new().prefix(".tmp-").tempfile_in(dir)?;
-    file.write_all(bytes)?;
+    let write = |durability| AtomicWrite { durability, ..AtomicWrite::default() }.write(path, bytes);
     // An empty file cannot be partially written, so it needs no sync.
-    if !bytes.is_empty() {
-        blocking_io(|| file.as_file().sync_data())?;
-    }
-    file.persist(path)?;
-    Ok(())
+    if bytes.is_empty() { write(Durability::None) } else { blocking_io(|| write(Durability::Content)) }
 }
 
 /// Like [`write`], but serializes `value` as JSON.

@@ -1,9 +1,11 @@
 //! The files of a destination that is a directory, such as a mounted network share. All functions block.
 
-use std::fs::{self, File};
-use std::io::{self, ErrorKind, Write};
+use std::fs;
+use std::io::{self, ErrorKind};
 use std::path::Path;
 use std::time::UNIX_EPOCH;
+
+use temps_identity::files::AtomicWrite;
 
 use crate::StoredObject;
 
@@ -13,13 +15,7 @@ pub fn put(root: &Path, key: &str, content: &[u8]) -> io::Result<()> {
     let dir = path.parent().unwrap_or(root);
     fs::metadata(root)?;
     fs::create_dir_all(dir)?;
-    let mut temp_file = tempfile::Builder::new().prefix(".temps-").tempfile_in(dir)?;
-    temp_file.write_all(content)?;
-    temp_file.as_file().sync_all()?;
-    temp_file.persist(&path)?;
-    // Some network file systems cannot sync a directory, and have no need to.
-    let _ = File::open(dir).and_then(|dir| dir.sync_all());
-    Ok(())
+    AtomicWrite::default().write(&path, content)
 }
 
 pub(crate) fn get(path: &Path, max_bytes: usize) -> io::Result<Option<Vec<u8>>> {

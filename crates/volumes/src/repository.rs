@@ -18,6 +18,7 @@ use serde::{Deserialize, Serialize};
 use temps_agent::store::free_space;
 use temps_core::text;
 use temps_core::volumes::prepare::DISK_RESERVE;
+use temps_identity::files::{AtomicWrite, TempFile};
 use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 use tokio::task::spawn_blocking;
@@ -185,16 +186,16 @@ fn write(dir: &Path, file: &Path, body: Body) -> io::Result<Response> {
         try_sync_dir(parent.parent().unwrap_or(dir));
     }
     fs::create_dir_all(&temporary_dir)?;
-    let (mut output, temporary_path) = tempfile::NamedTempFile::new_in(temporary_dir)?.into_parts();
     let mut chunks = body.into_data_stream();
-    while let Some(chunk) = Handle::current().block_on(chunks.try_next()).map_err(io::Error::other)? {
-        output.write_all(&chunk)?;
-    }
-    output.sync_all()?;
+    let options = AtomicWrite { temp_file: TempFile::UniqueIn(&temporary_dir), ..AtomicWrite::default() };
+    let output = options.write_with(&path, |output| {
+        while let Some(chunk) = Handle::current().block_on(chunks.try_next()).map_err(io::Error::other)? {
+            output.write_all(&chunk)?;
+        }
+        Ok(())
+    })?;
     // The backup is then read back from the disk, and not from memory.
     let _ = posix_fadvise(&output, 0, 0, PosixFadviseAdvice::POSIX_FADV_DONTNEED);
-    fs::rename(&temporary_path, &path)?;
-    try_sync_dir(parent);
     Ok(().into_response())
 }
 

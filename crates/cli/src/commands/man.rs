@@ -1,11 +1,10 @@
 //! `temps man`: manual pages with the same content as `--help`.
 
 use std::fs;
-use std::io::Write;
 use std::path::{Path, PathBuf};
 
 use clap_mangen::Man as Page;
-use temps_identity::files::FileMode;
+use temps_identity::files::{AtomicWrite, Durability, FileMode};
 
 use super::Console;
 use crate::exit::{Code, Failure};
@@ -56,9 +55,7 @@ fn write_pages(command: &clap::Command, directory: &Path) -> Result<(), Failure>
 /// Writes one page, replacing any existing file or symlink without following the link.
 fn write_file(directory: &Path, name: &str, text: &[u8]) -> std::io::Result<()> {
     fs::create_dir_all(directory)?;
-    let mut file = tempfile::NamedTempFile::new_in(directory)?;
-    file.write_all(text)?;
-    FileMode::WorldReadable.apply(file.as_file())?;
-    file.persist(directory.join(name))?;
-    Ok(())
+    // Skip the syncs, which would take seconds for all pages on a slow disk.
+    AtomicWrite { mode: FileMode::WorldReadable, durability: Durability::None, ..AtomicWrite::default() }
+        .write(&directory.join(name), text)
 }

@@ -2,10 +2,11 @@
 
 use std::collections::BTreeMap;
 use std::fs;
-use std::io::{self, Write};
+use std::io;
 use std::path::Path;
 
 use serde::{Deserialize, Serialize};
+use temps_identity::files::AtomicWrite;
 
 use crate::exit::{Code, Failure};
 use crate::screen::{ColourChoice, escape};
@@ -89,13 +90,7 @@ pub(crate) fn write_private_file(path: &Path, text: &str) -> Result<(), Failure>
 
 /// Atomically replaces a file with one that only the user can read.
 pub(crate) fn replace_private_file(path: &Path, content: &[u8]) -> Result<(), Failure> {
-    let to_failure = |error: io::Error| write_error(path, &error);
-    // `NamedTempFile` creates the file with mode 0600, so other users can never read it.
-    let mut file = tempfile::NamedTempFile::new_in(parent_dir(path)).map_err(to_failure)?;
-    file.write_all(content).map_err(to_failure)?;
-    file.as_file().sync_all().map_err(to_failure)?;
-    file.persist(path).map_err(|error| to_failure(error.error))?;
-    Ok(())
+    AtomicWrite::default().write(path, content).map_err(|error| write_error(path, &error))
 }
 
 fn parent_dir(path: &Path) -> &Path {

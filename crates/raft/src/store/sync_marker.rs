@@ -9,12 +9,13 @@
 //! no data, but corruption of later writes would be mistaken for the end of the log.
 
 use std::fs::File;
-use std::io::{self, Read, Seek, SeekFrom, Write};
+use std::io::{self, Read, Seek, SeekFrom};
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use temps_identity::files::{FileMode, write_atomically};
 
 use super::{corruption_error, record};
 
@@ -78,15 +79,10 @@ impl SyncMarker {
     pub(super) fn open(store_dir: &Path, sequence: u64) -> io::Result<Self> {
         let path = store_dir.join(FILE_NAME);
         if !path.exists() {
-            let temp_path = path.with_extension("new");
             // Fill both slots now, so that later updates need no disk space.
             let mut slot = encode(sequence);
             slot.resize(SLOT_SIZE, 0);
-            let mut file = File::create(&temp_path)?;
-            file.write_all(&slot.repeat(2))?;
-            file.sync_all()?;
-            std::fs::rename(&temp_path, &path)?;
-            File::open(store_dir)?.sync_all()?;
+            write_atomically(&path, &slot.repeat(2), FileMode::OwnerOnly)?;
         }
         let mut file = File::options().read(true).write(true).open(path)?;
         let state = Mutex::new(read_state(&mut file)?);
