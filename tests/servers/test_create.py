@@ -84,6 +84,10 @@ class Create(unittest.TestCase):
             a, b, c = world.servers.values()
             plan = world.run(f"{CREATE} --dry-run").stdout
             self.assertRegex(plan, rf"root@b +b +{b.private_ip} .* open ports in ufw, install Docker, install Temps .*, join")
+            bucket = "--backups s3://shop/temps --s3-endpoint https://127.0.0.1:9/shop --access-key ID --secret-key-file -"
+            notes = world.run(f"echo secret | {CREATE} {bucket} --dry-run").stderr
+            self.assertIn("the files are in s3://shop/shop/temps", notes)
+            self.assertIn("A dry run does not test --backups", notes)
             b.run("ip link set eth1 down")
             self.assertIn(b.public_ip, world.run(f"{CREATE} --dry-run").stdout)
 

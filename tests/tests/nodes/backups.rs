@@ -106,7 +106,20 @@ fn endpoint_with_the_name_of_the_bucket_works_up_to_a_recovery() -> Result {
 
     let added = cli.run(&[&["backups", "add", "offsite", "--to", &to][..], &flags].concat())?;
     check!(added.code == 0 && added.stderr.contains(&format!("s3://{BUCKET}/{BUCKET}/temps")), "{added:?}");
+    check!(added.stderr.contains("backups protect offsite"), "{added:?}");
     cli.text(&["backups", "protect", "offsite"])?;
+
+    // A wrong secret does not replace the key, which the rest of this test needs.
+    let repeat =
+        || cli.run(&[&["backups", "add", "offsite", "--to", &to, "--every", "6h"][..], &flags].concat());
+    fs::write(&secret, "wrong")?;
+    let refusal = repeat()?;
+    check!(refusal.code == 6 && refusal.stderr.contains("offsite keeps its current key"), "{refusal:?}");
+    check!(cli.json(&["backups"])?["places"][0]["every_ms"] == 86_400_000, "the destination was replaced");
+    fs::write(&secret, SECRET_KEY)?;
+    let repeated = repeat()?;
+    check!(repeated.code == 0 && !repeated.stderr.contains("backups protect"), "{repeated:?}");
+
     let file = wait::find("the bundle to be off-site", TIMEOUT, || {
         let view = cli.json(&["backups"]).ok()?;
         let images = view["exposures"].as_array()?.iter().find(|exposure| exposure["kind"] == "images")?;

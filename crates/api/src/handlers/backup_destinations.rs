@@ -1,21 +1,29 @@
 //! Handlers that manage the destinations of scheduled backups and report their status.
 
-use temps_bucket::Location;
+use std::time::Duration;
+
+use bytes::Bytes;
+use temps_bucket::{ErrorKind, Location, ObjectStore, backup_names};
 use temps_core::backups::exposure;
 use temps_core::command::{BackupCommand, Command};
 use temps_core::model::{BackupDestination as StoredDestination, BackupTarget};
+use temps_core::recovery;
 use temps_ledger::wall_clock;
 use temps_wire::proto::{
     AddBackupPlaceRequest, BackupPlace, BackupPlaceChanged, Exposure, ListBackupPlacesRequest,
     ListBackupPlacesResponse, Loss, ProtectDataRequest, RemoveBackupPlaceRequest, RunBackupRequest,
     SavedBackup, SavedPackage,
 };
+use tokio::time::timeout;
 use tonic::Status;
 
 use crate::auth::caller::Caller;
 use crate::context::ApiContext;
 use crate::limits;
 use crate::result::ApiResult;
+
+/// Limits each request that tests a key, so that an unreachable bucket does not hold up the command.
+const KEY_TEST_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(crate) async fn add(
     context: &ApiContext,
@@ -28,8 +36,50 @@ pub(crate) async fn add(
         .parse()
         .map_err(Status::invalid_argument)?;
     let AddBackupPlaceRequest { name, every_ms: interval, is_write_only, .. } = request;
+    check_replacement(context, &name, &target).await?;
     propose_change(context, &caller, BackupCommand::AddDestination { name, target, interval, is_write_only })
         .await
+}
+
+/// Fails if the bucket refuses `target`, and `target` would replace settings that work. Anything less certain passes,
+/// because a bucket may not exist or be reachable yet.
+async fn check_replacement(context: &ApiContext, name: &str, target: &BackupTarget) -> ApiResult<()> {
+    let state = context.read_best_effort().await.state;
+    let Some(current) = state.backup_destinations.get(name) else { return Ok(()) };
+    // A rehearsal must never write to the real cluster's bucket.
+    if current.target == *target || recovery::is_rehearsal(&state) {
+        return Ok(());
+    }
+    let Some(Err(refusal)) = test_upload(target).await else { return Ok(()) };
+    // A recorded failure may be over. If it is not, as with a full bucket, any key may replace the current one.
+    if current.failure.is_some() && test_upload(&current.target).await != Some(Ok(())) {
+        return Ok(());
+    }
+    Err(Status::already_exists(format!(
+        "{target} refuses the new key ({refusal}), so {name} keeps its current key and settings; check the access key, \
+         the secret key, the region and the key's permission to write"
+    )))
+}
+
+/// Returns whether a bucket accepts or refuses an upload, which is all that a write-only key may do. Returns `None` if
+/// that is not known.
+async fn test_upload(target: &BackupTarget) -> Option<Result<(), String>> {
+    if matches!(target, BackupTarget::Directory { .. }) {
+        return None;
+    }
+    // The prefix lets the lifecycle rule for backups remove the file, if the key may not delete it.
+    let file = format!("{}key-test-{}", backup_names::PREFIX, wall_clock());
+    let store = ObjectStore::new(target.clone());
+    match timeout(KEY_TEST_TIMEOUT, store.put(&file, Bytes::from_static(b"temps"))).await.ok()? {
+        Ok(()) => {
+            let _ = timeout(KEY_TEST_TIMEOUT, store.delete(&file)).await;
+            Some(Ok(()))
+        }
+        Err(error) => {
+            let may_work_later = matches!(error.kind, ErrorKind::Unavailable | ErrorKind::NoBucket);
+            (error.status.is_some() && !may_work_later).then_some(Err(error.reason))
+        }
+    }
 }
 
 pub(crate) async fn remove(

@@ -25,6 +25,16 @@ pub(crate) async fn set_recovery_key(
     let SetRecoveryKeyRequest { recipient, verifier } = request;
     limits::check_text_length("the recovery key", &recipient)?;
     limits::check_text_length("the verifier", &verifier)?;
+    // Report a changed verifier, which the log would ignore. One of the two is wrong, and only the secret key can tell
+    // which.
+    let state = context.read_best_effort().await.state;
+    let same_key = state.recovery_key.as_ref().filter(|key| key.recipient == recipient);
+    if same_key.is_some_and(|key| !key.verifier.eq_ignore_ascii_case(&verifier)) {
+        return Err(Status::already_exists(
+            "this recovery key is already set with another verifier, and backups with a wrong verifier cannot be \
+             restored; create a new key with `temps cluster recovery-key`",
+        ));
+    }
     let no_change = context.propose_change(&caller, Command::SetRecoveryKey { recipient, verifier }).await?;
     Ok(SetRecoveryKeyResponse { no_change })
 }

@@ -1,10 +1,14 @@
-//! Backup downloads through the HTTP API and the dashboard.
+//! The recovery key, backup destinations, and backup downloads through the HTTP API and the dashboard.
 
 use temps_core::command::{BackupCommand, Command, ImageReport};
 use temps_core::model::{BackupTarget, SavedPackage};
 use temps_identity::recovery::RecoverySecret;
 use temps_ledger::Ledger;
 use temps_wire::backup::Backup;
+use temps_wire::client::Api;
+use temps_wire::proto::{AddBackupPlaceRequest, SetRecoveryKeyRequest};
+use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
+use tokio::net::TcpListener;
 
 use super::cluster::Cluster;
 use super::dashboard::Browser;
@@ -68,4 +72,82 @@ async fn responses_show_the_saved_package_but_never_the_verifier() {
         let response = send(&cluster, request).await;
         assert!(response.status == 200 && !response.text.contains(&key.verifying_key()), "{path}");
     }
+}
+
+#[tokio::test]
+async fn changed_verifier_is_reported() {
+    let (cluster, key) = (Cluster::start(1).await, RecoverySecret::random());
+    let set = async |verifier: String| {
+        let request = SetRecoveryKeyRequest { recipient: key.recipient(), verifier };
+        cluster.client().send(&request, Api::set_recovery_key).await
+    };
+    assert!(!set("ab".repeat(32)).await.unwrap().no_change);
+    assert!(set("AB".repeat(32)).await.unwrap().no_change);
+    let error = set(key.verifying_key()).await.unwrap_err().to_string();
+    assert!(error.contains("temps cluster recovery-key"), "{error}");
+}
+
+#[tokio::test]
+async fn refused_key_never_replaces_one_that_works() {
+    let (cluster, key, endpoint) = (Cluster::start(1).await, RecoverySecret::random(), start_store().await);
+    cluster
+        .write(Command::SetRecoveryKey { recipient: key.recipient(), verifier: key.verifying_key() })
+        .await;
+    // Each row has the new key, whether the last backup has failed, and the key that is stored afterwards.
+    for (new_key, has_failed, expected) in [
+        ("wrong", false, "wrong"),
+        ("wrong-too", true, "wrong-too"),
+        ("writer", false, "writer"),
+        ("wrong", false, "writer"),
+        ("wrong", true, "writer"),
+        ("no-bucket", false, "no-bucket"),
+    ] {
+        let name = "offsite".to_owned();
+        if has_failed {
+            let attempt = BackupCommand::Attempted { name: name.clone(), outcome: Err("failed".to_owned()) };
+            cluster.write(Command::Backups(attempt)).await;
+        }
+        let request = AddBackupPlaceRequest {
+            name,
+            to: "s3://shop/temps".to_owned(),
+            every_ms: 3_600_000,
+            endpoint: endpoint.clone(),
+            access_key: new_key.to_owned(),
+            secret_key: "secret".to_owned(),
+            ..AddBackupPlaceRequest::default()
+        };
+        match cluster.client().send(&request, Api::add_backup_place).await {
+            Ok(_) => assert_eq!(new_key, expected),
+            Err(error) => {
+                assert!(new_key != expected && error.to_string().contains("AccessDenied"), "{error}");
+            }
+        }
+        let stored = cluster.log.state().backup_destinations["offsite"].target.clone();
+        assert!(matches!(&stored, BackupTarget::Bucket { access_key, .. } if access_key == expected));
+    }
+}
+
+/// Starts a store that allows only uploads with the key `writer`, and returns its endpoint.
+async fn start_store() -> String {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let endpoint = format!("http://{}", listener.local_addr().unwrap());
+    tokio::spawn(async move {
+        while let Ok((stream, _)) = listener.accept().await {
+            let (mut stream, mut head) = (BufReader::new(stream), String::new());
+            while stream.read_line(&mut head).await.unwrap() > "\r\n".len() {}
+            let length = head.lines().find_map(|line| line.strip_prefix("content-length: "));
+            let mut content = vec![0; length.map_or(0, |length| length.parse().unwrap())];
+            stream.read_exact(&mut content).await.unwrap();
+            let (status, body) = if head.starts_with("PUT") && head.contains("Credential=writer") {
+                (200, "")
+            } else if head.contains("Credential=no-bucket") {
+                (404, "<Error><Code>NoSuchBucket</Code></Error>")
+            } else {
+                (403, "<Error><Code>AccessDenied</Code></Error>")
+            };
+            let response = format!("HTTP/1.1 {status} \r\nconnection: close\r\n\r\n{body}");
+            stream.write_all(response.as_bytes()).await.unwrap();
+        }
+    });
+    endpoint
 }

@@ -16,7 +16,7 @@ use temps_wire::backup::Backup;
 use temps_wire::client::Client;
 use temps_wire::proto::SaveBackupRequest;
 
-pub(super) use self::destinations::{BucketArgs, make_default};
+pub(super) use self::destinations::{BucketArgs, make_default, note_bucket_in_endpoint};
 pub use self::recover::{RecoverArgs, RecoveryRequest, recover};
 pub use self::search::{BackupSearch, Destination, FoundBackup};
 use super::Console;
@@ -65,6 +65,7 @@ enum BackupsCommand {
     },
     /// Remove a backup destination; existing backups are kept
     #[command(visible_alias = "remove")]
+    #[command(arg = ConfirmArgs::ignored())]
     Rm {
         /// The destination name
         name: String,

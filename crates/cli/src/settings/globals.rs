@@ -41,3 +41,10 @@ pub struct ConfirmArgs {
     #[arg(short, long)]
     pub(crate) yes: bool,
 }
+
+impl ConfirmArgs {
+    /// Returns the flag for removing commands that never ask, so that scripts can pass it to all of them.
+    pub(crate) fn ignored() -> clap::Arg {
+        clap::Arg::new("yes").short('y').long("yes").action(clap::ArgAction::SetTrue).hide(true)
+    }
+}

@@ -109,22 +109,30 @@ pub(super) async fn add(console: &mut Console, args: AddArgs) -> Result<Code, Fa
         console
             .screen
             .print(&format!("A backup will be saved to {destination} now, and then every {interval}."))?;
-        let AddBackupPlaceRequest { name, to, endpoint, region, access_key, secret_key, .. } = &request;
-        let target = Location { to, endpoint, region, access_key, secret_key }.parse().ok();
-        if let Some(place) = target.as_ref().and_then(without_bucket_in_endpoint) {
-            console.screen.note(&format!(
-                "The endpoint ends in the bucket's name, so the files are in {}. A recovery needs the same --s3-endpoint.",
-                escape(&place.to_string())
-            ));
-        }
-        if !request.is_write_only {
-            let name = escape(name);
+        note_bucket_in_endpoint(console, &request);
+        // The destination is added, so a failure to list it must not fail the command.
+        let places = fetch(console).await.map(|view| view.places).unwrap_or_default();
+        let is_default = places.iter().any(|place| place.name == request.name && place.is_default);
+        if !request.is_write_only && !is_default {
+            let name = escape(&request.name);
             console
                 .screen
                 .note(&format!("For volumes, databases and images too, run  temps backups protect {name}"));
         }
     }
     Ok(Code::Success)
+}
+
+/// Says where the files are if the endpoint ends in the bucket's name.
+pub(crate) fn note_bucket_in_endpoint(console: &mut Console, request: &AddBackupPlaceRequest) {
+    let AddBackupPlaceRequest { to, endpoint, region, access_key, secret_key, .. } = request;
+    let target = Location { to, endpoint, region, access_key, secret_key }.parse().ok();
+    if let Some(place) = target.as_ref().and_then(without_bucket_in_endpoint) {
+        console.screen.note(&format!(
+            "The endpoint ends in the bucket's name, so the files are in {}. A recovery needs the same --s3-endpoint.",
+            escape(&place.to_string())
+        ));
+    }
 }
 
 /// Makes a destination the default for all volumes, databases and images.

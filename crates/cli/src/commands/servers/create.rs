@@ -44,6 +44,13 @@ pub(crate) async fn run(console: &mut Console, args: CreateArgs) -> Result<Code,
                 .warn("a cluster of two machines accepts no changes while either is down; use one or three");
         }
         if args.common.dry_run {
+            // Only a recovery that looks for its package has read the destination by now.
+            let is_read = setup.recovery.is_some() && !args.common.packages.is_named(console);
+            if args.backups.backups.is_some() && !is_read {
+                console.screen.note(
+                    "A dry run does not test --backups or its key. The first machine does, before it starts the cluster.",
+                );
+            }
             let start = if setup.recovery.is_some() { "recover the cluster" } else { "create the cluster" };
             return plan::print(
                 console,

@@ -36,6 +36,9 @@ impl Services {
         let root = certificates.acme_root.and_then(|path| problems.check(domains::read_pem(console, &path)));
         let destination = backups.backups.filter(|_| !backups.recover);
         let destination = destination.and_then(|to| problems.check(backups.bucket.into_request(console, to)));
+        if let Some(request) = &destination {
+            backups::note_bucket_in_endpoint(console, request);
+        }
         if certificates.email.as_ref().is_some_and(|email| !email.contains('@')) {
             problems.add("--email must be an address such as ops@example.com");
         }
