@@ -18,7 +18,7 @@ use super::{Console, versions};
 use crate::exit::{Code, Failure};
 use crate::json::{text_or_null, time};
 use crate::screen::{Table, escape};
-use crate::settings::Target;
+use crate::settings::{ConfirmArgs, Target};
 
 #[derive(Clone, Debug, clap::Subcommand)]
 pub enum DomainsCommand {
@@ -49,6 +49,7 @@ pub enum DomainsCommand {
     },
     /// Remove a domain and its certificate
     #[command(visible_alias = "remove")]
+    #[command(arg = ConfirmArgs::ignored())]
     Rm {
         /// The domain
         #[arg(value_name = "DOMAIN")]

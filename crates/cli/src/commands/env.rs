@@ -13,7 +13,7 @@ use super::{Console, SecretArg, port};
 use crate::dotenv;
 use crate::exit::{Code, Failure};
 use crate::screen::escape;
-use crate::settings::Target;
+use crate::settings::{ConfirmArgs, Target};
 
 /// Linux's limit for `NAME=VALUE` and the final NUL byte. It is higher only with memory pages above 4 KiB.
 const MAX_VARIABLE_BYTES: usize = 128 << 10;
@@ -48,6 +48,7 @@ pub enum EnvCommand {
     },
     /// Remove variables for the next deployment
     #[command(visible_alias = "unset")]
+    #[command(arg = ConfirmArgs::ignored())]
     Rm {
         /// The variables to remove
         #[arg(required = true, value_name = "KEY")]

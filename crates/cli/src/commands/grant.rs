@@ -9,7 +9,7 @@ use temps_wire::proto;
 use temps_wire::wording::responses;
 
 use crate::exit::Failure;
-use crate::screen::escape;
+use crate::screen::{Screen, escape};
 use temps_project::names;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
@@ -74,6 +74,17 @@ impl GrantArgs {
             }
         }
         Ok(Some(proto::Grant { role: String::new(), projects }))
+    }
+
+    /// Warns if `--role` applies to nothing. That is no error, because released versions accept it.
+    pub(super) fn warn_about_unused_role(&self, screen: &mut Screen) {
+        let all_have_roles = !self.projects.is_empty() && self.projects.iter().all(|arg| arg.contains('='));
+        if let Some(role) = self.role.filter(|_| all_have_roles) {
+            screen.warn(&format!(
+                "--role {} has no effect, because each --project has its own role; there is no access to other projects",
+                role.as_str()
+            ));
+        }
     }
 
     /// Returns the grant, or an error if neither flag was given.

@@ -13,6 +13,7 @@ use super::Console;
 use crate::exit::{Code, Failure};
 use crate::json::text_or_null;
 use crate::screen::escape;
+use crate::settings::ConfirmArgs;
 
 #[derive(Clone, Debug, clap::Subcommand)]
 pub enum NotificationsCommand {
@@ -33,6 +34,7 @@ pub enum NotificationsCommand {
     },
     /// Remove a notification channel and drop its pending messages
     #[command(visible_alias = "remove", after_help = "Example:\n  temps notifications rm 'Deploy Alerts'")]
+    #[command(arg = ConfirmArgs::ignored())]
     Rm {
         /// The name of the channel
         name: String,

@@ -16,6 +16,7 @@ use super::{Console, tokens};
 use crate::exit::{Code, Failure};
 use crate::json::{text_or_null, time};
 use crate::screen::{Table, escape};
+use crate::settings::ConfirmArgs;
 
 #[derive(Clone, Debug, clap::Subcommand)]
 pub enum PeopleCommand {
@@ -71,6 +72,7 @@ pub enum PeopleCommand {
     },
     /// Remove a user, end their sessions, and list the tokens that they created
     #[command(visible_alias = "remove", after_help = "Example:\n  temps people rm anna@example.com")]
+    #[command(arg = ConfirmArgs::ignored())]
     Rm {
         /// The user's name, or their ID such as u3
         #[arg(value_name = "PERSON")]
@@ -83,6 +85,7 @@ pub(super) async fn run(console: &mut Console, command: PeopleCommand) -> Result
         PeopleCommand::Add { name, grant, ttl } => add(console, name, &grant, ttl).await,
         PeopleCommand::List => list(console).await,
         PeopleCommand::Set { name, grant, disable, enable, reset_password, ttl } => {
+            grant.warn_about_unused_role(&mut console.screen);
             let request = SetPersonRequest {
                 person: name,
                 grant: grant.to_optional_grant()?,
@@ -106,6 +109,7 @@ fn ttl_millis(ttl: Duration) -> Result<u64, Failure> {
 }
 
 async fn add(console: &mut Console, name: String, grant: &GrantArgs, ttl: Duration) -> Result<Code, Failure> {
+    grant.warn_about_unused_role(&mut console.screen);
     let grant = grant.to_grant()?;
     let request = AddPersonRequest { name, grant: Some(grant.clone()), ttl_ms: ttl_millis(ttl)? };
     let response = console.client()?.send(&request, Api::add_person).await?;

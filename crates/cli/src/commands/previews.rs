@@ -17,7 +17,7 @@ use super::Console;
 use crate::exit::{Code, Failure};
 use crate::json::text_or_null;
 use crate::screen::{Table, escape};
-use crate::settings::Target;
+use crate::settings::{ConfirmArgs, Target};
 
 #[derive(Clone, Debug, clap::Subcommand)]
 pub enum PreviewsCommand {
@@ -38,6 +38,7 @@ pub enum PreviewsCommand {
     },
     /// Remove a preview and its volumes
     #[command(visible_alias = "remove")]
+    #[command(arg = ConfirmArgs::ignored())]
     Rm {
         /// The preview, such as pr-42, or its branch
         name: String,

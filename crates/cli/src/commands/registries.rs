@@ -11,6 +11,7 @@ use super::secrets::read_secret;
 use crate::exit::{Code, Failure};
 use crate::json::time;
 use crate::screen::{Table, escape};
+use crate::settings::ConfirmArgs;
 use crate::timeline;
 
 #[derive(Clone, Debug, clap::Subcommand)]
@@ -37,6 +38,7 @@ pub enum RegistriesCommand {
     List,
     /// Remove the credentials for a registry
     #[command(visible_aliases = ["remove", "logout"])]
+    #[command(arg = ConfirmArgs::ignored())]
     Rm {
         /// Registry host
         host: String,

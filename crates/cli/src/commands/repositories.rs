@@ -20,7 +20,7 @@ use super::versions::require;
 use crate::exit::{Code, Failure};
 use crate::json::{text_or_null, time};
 use crate::screen::{Table, escape};
-use crate::settings::Target;
+use crate::settings::{ConfirmArgs, Target};
 use crate::timeline;
 
 /// How long `connect` waits for the cluster's first poll of the repository.
@@ -48,6 +48,7 @@ pub enum RepositoriesCommand {
     },
     /// Stop deploying from a repository; running instances are not affected
     #[command(visible_aliases = ["remove", "disconnect"])]
+    #[command(arg = ConfirmArgs::ignored())]
     Rm {
         #[command(flatten)]
         target: Target,

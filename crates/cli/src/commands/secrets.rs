@@ -14,7 +14,7 @@ use super::{Console, env, legacy_defaults, versions};
 use crate::exit::{Code, Failure};
 use crate::json::time;
 use crate::screen::{Table, escape};
-use crate::settings::Target;
+use crate::settings::{ConfirmArgs, Target};
 use crate::timeline;
 
 #[derive(Clone, Debug, clap::Subcommand)]
@@ -49,6 +49,7 @@ pub enum SecretsCommand {
     },
     /// Remove secrets, starting with the next deployment
     #[command(visible_alias = "remove")]
+    #[command(arg = ConfirmArgs::ignored())]
     Rm {
         /// Names of the secrets
         #[arg(required = true, value_name = "NAME")]

@@ -12,6 +12,7 @@ use super::grant::{self, GrantArgs, format_time_left, parse_days};
 use crate::exit::{Code, Failure};
 use crate::json::{text_or_null, time};
 use crate::screen::{Table, escape};
+use crate::settings::ConfirmArgs;
 use crate::timeline;
 
 #[derive(Clone, Debug, clap::Subcommand)]
@@ -39,6 +40,7 @@ pub enum TokensCommand {
         after_help = "Revoking a token disconnects any command that is using it to follow logs or deployments. The last admin token cannot be revoked: create another admin token first.\n\n\
         Example:\n  temps tokens revoke ci"
     )]
+    #[command(arg = ConfirmArgs::ignored())]
     Revoke {
         /// Token name, or its ID such as t3
         #[arg(value_name = "TOKEN")]
@@ -69,6 +71,7 @@ async fn create(
         return Err(Failure::usage("--expires must be greater than 0")
             .help("use a duration such as --expires 90d, or omit the flag"));
     }
+    grant.warn_about_unused_role(&mut console.screen);
     let grant = grant.to_grant()?;
     let ttl_ms = expires.map_or(Ok(0), |time| u64::try_from(time.as_millis())).map_err(Failure::usage)?;
     let (role, projects) = (grant.role.clone(), grant.projects.clone());

@@ -1,6 +1,6 @@
 //! Tests for tokens, users and the audit log.
 
-use clap::Parser;
+use clap::{CommandFactory, Parser};
 use serde_json::Value;
 
 use super::fake_cluster::access::audit_chain;
@@ -39,13 +39,34 @@ ops   t2  admin             1970-01-01 14:31:00  never    unknown
         (&Value::Null, &"admin".into())
     );
 
-    let output = user.run("tokens revoke ci").await;
+    let output = user.run("tokens revoke ci -y").await;
     assert_eq!((output.code, output.stdout.as_str()), (0, "The token ci was revoked.\n"));
     assert_eq!(user.cluster().access.revoked_tokens, ["ci"]);
     for line in ["tokens create ci", "tokens create ci --role viewer --expires 0s", "tokens create x -p shop"]
     {
         let output = user.run(line).await;
         assert_eq!(output.code, 2, "{line}: {output:?}");
+    }
+}
+
+#[tokio::test]
+async fn warns_about_a_role_that_applies_to_no_project() {
+    let user = TestUser::new().await;
+    for command in ["tokens create ci", "people add ben", "people set ben"] {
+        let output = user.run(&format!("{command} --role admin -p shop=viewer")).await;
+        assert!(output.code == 0 && output.stderr.contains("--role admin has no effect"), "{output:?}");
+    }
+    let output = user.run("tokens create ops --role admin -p shop=viewer -p blog").await;
+    assert!(output.code == 0 && !output.stderr.contains("no effect"), "{output:?}");
+}
+
+#[test]
+fn every_removing_command_accepts_yes() {
+    for group in Cli::command().get_subcommands() {
+        if let Some(command) = group.find_subcommand("rm") {
+            let has_flag = command.get_arguments().any(|arg| arg.get_short() == Some('y'));
+            assert!(has_flag, "temps {} rm rejects -y", group.get_name());
+        }
     }
 }
 
@@ -90,7 +111,7 @@ async fn adds_updates_and_removes_user() {
         output.stdout.contains("still work: laptop.\nThese tokens have no known creator: admin."),
         "{output:?}"
     );
-    let removal = parse_json(&user.run("people rm ben --json").await.stdout);
+    let removal = parse_json(&user.run("people rm ben --json --yes").await.stdout);
     assert_eq!(removal["tokens"][0]["name"], "laptop");
     assert_eq!(removal["tokens_without_creator"][0]["name"], "admin");
     assert!(user.run("people list").await.stderr.contains("no users yet"));
