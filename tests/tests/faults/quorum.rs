@@ -40,6 +40,9 @@ fn edges_keep_serving_without_quorum() -> Result {
             check_eq!(output.code, 0, "exit code of a read: {output:#?}");
             check!(output.stderr.contains("no quorum"), "no warning about stale data: {}", output.stderr);
         }
+        let output = cli.run(&["status", "--check"])?;
+        let count = format!("{}{}", output.stdout, output.stderr).matches("no quorum").count();
+        check!(output.code == 9 && count == 1, "{output:#?}");
         wait::sleep(Duration::from_secs(3))?;
         cluster.heal()?;
         check_eq!(cluster.instances("hello")?, instances_before, "instances");

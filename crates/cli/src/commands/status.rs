@@ -33,7 +33,12 @@ pub(super) async fn run(console: &mut Console, args: StatusArgs) -> Result<Code,
         // are shown.
         environment: args.target.environment.clone().unwrap_or_default(),
     };
-    let response = console.client()?.send(&request, Api::status).await?;
+    let mut client = console.client()?;
+    if args.check {
+        // Leave out the client's note about a missing quorum, which is one of the problems.
+        client = client.with_warning_handler(|_| {});
+    }
+    let response = client.send(&request, Api::status).await?;
     let conditions = conditions::of_status(&response);
     let mut problems: Vec<_> = conditions.iter().filter(|c| c.is_problem()).map(|c| c.text.clone()).collect();
     if response.environments.is_empty() && !request.environment.is_empty() {
