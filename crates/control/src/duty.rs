@@ -84,8 +84,11 @@ async fn run_loop<D: Duty>(mut duty: D) {
     }
 }
 
-/// Proposes a duty's command. A rejection is an error too.
-pub(crate) async fn propose(ledger: &dyn Ledger, command: Command) -> Result<Receipt, String> {
+/// Proposes a duty's command.
+///
+/// # Errors
+/// Fails if the command is not committed, or is rejected.
+pub async fn propose(ledger: &dyn Ledger, command: Command) -> Result<Receipt, String> {
     let proposal = Proposal { key: None, actor: "planner".to_owned(), command };
     let receipt = ledger.propose(proposal).await.map_err(|error| error.to_string())?;
     receipt.result().map_err(|error| error.to_string())?;

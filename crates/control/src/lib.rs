@@ -35,7 +35,7 @@ mod volumes;
 pub use backups::{BackupEncoder, BackupSaver, DailyBackups, failure_reason};
 pub use certificates::CertificateManager;
 pub use download::{Download, DownloadRequest, public_addresses};
-pub use duty::Duty;
+pub use duty::{Duty, propose};
 pub use jobs::JobTimer;
 pub use lease::LivenessMonitor;
 pub use notify::{Notifier, QuorumAlarm, send_directly};

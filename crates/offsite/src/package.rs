@@ -13,13 +13,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use temps_bucket::ObjectStore;
-use temps_control::{Duty, failure_reason};
+use temps_control::{Duty, failure_reason, propose};
 use temps_core::command::{BackupCommand, Command, ImageReport};
 use temps_core::model::{BackupDestination, BackupTarget, Index, Millis, RecoveryKey, SavedPackage};
 use temps_core::recovery;
 use temps_identity::recovery_files::RecoveryFiles;
 use temps_identity::seal::Seal;
-use temps_ledger::{Ledger, Proposal};
+use temps_ledger::Ledger;
 use tokio::time::Instant;
 
 use self::upload::{Upload, UploadError};
@@ -122,8 +122,7 @@ impl PackageSaver {
         }
         let report = ImageReport::Package(attempt.outcome.clone());
         let command = Command::Backups(BackupCommand::Images { name: name.to_owned(), located_at, report });
-        let receipt = self.ledger.propose(Proposal { key: None, actor: "planner".to_owned(), command }).await;
-        receipt.map_err(|error| error.to_string())?.result().map(drop).map_err(|error| error.to_string())
+        propose(&*self.ledger, command).await.map(drop)
     }
 
     fn forget(&mut self, is_gone: impl Fn(&String) -> bool) {

@@ -8,14 +8,14 @@ use std::time::Duration;
 
 use rand::seq::SliceRandom;
 use temps_agent::store::{ByteStream, Fetch, Store};
-use temps_control::{Duty, failure_reason};
+use temps_control::{Duty, failure_reason, propose};
 use temps_core::backups::images;
 use temps_core::command::{BackupCommand, Command, ImageReport};
 use temps_core::model::{
     Artifact, BackupDestination, BackupTarget, ClusterState, Millis, NodeId, OffsiteImages,
 };
 use temps_identity::seal::Seal;
-use temps_ledger::{Ledger, Proposal, wall_clock};
+use temps_ledger::{Ledger, wall_clock};
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::task::AbortOnDropHandle;
 use tracing::{info, warn};
@@ -295,8 +295,6 @@ impl DestinationTask {
         let name = self.name.clone();
         let located_at = self.located_at;
         let command = Command::Backups(BackupCommand::Images { name, located_at, report });
-        let receipt =
-            self.sources.ledger.propose(Proposal { key: None, actor: "planner".to_owned(), command }).await;
-        receipt.map_err(io::Error::other)?.result().map(drop).map_err(io::Error::other)
+        propose(&*self.sources.ledger, command).await.map(drop).map_err(io::Error::other)
     }
 }

@@ -201,10 +201,12 @@ fn evaluate_response(response: &Response<Body>, expected_status: u16) -> CheckRe
 /// 400, and a body that is empty or mentions the protocol. Only then is a handshake worth trying, because a
 /// plain HTTP server would log an error for each one.
 fn may_ask_for_tls(response: &Response<Body>) -> bool {
+    if response.status() != StatusCode::BAD_REQUEST {
+        return false;
+    }
     let body = String::from_utf8_lossy(&response.body().bytes).to_lowercase();
     let mut words = body.split(|c: char| !c.is_ascii_alphabetic() && c != ':');
-    response.status() == StatusCode::BAD_REQUEST
-        && (body.is_empty() || words.any(|word| matches!(word, "https" | "ssl" | "tls")))
+    body.is_empty() || words.any(|word| matches!(word, "https" | "ssl" | "tls"))
 }
 
 fn sanitize_location(location: &[u8]) -> String {

@@ -47,8 +47,7 @@ pub fn switch_before(state: &ClusterState, entry: &Entry) -> Result<Option<Entry
 /// Whether the actor may switch the format: an admin of the whole cluster, or the cluster itself. For example, a node
 /// needs a newer format to report an architecture other than x86-64.
 fn may_switch(state: &ClusterState, actor: &str) -> bool {
-    let token_grant = state.tokens.values().find(|token| token.name == actor).map(|token| &token.grant);
-    match token_grant.or_else(|| state.people.find_by_name(actor).map(|user| &user.grant)) {
+    match state.grant_of(actor) {
         Some(grant) => grant.global_role() == Some(Role::Admin),
         None => actor == "planner" || actor.starts_with("node "),
     }

@@ -3,6 +3,7 @@
 mod mounted;
 mod saved_packages;
 
+use std::collections::BTreeMap;
 use std::path::Path;
 
 use semver::Version;
@@ -18,8 +19,7 @@ use crate::commands::Console;
 use crate::commands::backups::{BackupSearch, Destination, read_recovery_key};
 use crate::commands::servers::Problems;
 use crate::commands::servers::machine::Machine;
-use crate::commands::servers::packages::{PackageArgs, Packages};
-use crate::commands::servers::signer::Signer;
+use crate::commands::servers::packages::{Package, PackageArgs, Packages};
 use crate::commands::servers::ssh::Ssh;
 use crate::exit::Failure;
 use crate::screen::escape;
@@ -79,19 +79,24 @@ impl Recovery {
             let architectures = machines.iter().map(|machine| machine.system.architecture.as_str());
             let needs =
                 Needs { architectures: architectures.filter(|name| !name.is_empty()).collect(), version };
-            let Some(signer) = problems.check(args.trust.given_or_saved(console)) else {
-                return Packages::default();
-            };
             let result = match &self.target {
                 BackupTarget::Directory { path } => {
-                    self.download(console, &MountedDirectory { ssh: &first.ssh, path }, &needs, signer).await
+                    self.download(console, &MountedDirectory { ssh: &first.ssh, path }, &needs).await
                 }
                 BackupTarget::Bucket { .. } => {
-                    self.download(console, &ObjectStore::new(self.target.clone()), &needs, signer).await
+                    self.download(console, &ObjectStore::new(self.target.clone()), &needs).await
                 }
             };
             match result {
-                Ok(packages) => return packages,
+                Ok((version, files)) => {
+                    let signer = problems.check(args.trust.given_or_saved(console));
+                    if signer == Some(None) {
+                        console.screen.note(
+                            "No key for signed packages is known here; if you use one, name it with --signer now or at the next upgrade",
+                        );
+                    }
+                    return Packages::new(version, files, signer.flatten());
+                }
                 Err(reason) if Path::new("dist/SHA256SUMS").exists() => {
                     console.screen.warn(&escape(&format!("{reason}. The packages in dist are used instead")));
                 }
@@ -123,24 +128,19 @@ impl Recovery {
             .is_some())
     }
 
+    /// Returns the version, and its packages by architecture.
     async fn download(
         &self,
         console: &mut Console,
         destination: &impl Destination,
         needs: &Needs<'_>,
-        signer: Option<Signer>,
-    ) -> Result<Packages, String> {
+    ) -> Result<(String, BTreeMap<String, Package>), String> {
         let report = &mut |line: &str| console.screen.note(&escape(line));
         report(&format!("Looking for the cluster's package in {}", destination.location()));
         let backup =
             BackupSearch { destination, key: &self.key, report }.find(self.backup.as_deref()).await?;
         let (version, files) = saved_packages::download(destination, &backup.header, needs, report).await?;
         report(&format!("Found Temps {version}, and the recovery key proves that the cluster saved it"));
-        if signer.is_none() {
-            report(
-                "No key for signed packages is known here; if you use one, name it with --signer now or at the next upgrade",
-            );
-        }
-        Ok(Packages::new(version, files, signer))
+        Ok((version, files))
     }
 }
