@@ -9,6 +9,7 @@ use std::time::Duration;
 use rand::seq::SliceRandom;
 use temps_agent::store::{ByteStream, Fetch, Store};
 use temps_control::{Duty, failure_reason, propose};
+use temps_core::backoff;
 use temps_core::backups::images;
 use temps_core::command::{BackupCommand, Command, ImageReport};
 use temps_core::model::{
@@ -126,7 +127,7 @@ impl DestinationTask {
     async fn run(self) {
         let mut check_at = Instant::now();
         let mut check_request = 0;
-        let mut retry_delay = RETRY_DELAY;
+        let mut failures: u32 = 0;
         // The index of the last state in which no image was missing.
         let mut complete_at = None;
         loop {
@@ -149,18 +150,19 @@ impl DestinationTask {
             }
             let result = if is_check_due { self.check_and_upload().await } else { self.upload().await };
             let Err(error) = result else {
-                retry_delay = RETRY_DELAY;
+                failures = 0;
                 check_at = if is_check_due { Instant::now() + CHECK_INTERVAL } else { check_at };
                 continue;
             };
             warn!(destination = self.name, %error, "failed to save images");
             // Report only from the second failure on, because a node's restart is enough to cause one.
-            if retry_delay > RETRY_DELAY {
+            if failures > 0 {
                 let failure = Some(failure_reason(&format!("images cannot be saved: {error}")));
                 let _ = self.report(ImageReport::Finished { failure }).await;
             }
-            let _ = timeout(retry_delay, self.await_cluster_backup()).await;
-            retry_delay = (retry_delay * 2).min(MAX_RETRY_DELAY);
+            let delay = backoff::delay(RETRY_DELAY, MAX_RETRY_DELAY, failures);
+            let _ = timeout(delay, self.await_cluster_backup()).await;
+            failures = failures.saturating_add(1);
         }
     }
 
