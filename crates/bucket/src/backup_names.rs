@@ -9,7 +9,8 @@ pub const PREFIX: &str = "temps-";
 const SUFFIX: &str = ".age";
 const ERA_MARK: &str = "-recovery";
 
-/// The name includes the era, because replaced machines that come back may keep saving backups.
+/// Returns the file name for a backup. It includes `era`, the number of recoveries so far, because machines
+/// from before a recovery may come back and keep saving their own backups.
 #[must_use]
 pub fn name(taken_at: Millis, era: u32) -> String {
     let timestamp =
@@ -18,15 +19,15 @@ pub fn name(taken_at: Millis, era: u32) -> String {
     format!("{PREFIX}{}{era}{SUFFIX}", timestamp.strftime("%Y-%m-%dT%H%M%SZ"))
 }
 
-/// Returns how often the cluster had been recovered when it saved the backup with this name.
+/// Parses the era from a backup's name: the number of recoveries that preceded the backup.
 #[must_use]
 pub fn era(name: &str) -> u32 {
     let era = name.strip_suffix(SUFFIX).and_then(|stem| stem.rsplit_once(ERA_MARK));
     era.and_then(|(_, number)| number.parse().ok()).unwrap_or_default()
 }
 
-/// Returns the scheduled backups among `files`, oldest first. A name such as temps-backup.age says nothing about the
-/// file's age, and is left out.
+/// Returns the scheduled backups among `files`, oldest first. Omits files whose names have no timestamp, such
+/// as `temps-backup.age`.
 #[must_use]
 pub fn select(mut files: Vec<StoredObject>) -> Vec<StoredObject> {
     files.retain(|StoredObject { name, .. }| {

@@ -25,13 +25,13 @@ use crate::{Error, ErrorKind, StoredObject, without_bucket_in_endpoint};
 const SIGNATURE_SECONDS: u64 = 15 * 60;
 /// The store verifies the upload against this header. AWS requires it in buckets with Object Lock retention.
 const CONTENT_MD5: &str = "content-md5";
-/// A page lists 1,000 objects, whose keys have at most 1,024 bytes.
+/// Size limit for one page of a listing. A page has up to 1,000 keys of up to 1,024 bytes each.
 const MAX_PAGE_BYTES: usize = 8 << 20;
-/// Enough for about 5 TB of images.
+/// Limit on the pages of one listing. It is enough for about 5 TB of images.
 const MAX_PAGES: usize = 10_000;
 
-/// Keys are relative to the destination. Every method fails if the bucket is unavailable or refuses. Clones share their
-/// connections.
+/// A client for one bucket. Object keys are relative to the destination's prefix. Every method fails if the
+/// bucket is unavailable or rejects the request. Clones share their connections.
 #[derive(Clone, Debug)]
 pub struct Bucket(Arc<Shared>);
 
@@ -73,7 +73,8 @@ impl Bucket {
         with_retries(send).await.map(drop)
     }
 
-    /// Starts a download. `range` is the value of a `Range` header. An error in the body is left to the caller.
+    /// Starts a download. `range` is the value of a `Range` header. The caller must handle errors that occur
+    /// while it reads the body.
     pub async fn open(&self, key: &str, range: Option<&HeaderValue>) -> Result<Response<Incoming>, Error> {
         let send = || {
             let request = self.sign(Method::Get, self.url(key), &[], &[]);
@@ -86,7 +87,8 @@ impl Bucket {
         unless_missing(self.download(&self.url(key), &[], max_bytes).await)
     }
 
-    /// Succeeds if the object is already gone, which Google reports as an error.
+    /// Deletes an object. A missing object counts as success, although Google Cloud Storage returns an error
+    /// for it.
     pub async fn delete(&self, key: &str) -> Result<(), Error> {
         let send = || self.0.http.send(self.sign(Method::Delete, self.url(key), &[], &[]), None);
         unless_missing(with_retries(send).await).map(drop)
@@ -113,7 +115,7 @@ impl Bucket {
             let mut query = vec![("list-type", "2"), ("prefix", prefix.as_str())];
             query.extend(delimiter.map(|delimiter| ("delimiter", delimiter)));
             query.extend(token.as_deref().map(|token| ("continuation-token", token)));
-            // Signing needs the parameters in order.
+            // Sort the parameters, because the signature requires that order.
             query.sort_unstable();
             let page = self.download(self.0.address.base_url(), &query, MAX_PAGE_BYTES).await;
             token = listing.add_page(&page.map_err(|error| self.explain_list_error(error))?)?;
@@ -124,10 +126,11 @@ impl Bucket {
         Err(Error::other(format!("the list of objects has more than {MAX_PAGES} pages")))
     }
 
-    /// A list that is not found must never pass for an empty one.
+    /// Converts a 404 response to a listing into a real error, so that callers never mistake it for an empty
+    /// list.
     fn explain_list_error(&self, error: Error) -> Error {
         match error.kind {
-            // The store has taken the bucket's name for the name of an object.
+            // The endpoint already includes a bucket, so the store has read our bucket name as an object key.
             ErrorKind::NotFound => Error::other(format!(
                 "the endpoint already names a bucket; remove that name from it. Files saved so far are in that bucket under {}/{} ({error})",
                 self.0.address.name(),

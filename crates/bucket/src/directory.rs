@@ -9,7 +9,8 @@ use temps_identity::files::AtomicWrite;
 
 use crate::StoredObject;
 
-/// Does not create `root`: if a network share is not mounted, backups would fill the local disk.
+/// Writes a file below `root`. Never creates `root` itself, because it may be an unmounted network share, and
+/// the backups would then fill the local disk.
 pub fn put(root: &Path, key: &str, content: &[u8]) -> io::Result<()> {
     let path = root.join(key);
     let dir = path.parent().unwrap_or(root);
@@ -24,7 +25,7 @@ pub(crate) fn get(path: &Path, max_bytes: usize) -> io::Result<Option<Vec<u8>>> 
         Ok(metadata) if metadata.len() > max_bytes as u64 => {
             Err(io::Error::other(format!("{} is larger than {max_bytes} bytes", path.display())))
         }
-        // A device or a pipe has no length, and reading it may never end.
+        // Reject devices and pipes, because they have no length and reading them may never end.
         Ok(metadata) if !metadata.is_file() => {
             Err(io::Error::other(format!("{} is not a regular file", path.display())))
         }
@@ -32,7 +33,7 @@ pub(crate) fn get(path: &Path, max_bytes: usize) -> io::Result<Option<Vec<u8>>> 
     }
 }
 
-/// Lists the files whose paths begin with `prefix`, except for those in further directories.
+/// Lists the files whose paths begin with `prefix`. Does not descend into subdirectories.
 pub fn list(root: &Path, prefix: &str) -> io::Result<Vec<StoredObject>> {
     let (dir, start) = prefix.rsplit_once('/').unwrap_or(("", prefix));
     let entries = match fs::read_dir(root.join(dir)) {

@@ -9,7 +9,7 @@ use http::StatusCode;
 #[error("{reason}")]
 pub struct Error {
     pub kind: ErrorKind,
-    /// A message for users. It never contains a key or a signed URL.
+    /// A message for users. It never contains credentials or a signed URL.
     pub reason: String,
     /// The status of the store's response, if there was one.
     pub status: Option<StatusCode>,
@@ -18,12 +18,13 @@ pub struct Error {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ErrorKind {
-    /// The key lacks the permission. Most stores report an unknown key or a wrong secret differently.
+    /// The access key lacks the required permission. Most stores return a different error for an unknown
+    /// access key or a wrong secret.
     Denied,
     /// The bucket has no such object.
     NotFound,
     NoBucket,
-    /// A transient error, which has outlasted the retries.
+    /// A transient error that persisted through all retries.
     Unavailable,
     Other,
 }
@@ -51,7 +52,8 @@ impl From<Error> for io::Error {
     }
 }
 
-/// Returns the message of the innermost error, because those of HTTP clients only name the step that failed.
+/// Returns the message of the innermost error. The outer errors of HTTP clients only name the step that
+/// failed.
 #[must_use]
 pub fn root_cause(error: &(dyn std::error::Error + 'static)) -> String {
     error.source().map_or_else(|| error.to_string(), root_cause)

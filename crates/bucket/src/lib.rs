@@ -1,7 +1,7 @@
 //! Reads and writes the files of a backup destination: an S3-compatible bucket or a directory.
 //!
-//! This is the only bucket client. It retries transient errors and detects silent servers, so callers add no retries of
-//! their own. The client-only program uses it too, so it must compile for macOS and Windows.
+//! This is the only bucket client. It has its own retries and timeouts, so callers must not add retries. The
+//! client-only build of `temps` uses it too, so it must compile for macOS and Windows.
 
 pub mod backup_names;
 mod bucket;

@@ -5,7 +5,7 @@ use url::Url;
 
 const DEFAULT_REGION: &str = "us-east-1";
 
-/// An empty field was not given.
+/// The flags that describe a destination. An empty string means that the flag was not given.
 #[derive(Clone, Copy)]
 pub struct Location<'a> {
     /// `s3://BUCKET/PREFIX`, or a directory.
@@ -48,8 +48,11 @@ impl Location<'_> {
     }
 }
 
-/// If the path of the endpoint is the bucket's name, as Cloudflare R2 shows it, returns the same location with a plain
-/// endpoint. The name moves into the prefix, because released versions have stored their files there.
+/// Normalizes an endpoint URL that ends in the bucket's name, as the URLs shown by Cloudflare R2 do. Returns
+/// `None` for any other target.
+///
+/// The name moves from the endpoint to the start of the prefix, because earlier versions of Temps stored
+/// their files under that prefix.
 #[must_use]
 pub fn without_bucket_in_endpoint(target: &BackupTarget) -> Option<BackupTarget> {
     let mut plain = target.clone();

@@ -8,8 +8,9 @@ use temps_core::model::{BackupTarget, Millis};
 
 use crate::{Bucket, Error, ErrorKind, directory};
 
-/// Keys are relative to the destination, and separate directories with `/`. Every method fails if the destination is
-/// unavailable or refuses. Clones share their connections.
+/// A client for a bucket or a directory. Object keys are relative to the destination, and use `/` as the
+/// separator. Every method fails if the destination is unavailable or rejects the request. Clones share their
+/// connections.
 #[derive(Clone, Debug)]
 pub struct ObjectStore {
     target: BackupTarget,
@@ -26,7 +27,7 @@ pub struct StoredObject {
 }
 
 impl ObjectStore {
-    /// An invalid target fails each operation.
+    /// Creates a client. If `target` is invalid, the error is returned later, by every operation.
     #[must_use]
     pub fn new(target: BackupTarget) -> Self {
         Self { bucket: Bucket::new(&target), target }
@@ -57,7 +58,7 @@ impl ObjectStore {
         }
     }
 
-    /// Lists the objects whose keys begin with `prefix`, except for those in further directories.
+    /// Lists the objects whose keys begin with `prefix`. Does not descend into subdirectories.
     pub async fn list(&self, prefix: &str) -> Result<Vec<StoredObject>, Error> {
         match &self.target {
             BackupTarget::Directory { path } => on_disk(path, prefix, directory::list).await,

@@ -94,17 +94,19 @@ impl Duty for BackupSaver {
     }
 }
 
-/// Reads a backup back as a recovery would. Returns `false` only if access is denied; any other error fails the backup.
+/// Checks that a recovery could list and download the backup that was just saved. Returns `false` if access
+/// is denied, and an error for any other failure.
 async fn can_read(objects: &ObjectStore, file: &str, content: &[u8]) -> Result<bool, String> {
     let read = async {
-        // The full list is needed only if the store's lists lag behind its writes.
+        // Look for the new file first. If the store's listings lag behind its writes, accept any backup as
+        // proof that listing works.
         let can_list =
             !objects.list(file).await?.is_empty() || !backup_names::list(objects).await?.is_empty();
         Ok((can_list, objects.get(file, content.len()).await?))
     };
     let reason = match read.await {
         Err(temps_bucket::Error { kind: ErrorKind::Denied, .. }) => return Ok(false),
-        // The upload has just proved the key, so this status can only mean a missing permission.
+        // Treat 401 as a missing read permission, because the same access key has just worked for the upload.
         Err(error) if error.status.is_some_and(|status| status == 401) => return Ok(false),
         Err(error) => error.reason,
         Ok((false, _)) => "the destination's list of backups is empty".to_owned(),

@@ -13,7 +13,8 @@ use crate::duty::{Duty, propose};
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
-/// Marks nodes as lost or returned. This is a separate duty, so that a slow plan cannot delay it.
+/// Marks a node as lost when its lease expires, and as up when it returns. This is a separate duty, so that
+/// slow planning cannot delay it.
 pub struct LivenessMonitor {
     ledger: Arc<dyn Ledger>,
     lease: Duration,

@@ -88,7 +88,7 @@ impl Provider {
     /// arguments.
     pub(crate) async fn run_program(&self, arguments: &[&str]) -> Result<(), String> {
         let program = self.setting("run");
-        // Validate again, because a version whose API did not check this may have stored the setting.
+        // Validate the path again, because an older version may have stored the setting without this check.
         if !program.starts_with('/') {
             return Err(format!("the `run` setting must be the absolute path of a program, not {program:?}"));
         }

@@ -39,7 +39,7 @@ pub struct Scheduler {
     upgradable_since: Option<(u16, Instant)>,
     planner: Planner,
     is_leader: bool,
-    /// The names under which the failures of the last plan are recorded.
+    /// The task names under which the last plan's failures were recorded, so that they can be cleared later.
     failing_tasks: Vec<String>,
 }
 
@@ -67,8 +67,8 @@ impl Scheduler {
         let planner = self.planner;
         let plan = run_blocking(move || planner(&state, now)).await;
         self.record_failures(&plan.failures);
-        // Propose even an empty plan when the cluster clock is due to be recorded. That works in every log
-        // format.
+        // When it is time to record the cluster clock in the log, propose the plan even if it is empty. Every
+        // log format accepts an empty plan.
         if !plan.actions.is_empty() || now >= record_at {
             debug!(actions = ?plan.actions, "planner produced actions");
             return NextStep::Propose("plan", Box::new(Command::Plan { revision, actions: plan.actions }));

@@ -17,8 +17,8 @@ const REJECTION_DELAY: Duration = Duration::from_secs(60);
 pub async fn report_task_failures(ledger: Arc<dyn Ledger>) {
     loop {
         sleep(CHECK_INTERVAL).await;
-        // Discount errors while the node is degraded or has no quorum. Many tasks fail then, and the cause is
-        // already reported as a problem.
+        // Do not count task errors while the node is degraded or has no quorum. Many tasks fail then, and the
+        // common cause is already reported as a problem.
         let is_degraded =
             ledger.state().nodes.get(&ledger.node()).is_some_and(|node| node.degraded.is_some());
         if is_degraded || !ledger.time_without_quorum().is_zero() {

@@ -9,8 +9,8 @@ const ENVIRONMENT_WIDTH: usize = 6;
 pub enum Series {
     /// Responses that this node's edge sent to an environment's clients.
     Environment(EnvironmentId),
-    /// The environment's remaining counters. They are a separate series, because the released file format of
-    /// `Environment` has no space for them.
+    /// The environment's counters that do not fit into the `Environment` series. That series has a fixed file
+    /// format, which has no space for more counters.
     Unanswered(EnvironmentId),
     /// Requests handled by a release's instances on this node.
     Release(EnvironmentId, ReleaseId),

@@ -56,21 +56,22 @@ pub enum TempFile<'a> {
     Unique,
     /// A file with a random name in this directory, which must be on the target's file system.
     UniqueIn(&'a Path),
-    /// `NAME.new` beside the target, for files with one writer. The next write removes what a crash left behind.
+    /// `NAME.new` beside the target, for files with a single writer. If a crash leaves this file behind, the
+    /// next write replaces it.
     Fixed,
 }
 
 /// What is synced to disk before a write returns.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Durability {
-    /// Nothing. A power failure may leave the file incomplete.
+    /// Syncs nothing. A power failure may leave the file incomplete.
     None,
-    /// Only the file. A power failure may bring back the old file.
+    /// Syncs only the file. A power failure may bring back the old file.
     Content,
-    /// The file, and its directory if possible. Some network file systems cannot sync a directory.
+    /// Syncs the file, and its directory if possible. Some network file systems cannot sync a directory.
     #[default]
     BestEffort,
-    /// The file and its directory.
+    /// Syncs the file and its directory.
     Full,
 }
 

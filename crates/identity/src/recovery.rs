@@ -60,8 +60,10 @@ impl RecoverySecret {
         encode_key(PUBLIC_KEY_PREFIX, &age::public_key(&self.0).expect("any 32 bytes are a valid X25519 key"))
     }
 
-    /// Returns the hex key that verifies this key's signatures. Never show it: a backup proves its origin by containing
-    /// it. It follows neither from the recipient nor from a signature.
+    /// Returns the public key that verifies this key's signatures, in hex.
+    ///
+    /// Keep it secret: a backup is accepted as authentic because it contains this value. It cannot be derived
+    /// from the age recipient or from a signature.
     #[must_use]
     pub fn verifying_key(&self) -> String {
         use aws_lc_rs::signature::KeyPair;

@@ -1,5 +1,5 @@
-//! The names of the files that a cluster keeps beside its backups for a recovery: its packages, and a notice of each
-//! recovery key.
+//! Names the recovery files that a cluster stores next to its backups: Debian packages of Temps, and one
+//! empty marker file (a key notice) for each recovery key.
 //!
 //! Each name ends in a MAC, so a list of the directory shows which files the cluster wrote. The MAC's key is in every
 //! backup. See docs/design/recovery.md.
@@ -11,7 +11,8 @@ use temps_core::model::Millis;
 
 use crate::seal::Seal;
 
-/// Limits the memory that a download takes, also on the leader. A release's package is less than a quarter of this.
+/// Maximum size of a package. This bounds the memory for a download, including on the leader. Real packages
+/// are less than a quarter of this size.
 pub const MAX_PACKAGE_BYTES: usize = 128 << 20;
 
 #[derive(Clone)]
@@ -20,11 +21,11 @@ pub struct RecoveryFiles {
     verifier: String,
 }
 
-/// What the name of a Debian package states about it.
+/// The fields in the file name of a Debian package.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PackageName {
     pub version: String,
-    /// As Debian names it.
+    /// Debian's name for the architecture, such as `amd64`.
     pub architecture: String,
     /// The SHA-256 of the file, in hex.
     pub checksum: String,
@@ -37,7 +38,7 @@ impl fmt::Debug for RecoveryFiles {
 }
 
 impl RecoveryFiles {
-    /// `verifier` is that of the recovery key.
+    /// `verifier` is the verifying key of the cluster's recovery key.
     #[must_use]
     pub fn new(seal: Seal, verifier: &str) -> Self {
         Self { seal, verifier: verifier.to_ascii_lowercase() }
@@ -49,27 +50,30 @@ impl RecoveryFiles {
         format!("recovery/{}/", hex::encode(&self.seal.derive("the directory for recoveries, format 1")[..6]))
     }
 
-    /// The MAC covers the verifier, so that a new recovery key also shuts out whoever has obtained the CA key.
+    /// Returns the file name for a package. The MAC also covers the verifier. So an attacker who has stolen
+    /// the CA key can no longer forge names once the recovery key is replaced.
     #[must_use]
     pub fn package(&self, PackageName { version, architecture, checksum }: &PackageName) -> String {
         let stem = format!("temps_{version}_{architecture}_{checksum}");
         format!("{stem}_{}.deb", self.mac(&format!("{stem} for {}", self.verifier)))
     }
 
-    /// Returns `None` unless this cluster has named a package so, while it had this recovery key.
+    /// Parses a package's file name and verifies its MAC. Returns `None` unless this cluster created the name
+    /// under this recovery key.
     #[must_use]
     pub fn verify_package(&self, name: &str) -> Option<PackageName> {
         PackageName::parse(name).filter(|package| self.package(package) == name)
     }
 
-    /// Returns the name of the empty file which states that the cluster got a recovery key at this time.
+    /// Returns the name of the empty marker file that records that a recovery key was set at `set_at`.
     #[must_use]
     pub fn key_notice(&self, set_at: Millis) -> String {
         let stem = format!("key_{set_at}");
         format!("{stem}_{}", self.mac(&stem))
     }
 
-    /// Returns the time in a notice of this cluster, whichever of its recovery keys the notice is about.
+    /// Verifies the name of a key notice, and returns the time at which that key was set. Accepts the notices
+    /// for all of this cluster's recovery keys, not only the current one.
     #[must_use]
     pub fn verify_key_notice(&self, name: &str) -> Option<Millis> {
         name.split('_').nth(1)?.parse().ok().filter(|set_at| self.key_notice(*set_at) == name)
@@ -87,7 +91,7 @@ impl PackageName {
         Self { version: version.to_owned(), architecture: architecture.to_owned(), checksum }
     }
 
-    /// Reads a name without verifying it.
+    /// Parses a package's file name without verifying its MAC.
     #[must_use]
     pub fn parse(name: &str) -> Option<Self> {
         let mut parts = name.strip_prefix("temps_")?.strip_suffix(".deb")?.split('_').map(str::to_owned);

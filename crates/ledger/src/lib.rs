@@ -89,8 +89,8 @@ pub trait Ledger: Send + Sync + 'static {
         Duration::ZERO
     }
 
-    /// Returns where this node's background tasks record their results. The default is for test doubles, which
-    /// share one instance.
+    /// Returns the tracker in which this node's background tasks record their results. The default
+    /// implementation is for test doubles, which all share one tracker.
     fn tasks(&self) -> &TaskResults {
         static SHARED: TaskResults = TaskResults::new();
         &SHARED

@@ -34,7 +34,7 @@ pub struct TaskResults(Mutex<BTreeMap<String, Streak>>);
 struct Streak {
     failure: FailingTask,
     reason_updated_at: Instant,
-    /// The time of the first round that counts, and the number of rounds since then.
+    /// The start time and the number of the failed rounds that count towards `MIN_DURATION` and `MIN_ROUNDS`.
     counted: Option<(Instant, u32)>,
     is_persistent: bool,
 }
@@ -54,7 +54,7 @@ impl TaskResults {
         result.ok()
     }
 
-    /// Like [`Self::record`], for an error that no retry can fix. It is persistent at once.
+    /// Like [`Self::record`], for an error that no retry can fix. The error counts as persistent immediately.
     pub fn record_final(&self, task: &str, result: Result<(), impl Display>) {
         self.record(task, result);
         if let Some(streak) = self.0.lock().get_mut(task) {

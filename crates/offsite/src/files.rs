@@ -36,7 +36,7 @@ pub struct EncryptedFiles {
     dir: String,
 }
 
-/// Whether an error means that a file is missing or damaged, so that reading it again cannot help.
+/// Returns whether `error` means that a file is missing or damaged, in which case a retry cannot help.
 #[must_use]
 pub fn is_lost(error: &io::Error) -> bool {
     matches!(error.kind(), ErrorKind::NotFound | ErrorKind::InvalidData)
@@ -153,7 +153,7 @@ impl EncryptedFiles {
     }
 }
 
-/// Lets a node's store download from a destination as it does from another node.
+/// Lets a node's artifact store download from a backup destination in the same way as from another node.
 #[async_trait]
 impl Fetch for EncryptedFiles {
     async fn fetch(&self, _: &[NodeId], digest: &str, offset: u64) -> io::Result<ByteStream> {
@@ -170,7 +170,7 @@ pub(crate) fn stream_of(content: Vec<u8>) -> ByteStream {
     Box::pin(stream::iter([Ok(content.into())]))
 }
 
-/// Applies a timeout to a request, because one to an unreachable network share can block forever.
+/// Applies a timeout, because a request to an unreachable network share can block forever.
 async fn with_timeout<T>(request: impl Future<Output = Result<T, temps_bucket::Error>>) -> io::Result<T> {
     let silence = |_| io::Error::new(ErrorKind::TimedOut, "the destination does not respond");
     Ok(timeout(PART_TIMEOUT, request).await.map_err(silence)??)

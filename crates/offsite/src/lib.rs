@@ -1,5 +1,5 @@
-//! Encrypted copies of images, and the package of Temps, in the backup destinations, so that a recovery needs no source,
-//! registry or build.
+//! Stores encrypted copies of images, and the Debian package of Temps, in the backup destinations. A recovery
+//! then needs no source code, registry or build.
 //!
 //! The cluster state says which images a destination must have. See docs/design/recovery.md.
 

@@ -1,6 +1,7 @@
-//! The leader's duty to keep its own package in each destination, so that a recovery needs no build.
+//! A leader task that uploads the Debian package of the running Temps version to each backup destination, so
+//! that a recovery does not have to build Temps.
 //!
-//! The upload needs no particular log format. Only its record in the state does.
+//! The upload works with any log format. Its result is recorded only if the log format supports that.
 
 mod installed;
 #[cfg(test)]
@@ -32,9 +33,9 @@ const RETRY_DELAY: Duration = Duration::from_secs(10 * 60);
 pub struct PackageSaver {
     ledger: Arc<dyn Ledger>,
     seal: Seal,
-    /// Exists only while a package is being made.
+    /// Temporary directory that exists only while a package is being built.
     work_dir: PathBuf,
-    /// By destination.
+    /// The last upload attempt for each destination, by destination name.
     attempts: BTreeMap<String, Attempt>,
 }
 
@@ -43,12 +44,12 @@ struct Attempt {
     /// The time of the cluster's backup that preceded the attempt.
     backup_taken_at: Millis,
     check_at: Instant,
-    /// Whether another attempt before `check_at` would only be refused again.
+    /// Whether the upload was denied to a write-only access key. If so, it is not retried before `check_at`.
     is_unconfirmed: bool,
     outcome: Result<SavedPackage, String>,
 }
 
-/// A change to any of these makes an earlier check void.
+/// The settings that an attempt used. If any of them changes, the package is checked again.
 #[derive(PartialEq, Eq)]
 struct Inputs {
     target: BackupTarget,
@@ -64,7 +65,7 @@ impl PackageSaver {
     }
 
     async fn save_if_due(&mut self, name: &str, destination: &BackupDestination, key: &RecoveryKey) {
-        // A destination that takes no backups is a problem already.
+        // Skip a destination without a working backup, because that failure is reported separately.
         let Some(backup) = destination.last.as_ref().filter(|_| destination.failure.is_none()) else {
             return;
         };
@@ -90,7 +91,8 @@ impl PackageSaver {
             package: package.clone(),
         };
         let result = upload.run(installed::pack(&self.work_dir)).await;
-        // Installing Temps in another way is the operator's choice, and deserves no warning.
+        // Warn only about real failures. If Temps was not installed from a package, that is the operator's
+        // choice.
         let failure = result.as_ref().err().filter(|error| matches!(error, UploadError::Failed(_)));
         let warning = failure.map(|error| failure_reason(&format!("{} failed: {error}", task_name(name))));
         self.ledger.tasks().record_warning(&task_name(name), warning.as_deref());
@@ -106,7 +108,7 @@ impl PackageSaver {
         );
     }
 
-    /// Records the outcome of the last attempt, unless the state has it.
+    /// Records the outcome of the last attempt in the cluster state, unless it is already recorded.
     async fn record(&self, name: &str) -> Result<(), String> {
         let state = self.ledger.state();
         let Some((attempt, destination)) = self.attempts.get(name).zip(state.backup_destinations.get(name))

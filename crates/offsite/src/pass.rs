@@ -1,4 +1,5 @@
-//! One pass over the images of a destination: it finds damaged ones, uploads missing chunks, and deletes unused ones.
+//! One synchronization pass over a destination: finds damaged images, uploads missing chunks, and deletes
+//! unused chunks.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;

@@ -1,5 +1,5 @@
-//! A duty of the leader that keeps each destination's images complete. No other task writes them, so a
-//! deletion never races with an upload.
+//! A leader task that uploads the images that each backup destination lacks. No other task writes images
+//! there, so a deletion never races with an upload.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -32,7 +32,7 @@ const RETRY_DELAY: Duration = Duration::from_secs(10);
 const MAX_RETRY_DELAY: Duration = Duration::from_secs(10 * 60);
 const PEER_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Where the leader reads images.
+/// The sources from which the leader reads images: its own store and other nodes.
 #[derive(Clone)]
 pub struct ImageSources {
     pub ledger: Arc<dyn Ledger>,
@@ -155,7 +155,7 @@ impl DestinationTask {
                 continue;
             };
             warn!(destination = self.name, %error, "failed to save images");
-            // Report only from the second failure on, because a node's restart is enough to cause one.
+            // Report only repeated failures, because a single failure can be caused by a node that restarts.
             if failures > 0 {
                 let failure = Some(failure_reason(&format!("images cannot be saved: {error}")));
                 let _ = self.report(ImageReport::Finished { failure }).await;
@@ -234,8 +234,8 @@ impl DestinationTask {
     async fn delete_unused(&self, pass: &Pass) -> io::Result<()> {
         let state = self.sources.ledger.state();
         let Some(own) = self.destination(&state) else { return Ok(()) };
-        // Delete nothing while a needed image is neither recorded as saved nor on any node. If the
-        // destination was removed and added again, it may hold the only copy.
+        // Delete nothing if a needed image is not recorded as saved and no node has it. The destination may
+        // hold the only copy, if it was removed from the cluster and added again.
         let is_at_risk = |image: &&Artifact| {
             !own.images.saved.contains_key(&image.digest) && holders(&state, image).is_empty()
         };
@@ -253,7 +253,7 @@ impl DestinationTask {
         Ok(())
     }
 
-    /// Returns the most important image that the destination lacks and that a node has.
+    /// Returns the highest-priority image that is missing from the destination and available on a node.
     fn next_missing(&self, excluded: &BTreeSet<String>) -> Option<Artifact> {
         let state = self.sources.ledger.state();
         let saved = &self.destination(&state)?.images.saved;

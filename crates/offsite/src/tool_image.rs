@@ -65,8 +65,8 @@ pub async fn load(images: &ImageManager, target: &BackupTarget, seal: &Seal) -> 
     find(images, &index).await
 }
 
-/// Finds the image by its reference, and otherwise by its ID. Both are needed, because an archive does not
-/// preserve a reference by digest, and the ID can differ between kinds of engines.
+/// Looks up the loaded image by its reference, and falls back to its ID. Neither is enough alone: an image
+/// archive loses references by digest, and different container engines can assign different IDs.
 async fn find(images: &ImageManager, index: &Index) -> io::Result<String> {
     match images.find(&index.image.reference, false).await {
         Ok(image) => Ok(image.id),

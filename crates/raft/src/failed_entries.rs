@@ -31,11 +31,11 @@ pub struct FailedEntry {
     pub is_new: bool,
 }
 
-/// Called when an entry panics, and should exit the process. The state may be half updated, so it stays
+/// Callback for an entry that panics. It should exit the process. The state may be half updated, so it stays
 /// locked during the call.
 pub type OnFailedEntry = Arc<dyn Fn(&FailedEntry, &ClusterState) + Send + Sync>;
 
-/// How entries are applied.
+/// The function that applies log entries, and the callback for an entry that panics.
 #[derive(Clone)]
 pub struct Applier {
     pub apply: fn(&mut ClusterState, Index, &Entry) -> Receipt,
@@ -84,8 +84,8 @@ impl FailedEntries {
             return Ok(Receipt { index, outcome: Outcome::NoChange(Resource::Nothing) });
         }
         let result = panics::catch(|| (self.applier.apply)(state, index, entry));
-        // Clear the failure, because a fixed version has applied the entry. Skipping it now would make this
-        // node diverge.
+        // The entry that failed earlier has now been applied, for example after an upgrade. Forget the
+        // failure, so that the operator can no longer skip the entry and make this node diverge.
         if result.is_ok() && self.record.lock().last_failed == Some(index) {
             self.update(|record| record.last_failed = None)?;
         }
@@ -109,9 +109,11 @@ impl FailedEntries {
         })
     }
 
-    /// Checks that a message's list of skipped entries matches this node's. If the list only adds entries
-    /// that this node has not applied yet, the node adopts it. Otherwise it might never reach those entries,
-    /// because it may need the sender for a quorum.
+    /// Checks that the sender of a message skips the same log entries as this node.
+    ///
+    /// If the sender only skips additional entries that this node has not applied yet, this node adopts the
+    /// sender's list. Rejecting the message could block this node forever, because it may need the sender for
+    /// a quorum.
     ///
     /// The caller must prevent entries from being applied during the call.
     pub(crate) fn agree_with(&self, theirs: &BTreeSet<Index>, applied: Index) -> Result<(), String> {

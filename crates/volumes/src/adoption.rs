@@ -1,5 +1,5 @@
-//! Adopts a kept volume. An adoption is a move to the kept volume's node, in which one of the environment's
-//! volumes is filled with the kept data instead of its own.
+//! Adopts a kept volume, which holds the data of a removed container. The environment's volumes move to the
+//! node that has the kept volume, and one of them receives the kept data instead of its own.
 
 use temps_agent::runtime::docker::{ToolOptions, ToolOutput};
 use temps_core::model::{Adoption, Deletion, Snapshot, TaskStage};
@@ -14,7 +14,8 @@ pub(crate) async fn run_stage(
     session: &mut Option<Restic>,
 ) -> Result<Vec<Snapshot>> {
     if stage.task.stage == TaskStage::Loading {
-        // Filling the volume needs the environment's only tool container, so close restic's session first.
+        // Close restic's session first. An environment has only one tool container, and `fill_volume` needs
+        // it.
         *session = None;
         fill_volume(stage, adoption).await?;
     }

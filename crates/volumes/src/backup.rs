@@ -58,8 +58,8 @@ async fn back_up(stage: &Stage<'_>, restic: &Restic) -> Result<Vec<Snapshot>> {
     if backups.first().is_none_or(|listed| listed.original != snapshot.id) {
         return Err("the new backup was not kept: the repository has backups from the future; check the nodes' clocks".to_owned());
     }
-    // Apply the current password here too. A rotation misses a repository that is created while it runs, and one
-    // whose destination was removed and is added again later.
+    // Update the repository's password after a backup too. A password rotation misses repositories that are
+    // created during the rotation, and those in a destination that is temporarily removed.
     let key_update = async { StoredKeys::new(stage.node, location::locate(stage).await?).update().await };
     if let Err(error) = key_update.await {
         warn!(

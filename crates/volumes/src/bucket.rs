@@ -62,7 +62,8 @@ impl BucketRepository {
                 match self.spool(body).await {
                     Ok(content) => client.put(&key(file), content).await?.into_response(),
                     Err(error) => {
-                        // A full disk (507) makes the relay fail the task. After a 502, restic retries.
+                        // Return 507 for a full disk, so that the relay fails the task. Return 502 for other
+                        // errors, so that restic retries.
                         let is_full = error.kind() == io::ErrorKind::StorageFull;
                         let status =
                             if is_full { StatusCode::INSUFFICIENT_STORAGE } else { StatusCode::BAD_GATEWAY };
@@ -77,7 +78,8 @@ impl BucketRepository {
         })
     }
 
-    /// Writes an upload to an unnamed file, because its checksum is sent first and a retry sends it again.
+    /// Buffers an upload in a temporary file. The content is read more than once: first for the checksum
+    /// header, and then for each attempt.
     async fn spool(&self, body: Body) -> io::Result<std::fs::File> {
         let dir = self.spool_dir.clone();
         let mut file =

@@ -76,7 +76,8 @@ async fn resume_leftovers(node: &VolumeNode, engine: &VolumeEngine) {
 /// Sends the sizes with the wall-clock time at which their measurement began.
 async fn measure(node: &VolumeNode, engine: &VolumeEngine, sizes: watch::Sender<(Millis, Sizes)>) {
     engine.images.wait_until_repaired().await;
-    // `measured_revision` is the last revision of the records in which every kept volume had a size.
+    // Cache the revision of the records at which every kept volume last had a size, so that unchanged records
+    // are not read again.
     let records = engine.runtime.kept_records();
     let mut measured_revision = None;
     let mut has_volumes = |state: &ClusterState| {

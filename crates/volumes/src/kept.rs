@@ -1,5 +1,5 @@
-//! Reports the volumes that this node keeps for removed containers. Deletes them when they expire or exceed
-//! the disk budget.
+//! Reports this node's kept volumes, which hold the data of removed containers. Deletes them when they expire
+//! or exceed the disk budget.
 //!
 //! The node's local records are authoritative, so data is kept even while the cluster has an older log
 //! format.
@@ -15,8 +15,8 @@ use tracing::{debug, info};
 use crate::housekeeping::{Result, Sizes};
 use crate::{VolumeEngine, VolumeNode};
 
-/// How long a volume must exceed the disk budget before it is deleted. A build or preview that briefly fills
-/// the disk must not cost other projects their data.
+/// How long a volume must exceed the disk budget before it is deleted. The delay prevents data loss when a
+/// build or a preview fills the disk only briefly.
 const EVICTION_DELAY: Duration = Duration::from_secs(15 * 60);
 
 /// Interval for polling the inputs that have no change notification: the time, the free space, and the
@@ -44,7 +44,8 @@ struct Inputs {
 }
 
 impl KeptVolumes {
-    /// Does nothing unless something has changed, the last update has failed, or a check is due.
+    /// Updates the kept volumes if an input has changed, the last update failed, or the periodic check is
+    /// due.
     pub(crate) async fn update_if_due(
         &mut self,
         node: &VolumeNode,

@@ -58,7 +58,7 @@ pub struct VolumeEngine {
 /// The error is a message for users, in the form `problem: details`.
 type Result<T = ()> = std::result::Result<T, String>;
 
-/// Whether the cluster's log format has [`temps_core::command::DataReport`].
+/// Returns whether the cluster's log format supports [`temps_core::command::DataReport`].
 fn accepts_reports(state: &ClusterState) -> bool {
     state.format().reports_unsaved_data()
 }

@@ -44,14 +44,14 @@ pub(crate) struct Relay {
 pub(crate) enum Mode {
     #[default]
     Forward,
-    /// Confirms an upload only after reading it back, so restic never relies on a file that was stored wrongly.
+    /// Confirms an upload only after reading it back, so that restic never relies on a corrupted file.
     ReadBack,
     /// Defers reading uploads back, which keeps the application's pause short. See
     /// [`Relay::take_unread_files`].
     ReadLater,
-    /// Discards changes to locks and to the index, so that deleting works on full storage. restic writes both
-    /// before it deletes anything. The stored index keeps listing the deleted packs until a `prune` in
-    /// another mode.
+    /// Discards changes to locks and to the index, so that deleting works on full storage. Normally restic
+    /// writes a lock and a new index before it deletes anything. The stored index still lists the deleted
+    /// packs until `prune` runs in another mode.
     DeleteOnly,
 }
 
@@ -103,7 +103,7 @@ impl Relay {
         self.shared.last_error.borrow().clone()
     }
 
-    /// Completes with the reason when the repository is full or unavailable, or denies access.
+    /// Waits until the repository is full, is unavailable or denies access, and returns the reason.
     pub(crate) async fn failure(&self) -> String {
         let mut failure = self.shared.failure.subscribe();
         let reason = failure.wait_for(Option::is_some).await.ok().and_then(|reason| reason.clone());
@@ -131,9 +131,9 @@ where
     let service = service_fn(move |request: Request<Incoming>| {
         let (respond, mut request) = (respond.clone(), request.map(Body::new));
         async move {
-            // Consume the empty body of the request that creates a repository, because no handler reads it.
-            // An earlier response would close the connection while restic is still writing, and restic does
-            // not retry this request.
+            // Read the empty body of the request that creates a repository, because no handler does.
+            // Responding before that would close the connection while restic is still writing, and restic
+            // does not retry this request.
             if request.uri().path() == "/" {
                 to_bytes(std::mem::take(request.body_mut()), 0).await?;
             }

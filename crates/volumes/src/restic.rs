@@ -16,7 +16,7 @@ use crate::relay::{Relay, SOCKET_NAME};
 use crate::stages::Stage;
 use crate::{Result, engine_error, image, jail, location};
 
-/// The directory that contains the volumes, for restic and in snapshots.
+/// The parent directory of the volumes, both as restic sees it and in the paths of snapshots.
 pub(crate) const VOLUMES_DIR: &str = "/volumes";
 /// Go lets the heap grow by this percentage between collections; its default is 100.
 const GC_PERCENT: u32 = 20;

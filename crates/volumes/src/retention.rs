@@ -24,7 +24,8 @@ pub(crate) async fn after_success(stage: &Stage<'_>, restic: &Restic) -> Result 
     if restic.run(PROBLEM, &["prune"]).await.is_ok() {
         return Ok(());
     }
-    // Repair the index first, or intact data that it fails to list would be removed from the snapshots.
+    // Repair the index before the snapshots. Otherwise restic would drop intact data from the snapshots just
+    // because the index does not list it.
     confirm_task(stage).await?;
     restic.run(PROBLEM, &["repair", "index"]).await?;
     // Repair the snapshots, because restic refuses to prune while one refers to missing data. A damaged
@@ -36,7 +37,7 @@ pub(crate) async fn after_success(stage: &Stage<'_>, restic: &Restic) -> Result 
     };
     forget(restic, snapshots.iter().filter(has_copy)).await?;
     restic.run(PROBLEM, &["prune"]).await?;
-    // Report the damage, unless this is the retry after such a report.
+    // Report the damage by failing the task, unless this backup is already the retry of a failed one.
     if stage.set.backup_failures.is_none() && snapshots.iter().any(|listed| has_copy(&listed)) {
         return Err("the backups are damaged: older backups lacked data, and are no longer listed. Check the disk that holds the backups".to_owned());
     }
@@ -52,17 +53,19 @@ pub(crate) async fn after_failure(stage: &Stage<'_>) -> Result {
     Ok(())
 }
 
-/// Applies the retention without a new backup. Deletes before it writes anything, so it works on full
-/// storage.
+/// Applies the retention policy without taking a new backup. Deletes before it writes anything, so it works
+/// on full storage.
 ///
-/// Takes `restic` by value, so that an error drops it and its relay. Its command may still be running, and in
-/// another relay mode it would delete the stored index, although its new index was discarded.
+/// Takes `restic` by value, so that an error closes its relay. After an error, a restic command may still be
+/// running whose new index the relay has discarded. If the relay then changed modes, that command would
+/// delete the only stored index.
 pub(crate) async fn free_space(stage: &Stage<'_>, restic: Restic) -> Result<Restic> {
     restic.relay().set_mode(Mode::DeleteOnly);
     delete_unneeded(stage, &restic).await?;
     confirm_task(stage).await?;
     restic.relay().set_mode(Mode::ReadBack);
-    // This removes the deleted packs from the index. If the storage is still full, the next attempt does so.
+    // Prune again to remove the deleted packs from the index. If the storage is still full, this fails, and
+    // the next attempt repeats it.
     restic.run(PROBLEM, &DELETE_UNUSED_PACKS).await?;
     Ok(restic)
 }
@@ -92,8 +95,8 @@ pub(crate) async fn open(stage: &Stage<'_>, volumes: BTreeMap<String, String>) -
     Ok(restic)
 }
 
-/// Fails unless this node has a quorum and the task is still current. Otherwise the node could delete its
-/// successor's locks or data.
+/// Fails unless this node has a quorum and the task is still current. Without this check, a node could delete
+/// the locks or data of a newer task.
 async fn confirm_task(stage: &Stage<'_>) -> Result {
     let ledger = &stage.node.ledger;
     ledger.barrier().await.map_err(|error| format!("the cluster is not available: {error}"))?;

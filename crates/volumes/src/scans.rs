@@ -1,4 +1,4 @@
-//! Reports the data that this node's running instances have outside `[volumes]`.
+//! Reports the files that this node's running instances store outside the paths in `[volumes]`.
 //!
 //! Paths are only ever added to an instance's report, up to a limit, so an application cannot fill the log.
 
@@ -18,12 +18,14 @@ use crate::{VolumeEngine, VolumeNode};
 /// This is short so that an image's `VOLUME` paths are reported before even a quick deployment ends.
 const MIN_INSPECT_INTERVAL: Duration = Duration::from_millis(100);
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
-/// The interval between the scans of an instance doubles from the first value to the second.
+/// The interval between scans of an instance starts at `FIRST_SCAN_DELAY`, and doubles up to
+/// `MAX_SCAN_INTERVAL`.
 const FIRST_SCAN_DELAY: Duration = Duration::from_secs(15);
 const MAX_SCAN_INTERVAL: Duration = Duration::from_secs(3_600);
 /// Limits the share of time spent on periodic scans: 50 means at most 2 %.
 const SCAN_TIME_RATIO: u32 = 50;
-/// The engine may lock a container during a scan. One that takes longer than this is scanned only daily.
+/// If a scan takes longer than this, the container is scanned only once a day, because the engine may lock it
+/// during each scan.
 const SLOW_SCAN: Duration = Duration::from_secs(4);
 const SLOW_SCAN_INTERVAL: Duration = Duration::from_secs(24 * 3_600);
 
@@ -34,7 +36,7 @@ struct ScanSchedule {
     deployment: Option<DeploymentId>,
 }
 
-/// Inspects each instance once. Returns when the ledger has closed.
+/// Reports the `VOLUME` paths of each instance's image, once per instance. Returns when the ledger closes.
 pub(crate) async fn report_image_volumes(node: &VolumeNode, engine: &VolumeEngine) {
     let mut inspected = BTreeSet::new();
     let mut changes = node.ledger.changes();
@@ -105,7 +107,8 @@ fn running_instances<'a>(node: &VolumeNode, state: &'a ClusterState) -> BTreeMap
     state.instances_on(node.ledger.node()).filter(is_scanned).map(|i| (i.id, i)).collect()
 }
 
-/// Reports the places that are new, and returns whether that succeeded.
+/// Reports the paths in `places` that the instance's record does not list yet. Returns whether that
+/// succeeded.
 async fn report(node: &VolumeNode, instance: &Instance, places: io::Result<Vec<UnsavedData>>) -> bool {
     let places =
         places.inspect_err(|error| debug!(instance = %instance.id, %error, "failed to scan for data"));

@@ -12,8 +12,9 @@ use crate::restic::{Access, Listed, Restic};
 use crate::{Result, VolumeEngine, VolumeNode, backup, engine_error, passes};
 
 const MINUTE: Millis = 60_000;
-/// Time limits of the stages. A stage that copies data gets extra time for its size, assuming the slowest
-/// expected speed. A higher speed is assumed while the application is stopped.
+/// Time limits for the stages. A stage that copies data gets extra time in proportion to the data's size,
+/// based on the slowest expected transfer rate. The rate is higher, and so the limit tighter, while the
+/// application is stopped.
 const MAX_COPYING: Millis = 120 * MINUTE;
 const SLOWEST_BYTES_PER_MS: u64 = 200;
 const MAX_STOPPED: Millis = 5 * MINUTE;
@@ -89,7 +90,8 @@ impl Stage<'_> {
         if volumes.is_empty() {
             return Ok(Snapshot::default());
         }
-        // Check for an open `temps run` now. Otherwise each attempt would stop the application, and only then fail.
+        // Fail early if a `temps run` command is using the volumes. Otherwise each attempt would first stop
+        // the application, and then fail.
         self.check_unused(&volumes, VolumeUsers::Commands).await?;
         let restic = self.restic(session, volumes.clone(), Access::Read).await?;
         restic.open_for_writing().await?;

@@ -21,7 +21,7 @@ use crate::restic::{Listed, Restic};
 
 /// Every pack is read back once per period.
 const CHECK_PERIOD: Millis = 30 * DAY;
-/// A repository up to this size is read whole by each backup.
+/// A repository up to this size is verified in full after each backup.
 const SMALL_REPOSITORY_BYTES: u64 = 32 << 20;
 const CONCURRENT_READS: usize = 4;
 const READ_TIMEOUT: Duration = Duration::from_secs(10 * 60);
@@ -40,8 +40,8 @@ pub(crate) async fn list_packs(restic: &Restic) -> Result<Vec<ListedFile>> {
     with_retries(list).await.map_err(|error| format!("{PROBLEM}: {error}"))
 }
 
-/// Returns the paths of the packs that became due for a check between `since` and `now`. Each pack's name
-/// determines when in the period it is due, so this works with any backup schedule and needs no state.
+/// Returns the paths of the packs that became due for a check between `since` and `now`. A pack's name
+/// determines its due time within `CHECK_PERIOD`, so this works with any backup schedule and needs no state.
 fn select_packs(packs: &[ListedFile], since: Millis, now: Millis) -> Vec<String> {
     let is_small = packs.iter().map(|pack| pack.size).fold(0, u64::saturating_add) <= SMALL_REPOSITORY_BYTES;
     let is_due = |name: &str| {
@@ -83,7 +83,7 @@ pub(crate) async fn verify(restic: &Restic, snapshot: &Snapshot, old_packs: &[Li
     result
 }
 
-/// Downloads a file, and returns whether its checksum is its name.
+/// Downloads a file, and returns whether its SHA-256 matches its name.
 pub(crate) async fn is_intact(location: &Location, path: &str) -> Result<bool> {
     with_retries(|| async {
         let mut chunks = get(location, path).await?.into_data_stream();

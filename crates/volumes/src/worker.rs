@@ -140,7 +140,8 @@ impl VolumeNode {
         }
     }
 
-    /// Does nothing while the cluster has an older log format.
+    /// Proposes `report` to the cluster. Does nothing if the cluster's log format is too old for such
+    /// reports.
     pub(crate) async fn report(&self, report: DataReport) -> Result<(), LedgerError> {
         if !crate::accepts_reports(&self.ledger.state()) {
             return Ok(());

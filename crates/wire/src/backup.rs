@@ -4,8 +4,8 @@
 //! MessagePack with the cluster state, the CA certificate and the CA key. Images, logs and volumes are not
 //! included.
 //!
-//! Anybody who knows the public recovery key can encrypt such a file. A backup is therefore read only if its state has
-//! the recovery key's verifier, which only the cluster and the key's owner know.
+//! Anybody who knows the public recovery key can encrypt such a file. So a backup is accepted only if its
+//! state contains the recovery key's verifier, a value that only the cluster and the key's owner know.
 
 use std::io::Read;
 
@@ -39,9 +39,9 @@ pub struct BackupHeader {
     /// Creation time in Unix milliseconds.
     pub created_at: Millis,
     pub program_version: String,
-    /// How often the cluster had been recovered.
+    /// The number of recoveries that preceded this backup.
     pub era: u32,
-    /// When the cluster got the recovery key, in Unix milliseconds.
+    /// The time at which the recovery key was set, in Unix milliseconds.
     pub key_set_at: Millis,
     pub files: RecoveryFiles,
     log_format: u16,
@@ -193,14 +193,16 @@ impl BackupHeader {
     }
 }
 
-/// Returns the header and the encoded payload of a backup that the cluster of this key has written.
+/// Decrypts a backup, checks that it contains the verifier of `key`, and returns its header and encoded
+/// payload.
 fn open(file: &[u8], key: &RecoverySecret) -> Result<(BackupHeader, Vec<u8>), BackupError> {
     let content = key.decrypt(file)?;
     let compressed =
         content.strip_prefix(MAGIC).ok_or_else(|| corrupt_error(&"its header is not recognized"))?;
     let decompress = || zstd::stream::Decoder::new(compressed).map(|reader| reader.take(MAX_STATE_BYTES));
     let verifier = key.verifying_key();
-    // A forged file must not fill the memory, so the content is kept only if it has the verifier somewhere.
+    // Search the stream for the verifier before decompressing it into memory, so that a forged file cannot
+    // exhaust memory.
     if !decompress()
         .and_then(|reader| contains(reader, verifier.as_bytes()))
         .map_err(|e| corrupt_error(&e))?

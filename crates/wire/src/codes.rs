@@ -1,7 +1,7 @@
 //! Error codes and flags that callers branch on, instead of on a message's wording.
 //!
-//! Nodes up to version 0.16 send none of them. Only in that case do these functions match the [`frozen`]
-//! text.
+//! Nodes up to version 0.16 send no codes or flags. For those nodes only, these functions fall back to
+//! matching the [`frozen`] message text.
 
 use temps_core::model::EventType;
 use temps_core::text::frozen;
@@ -56,7 +56,7 @@ impl Deployment {
 }
 
 impl Event {
-    /// Returns whether the event accepts a deployment that must wait for another one.
+    /// Returns whether the event reports that a deployment was queued behind another one.
     #[must_use]
     pub fn is_queued(&self) -> bool {
         self.kind() == Some(EventType::Accepted)

@@ -1,7 +1,7 @@
-//! Gives clients the list of problems, and converts the form that nodes up to version 0.16 send.
+//! Builds the list of problems that clients show, from the status response of a node of any version.
 //!
-//! Those nodes send plain sentences, and leave it to the client to find outages and lost nodes in the rest of the
-//! status.
+//! Nodes up to version 0.16 send problems as plain sentences. They omit outages and lost nodes, which the
+//! client must derive from the rest of the status.
 
 use temps_core::problems::{ProblemKind, ProblemSeverity};
 
@@ -15,15 +15,15 @@ impl Condition {
         ProblemKind::from_name(&self.kind)
     }
 
-    /// Whether something is broken, as opposed to advice.
+    /// Returns `true` if the condition reports a failure, and `false` if it is only advice.
     #[must_use]
     pub fn is_problem(&self) -> bool {
         self.severity == ProblemSeverity::Problem.as_str()
     }
 }
 
-/// Whether the status of an environment or a node already shows this kind of problem. Old clients derive it from
-/// there.
+/// Returns whether this kind of problem is already visible in the status of an environment or a node. Old
+/// clients derive such problems from that status themselves.
 #[must_use]
 pub fn is_implied_by_status(kind: ProblemKind) -> bool {
     matches!(
@@ -77,8 +77,8 @@ fn of_old_status(status: &StatusResponse) -> Vec<Condition> {
         if node.status() == Some(NodeState::Lost) && (!node.rebooting || node.overdue) {
             list.push(typed(ProblemKind::NodeLost, &name, " is lost"));
         } else if !node.trouble.is_empty() {
-            // Use one kind for all three causes, because the sentence does not say whether the engine, the disk or the
-            // network fails.
+            // Always report `EngineFailing`, because an old node sends only free text. The real cause may be
+            // the engine, the disk or the network.
             list.push(typed(ProblemKind::EngineFailing, &name, &format!(": {}", node.trouble)));
         } else if node.rebooting {
             list.push(typed(ProblemKind::NodeRebooting, &name, " is rebooting"));

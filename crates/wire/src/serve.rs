@@ -40,12 +40,12 @@ use budget::MeteredStream;
 use request_body::{MAX_RESPONSE_DELAY, RequestBody};
 pub use slots::{Slot, Slots};
 
-/// What a listener serves.
+/// The routes that a listener serves, and the function that recognizes authenticated requests.
 #[derive(Clone)]
 pub struct Endpoint {
     pub routes: Routes,
-    /// Returns whether a request has a valid token or session. A connection is anonymous until one of its
-    /// requests does.
+    /// Returns whether a request has a valid token or session. A connection counts as anonymous until this
+    /// returns `true` for one of its requests.
     pub has_credentials: Arc<dyn Fn(&HeaderMap) -> bool + Send + Sync>,
 }
 
@@ -166,7 +166,7 @@ pub async fn serve(
     let acceptor = TlsAcceptor::from(Arc::new(tls));
     let endpoint: Endpoint = endpoint.into();
     let endpoint = Endpoint { routes: endpoint.routes.prepare(), ..endpoint };
-    // Set no limit per address, because a legitimate client may share its address with a flood.
+    // Set no limit per IP address, because a legitimate client may share its address with an attacker.
     let slots = Slots::new(usize::MAX, MAX_ANONYMOUS_CONNECTIONS);
     let client_permits = Arc::new(Semaphore::new(MAX_CLIENT_CONNECTIONS));
     let shutdown_tx = watch::Sender::new(false);

@@ -56,7 +56,7 @@ temps_core::named_enum! {
         Lost = "lost",
     }
 
-    /// What a drain waits for, other than an instance.
+    /// Work that a node must finish before it is drained, apart from stopping its instances.
     pub enum DrainWork {
         Building = "building",
         Volumes = "volumes",

@@ -19,7 +19,7 @@ pub(super) struct Listing {
 }
 
 impl Listing {
-    /// Returns the token for the next page, if there is one.
+    /// Adds the entries of one page to the listing. Returns the token for the next page, if there is one.
     pub(super) fn add_page(&mut self, page: &[u8]) -> Result<Option<String>, Error> {
         let invalid = |reason: &str| {
             Error::other(format!("the response is not a list of objects ({reason}); check the endpoint"))
@@ -37,7 +37,7 @@ impl Listing {
                 text_of(node, "Key").zip(bytes).ok_or_else(|| invalid("an object has no key or size"))?;
             let time = text_of(node, "LastModified").and_then(|time| time.parse::<Timestamp>().ok());
             let modified_at = time.and_then(|time| time.as_millisecond().try_into().ok());
-            // Web consoles store a folder as an empty object whose key ends with a slash.
+            // Skip folders, which web consoles store as empty objects whose keys end with a slash.
             if !key.ends_with('/') {
                 self.objects.push(StoredObject { name: last_segment(key), bytes, modified_at });
             }
@@ -52,7 +52,8 @@ impl Listing {
     }
 }
 
-/// Keeps only the store's code and explanation. The other elements can repeat the signed request.
+/// Parses an error response. Keeps only the error code and the message, because the other XML elements can
+/// contain the signed request.
 pub(super) fn parse_error(head: &Parts, body: &[u8]) -> Error {
     let body = String::from_utf8_lossy(body);
     let document = Document::parse(body.trim_start()).ok();
@@ -63,13 +64,13 @@ pub(super) fn parse_error(head: &Parts, body: &[u8]) -> Error {
         (_, Some("NoSuchKey")) => ErrorKind::NotFound,
         (_, Some("NoSuchBucket")) => ErrorKind::NoBucket,
         (_, Some("AccessDenied" | "AccessDeniedException")) | (403, None) => ErrorKind::Denied,
-        // A missing feature and a full store are not transient.
+        // Do not retry 501 (not implemented) or 507 (storage full), because neither is transient.
         (501 | 507, _) => ErrorKind::Other,
         (408 | 429 | 500.., _) | (_, Some("RequestTimeout" | "IncompleteBody")) => ErrorKind::Unavailable,
         _ => ErrorKind::Other,
     };
     let mut reason = code.map_or_else(|| format!("the server returned {status}"), str::to_owned);
-    // Google's message is generic, and its details have the cause.
+    // Prefer `Details`, because Google Cloud Storage puts the cause there and sends a generic `Message`.
     reason.extend(field("Details").or(field("Message")).map(|text| format!(": {text}")));
     if status.is_redirection() {
         reason += &match header("x-amz-bucket-region") {

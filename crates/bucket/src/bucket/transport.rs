@@ -27,11 +27,11 @@ use crate::{Error, ErrorKind, root_cause};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(15);
 const KEEPALIVE: Duration = Duration::from_secs(15);
-/// How long a transfer may make no progress. One that makes progress has no time limit.
+/// A transfer fails after this long without progress. Its total duration is not limited.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
-/// Stores fail a few requests even on good days.
+/// Delays between attempts. Retries are needed because even a healthy store fails a few requests.
 const RETRY_DELAYS_MS: [u64; 4] = [250, 1_000, 2_000, 4_000];
-/// No attempt starts later than this after the first failure.
+/// Time limit for starting retries, measured from the first failure.
 const RETRY_WINDOW: Duration = Duration::from_secs(30);
 const MAX_ERROR_BYTES: usize = 64 << 10;
 

@@ -18,7 +18,7 @@ impl<T: Read + Seek + Send> Content for T {}
 pub(super) struct Upload {
     content: Arc<Mutex<dyn Content>>,
     pub(super) bytes: u64,
-    /// In Base64.
+    /// The MD5 checksum of the content, in Base64.
     pub(super) md5: String,
 }
 
@@ -34,7 +34,8 @@ impl Upload {
         .await
     }
 
-    /// Each stream has its own position, because the connection of a failed attempt may still be reading.
+    /// Streams the content from its start. Each stream has its own read position, because the connection of a
+    /// failed attempt may still be reading an earlier stream.
     pub(super) fn chunks(&self) -> impl Stream<Item = io::Result<Bytes>> + Send + use<> {
         let (content, bytes) = (Arc::clone(&self.content), self.bytes);
         stream::try_unfold(0, move |position| {

@@ -37,8 +37,8 @@ fn write_and_prune(directory: &Path, file: &str, content: &[u8], max_backups: us
     }
 }
 
-/// Deletes the backups that `new_file` displaces. It is counted even if it does not exist yet, so repeated
-/// failures to write it delete no further backups.
+/// Deletes old backups to make space for `new_file`. `new_file` counts towards the limit even before it
+/// exists, so repeated failures to write it do not delete more backups.
 fn prune(directory: &Path, new_file: &str, max_backups: usize) -> io::Result<()> {
     let names: BTreeSet<_> = list_backups(directory)?.into_iter().chain([new_file.to_owned()]).collect();
     let mut days = BTreeSet::new();

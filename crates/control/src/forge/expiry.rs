@@ -13,8 +13,8 @@ use super::rate_limit::RateLimit;
 use super::transport::ApiRequest;
 
 const GITHUB_HEADER: &str = "github-authentication-token-expiration";
-/// An expiry that is closer than this is ignored. For fine-grained tokens, GitHub has been known to send the
-/// current time instead of the expiry.
+/// Expiry times less than this far in the future are ignored. For fine-grained tokens, GitHub has been known
+/// to send the current time instead of the expiry time.
 const MIN_REMAINING: Millis = 60 * 60 * 1_000;
 const GITLAB_INTERVAL: Duration = Duration::from_secs(24 * 60 * 60);
 

@@ -85,7 +85,8 @@ pub struct Verdict {
     pub environment: Option<String>,
     /// Whether a rule left the commit out. Any other commit that is not deployed was refused.
     pub is_skipped: bool,
-    /// The application's unmet needs, and the defaults of version 0.7 that the deployment depends on.
+    /// Warnings about what the application requires but lacks, and about defaults from version 0.7 that the
+    /// deployment still relies on.
     pub warnings: Vec<String>,
 }
 

@@ -30,9 +30,9 @@ pub(super) struct Poller {
     forge: Result<Arc<ForgeClient>, String>,
     /// [`Repository::poll_requests`] when commits were last deployed.
     served_requests: Option<u64>,
-    /// Number of consecutive failures to choose among new tags. This is separate from the git client's
-    /// backoff, because the choice reads the default branch. That backoff would retry forever, and would
-    /// delay the branch's own deployment.
+    /// Number of consecutive failures to decide which of several new tags to deploy. The decision reads the
+    /// default branch, but does not use the git client's backoff for that branch. That backoff never gives
+    /// up, and it would also delay deployments of the branch itself.
     tag_choice_failures: u32,
     /// Errors by subject; see [`Repository::problems`].
     pub(super) problems: BTreeMap<String, String>,

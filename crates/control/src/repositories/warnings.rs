@@ -1,4 +1,4 @@
-//! Lists the warnings of each environment's last deployed commit among the repository's problems.
+//! Adds the warnings from each environment's last deployed commit to the repository's list of problems.
 
 use temps_core::model::CommitOutcome;
 use temps_core::text::frozen::{warned_environment, warning_subject};
@@ -13,8 +13,8 @@ impl Poller {
         else {
             return;
         };
-        // Get the environment's name from the deployment. The verdict has only a preview's preferred name,
-        // which can differ from the actual one.
+        // Take the environment's name from the deployment, not from `verdict.environment`. A preview may have
+        // been created under a different name than the one it asked for.
         let Some(environment) =
             state.deployments.get(id).and_then(|d| state.environments.get(&d.environment))
         else {

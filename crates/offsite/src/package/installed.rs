@@ -23,7 +23,7 @@ pub(super) fn describe() -> SavedPackage {
     SavedPackage { version: VERSION.to_owned(), architecture: architecture.to_owned() }
 }
 
-/// Creates `work_dir`, and removes it again.
+/// Builds the package and returns its content. Uses `work_dir` as a temporary directory.
 pub(super) async fn pack(work_dir: &Path) -> Result<Bytes, UploadError> {
     if !is_packaged() {
         return Err(UploadError::NotPackaged);
@@ -31,7 +31,7 @@ pub(super) async fn pack(work_dir: &Path) -> Result<Bytes, UploadError> {
     let result = run_script(work_dir).await;
     let _ = tokio::fs::remove_dir_all(work_dir).await;
     let content = result.map_err(|error| UploadError::Failed(format!("cannot make the package: {error}")))?;
-    // An upgrade may have replaced some of the files meanwhile.
+    // Check again, because an upgrade may have replaced some files while they were being packed.
     if is_packaged() { Ok(content.into()) } else { Err(UploadError::NotPackaged) }
 }
 
@@ -49,7 +49,8 @@ async fn run_script(work_dir: &Path) -> std::io::Result<Vec<u8>> {
     tokio::fs::read(work_dir.join("temps.deb")).await
 }
 
-/// Whether the running program is that of the installed package. The path of a replaced program ends in "(deleted)".
+/// Returns whether the running executable is the one that the Debian package installed. After an upgrade, its
+/// path ends in "(deleted)", so this returns `false`.
 fn is_packaged() -> bool {
     std::env::current_exe().is_ok_and(|path| path == Path::new("/usr/bin/temps"))
         && Path::new("/var/lib/dpkg/info/temps.list").exists()

@@ -1,4 +1,4 @@
-//! Brings the files for a recovery in one destination up to date.
+//! Updates the recovery files (the package and the key notice) in one destination.
 
 use std::cmp::Reverse;
 use std::fmt;
@@ -9,7 +9,8 @@ use temps_core::model::{Millis, SavedPackage};
 use temps_identity::recovery_files::{MAX_PACKAGE_BYTES, PackageName, RecoveryFiles};
 use tracing::{info, warn};
 
-/// How many earlier packages of an architecture stay, for backups from before a downgrade or a new recovery key.
+/// Number of older packages to keep per architecture. They are needed to restore a backup that predates a
+/// downgrade or a change of the recovery key.
 const KEPT_PACKAGES: usize = 2;
 
 pub(super) struct Upload {
@@ -24,7 +25,8 @@ pub(super) struct Upload {
 #[derive(Debug)]
 pub(super) enum UploadError {
     NotPackaged,
-    /// A write-only key was refused. It may lack only the permission to replace the package.
+    /// The upload was denied to a write-only access key. The package may already exist, because some such
+    /// keys cannot overwrite objects.
     Unconfirmed,
     Failed(String),
 }
@@ -46,7 +48,8 @@ impl From<temps_bucket::Error> for UploadError {
 }
 
 impl Upload {
-    /// Awaits `pack` only if the package must be sent.
+    /// Uploads the recovery files that are missing. Awaits `pack`, which builds the package, only if the
+    /// package must be uploaded.
     pub(super) async fn run(
         &self,
         pack: impl Future<Output = Result<Bytes, UploadError>>,
@@ -58,7 +61,8 @@ impl Upload {
         if is_write_only && !self.is_check_due {
             return Ok(());
         }
-        // Some write-only keys may not replace an object, so their refusal means that it is there.
+        // If a write-only access key is denied, assume that the notice already exists. Some such keys cannot
+        // overwrite objects.
         let notice = self.files.key_notice(self.key_set_at);
         if !objects.iter().any(|object| object.name == notice) {
             match self.put(&notice, Bytes::new()).await {
@@ -106,7 +110,7 @@ impl Upload {
         }
     }
 
-    /// A failure is only logged, because a destination need not allow deletions.
+    /// Deletes old packages. Failures are only logged, because a destination may forbid deletions.
     async fn prune(&self, mut objects: Vec<StoredObject>, current: &str) {
         objects.retain(|object| {
             object.name != current

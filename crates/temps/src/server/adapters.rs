@@ -119,7 +119,7 @@ impl Artifacts for ArtifactAdapter {
     }
 
     fn scratch_file(&self, bytes: u64) -> io::Result<std::fs::File> {
-        // A delta only saves time, so it never takes more than a third of the free space.
+        // Let a delta use at most a third of the free space, because deltas are only an optimization.
         let space = self.store.check_space(bytes.saturating_mul(3));
         space.map_err(|error| io::Error::new(io::ErrorKind::StorageFull, error))?;
         self.store.scratch_file()

@@ -170,7 +170,8 @@ fn compute_fingerprint(program: &Path, args: &[OsString], cert_pem: &str) -> Res
     Ok(digest.iter().take(8).fold(0, |hash, byte| hash << 8 | u64::from(*byte)))
 }
 
-/// Whether a process's memory map has a shared library that a system update has replaced.
+/// Returns whether `maps`, the content of `/proc/PID/maps`, lists a shared library that has since been
+/// replaced on disk.
 fn has_replaced_library(maps: &str) -> bool {
     let mut deleted = maps.lines().filter_map(|line| line.strip_suffix(" (deleted)")?.rsplit('/').next());
     deleted.any(|name| name.ends_with(".so") || name.contains(".so."))
@@ -223,8 +224,9 @@ pub(super) async fn monitor(
     }
 }
 
-/// Waits for a report from the edge itself, and returns `false` if the link is closed. Ignores updates that
-/// change the index or version, because the link makes those on its own when a table is unchanged.
+/// Waits for a report that the edge process has sent, and returns `false` if the link is closed. Ignores
+/// reports with a new index or version, because the link generates those itself when a routing table is
+/// unchanged.
 async fn next_report(reports: &mut watch::Receiver<EdgeReport>) -> bool {
     let position = |report: &EdgeReport| (report.index, report.version);
     loop {

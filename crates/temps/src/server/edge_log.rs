@@ -1,5 +1,5 @@
-//! Rotates `edge.log`, which is the edge's standard output and error. The edge does that itself, because it outlives the
-//! server.
+//! Rotates `edge.log`, which receives the edge's standard output and standard error. The edge process rotates
+//! the file itself, because it keeps running when the server stops.
 
 use std::fs::{self, OpenOptions};
 use std::path::Path;

@@ -46,7 +46,8 @@ fn notify(identity: &NodeIdentity, failure: &FailedEntry, state: &ClusterState) 
     Ok(result.map(drop)?)
 }
 
-/// In a debug build, a test can name a kind of command at which this panics.
+/// Applies a log entry. In debug builds, panics at the kind of command named in `TEMPS_TEST_PANIC_AT`, so
+/// that tests can simulate a failing entry.
 fn apply(state: &mut ClusterState, index: Index, entry: &Entry) -> Receipt {
     let receipt = temps_core::apply::apply(state, index, entry);
     if cfg!(debug_assertions)

@@ -188,7 +188,7 @@ async fn run(
     membership::recovery::recover_without_nodes(&config, &identity, lost_nodes).await?;
     info!(node = %identity.node, name = config.name, listen = %config.listen_addr, "starting node");
 
-    // Opening the node replays its log. Meanwhile the edge serves from its saved table.
+    // Start the edge first, so that it serves from its saved routing table while the node replays its log.
     let edge = edge::start(&config, &identity.cert_pem, Arc::clone(&sockets))?;
     let node = Node::open(config, identity, runtime, boot.number, sockets).await?;
     let mut tasks = node.start(listener, edge, &start_mode).await?;

@@ -1,6 +1,8 @@
-//! The part of `temps recover` that makes this machine the first node of a lost cluster. The cluster does the rest.
+//! The local part of `temps recover`: restores a lost cluster with this machine as its first node. The
+//! running cluster then completes the recovery.
 //!
-//! The node's identity is saved last. Until then, a repeated command starts over, and keeps the downloaded images.
+//! The node's identity is saved last. If the command is interrupted before that, the next run starts over,
+//! but reuses the downloaded images.
 
 mod launch;
 mod source;
@@ -124,8 +126,9 @@ async fn check_is_lost(
     Ok(())
 }
 
-/// Checks that this machine's runtime suits the cluster. That must happen now, because a node chooses its
-/// runtime only once, and adopts or removes any containers with its cluster's label.
+/// Checks that this machine has the runtime that the cluster needs, and no containers of the cluster. This
+/// must run before the node starts: a node chooses its runtime only once, and it adopts or removes every
+/// container with its cluster's label.
 async fn check_engine(config: &Config, identity: &NodeIdentity, state: &ClusterState) -> Result<()> {
     let selected = runtime::select(config).await?;
     let images = images::for_recovery(state);

@@ -26,7 +26,7 @@ pub(super) struct MasterKey(Vec<u8>);
 #[derive(Clone, Serialize, Deserialize)]
 pub(super) struct KeyFile {
     created: String,
-    /// Neither encrypted nor authenticated.
+    /// Stored in plain text, and not authenticated.
     pub(super) username: String,
     hostname: String,
     kdf: String,

@@ -60,7 +60,8 @@ async fn apply_and_report(node: &VolumeNode, key: VolumeKeyId, pending: PendingP
         warn!(place = ?pending.place, error, "failed to change the password of the volumes' backups");
     }
     if failure.is_none() || failure != pending.failure {
-        // If the proposal fails, the state still lists this place as pending, so it is tried again.
+        // Ignore a failed proposal. The state then still lists this backup location as pending, so it is
+        // tried again.
         let _ = node.propose(VolumeCommand::KeyApplied { key, place: pending.place, failure }).await;
     }
 }

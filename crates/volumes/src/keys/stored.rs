@@ -22,7 +22,7 @@ use crate::location::Location;
 use crate::repository::{ListedFile, is_id};
 use crate::{Result, VolumeNode, worker};
 
-/// The user name in a key file is this, followed by the password's ID.
+/// Prefix of the `username` field in the key files that Temps writes. The password's ID follows it.
 const LABEL_PREFIX: &str = "temps-";
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -34,7 +34,7 @@ pub(crate) struct StoredKeys {
 
 struct OpenedKey {
     name: String,
-    /// `None` if restic has written the file.
+    /// The ID of the file's password. `None` if restic, and not Temps, wrote the file.
     id: Option<VolumeKeyId>,
     master: MasterKey,
 }

@@ -30,8 +30,8 @@ const PREFACE_LEN: usize = 24;
 const FRAME_HEADER_LEN: usize = 9;
 /// How long reading may stay paused by the budget before the connection is closed.
 const STALL_TIMEOUT: Duration = Duration::from_secs(5);
-/// Maximum total size of the responses, which stay in memory if the client does not read them. At half of this,
-/// the server asks the client to reconnect.
+/// Maximum total size of the responses on an anonymous connection. They stay in memory if the client does not
+/// read them. At half of this limit, the server asks the client to reconnect.
 const MAX_RESPONSE_BYTES: usize = 128 * 1024;
 /// Overhead that each request counts towards [`MAX_RESPONSE_BYTES`], for its stream and for each header.
 const STREAM_BYTES: usize = 2 * 1024;
@@ -97,7 +97,7 @@ impl ConnectionBudget {
         self.reader.wake();
     }
 
-    /// Allows more to be read, because a handler has consumed a frame with `bytes` of a body.
+    /// Returns `bytes` to the read-ahead budget after a handler has consumed a body frame of that size.
     pub(super) fn refund(&self, bytes: usize) {
         if self.is_metered() {
             self.readable_bytes.fetch_add((bytes + FRAME_BYTES).cast_signed(), SeqCst);
@@ -109,7 +109,8 @@ impl ConnectionBudget {
         self.charge(STREAM_BYTES + HEADER_BYTES * headers.len())
     }
 
-    /// Counts memory for a response. Fails, and closes the connection, if earlier ones have used up the budget.
+    /// Charges `bytes` of a response to the budget. If the budget is already used up, closes the connection
+    /// and fails.
     pub(super) fn charge(&self, bytes: usize) -> io::Result<()> {
         if self.is_metered() && self.response_bytes.fetch_add(bytes, SeqCst) > MAX_RESPONSE_BYTES {
             self.exceeded.notify_one();

@@ -34,14 +34,15 @@ pub(super) struct RequestBody {
 }
 
 impl RequestBody {
-    /// Drops `finished_tx` once the body has been dropped and discarded.
+    /// Wraps the body of `request`. `finished_tx` is dropped once the handler has dropped the body and any
+    /// remainder has been discarded.
     pub(super) fn wrap(
         request: Request<Incoming>,
         budget: Arc<ConnectionBudget>,
         finished_tx: oneshot::Sender<()>,
     ) -> Request<Self> {
-        // Do not read the body of a client that awaits `100 Continue`, because that would make it send the body in
-        // vain.
+        // Do not drain the body if the client awaits `100 Continue`, because reading would prompt the client
+        // to send a body that nobody needs.
         let needs_discard = request.version() < Version::HTTP_2 && !request.headers().contains_key(EXPECT);
         request.map(|body| Self {
             remainder: Some(body),

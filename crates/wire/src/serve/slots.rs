@@ -1,7 +1,7 @@
 //! Limits how many connections or requests anonymous clients hold, without letting them lock anybody out.
 //!
-//! At the limit, a new holder displaces an older one. Rejecting new ones instead would let idle clients block
-//! the server.
+//! Each connection or request holds a slot. When all slots are taken, a new client evicts an older one.
+//! Rejecting new clients instead would let idle clients block the server.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -13,7 +13,8 @@ use tokio::sync::Notify;
 
 use super::PeerAddress;
 
-/// An address with more slots than this is displaced first. A browser opens up to six connections.
+/// If an IP address holds more slots than this, its slots are evicted first. A browser opens up to six
+/// connections.
 const USUAL_SLOTS_PER_ADDRESS: usize = 8;
 
 #[derive(Debug)]
@@ -30,7 +31,7 @@ struct Holders {
     counts: BTreeMap<Option<IpAddr>, usize>,
 }
 
-/// One unit of the limit. Dropping it releases it.
+/// A permit for one connection or request. It is released on drop.
 #[derive(Debug)]
 pub struct Slot {
     id: u64,

@@ -1,10 +1,10 @@
-//! Describes the data that would be lost if machines failed, and what a destination holds for a recovery.
+//! Formats backup status: how much data a machine failure would lose, and which package a destination has.
 
 use temps_core::text;
 
 use crate::proto::{BackupPlace, Loss};
 
-/// Returns which package of Temps a destination has, such as `0.17.0 for amd64`, or why it has none.
+/// Describes the Temps package in a destination, such as `0.17.0 for amd64`, or explains why there is none.
 #[must_use]
 pub fn package(destination: &BackupPlace) -> String {
     match &destination.package {

@@ -24,11 +24,12 @@ pub struct Failure {
     pub log_source: &'static str,
     /// The last log lines; may be empty.
     pub log: Vec<String>,
-    /// The request for the failed instance's log. Pass its result to [`Failure::add_log`]; otherwise the summary has
-    /// only the lines that were stored at the moment of the failure.
+    /// The request that fetches the failed instance's log. Pass its result to [`Failure::add_log`]. Without
+    /// that call, the summary has only the lines that were stored when the deployment failed.
     pub log_request: Option<LogsRequest>,
     pub response: Option<FailedResponse>,
-    /// The first lines of errors that precede `log`.
+    /// Error messages from earlier in the log than the lines in `log`. Only the first line of each is
+    /// included.
     pub earlier_errors: Vec<String>,
     /// Why `log` is empty or incomplete.
     pub log_note: Option<String>,
@@ -133,7 +134,7 @@ impl Failure {
     }
 }
 
-/// Returns the commands that show more of a failure.
+/// Returns the commands that the user can run to investigate a failure.
 fn next_commands(detail: &DeploymentDetail, deployment: &Deployment, stage: Stage) -> Vec<String> {
     let Deployment { number, project, environment, .. } = deployment;
     let target = format!("-p {project} -e {environment}");
@@ -194,7 +195,7 @@ pub fn traffic_summary(deployment: &Deployment) -> Option<String> {
     ))
 }
 
-/// Returns what a rollback has changed besides the code, or why it changed less than expected.
+/// Returns notes on a rollback: what it changed besides the code, or why it changed less than expected.
 pub fn rollback_notes(detail: &DeploymentDetail) -> impl Iterator<Item = &str> {
     let is_note = |event: &&Event| {
         matches!(

@@ -1,4 +1,4 @@
-//! Selects what the summary of a failed deployment shows of the failed instance's log.
+//! Selects the lines of a failed instance's log to show in the deployment's failure summary.
 
 use std::collections::BTreeSet;
 

@@ -87,7 +87,7 @@ pub fn total_failed(traffic: &HistoryTraffic) -> u64 {
     .fold(0, |sum, n| sum.saturating_add(*n))
 }
 
-/// Lists failed requests by kind. The last two kinds are left out unless they have occurred.
+/// Formats the counts of failed requests by kind. Omits `unanswered` and `overloaded` if they are zero.
 #[must_use]
 pub fn describe_failures(
     [app_errors, reset, refused, cut, shed, unanswered, overloaded]: [u64; 7],
@@ -114,7 +114,7 @@ pub fn origin(domain: &Domain) -> &str {
     }
 }
 
-/// Says what is left under a former domain of the cluster.
+/// Describes how many addresses a former domain of the cluster still serves.
 #[must_use]
 pub fn former_domain(FormerDomain { name, addresses }: &FormerDomain) -> String {
     match addresses {

@@ -60,8 +60,8 @@ impl Poller {
             outcome,
         };
         let mut notice = None;
-        // Do not deploy refs that may be old. That is the case if they were ignored earlier because there
-        // were too many, or if thousands appear at once.
+        // Skip new refs if they may actually be old: either they were ignored earlier because the repository
+        // had too many refs, or thousands have appeared at once.
         let were_ignored = self.problems.contains_key(Repository::REFS_PROBLEM)
             || repository.failure.as_ref().is_some_and(|failure| failure.starts_with(frozen::TOO_MANY_REFS));
         if !were_ignored && skipped.len() <= Repository::MAX_REFS {
@@ -90,8 +90,8 @@ impl Poller {
     }
 }
 
-/// Returns the refs to archive once more than `MAX_REFS` have records, so that half that number remain.
-/// Chooses tags before branches, and the oldest first.
+/// Selects the refs to archive. Once more than `MAX_REFS` refs have full records, selects enough to leave
+/// `MAX_REFS / 2`. Tags go before branches, and older refs before newer ones.
 fn excess_records<'a>(repository: &Repository, refs: &[Ref<'a>]) -> Vec<Ref<'a>> {
     let record =
         |(name, commit): &Ref<'_>| repository.processed_commits.get(*name).filter(|r| r.commit == **commit);

@@ -24,7 +24,7 @@ pub(super) enum Launcher {
     Process(Option<PathBuf>),
 }
 
-/// Until this is dropped, new files belong to the service's user.
+/// A guard. While it exists, the process runs as the service's user, so that new files belong to that user.
 pub(super) struct ServiceUser;
 
 impl Launcher {

@@ -1,4 +1,5 @@
-//! Reads the cluster's backup and its images from a destination. Nothing here writes to one.
+//! Reads the cluster's backup and its images from a backup destination. This module never writes to a
+//! destination.
 
 use std::collections::BTreeSet;
 use std::mem::discriminant;
@@ -54,7 +55,8 @@ impl Source {
         self.0.target()
     }
 
-    /// Returns the requested backup, or else the newest that the cluster of the recovery key has written.
+    /// Reads the requested backup. By default, reads the newest backup that is authentic for the recovery
+    /// key.
     pub(super) async fn read_backup(
         &self,
         request: &RecoveryRequest,
@@ -83,8 +85,8 @@ impl Source {
         Ok((name, header, backup))
     }
 
-    /// Switches the cluster's destination to the given location and keys if the stored ones no longer work,
-    /// for example because the keys were revoked.
+    /// Replaces a destination's stored location and credentials with those from the command line if the
+    /// stored ones no longer work, for example because the credentials were revoked.
     pub(super) async fn update_destination(
         &self,
         state: &mut ClusterState,
@@ -101,7 +103,8 @@ impl Source {
             backups::has_data(state, name) && (!is_known || target.has_same_location(given))
         });
         let [(name, stored)] = candidates[..] else { return };
-        // A rehearsal always takes the given keys, which may be read-only.
+        // In a rehearsal, prefer the credentials from the command line even if the stored ones work. This
+        // lets the operator rehearse with read-only credentials.
         if stored == given || !(is_known && request.is_rehearsal) && check_has_backups(stored).await.is_ok() {
             return;
         }
@@ -131,7 +134,8 @@ impl Source {
     }
 }
 
-/// Returns the newest readable backup of the same cluster in a location, if it is later than the chosen one.
+/// Looks in `target` for a readable backup of the same cluster that is newer than `chosen`, and returns the
+/// newest.
 pub(super) async fn later_backup(
     target: &BackupTarget,
     chosen: &BackupHeader,
@@ -145,7 +149,8 @@ pub(super) async fn later_backup(
         .and_then(|later| Some((format!("{target}/{}", later.name), Backup::read(&later.file, key).ok()?))))
 }
 
-/// Fills the node's store, and returns the digests in it. An image that is missing or damaged is left out.
+/// Downloads images into the node's store, and returns the digests that the store has. Skips missing and
+/// damaged images.
 pub(super) async fn download_images(
     targets: &[BackupTarget],
     config: &Config,

@@ -1,11 +1,12 @@
-//! Checks that a new cluster may use a destination. One that has backups usually calls for a recovery instead.
+//! Checks that a new cluster's backup destination has no backups yet. If it has some, the operator probably
+//! needs `temps recover` instead.
 
 use std::path::Path;
 
 use anyhow::{Result, anyhow, bail};
 use temps_bucket::{ObjectStore, backup_names};
 
-// A bucket's secret key is the standard input.
+// The bucket's secret key is read from standard input.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Location {
     to: String,
