@@ -6,7 +6,7 @@ use std::ops::{Add, Sub};
 /// `Duration`.
 #[must_use]
 pub fn delay<T: Copy + Ord + Add<Output = T> + Sub<Output = T>>(initial: T, max: T, doublings: u32) -> T {
-    // This many doublings take even one nanosecond to the longest `Duration`.
+    // Limit the iterations to 128, which is enough to grow one nanosecond to the longest `Duration`.
     (0..doublings.min(u128::BITS)).fold(initial.min(max), |delay, _| delay + delay.min(max - delay))
 }
 

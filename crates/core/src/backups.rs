@@ -1,4 +1,4 @@
-//! When the cluster's backups are due, and what they give access to.
+//! Decides when backups of the cluster are due, and which data can be restored from them.
 
 pub mod exposure;
 pub mod images;
@@ -25,7 +25,8 @@ pub fn default_destination(state: &ClusterState) -> Option<&String> {
     state.backup_destinations.iter().find(|(_, destination)| destination.is_default).map(|(name, _)| name)
 }
 
-/// Returns what a backup of this state gives access to, unless the log format cannot record that.
+/// Lists the databases, volumes and releases that can be restored through a backup of this state. Returns
+/// `None` if there is no recovery key, or if the log format cannot record the list.
 #[must_use]
 pub fn contents(state: &ClusterState) -> Option<BackupContents> {
     let key = state.recovery_key.as_ref().filter(|_| state.format().records_backup_contents())?;
@@ -46,7 +47,8 @@ pub fn contents(state: &ClusterState) -> Option<BackupContents> {
     })
 }
 
-/// Returns the destination in which a cluster that was restored from this state would look for the volumes.
+/// Returns the backup destination that the volumes would be restored from, if the cluster were recovered from
+/// this state.
 fn restore_source(state: &ClusterState, set: &VolumeSet) -> Option<String> {
     let mut known = set.backups.iter().filter_map(|backup| match &backup.place {
         BackupPlace::Destination(name) if state.backup_destinations.contains_key(name) => Some(name.clone()),
@@ -63,8 +65,9 @@ pub fn has_data(state: &ClusterState, destination: &str) -> bool {
         || state.volumes.values().any(|set| restore_source(state, set).as_deref() == Some(destination))
 }
 
-/// Returns the destinations that need a backup of the cluster. A backup is due on schedule, and a few minutes after a
-/// user's change. It is due at once if the last one lacks a key, a location or a release.
+/// Returns the destinations that need a backup of the cluster. A backup is due on schedule, and a few minutes
+/// after a user's change. It is due at once if the previous backup lacks a current key, backup location or
+/// live release.
 #[must_use]
 pub fn due(state: &ClusterState, now: Millis, wall_now: Millis) -> Vec<(&String, &BackupDestination)> {
     let needed = LazyCell::new(|| contents(state));
@@ -147,7 +150,7 @@ pub(crate) fn is_application(state: &ClusterState, set: &VolumeSet) -> bool {
     !set.preview && Workload::find(state, set.id).is_some_and(|workload| !workload.is_database())
 }
 
-/// Whether a database has data that is meant to last.
+/// Whether a database holds permanent data: it is not removed, not a cache, and not for previews.
 pub(crate) fn is_permanent(database: &Database) -> bool {
     !database.is_removed && !database.settings.is_cache && database.serves_previews != Some(true)
 }

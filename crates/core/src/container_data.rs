@@ -15,7 +15,7 @@ pub const MAX_UNSAVED_PATHS: usize = 16;
 pub const MAX_PATH_LEN: usize = 255;
 const MAX_SUGGESTED_NAME_LEN: usize = 24;
 
-/// Makes a path that a container has chosen safe to store, and to print inside advice.
+/// Sanitizes a path reported from a container, so that it is safe to store and to print in advice.
 #[must_use]
 pub fn printable_path(path: &str) -> String {
     let printable = |c: char| if c.is_ascii_alphanumeric() || "/._-+@=~".contains(c) { c } else { '?' };
@@ -29,7 +29,8 @@ pub fn is_within(path: &str, directory: &str) -> bool {
         .is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
 }
 
-/// Whether `disposable` under `[storage]` covers a path. An entry may be spelled as the warnings print it.
+/// Whether `disposable` under `[storage]` covers a path. An entry may also use the sanitized spelling that
+/// warnings print.
 #[must_use]
 pub fn is_disposable(disposable: &BTreeSet<String>, path: &str) -> bool {
     disposable.iter().any(|entry| is_within(path, entry) || is_within(&printable_path(path), entry))
@@ -85,7 +86,7 @@ pub fn is_being_adopted(state: &ClusterState, kept: &KeptVolume) -> bool {
     task.and_then(|task| task.adoption.as_ref()).is_some_and(|adoption| adoption.kept == kept.id)
 }
 
-/// Returns the places in an environment's containers that `spec` does not mark as disposable.
+/// Returns the unsaved data in an environment's containers, except for paths that `spec` marks as disposable.
 pub(crate) fn unsaved<'a>(
     state: &'a ClusterState,
     environment: EnvironmentId,
@@ -99,14 +100,14 @@ pub(crate) fn unsaved<'a>(
         .collect()
 }
 
-/// Data of which there is no backup, because it is inside an environment's containers.
+/// Data that has no backup, because it is stored inside an environment's containers.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DataAtRisk {
     pub subject: String,
     pub advice: String,
 }
 
-/// Lists what would be lost entirely with one machine. Previews are left out.
+/// Lists the data inside containers, which the failure of a single machine would destroy. Skips previews.
 #[must_use]
 pub fn at_risk(state: &ClusterState) -> Vec<DataAtRisk> {
     let of_environment = |environment: &Environment| {

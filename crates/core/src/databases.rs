@@ -33,7 +33,8 @@ pub const SOCKET_MOUNT: &str = "/run/temps";
 /// The program in the image that runs each part.
 pub const PROGRAM: &str = "temps-database";
 
-/// The version of the instructions and reports. A database keeps its image, and so its protocol, until it is updated.
+/// Version of the protocol (instructions and reports) between Temps and a database's containers. A database
+/// keeps the version of its image until it is updated.
 pub const PROTOCOL: u16 = 1;
 
 /// The name of the application's role, and of its database in PostgreSQL.
@@ -159,8 +160,8 @@ impl<'a> DatabaseView<'a> {
         reported.peek().is_some() && reported.all(|copy| self.speaks_protocol(copy))
     }
 
-    /// Returns the repository that a database was recovered from, as long as its new repository has nothing to
-    /// restore.
+    /// Returns the backup repository that the database was recovered from. Returns `None` once the new
+    /// repository has a restorable backup.
     pub(crate) fn unreplaced_repository(self) -> Option<&'a FormerRepository> {
         let origin = self.database.origin.as_ref().filter(|origin| origin.id == self.database.id)?;
         self.database

@@ -45,7 +45,8 @@ pub fn check_template(name: &str, template: &str, all: &BTreeMap<String, String>
     }
 }
 
-/// Returns the variables and secrets that a template refers to. Addresses are not among them.
+/// Returns the names of the variables and secrets that a template refers to. Omits placeholders for the
+/// environment's public addresses.
 pub fn referenced_names(template: &str) -> impl Iterator<Item = &str> {
     pieces(template).filter_map(|piece| if let Piece::Variable(name, _) = piece { Some(name) } else { None })
 }
@@ -63,7 +64,8 @@ pub fn advice_for_unavailable(name: &str) -> Option<String> {
     Some(format!("${{{name}}} has no value in [derived_env]; {advice}"))
 }
 
-/// Returns the derived variables that a build gets as arguments, because they refer to addresses and to nothing else.
+/// Returns the derived variables that are passed to builds as arguments. These are the variables whose
+/// templates refer only to the environment's public addresses.
 pub fn build_argument_names(spec: &Spec) -> impl Iterator<Item = &String> {
     let is_public = |template: &str| has_address(template) && referenced_names(template).next().is_none();
     spec.derived_variables.iter().filter(move |(_, template)| is_public(template)).map(|(name, _)| name)
@@ -75,7 +77,8 @@ pub fn uses_addresses(spec: &Spec) -> bool {
     spec.derived_variables.values().any(|template| has_address(template))
 }
 
-/// Returns a digest of the addresses that the templates refer to, if there are any.
+/// Returns a digest of the public addresses that the templates refer to, or `None` if they refer to no
+/// address.
 pub(crate) fn address_digest(site: Site<'_>) -> Option<String> {
     let all = site.spec.derived_variables.values().flat_map(|template| pieces(template));
     let used: BTreeSet<_> = all
@@ -106,8 +109,8 @@ pub(crate) fn check_values(site: Site<'_>, inputs: Inputs<'_>) -> Result<(), Str
     })
 }
 
-/// Computes the values. One that can no longer be computed is left out, because nothing may keep a live release from
-/// starting.
+/// Computes the derived variables. Skips a variable that can no longer be computed, so that a live release
+/// can always start.
 pub(crate) fn values(site: Site<'_>, inputs: Inputs<'_>) -> Variables {
     let results = expand(site, inputs, 2 * MAX_VALUE_BYTES);
     results.filter_map(|(name, value)| Some((name.clone(), Redacted(value.ok()?)))).collect()

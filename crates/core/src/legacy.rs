@@ -1,7 +1,7 @@
 //! Code that only old log formats, old nodes and old environments need.
 //!
-//! None of it may change or be removed, because the data of every release must open in every later one. Callers
-//! reach it behind a question of [`LogFormat`](crate::version::LogFormat).
+//! None of it may change or be removed, because every version of Temps must open the data of all earlier
+//! versions. Callers check the [`LogFormat`](crate::version::LogFormat) before they call this code.
 
 mod backoff;
 pub mod defaults;

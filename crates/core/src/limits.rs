@@ -22,8 +22,8 @@ pub const MAX_NETWORKS: usize = 10_000;
 const MAX_PROJECT_HOSTS: usize = 10_000;
 /// Maximum number of former domains. Each can add a host name and a certificate to every environment.
 pub(crate) const MAX_FORMER_DOMAINS: usize = 10;
-/// Minimum size of a bundle for uploads of changes only. A smaller one is faster to send whole, and is never used as
-/// a base.
+/// Minimum bundle size for incremental uploads. A smaller bundle is faster to send whole, and is never used
+/// as the base of an incremental upload.
 pub const MIN_BUNDLE_BYTES: u64 = 1 << 20;
 
 /// Checks the lists of a user's request.
@@ -91,7 +91,7 @@ pub fn check_spec(spec: &Spec) -> Result<(), String> {
     })
 }
 
-/// Checks the processes and instances of a release, which decide how much work the planner has.
+/// Checks a release's number of processes and instances, which determines the planner's workload.
 pub(crate) fn check_workload(spec: &Spec) -> Result<(), String> {
     check_list(
         "[processes]",

@@ -294,7 +294,8 @@ fn describe_deployment(
             }
             lines.extend(traffic_line(d).into_iter().chain(d.incidents.describe()));
             lines.push(format!("Next: {}", subject.suggested_commands(stage).join(", ")));
-            // Add the line that older nodes write, because they include the wording in their state hash.
+            // While older nodes remain, add the same line as they do. Their state hash includes this text, so
+            // it must match.
             if d.phase == Phase::Failed
                 && !matches!(stage, Stage::Finalizing | Stage::Serving)
                 && !LogFormat::of_all_nodes(state).allows_new_wording()

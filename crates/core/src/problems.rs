@@ -27,16 +27,17 @@ pub const EXPIRY_NOTICE: Millis = 14 * DAY;
 pub struct Problem {
     pub kind: ProblemKind,
     pub owner: Owner,
-    /// What has the problem, such as `node n2`. It stays the same while the problem lasts.
+    /// The affected object, such as `node n2`. It stays the same while the problem lasts.
     pub subject: String,
     pub severity: ProblemSeverity,
     /// When the problem began, on the wall clock. If the state does not show that, it is `None` until the leader has
     /// recorded the problem.
     pub since: Option<Millis>,
     pub text: String,
-    /// The text without the environment's name, if it can be shown below that name.
+    /// A variant of `text` without the environment's name, for display under a heading that already names the
+    /// environment.
     pub note: Option<String>,
-    /// The command that ends the problem. If none can, the command that shows what to fix.
+    /// A command that resolves the problem or, if there is none, shows what to fix.
     pub command: String,
     advice: Advice,
 }
@@ -81,7 +82,7 @@ impl Clocks {
     }
 }
 
-/// How far the node that derives the list can trust its state.
+/// Describes how up to date the state is on the node that computes the list.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Freshness {
     Current,
@@ -115,8 +116,8 @@ pub fn list(
         if problem.owner.is_preview(state) {
             problem.severity = ProblemSeverity::Warning;
         }
-        // Use the earlier of the derived and the recorded start. A start that is converted from the cluster clock
-        // moves forward with each downtime.
+        // Use the earlier of the computed and the recorded start time. The computed time can be too late,
+        // because the cluster clock stops during downtime.
         let recorded = state.problems.get(&records::key(problem)).map(|record| record.since);
         problem.since = problem.since.into_iter().chain(recorded).min();
     }
@@ -144,7 +145,7 @@ impl Problem {
         }
     }
 
-    /// Returns what to do. It is empty if the text already says so.
+    /// Returns advice on fixing the problem. It is empty if `text` already contains the advice.
     #[must_use]
     pub fn fix(&self) -> &str {
         match &self.advice {
@@ -166,7 +167,7 @@ impl Problem {
 }
 
 impl Owner {
-    /// Returns the names of the project and the environment, which are empty where the owner has none.
+    /// Returns the names of the owner's project and environment. A name that does not apply is empty.
     #[must_use]
     pub fn names(self, state: &ClusterState) -> (&str, &str) {
         match self {

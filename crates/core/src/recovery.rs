@@ -1,4 +1,4 @@
-//! What an application needs before a recovered cluster starts it. See docs/design/recovery.md.
+//! Decides when a recovered cluster may start each application. See docs/design/recovery.md.
 
 pub mod report;
 
@@ -38,7 +38,8 @@ pub(crate) fn check_may_back_up(state: &ClusterState) -> Result<(), String> {
     Ok(())
 }
 
-/// Whether the recovery keeps an environment stopped until it has what it needs.
+/// Whether the recovery is keeping an environment stopped until its image, data and linked applications are
+/// available.
 #[must_use]
 pub fn is_held(state: &ClusterState, id: EnvironmentId) -> bool {
     stage_of(state, id) == Some(RecoveryStage::Held)

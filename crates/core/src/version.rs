@@ -197,15 +197,16 @@ pub fn pending_upgrade(state: &ClusterState) -> Option<u16> {
     for_command(state, &Command::Upgrade).ok().filter(|format| *format > current(state))
 }
 
-/// Returns the newest format of a release, counting this version as one, that a program version supports.
+/// Returns the newest log format that a program version supports, out of the released formats and this
+/// build's format.
 fn release_format(program_version: &str) -> u16 {
     let supported = supported_by(program_version);
     let mut formats = RELEASED_FORMATS.iter().copied().chain([LOG_FORMAT]);
     formats.rfind(|format| *format <= supported).unwrap_or(FIRST_FORMAT)
 }
 
-/// Returns the log format in which a command has a better effect, or the cluster's format if there is none. Unlike a
-/// required format, it is used only if all nodes support it.
+/// Returns a newer log format if the command works better in it, or else the cluster's format. Unlike a
+/// required format, a preferred format is used only if all nodes support it.
 fn preferred_format(state: &ClusterState, command: &Command) -> u16 {
     let active_format = current(state);
     // With an older log format, the drain would be refused.

@@ -11,8 +11,8 @@ use crate::{backups, recovery, text};
 
 /// How long a request waits at the edge while its application's volumes have a task.
 pub const MAX_REQUEST_WAIT: Millis = 90_000;
-/// Estimates for a move: its pause if nothing has changed since the first pass, and the rate at which changes are
-/// copied. See docs/reference/volumes.md.
+/// Estimates for moving volumes: the downtime if nothing has changed since the first copy pass, and the rate
+/// at which changes are copied. See docs/reference/volumes.md.
 const MIN_MOVE_PAUSE: Millis = 6_000;
 const MOVE_BYTES_PER_MS: u64 = 30_000;
 /// Delay before a new volume's first backup, which leaves time to fill it.
@@ -114,8 +114,8 @@ pub fn is_backup_urgent(state: &ClusterState, set: &VolumeSet) -> bool {
     is_unsafe && prepare::backup_node(state, set, node) != *holder
 }
 
-/// Returns the time of the volumes' first backup, which runs ahead of the schedule if their backup location has none
-/// yet.
+/// Returns when the volumes' first backup is due. It runs ahead of the regular schedule if the backup
+/// location has no backup of these volumes yet.
 #[must_use]
 pub fn first_backup_at(state: &ClusterState, set: &VolumeSet) -> Option<Millis> {
     // Count from the earliest release with volumes, so that further deployments do not postpone the backup.
@@ -213,7 +213,8 @@ pub fn warnings(state: &ClusterState, environment: &Environment) -> Vec<String> 
     risks(state, environment).into_iter().chain(failure).collect()
 }
 
-/// Returns what endangers an environment's data, apart from the faults in [`backups::status`].
+/// Returns warnings about risks to an environment's data. Backup faults are reported by [`backups::status`]
+/// instead.
 #[must_use]
 pub fn risks(state: &ClusterState, environment: &Environment) -> Vec<String> {
     let Some(set) = state.volumes.get(&environment.id) else { return Vec::new() };

@@ -12,26 +12,29 @@ use crate::text;
 
 pub use crate::plan::waits::{of_environment, of_nodes};
 
-/// What a subject is waiting for. Times are on the cluster clock.
+/// Describes what a subject, such as a deployment or a node, is waiting for. Times are on the cluster clock.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Wait {
     pub subject: WaitSubject,
     /// What the subject waits for. The text follows "waits for".
     pub blocker: String,
-    /// When the wait began. `None` until it is recorded, and always before log format 21.
+    /// Start of the wait. `None` until the leader has recorded it, and always `None` before log format 21.
     pub since: Option<Millis>,
-    /// `None` if only a person, a machine or the application can end the wait.
+    /// Time at which the wait expires. `None` if it lasts until an operator, a machine or the application
+    /// resolves it.
     pub deadline: Option<Millis>,
-    /// What happens at the deadline, or for as long as the wait lasts if there is none.
+    /// Describes what happens at the deadline. Without a deadline, describes what happens while the wait
+    /// lasts.
     pub on_expiry: String,
     pub way_out: WayOut,
-    /// The deployment whose promotion keeps the release that is being watched, as an alternative to `way_out`.
+    /// A deployment that the operator can promote to accept the watched release, as an alternative to
+    /// `way_out`.
     pub keep: Option<DeploymentId>,
     /// Whether something is wrong, as opposed to normal progress.
     pub is_problem: bool,
 }
 
-/// The command that ends a wait. If none can, the command that shows what to fix.
+/// A command that ends a wait or, if there is none, shows what to fix.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum WayOut {
     Cancel(DeploymentId),
@@ -47,7 +50,8 @@ pub enum WayOut {
 }
 
 impl Wait {
-    /// Returns the wait as lines without final periods: what waits for what, what comes next, and the commands.
+    /// Formats the wait as lines without final periods: the subject and its blocker, what happens next, and
+    /// the suggested commands.
     #[must_use]
     pub fn lines(&self, state: &ClusterState, now: Millis) -> Vec<String> {
         let seconds = |time: Millis| text::duration(time.div_ceil(1_000).saturating_mul(1_000));

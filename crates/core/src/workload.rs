@@ -1,7 +1,8 @@
-//! What an environment is used for. This is derived from the state, and never stored.
+//! Classifies an environment as an application, a preview, or a piece of a managed database. The
+//! classification is derived from the state, and never stored.
 //!
-//! A managed database is stored as a project with environments, so that it shares placement, volumes and logs with
-//! applications. Code that must treat the two differently asks for the [`Workload`].
+//! A managed database is stored as a project with environments, so that it shares placement, volumes and logs
+//! with applications. Code that must treat the two differently asks for the [`Workload`].
 
 use crate::model::{ClusterState, Database, DatabasePart, Environment, EnvironmentId};
 

@@ -18,9 +18,9 @@ pub fn token_time_left(state: &ClusterState, token: &Token, now: Millis, wall_no
     token.time_left(now.max(state.clock), wall_now)
 }
 
-/// Returns the cluster time at which the leader must write a log entry, even if nothing has changed. The entry makes
-/// expiries permanent: after a restart, the cluster clock resumes from the last entry, so a credential that expired
-/// after that entry would work again.
+/// Returns the cluster time at which the leader must write a log entry, even if nothing has changed. After a
+/// restart, the cluster clock resumes from the last entry. Without a new entry, a credential that expired
+/// since then would become valid again.
 #[must_use]
 pub fn next_clock_record(state: &ClusterState) -> Option<Millis> {
     let people = &state.people;

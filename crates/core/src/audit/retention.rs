@@ -1,8 +1,8 @@
 //! Decides which audit entries are kept, so that no actor can erase another's history.
 //!
-//! An entry that leaves the chain of newest entries moves to its actor's share. If all shares together exceed their
-//! limit, the largest share is pruned. An admin could create many actors to make all shares small, so among small
-//! shares the newest is pruned first, which protects the older actors.
+//! The most recent entries are always kept. Older entries move to a per-actor list, called a share. If the
+//! shares together exceed their limit, the largest share is pruned. If all shares are small, the newest share
+//! is pruned first, so that an admin cannot erase older history by creating many actors.
 
 use std::collections::VecDeque;
 use std::sync::Arc;

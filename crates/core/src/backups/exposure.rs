@@ -1,4 +1,4 @@
-//! What would be lost now with one machine, or with all of them.
+//! Computes which data would be lost if one machine, or all machines, failed now.
 
 use super::{
     default_destination, images, is_application, is_permanent, is_stored_in, opens_database, opens_volumes,
@@ -28,7 +28,7 @@ crate::named_enum! {
         Images = "images",
         Volumes = "volumes",
         Database = "database",
-        /// What applications have written outside their volumes.
+        /// Data that applications have written outside their volumes.
         Containers = "containers",
     }
 }
@@ -40,7 +40,7 @@ pub struct Exposure {
     /// The loss if one machine fails, in the worst case.
     pub one_machine: Loss,
     pub all_machines: Loss,
-    /// How to protect the data. Set only if all of it would be lost with the machines.
+    /// Advice on protecting the data. Set only if losing every machine would lose all of the data.
     pub advice: Option<String>,
 }
 

@@ -1,5 +1,5 @@
-//! Which images each destination must have, so that a recovery needs no source, registry or build. The bundles of local
-//! processes count as images.
+//! Decides which images each backup destination must store, so that a recovery needs no source code, registry
+//! or build. The bundles of local processes count as images.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,10 +11,12 @@ use crate::rollout::rollback_target::{goes_further_back, older_deployments};
 use crate::workload::Workload;
 use crate::{recovery, sort};
 
-/// How long an image stays after its last use, for a recovery from an earlier backup.
+/// How long a destination keeps an image after its last use, so that older cluster backups can still be
+/// recovered.
 pub const RETENTION: Millis = 7 * DAY;
 
-/// Returns the destinations of an environment's images: the default one, and those that have its data.
+/// Returns the backup destinations for an environment's images: the default destination, and those that store
+/// the environment's volumes or databases.
 pub(crate) fn destinations_of(state: &ClusterState, environment: &Environment) -> BTreeSet<String> {
     if !is_recoverable(state, environment) || !state.format().records_backup_contents() {
         return BTreeSet::new();
@@ -32,14 +34,15 @@ pub(crate) fn destinations_of(state: &ClusterState, environment: &Environment) -
     of_databases.chain(of_volumes).chain(default_destination(state).cloned()).collect()
 }
 
-/// Whether a recovery needs an environment's images. The parts of a database all use the image of one environment.
+/// Whether a recovery needs an environment's images. False for the parts of a database, because their image
+/// belongs to the database's image environment.
 pub(crate) fn is_recoverable(state: &ClusterState, environment: &Environment) -> bool {
     environment.preview.is_none()
         && !matches!(environment.status, EnvironmentStatus::Removing { .. })
         && !matches!(Workload::of(state, environment), Workload::DatabasePart(..))
 }
 
-/// Returns the live release, followed by the one to which a rollback would lead.
+/// Returns the live release, followed by the release that a rollback would restore.
 pub(crate) fn releases_of<'a>(
     state: &'a ClusterState,
     environment: &'a Environment,
@@ -64,8 +67,8 @@ pub fn for_recovery(state: &ClusterState) -> Vec<&Artifact> {
     in_order(state, state.environments.values().filter(|e| is_recoverable(state, e)))
 }
 
-/// Returns the images that a destination must have, the most important first. That includes releases that are being
-/// rolled out, so that most are saved by the time that they are live.
+/// Returns the images that a destination must store, the most important first. Includes releases that are
+/// still being rolled out, so that their images are usually saved before they go live.
 #[must_use]
 pub fn needed<'a>(state: &'a ClusterState, destination: &str) -> Vec<&'a Artifact> {
     if recovery::is_rehearsal(state) {
@@ -101,7 +104,7 @@ pub(crate) fn are_saved_in(state: &ClusterState, environment: &Environment, dest
         return false;
     };
     let live = state.live_release(environment);
-    // Ignore an earlier release that no node has, because its image is already lost.
+    // Skip the rollback target if no node has its image, because that image can no longer be saved.
     let mut releases =
         releases_of(state, environment).enumerate().filter(|(n, r)| *n == 0 || state.can_start(r.id));
     contents.releases.get(&environment.id) == live.map(|release| &release.id)

@@ -11,7 +11,8 @@ use crate::{recovery, text, volumes};
 const MINUTE: Millis = 60_000;
 const HOUR: Millis = 60 * MINUTE;
 
-/// What is backed up. The cluster's state and its images have one subject for each destination.
+/// The data that a backup covers. The cluster's state and its images are tracked separately for each
+/// destination.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum BackupSubject {
     Cluster(String),
@@ -64,7 +65,7 @@ impl BackupSubject {
         }
     }
 
-    /// Returns how long a backup may take once it is due, including the wait for its turn.
+    /// Returns how long a backup may take once it is due, including the time spent in the queue.
     fn allowed_time(&self) -> Millis {
         match self {
             Self::Cluster(_) => 30 * MINUTE,
@@ -84,7 +85,8 @@ impl BackupStatus {
     #[must_use]
     pub fn describe(&self, state: &ClusterState, fault: &BackupFault) -> String {
         let backups = match &self.subject {
-            // Mention images only if they are overdue. The reason of a failure already mentions them.
+            // Name the images only for an overdue backup. For a failed backup, the error text already names
+            // them.
             BackupSubject::Images(name) if matches!(fault, BackupFault::Overdue(_)) => {
                 format!("the backups of images to {name}")
             }

@@ -1,4 +1,4 @@
-//! Decides which kept volumes a node deletes.
+//! Decides which kept volumes a node deletes. A kept volume holds the data of a removed container.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -10,13 +10,14 @@ use crate::volumes::prepare::DISK_RESERVE;
 pub const KEEP_DAYS: u64 = 7;
 pub const KEEP_TIME: Millis = KEEP_DAYS * DAY;
 const MAX_PER_ENVIRONMENT: usize = 20;
-/// Maximum number of [principal copies](principal_copies) per environment: two for each path of two processes.
+/// Maximum number of [principal copies](principal_copies) per environment. It allows two copies of every
+/// path, for two processes.
 const MAX_PRINCIPAL_PER_ENVIRONMENT: usize = 4 * super::MAX_UNSAVED_PATHS;
 const MAX_PREVIEW_COPY_BYTES: u64 = 100_000_000;
 /// Kept volumes may use a quarter of the space that would be free without them.
 const DISK_SHARE: u64 = 4;
 
-/// Returns the engine's names of the volumes to delete. `now` is on the cluster clock.
+/// Returns the volumes to delete, by their names in the container engine. `now` is on the cluster clock.
 #[must_use]
 pub fn excess(all: &[KeptData], free_bytes: u64, now: Millis) -> BTreeSet<&str> {
     let mut budget = total_bytes(all).saturating_add(free_bytes) / DISK_SHARE;
@@ -77,8 +78,8 @@ pub fn principal_copies<'a>(all: &[&'a KeptData]) -> BTreeSet<&'a str> {
     newest.chain(longest).map(|kept| kept.engine_name.as_str()).collect()
 }
 
-/// Returns the volumes that fit into the budget. It is divided evenly between projects, and what one does not use
-/// goes to the others. `ranked` has the most valuable volumes first.
+/// Returns the volumes that fit into `budget` bytes. The budget is divided evenly between projects, and a
+/// project's unused share goes to the other projects. `ranked` lists the most valuable volumes first.
 fn fit(ranked: Vec<&KeptData>, mut budget: u64) -> Vec<&KeptData> {
     let mut by_project = BTreeMap::<_, Vec<_>>::new();
     for kept in ranked {

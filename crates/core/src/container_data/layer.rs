@@ -5,16 +5,16 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::{MAX_UNSAVED_PATHS, is_disposable, is_within};
 use crate::model::UnsavedKind;
 
-/// What SQLite and DuckDB append to the name of a database for its journal.
+/// Suffixes that SQLite and DuckDB append to a database's file name to name its journal.
 pub const JOURNAL_SUFFIXES: [&str; 3] = ["-wal", "-journal", ".wal"];
 const DATABASE_EXTENSIONS: [&str; 6] = [".db", ".db3", ".sqlite", ".sqlite3", ".duckdb", ".rdb"];
 /// Files in the data directories of PostgreSQL, MySQL and MongoDB.
 const DATABASE_MARKERS: [&str; 3] = ["PG_VERSION", "ibdata1", "WiredTiger"];
-/// Directories that by convention have no code.
+/// Directory names that conventionally hold data and no code.
 const DATA_DIRECTORIES: [&str; 4] = ["data", "instance", "state", "storage"];
 const UPLOAD_DIRECTORIES: [&str; 5] = ["attachments", "media", "storage", "upload", "uploads"];
 const SYSTEM_DIRECTORIES: [&str; 5] = ["/dev", "/etc", "/run", "/usr/lib", "/var/run"];
-/// Parts of the paths of caches, logs, packages, compiled assets and browser profiles.
+/// Path fragments that identify caches, logs, packages, compiled assets and browser profiles.
 const REPRODUCIBLE_PARTS: [&str; 16] = [
     "/.cache/",
     "/.config/chromium/",
@@ -85,8 +85,8 @@ pub fn split(path: &str) -> (&str, &str) {
     path.rsplit_once('/').unwrap_or(("", path))
 }
 
-/// Narrows `place` to the outermost directory on the way to `file` that contains no ignored path, or else to the file
-/// itself.
+/// Walks down from the directory `place` towards `file`, and returns the first directory that contains no
+/// ignored path. Returns the file itself if there is no such directory.
 fn narrow<'a>(
     file: &'a str,
     (place, kind): (&'a str, UnsavedKind),

@@ -1,4 +1,4 @@
-//! Says which data is outside `[volumes]`, and how to keep it.
+//! Builds the warnings about data outside `[volumes]`, with advice on how to preserve it.
 
 use std::collections::BTreeMap;
 
@@ -6,8 +6,8 @@ use super::budget::KEEP_DAYS;
 use super::{MAX_UNSAVED_PATHS, is_disposable, suggest_name, unsaved, volume_at};
 use crate::model::{ClusterState, Environment, KeptGroup, KeptStatus, KeptVolume, UnsavedData, UnsavedKind};
 
-/// Returns a warning for each path with unsaved data in the running containers, and for each path whose kept data has
-/// not been adopted.
+/// Returns a warning for each path with unsaved data in the running containers. Also warns about data that
+/// was kept from removed containers, until the user runs `temps volumes adopt`.
 #[must_use]
 pub fn of_environment(state: &ClusterState, environment: &Environment) -> Vec<String> {
     let Some(spec) = state.live_release(environment).map(|release| &release.spec) else { return Vec::new() };
@@ -52,7 +52,7 @@ pub(crate) fn describe_unsaved(data: &UnsavedData, new_volume: Option<&str>) -> 
     )
 }
 
-/// Says how to give the data a volume.
+/// Returns advice on moving the data into a volume.
 pub(crate) fn advice(UnsavedData { path, kind }: &UnsavedData) -> String {
     if kind.is_file() || path.contains('?') {
         "make the application store it in /data, and add `data = \"/data\"` under [volumes] in temps.toml"
@@ -71,7 +71,8 @@ pub(crate) fn describe_lost(path: &str, node: &str) -> String {
     )
 }
 
-/// Describes the kept volumes of one path, unless the user has already chosen one.
+/// Describes the kept volumes of one path. Once the user has adopted one of those volumes, only a later loss
+/// of data is reported.
 fn describe_kept(state: &ClusterState, copies: &[&KeptVolume]) -> Option<String> {
     let chosen =
         copies.iter().filter(|kept| kept.status == KeptStatus::Adopted).map(|kept| kept.data.release).max();

@@ -42,7 +42,7 @@ impl<'a> DatabaseView<'a> {
         Some(primary.saturating_sub(self.position(copy)?.1))
     }
 
-    /// Whether a copy may take the lock.
+    /// Whether a copy may take the leader lock, and so become the primary.
     #[must_use]
     pub fn may_lead(self, copy: CopyId) -> bool {
         self.database.promotable.contains(&copy) && !self.is_cut_off(copy)
@@ -67,7 +67,8 @@ impl<'a> DatabaseView<'a> {
         if is_proven { value } else { patroni::as_disconnected(&value) }
     }
 
-    /// Whether a standby is expected to stream. If it is but does not, the cause lies inside its container.
+    /// Whether a standby is expected to stream from the primary. If such a standby does not stream, the cause
+    /// is inside its container.
     #[must_use]
     pub fn should_stream(self, copy: CopyId) -> bool {
         let primary_node = self.database.primary().filter(|id| *id != copy).and_then(|id| self.node(id));
@@ -189,8 +190,8 @@ impl<'a> DatabaseView<'a> {
     /// Whether a copy can stop without holding up a commit.
     pub(crate) fn is_dispensable(self, copy: CopyId) -> bool {
         let database = self.database;
-        // One standby of Valkey may stop while the other is steady. Both are promotable, and no write waits for a
-        // particular one.
+        // A Valkey standby may stop as long as the other standby is steady, because either can be promoted
+        // and either can acknowledge a write.
         if !database.is_postgres() && database.is_strict {
             return database.primary().is_some_and(|primary| primary != copy)
                 && database.promotable.iter().any(|id| *id != copy && self.is_steady_standby(*id));

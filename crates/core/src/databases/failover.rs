@@ -1,4 +1,4 @@
-//! Whether a managed database may be the cause of an application's failures.
+//! Detects database failovers, so that the errors they cause are not blamed on an application's release.
 
 use super::DatabaseView;
 use super::routing::linked;
@@ -6,8 +6,8 @@ use crate::model::{ClusterState, CopyId, DatabasePart, EnvironmentId, Millis, Sw
 
 /// How long applications may take to reconnect, and to pass their health checks again.
 const RECONNECT_TIME: Millis = 20_000;
-/// Longest time for which a failover excuses failures. A longer outage of the database must not protect a bad
-/// release.
+/// Longest time for which an application's failures are attributed to a failover. Without this limit, a long
+/// database outage would hide a bad release.
 const MAX_FAILOVER_TIME: Millis = 120_000;
 
 /// Whether a database that the environment is linked to is failing over, or has only just done so.

@@ -46,7 +46,7 @@ impl DatabaseRole {
 }
 
 impl DatabaseLink {
-    /// Returns the name of the secret in which a pooled link puts the direct URL.
+    /// Returns the name of the secret that holds a pooled link's direct URL, which bypasses the pool.
     #[must_use]
     pub fn direct_variable(&self) -> String {
         format!("{}_DIRECT", self.variable)
@@ -93,7 +93,8 @@ impl Database {
         self.named_login(name, role)
     }
 
-    /// Returns the login that people get for a role, if it differs from that of applications.
+    /// Returns a role's login for `temps databases connect`. Returns `None` if operators use the same login
+    /// as applications.
     #[must_use]
     pub fn operator_login(&self, role: &DatabaseRole, generation: u32) -> Option<Login> {
         let name = match role {

@@ -1,4 +1,5 @@
-//! What the databases of an application do for its release command. See docs/design/migrations.md.
+//! Queries about the checks that databases run around a release command: the rehearsal and the lock guard.
+//! See docs/design/migrations.md.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -40,7 +41,7 @@ pub(crate) fn databases_to_rehearse(state: &ClusterState, deployment: &Deploymen
     environment.into_iter().flat_map(|e| linked_postgres(state, e)).map(|database| database.id).collect()
 }
 
-/// Describes what the checks wait for before the deployment can take its next step.
+/// Describes what the deployment's migration checks are waiting for, if they block its next step.
 pub(crate) fn blocker(state: &ClusterState, deployment: &Deployment, now: Millis) -> Option<String> {
     if !deployment.is_in_command_phase() {
         return None;
@@ -90,8 +91,8 @@ pub(crate) fn deadline(deployment: &Deployment) -> Option<Millis> {
     }
 }
 
-/// Whether a guarded command has timed out and must be closed. Its primaries then end its sessions, and report what
-/// needs repair.
+/// Whether a release command has timed out under the lock guard. If so, the database primaries must terminate
+/// the command's sessions, and report what needs repair.
 pub(crate) fn must_close(state: &ClusterState, deployment: &Deployment, now: Millis) -> bool {
     let is_guarding =
         |checks: &MigrationChecks| checks.stage == MigrationStage::Guarding && !checks.databases.is_empty();
@@ -102,8 +103,8 @@ pub(crate) fn must_close(state: &ClusterState, deployment: &Deployment, now: Mil
         && deployment.deadline.is_some_and(|deadline| now >= deadline)
 }
 
-/// Returns pairs of logins: one from the release's URLs, and the one that replaces it in the release command. The
-/// primary recognizes the command's sessions by the replacement.
+/// Returns each login in the release's URLs, paired with the temporary login that the release command uses
+/// instead. The primary identifies the command's sessions by the temporary login.
 #[must_use]
 pub fn logins(state: &ClusterState, database: &Database, deployment: &Deployment) -> Vec<(Login, Login)> {
     let Some(release) = state.releases.get(&deployment.to) else { return Vec::new() };
@@ -137,7 +138,8 @@ pub(crate) fn credentials_of(state: &ClusterState, instance: &Instance) -> Vec<(
         .collect()
 }
 
-/// Returns, for each linked environment, the release that sends its queries, or `None` while several do.
+/// Returns the release that is querying the database from each linked environment. The value is `None` while
+/// several releases are doing so.
 #[must_use]
 pub fn working_releases(
     state: &ClusterState,

@@ -15,8 +15,8 @@ pub const NEED_RESTART: [&str; 2] = [MAX_CONNECTIONS, WAL_LEVEL];
 
 /// Default `max_connections`. It leaves 200 for applications after the reserved connections and the database's own.
 const DEFAULT_CONNECTIONS: u64 = 220;
-/// Highest `max_connections`. A copy keeps the shared memory for its connections when it shrinks, so that memory must
-/// fit into the smallest copy.
+/// Upper limit for `max_connections`. The shared memory for connections does not shrink with a copy's memory
+/// limit, so it must fit into the smallest allowed copy.
 const CONNECTION_LIMIT: u64 = 1_000;
 const MIN_BYTES_PER_CONNECTION: u64 = 2 << 20;
 

@@ -14,8 +14,8 @@ impl<'a> DatabaseView<'a> {
         self.parts().filter(|part| part.pool_node().is_some())
     }
 
-    /// Returns how many connections each pool may open. After 15 reserved connections, the pools share three quarters
-    /// of the rest.
+    /// Returns how many connections each pool may open. 15 connections are reserved, and the pools share
+    /// three quarters of the rest.
     #[must_use]
     pub fn pool_connections(self) -> u64 {
         let nodes: BTreeSet<_> = self.parts().filter_map(DatabasePart::pool_node).collect();
@@ -36,12 +36,12 @@ impl<'a> DatabaseView<'a> {
             .map(|(_, pool)| pool)
     }
 
-    /// Returns the last instance that may be a client of a pool, if that pool is retired.
+    /// For a retired pool, returns the newest instance that may still be connected to it.
     pub(crate) fn last_client(self, pool: DatabasePart) -> Option<InstanceId> {
         self.database.retired_pools.get(&self.environment(pool)?.id).copied()
     }
 
-    /// Returns each serving pool that needs the current image and can get it now, with its successor.
+    /// Returns the outdated pools that can be replaced now, each paired with its successor.
     pub fn pool_replacements(self) -> impl Iterator<Item = (DatabasePart, DatabasePart)> + use<'a> {
         self.pools().filter_map(move |pool| {
             let node =

@@ -1,4 +1,4 @@
-//! What a rotation of a database's passwords waits for.
+//! Decides when a rotation of a database's passwords can advance, and finds the users of the old passwords.
 
 use std::collections::BTreeSet;
 
@@ -16,8 +16,8 @@ impl DatabaseView<'_> {
         })
     }
 
-    /// Returns an environment that still needs the previous passwords, with the variable that a user must change
-    /// there. The variable is `None` if only its instances remain to be replaced.
+    /// Returns an environment that still uses the previous passwords, and the variable that a user must
+    /// update there. The variable is `None` if the environment only needs its instances to be replaced.
     #[must_use]
     pub fn old_password_user(self) -> Option<(EnvironmentId, Option<String>)> {
         let state = self.state;

@@ -38,7 +38,7 @@ pub(super) fn peer_ports(engine: DatabaseEngine) -> [u16; 2] {
     }
 }
 
-/// Returns the ports at [`PARTS_HOST`] that lead to a copy's [`peer_ports`].
+/// Returns the ports on [`PARTS_HOST`] that are forwarded to a copy's [`peer_ports`].
 #[must_use]
 pub fn copy_ports(copy: CopyId) -> [u16; 2] {
     let first = 10_000 + 2 * u16::try_from(copy.0 % 10_000).unwrap_or_default();
@@ -236,8 +236,8 @@ pub(crate) fn services(
         // A copy without a session may be a deposed primary, which no standby should follow.
         let name = id.to_string();
         let part = copy.session.map(|_| DatabasePart::Copy(*id));
-        // Hide a Valkey primary that has lost the lock. It may have lost data in a restart, and Sentinel replaces it
-        // only if it does not respond.
+        // Stop routing to a Valkey primary that has lost the leader lock, because it may have lost data in a
+        // restart. Sentinel starts a failover only when the primary is unreachable.
         let is_hidden =
             !database.is_postgres() && database.lock_holder.is_none() && database.followed_copy() == *id;
         services.extend([

@@ -32,16 +32,16 @@ pub(crate) fn find<'a>(
         .map(|(_, artifact)| artifact)
 }
 
-/// Whether an image suits all nodes and is stored on two of them, or on the only one. Sharing skips the build, which
-/// would otherwise ensure that.
+/// Whether an image matches every node's architecture, and is stored on at least two nodes (one in a
+/// single-node cluster). A build guarantees both, but a shared image skips the build.
 fn is_usable(state: &ClusterState, artifact: &Artifact) -> bool {
     let holders = available_nodes(state).filter(|node| node.artifacts.contains(&artifact.digest));
     holders.count() >= available_nodes(state).count().clamp(1, 2)
         && available_nodes(state).all(|node| node.matches_arch(artifact))
 }
 
-/// Returns the source without the argument that differs in each build. The context's digest covers the Dockerfile,
-/// the name of its base image, and the program.
+/// Returns the build inputs to compare: the source without the `BUILD` argument, which is unique to each
+/// build. The context's digest covers the Dockerfile, the name of its base image, and the program.
 fn inputs(source: &Source) -> Source {
     let mut source = source.clone();
     if let Source::Build { options, .. } = &mut source {
@@ -50,8 +50,9 @@ fn inputs(source: &Source) -> Source {
     source
 }
 
-/// Returns when the image was built, or `None` if the release reused another database's image. Such an image is older
-/// than the release, and after a restore it may come from a different build context.
+/// Returns when the image was built. Returns `None` if the release reused another database's image, so that
+/// the image is not shared again: it is older than the release, and after a restore it may come from a
+/// different build context.
 fn built_at(state: &ClusterState, image: &Release) -> Option<Millis> {
     let deployment = state.deployments_of(image.environment).find(|d| d.to == image.id)?;
     let mut events = state.events.in_group(EventGroup::ByDeployment(deployment.id));

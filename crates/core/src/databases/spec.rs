@@ -9,8 +9,8 @@ use crate::model::{
     ProcessSpec, Redacted, Release, Source, Spec,
 };
 
-/// The extensions that only a superuser can create, each with the suffix of its Debian package unless it comes with
-/// PostgreSQL. None of them gives access to the container's files or network.
+/// The extensions that only a superuser can create. Each has the suffix of its Debian package, or `None` if
+/// it ships with PostgreSQL. No listed extension gives access to the container's files or network.
 pub const EXTENSIONS: [(&str, Option<&str>); 8] = [
     ("bloom", None),
     ("earthdistance", None),
@@ -22,8 +22,9 @@ pub const EXTENSIONS: [(&str, Option<&str>); 8] = [
     ("vector", Some("pgvector")),
 ];
 
-/// Build argument that marks an image as supporting the limits and parameters of Temps 0.16. A copy's report would
-/// show that only once the image runs, and an update would then restart each copy twice.
+/// Build argument that marks an image as supporting the limits and parameters of Temps 0.16. The mark lets an
+/// update apply the image and the limits in one restart. Waiting for the running copy to report its support
+/// would take two.
 const TUNABLE: &str = "TUNABLE";
 
 /// The build argument that differs in each build.
@@ -35,7 +36,7 @@ pub(crate) fn mark_tunable(source: &mut Source) {
     }
 }
 
-/// Whether the release of an image or of a part was built with the argument `TUNABLE`.
+/// Whether a release of a database was built with the `TUNABLE` argument.
 #[must_use]
 pub fn is_tunable(release: &Release) -> bool {
     matches!(&release.source, Source::Build { options, .. } if options.args.contains_key(TUNABLE))
@@ -51,7 +52,7 @@ pub(crate) fn image_source(settings: &DatabaseSettings, context: &Artifact, inde
         .collect();
     let mut args =
         BTreeMap::from([("PACKAGES".to_owned(), packages.join(" ")), (BUILD.to_owned(), index.to_string())]);
-    // Without a recorded platform, the Dockerfile's defaults select the original one.
+    // If no platform is recorded, use the Dockerfile's defaults, which name the platform of older databases.
     if let Some(platform) = settings.recorded_platform {
         args.insert("BASE".to_owned(), platform.base_image());
         args.insert("MAJOR".to_owned(), major.to_string());

@@ -1,5 +1,5 @@
-//! Handles an unattended primary: one whose node's Temps server has stopped responding. It keeps its role for as long
-//! as other nodes can see that it works.
+//! Handles an unattended primary, which is a primary on a node whose Temps server has stopped responding. It
+//! remains the primary as long as other nodes can see that it works.
 
 use super::DatabaseView;
 use crate::model::{CopyId, CopyStatus, DatabasePart, DesiredState, Instance, NodeStatus, ObservedState};
@@ -13,13 +13,14 @@ impl<'a> DatabaseView<'a> {
         self.oldest_revision().is_some_and(|revision| revision > 0)
     }
 
-    /// Whether the primary's node is lost, which may only mean that its server is silent.
+    /// Whether the primary's node is lost. The primary may still be running if only the node's Temps server
+    /// is down.
     #[must_use]
     pub fn is_primary_unattended(self) -> bool {
         self.unattended_primary().is_some()
     }
 
-    /// Returns the primary's instance if its node is lost, unless it is known to have ended.
+    /// Returns the primary's instance if its node is lost and the instance may still be running.
     pub(super) fn unattended_primary(self) -> Option<&'a Instance> {
         let session = self.database.copies.get(&self.database.primary()?)?.session?;
         let instance = self.state.instances.get(&session.instance)?;

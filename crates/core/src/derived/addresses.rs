@@ -1,4 +1,4 @@
-//! The public addresses of an environment, as derived variables name them.
+//! Resolves the placeholders for an environment's public addresses in derived variables.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -15,7 +15,7 @@ pub(super) enum Address {
     Origins,
 }
 
-/// What the addresses of a release are computed from.
+/// The inputs from which a release's public addresses are computed.
 #[derive(Clone, Copy)]
 pub(crate) struct Site<'a> {
     pub(crate) state: &'a ClusterState,
@@ -67,7 +67,7 @@ impl OriginRules {
         Self {
             orders_certificates: state.tls.acme.is_some(),
             certificates: Arc::clone(&state.tls.certificates),
-            // Lost nodes count too, so that a failure changes no address.
+            // Include lost nodes, so that a node failure does not change any address.
             http_port: state.nodes.values().find_map(|node| split_port(&node.edge_http).1.parse().ok()),
         }
     }

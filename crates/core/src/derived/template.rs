@@ -1,4 +1,4 @@
-//! The syntax of a derived variable, and the parts of a URL that it can name.
+//! Parses the templates of derived variables, and extracts parts of URLs for them.
 
 use percent_encoding::percent_decode_str;
 

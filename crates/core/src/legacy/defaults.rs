@@ -1,8 +1,9 @@
 //! Lets existing environments keep the defaults that later versions have changed.
 //!
-//! The defaults of version 0.7 concern `pass_authorization`, `rewrite_redirects`, empty secrets, development servers,
-//! and submodules that cannot be fetched. Version 0.15 changed the first two once the cluster reached
-//! log format 16, and the others in every log format. An environment that 0.15 has given a new default keeps it.
+//! Version 0.15 changed five defaults of version 0.7. Those of `pass_authorization` and `rewrite_redirects`
+//! changed once the cluster reached log format 16. Those for empty secrets, development servers, and
+//! submodules that cannot be fetched changed in every log format. An environment that got a new default from
+//! 0.15 keeps that default.
 
 use crate::model::{ClusterState, Environment, LegacyDefaults, PREVIEW_ENVIRONMENT, Spec};
 use crate::version::LogFormat;
@@ -16,8 +17,8 @@ pub struct Target<'a> {
     pub is_preview: bool,
 }
 
-/// Returns whether the environment has all defaults of version 0.7. Previews have those of their project, because
-/// every new branch of an unchanged application creates an environment.
+/// Returns whether the environment keeps all defaults of version 0.7. A preview follows its project, so that
+/// a new branch of an existing application does not get different defaults.
 #[must_use]
 pub fn apply_to(state: &ClusterState, target: Target<'_>) -> bool {
     !state.format().is_newer_than_0_7() || mark_of(state, target) == Some(LegacyDefaults::All)
@@ -45,7 +46,7 @@ fn creation_format(state: &ClusterState, target: Target<'_>) -> Option<LogFormat
     created_in_format.unwrap_or(Some(state.version)).map(LogFormat)
 }
 
-/// Returns a warning for each key of `[routes]` whose old default takes effect.
+/// Returns a warning for each key of `[routes]` that is unset, and whose old default affects the release.
 #[must_use]
 pub fn route_warnings(spec: &Spec) -> Vec<String> {
     let options = &spec.routes.options;
@@ -63,8 +64,8 @@ pub fn route_warnings(spec: &Spec) -> Vec<String> {
     password.into_iter().chain(redirects).map(str::to_owned).collect()
 }
 
-/// Returns the [`route_warnings`] of the release that an environment runs or is about to run. Each ends with the
-/// consequence for this cluster.
+/// Returns the [`route_warnings`] of the release that an environment runs or is about to run. Where it
+/// applies, each warning adds what setting the key, or leaving it unset, would do in this cluster.
 #[must_use]
 pub fn warnings(state: &ClusterState, environment: &Environment) -> Vec<String> {
     let id = environment.id;
@@ -102,8 +103,8 @@ fn follows_project(state: &ClusterState, target: Target<'_>) -> bool {
 /// 16 to 21 or later. Call this before `new_format` is stored in the state.
 pub(crate) fn mark_existing(state: &mut ClusterState, new_format: LogFormat) {
     if !state.format().has_route_defaults() && new_format.is_newer_than_0_15() {
-        // A format newer than that of version 0.7 means that 0.15 has run, and has already changed all defaults
-        // except those of routes.
+        // If the format is newer than that of version 0.7, keep only the old route defaults. Version 0.15 has
+        // run on this cluster, and has already changed the other defaults.
         let mark =
             if state.format().is_newer_than_0_7() { LegacyDefaults::Routes } else { LegacyDefaults::All };
         state.projects.update_where(|_| true, |project| project.legacy_defaults = Some(mark));

@@ -8,8 +8,8 @@ impl TrafficStats {
     #[must_use]
     pub fn for_log_format(mut self, format: u16) -> Self {
         if !LogFormat(format).counts_unanswered_requests() {
-            // Count the newer kinds of failure as the most similar older kind, so that the receipt still includes
-            // them.
+            // Map each newer kind of failure to the most similar older kind, so that the deployment's request
+            // counts still include it.
             let old = self.traffic;
             let reset = old.reset.saturating_add(old.unanswered);
             let shed = old.shed.saturating_add(old.overloaded);

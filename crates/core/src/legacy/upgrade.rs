@@ -9,7 +9,8 @@ use crate::routing::domains::DomainOwners;
 use crate::version::LogFormat;
 
 impl ApplyContext<'_> {
-    /// Converts the state for each behavior that the entry's format has, and that `previous` lacks.
+    /// Runs the state migrations for each feature that was introduced after `previous`, up to the entry's
+    /// format.
     pub(crate) fn migrate_from(&mut self, previous: LogFormat) {
         let format = self.format;
         let is_new = |question: fn(LogFormat) -> bool| question(format) && !question(previous);
@@ -34,8 +35,8 @@ impl ApplyContext<'_> {
         }
     }
 
-    /// Derives verdicts for a state from before log format 21. Releases that took effect become good, and rollbacks
-    /// in progress get the records that they would have now.
+    /// Derives verdicts for a state from before log format 21. Releases that went live are marked as good.
+    /// Rollbacks in progress get the verdicts and targets that the new format would have recorded.
     fn adopt_verdicts(&mut self) {
         let ids: BTreeSet<_> =
             self.state.deployments.values().filter(|d| d.took_effect()).map(|d| d.to).collect();

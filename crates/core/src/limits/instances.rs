@@ -95,7 +95,8 @@ pub(super) fn check_count(count: u64) -> Result<(), String> {
     ))
 }
 
-/// Caps a process's instance count at its limit, so that exceeding that limit gives the more specific error.
+/// Caps an instance count at the per-process limit. A count above that limit then gets the per-process error,
+/// instead of the less specific error about the total.
 pub(super) fn capped(instances: u32) -> u64 {
     instances.min(MAX_PROCESS_INSTANCES).into()
 }

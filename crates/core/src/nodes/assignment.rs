@@ -318,7 +318,8 @@ fn instance_task(state: &ClusterState, instance: &Instance) -> Option<InstanceTa
         artifact: instance_artifact(state, release, instance)?,
         run_once: instance.is_one_off(),
         volumes: release.spec.volumes.clone(),
-        // Keep no data outside a managed database's volume, because there is nothing of value.
+        // Mark everything outside a managed database's volume as disposable, because all its data is in the
+        // volume.
         disposable: match Workload::of(state, environment).database() {
             Some(_) => ["/".to_owned()].into(),
             None => release.spec.disposable.clone(),
@@ -344,8 +345,8 @@ fn instance_task(state: &ClusterState, instance: &Instance) -> Option<InstanceTa
         host,
         min_uptime: health.interval * u64::from(health.healthy_threshold),
         stop_grace: stop_grace_period(&release.spec, &process),
-        // Replace a silent instance at once if the replacement can start beside it. If it must stop first, give its
-        // requests time to finish.
+        // Replace an unresponsive instance at once if the replacement can start beside it. If the instance
+        // must stop first, give its requests time to finish.
         max_silence: match strategy::limits(&release.spec, &instance.process).surge {
             0 => process.requests.longest_wait().unwrap_or(drain_timeout(&release.spec, &process)),
             _ => 0,

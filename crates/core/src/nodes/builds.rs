@@ -1,4 +1,4 @@
-//! Which nodes the operator has chosen for builds, and which builds compete for a node.
+//! Ranks nodes by the operator's preference for builds, and finds the builds that compete for a node.
 
 use super::drain::running_builds;
 use super::outage::PRODUCTION;

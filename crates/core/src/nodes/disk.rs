@@ -1,4 +1,4 @@
-//! How much free disk space a node needs. All sizes are in bytes.
+//! Computes how much free disk space a node needs. All sizes are in bytes.
 
 use crate::model::{Artifact, ClusterState, NodeFacts, Source};
 
@@ -28,7 +28,7 @@ pub fn needed_for_any_deployment(state: &ClusterState) -> u64 {
         .unwrap_or(HEADROOM)
 }
 
-/// Returns the free space without which a deployment of `source` is refused.
+/// Returns the minimum free space for a deployment of `source`. With less, the deployment is refused.
 pub(crate) fn needed_for_deployment(source: &Source, current_artifact: Option<&Artifact>) -> u64 {
     // The size of an image is unknown before the build, so estimate it from the current image. Each image
     // is stored twice: packed, and unpacked in the container engine.

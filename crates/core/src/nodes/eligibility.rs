@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use crate::model::{Artifact, ArtifactKind, ClusterState, Node, NodeStatus, Release, RuntimeKind, Spec};
 
-/// What a workload needs from a node.
+/// The requirements that a node must meet to run a workload.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Requirements<'a> {
     pub(crate) runtime: RuntimeKind,
@@ -19,11 +19,12 @@ pub(crate) enum Purpose {
     Start,
     /// An instance starts now and can run on no other node, so a cordon is ignored.
     Pinned,
-    /// An instance may start later, so only the node's lasting properties count.
+    /// An instance may start later, so temporary conditions of the node, such as a cordon, are ignored.
     Later,
 }
 
-/// Why a node cannot run a workload. The last three are in the order in which they are checked.
+/// The reason why a node cannot run a workload. `Runtime`, `Labels` and `Architecture` are declared in the
+/// order in which they are checked.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Unfit<'a> {
     Lost,
@@ -37,7 +38,7 @@ pub(crate) enum Unfit<'a> {
 impl<'a> Requirements<'a> {
     pub(crate) const CONTAINER: Self = Self { runtime: RuntimeKind::Docker, labels: None, artifact: None };
 
-    /// Returns the needs of a release that has not been built yet.
+    /// Returns the requirements of a release that has not been built yet.
     pub(crate) fn of_spec(runtime: RuntimeKind, spec: &'a Spec) -> Self {
         Self { runtime, labels: Some(&spec.placement.required_labels), artifact: None }
     }

@@ -16,7 +16,8 @@ pub(crate) fn is_unreachable(state: &ClusterState, node: &Node) -> bool {
     node.status == NodeStatus::Up && fails_from_most_edges(state, node.id)
 }
 
-/// Like [`is_unreachable`], for a node that may be lost.
+/// Whether most other edges cannot connect to the node. Unlike [`is_unreachable`], this also applies to lost
+/// nodes.
 pub(crate) fn fails_from_most_edges(state: &ClusterState, node: NodeId) -> bool {
     let other_nodes = state.up_nodes().filter(|other| other.id != node);
     let (failing_count, total) =

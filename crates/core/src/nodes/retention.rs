@@ -65,8 +65,9 @@ impl ClusterState {
         RetainedIndex::update(self.derived.retained_index.clone(), self)
     }
 
-    /// Returns the release that a deployment counts as for retention. A rollback that kept secrets counts as its
-    /// target, so that repeated rollbacks do not displace older releases.
+    /// Returns the release that represents a deployment when old releases are pruned. A rollback that kept
+    /// rotated secrets is represented by the release it restored, so that repeated rollbacks do not push
+    /// older releases out.
     pub(crate) fn retained_release(&self, deployment: &Deployment) -> ReleaseId {
         match deployment.kind {
             DeploymentKind::Rollback { target } if deployment.keeps_secrets => {
@@ -110,8 +111,8 @@ impl ClusterState {
             .collect()
     }
 
-    /// Returns the newest deployment that was built but did not take effect, unless a later one took effect. Its
-    /// owner may want to run commands in it, or to try it again.
+    /// Returns the newest deployment that was built but never went live, unless a later deployment went live.
+    /// A user may want to run commands in its release, or to retry it.
     #[must_use]
     pub fn failed_deployment(&self, environment: EnvironmentId) -> Option<&Deployment> {
         let is_built = |d: &Deployment| self.releases.get(&d.to).is_some_and(|r| r.artifact.is_some());

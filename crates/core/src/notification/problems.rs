@@ -6,7 +6,7 @@ use crate::text::sanitize;
 
 const MAX_FURTHER_PROBLEMS: usize = 10;
 
-/// Returns one notification for notices that have the same project and environment.
+/// Combines several notices into one notification. All notices must have the same project and environment.
 pub(crate) fn for_problems(
     state: &ClusterState,
     wall_time: Millis,

@@ -1,4 +1,5 @@
-//! Notifications about changes of target and about waits.
+//! Builds the notifications for a change of the release that should run, and for an environment that is
+//! blocked.
 
 use crate::model::{ClusterState, DeploymentId, EventGroup, EventKind, Notification, TargetEvent};
 use crate::rollout::values::changed_names;
@@ -20,7 +21,8 @@ pub(super) fn describe(state: &ClusterState, event: &TargetEvent, notification: 
     }
 }
 
-/// Returns lines about what a deployment's rollback changed besides the code, and why it was undone, if it was.
+/// Returns lines that describe what a rollback changed besides the code. If the rollback was undone, they
+/// also give the reason.
 pub(super) fn rollback_lines(state: &ClusterState, deployment: DeploymentId) -> impl Iterator<Item = String> {
     let events = state.events.in_group(EventGroup::ByDeployment(deployment));
     let events = events.filter(|event| matches!(event.kind, EventKind::Target { .. }));

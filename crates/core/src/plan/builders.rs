@@ -1,4 +1,5 @@
-//! Chooses the node for a build. A node runs one build at a time, and beside it stores one prebuilt image.
+//! Chooses the node for a build. A node runs one build at a time, and can store one prebuilt image at the
+//! same time.
 
 use super::Plan;
 use super::placement::{candidate_nodes, task_rank};
@@ -31,18 +32,19 @@ pub(super) fn pick_builder(state: &ClusterState, deployment: &Deployment, now: M
     (!must_yield).then_some(node)
 }
 
-/// Schedules a new plan for each time at which a waiting build may use more nodes.
+/// Schedules wakeups for the ends of `CACHE_WAIT` and `INTERRUPT_WAIT`, when more nodes become eligible for
+/// the build.
 pub(super) fn schedule_wakeups(deployment: &Deployment, now: Millis, plan: &mut Plan) {
     for wait in [CACHE_WAIT, INTERRUPT_WAIT] {
         plan.check_due(now, end_of(wait, deployment));
     }
 }
 
-/// Returns the deadline of a deployment that is building. A queued build has none, because each build ahead of it has
-/// its own.
+/// Returns the deadline of a deployment that is building. A queued build has no deadline, because the
+/// deadlines of the builds ahead of it already bound its wait.
 pub(super) fn deadline(state: &ClusterState, deployment: &Deployment) -> Option<Millis> {
-    // Keep waiting without a usable node while an earlier build still has one, because that node's engine may only be
-    // restarting.
+    // Stay in the queue while an earlier build is still assigned to a node, even if no node is usable now.
+    // That node's container engine may only be restarting.
     let expects_node = || {
         usable_nodes(state, deployment).is_some_and(|nodes| !nodes.is_empty())
             || state
@@ -81,8 +83,9 @@ fn available_node(state: &ClusterState, deployment: &Deployment, now: Millis) ->
     let mut earlier_builds =
         state.deployments_of(environment.id).filter(|d| builds::is_from_source(state, d));
     let runners: Vec<_> = candidate_nodes(state, environment, release).map(|node| node.id).collect();
-    // Prefer the last builder only if it can also run the release, or if no usable builder can. Builds of an
-    // application with volumes then return to its node, which needs the image anyway.
+    // Prefer the last builder only if it can also run the release, or if no usable builder can. This moves
+    // the builds of an application with volumes back to the node with the volumes, which needs the image
+    // anyway.
     let suits_release =
         |id: &NodeId| runners.contains(id) || !nodes.iter().any(|node| runners.contains(&node.id));
     let last_build = earlier_builds.find(|d| d.builder.is_some());
@@ -110,8 +113,8 @@ fn available_node(state: &ClusterState, deployment: &Deployment, now: Millis) ->
     nodes.into_iter().filter(is_available).min_by_key(rank).map(|n| n.id)
 }
 
-/// Returns the nodes that may run a deployment's build: among those that can, the ones with the operator's highest
-/// preference.
+/// Returns the nodes that may run a deployment's build. Of all capable nodes, only those with the operator's
+/// highest preference qualify.
 fn usable_nodes<'a>(state: &'a ClusterState, deployment: &Deployment) -> Option<Vec<&'a Node>> {
     let release = state.releases.get(&deployment.to)?;
     // An existing image can be exported only by the node that has it.

@@ -16,7 +16,8 @@ use crate::nodes::reach;
 use crate::rollout::{ranking, smoke_test};
 use crate::sort;
 
-/// Plans the actions that are possible now. Returns true once the goal is reached, and records a wait until then.
+/// Plans the actions that are possible now. Returns true if the goal is reached. If it is not, records what
+/// the process is waiting for.
 pub(super) fn converge(state: &ClusterState, goal: &Goal<'_>, now: Millis, plan: &mut Plan) -> bool {
     let may_overlap = !goal.stops_first && !goal.limits.no_overlap;
     let instances = state.instances_of(goal.environment.id, goal.process);

@@ -39,8 +39,8 @@ fn next_step(view: DatabaseView<'_>, now: Millis) -> Option<DatabaseStep> {
         .or_else(|| view.can_advance_rotation().then_some(DatabaseStep::AdvanceRotation))
         .or_else(|| match view.database.switch {
             Some(switch) => switchover::advance(view, switch, now),
-            // Leave the copies alone while the primary is unattended. It receives no instructions, and would step
-            // down if a standby restarted.
+            // Do not change any copy while the Temps server on the primary's node is down. The primary then
+            // receives no instructions, and would step down if a standby restarted.
             None if view.is_primary_unattended() => None,
             None => plan_copies(view, now).or_else(|| switchover::begin(view, now)),
         })

@@ -53,7 +53,7 @@ pub(super) struct Goal<'a> {
     /// Whether the release is still being evaluated. If so, an exiting instance triggers a rollback instead
     /// of a delayed restart.
     pub(super) under_analysis: bool,
-    /// Whether instances of other releases are left out of `max_instances`, so that none can delay a rollback.
+    /// Whether `max_instances` ignores the instances of other releases, so that they cannot delay a rollback.
     pub(super) is_restoring: bool,
     /// Total desired instance count. The surge and unavailability limits are relative to it.
     pub(super) desired: u32,

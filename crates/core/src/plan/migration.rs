@@ -1,4 +1,4 @@
-//! Ends a deployment because of its rehearsal or its lock guard.
+//! Fails a deployment if the rehearsal or the lock guard of its release command finds a problem.
 
 use crate::databases::{DatabaseView, migrations};
 use crate::model::{
@@ -11,7 +11,7 @@ const OVERRIDE: &str =
 const NO_NETWORK: &str = "A rehearsal reaches only copies of the managed databases, with few rows, and has no volumes. The command can leave out other work while TEMPS_REHEARSAL is set.";
 const RAISE_LIMIT: &str = "To let the application wait longer, raise `max_blocking` under [release].";
 
-/// Returns why the checks around the release command end the deployment, if they do.
+/// Returns a cause if the rehearsal or the lock guard requires the deployment to fail.
 pub(super) fn failure(state: &ClusterState, deployment: &Deployment, now: Millis) -> Option<Cause> {
     let checks = deployment.open_checks();
     if let Some((database, report)) = checks.and_then(|checks| checks.objection.as_ref()) {

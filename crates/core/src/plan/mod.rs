@@ -349,8 +349,8 @@ fn revert(
         goal.restore(state);
         is_complete &= converge(state, &goal, now, plan);
     }
-    // A deployment that replaced nothing ends once its own instances are gone, even if the previous release needs a
-    // repair.
+    // If the deployment never replaced an instance, end it as soon as its own instances are gone. Do not wait
+    // for repairs of the previous release.
     let is_gone =
         !state.instances_in(environment.id).any(|i| i.release == deployment.to && i.occupies_node());
     let has_failed_too = environment.probation.as_ref().is_some_and(|probation| probation.cause.is_some());

@@ -1,4 +1,5 @@
-//! Watches an environment's current release until it has passed, and changes the target if it fails.
+//! Watches an environment's current release until it passes its probation. If the release fails, selects
+//! another release to run.
 
 use std::mem::discriminant;
 
@@ -17,17 +18,18 @@ use crate::sort;
 
 /// How long a release must answer its requests to show that it works again, or that a rollback has helped.
 const PROOF_TIME: Millis = 10_000;
-/// How long a probation can be extended by failures that are too few for a verdict.
+/// Longest extension of a probation while requests fail, but too rarely to mark the release as failing.
 const MAX_DOUBT_TIME: Millis = 60_000;
 /// A crash loop is over once no instance has failed for this long after the last restart.
 const CRASH_FREE_TIME: Millis = 60_000;
 /// Delay before a release that has failed is tried again.
 const RETRY_PAUSE: Millis = 5 * 60_000;
-/// Number of crashes after which a crash loop counts as lasting. With the backoff, they take minutes.
+/// Number of crashes after which a crash loop is considered persistent. With the restart backoff, this many
+/// crashes take several minutes.
 const LASTING_CRASHES: u32 = 15;
 /// Number of further retries after each alternative has been tried once. The delay doubles before each.
 const MAX_REPEATS: u32 = 3;
-/// The interval of checks that depend on time alone, such as the end of a failover.
+/// Polling interval for conditions that change with time alone, such as the end of a failover.
 pub(super) const CHECK_INTERVAL: Millis = 1_000;
 
 /// Returns the decisions about the current release. Other planning must wait until they are applied.
@@ -125,18 +127,18 @@ pub(super) fn watched_release<'a>(
         .then_some((probation, release))
 }
 
-/// Returns the alternative that is retried if the current release does not recover, and the time of that retry.
+/// Returns the release to retry if the current release does not recover, and the time of that retry.
 ///
-/// If two releases failed from a common cause, either may work once that cause has ended. But a retry can fail
-/// requests, so it happens only while the current release is down, and only if it can be undone.
+/// If two releases failed from a common cause, either may work once that cause is gone. A retry can make
+/// requests fail, so it happens only while the current release is down, and only if it can be undone.
 pub(super) fn next_retry(
     state: &ClusterState,
     environment: &Environment,
     now: Millis,
 ) -> Option<(ReleaseId, Millis)> {
     let (probation, release) = watched_release(state, environment)?;
-    // Leave a rejected release only after a lasting failure, because it can never be started again once it has
-    // stopped.
+    // If an operator has rejected the current release, switch away only after a persistent failure. A
+    // rejected release is never restarted, so the switch cannot be undone.
     let has_been_down =
         |(verdict, cause)| ReleaseVerdict::is_down(verdict) && has_lasted(state, release, &cause, now);
     if !release.verdict.is_down()
@@ -230,8 +232,8 @@ fn serving_count(state: &ClusterState, release: &Release, process: &str) -> usiz
 /// Whether every process serves, and no longer needs the instances of another release.
 fn is_complete(state: &ClusterState, environment: &Environment, release: &Release) -> bool {
     let phase = state.active_deployment(environment.id).map(|d| d.phase);
-    // During a rollback, require all instances, because the alternatives are still needed if the missing ones cannot
-    // start.
+    // During a rollback, require all instances to serve. If some cannot start, the probation may still have
+    // to switch to another release.
     let needs_all = phase == Some(Phase::Reverting) && !release.verdict.is_bad();
     let needed = |process| if needs_all { environment.instance_count(&release.spec, process) } else { 1 };
     let mut others = state.instances_in(environment.id).filter(|i| i.release != release.id);

@@ -6,7 +6,7 @@ use super::evict::{self, should_evict};
 use super::goal::{Goal, Stage, occupies_slot};
 use crate::model::{ClusterState, DesiredState, Exit, Instance, ObservedState, Reason, ReleaseId};
 
-/// Returns the newest instance of a release that has vacated each slot.
+/// Maps each slot to the newest instance of `release` that has vacated it.
 pub(super) fn predecessors_by_slot<'a>(
     state: &'a ClusterState,
     goal: &Goal<'a>,
@@ -110,7 +110,8 @@ fn replacement_reason(state: &ClusterState, previous: &Instance) -> Option<Reaso
     }
 }
 
-/// Returns why an instance is no longer needed. `excess_reason` applies to a healthy one of the target release.
+/// Returns why an instance is no longer needed. For a healthy instance of the target release, that is
+/// `excess_reason`.
 pub(super) fn surplus_reason(
     state: &ClusterState,
     goal: &Goal<'_>,

@@ -1,4 +1,5 @@
-//! Delays the end of a deployment until every edge has reported its counts, so that the receipt has the last failures too.
+//! Delays the end of a deployment until every edge has reported its request counts, so that the deployment's
+//! summary includes the last failures.
 
 use super::Plan;
 use crate::command::Action;

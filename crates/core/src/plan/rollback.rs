@@ -40,7 +40,8 @@ pub(super) fn rollback_cause(state: &ClusterState, deployment: &Deployment, now:
             release.artifact.as_ref().and_then(|_| instance_failure(state, deployment, release, now))
         });
     }
-    // Without automatic rollback, the rollout goes on, and the deployment fails once its release is live.
+    // If automatic rollback is disabled, ignore failing requests and workers until the release is live. The
+    // rollout completes, and the deployment fails afterwards.
     let is_judged = !deployment.no_rollback || deployment.phase == Phase::Watching;
     smoke_test::failure(deployment)
         .or_else(|| instance_failure(state, deployment, release, now))
@@ -72,7 +73,8 @@ fn overdue_step(
     Some(Cause::Deadline { timeout: release.spec.deploy.deadline, waiting_for, log_tail: Vec::new() })
 }
 
-/// Returns a cause if the release's instances are healthy, but do not do their work.
+/// Returns a cause if the release's instances pass their health checks, but its requests or workers are
+/// failing.
 fn work_failure(
     state: &ClusterState,
     deployment: &Deployment,
@@ -83,7 +85,8 @@ fn work_failure(
     let is_excused =
         failover::affects(state, deployment.environment, now) && !has_control_group(state, deployment);
     let analysis = Analysis::of_deployment(deployment, rules);
-    // Roll back only for a conclusive jump. Without a baseline, the previous release may be no better.
+    // Roll back only if the rise in worker errors is conclusive. Without a baseline, the previous release may
+    // be no better.
     let jump = deployment.error_jump.as_deref().filter(|jump| jump.is_conclusive() && rules.on_worker_errors);
     (analysis.breach(now, watch::latency_counts_at(state, deployment, rules, now)))
         .or_else(|| analysis.home_page_failure(state, deployment.environment))
@@ -91,8 +94,9 @@ fn work_failure(
         .or_else(|| Some(Cause::WorkerErrors { jump: jump.filter(|_| !deployment.is_rollback())?.clone() }))
 }
 
-/// Returns a cause if an earlier version has accepted a release with too many processes or instances, unless the
-/// application already runs at such a size. It uses `Cause::Build`, which every log format supports.
+/// Returns a cause if the release has too many processes or instances, which older versions of Temps
+/// accepted. An application that already runs above the limits is exempt. The cause is `Cause::Build`,
+/// because every log format supports it.
 fn oversized_release(state: &ClusterState, deployment: &Deployment, release: &Release) -> Option<Cause> {
     let reason = check_workload(&release.spec).err()?;
     let has_run = deployment.is_rollback()

@@ -63,8 +63,8 @@ pub(super) fn leading_processes<'a>(
     smoke_test::pending(state, deployment).filter(|_| spec.deploy.strategy != Strategy::Recreate)?;
     let live = &state.release(deployment.from)?.spec.processes;
     let processes = spec.processes.iter();
-    // If the release drops a process, a new worker waits for the test. It may be the same worker renamed, and would
-    // otherwise run twice meanwhile.
+    // If the release removes a process, start new workers only after the test. A new worker may be the
+    // removed one under a new name, and both would run during the test.
     let drops_process = live.keys().any(|name| !spec.processes.contains_key(name));
     let leading = processes.filter(|(name, spec)| {
         spec.http
@@ -78,7 +78,8 @@ pub(super) fn leading_processes<'a>(
     Some(leading.map(|(name, _)| name.as_str()).collect())
 }
 
-/// Returns the processes with a port that a tested release adds. Its HTTP process may call them during the test.
+/// Returns the new non-HTTP processes that listen on a port, if the release has a smoke test. The HTTP
+/// process may call them during the test.
 pub(super) fn added_backends<'a>(state: &'a ClusterState, deployment: &Deployment) -> Vec<&'a str> {
     let Some(live) = state.release(deployment.from).filter(|_| !deployment.is_rollback()) else {
         return Vec::new();

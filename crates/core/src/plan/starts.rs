@@ -1,4 +1,4 @@
-//! Starts the instances that a goal lacks, and says why if it cannot.
+//! Starts the instances that are missing from a goal, or records why they cannot start.
 
 use super::evict::{self, should_evict};
 use super::goal::{Goal, LOST_NODE_STOP_MARGIN};
@@ -90,14 +90,15 @@ pub(super) fn start_missing_instances(
     blocker
 }
 
-/// Returns how many instances of which release are missing, the most urgent first.
+/// Returns pairs of a release and its number of missing instances, the most urgent first.
 fn missing_counts(
     state: &ClusterState,
     goal: &Goal<'_>,
     active_instances: &[&Instance],
 ) -> [(Option<ReleaseId>, usize); 3] {
     let old_instances = || active_instances.iter().filter(|i| !goal.is_target(i));
-    // Do not refill a failing old release, unless the step is holding. The new release replaces it instead.
+    // If the old release is failing, replace its missing instances with the new release. Restart the old
+    // release only while the step is holding.
     let is_failing = goal.refill_release.is_some_and(|id| {
         state.verdict(id).is_bad()
             || goal.environment.failures_of(id, goal.process).is_some_and(|f| f.count > 1)
@@ -121,8 +122,8 @@ fn missing_counts(
     [(goal.refill_release, urgent_count), (goal.release, missing_count), (goal.refill_release, later_count)]
 }
 
-/// Returns how many more instances may start. Instances that are leaving count towards the limit only while enough
-/// others are healthy.
+/// Returns how many more instances may start. Draining and stopping instances count towards the limit only
+/// while enough other instances are healthy.
 fn start_budget(
     state: &ClusterState,
     goal: &Goal<'_>,
@@ -186,8 +187,9 @@ fn give_up_attempt(
     Some(StartBlocker::Retry(at))
 }
 
-/// Returns until when each instance of an exclusive process may still be running on a lost node. An instance with
-/// volumes keeps running after its node's lease expires.
+/// Returns one entry for each instance of an exclusive process that may still be running on a lost node: the
+/// time by which it will have stopped. The time is `None` for an instance with volumes, which keeps running
+/// after its node's lease expires.
 fn possibly_running(
     state: &ClusterState,
     goal: &Goal<'_>,

@@ -12,8 +12,8 @@ fn to_u32(n: usize) -> u32 {
     u32::try_from(n).unwrap_or(u32::MAX)
 }
 
-/// Returns the processes that are rolled out while the others wait, if any. Workers with `replace_first` lead. Once
-/// they are done, so does a process that shifts traffic or has yet to pass its smoke test.
+/// Returns the processes that are rolled out first, while the other processes wait. Workers with
+/// `replace_first` go first. Next comes a process that shifts traffic or has yet to pass its smoke test.
 pub(crate) fn leading_processes<'a>(state: &'a ClusterState, deployment: &'a Deployment) -> Vec<&'a str> {
     // Ignore `replace_first` in a rollback, where serving visitors is more urgent.
     let release =

@@ -13,7 +13,7 @@ use crate::rollout::{schema, smoke_test, values};
 use crate::routing::routes::{guard, is_as_strict};
 use crate::routing::{moved_domains, shared_hosts};
 
-/// The severity of a failure that leaves most requests answered, such as slow responses or a broken worker.
+/// The severity of a failure in which most requests still succeed, such as slow responses or a broken worker.
 pub(super) const MINOR: u64 = MILLION / 4;
 /// The severity of a crash loop of the HTTP process.
 const MAJOR: u64 = MILLION / 2;
@@ -31,8 +31,8 @@ pub(super) fn leave_deployment(
     let Some(failed) = state.releases.get(&deployment.to).filter(|_| state.format().has_verdicts()) else {
         return vec![revert];
     };
-    // Give no verdict while the smoke test is pending. The release is then abandoned, so that no later retry can send
-    // it traffic untested.
+    // Record no verdict while the smoke test is pending. This abandons the release instead of keeping it for
+    // a retry, which would send it traffic untested.
     let verdict =
         verdict_for(state, failed, &cause).filter(|_| smoke_test::pending(state, deployment).is_none());
     let mut actions: Vec<_> = verdict.map(|verdict| judge(failed.id, verdict, None)).into_iter().collect();
@@ -67,8 +67,8 @@ fn target_after(
     let is_replacing = deployment.kind == DeploymentKind::Deploy && deployment.phase == Phase::Stepping;
     // Go back to the previous release if its instances still run, because that has no risk.
     let still_runs = |r: &Release| is_replacing && routed_instances(state, r).next().is_some();
-    // Also go back to it if it served well without having passed. The last release that passed may be much older and
-    // lack rotated secrets, so it only remains an alternative during the probation.
+    // Also go back to the previous release if it served well but has not passed yet. The last release that
+    // passed may be much older and lack rotated secrets, so it is only a fallback during the probation.
     let has_served_well = |r: &Release| {
         r.verdict == ReleaseVerdict::Unproven
             && Analysis::of_deployment(deployment, &r.spec.rollback).has_sound_baseline()
@@ -96,7 +96,7 @@ pub(super) fn better_target(
     let cannot_start = verdict == ReleaseVerdict::CannotStart;
     let is_better = |other: &&&Release| match (other.verdict, verdict) {
         (ReleaseVerdict::Good | ReleaseVerdict::Unproven, _) => true,
-        // Severities are measured at different times, so a difference of a quarter counts as a tie.
+        // Treat severities within 25% of each other as a tie, because they were measured at different times.
         (ReleaseVerdict::Failing { severity: theirs }, ReleaseVerdict::Failing { severity }) => {
             may_return && severity >= theirs - theirs / 4 || severity / 3 > theirs
         }
@@ -160,7 +160,8 @@ fn has_no_host_conflict(state: &ClusterState, release: &Release, failed: &Releas
                 .all(|(host, _)| served.domains.contains(host) && served.path_prefix == routes.path_prefix)
 }
 
-/// Whether a release would equal a known one, once it has the values that a rollback keeps.
+/// Whether a rollback to `release` would duplicate a release that is already a candidate or has just failed.
+/// The comparison includes the database links and secrets that the rollback carries over.
 fn is_duplicate(
     state: &ClusterState,
     environment: &Environment,
@@ -174,8 +175,8 @@ fn is_duplicate(
     copy.is_some_and(|copy| known.any(|r| r.is_equivalent(&copy)))
 }
 
-/// Whether a rollback to `release` keeps the password, the allowlist and the volumes that the current release has
-/// added. Users rely on those once its deployment has ended.
+/// Whether a rollback to `release` preserves the current release's password, allowlist and volumes. Users
+/// rely on these as soon as the deployment that added them has ended.
 fn keeps_protections(state: &ClusterState, environment: &Environment, release: &Release) -> bool {
     let newer = state.release(environment.current).filter(|current| current.origin() > release.origin());
     let Some(current) = newer else { return true };

@@ -15,7 +15,8 @@ use crate::rollout::visitors;
 /// How long the end of a deployment is delayed to see whether failures persist.
 const VERDICT_TIME: Millis = 12_000;
 
-/// Returns whether the watch period has ended. A release that is still in doubt does not pass, and goes on probation.
+/// Returns whether the watch period has ended. If the release's requests still fail too often, it goes on
+/// probation instead of passing.
 pub(super) fn plan_end(
     state: &ClusterState,
     environment: &Environment,
@@ -46,7 +47,8 @@ pub(super) fn plan_end(
     } else if has_passed || deployment.is_irreversible() {
         prepare::plan_schema_contraction(state, environment, deployment, now, plan);
     } else if plan.check_due(now, deployment.deadline.unwrap_or(now)) {
-        // Fail instead of running the command, because the previous release must stay able to run until this one has
+        // Fail the deployment instead of running its release command. The command removes parts of the schema
+        // that the previous release needs, and a rollback must stay possible until the new release has
         // passed.
         let reason =
             "the release command was not run, because the release's requests kept failing".to_owned();
@@ -80,8 +82,8 @@ fn visitor_failures(state: &ClusterState, deployment: &Deployment, now: Millis) 
     visitors::failures(deployment, rules, now)
 }
 
-/// Returns when slow responses begin to count: at the end of the watch period, and at the end of a canary's hold that
-/// lasts at least half as long.
+/// Returns the time from which slow responses can cause a rollback. That is the end of the watch period, or
+/// the end of a canary step that holds for at least half of the watch period.
 pub(super) fn latency_counts_at(
     state: &ClusterState,
     deployment: &Deployment,

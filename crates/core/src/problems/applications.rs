@@ -12,7 +12,7 @@ use crate::{container_data, legacy_defaults};
 
 /// An image of this age probably lacks security updates.
 const OLD_IMAGE_AGE: Millis = 90 * DAY;
-/// How late a job may be queued. This covers an election, and the skew between nodes.
+/// How late a job may be queued. This allows for a leader election, and for clock skew between nodes.
 const SCHEDULE_TOLERANCE: Millis = 10 * 60_000;
 
 pub(super) fn add(list: &mut List<'_>) {

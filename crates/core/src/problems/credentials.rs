@@ -5,7 +5,7 @@ use crate::access;
 use crate::model::{Certificate, CertificateOrigin, ClusterState, ProjectId, Repository};
 use crate::routing::domains::{self, DomainOrigin};
 
-/// The keys of a repository's problems that concern more than one ref.
+/// Keys of the repository problems that are not specific to one branch or tag.
 const SHARED_PARTS: [&str; 3] =
     [Repository::PULL_REQUEST_PROBLEM, Repository::REFS_PROBLEM, Repository::STATUS_PROBLEM];
 

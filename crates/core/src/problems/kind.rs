@@ -89,7 +89,7 @@ crate::named_enum! {
     }
 }
 
-/// How users are informed of a problem.
+/// The way in which users are informed of a problem.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Announcement {
     /// By a notification with the topic `problem` or `warning`.

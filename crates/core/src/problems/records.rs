@@ -12,7 +12,8 @@ use crate::text;
 const MAX_CHANGES: usize = 500;
 const MAX_TEXT_CHARS: usize = 500;
 
-/// Returns the command that brings the records in line with the list, if they differ.
+/// Returns a command that updates the stored records to match the current problems, or `None` if they already
+/// match.
 #[must_use]
 pub fn plan_records(state: &ClusterState, clocks: &Clocks) -> Option<Command> {
     if !state.format().records_problems() {

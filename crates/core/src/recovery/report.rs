@@ -13,7 +13,7 @@ use crate::volumes::{self, prepare};
 use crate::waits;
 
 crate::named_enum! {
-    /// What one item of a recovery restores.
+    /// The kind of thing that a recovery item restores.
     pub enum ItemKind {
         Database = "database",
         Volumes = "volumes",
@@ -30,7 +30,7 @@ pub enum Progress {
     /// The item is blocked, but can be retried with one request. This applies to the restore of volumes, and to the
     /// build of a database's image.
     Retriable(String),
-    /// The data is back as of this wall-clock time, if that is known yet.
+    /// The data is restored up to this wall-clock time. `None` if the time is not known yet.
     Restored(Option<Millis>),
     Done(&'static str),
 }
@@ -49,7 +49,7 @@ impl Progress {
         matches!(self, Self::Blocked(_) | Self::Retriable(_))
     }
 
-    /// Returns `None` once the recovery has nothing left to do.
+    /// Returns the status text of an unfinished item, or `None` if the item is finished.
     #[must_use]
     pub fn pending_text(&self) -> Option<&str> {
         match self {

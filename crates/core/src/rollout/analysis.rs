@@ -37,7 +37,8 @@ pub(crate) struct Analysis<'a> {
     previous: Option<ReleaseId>,
     /// Rollbacks skip the 404 check, because they intentionally remove the pages that the newer release added.
     is_rollback: bool,
-    /// In a probation, the release must work in absolute terms, and not only be no worse than the previous one.
+    /// Whether this is a probation. If so, the failure rate must stay below `MAX_PASSING_RATE`, even if the
+    /// previous release did worse.
     is_probation: bool,
     rules: &'a RollbackRules,
     traffic: &'a DeploymentTraffic,
@@ -112,13 +113,13 @@ impl<'a> Analysis<'a> {
     fn with_baseline(mut self, is_harmed: bool) -> Self {
         let Some(previous) = self.previous else { return self };
         self.baseline.add(&self.traffic.baseline_counts(previous));
-        // Leave out the current counts if they are the release's own, or if its release command caused their
-        // failures. They would raise the limit.
+        // Exclude the counts since the deployment began if the previous release is the one being judged, or
+        // if the release command caused its failures. Those failures would raise the limit.
         if !is_harmed && (previous != self.release || !self.evidence.tolerates_blips) {
             self.baseline.add(&self.traffic.release_counts(previous));
         }
-        // Count the excused requests in the baseline, because a client that caused failures in the previous release
-        // may do so in the new one too.
+        // Keep failures from a single client in the baseline, because that client may cause the same failures
+        // in the new release.
         self.baseline.excused = Excused::default();
         self
     }
@@ -166,7 +167,8 @@ impl<'a> Analysis<'a> {
             .then_some(Cause::Traffic { finding })
     }
 
-    /// Returns a cause if the release has broken the home page of a site that has too few visitors to judge it by.
+    /// Returns a cause if the release has broken the home page. Applies to sites with too little traffic for
+    /// the normal analysis.
     pub(crate) fn home_page_failure(&self, state: &ClusterState, id: EnvironmentId) -> Option<Cause> {
         let (status, previous_status) =
             state.environments.get(&id)?.archives.get(&self.release)?.broken_home_page()?;

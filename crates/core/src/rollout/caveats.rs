@@ -1,4 +1,4 @@
-//! What a deployment's summary must say besides its request counts.
+//! Builds the notes and warnings that a deployment's summary shows besides its request counts.
 
 use super::command_harm;
 use crate::model::{
@@ -20,8 +20,8 @@ pub fn caveats(state: &ClusterState, deployment: &Deployment) -> Vec<String> {
     if deployment.command_instance.is_some() {
         let leftovers = deployment.migration.iter().flat_map(|checks| &checks.notes);
         caveats.extend(leftovers.map(|note| note.trim_end_matches('.').to_owned()));
-        // Omit that a failed first deployment was not rehearsed. None ever is, and the note would distract from the
-        // cause of the failure.
+        // Omit the "not rehearsed" note for a first deployment that failed. First deployments are never
+        // rehearsed, and the note would distract from the cause of the failure.
         let is_failed_first = deployment.from.is_none() && deployment.cause.is_some();
         for event in state.events.in_group(EventGroup::ByDeployment(deployment.id)) {
             if let EventKind::Migration { change } = &event.kind
@@ -69,7 +69,8 @@ fn limit_caveats(state: &ClusterState, deployment: &Deployment) -> impl Iterator
     cut.into_iter().chain(overloaded)
 }
 
-/// Warns for a while if the repair of an instance has cut requests off, which no deployment's summary would show.
+/// Returns a temporary warning if replacing an unhealthy instance has cut off requests. Such repairs happen
+/// outside deployments, so no deployment's summary shows them.
 fn cut_warning(state: &ClusterState, environment: &Environment) -> Option<String> {
     let is_repair = |i: &Instance| {
         matches!(
@@ -147,7 +148,7 @@ fn unchecked_processes(deployment: &Deployment, release: &Release) -> impl Itera
     })
 }
 
-/// Says what a release command may have done to the live release, which shares its database.
+/// Describes how a release command may have affected the live release, which uses the same database.
 fn release_command_caveat(deployment: &Deployment) -> Option<String> {
     deployment.command_instance.and(deployment.from).filter(|_| deployment.phase.is_terminal())?;
     let harm = command_harm::describe(deployment);

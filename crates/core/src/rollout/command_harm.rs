@@ -8,13 +8,14 @@ fn live_release(deployment: &Deployment) -> Option<ReleaseId> {
     if deployment.contracts_schema { Some(deployment.to) } else { deployment.from }
 }
 
-/// Returns what to record when the command starts.
+/// Returns the live release's failure counts, to be recorded as a baseline when the release command starts.
 pub(crate) fn baseline(deployment: &Deployment) -> Option<CommandBaseline> {
     let failures = deployment.traffic.release_counts(live_release(deployment)?).ratio_with_unanswered();
     Some(CommandBaseline { failures, had_outage: deployment.incidents.had_outage })
 }
 
-/// Returns the live release and its failures since the command started, if their rate is over twice the earlier one.
+/// Returns the live release and its failures since the command started, if its failure rate has more than
+/// doubled.
 pub(crate) fn failures(deployment: &Deployment) -> Option<(ReleaseId, Ratio)> {
     let release = deployment.command_instance.and(live_release(deployment))?;
     let at_start = deployment.command_baseline.as_ref().map(|baseline| baseline.failures).unwrap_or_default();

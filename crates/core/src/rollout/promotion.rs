@@ -1,8 +1,10 @@
-//! Finds the release that an operator keeps by promoting a deployment after its last step.
+//! Handles the promotion of a deployment that has finished its steps. Such a promotion accepts the release,
+//! and ends its watch period or probation.
 
 use crate::model::{ClusterState, Deployment, DeploymentId, Phase, ReleaseId};
 
-/// Returns the release whose watch period or probation a promotion of the deployment ends, if there is one.
+/// Returns the release that promoting this deployment would accept, if that release is being watched or is on
+/// probation.
 #[must_use]
 pub fn release_to_keep(state: &ClusterState, id: DeploymentId) -> Option<ReleaseId> {
     let deployment = state.deployments.get(&id)?;
@@ -19,7 +21,7 @@ pub fn release_to_keep(state: &ClusterState, id: DeploymentId) -> Option<Release
     .then_some(current.id)
 }
 
-/// Whether to offer a promotion of the deployment as the way to keep a release.
+/// Whether to suggest promoting the deployment, which accepts its release and prevents an automatic rollback.
 #[must_use]
 pub fn can_keep(state: &ClusterState, deployment: &Deployment) -> bool {
     !deployment.is_promoted

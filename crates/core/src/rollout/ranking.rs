@@ -1,4 +1,5 @@
-//! Ranks the releases that run in an environment. Requests go to the best first, and the worst is removed first.
+//! Ranks the releases that run in an environment. Requests prefer the best-ranked release, and the instances
+//! of the worst-ranked release are removed first.
 
 use crate::model::{ClusterState, Deployment, Environment, Phase, ReleaseId, ReleaseVerdict};
 

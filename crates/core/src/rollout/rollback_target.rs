@@ -33,8 +33,9 @@ pub fn rotated_names(state: &ClusterState, deployment: &Deployment) -> Vec<Strin
     })
 }
 
-/// Returns the deployments of other releases that predate the first deployment of the current one, newest first. If
-/// secrets are kept, a release must differ in more than those.
+/// Returns the deployments from before the current release was first deployed, newest first. Skips those
+/// whose release equals the current release. If rotated secrets are kept, the comparison ignores those
+/// secrets.
 pub(crate) fn older_deployments<'a>(
     state: &'a ClusterState,
     environment: &'a Environment,
@@ -62,7 +63,7 @@ pub(crate) fn older_deployments<'a>(
     })
 }
 
-/// Whether a rollback to `release` would run the same as `current`.
+/// Whether a rollback to `release` would result in a release that is equivalent to `current`.
 pub(crate) fn is_same(
     state: &ClusterState,
     release: &Release,
@@ -79,8 +80,8 @@ pub(crate) fn is_same(
                 .is_some_and(|e| with_secrets(e).is_equivalent(current))
 }
 
-/// Whether a rollback without a target goes to [`next_older_target`]. Otherwise it undoes the unfinished deployment,
-/// or repeats the unfinished rollback.
+/// Whether a rollback that names no release should use [`next_older_target`]. If false, it undoes the
+/// unfinished deployment, or repeats the unfinished rollback.
 #[must_use]
 pub fn goes_further_back(state: &ClusterState, environment: &Environment) -> bool {
     state.open_deployments_of(environment.id).next().is_none()

@@ -4,7 +4,7 @@ use crate::model::{
     Cause, ClusterState, Deployment, Instance, Phase, SmokeTest, SmokeTestResult, SmokeTestRun,
 };
 
-/// Returns the HTTP process and the test, while a rollout has yet to pass it.
+/// Returns the HTTP process and its smoke test, if the deployment has not passed the test yet.
 pub(crate) fn pending<'a>(
     state: &'a ClusterState,
     deployment: &Deployment,

@@ -1,4 +1,5 @@
-//! The variables and secrets that a rollback changes, and the database links and rotated secrets that it keeps.
+//! Computes which variables and secrets a rollback changes, and which database links and rotated secrets it
+//! carries over.
 
 use std::collections::BTreeSet;
 
@@ -18,7 +19,8 @@ pub fn changed_names(from: &Release, to: &Release) -> Vec<String> {
     names.cloned().collect::<BTreeSet<_>>().into_iter().collect()
 }
 
-/// Returns the values that `to` must take over when it replaces `failed` automatically.
+/// Returns the database links and rotated secrets that an automatic rollback from `failed` to `to` must carry
+/// over.
 pub(crate) fn to_keep(
     state: &ClusterState,
     environment: &Environment,
@@ -83,7 +85,8 @@ pub(crate) fn is_database_url(state: &ClusterState, value: &Redacted) -> bool {
     state.databases.values().any(|database| database.has_url(value))
 }
 
-/// Returns the values that keep the database the same when `to` replaces `failed`.
+/// Returns the database URLs that `to` needs in order to keep using the same databases when it replaces
+/// `failed`.
 fn links_to_keep(
     state: &ClusterState,
     environment: &Environment,

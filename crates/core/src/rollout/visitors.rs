@@ -6,12 +6,13 @@
 use super::analysis::{MAX_PASSING_RATE, failure_limit};
 use crate::model::{Deployment, Finding, MILLION, Millis, Ratio, RollbackRules, Traffic, Verdict};
 
-/// Number of failures above the limit that rule out chance. It replaces `min_requests`, which a quiet site may never
-/// reach.
+/// Number of failures above the limit that is needed to rule out chance. This is used instead of
+/// `min_requests`, which a quiet site may never reach.
 const MIN_EXCESS: u64 = 4;
 
-/// Returns a finding if too many requests have failed since the release went live. Failing that, returns a finding
-/// without a `window` if too many failed during the whole deployment, although the application worked before.
+/// Returns a finding if too many requests have failed since the release went live. If not, and the
+/// application worked before, checks the whole deployment instead. A finding from that second check has no
+/// `window`.
 pub(crate) fn failures(deployment: &Deployment, rules: &RollbackRules, now: Millis) -> Option<Finding> {
     let before = failure_ratio(deployment.traffic.baseline_total().traffic);
     let limit = failure_limit(before, rules, MAX_PASSING_RATE);

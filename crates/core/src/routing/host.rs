@@ -86,7 +86,8 @@ fn check_labels(name: &str) -> Result<(), HostError> {
     if is_valid { Ok(()) } else { Err(HostError::Malformed) }
 }
 
-/// Whether one of some normalised names or wildcards matches a host. The `*` matches exactly one DNS label.
+/// Whether any of the normalised names or wildcards in `patterns` matches `host`. A `*` matches exactly one
+/// DNS label.
 pub(crate) fn any_matches(patterns: &BTreeSet<String>, host: &str) -> bool {
     patterns.contains(host) || host.contains('.') && patterns.contains(&format!("*.{}", parent(host)))
 }

@@ -144,7 +144,8 @@ fn service_name(process: &str, extra_port: Option<u16>) -> String {
     extra_port.map_or_else(|| process.to_owned(), |port| format!("{process}:{port}"))
 }
 
-/// Returns the releases whose host names work. If several have a name, the last one takes precedence.
+/// Returns the releases whose internal host names are routed. If several releases define the same name, the
+/// last release takes precedence.
 pub(crate) fn routed_releases<'a>(
     state: &'a ClusterState,
     environment: &'a Environment,
@@ -174,7 +175,8 @@ pub(crate) fn active_names(state: &ClusterState, environment: &Environment) -> V
     let mut entries: BTreeMap<_, _> = database_names.map(|entry| (entry.name.clone(), entry)).collect();
     let entries_of = |release: &Release| names_with_entries(state, environment, release);
     let running: Vec<_> = running_releases(state, environment).flat_map(entries_of).collect();
-    // A failed release gets only free names, so that it cannot redirect the connections of the live one.
+    // Give a failed release only the names that no running release uses, so that it cannot redirect the live
+    // release's connections.
     let is_free =
         |name: &String| !entries.contains_key(name) && running.iter().all(|(other, _)| other != name);
     let failed = failed_release(state, environment).into_iter().flat_map(entries_of);
@@ -183,7 +185,8 @@ pub(crate) fn active_names(state: &ClusterState, environment: &Environment) -> V
     entries.into_values().collect()
 }
 
-/// Returns the host names of a release's containers, each with its entry if it resolves.
+/// Returns the internal host names that a release's containers can use. Each has its routing entry, or `None`
+/// if the name does not resolve.
 fn names_with_entries(
     state: &ClusterState,
     environment: &Environment,

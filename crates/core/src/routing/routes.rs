@@ -340,7 +340,7 @@ fn select_backends(
     (Vec::new(), None)
 }
 
-/// Weights the backends so that a release gets only the traffic that those of a better rank cannot handle.
+/// Weights the backends so that a release gets only the traffic that better-ranked releases cannot handle.
 fn assign_weights_by_rank(
     state: &ClusterState,
     environment: &Environment,

@@ -36,7 +36,8 @@ impl<'a> HostClaims<'a> {
         index
     }
 
-    /// Returns the oldest environment other than `own` that already has one of the routes, with the first such host.
+    /// Returns the oldest environment, other than `own`, that already serves one of the routes, and the first
+    /// host that conflicts.
     pub(crate) fn first_conflict<'r>(
         &self,
         own: Option<EnvironmentId>,

@@ -28,11 +28,11 @@ pub(crate) fn close_schedule(state: &ClusterState, instance: &Instance) -> Optio
     Some(CloseSchedule { close_period, deadline })
 }
 
-/// Returns the share of `deadline` in which the instance's round closes its connections, or `None` if all instances
-/// leave at once.
+/// Returns the time over which the instance closes its WebSocket connections, or `None` if all instances
+/// leave at once. Instances are replaced in rounds, and each round gets an equal share of `deadline`.
 ///
-/// A round that overlaps earlier rounds gets their shares too. Otherwise overlapping rounds would multiply the rate
-/// at which clients reconnect.
+/// A round that overlaps earlier rounds also gets their shares, so that the overlap does not multiply the
+/// rate at which clients reconnect.
 fn period_of_round(
     state: &ClusterState,
     deployment: &Deployment,

@@ -2,7 +2,7 @@
 //!
 //! Do not add to this list: a caller that branches needs an enum, a field, an error code or an exit code.
 
-// Versions up to 0.16 send these without a code, and match them in what newer versions send.
+// Versions up to 0.16 send the following messages without an error code, and recognize them by their text.
 
 /// Part of the error that a removed node gets from its peers.
 pub const NODE_REMOVED: &str = "was removed";
@@ -10,9 +10,9 @@ pub const NODE_REMOVED: &str = "was removed";
 pub const DATABASE_IMAGE_TOO_OLD: &str = "is too old for this";
 /// The error of an incomplete `temps recover`. The script `install.sh` has a copy.
 pub const RECOVERY_INCOMPLETE: &str = "not everything is back";
-/// Start of the reason of a build that needed more memory than its node had free.
+/// Start of the failure reason when a build needed more memory than its node had free.
 pub const BUILD_OUT_OF_MEMORY: &str = "the build ran out of memory";
-/// Start of the reason of a deployment whose smoke test failed.
+/// Start of the failure reason when a deployment's smoke test failed.
 pub const SMOKE_TEST_FAILED: &str = "the smoke test";
 /// Part of the `accepted` event of a queued deployment.
 pub const DEPLOYMENT_QUEUED: &str = ", waiting for ";
@@ -21,14 +21,14 @@ pub const ASSETS_WARNING: &str = "warning: ";
 
 // The following messages show that a node runs an old version.
 
-/// Part of the error of version 0.15 for the newer import operations.
+/// Part of the error that version 0.15 returns for newer import operations.
 pub const UNKNOWN_DATABASE_OPERATION: &str = "the operation must be connect, import";
 /// Part of the error of a node that cannot look up a peer's key.
 pub const UNKNOWN_RAFT_MESSAGE: &str = "no kind of message";
 
 // These are stored as identifiers: in the log, in a file, or at a forge.
 
-/// The problem in the facts of a node whose disk is full.
+/// The problem that a node reports when its disk is full.
 pub const DISK_FULL: &str = "its disk is full, and nothing new is stored there; free some space";
 /// Start of the failure that versions up to 0.16 recorded for a repository with many refs.
 pub const TOO_MANY_REFS: &str = "the repository has more than 2000 branches and tags";

@@ -1,15 +1,16 @@
-//! What each log format changes, as named questions. Code outside `version` asks these and never compares formats.
+//! Names each behavior that depends on the log format. Code outside `version` calls these predicates, and
+//! never compares format numbers.
 
 use super::{current, supported_by, supported_by_all};
 use crate::model::ClusterState;
 
-/// A log format. Each question is true from the format that introduced its behavior on.
+/// A log format. Each predicate is true for the format that introduced its behavior, and for all later ones.
 ///
-/// Which format to ask matters, because they differ during an upgrade and when old entries are replayed:
+/// Three formats can differ during an upgrade and when old entries are replayed. Use:
 ///
-/// - the entry's (`self.format` in `apply`) for the effect of that entry;
-/// - the [cluster's](ClusterState::format) for what may be proposed, and for what is derived from the state;
-/// - the one that [all nodes support](Self::of_all_nodes) for what only needs their programs to be new enough.
+/// - the entry's format (`self.format` in `apply`) to decide the effect of that entry;
+/// - the [cluster's format](ClusterState::format) to propose commands, and to derive values from the state;
+/// - the format that [all nodes support](Self::of_all_nodes) if a feature only needs new enough programs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LogFormat(pub u16);
 
@@ -35,7 +36,7 @@ impl LogFormat {
     }
 }
 
-/// Declares the questions, grouped by the format that introduced their behavior.
+/// Declares the predicates, grouped by the format that introduced their behavior.
 macro_rules! questions {
     ($($format:ident { $($(#[$doc:meta])* $name:ident,)* })*) => {
         impl LogFormat {
@@ -50,10 +51,11 @@ macro_rules! questions {
     };
 }
 
-// A question of a released format must never move to another, or old entries would replay differently.
+// Never move a predicate of a released format to another format, because old entries would replay
+// differently.
 questions! {
     LIFECYCLE_FORMAT {
-        /// The state records this format. Before, its `version` stays 0.
+        /// The state records its log format. In older formats, the state's `version` stays 0.
         is_stored_in_state,
         /// An environment whose default host name is taken gets a label of its own.
         has_unique_labels,
@@ -94,8 +96,8 @@ questions! {
     }
 
     ISOLATION_FORMAT {
-        /// Only versions after 0.7 write this format, so the [old defaults](crate::legacy_defaults) no longer apply
-        /// to all.
+        /// Only versions after 0.7 write this format, so the [old defaults](crate::legacy_defaults) no longer
+        /// apply to every environment.
         is_newer_than_0_7,
         /// The state hash leaves out the messages that `apply` writes, so their wording may change.
         allows_new_wording,
@@ -226,7 +228,8 @@ questions! {
         checks_architecture_in_drains,
         /// A job's schedule can resume after a wrong clock has moved it into the future.
         rewinds_schedules,
-        /// Backups of the cluster record what they give access to, and images are saved off-site.
+        /// Backups of the cluster list the data that can be restored through them, and images are saved
+        /// off-site.
         records_backup_contents,
         /// A restore records the volume backups that the state lacks.
         records_found_backups,
@@ -265,13 +268,14 @@ questions! {
         checks_home_pages,
         /// The evidence against a release records when its newest sample began.
         records_sample_times,
-        /// Drains wait for declared long requests, are shortened more rarely, and a busy instance is not a failure.
+        /// Drains wait for requests that are configured as long, and are shortened in fewer cases. A busy
+        /// instance does not count as failed.
         protects_long_requests,
         /// The sessions of a release command that times out are ended, and the primary's notes are kept.
         closes_timed_out_commands,
         /// A deployment retries the failed certificate orders of its names.
         retries_certificates_early,
-        /// An expired certificate is kept while a name has no other.
+        /// An expired certificate is kept while one of its host names has no other certificate.
         keeps_expired_certificates,
         /// An ACME certificate that nothing renews gets an expiry warning.
         warns_of_overdue_renewals,
@@ -283,7 +287,7 @@ questions! {
         keeps_reported_runs,
         /// Missing images, completed uploads and moved database backups are recorded with their times.
         tracks_backup_progress,
-        /// A backup destination records which package of Temps it has.
+        /// A backup destination records which Temps installation package is stored there.
         records_saved_packages,
         /// A backup task can apply the retention rules without making a backup.
         prunes_without_backup,

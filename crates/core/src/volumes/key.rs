@@ -8,8 +8,8 @@ pub fn current(state: &ClusterState) -> VolumeKeyId {
     state.volume_key.as_ref().map_or(0, |rotation| rotation.key)
 }
 
-/// Returns the locations that still need the new password. Removed locations are left out. So are destinations during
-/// a rehearsal, which only reads them.
+/// Returns the backup locations that still need the new password. Skips removed locations. Also skips
+/// destinations during a recovery rehearsal, which must not write to them.
 pub fn pending(state: &ClusterState) -> impl Iterator<Item = &PendingPlace> {
     state.volume_key.iter().flat_map(|rotation| &rotation.pending).filter(|pending| match &pending.place {
         BackupPlace::Node(node) => state.nodes.contains_key(node),

@@ -66,7 +66,8 @@ pub fn prepare(state: &ClusterState, set: &VolumeSet, request: &TaskRequest) -> 
     }
 }
 
-/// Prepares a move to the node of a kept volume, which may be the node that has the volumes.
+/// Prepares to adopt a kept volume, by moving the environment's volumes to the node that stores it. They may
+/// already be on that node.
 pub(crate) fn prepare_adoption(
     state: &ClusterState,
     set: &VolumeSet,

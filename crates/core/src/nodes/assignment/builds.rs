@@ -53,15 +53,16 @@ fn build_secrets(release: &Release, derived: &Variables) -> Variables {
     options.secrets.iter().filter_map(|name| Some((name.clone(), lookup(name)?))).collect()
 }
 
-/// Returns the release's source, with the derived addresses among its build arguments.
+/// Returns the release's source, after adding the derived variables for public addresses to its build
+/// arguments.
 fn with_addresses(site: Site<'_>, release: &Release, derived: &Variables) -> Source {
     let mut source = release.source.clone();
     let Source::Build { options, .. } = &mut source else { return source };
     let project = site.state.project_of_environment(release.environment).unwrap_or_default();
     let layers = config_layers(site.state, project, site.environment, site.spec);
     for name in derived::build_argument_names(site.spec) {
-        // Let a plain variable override an address, but never a secret, because build arguments can be read from the
-        // image.
+        // A plain variable may override the derived value. A secret may not, because build arguments can be
+        // read from the image.
         let mut plain = layers.iter().map(|layer| &layer.variables).chain([&site.spec.variables]);
         let variable =
             release.variables.get(name).filter(|value| plain.any(|all| all.get(name) == Some(*value)));

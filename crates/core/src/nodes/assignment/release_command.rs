@@ -1,4 +1,4 @@
-//! How the tasks of a guarded release command and of a rehearsal differ from others.
+//! Adapts an instance's task for a release command that runs under the lock guard or as a rehearsal.
 
 use super::InstanceTask;
 use crate::databases::migrations;

@@ -1,7 +1,8 @@
-//! What the command of `temps run` gets from its release.
+//! Builds the task for a `temps run` command.
 //!
-//! A command of the live release shares the volumes with the instances. A command of any other release only borrows
-//! them: it gets them while nothing else uses them, and must stop when something does.
+//! A command of the live release shares the volumes with the instances. A command of any other release only
+//! borrows the volumes: it mounts them while they are unused, and must stop when an instance or a deployment
+//! needs them.
 
 use std::fmt;
 
@@ -16,7 +17,7 @@ use crate::volumes;
 #[derive(Clone, Debug)]
 pub struct StandaloneTask {
     pub task: InstanceTask,
-    /// Sentences that say which release the command uses, and what it lacks.
+    /// Notes for the user: which release the command uses, and what is unavailable to the command.
     pub notes: Vec<String>,
 }
 
@@ -46,8 +47,9 @@ impl InstanceTask {
     }
 }
 
-/// Returns the task of a command that is configured like an instance of `process`, in the release of `deployment` or
-/// else in the live one. Returns `None` if the environment has no such process, or while its volumes are being replaced.
+/// Builds the task for a command that is configured like an instance of `process`. It uses the release of
+/// `deployment`, or the live release by default. Returns `None` if the environment has no such process, or
+/// while its volumes are being replaced.
 #[must_use]
 pub fn standalone_task(
     state: &ClusterState,
@@ -96,7 +98,8 @@ pub fn standalone_task(
     Some(StandaloneTask { task, notes })
 }
 
-/// Returns what is using the environment's volumes, so that a command of a non-live release cannot borrow them.
+/// Returns the current user of the environment's volumes. While there is one, a command of a non-live release
+/// cannot mount the volumes.
 #[must_use]
 pub fn volume_user(state: &ClusterState, environment: EnvironmentId) -> Option<VolumeUser> {
     let has_volumes = |id: ReleaseId| state.releases.get(&id).is_some_and(|r| !r.spec.volumes.is_empty());

@@ -38,7 +38,8 @@ fn is_unused(view: DatabaseView<'_>, pool: DatabasePart, clients: &[&Instance]) 
 /// Starts the successor of an outdated pool, and retires the old pool once the successor is ready. A pool sends its
 /// first report when it accepts connections.
 fn replace(view: DatabaseView<'_>) -> Option<DatabaseStep> {
-    // Replace no pool during a switchover, because a starting pool would delay the pause.
+    // Do not replace pools during a switchover, because a pool that is starting would delay pausing the
+    // clients.
     view.pool_replacements().filter(|_| view.database.switch.is_none()).find_map(|(pool, successor)| {
         if view.environment(successor).is_none() {
             return Some(run(successor));

@@ -8,7 +8,7 @@ use crate::rollout::promotion::can_keep;
 use crate::rollout::waiting::{activity, max_remaining_time};
 use crate::waits::{Wait, WayOut};
 
-/// A wait for another build counts as a problem after this time.
+/// Waiting longer than this for another build counts as a problem.
 const BUILDER_WAIT_LIMIT: Millis = 5 * 60_000;
 const FAILS: &str = "the deployment fails";
 
@@ -116,7 +116,8 @@ pub(super) fn find(
     }
 }
 
-/// Returns when the deployment's current stage began. The wait's record cannot tell, because it covers all stages.
+/// Returns when the deployment's current stage began. The stored wait cannot provide this time, because one
+/// record spans all stages.
 pub(super) fn stage_start(state: &ClusterState, deployment: &Deployment) -> Option<Millis> {
     let Timings { copied_at, released_at, live_at, .. } = deployment.timings;
     let command_start =

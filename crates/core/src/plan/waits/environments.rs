@@ -1,4 +1,4 @@
-//! Finds the waits of an environment, except for those of its processes, which `converge` finds.
+//! Finds what an environment is waiting for. The waits of individual processes come from `converge` instead.
 
 use super::{deployments, processes, requests, wait};
 use crate::databases::failover;

@@ -16,7 +16,7 @@ use crate::waits::{Wait, WayOut, describe_subject};
 
 pub(super) use environments::add_waits;
 
-/// A wait that lasts this much longer than its deadline is a problem, whatever it waits for.
+/// A wait that exceeds its deadline by this much counts as a problem, regardless of its cause.
 const OVERDUE_AFTER: Millis = 30_000;
 /// How long a problem must last before it is reported.
 pub(crate) const REPORT_DELAY: Millis = 30_000;
@@ -96,7 +96,8 @@ pub(super) fn plan_records(state: &ClusterState, now: Millis, plan: &mut Plan) {
     }
 }
 
-/// Whether the subject's application has another problem. If so, it must not be reported as no longer blocked.
+/// Whether the subject's environment has another problem. If so, the end of this wait must not be announced
+/// as a recovery.
 fn has_other_problem(state: &ClusterState, subject: &WaitSubject, waits: &[Wait]) -> bool {
     let (WaitSubject::Release(id) | WaitSubject::Requests(id)) = subject else { return false };
     state.notifications.outages.contains_key(id)

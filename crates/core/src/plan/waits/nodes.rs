@@ -47,7 +47,8 @@ fn find(state: &ClusterState, node: &Node, now: Millis) -> Option<Wait> {
 
 fn is_failing(state: &ClusterState, node: &Node, item: &RemainingItem) -> bool {
     match item {
-        // An obstacle is not a failure during a reboot, because the operator has forced the reboot despite it.
+        // During a reboot, an instance that cannot move is not a failure, because the operator has forced the
+        // reboot anyway.
         RemainingItem::Instance(_, WaitReason::Stuck(_)) => node.rebooting.is_none(),
         RemainingItem::Instance(id, _) => state.instances.get(id).is_some_and(|i| {
             let record = state.waits.get(&WaitSubject::Process(i.environment, i.process.clone()));
@@ -58,7 +59,7 @@ fn is_failing(state: &ClusterState, node: &Node, item: &RemainingItem) -> bool {
     }
 }
 
-/// Whether the item is expected to take long, and has its own time limit or wait.
+/// Whether the item is expected to be slow, and is covered by its own timeout or reported separately.
 fn has_own_limit(item: &RemainingItem) -> bool {
     !matches!(
         item,

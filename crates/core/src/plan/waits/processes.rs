@@ -18,13 +18,15 @@ use crate::waits::{Wait, WayOut};
 /// How long a rolled-back release may take to finish its work before that counts as a problem.
 const BAD_RELEASE_LIMIT: Millis = 60_000;
 
-/// Why a missing instance was not started. Waiting for another instance to start or stop is not among these reasons.
+/// The reason why a missing instance was not started. Does not cover waiting for another instance to start or
+/// stop.
 #[derive(Clone, Copy, Debug)]
 pub(in crate::plan) enum StartBlocker {
     /// Earlier attempts have failed. The next is due at this time.
     Retry(Millis),
     NoNode(ReleaseId),
-    /// An exclusive instance may still run on a lost node, until this time if it has no volumes.
+    /// An exclusive instance may still be running on a lost node. Holds the time by which it will have
+    /// stopped, or `None` if it has volumes.
     LostInstance(Option<Millis>),
 }
 
@@ -151,7 +153,7 @@ fn for_edges(
     Wait { is_problem: blocked_route.is_some(), ..found }
 }
 
-/// Returns the wait for a node that can run a release, with the reason of each node that cannot.
+/// Builds the wait for a release that no node can run. Its text lists why the nodes are unsuitable.
 pub(super) fn no_node(
     state: &ClusterState,
     subject: WaitSubject,

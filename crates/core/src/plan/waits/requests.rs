@@ -9,7 +9,8 @@ use crate::waits::{Wait, WayOut};
 /// How long after a release goes live the nodes may still report its predecessor's failures.
 const REPORT_LAG: Millis = 90_000;
 
-/// Returns the live nodes at whose edges the environment's requests keep failing, with the failed share.
+/// Returns the live nodes whose edges keep seeing the environment's requests fail, each with its failure
+/// rate.
 pub(in crate::plan) fn failing_edges<'a>(
     state: &'a ClusterState,
     environment: &'a Environment,
