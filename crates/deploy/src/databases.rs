@@ -20,8 +20,8 @@ pub(crate) async fn list(client: &Client) -> Option<Vec<Database>> {
     Some(client.send(&ListDatabasesRequest {}, Api::list_databases).await.ok()?.databases)
 }
 
-/// Waits until those of `databases` that are linked to the job's environment have been created. If that fails or takes
-/// longer than `limit`, it only warns, because the release may work without them.
+/// Waits until the databases that are linked to the job's environment have been created. A failure or a
+/// timeout only prints a warning, because the release may work without the databases.
 pub(crate) async fn wait_until_created(
     screen: &mut Screen,
     client: &Client,
@@ -59,7 +59,7 @@ pub(crate) async fn wait_until_created(
 }
 
 fn is_used_by(link: &DatabaseLink, job: &DeployJob) -> bool {
-    // All previews use the links of one environment.
+    // All previews share the database links of the `preview` environment.
     let environment = if job.file.spec.preview.is_some() { PREVIEW_ENVIRONMENT } else { &job.environment };
     link.project == job.project && link.environment == environment
 }

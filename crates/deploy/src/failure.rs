@@ -7,10 +7,12 @@ use temps_wire::client::{Api, Client, ClientError};
 use temps_wire::proto::{DeploymentDetail, LogLine, LogsRequest};
 use temps_wire::wording::failure::Failure;
 
-/// Longer than a server waits for the node that has the log, so that the server can name that node.
+/// Timeout for reading the log. It exceeds the server's own timeout for the node that stores the log, so that
+/// the user gets the server's error, which names that node.
 const LOG_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// Returns the summary, or `None` unless the deployment has failed. If the log cannot be read, the summary says so.
+/// Returns the failure summary, or `None` if the deployment has not failed. If the log cannot be read, the
+/// summary says so.
 pub async fn fetch(client: &Client, detail: &DeploymentDetail) -> Option<Failure> {
     let mut failure = Failure::from_detail(detail)?;
     if let Some(request) = failure.log_request.clone() {

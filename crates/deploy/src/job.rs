@@ -1,4 +1,4 @@
-//! Describes what is to be deployed, and where.
+//! Describes what to deploy, and to which environment.
 
 use std::path::PathBuf;
 
@@ -31,14 +31,14 @@ pub struct DeployJob {
     /// Path where `temps.toml` was expected. `None` if the file exists.
     pub(crate) missing_file_path: Option<PathBuf>,
     pub image: Option<String>,
-    /// Whether cached layers and local copies of images must not be used.
+    /// Whether to bypass cached layers and local copies of images.
     pub rebuild: bool,
     /// Whether a generated image omits `temps.toml`, so that changing its settings does not require a rebuild.
     pub(crate) omits_project_file: bool,
     /// The package that caused session affinity to be enabled automatically, if any.
     pub(crate) affinity_package: Option<&'static str>,
-    /// Warnings to store with a connected repository, whose deployments have no visible output. They cover unmet needs,
-    /// and reliance on the defaults of version 0.7.
+    /// Warnings about unmet requirements and about reliance on the defaults of version 0.7. They are stored
+    /// with a connected repository, because nobody sees the output of its deployments.
     pub(crate) stored_warnings: Vec<String>,
 }
 
@@ -117,8 +117,8 @@ impl DeployJob {
         }
         if let BuildPlan::Image { generated: Some(detected), .. } = &mut plan {
             if self.omits_project_file {
-                // With a build context, exclude the file at any depth: it is in a subdirectory, as are those of other
-                // applications.
+                // If `[build] context` is set, exclude `temps.toml` at any depth. This application's file is
+                // then in a subdirectory, and other applications in the context have their own files.
                 let directories = if self.file.build.context.is_some() { "**/" } else { "" };
                 detected.excludes.push(format!("{directories}{}", file::NAME));
             }

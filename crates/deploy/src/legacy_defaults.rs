@@ -16,8 +16,8 @@ pub async fn fetch(client: &Client, target: Target<'_>) -> Result<GetDefaultsRes
     };
     match client.send(&request, Api::get_defaults).await {
         Ok(response) => Ok(response),
-        // Nodes before 0.16 lack the operation, so decide by their versions. An empty version means 0.7, which
-        // hides its version from tokens that are limited to projects.
+        // Nodes before 0.16 lack this API call, so infer the defaults from the nodes' versions. An empty
+        // version means 0.7, which hides its version from project-scoped tokens.
         Err(ClientError::Other { .. }) => {
             let nodes = fetch_nodes(client).await?;
             let legacy = nodes.iter().any(|node| {
@@ -30,8 +30,8 @@ pub async fn fetch(client: &Client, target: Target<'_>) -> Result<GetDefaultsRes
             | ClientError::NoQuorum { .. }
             | ClientError::Unauthenticated { .. }),
         ) => Err(error.into()),
-        // Use the defaults if the token or a name was rejected. The caller's own request reports that more
-        // precisely.
+        // Assume an empty response if the token's permissions or a name were rejected. The caller's next
+        // request fails too, with a more precise error.
         Err(_) => Ok(GetDefaultsResponse::default()),
     }
 }

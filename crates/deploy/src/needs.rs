@@ -1,4 +1,4 @@
-//! Shows what an application needs, for `temps init` and `temps deploy`.
+//! Formats an application's unmet requirements ("needs") for `temps init` and `temps deploy`.
 
 use std::collections::BTreeSet;
 
@@ -10,18 +10,18 @@ use temps_wire::proto::{ListSecretsRequest, ListVariablesRequest};
 
 use crate::screen::escape;
 
-/// Explains how meeting a need can harm an application that is already in use.
+/// Warns that applying the suggested fixes can harm an application that is already in use.
 pub const CAUTION: &str =
     "a new database or volume starts empty, and a new key can end sessions or make encrypted data unreadable";
 
-/// Returns the warning that a connected repository stores. It lists only the names of the needs, because evidence
-/// and steps can quote a command with a password.
+/// Returns the warning to store with a connected repository. It lists only the names of the requirements,
+/// because their evidence and remedies can quote a command that contains a password.
 pub(crate) fn to_warning(needs: &[Need]) -> Option<String> {
     let names = Vec::from_iter(needs.iter().map(|need| need.name.as_str())).join(", ");
     (!needs.is_empty()).then(|| format!("Unmet needs, which `temps deploy --dry-run` explains: {names}"))
 }
 
-/// The environment whose needs are shown.
+/// The project and environment whose requirements are shown.
 #[derive(Clone, Copy, Debug)]
 pub struct Application<'a> {
     pub project: &'a str,
@@ -63,7 +63,7 @@ impl Application<'_> {
         }
     }
 
-    /// Lists each need with its evidence, and below it the steps that meet it.
+    /// Formats each requirement with its evidence, followed by the steps that satisfy it.
     pub fn describe(self, needs: &[Need]) -> String {
         let mut lines = Vec::new();
         for need in needs {

@@ -19,7 +19,8 @@ use crate::{SubmitOptions, connection, follow, legacy_defaults, previews, submit
 
 /// Maximum time that a `git push` waits for its deployment to finish.
 const WATCH_TIMEOUT: Duration = Duration::from_secs(60 * 60);
-/// How long a push waits for a new database. It is short, because the project's other pushes wait meanwhile.
+/// Timeout for a new database to be created. It is short, because this push blocks the project's other
+/// pushes.
 const DATABASE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Runs deployments with the same output as `temps deploy`.
@@ -68,7 +69,7 @@ impl SubmittedDeployment {
         self.accepted.deployment
     }
 
-    /// Returns the warnings to keep for users who did not see the output. Each is one line.
+    /// Returns one-line warnings to store for users who did not see the deployment's output.
     #[must_use]
     pub fn warnings(&self) -> &[String] {
         &self.job.stored_warnings
@@ -175,8 +176,8 @@ impl Deployer {
         file.spec.commit = Some(commit);
         let job = DeployJob::new(directory, project, environment.clone(), file, missing_file_path)
             .resolve(preview)?;
-        // Keep the caller's name. `resolve` names a preview after its branch, but another branch may already use that
-        // name.
+        // Restore the environment name that the caller chose. `resolve` names a preview after its branch, but
+        // another branch's preview may already have that name.
         let mut job = DeployJob { environment, ..job };
         let idempotency_key = &idempotency_key.unwrap_or_else(new_idempotency_key);
         let options = SubmitOptions {

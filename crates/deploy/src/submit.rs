@@ -1,4 +1,4 @@
-//! The steps of a deployment, from the confirmation to the application's URLs.
+//! Runs the steps of a deployment, from asking for confirmation to printing the application's URLs.
 
 use std::time::{Duration, Instant};
 
@@ -19,7 +19,7 @@ pub struct SubmitOptions<'a> {
     pub confirm_mode: ConfirmMode,
     /// Whether to cancel a deployment in progress instead of waiting for it.
     pub supersede: bool,
-    /// Whether the release stays once it is live, even if it fails.
+    /// Whether to disable the automatic rollback of a release that fails after going live.
     pub no_rollback: bool,
     pub idempotency_key: &'a str,
     /// How long to wait for linked databases that are still being created.
@@ -96,13 +96,14 @@ async fn prepare_source(
             (source, None)
         }
         None => {
-            // Without a quorum, each request first waits for a leader. Send them together, to wait only once.
+            // Send these requests concurrently. Without a quorum, each request waits for a leader, and the
+            // waits would add up.
             let ((), runtimes, databases) =
                 tokio::try_join!(job.apply_defaults(Some(client)), runtimes::detect(client), list_databases)?;
             let build_plan = job.build_plan(runtimes)?;
             warnings::warn_before_build(screen, Some(client), job, &build_plan).await;
-            // Pack before the wait, so that later edits are not deployed. Upload after it, because nodes delete
-            // bundles that stay unused.
+            // Pack before waiting for databases, so that edits made during the wait are not deployed. Upload
+            // after the wait, because nodes delete bundles that stay unused.
             let bundle = pack(screen, job, &build_plan).await?;
             let pack_time = started_at.elapsed();
             databases::wait_until_created(screen, client, job, databases, database_timeout).await;

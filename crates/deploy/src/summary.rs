@@ -9,7 +9,8 @@ use temps_wire::wording::timings;
 
 use crate::screen::escape;
 
-/// Formats the phase of a deployment, with a suffix if it is paused or its release serves again.
+/// Formats the phase of a deployment. Adds a suffix if the deployment is paused, or if its release is serving
+/// traffic again.
 #[must_use]
 pub fn format_phase(d: &Deployment) -> String {
     let pause_suffix = if d.paused.is_empty() { "" } else { ", paused" };

@@ -28,7 +28,8 @@ pub async fn require(
     if let Some(message) = unsupported(&nodes, format, feature) {
         return Err(Failure::new(Code::Conflict, message));
     }
-    // Only warn if a version is unknown. Older nodes hide it from tokens that are limited to projects.
+    // If a node's version is unknown, warn instead of failing. Older nodes hide their version from
+    // project-scoped tokens.
     if let Some((major, minor)) = first_supporting(format)
         && nodes.iter().any(|node| node.version.is_empty())
     {
@@ -46,8 +47,8 @@ pub(crate) async fn require_for_release(
     source: &Source,
     spec: &Spec,
 ) -> Result<(), Failure> {
-    // Do not require support for the commit. It is only displayed, so a cluster that ignores it deploys the
-    // same release.
+    // Ignore `spec.commit` in this check. The field is only displayed, so a cluster that does not support it
+    // still deploys the same release.
     let feature = version::newest_feature(source, &Spec { commit: None, ..spec.clone() });
     require(screen, client, feature.format, feature.name).await
 }

@@ -5,7 +5,7 @@ use temps_wire::proto::Wait;
 
 use crate::screen::escape;
 
-/// Returns indented lines, with the details of each wait below its summary.
+/// Formats each reason for waiting as an indented summary line, followed by its details.
 pub fn format_lines(waits: &[Wait]) -> Vec<String> {
     let lines = waits.iter().flat_map(|wait| {
         let label = if wait.problem { "problem:" } else { "waiting:" };

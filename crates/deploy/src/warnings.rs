@@ -1,4 +1,4 @@
-//! Warns, before deploying, about what the application lacks and about settings that have no effect.
+//! Warns before a deployment about unmet requirements and about settings that have no effect.
 
 use std::collections::BTreeSet;
 
@@ -29,7 +29,7 @@ pub(crate) fn warn_about_preview_priority(screen: &mut Screen, spec: &Spec) {
     }
 }
 
-/// Prints all warnings about a directory. Returns its unmet needs as JSON.
+/// Prints all warnings about the job's directory. Returns the application's unmet requirements as JSON.
 pub async fn warn_before_build(
     screen: &mut Screen,
     client: Option<&Client>,
@@ -44,7 +44,8 @@ pub async fn warn_before_build(
     let caveat = if names.is_some() { "" } else { ", unless the cluster already has it" };
     let [variables, secrets] = names.unwrap_or_default();
     let cluster_variables = &(&variables | &secrets);
-    // Leave out the secrets: these warnings recommend build arguments, which can be read in the image.
+    // Pass only plain variables, not secrets. These warnings recommend build arguments, and anyone with the
+    // image can read a build argument.
     warn_about_unused_settings(screen, variables, job, plan);
     let input = NeedsInput { file: &job.file, plan, context: &job.directory, cluster_variables };
     let Report { needs, is_abandoned, .. } = needs::find(&job.application_directory, input);

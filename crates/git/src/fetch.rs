@@ -153,7 +153,8 @@ impl GitFetcher {
 #[async_trait]
 impl GitClient for GitFetcher {
     async fn heads(&self, origin: &Origin) -> Result<RemoteRefs, String> {
-        // Listing refs needs no objects, but git needs the workspace's sandbox and a directory for `Access`.
+        // Open a workspace although listing refs needs no objects, because git needs the workspace's sandbox,
+        // and `Access` needs a directory.
         let workspace = Workspace::open(&self.caches.0, &origin.project, ObjectFormat::default()).await?;
         let access = Access::prepare(origin, &workspace.path)?;
         let mut remote = Remote::open(&access).map_err(|failure| failure.message)?;

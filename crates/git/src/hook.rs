@@ -62,7 +62,8 @@ struct Hook {
     wait_until: WaitUntil,
     /// The environments of the deployments so far.
     environments: Vec<String>,
-    /// The warnings about `temps.toml` that were printed, so that a push of several refs prints each once.
+    /// The warnings about `temps.toml` that were already printed. A push of several refs prints each only
+    /// once.
     warnings: BTreeSet<String>,
     /// Warnings to include in the report, because nobody sees the hook's output for a fetched commit.
     reported_warnings: Vec<String>,

@@ -11,7 +11,7 @@ use crate::sandbox::Sandbox;
 
 /// Maximum number of bytes read from git's stdout or stderr.
 const MAX_OUTPUT_BYTES: u64 = 16 << 20;
-/// Precedes git's stderr in an error of [`run_git`].
+/// The text that precedes git's stderr in errors from [`run_git`].
 pub(crate) const FAILURE_PREFIX: &str = "git failed on this node: ";
 
 /// Runs git to completion and returns its stdout.

@@ -31,8 +31,8 @@ use request::PushRequest;
 
 /// Number of output chunks buffered for a slow client.
 const OUTPUT_QUEUE_LEN: usize = 16;
-/// Maximum number of refs in one log entry. On a busy node, an entry with thousands could outlast the
-/// leader's lease.
+/// Maximum number of refs in one log entry. On a busy node, processing an entry with thousands of refs could
+/// take longer than the leader's lease.
 const REFS_PER_ENTRY: usize = 250;
 const CHUNK_BYTES: usize = 32 * 1024;
 /// Interval between empty packets, which keep proxies from closing a quiet connection.

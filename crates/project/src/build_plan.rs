@@ -45,7 +45,7 @@ pub enum BuildPlan {
     },
 }
 
-/// The inputs from which the plan was made. Later checks use them instead of reading the files again.
+/// The inputs of the plan. Later checks use these instead of reading the files again.
 #[derive(Clone, Debug)]
 pub struct PlanInputs {
     /// The text of the project's own Dockerfile. Empty if one was generated.

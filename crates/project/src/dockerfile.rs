@@ -29,7 +29,7 @@ pub struct Dockerfile {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Stage {
     pub(crate) base: String,
-    /// Has no trailing slash, so `/` is the empty string.
+    /// The `WORKDIR` without a trailing slash, so `/` is the empty string.
     pub(crate) working_dir: String,
     pub(crate) user: Option<String>,
     pub(crate) variables: BTreeMap<String, String>,
@@ -126,7 +126,7 @@ impl Dockerfile {
     }
 }
 
-/// Returns the absolute form of `path`, without `.`, `..` or a trailing slash. The root is empty.
+/// Returns the absolute form of `path`, without `.`, `..` or a trailing slash. Returns `""` for `/`.
 pub(crate) fn resolve(directory: &str, path: &str) -> String {
     let directory = if path.starts_with('/') { "" } else { directory };
     let mut parts = Vec::new();

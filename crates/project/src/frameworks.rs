@@ -53,7 +53,7 @@ pub fn nextjs_warning(directory: &Directory, dockerfile: &str, text: &str) -> Op
     ])
 }
 
-/// Returns whether tools such as Vite write a variable with this name into the pages that they build.
+/// Returns whether tools such as Vite inline a variable with this name into the built pages.
 #[must_use]
 pub fn is_inlined(name: &str) -> bool {
     const PREFIXES: [&str; 8] = [
@@ -69,7 +69,6 @@ pub fn is_inlined(name: &str) -> bool {
     PREFIXES.iter().any(|prefix| name.starts_with(prefix))
 }
 
-/// Removes the comment lines of a Dockerfile.
 pub(crate) fn without_comments(text: &str) -> String {
     text.lines().filter(|line| !line.trim_start().starts_with('#')).collect::<Vec<_>>().join("\n")
 }

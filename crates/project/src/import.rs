@@ -53,9 +53,9 @@ pub struct ImportResult {
     pub image: Option<String>,
     /// Projects that the application depends on, such as its database.
     pub dependencies: Vec<Dependency>,
-    /// Whether the file has only backing services, such as a database, for an application in the same
-    /// directory. If so, the result must not become that application's `temps.toml`, unless the user chose the
-    /// main service.
+    /// Whether the file defines only backing services, such as a database, and omits the application in the
+    /// same directory. If so, do not save the result as that application's `temps.toml`, unless the user
+    /// chose the main service.
     pub lacks_application: bool,
 }
 
@@ -113,8 +113,8 @@ impl SourceTool {
     }
 }
 
-/// Returns the first file in `directory` that can be imported. A Compose file with only the backing services of
-/// the application in `directory` does not count.
+/// Returns the first importable file in `directory`. Skips a Compose file that defines only backing services,
+/// such as a database, for the application in `directory`.
 #[must_use]
 pub fn find_source(directory: &Path) -> Option<PathBuf> {
     known_files(directory).find(|file| {

@@ -36,15 +36,14 @@ pub struct InitialFile {
     pub summary: String,
     /// Warnings for the user.
     pub notes: Vec<String>,
-    /// What the application needs. `text` has the settings that meet these needs; uncertain ones are commented
-    /// out.
+    /// The application's detected requirements. `text` has settings for them, commented out if uncertain.
     pub needs: Vec<Need>,
     /// The variables that `text` lists without setting them.
     pub variables: Vec<NamedVariable>,
     pub text: String,
 }
 
-/// One way to build the project, and what the application needs with it.
+/// One way to build the project, with the requirements that the application has when built that way.
 struct Candidate {
     document: Document,
     builder: Builder,
@@ -92,7 +91,7 @@ pub fn draft(directory: &Directory, options: InitOptions<'_>) -> Result<InitialF
     Ok(InitialFile { project, builder, summary, notes, needs, variables, text: document.text() })
 }
 
-/// Adds the settings of `need`. If enabling them would make the file invalid, replaces them with advice.
+/// Adds the settings that satisfy `need`. If they would make the file invalid, turns them into advice.
 fn meet(document: &mut Document, need: &mut Need) {
     let mut trial = document.clone();
     need.settings()
@@ -153,7 +152,7 @@ fn choose_build(
     }))
 }
 
-/// Plans the build with `builder`, or with a generated Dockerfile in the detected language, and finds the needs.
+/// Plans the build and detects the application's requirements. If `builder` is `None`, detects the language.
 fn examine(
     directory: &Directory,
     tree: &Tree,
@@ -174,8 +173,8 @@ fn examine(
             AvailableRuntimes::Both,
         )?,
     };
-    // Name the detected member in the file. Commands then run in the workspace's root, and its other applications
-    // are not examined.
+    // Write the detected workspace member to `temps.toml`, so that commands run in the workspace root and the
+    // other applications are not examined.
     if let BuildPlan::Image { generated: Some(detected), .. } = &plan
         && let Some(member) = detected.decisions.iter().find(|decision| decision.subject == "workspace")
         && file.build.steps.member.is_none()
@@ -188,7 +187,7 @@ fn examine(
         tree,
         NeedsInput { file: &file, plan: &plan, context: directory, cluster_variables },
     );
-    // Set the start command first and examine again, because the image and the other needs depend on it.
+    // Apply the start command and examine again, because the image and other requirements depend on it.
     if let Some(mut command) = report.needs.iter().find(|need| need.name == Need::COMMAND).cloned() {
         meet(&mut document, &mut command);
         if document.parse().is_ok_and(|changed| changed.spec != file.spec) {
@@ -210,7 +209,7 @@ fn examine(
 }
 
 impl Candidate {
-    /// Returns the first need that only a different image can meet.
+    /// Returns the first problem that only a different image can fix.
     fn flaw(&self) -> Option<&Need> {
         self.report.needs.iter().find(|need| need.name == Need::IMAGE)
     }

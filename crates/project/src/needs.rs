@@ -29,15 +29,15 @@ const MAX_SEARCHED_BYTES: u64 = 2 << 30;
 /// The message for a project that has exceeded the search budget.
 pub const NOT_EXAMINED: &str = "the application's needs were not examined, because that would take too long";
 
-/// Something that an application needs and does not have.
+/// A requirement of the application that is not yet satisfied, such as a database or a secret key.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Need {
     /// The name to use in `[needs] ignore`: a word such as `database`, or the name of a variable.
     pub name: String,
     pub summary: String,
-    /// The package, file or setting that shows the need.
+    /// The package, file or setting from which the requirement was inferred.
     pub evidence: String,
-    /// The steps that together meet it.
+    /// The steps that together satisfy the requirement.
     pub remedies: Vec<Remedy>,
 }
 
@@ -72,12 +72,12 @@ pub struct Setting {
     pub certainty: Certainty,
 }
 
-/// Decides whether `temps init` writes a setting or a comment.
+/// Decides whether `temps init` writes a setting as an active line or commented out.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Certainty {
     Certain,
-    /// Commented out until `--provision` has run and the given variable has a value. If it were enabled earlier, the
-    /// cluster could reject a deployment that works without it.
+    /// Commented out until `--provision` has run and the given variable has a value. Enabling the setting
+    /// earlier could make the cluster reject a deployment that would otherwise work.
     Waiting(Option<String>),
     Guess,
 }
@@ -87,12 +87,12 @@ pub enum Certainty {
 pub struct NamedVariable {
     pub name: String,
     pub file: String,
-    /// `None` if only the source code mentions the variable. Otherwise the value from another platform's file if
-    /// that is a boolean, or else empty.
+    /// The value from another platform's file, if it is a boolean. Empty for any other value, which may be
+    /// secret. `None` if only the source code mentions the variable.
     pub stated_value: Option<String>,
 }
 
-/// How a random key is written. All but `ShortHex` have 32 random bytes.
+/// The encoding of a generated key. Every format except `ShortHex` encodes 32 random bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum KeyFormat {
     Hex,
@@ -117,7 +117,7 @@ pub struct NeedsInput<'a> {
 
 #[derive(Clone, Debug, Default)]
 pub struct Report {
-    /// The needs that are neither met nor dismissed.
+    /// The requirements that are neither satisfied nor listed in `[needs] ignore`.
     pub needs: Vec<Need>,
     /// Hints for the initial setup that do not justify a warning at each deployment.
     pub notes: Vec<String>,
@@ -158,11 +158,11 @@ fn find_within_budget(tree: &Tree, input: NeedsInput<'_>, bytes: u64) -> Report 
 }
 
 impl Need {
-    /// The name of the needs that only a different image can meet.
+    /// Reported for problems that only a different image can fix.
     pub(crate) const IMAGE: &str = "image";
-    /// The name of the need for a start command that was found in another platform's file.
+    /// Reported when `temps.toml` lacks a start command that a package script or another platform's file has.
     pub(crate) const COMMAND: &str = "command";
-    /// The name of the need for settings that are still commented out, although their variable now has a value.
+    /// Reported when commented-out lines in `temps.toml` wait for a variable that is now set.
     pub const PROVISION: &str = "provision";
 
     fn new(name: impl Into<String>, summary: impl Into<String>, evidence: impl Into<String>) -> Self {
@@ -216,7 +216,7 @@ impl Remedy {
         matches!(self, Remedy::Database { .. } | Remedy::RandomKey { .. })
     }
 
-    /// Returns the variable that gets a value.
+    /// Returns the name of the variable that this remedy sets, if any.
     #[must_use]
     pub fn variable(&self) -> Option<&str> {
         match self {

@@ -9,7 +9,7 @@ use std::rc::Rc;
 
 use regex::bytes::{Captures, Regex, RegexBuilder};
 
-/// The most matches that are returned for one text.
+/// Maximum number of matches to return for one text.
 const MAX_MATCHES: usize = 1_000;
 /// The fixed cost that each search counts against the budget, in addition to the length of its text.
 const BYTES_PER_SEARCH: u64 = 256;
@@ -23,7 +23,7 @@ pub(crate) type Pattern = &'static str;
 #[derive(Clone, Debug)]
 pub(crate) struct Match<'a> {
     pub(crate) range: Range<usize>,
-    /// The first three groups. A group that took no part in the match is empty.
+    /// The first three capture groups. A group that did not match is empty.
     pub(crate) groups: [&'a str; 3],
 }
 
@@ -64,7 +64,7 @@ pub(crate) fn look_up<T: Copy>(table: &[(Pattern, T)], text: &str) -> Option<T> 
     table.iter().find(|(pattern, _)| is_match(pattern, text)).map(|(_, value)| *value)
 }
 
-/// Returns whether the budget allows a search of `text`.
+/// Charges a search of `text` to the budget, and returns whether the search may run.
 fn spend(text: &str) -> bool {
     REMAINING_BYTES.set(REMAINING_BYTES.get().saturating_sub(text.len() as u64 + BYTES_PER_SEARCH));
     REMAINING_BYTES.get() > 0

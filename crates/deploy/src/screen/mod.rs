@@ -180,7 +180,7 @@ impl Screen {
         if self.ask_yes_or_no(question, mode)? { Ok(()) } else { Err(not_confirmed_error()) }
     }
 
-    /// Like [`Screen::confirm`], for a question to which no is a valid answer.
+    /// Like [`Screen::confirm`], but returns `false` instead of an error if the user answers no.
     pub fn ask_yes_or_no(&mut self, question: &str, mode: ConfirmMode) -> Result<bool, Failure> {
         let answer = self.ask_question(question, "[y/N]", mode)?;
         let is_yes = |answer: String| matches!(answer.to_ascii_lowercase().as_str(), "y" | "yes");

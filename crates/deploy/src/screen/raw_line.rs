@@ -1,4 +1,4 @@
-//! Reads a line from a terminal in raw mode, which leaves the echo, the editing keys and Ctrl-C to the program.
+//! Reads a line from a terminal in raw mode, in which the program must handle echo, editing keys and Ctrl-C.
 
 use std::io::{BufRead, Write};
 

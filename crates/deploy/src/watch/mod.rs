@@ -157,8 +157,8 @@ async fn stream_events(
     }
 }
 
-/// Fetches what the deployment waits for. Returns `None` unless the cluster responds at once, so that events
-/// are not delayed.
+/// Fetches the reasons why the deployment is waiting. Returns `None` if the cluster does not respond at once,
+/// so that events are not delayed.
 async fn current_waits(client: &Client, number: u64) -> Option<Vec<Wait>> {
     let detail = timeout_at(Instant::now() + REDRAW_INTERVAL, get_deployment(client, number)).await;
     Some(detail.ok()?.ok()?.deployment?.waiting)

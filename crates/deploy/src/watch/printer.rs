@@ -14,7 +14,7 @@ use crate::{json, timeline, waits};
 /// lines.
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(15);
 
-/// How long the output may be silent before the client asks the cluster what it waits for.
+/// After this long without output, the client asks the cluster why the deployment is waiting.
 const WAITS_INTERVAL: Duration = Duration::from_secs(4);
 
 /// Where and how events are printed.
@@ -33,8 +33,8 @@ pub(super) struct ProgressPrinter {
     board: ProgressBoard,
     status_lines: Option<StatusLines>,
     last_output_at: Instant,
-    /// What the cluster waits for, and when the client asked. The list is not shown if there has been output
-    /// since.
+    /// The reasons why the deployment is waiting, and the time at which they were requested. They are hidden
+    /// if anything has been printed since that time.
     waits: (Vec<Wait>, Instant),
     /// The blockers that the last heartbeat explained. Later heartbeats do not repeat the explanation.
     explained_blockers: Vec<String>,

@@ -24,7 +24,7 @@ pub struct Site<'a> {
     pub path_prefix: &'a str,
 }
 
-/// Where visitors reach a site.
+/// The public URLs of a site, and notes on its pending certificates.
 #[derive(Clone, Debug)]
 pub struct Addresses {
     /// The URLs, joined by "and".
@@ -68,8 +68,8 @@ async fn fetch_addresses(client: &Client, site: Site<'_>) -> Option<Addresses> {
     Some(Addresses { urls, pending_certificates: pending_certificates(&domains, now_ms) })
 }
 
-/// Returns a sentence for each missing certificate that says when it is ordered. It omits why an order
-/// failed, which the list of problems reports.
+/// Returns one sentence per missing certificate, which says when the certificate will be ordered. The cause
+/// of a failed order is omitted, because the list of problems already reports it.
 fn pending_certificates(domains: &ListDomainsResponse, now_ms: u64) -> Vec<String> {
     let is_pending =
         |domain: &&Domain| domains.acme.is_some() && domain.certifiable && domain.certificate.is_none();

@@ -17,8 +17,8 @@ pub(super) fn resolve(address: &str, parent: &Url, server: &Url, server_path: &s
     };
     let prefix = match url.scheme() {
         "http" | "https" => "",
-        // Drop the port and add the server's path. An address with one of these protocols has neither the web
-        // server's port nor its path.
+        // Convert to a web address: drop the port, which is not the web server's, and prepend `server_path`,
+        // which SSH and Git addresses omit.
         "ssh" | "git+ssh" | "git" => {
             url.set_port(None).ok()?;
             server_path

@@ -12,7 +12,7 @@ const MIN_ATTEMPT_TIME: Duration = Duration::from_secs(1);
 const MAX_DELAY: Duration = Duration::from_secs(30 * 60);
 /// The delays before the last attempt add up to more than an hour.
 const MAX_ATTEMPTS: u32 = 13;
-/// How long a commit must fail before its error no longer counts as a brief outage.
+/// Failures that last longer than this are no longer treated as a temporary outage.
 const BRIEF_OUTAGE: Duration = Duration::from_secs(10 * 60);
 
 /// The failing commits, by project and ref. A new leader starts without any.

@@ -28,8 +28,8 @@ use crate::protocol::FetchedCommit;
 const MAX_SUBMODULES: usize = 256;
 /// Directory in the hook's repository that receives the content of Git LFS files.
 const LFS_DIR: &str = "lfs";
-/// Time limit for all downloads from addresses that the default branch does not use. It is short, because the
-/// repository's other commits wait meanwhile, including those for production.
+/// Total timeout for downloads from addresses that the default branch does not use. It is short, because
+/// these downloads block the repository's other commits, including those for production.
 const UNTRUSTED_TIME: Duration = Duration::from_secs(120);
 const UNTRUSTED_HELP: &str = "the default branch does not use this address; add it there first";
 

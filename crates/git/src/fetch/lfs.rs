@@ -42,7 +42,7 @@ pub(super) async fn download(servers: &[Remote], files: &[LfsFile], directory: &
     missing.retain(|file| !directory.join(&file.oid).exists());
     let mut first_failure: Option<Failure> = None;
     for server in servers {
-        // Any server after the first belongs to a fork.
+        // Every server after the first hosts a fork of the repository.
         let is_fork = first_failure.take().is_some();
         for batch in std::mem::take(&mut missing).chunks(BATCH_SIZE) {
             let response = request_batch(server, batch).await.map_err(|failure| {

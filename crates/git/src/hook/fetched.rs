@@ -64,8 +64,8 @@ impl Hook {
         Ok(())
     }
 
-    /// Returns the fetched commit's tree with its submodules and Git LFS files. Returns `None` for a push, and if
-    /// the commit is to be deployed without them.
+    /// Returns the fetched commit's tree, including its submodules and Git LFS files. Returns `None` if the
+    /// commit was pushed rather than fetched, or if it is to be deployed without those files.
     pub(super) async fn fetch_complete_tree(
         &mut self,
         target: &DeployTarget,
@@ -78,8 +78,8 @@ impl Hook {
             Ok(tree) => return Ok(Some(tree)),
             Err(failure) => failure,
         };
-        // Retry for a while, but not forever, because a server that is gone for good looks like one that is
-        // only down.
+        // Retry only for a limited time, because a server that was shut down permanently cannot be
+        // distinguished from a temporary outage.
         if is_retryable(&failure) && !fetched.keeps_failing {
             return Err(failure);
         }

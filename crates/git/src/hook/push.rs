@@ -267,8 +267,8 @@ impl Hook {
         }
         let hint = rollback_hint(&project, environment);
         self.note_not_deployed(&seen, &format!("deployed to {environment} before; {hint}"));
-        // Skip tags that predate the last deployment if old refs may have been forgotten. Such a tag looks
-        // new, and may have a higher version than the tag that was just created.
+        // If the cluster may have dropped its records of old refs, skip tags that predate the last
+        // deployment. Such a tag looks new, and could be chosen over the new tag if it has a higher version.
         let is_ambiguous = push.may_have_forgotten && new_tags.len() > 1;
         let (forgotten, new_tags): (Vec<_>, Vec<_>) = new_tags
             .into_iter()

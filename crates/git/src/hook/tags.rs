@@ -65,8 +65,8 @@ pub(super) fn is_superseded(tag: &RefUpdate, history: &[PastDeployment], is_alon
     })
 }
 
-/// Returns whether the tag was created before the last deployment. Allows for a tag's date having only whole
-/// seconds.
+/// Returns whether the tag was created before the last deployment that did not fail. Allows a margin of one
+/// second, because Git rounds dates down to whole seconds.
 pub(super) fn predates_a_deployment(tag: &RefUpdate, history: &[PastDeployment]) -> bool {
     let last = history.iter().find(|past| !past.has_failed);
     last.is_some_and(|past| created_ms(tag).saturating_add(1_000) <= past.created_ms)

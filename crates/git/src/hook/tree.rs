@@ -124,7 +124,7 @@ pub(super) fn read_project_file(commit: &str, directory: &str) -> Result<Project
     file::from_text(&path, &text, PREVIEW_ENVIRONMENT).map_err(Failure::usage)
 }
 
-/// Returns the text of a commit or an annotated tag, or nothing if it cannot be read.
+/// Returns the text of a commit or an annotated tag, or an empty string if it cannot be read.
 pub(super) fn object_text(name: &str) -> String {
     String::from_utf8_lossy(&read_object(name).unwrap_or_default().1).into_owned()
 }

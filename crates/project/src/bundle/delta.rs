@@ -27,7 +27,7 @@ use super::retime::Retimed;
 pub use temps_core::limits::MIN_BUNDLE_BYTES;
 
 const MAX_ARCHIVE_BYTES: u64 = 4 << 30;
-/// Bounds the time and the disk space that a small input can cost.
+/// Limits decompression, so that a small input cannot use much time or disk space.
 const MAX_COMPRESSION_RATIO: u64 = 32;
 const MIN_CHUNK_BYTES: usize = 16 << 10;
 const AVERAGE_CHUNK_BYTES: usize = 64 << 10;
@@ -35,14 +35,14 @@ const MAX_CHUNK_BYTES: usize = 256 << 10;
 const MAX_CHUNKS: usize = (MAX_ARCHIVE_BYTES / MIN_CHUNK_BYTES as u64) as usize;
 /// Limits a decoder's memory to 8 MiB.
 const MAX_WINDOW_LOG: u32 = 23;
-/// Room for the headers of a bundle's first entry, with a long name and a long link target.
+/// Enough bytes for the headers of a bundle's first entry, even with a long name and link target.
 const MAX_FIRST_ENTRY_BYTES: u64 = 64 << 10;
 /// Length of a chunk's hash. Half of a SHA-256 is enough, because the digest of the whole bundle is verified.
 const HASH_BYTES: usize = 16;
 const INDEX_ENTRY_BYTES: usize = HASH_BYTES + size_of::<u64>();
 const LITERAL: u64 = u64::MAX;
 
-/// Lists the chunks of a base.
+/// Returns the index of `base`: the hash and length of each chunk.
 ///
 /// # Errors
 /// Fails if the base cannot be decompressed, or is too large.
@@ -55,8 +55,8 @@ pub fn index(base: &File) -> io::Result<Vec<u8>> {
     Ok(index)
 }
 
-/// Writes `bundle` to the empty file `out`, as a delta against the base that has `index`. Returns the delta's size, or
-/// `None` if it would save less than a tenth. Calls `on_progress` for each chunk, and stops if that fails.
+/// Writes `bundle` to the empty file `out`, as a delta against the base that `index` describes. Returns the
+/// delta's size, or `None` if it saves less than 10%. Calls `on_progress` per chunk, and stops if that fails.
 ///
 /// # Errors
 /// Fails if the index is invalid, the bundle is too large, or a file cannot be read or written.

@@ -86,7 +86,7 @@ fn pack_once(
     })
 }
 
-/// Returns the writer that turns a tar archive into a bundle of at most `limit` bytes.
+/// Returns a writer that compresses a tar archive into a bundle of at most `limit` bytes.
 pub(super) fn compressor(file: File, limit: u64) -> io::Result<zstd::Encoder<'static, ArchiveWriter>> {
     zstd::Encoder::new(ArchiveWriter { file, hasher: Sha256::new(), bytes_written: 0, limit }, ZSTD_LEVEL)
 }

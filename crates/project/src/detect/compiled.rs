@@ -158,7 +158,7 @@ pub(super) struct Runtime<'a> {
     pub(super) start: &'a str,
     pub(super) user: u32,
     pub(super) variables: Vec<(&'static str, &'static str)>,
-    /// The variable from which the framework reads its port, if that is not `PORT`.
+    /// The variable from which the framework reads its port. `None` if it reads `PORT`.
     pub(super) port_variable: Option<&'static str>,
     /// The Debian packages to run with, or `None` if the program needs no operating system.
     pub(super) packages: Option<Vec<&'static str>>,

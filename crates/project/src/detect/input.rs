@@ -67,8 +67,8 @@ impl<'a> DetectInput<'a> {
         range.rsplit_once("||").filter(|_| !self.has_new_defaults()).map_or(range, |(_, last)| last.trim())
     }
 
-    /// Returns the [web command](Self::web_command), but only with the [new defaults](Self::has_new_defaults), which
-    /// allow adapting the image to it.
+    /// Like [`Self::web_command`], but returns `None` for environments that were created before version 0.16.
+    /// Only newer environments have their image adapted to the command.
     pub(super) fn supported_web_command(self) -> Option<&'a str> {
         self.web_command().filter(|_| self.has_new_defaults())
     }

@@ -153,8 +153,7 @@ pub(crate) fn detect(input: DetectInput<'_>) -> Result<DetectedProject, ProjectE
     })
 }
 
-/// Returns the packages that the tree's top directory declares, in all languages. A manifest that cannot be read
-/// contributes none.
+/// Returns the packages that the top-level manifests declare, in any language. Skips unreadable manifests.
 pub(crate) fn package_names(tree: &Tree) -> BTreeSet<String> {
     let readers = [
         node::package_names,
@@ -232,9 +231,8 @@ fn detect_language(input: DetectInput<'_>, report: &mut Report) -> Result<Langua
     Ok(language)
 }
 
-/// Returns whether `package.json` starts the application's server. If not, it may only build the frontend of an
-/// application in another language. This runs before the language is known, so it cannot use a table of
-/// frameworks.
+/// Returns whether `package.json` starts the server, rather than only building a frontend for an application
+/// in another language. Runs before the language is known, so it cannot use the framework tables.
 fn starts_node_server(tree: &Tree) -> bool {
     let is_python = |line: &str| ["gunicorn", "uvicorn", "python"].iter().any(|name| line.contains(name));
     let is_node =

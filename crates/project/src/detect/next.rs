@@ -43,7 +43,7 @@ impl NextInputs {
         })
     }
 
-    /// Returns the inputs that both applications need, for a build that includes both.
+    /// Merges the inputs of two applications in one build. An input is needed only if both need it.
     pub(super) fn common(self, other: Self) -> Self {
         Self {
             needs_action_key: self.needs_action_key && other.needs_action_key,

@@ -7,7 +7,7 @@ use pep440_rs::VersionSpecifier;
 
 use super::version::parse_exact_version;
 
-/// The known release lines. A range can also select a version that it names, such as a newer one.
+/// The known release lines. A version that a range names can be picked even if it is not listed here.
 pub(super) const NODE_LINES: &[&str] = &["10", "12", "14", "16", "18", "20", "22", "24", "25", "26"];
 pub(super) const PNPM_LINES: &[&str] = &["7", "8", "9", "10", "11"];
 pub(super) const PYTHON_LINES: &[&str] = &["3.7", "3.8", "3.9", "3.10", "3.11", "3.12", "3.13", "3.14"];
@@ -22,7 +22,7 @@ pub(super) fn npm_tag(range: &str, default: &str, lines: &[&str]) -> Option<Stri
     pick(range, default, lines, |tag| npm_allows(range, tag))
 }
 
-/// Picks a tag for a range such as `>=3.10,!=3.13.*`. It may use Poetry's `^`, `~` and `||`, which are npm's.
+/// Picks a tag for a range such as `>=3.10,!=3.13.*`. Poetry's `^`, `~` and `||` work as in npm.
 pub(super) fn pep440_tag(range: &str, default: &str, lines: &[&str]) -> Option<String> {
     pick(range, default, lines, |tag| {
         let allows = |clause: &str| match clause.trim().parse::<VersionSpecifier>() {

@@ -62,7 +62,7 @@ impl Tree {
         self.files.get(path).map_or("", |text| text.get_or_init(|| read().unwrap_or_default()))
     }
 
-    /// Returns a warning if a manifest has been too expensive to parse.
+    /// Returns a warning if a manifest was skipped because parsing it would need too much memory.
     pub(crate) fn skipped_manifest_warning(&self) -> Option<String> {
         let path = self.source.as_ref()?.first_skipped_manifest.get()?;
         Some(format!(

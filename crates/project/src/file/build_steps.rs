@@ -15,7 +15,7 @@ pub struct BuildSteps {
     /// The command that builds the application.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub command: Option<String>,
-    /// The directory of the workspace member to build and serve. Needs no quotes in a shell.
+    /// The directory of the workspace member to build and serve. It is safe to use unquoted in a shell.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub member: Option<String>,
     /// What the build produces: a static site's directory, or a compiled program. Needs no quotes in a shell.

@@ -78,7 +78,7 @@ pub struct ProjectFile {
     pub preview: PreviewSettings,
     /// Files to mount into containers: maps each container path to its source file. See [`read_files`].
     pub files: BTreeMap<String, String>,
-    /// `[needs] ignore`: the detected needs that the user has dismissed.
+    /// `[needs] ignore`: the names of the detected requirements that the user does not want reported.
     pub ignored_needs: BTreeSet<String>,
     /// Whether the file explicitly sets `[routes] affinity` for this environment.
     pub sets_affinity: bool,

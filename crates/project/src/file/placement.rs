@@ -1,4 +1,4 @@
-//! Reads `[volumes]`, `[storage]` and `[placement]`: which data instances keep, and which nodes may run them.
+//! Reads `[volumes]`, `[storage]` and `[placement]`, which configure persistent data and node selection.
 
 use std::collections::{BTreeMap, BTreeSet};
 

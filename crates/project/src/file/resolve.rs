@@ -68,8 +68,8 @@ pub(super) fn resolve(
             apply_overrides(Spec { processes, ..Spec::default() }, overrides, &mut problems);
         }
     }
-    // Do not require a build secret from the cluster if this file gives it a value, unless it is listed as
-    // required.
+    // A build secret that has a value in this file need not exist in the cluster, unless `[secrets] required`
+    // lists it.
     let required: BTreeSet<_> = raw.secrets.required.iter().flatten().map(Spanned::get_ref).collect();
     spec.secrets.retain(|name| {
         required.contains(name)

@@ -1,7 +1,7 @@
 //! Defines the valid keys of `temps.toml` and suggests corrections for unknown ones.
 
 mod json;
-// Each key stays on one line.
+// Skip rustfmt, so that each key stays on one line.
 #[rustfmt::skip]
 mod keys;
 #[cfg(test)]
@@ -22,9 +22,9 @@ static ROOT_KEYS: LazyLock<Vec<Key>> = LazyLock::new(keys::root);
 struct Key {
     name: &'static str,
     kind: ValueKind,
-    /// What editors show. For an unsupported key, this is the reason.
+    /// The help text that editors show. For an unsupported key, it explains why the key is rejected.
     description: &'static str,
-    /// Needed only for a default that [`FileView`](super::FileView) leaves out.
+    /// The default value. Set it only if [`FileView`](super::FileView) omits the key's default.
     default: Option<serde_json::Value>,
 }
 

@@ -6,7 +6,7 @@ use toml::de::{DeTable, DeValue};
 use super::problem::Problem;
 use crate::parse_cost::{self, MAX_PARSED_BYTES};
 
-/// Bounds the cost of validation, which copies the processes for each environment's overrides.
+/// Limits validation time, because validation copies all processes once per environment.
 const MAX_ENVIRONMENTS: usize = 256;
 
 /// Refuses a text whose parsing would take too much memory. Two parsed copies exist at the same time.
@@ -18,8 +18,7 @@ pub(super) fn check_parse_cost(text: &str) -> Result<(), Problem> {
         .help("remove some, or split the application into several projects"))
 }
 
-/// Returns the first section or list with too many entries. The recursion is safe, because the parser limits
-/// the depth.
+/// Returns the first section or list with too many entries. The parser's depth limit bounds the recursion.
 pub(super) fn find_oversized(table: &DeTable<'_>) -> Option<Problem> {
     table.iter().find_map(|(key, value)| {
         let name: &str = key.get_ref();

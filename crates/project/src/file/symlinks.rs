@@ -1,4 +1,4 @@
-//! `[build.symlinks]`: redirects files that an application keeps among its code, so that they can be on a volume.
+//! `[build.symlinks]`: links paths inside the application's code directory to paths on a volume.
 
 use std::collections::BTreeMap;
 
@@ -29,8 +29,9 @@ pub(super) fn parse(raw: &raw::Build, problems: &mut Problems) -> BTreeMap<Strin
 }
 
 impl BuildRules {
-    /// Returns the Dockerfile with steps that create the links, or `None` if there are no links. An existing file
-    /// at a link's path moves to the link's target, so that the engine copies it into a new volume.
+    /// Appends steps that create the links to `dockerfile`. Returns `None` if there are no links. A file that
+    /// already exists at a link's path is moved to the target, so that the engine copies it into a new
+    /// volume.
     pub(crate) fn with_symlinks(&self, dockerfile: &str) -> Option<String> {
         if self.symlinks.is_empty() {
             return None;

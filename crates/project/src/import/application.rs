@@ -17,13 +17,12 @@ const PACKAGE_DIRECTORIES: [&str; 3] = ["node_modules", "vendor", "venv"];
 /// Minimum number of source files for an application. Fewer may just be a database's maintenance scripts.
 const MIN_CODE_FILES: usize = 10;
 
-/// Returns whether `directory` contains an application's source. A manifest that only lists tools does not
-/// count.
+/// Returns whether `directory` contains application source code. A manifest that only lists tools is ignored.
 pub(super) fn is_in(directory: &Path) -> bool {
     let tree = detect::scan(&Directory::local(directory));
     let is_detected = || detect::detect(DetectInput { tree: &tree, file: &ProjectFile::default() }).is_ok();
     let mut entries = list_entries(directory);
-    // Leave the top-level `package.json` to detection, because it may only list tools.
+    // Ignore the top-level `package.json` here, because it may only list tools. `is_detected` checks it.
     entries.retain(|path| {
         !path.ends_with("package.json") && !PACKAGE_DIRECTORIES.iter().any(|name| path.ends_with(name))
     });

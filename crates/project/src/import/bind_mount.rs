@@ -12,11 +12,11 @@ use super::node::Node;
 use super::placeholder;
 use super::values::{has_word, is_inside, is_relative};
 
-/// Words in the names of directories with data.
+/// Words that mark a directory name as holding persistent data.
 const DATA_WORDS: &str = "data appdata userdata pgdata db database databases sqlite storage state upload uploads \
     media mediafiles files attachments avatars documents photos backup backups instance letsencrypt acme";
-/// Words in the names of directories that need no volume: a build or an operator fills them, or they are
-/// disposable.
+/// Words that mark a directory as needing no volume, because it is disposable, or a build or operator fills
+/// it.
 const OTHER_WORDS: &str = "src lib modules vendor venv deps bundle packages dist build out bin obj target next \
     nuxt public static staticfiles assets templates migrations cache tmp temp log logs coverage test tests env \
     htmlcov report certs ssl tls ssh secrets nginx";
@@ -42,7 +42,7 @@ pub(super) enum Image {
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Content {
     Data,
-    /// Data that cannot be a volume, because a volume is a directory.
+    /// A single database file. It needs to persist, but only a directory can be a volume.
     DatabaseFile,
     /// Code, configuration or a part of the host.
     NoData,
@@ -50,7 +50,7 @@ pub(super) enum Content {
 }
 
 impl Content {
-    /// Classifies a writable mount. A relative `source` starts in `root`.
+    /// Classifies a writable mount. A relative `source` is resolved against `root`.
     pub(super) fn of(root: &Path, source: &str, target: &str, image: Image) -> Self {
         // Inspect only relative sources. An absolute path refers to the server, not to this machine.
         let local = is_relative(source).then(|| root.join(source)).filter(|path| path.exists());
@@ -75,8 +75,7 @@ impl Content {
         let has_code = matches!(name_of(source), "." | "..") || files.iter().any(|path| is_code(path));
         let is_named = has_data_name(source) || has_data_name(target);
         let has_other_name = [source, target].iter().any(|path| has_word(name_of(path), OTHER_WORDS));
-        // A directory that is empty in the repository probably holds data, because only the container can
-        // fill it.
+        // Assume that a directory that is empty in the repository holds data that the container writes.
         let is_left_empty = files.is_empty()
             && is_inside(source)
             && placeholder::first(source).is_none()

@@ -33,7 +33,7 @@ use super::secrets::{MAX_KNOWN, is_secret};
 use super::traefik::Labels;
 use super::{ImportOptions, parent_of, placeholder};
 
-/// Number of links from which the import adds a note about their memory use.
+/// With this many links or more, the import adds a note about their memory use.
 const MANY_LINKS: usize = 20;
 
 /// What the import of one service needs to know about the others.
@@ -225,7 +225,7 @@ fn add_common_notes(drafts: &mut [Draft], file: &Node, groups: &[Group<'_>]) {
             let is_named = !service.node["volumes"][target]["source"].is_null();
             projects_by_volume.entry(is_named.then_some(source)).or_default().insert(group.project.as_str());
         }
-        // Mark these keys as handled, because the order in which the projects are deployed replaces them.
+        // Mark `depends_on` as handled, because the import expresses it as the projects' deployment order.
         service.node["depends_on"].mark_entered();
         for (_, dependency) in service.node["depends_on"].entries() {
             dependency.mark_keys_used(&["condition", "required"]);

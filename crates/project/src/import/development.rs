@@ -1,4 +1,4 @@
-//! Warns about imported settings that are meant for a developer's machine. They are kept as they are.
+//! Warns about imported settings that are meant for local development, but does not change them.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -42,10 +42,10 @@ const COMMANDS: [&str; 29] = [
     "spring-boot:run",
     "bootRun",
 ];
-/// Programs that are for development if they have no subcommand, such as Rails's `bin/dev`.
+/// Programs that start a development server when run without a subcommand, such as Rails's `bin/dev`.
 const PROGRAMS: [&str; 3] = ["dev", "air", "vite"];
 const SCRIPT_RUNNERS: [&str; 6] = ["npm", "yarn", "pnpm", "bun", "turbo", "make"];
-/// Words in the names of scripts, build stages, Dockerfiles and modes.
+/// Words that mark a script, build stage, Dockerfile or mode as meant for development.
 const NAMES: &str = "dev develop development devcontainer local sail watch";
 const MODE_VARIABLES: [&str; 8] = [
     "NODE_ENV",
@@ -60,8 +60,7 @@ const MODE_VARIABLES: [&str; 8] = [
 const DEBUG_VARIABLES: [&str; 4] = ["DEBUG", "APP_DEBUG", "DJANGO_DEBUG", "FLASK_DEBUG"];
 const MAX_PACKAGE_BYTES: usize = 128 << 10;
 
-/// Inserts a first note that lists the development settings, if there are any. `root` is the application's
-/// directory.
+/// Prepends a note that lists any development settings. `root` is the application's directory.
 pub(super) fn warn(draft: &mut Draft, root: &Path) {
     let signs = [command_signs(draft, root), setting_signs(draft)].concat();
     if !signs.is_empty() {
@@ -122,8 +121,8 @@ fn stage_command<'a>(dockerfile: &'a str, target: Option<&str>) -> &'a str {
     command
 }
 
-/// Describes the sign of a development setup in `line`, or in a package script that it runs. The result never quotes
-/// the command, which may contain secrets.
+/// Looks for a development command in `line` and in the package scripts that it runs, and describes the
+/// match. The description never quotes the whole command, which may contain secrets.
 fn find_sign(line: &str, scripts: &serde_json::Value) -> Option<String> {
     let mut seen_scripts = BTreeSet::new();
     line.split(['&', ';', '|', '\n']).find_map(|command| {

@@ -22,8 +22,8 @@ pub(super) fn candidates(tree: &Tree) -> Vec<&str> {
     others.sort_by_key(|path| {
         (!path.contains("prod"), !is_match(r"web|app|default|Dockerfile$", path), path.len())
     });
-    // Choose none if Dockerfiles are in several directories, unless one is for production. They probably
-    // belong to different applications.
+    // If the Dockerfiles are in several directories, they probably belong to different applications. In that
+    // case, choose one only if its path contains `prod`.
     let best = others.first().filter(|best| {
         best.contains("prod") || others.iter().all(|path| split_path(path).0 == split_path(best).0)
     });

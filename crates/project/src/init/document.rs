@@ -1,4 +1,4 @@
-//! The text of a first `temps.toml`, with a comment that explains each line.
+//! Builds the text of the initial `temps.toml`, with a comment that explains each line.
 
 use std::collections::BTreeMap;
 
@@ -33,7 +33,7 @@ pub(super) struct Document {
 }
 
 impl Document {
-    /// Adds a line, in place of an earlier one with the same key and certainty.
+    /// Adds a setting, and replaces any earlier setting with the same key and certainty.
     pub(super) fn set(&mut self, setting: Setting, comment: &str) {
         self.lines.retain(|(other, _)| {
             (&other.section, &other.key, &other.certainty)
@@ -42,7 +42,7 @@ impl Document {
         self.lines.push((setting, printable(comment)));
     }
 
-    /// Returns the settings, or the first problem.
+    /// Parses the generated text. The error is the message of the first problem.
     pub(super) fn parse(&self) -> Result<ProjectFile, String> {
         let problem =
             |problems: Vec<file::Problem>| problems.into_iter().next().map(|problem| problem.message);
@@ -56,8 +56,8 @@ impl Document {
         });
         let mut text = HEADER.to_owned();
         for section in lines.chunk_by(|first, second| first.0.section == second.0.section) {
-            // Comment out a header only if its section would be invalid. Other headers stay active, so that an
-            // uncommented line cannot end up in the section above.
+            // Comment out a header only if its section would be invalid. Keep other headers, so that a line
+            // that the user uncomments later does not end up in the previous section.
             let name = &section[0].0.section;
             let is_off = SECTIONS_WITH_COMMAND.iter().any(|start| name.starts_with(start))
                 && !section.iter().any(|(setting, _)| setting.is_certain());
@@ -83,8 +83,8 @@ impl Document {
         text
     }
 
-    /// Lists the variables as comments. Those from example and platform files get one line each. Those that
-    /// only the code reads are mostly optional, so they share lines.
+    /// Lists the variables as comments. A variable from an example file or another platform's file gets its
+    /// own line. Variables found only in source code are mostly optional, so they share lines.
     fn list_variables(&self) -> String {
         let (mut stated, mut read) = (BTreeMap::<_, String>::new(), BTreeMap::<_, Vec<_>>::new());
         for NamedVariable { name, file, stated_value } in &self.variables {

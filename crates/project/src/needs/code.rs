@@ -4,9 +4,9 @@
 use crate::detect::split_path;
 use crate::pattern::{capture, find_all, is_match};
 
-/// How far a statement is followed in each direction.
+/// Maximum number of bytes to scan in each direction for the start or end of a statement.
 const MAX_STATEMENT_BYTES: usize = 400;
-/// How far a block is followed in each direction.
+/// Maximum number of bytes to scan in each direction for the start or end of a block.
 const MAX_BLOCK_BYTES: usize = 8_000;
 
 /// Returns the text from the start of the statement up to `position`.
@@ -37,7 +37,7 @@ pub(super) fn statement(code: &str, position: usize) -> &str {
     text
 }
 
-/// Cuts an expression at the first bracket that closes something outside it.
+/// Truncates an expression at its first unmatched closing bracket.
 pub(super) fn until_enclosing_bracket(expression: &str) -> &str {
     let mut depth = 0;
     let end = find_all(r#""[^"\n]*"|'[^'\n]*'|[()\[\]{}]"#, expression).into_iter().find(|found| {
@@ -67,7 +67,7 @@ pub(super) fn enclosing_blocks(code: &str, position: usize) -> String {
     heads
 }
 
-/// Returns the lines below the one at `position` that are indented further.
+/// Returns the indented block that follows the line at `position`.
 pub(super) fn block(code: &str, position: usize) -> &str {
     let level = indentation(before(code, position));
     let text = &code[position..code.floor_char_boundary(position + 4 * MAX_BLOCK_BYTES)];
@@ -88,7 +88,7 @@ pub(super) fn value(expression: &str) -> Option<&str> {
     capture(r"(?i)^\s*(true|false|\d+)\b", expression).or_else(|| literals(expression).first().copied())
 }
 
-/// Returns the directory of a file, which is empty at the top.
+/// Returns the directory of a file, or an empty string for a top-level file.
 pub(super) fn parent(path: &str) -> &str {
     split_path(path).0
 }

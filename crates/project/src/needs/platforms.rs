@@ -29,9 +29,9 @@ pub(super) struct Stated<'a> {
 
 #[derive(Debug, Default)]
 pub(super) struct Platforms<'a> {
-    /// Commands by the name of their process. As in a Procfile, `web` and `release` are among them.
+    /// Commands, keyed by process name. As in a Procfile, the names include `web` and `release`.
     pub(super) commands: BTreeMap<String, Stated<'a>>,
-    /// The paths in the container at which something is mounted.
+    /// The mount points in the container.
     pub(super) mounts: Vec<Stated<'a>>,
     pub(super) variables: Vec<(String, Stated<'a>)>,
     /// The files that could not be parsed, with the reasons.
@@ -151,8 +151,7 @@ impl<'a> Platforms<'a> {
         };
         self.add_command(path, "web", Some(&command(main)));
         self.add_variables(path, &main["environment"]);
-        // Take workers and volumes from one file only, because several files may list the same ones under
-        // different names.
+        // Take workers and volumes from one file only, because other files may repeat them under other names.
         let is_main_file = is_match(r"prod|compose\.y", path);
         if is_main_file && self.commands.keys().all(|name| name == "web" || name == "release") {
             for (name, service) in rest {

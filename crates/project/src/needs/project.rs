@@ -1,4 +1,4 @@
-//! The facts about a project from which the rules derive its needs.
+//! Collects the facts about a project that the rules use to detect its requirements.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -27,7 +27,7 @@ const MAX_MANIFESTS: usize = 32;
 /// Maximum number of bytes that are examined in each source file.
 const MAX_SOURCE_BYTES: usize = 400 << 10;
 const MAX_TOTAL_SOURCE_BYTES: usize = 6 << 20;
-/// A source with a longer path is skipped, because each variable that it reads keeps a copy of the path.
+/// Source files with longer paths are skipped to save memory, because each variable read stores the path.
 const MAX_SOURCE_PATH_BYTES: usize = 256;
 
 #[derive(Debug)]
@@ -35,7 +35,7 @@ pub(super) struct Project<'a> {
     pub(super) tree: &'a Tree,
     pub(super) input: NeedsInput<'a>,
     pub(super) spec: &'a Spec,
-    /// The files that can matter in production: configuration first, and then the rest by depth.
+    /// The files that can matter in production. Configuration files come first, then the rest by depth.
     pub(super) paths: Vec<&'a str>,
     pub(super) sources: Vec<Source<'a>>,
     packages: BTreeSet<String>,
@@ -43,7 +43,7 @@ pub(super) struct Project<'a> {
     pub(super) django: Option<&'a str>,
     /// The application's `package.json`.
     pub(super) manifest: serde_json::Value,
-    /// The project's own or the generated Dockerfile. It is empty for a bundle.
+    /// The Dockerfile that is built, whether the project's own or a generated one. Empty for a bundle.
     pub(super) dockerfile: Dockerfile,
     pub(super) platforms: Platforms<'a>,
     pub(super) scripts: Scripts<'a>,
@@ -64,13 +64,13 @@ pub(super) struct Source<'a> {
 /// A condition in a table of rules.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Clue {
-    /// The name of a declared package matches.
+    /// True if the name of a declared package matches.
     Package(Pattern),
-    /// The path of a file matches.
+    /// True if the path of any file matches.
     File(Pattern),
-    /// The source code matches.
+    /// True if any source code matches.
     Code(Pattern),
-    /// The source code matches nowhere.
+    /// True if no source code matches.
     NoCode(Pattern),
 }
 
@@ -122,7 +122,7 @@ impl<'a> Project<'a> {
         project
     }
 
-    /// If all `clues` hold, describes them for the user.
+    /// Returns the matching packages and files as text for the user, or `None` if any clue is false.
     pub(super) fn evidence(&self, clues: &[Clue]) -> Option<String> {
         let mut parts = Vec::new();
         for clue in clues {
@@ -150,7 +150,7 @@ impl<'a> Project<'a> {
         self.package(name).is_some()
     }
 
-    /// Returns whether the name of a link, or the project that it leads to, matches.
+    /// Returns whether `name` matches the host name or the target project of any network link.
     pub(super) fn has_link(&self, name: Pattern) -> bool {
         self.spec.network.links.iter().any(|(host, project)| is_match(name, host) || is_match(name, project))
     }
@@ -203,7 +203,7 @@ impl<'a> Project<'a> {
         path.trim_end_matches(".py").trim_end_matches("/__init__").replace('/', ".")
     }
 
-    /// Returns where a directory of the project is in the image.
+    /// Maps a directory of the project to its path in the image.
     pub(super) fn image_path(&self, directory: &str) -> String {
         let (image, path) = (&self.dockerfile.image, resolve("", directory));
         let is_inside = |top: &str| top.is_empty() || is_within(&path, top);
@@ -216,15 +216,15 @@ impl<'a> Project<'a> {
         }
     }
 
-    /// Prefixes a command that does not listen with a value for `PORT`, if the application requires that
-    /// variable in every process.
+    /// Prefixes `command` with a dummy `PORT` if the application requires it even in processes that do not
+    /// listen.
     pub(super) fn with_port(&self, command: &str) -> String {
         let is_missing = !self.dockerfile.image.variables.contains_key("PORT")
             && self.has_code(r#"(?m)^\s*PORT: [\w.]+\(\)(\.required\(\))?,|environ\[["']PORT["']\]"#);
         if is_missing { format!("export PORT=8080 && {command}") } else { command.to_owned() }
     }
 
-    /// Returns the line that runs `command` in a directory of the project, with the project's packages.
+    /// Returns a shell line that runs `command` in `directory`, through a runner such as `uv run` if needed.
     pub(super) fn command_in(&self, directory: &str, command: &str) -> String {
         let runner =
             pattern::capture(r"\b((?:uv|poetry|pipenv|pdm) run )", &self.startup).unwrap_or_default();
@@ -243,7 +243,7 @@ impl<'a> Project<'a> {
     }
 }
 
-/// Returns the paths to examine, without tests, development settings, and the applications beside a workspace's
+/// Returns the paths to examine. Omits tests, development settings, and workspace applications other than
 /// `member`.
 fn relevant_paths<'a>(tree: &'a Tree, member: Option<&str>) -> Vec<&'a str> {
     let has_production_settings = tree.paths().any(|path| is_match(PRODUCTION_SETTINGS, path));

@@ -1,4 +1,4 @@
-//! The rules that derive needs from a project's facts, with one file for each kind of need.
+//! The rules that detect an application's requirements, with one file for each kind of requirement.
 
 mod address;
 mod build;
@@ -24,7 +24,7 @@ use super::variables::{Read, Variable};
 use super::{NamedVariable, Need, Remedy, Report};
 use crate::pattern::{capture, is_match};
 
-/// The order matters, because a variable belongs to the first rule that claims it.
+/// The order matters, because later rules skip the variables that an earlier rule has handled.
 const RULES: [fn(&Project<'_>, &mut Findings); 12] = [
     server::check,
     image::check,
@@ -42,12 +42,12 @@ const RULES: [fn(&Project<'_>, &mut Findings); 12] = [
 const MAX_NEEDS: usize = 100;
 const MAX_UNREAD_FILES: usize = 20;
 
-/// What the rules have concluded so far.
+/// The results of the rules that have run so far.
 #[derive(Debug, Default)]
 struct Findings {
     report: Report,
     dismissed: BTreeSet<String>,
-    /// The variables that a rule has dealt with.
+    /// The variables that a rule has handled, and that later rules skip.
     claimed: BTreeSet<String>,
     /// The database that the application uses or should use.
     store: Option<Store>,
@@ -122,7 +122,7 @@ impl Findings {
             .variable()
     }
 
-    /// Returns the variables that are not set, and that no rule has claimed.
+    /// Returns the variables that are not set and that no rule has handled yet.
     fn open_variables<'a>(&self, project: &'a Project<'a>) -> Vec<&'a Variable<'a>> {
         let is_open = |name: &String| !self.claimed.contains(name) && !project.is_set(name);
         project.variables.values().filter(|variable| is_open(&variable.name)).collect()
@@ -151,7 +151,7 @@ impl Variable<'_> {
         self.default_value().is_some_and(|value| ["true", "1", "yes", "on"].contains(&&*value.to_lowercase()))
     }
 
-    /// Returns a remedy that enables this switch, with the spelling that the application compares against.
+    /// Returns a remedy that sets this flag to true, spelled as the application expects (`1`, `yes`, ...).
     fn switch_on(&self) -> Remedy {
         let compared = |read: &Read| {
             capture(r#"(?i)(?:==|in) *[(\[{]?["'](true|1|yes|on)["']"#, &read.statement).map(str::to_owned)
@@ -164,8 +164,7 @@ impl Variable<'_> {
     }
 
     fn switch_off(&self) -> Remedy {
-        // Use an empty value if the application does not parse the text, because it treats any other string
-        // as true.
+        // Use an empty value if the application does not parse the flag, because even "false" is truthy.
         let is_unconverted = self
             .is_read_like(r"= (bool\()?((os\.)?(getenv|environ\.get)|config)\([^()]*\)\)?$")
             && !self.is_read_like(r"cast");

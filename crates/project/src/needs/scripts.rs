@@ -18,7 +18,7 @@ const MAX_COPIES: usize = 4;
 pub(super) struct Scripts<'a> {
     tree: &'a Tree,
     working_dir: String,
-    /// The paths of the files that may be scripts, by their path in the image.
+    /// Maps the image path of each possible script to its path in the project.
     files: BTreeMap<String, &'a str>,
     make_targets: BTreeMap<&'a str, &'a str>,
     /// The text of the scripts that the Dockerfile writes, by their path in the image.

@@ -13,7 +13,7 @@ use crate::pattern::{Pattern, capture, capture_all, find, find_all, is_match};
 /// Matches env files. Their values may serve as evidence, but must never be written or shown: the file may be a
 /// developer's own, with secrets and settings that are wrong in production.
 const ENV_FILE: Pattern = r"(?i)^\.env$|^([^/]+/){0,2}((\.|dot)?env[\w.-]*[._-](example|sample|template|dist|defaults?|tpl)|\.?(example|sample|template|default|dev\w*)[._-]env|\.env[.-](example|sample|docker|dev)[\w.-]*)$";
-/// Variables that Temps, the system or a test run sets.
+/// Matches variables that are set by Temps, another platform, the operating system or a test run.
 const FOREIGN_NAME: Pattern = r"^(PORT|PATH|HOME|PWD|CI|DEV|PROD|SSR|MODE|NEXT_RUNTIME)$|^(TEMPS|VERCEL|RAILWAY|FLY|HEROKU|NETLIFY|COMPOSE|XDG)_|(^|_)(TEST|TESTING|E2E|STAGING)(_|$)";
 /// Words in the names of variables that belong to another company's service.
 const THIRD_PARTY_NAME: Pattern = r"(?x)(^|_)(
@@ -25,7 +25,7 @@ const THIRD_PARTY_NAME: Pattern = r"(?x)(^|_)(
     |OPENAI|ANTHROPIC|GEMINI|OLLAMA|OPENROUTER|LLM|AI|SENTRY|ROLLBAR|POSTHOG|PLAUSIBLE|UMAMI|MATOMO|ANALYTICS|OTEL
     |\w*CAPTCHA|TURNSTILE|ALGOLIA|MEILI\w*|ELASTIC\w*|WEBHOOK|API_(KEY|TOKEN|SECRET)$|ACCESS_KEY|LICENSE
     )(_|$)";
-/// Variables that a library reads for the application, and whether it fails without them.
+/// Variables that libraries read, and whether each library fails without them.
 const LIBRARY_VARIABLES: [(&[Clue], &[&str], bool); 12] = [
     (&[Package(r"^better-auth$")], &["BETTER_AUTH_SECRET", "BETTER_AUTH_URL"], true),
     (&[Package(r"^next-auth$")], &["NEXTAUTH_SECRET", "NEXTAUTH_URL"], false),
@@ -73,14 +73,14 @@ pub(super) struct Variable<'a> {
     pub(super) comments: String,
     /// The value that the Dockerfile sets.
     pub(super) image_value: Option<String>,
-    /// Whether the uploaded `.env.production` gives it a value.
+    /// Whether the uploaded `.env.production` sets the variable.
     pub(super) is_in_production_file: bool,
 }
 
 /// A place where the application reads a variable.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Read {
-    /// The file, or the library.
+    /// The path of the file, or the name of the library, that reads the variable.
     pub(super) place: String,
     pub(super) statement: String,
     /// The expression that is used if the variable is not set.

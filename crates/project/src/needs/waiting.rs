@@ -1,19 +1,19 @@
-//! The commented lines of `temps.toml` that `temps init --provision` turns on.
+//! Handles the commented-out lines of `temps.toml` that `temps init --provision` enables.
 
 use std::collections::BTreeSet;
 
 use crate::file;
 use crate::pattern::{Pattern, find};
 
-/// Captures the setting with its own comment, and the variable that it waits for.
+/// Matches a line marked "waits for --provision". Captures the setting and the variable that it requires.
 const LINE: Pattern = r"^# (.*?)(?:  # |; )waits for --provision(?: and (\w+))?\s*$";
 
-/// Returns the end of the comment on a waiting line.
+/// Returns the "waits for --provision" marker that ends a commented-out setting.
 pub(crate) fn marker(variable: Option<&str>) -> String {
     format!("waits for --provision{}", variable.map(|name| format!(" and {name}")).unwrap_or_default())
 }
 
-/// Returns the variables that the lines of `text` wait for.
+/// Returns the variables that the "waits for --provision" markers in `text` name.
 pub(super) fn awaited_variables(text: &str) -> impl Iterator<Item = &str> {
     text.lines().filter_map(|line| Some(find(LINE, line)?.groups[1]))
 }

@@ -73,7 +73,7 @@ impl Plan<'_> {
     pub(super) fn build_command(&self, input: DetectInput<'_>) -> Option<(String, String)> {
         let row = self.launch.row();
         let default = row.map(|row| output::fill(row.build, self.app)).filter(|command| !command.is_empty());
-        // Prefer the root's build script, because it also builds the members that the application depends on.
+        // Prefer the root's build script, because it also builds the application's workspace dependencies.
         let is_member_named = input.steps().member.is_some();
         let mut candidates = (!is_member_named).then_some(self.root).into_iter().chain([self.app]);
         let with_script = candidates.find_map(|package| Some((package, package.build_script_name()?)));
@@ -83,8 +83,7 @@ impl Plan<'_> {
                 let reason = format!("the `{name}` script; the base in vite.config is on GitHub Pages");
                 (package, format!("{} run {name}{separator} --base=/", self.manager.name()), reason)
             }
-            // Build through Turborepo, which also runs the tasks that must precede a build, such as code
-            // generation.
+            // Build through Turborepo, so that prerequisite tasks such as code generation run too.
             Some((_, "build")) if is_member_named && self.uses_turborepo() => {
                 let command = format!("turbo run build '--filter={{./{}}}...'", self.app.directory);
                 (self.root, self.run_program(&command), "turbo.json".to_owned())
@@ -113,7 +112,7 @@ impl Plan<'_> {
         Some((commands.join(" && "), reason))
     }
 
-    /// Returns the commands that build the members on which the application depends.
+    /// Returns the commands that build the workspace members that the application depends on.
     fn dependency_builds(&self, input: DetectInput<'_>) -> Vec<String> {
         let mut packages = self.packages(input);
         packages
@@ -137,8 +136,7 @@ impl Plan<'_> {
     }
 
     pub(super) fn add_build(&self, out: &mut DockerfileWriter, command: &str) -> Option<NextInputs> {
-        // If the application is the root, check all members too, because its commands may build and start any of
-        // them.
+        // If the application is the workspace root, check all members too: its commands may run any member.
         let members = self.workspace.members.iter().filter(|_| self.app.directory.is_empty());
         let packages = members.chain([self.app]);
         let next_inputs = packages
@@ -162,7 +160,7 @@ impl Plan<'_> {
     }
 }
 
-/// Returns whether the package has Prisma, and a schema that Prisma finds by itself.
+/// Returns whether the package uses Prisma and has a schema in a default location.
 fn has_prisma_schema(package: &Package) -> bool {
     let mut paths = ["schema.prisma", "prisma/schema", "prisma.config."].into_iter();
     package.has_package("@prisma/client")
@@ -171,8 +169,8 @@ fn has_prisma_schema(package: &Package) -> bool {
             || package.json["prisma"].get("schema").is_some())
 }
 
-/// Returns the variables that Prisma's configuration reads. It fails to load without them, although
-/// `prisma generate` does not connect to a database.
+/// Returns the variables that Prisma's configuration file reads. The build must set them, because the file
+/// fails to load otherwise, even though `prisma generate` does not connect to a database.
 fn prisma_variables(package: &Package) -> Vec<String> {
     let config = package.tree.code("prisma.config.").replace("env<Env>(", "env(");
     let names = config.split("env(").skip(1).filter_map(|call| call.split(['"', '\'']).nth(1));
@@ -185,7 +183,7 @@ fn placeholders(names: impl IntoIterator<Item = String>) -> String {
     Vec::from_iter(BTreeSet::from_iter(names).into_iter().map(assign)).concat()
 }
 
-/// Returns the files that scripts load with `--env-file` and that are not uploaded. Node exits if one is missing.
+/// Returns the `--env-file` files that the upload lacks. Node exits if such a file is missing.
 fn missing_env_files(package: &Package) -> Vec<String> {
     let lines =
         package.json["scripts"].as_object().into_iter().flatten().filter_map(|(_, line)| line.as_str());

@@ -98,8 +98,9 @@ impl Plan<'_> {
         }
     }
 
-    /// Returns the package in whose directory the commands from `temps.toml` run. This is the member if Temps chose
-    /// both the member and its start command, and no command needs the root. Otherwise it is the root.
+    /// Returns the package in whose directory the commands from `temps.toml` run. This is normally the root.
+    /// It is the served member only if Temps detected both the member and its start command, and no command
+    /// needs the root.
     fn working_package(&self, input: DetectInput<'_>) -> &Package {
         let needs_root = |line: &str| {
             let runs_script_of = |package| scripts::expand(package, line) != line;
@@ -116,9 +117,9 @@ impl Plan<'_> {
         if is_root { self.root } else { self.app }
     }
 
-    /// Symlinks the volumes into the build output, if the built server uses that as its root directory. A relative
-    /// path such as `data/app.db` then names the same file for the server and for other commands. A directory that
-    /// contains compiled code is not replaced.
+    /// Symlinks the volumes into the build output if the server runs from there, so that a relative path such
+    /// as `data/app.db` names the same file for the server and for other commands. Never replaces a directory
+    /// that contains compiled code.
     fn add_volume_links(&self, out: &mut DockerfileWriter, input: DetectInput<'_>) {
         let Some(file) = self.launch.row().map(|row| row.output_root_file) else { return };
         let Some((output, _)) = file.rsplit_once('/') else { return };
@@ -204,8 +205,8 @@ impl Plan<'_> {
                 .filter(|_| input.has_new_defaults()),
         );
         variables.extend(self.uses_turborepo().then_some(TURBO_PASSES_VARIABLES));
-        // Turn off pnpm 11's check before scripts. It would reinstall the packages, because its store is not in the
-        // image.
+        // Disable pnpm 11's dependency check before each script. The image has no pnpm store, so the check
+        // would reinstall the packages.
         variables.extend(
             (self.manager.name() == "pnpm").then_some(("pnpm_config_verify_deps_before_run", "false")),
         );

@@ -17,7 +17,7 @@ pub(super) struct Framework {
     /// data or of whole outputs do not belong here, because they would make builds stale.
     pub(super) caches: &'static [&'static str],
     pub(super) output: Output,
-    /// A file in the directory that the built server uses as its root, if that is not the package's directory.
+    /// A file that marks the built server's root directory. Empty if that is the package's directory.
     pub(super) output_root_file: &'static str,
     /// A start script from the framework's template that does not work with this output.
     pub(super) unusable_start: &'static str,

@@ -11,7 +11,7 @@ const NODE_PROGRAMS: [&str; 6] = ["node", "npm", "npx", "yarn", "pnpm", "bun"];
 
 pub(in crate::detect) struct Frontend {
     package: Package,
-    /// The root of the package's workspace, if that installs its dependencies.
+    /// The workspace root, if the package's dependencies are installed from there.
     workspace: Option<Package>,
     manager: PackageManager,
     version: String,

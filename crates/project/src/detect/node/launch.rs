@@ -64,8 +64,7 @@ pub(super) fn resolve(
             || scripts::starts_dev_server(package, line)
     };
     let own_commands = own_commands(package, manager);
-    // Only the root keeps its development server, because version 0.7 did not start the members of a
-    // workspace.
+    // Allow a development server only for the root package, because version 0.7 never started members.
     let keeps_dev_server =
         input.keeps_dev_server() && package.directory.is_empty() && has_dev_server(package);
     let is_skipped = |line: &str| !keeps_dev_server && is_unusable(line);

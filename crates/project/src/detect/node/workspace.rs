@@ -54,14 +54,13 @@ impl<'a> Workspace<'a> {
             .as_ref()
             .and_then(Launch::row)
             .is_some_and(|row| MANUAL_GENERATORS.contains(&row.name));
-        // Count only the servers in `apps/`. Elsewhere in a library's workspace, they are examples and
-        // playgrounds.
+        // Count only servers in `apps/`. A server elsewhere is usually a library's example or playground.
         let is_product = |(member, launch): &Application<'_>| {
             member.directory.starts_with("apps/") && launch.command().is_some()
         };
         let documents_member =
             is_manual && input.has_new_defaults() && self.applications(manager, input).iter().any(is_product);
-        // Do not serve a workspace's root just because it lists a framework. That often belongs to a member.
+        // Do not serve the root just because it lists a framework, which is often there for a member.
         let has_only_members = self.root.is_workspace() && (documents_member || !self.root.has_sources());
         if let Some(launch) = root_launch.filter(|launch| !(launch.is_framework_default && has_only_members))
         {
@@ -95,8 +94,7 @@ impl<'a> Workspace<'a> {
         Ok(app)
     }
 
-    /// Returns the direct and indirect dependencies of `app` among the members, in topological order, and then
-    /// `app`.
+    /// Returns the members that `app` depends on, even indirectly, in topological order, followed by `app`.
     pub(super) fn build_order(&'a self, app: &'a Package) -> Vec<&'a Package> {
         let mut order = Vec::new();
         self.visit(app, &mut BTreeSet::from([app.name()]), &mut order);
@@ -115,8 +113,7 @@ impl<'a> Workspace<'a> {
     fn applications(&self, manager: &PackageManager, input: DetectInput<'_>) -> Vec<Application<'_>> {
         let apps = self.members.iter().filter_map(|member| {
             let launch = launch::resolve(member, manager, input).ok()??;
-            // Require a start script or a page. An entry file or a bundler is not enough, because libraries have
-            // those too.
+            // Require a start script or a page, because libraries also have entry files and bundlers.
             let is_app = match launch.start {
                 Start::Site(_) | Start::None => {
                     launch.row().is_some_and(|row| !row.is_bundler) || member.has_page()

@@ -99,7 +99,7 @@ impl<'a> Django<'a> {
         Some(server_command(project, asgi.is_some(), directory, &format!("{module}:application")))
     }
 
-    /// Makes the application that the project's own command `line` starts serve static files, unless it already does.
+    /// Adds static file serving to the application that the user's command `line` starts, unless it has that.
     pub(super) fn support_command(self, project: &Project<'a>, line: &str, start: &mut Start<'a>) {
         let served = ["wsgi.py", "asgi.py"].into_iter().find_map(|name| {
             let path = self.find_file(project, name)?;
@@ -190,9 +190,9 @@ pub(super) fn start_command(command: &str, collect: &str) -> String {
     format!("[ -f {COLLECTED_MARKER_FILE} ] || {collect}; {}", prefix_with_exec(command))
 }
 
-/// Like [`start_command`], but for a command from `temps.toml`. Only processes that listen collect the files, so that
-/// workers and jobs start without the delay. The script recognizes them by `PORT`, which nodes set only for those
-/// processes, so the image must not set it.
+/// Like [`start_command`], but for a command from `temps.toml`. The script collects static files only if
+/// `PORT` is set, so that workers and jobs start without that delay. Nodes set `PORT` only for processes that
+/// listen, so the image must not set it.
 pub(super) fn add_entrypoint(out: &mut DockerfileWriter, collect: &str) {
     out.entrypoint(&format!(
         "[ -z \"$PORT\" ] || [ -f {COLLECTED_MARKER_FILE} ] || {collect} >&2; export PORT=\"${{PORT:-{PORT}}}\""

@@ -109,8 +109,7 @@ pub(super) fn for_server(
     Ok(out.finish())
 }
 
-/// Creates `STATIC_ROOT` at the image's root, writable by the application, if the setting may point outside the
-/// application's directory.
+/// Creates a writable directory such as `/static` in the image, if `STATIC_ROOT` may point outside `/app`.
 fn add_outer_static_root(out: &mut DockerfileWriter, project: &Project<'_>) {
     let setting =
         r#"(?m)^STATIC_ROOT = (?:["']/|.*\.\./|.*(?:\.parent|dirname\(|\.\.).*["'])(static\w*)/?["']"#;
@@ -119,7 +118,7 @@ fn add_outer_static_root(out: &mut DockerfileWriter, project: &Project<'_>) {
     }
 }
 
-/// Makes the project's own commands work as they do in the top directory of a developer's checkout.
+/// Sets up variables, import paths and shims, so that the user's commands work as in a local checkout.
 fn add_command_support(out: &mut DockerfileWriter, project: &Project<'_>, start: &Start<'_>) {
     let input = project.input;
     out.env(start.flask_app.as_deref().map(|app| ("FLASK_APP", app)).as_slice());

@@ -9,9 +9,9 @@ use crate::detect::{Report, is_safe_path};
 /// Packages that read the output of a JavaScript build.
 const BUNDLE_LOADERS: [&str; 4] =
     ["django-vite", "django-webpack-loader", "flask-vite", "flask-static-digest"];
-/// Maximum number of `package.json` files that are examined, and of bundler configurations for each.
+/// Maximum number of `package.json` files to examine, and of bundler configuration files per package.
 const MAX_FILES: usize = 20;
-/// Maximum number of ignore patterns that are examined, and of paths that are compared with each.
+/// Maximum number of ignore patterns to examine, and of paths to compare with each pattern.
 const MAX_PATTERNS: usize = 500;
 
 /// Returns the frontend if the build needs it.
@@ -54,7 +54,7 @@ pub(super) fn find_frontend(
     Ok(None)
 }
 
-/// Returns the directory of a package whose build writes files that the application serves and Git ignores.
+/// Finds a JavaScript package that must be built, because the application serves its Git-ignored output.
 fn find_unbuilt_package<'a>(project: &Project<'a>) -> Option<&'a str> {
     let manifests = project.tree.paths().filter(|path| is_safe_path(path)).map(split_after_slash);
     let directories =

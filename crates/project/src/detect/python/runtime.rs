@@ -8,8 +8,8 @@ use crate::detect::range::{PYTHON_LINES, pep440_tag};
 use crate::detect::version::{self, parse_exact_version};
 
 const DEFAULT_VERSION: &str = "3.13";
-/// Packages that need setuptools if they are older than the given version, because they import
-/// `pkg_resources`. Only Python 3.11 and older include it.
+/// Packages that import `pkg_resources` before the given version, and so need setuptools. Only Python 3.11
+/// and older include setuptools.
 const NEED_SETUPTOOLS: [(&str, &[u32]); 4] = [
     ("django-polymorphic", &[4]),
     ("django-widget-tweaks", &[1, 5]),
@@ -101,8 +101,7 @@ pub(super) fn choose_version(project: &Project<'_>, report: &mut Report) -> Stri
     let range = paths.iter().find_map(|path| lookup(&project.pyproject, path)?.as_str());
     let tag = range.map(|range| {
         let range = project.input.effective_range(range);
-        // Prefer 3.11 for `~=3.11`. The range allows any later 3.x, but its authors usually mean that one
-        // release line.
+        // Prefer 3.11 for `~=3.11`. The range allows any later 3.x, but authors usually mean 3.11.x.
         let intended = range.strip_prefix("~=").and_then(|rest| rest.split(',').next()).map(str::trim);
         let default = intended.filter(|line| PYTHON_LINES.contains(line)).unwrap_or(&preferred);
         let tag = pep440_tag(range, default, PYTHON_LINES)?;

@@ -18,7 +18,7 @@ const SERVERS: [(&str, &str, &[&str]); 2] = [
 /// The keep-alive timeout is longer than the edge's, so that Gunicorn never closes a connection while the edge
 /// sends a request on it.
 const THREADED_GUNICORN: &str = "gunicorn --bind 0.0.0.0:$PORT --threads 8 --keep-alive 30";
-/// Twice the number of threads: one queued request per thread keeps them all busy.
+/// Twice the number of threads, so that each thread has one request queued and never idles.
 const THREADED_GUNICORN_CONCURRENCY: u32 = 16;
 
 #[derive(Debug, Default)]
@@ -35,7 +35,7 @@ pub(super) struct Start<'a> {
     pub(super) static_importer: Option<&'a str>,
     /// The directory from which the application is imported. Empty for the project's root.
     pub(super) import_directory: &'a str,
-    /// The application as `FLASK_APP` names it, if the `flask` program would not find it.
+    /// The value for `FLASK_APP`. `None` if the `flask` program finds the application by itself.
     pub(super) flask_app: Option<String>,
     /// The variables from which the framework's own server reads its address and its port.
     pub(super) listen_variables: Option<(&'static str, &'static str)>,
@@ -200,8 +200,7 @@ pub(super) fn server_command(project: &Project<'_>, is_asgi: bool, directory: &s
         // Unlike the program, the module keeps the project's root on the import path.
         true if !directory.is_empty() => ("python -m uvicorn --host 0.0.0.0 --port $PORT", "--app-dir"),
         true => ("uvicorn --host 0.0.0.0 --port $PORT", "--app-dir"),
-        // Add the thread options only if the project does not configure Gunicorn, because they would override
-        // its settings.
+        // Add the thread options only if they would not override the project's own Gunicorn settings.
         false if project.input.has_new_defaults() && !configures_gunicorn => {
             (THREADED_GUNICORN, "--pythonpath")
         }

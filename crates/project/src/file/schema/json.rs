@@ -5,8 +5,8 @@ use serde_json::{Map, Value, json};
 use super::{Key, ROOT_KEYS, ValueKind};
 use crate::file::{FileView, parse};
 
-/// A sample file with the optional sections, from which the defaults are derived: every value that the parser adds to
-/// it is a default. It sets the keys whose default depends on a process's name, so that they show no default.
+/// A sample file with all optional sections. Every value that the parser adds to it is reported as a default.
+/// Keys whose default depends on the process name are set here, so that the schema shows no default for them.
 pub(super) const SAMPLE: &str = "
 project.name = 'app'
 processes.web.http = true

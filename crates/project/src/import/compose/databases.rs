@@ -70,7 +70,7 @@ pub(super) fn offer_managed(
     }
 }
 
-/// Returns the variables of a group whose value is a URL of `target`.
+/// Returns the names of the variables in `group` whose value is a URL that points to `target`.
 fn variables_with_url<'a>(
     group: &Group<'a>,
     network: &Network<'_>,

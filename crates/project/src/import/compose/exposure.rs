@@ -144,8 +144,8 @@ pub(super) fn import_routes(
     {
         draft.close(&format!("only a path led to {name}; set `path_prefix`"));
     } else if !service.has_domain() {
-        // Assume that a port with an unknown number is the HTTP port only if that restricts access to the
-        // site, never if it widens access.
+        // If a published port's number is unknown, treat it as the HTTP port only if that makes the site less
+        // public.
         let unknown = service.unknown_port.filter(|audience| *audience == Audience::OneAddress);
         match published.map(|port| port.audience).chain(unknown).max() {
             Some(Audience::Everybody) => {}

@@ -48,8 +48,8 @@ const SUPPORTING_WORDS: &str = "maildev mailcatcher mailcrab inbucket smtp4dev l
     seaweedfs emulator dynamodb cockroach couchdb neo4j influxdb libsql qdrant weaviate chroma solr pgbouncer pgweb \
     wsproxy redisinsight kibana jaeger zipkin opentelemetry otel prometheus grafana selenium gotenberg tika keycloak \
     inngest soketi";
-/// Names of supporting services or their images that must match exactly. They are too general to match as
-/// part of a longer name.
+/// Supporting services and images that are matched by exact name, because these names are too generic to
+/// match as substrings.
 const SUPPORTING_NAMES: &str = "db database pg cache smtp s3 redis-stack stripe-cli stripe-mock \
     serverless-redis-http local-neon-http-proxy ps-http-sim fake-gcs-server kafka-ui garage aws-cli";
 /// Words in the names of services that work in the background.

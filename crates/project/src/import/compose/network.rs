@@ -94,8 +94,9 @@ impl<'a> Network<'a> {
         if target.is_job || source.networks().is_disjoint(&target.networks()) {
             return Vec::new();
         }
-        // Other programs may have host names in their code, so they also get names that their configuration lacks.
-        // A database or a prebuilt job connects only to the hosts in its configuration.
+        // Assume that a service may have host names in its code, and link it even to hosts that its
+        // configuration omits. The exceptions are databases and prebuilt jobs, which connect only to
+        // configured hosts.
         let is_open = source.backing_port().is_none() && (!source.is_job || source.is_built());
         let is_usable = |name: &&String| {
             let mention = self.mentions[source.name].get(name.as_str());

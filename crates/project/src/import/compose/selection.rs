@@ -183,9 +183,9 @@ pub(super) fn note_missing_application(
     }
 }
 
-/// Returns whether an unknown image is clearly not the application. That requires that the file publishes a
-/// database's port for a program on the host, and that this service neither uses a database nor has the
-/// application's name.
+/// Returns whether an unknown image is clearly not the application. This holds if the file publishes a
+/// database port to the host, which suggests that the application runs there, and `service` neither uses a
+/// database nor has the application's name.
 fn is_unrelated(service: &Service<'_>, all: &[&Service<'_>], project: &str) -> bool {
     let databases = || all.iter().filter(|other| other.backing_port().is_some());
     let is_named = |name: String| project.contains(&name) || name.contains(project);

@@ -33,7 +33,7 @@ pub(super) struct Service<'a> {
     /// The variables, commands and files that may contain the addresses of other services, in lower case.
     /// This is only searched and never written, so the files may be outside the repository.
     pub(super) configuration: String,
-    /// What each bind mount holds, by its target.
+    /// The kind of content in each bind mount, keyed by its path in the container.
     pub(super) bind_mounts: BTreeMap<&'a str, Content>,
 }
 
@@ -102,7 +102,7 @@ impl<'a> Service<'a> {
         self.is_built() && !self.is_supporting()
     }
 
-    /// Returns the path of the Dockerfile from the application's directory.
+    /// Returns the path of the Dockerfile, relative to the application's directory.
     fn dockerfile(&self) -> String {
         join_path(
             self.build["context"].peek().unwrap_or("."),

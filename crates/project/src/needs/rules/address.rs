@@ -30,8 +30,7 @@ pub(super) fn check(project: &Project<'_>, findings: &mut Findings) {
             || named_hosts.contains(&*variable.name)
             || variable.is_read_like(r"^\s*ALLOWED_HOSTS\b")
         {
-            // Leave a list of trusted hosts alone if it is empty by default. It may apply to outgoing
-            // requests.
+            // Skip a list of trusted hosts that is empty by default, because it may be for outgoing requests.
             let is_optional = variable.is_named(r"TRUSTED")
                 && variable.samples().next().is_none()
                 && !variable.is_required();
@@ -40,8 +39,8 @@ pub(super) fn check(project: &Project<'_>, findings: &mut Findings) {
             }
             ("its host names", list(variable, "${TEMPS_HOST}", "${TEMPS_HOSTS}"))
         } else if variable.is_named(ORIGINS_NAME) {
-            // Skip most lists of origins: the application's own origin needs an entry only if the list
-            // replaces a default.
+            // Skip optional origin lists, because same-origin requests work without an entry. The exceptions
+            // are CSRF lists and lists with a placeholder default such as `localhost`.
             if !(is_local
                 || variable.is_required()
                 || (variable.is_named(r"CSRF") && !variable.reads.is_empty()))
@@ -58,7 +57,7 @@ pub(super) fn check(project: &Project<'_>, findings: &mut Findings) {
     }
 }
 
-/// Returns `all` if the application splits the value at commas, and otherwise the `main` address alone.
+/// Returns the template for a list variable: `all` if the value is comma-separated, or else only `main`.
 fn list(variable: &Variable<'_>, main: &str, all: &str) -> String {
     let is_json = variable.examples.iter().any(|example| example.value.starts_with('['))
         || variable.is_read_like(
@@ -81,7 +80,7 @@ fn own_address(project: &Project<'_>, findings: &Findings, variable: &Variable<'
     let is_url = variable.sample_like(r"^https?://").is_some()
         || (is_match(r"URL|ORIGIN", kind) && !variable.is_read_like(r"^\s*SERVER_NAME ="));
     let is_foreign = !prefix.is_empty() && !is_project_prefix(project, prefix);
-    // Without a database, this is probably a frontend, so an API address refers to another application.
+    // An application without a database is probably a frontend, so assume that its API URL points elsewhere.
     let is_other_api =
         is_match(r"API|BACKEND", words) && (findings.store.is_none() || has_placeholder.is_none());
     let is_path = variable.default_value().is_some_and(|value| value.starts_with('/'))

@@ -1,4 +1,4 @@
-//! Checks the build, which gets only the variables that it asks for and cannot reach a managed database.
+//! Checks for build problems. A build gets only the variables that it declares, and no managed database.
 
 use super::address::PLACEHOLDER_ADDRESS;
 use super::migrations::MIGRATES;
@@ -11,7 +11,7 @@ use crate::needs::{Certainty, Need, Remedy, Setting};
 use crate::pattern::{Pattern, capture, capture_all, is_match};
 
 const SERVES_FILES: Pattern = r"express\.static|koa-static|serveStatic|fastify[/-]static";
-/// Frameworks whose build loads the server's modules, which may check their variables.
+/// Frameworks whose build imports server code, which may fail if its variables are not set.
 pub(super) const LOADS_SERVER_CODE: Pattern = r"^(next|@sveltejs/kit|astro)$";
 
 pub(super) fn check(project: &Project<'_>, findings: &mut Findings) {
@@ -23,8 +23,7 @@ pub(super) fn check(project: &Project<'_>, findings: &mut Findings) {
     }
 }
 
-/// Checks the addresses that the build inlines into a static site. It has no server that could read them at
-/// run time.
+/// Checks the URLs that the build inlines into a static site, which cannot read variables at run time.
 pub(super) fn check_static_site(project: &Project<'_>, findings: &mut Findings) {
     check_unstarted_server(project, findings);
     for variable in findings.open_variables(project) {
@@ -65,7 +64,7 @@ fn check_unstarted_server(project: &Project<'_>, findings: &mut Findings) {
     }
 }
 
-/// Finds a client or a server that has its own `package.json` outside a workspace, and that nothing installs.
+/// Reports a nested `package.json`, such as `client/package.json`, whose dependencies are never installed.
 fn check_packages(project: &Project<'_>, findings: &mut Findings) {
     let (tree, steps) = (project.tree, &project.input.file.build.steps);
     let manager = if project.dockerfile.image.base.contains("/bun") { "bun" } else { "npm" };
@@ -193,8 +192,8 @@ fn check_variables(project: &Project<'_>, findings: &mut Findings) {
             || variable.reads.iter().any(|read| is_match(r"(next|nuxt|astro|svelte)\.config\.", &read.place));
         // Skip inlined variables that are already set, because `temps deploy` has its own warning for them.
         let is_needed = match remedy {
-            // Pass this value to the build only if it is required. The user may leave it unset, and the build
-            // must not then depend on it.
+            // Pass this variable to the build only if the application requires it. The user may leave an
+            // optional variable unset, and the build must still work.
             Some(Remedy::Value { .. } | Remedy::Setting(Setting { certainty: Certainty::Guess, .. })) => {
                 variable.is_required() && (loads_server_code || is_compiled_in || is_inlined(&variable.name))
             }

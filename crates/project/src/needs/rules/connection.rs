@@ -6,7 +6,7 @@ use crate::needs::project::Project;
 use crate::needs::variables::Variable;
 use crate::pattern::{Pattern, capture, find, look_up};
 
-/// The last words of a variable's name, and the part of a URL that it holds.
+/// Maps the suffix of a variable's name to the URL component that the variable holds.
 const PARTS: [(Pattern, &str); 5] = [
     (r"^(HOST|HOSTNAME|SERVER|ADDRESS)$", "host"),
     (r"^PORT$", "port"),
@@ -14,10 +14,10 @@ const PARTS: [(Pattern, &str); 5] = [
     (r"^(USER_)?(PASS|PASSWD|PASSWORD|PWD|PW)$", "password"),
     (r"^(NAME|DB|DATABASE|DB_?NAME|dbName|database)$", "name"),
 ];
-/// Variables for an additional server, such as a replica, which an application uses only if they are set.
+/// Matches variables for an optional second server, such as a replica.
 pub(super) const SECONDARY_NAME: Pattern = r"(^|_)(DEV|LOCAL|SHADOW|REPLICAS?|READ|READONLY|LEGACY|OLD|SOURCE|SENTINEL|TLS|REST|ROOT|OVERRIDE|PATH|FILE)(_|$)";
 
-/// How the variables of one kind of server are recognized.
+/// Patterns that recognize the connection variables for one kind of server.
 pub(super) struct Naming {
     pub(super) url_name: Pattern,
     pub(super) url_value: Pattern,
@@ -53,7 +53,7 @@ impl<'a> Connection<'a> {
                 connection.parts.push((variable, part));
             }
         }
-        // Ignore the parts that the code never reads. Example files also list variables for the database's own
+        // Ignore variables that the code never reads: example files also list some for the database
         // container.
         if connection.addresses().any(|variable| !variable.reads.is_empty()) {
             connection.parts.retain(|(variable, _)| !variable.reads.is_empty());
@@ -61,7 +61,7 @@ impl<'a> Connection<'a> {
         connection
     }
 
-    /// Returns the variables that say where the server is.
+    /// Returns the variables that hold the server's URL or host name.
     pub(super) fn addresses(&self) -> impl Iterator<Item = &'a Variable<'a>> {
         let hosts = self.parts.iter().filter(|(_, part)| *part == "host").map(|(variable, _)| *variable);
         self.urls.iter().copied().chain(hosts)
@@ -77,7 +77,7 @@ impl<'a> Connection<'a> {
             && self.missing_source(project).is_none()
     }
 
-    /// Returns the unset variable from which `temps.toml` derives the address, if there is one.
+    /// If `temps.toml` derives the address from a variable that is not set, returns that variable's name.
     pub(super) fn missing_source<'p>(&self, project: &Project<'p>) -> Option<&'p str> {
         let derived =
             self.addresses().filter(|variable| !project.input.cluster_variables.contains(&variable.name));
@@ -85,7 +85,7 @@ impl<'a> Connection<'a> {
         templates.filter_map(|template| capture(r"\$\{(\w+)", template)).find(|name| !project.is_set(name))
     }
 
-    /// Derives each part from the URL in the variable `source`.
+    /// Returns remedies that derive the host, port and other variables from the URL in the variable `source`.
     pub(super) fn derive_parts(&self, source: &str) -> Vec<Remedy> {
         self.parts
             .iter()

@@ -1,4 +1,4 @@
-//! Decides which database an application uses, and which variables give it the address.
+//! Decides which database an application uses, and which variables hold the database's address.
 
 use temps_core::model::DatabaseEngine;
 
@@ -51,7 +51,7 @@ pub(super) fn check(project: &Project<'_>, findings: &mut Findings) {
     let connection = Connection::find(project, &NAMING);
     let evidence_of = |table: &[&[Clue]]| table.iter().find_map(|clues| project.evidence(clues));
     let has_sqlite = evidence_of(&SQLITE).is_some();
-    // For Laravel, decide by `DB_CONNECTION`, because it includes the drivers for all databases.
+    // For Laravel, go by `DB_CONNECTION`, because Laravel includes the drivers for all databases.
     let chosen = project.variables.get("DB_CONNECTION").and_then(|variable| {
         variable.examples.first().map(|example| example.value.as_str()).or(variable.default_value())
     });
@@ -104,8 +104,8 @@ pub(super) fn check(project: &Project<'_>, findings: &mut Findings) {
     });
 }
 
-/// Chooses for an application that supports both SQLite and PostgreSQL. PostgreSQL is preferred because it
-/// allows several machines, unless the project is clearly deployed with SQLite.
+/// Returns whether to use SQLite for an application that also supports PostgreSQL. True only if the project
+/// is clearly deployed with SQLite, because PostgreSQL lets the application run on several machines.
 fn prefers_sqlite(project: &Project<'_>, connection: &Connection<'_>) -> bool {
     let is_sqlite = |value: &String| is_match(r"sqlite|\.db$", value);
     if project.spec.variables.values().any(|value| is_sqlite(&value.0)) {
@@ -114,7 +114,7 @@ fn prefers_sqlite(project: &Project<'_>, connection: &Connection<'_>) -> bool {
     if connection.addresses().any(|variable| project.is_set(&variable.name)) {
         return false;
     }
-    // Passing this option unconditionally means SQLite, because PostgreSQL's drivers reject it.
+    // Code that always passes `check_same_thread` needs SQLite, because PostgreSQL drivers reject the option.
     if project.find(r"check_same_thread").is_some_and(|(source, _)| {
         !is_match(r"(?i)\bif\b.*(sqlite|postgres|_url)", &source.code) && source.code.contains("connect_args")
     }) {
@@ -152,8 +152,8 @@ fn postgres_remedies(project: &Project<'_>, connection: &Connection<'_>) -> Vec<
     remedies.into_iter().map(|remedy| remedy.waiting_for(Some(source))).collect()
 }
 
-/// Returns a template that adapts the managed database's URL, if the application cannot use that URL unchanged.
-/// `SOURCE` stands for the variable that holds it.
+/// Returns a template that adapts the managed database's URL, or `None` if the application can use it as is.
+/// In the template, `SOURCE` stands for the variable that holds the original URL.
 fn adapted_url(project: &Project<'_>, variable: &Variable<'_>) -> Option<String> {
     // Turn off verification, because the database's certificate is self-signed.
     if project.has_package(r"^pg$")
@@ -164,9 +164,9 @@ fn adapted_url(project: &Project<'_>, variable: &Variable<'_>) -> Option<String>
     driver_scheme(project, variable).map(|scheme| format!("{scheme}://${{SOURCE.without_scheme}}"))
 }
 
-/// Returns the scheme that names SQLAlchemy's driver, unless `postgresql` will do.
+/// Returns a URL scheme that names SQLAlchemy's driver, or `None` if plain `postgresql` works.
 fn driver_scheme<'a>(project: &Project<'_>, variable: &'a Variable<'_>) -> Option<&'a str> {
-    // Name psycopg2 explicitly unless SQLAlchemy is pinned, because it is no longer the default driver in 2.1.
+    // Name psycopg2 explicitly unless SQLAlchemy is pinned, because version 2.1 changed the default driver.
     let is_pinned = project.file(r"(uv|poetry|Pipfile|pdm)\.lock$").is_some()
         || project
             .paths
@@ -197,7 +197,7 @@ fn driver_scheme<'a>(project: &Project<'_>, variable: &'a Variable<'_>) -> Optio
     }
 }
 
-/// Returns a remedy for `variable`, if it is a switch that keeps the application from using the managed
+/// Returns a remedy if `variable` is a setting that would stop the application from using the managed
 /// database.
 fn select_postgres(project: &Project<'_>, variable: &Variable<'_>) -> Option<Remedy> {
     if variable.is_named(r"(^|_)(USE_(POSTGRES\w*|PG)|POSTGRES(_ENABLED)?)$") {
@@ -206,8 +206,8 @@ fn select_postgres(project: &Project<'_>, variable: &Variable<'_>) -> Option<Rem
     if variable.is_named(r"(^|_)USE_SQLITE3?$") && variable.is_on_by_default() {
         return Some(variable.switch_off());
     }
-    // Suggest turning TLS off: the database's certificate is self-signed, and the edges encrypt the connection
-    // anyway.
+    // Suggest disabling TLS, because the database's certificate is self-signed. The connection is still
+    // encrypted between the nodes' edge proxies.
     if variable.is_named(r"(^|_)(DB|DATABASE|POSTGRES|PG)_SSL$") && variable.is_on_by_default() {
         return Some(variable.switch_off().guessed());
     }

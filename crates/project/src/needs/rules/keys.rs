@@ -6,7 +6,7 @@ use crate::needs::variables::Variable;
 use crate::needs::{KeyFormat, Need, Remedy};
 use crate::pattern::{Pattern, capture, is_match, look_up};
 
-/// A name that says what the key is for.
+/// Matches names that state the key's purpose, such as `JWT_SECRET`.
 const PURPOSE_NAME: Pattern = r"(^|_)(JWT|SESSION|COOKIE|CSRF|ENCRYPTION|ENCRYPT|CRYPTO|SIGNING|FERNET|HMAC|HASH|(NEXT)?AUTH|TOKEN|REFRESH|ACCESS|HONEYPOT|CRON)_(\w+_)?SECRETS?(_KEY)?$|(^|_)(JWT|SESSION|COOKIE|CSRF|ENCRYPTION|ENCRYPT|SIGNING|FERNET|HMAC)_((PRIMARY|DETERMINISTIC|MASTER)_)?(KEY|PASSWORD)$|(^|_)(SALT|PEPPER)$|^APP_KEYS?$|^SECRET_(JWT|SESSION|TOKEN|COOKIE)|(^|_)(PASETO|AUTH)_SECRET_?KEY$|^(JWT|SESSION|COOKIE)SECRET$";
 /// A name such as `SHOP_SECRET`. It counts as the application's key only if the captured prefix is the
 /// application's name.
@@ -106,7 +106,7 @@ pub(super) fn is_project_prefix(project: &Project<'_>, prefix: &str) -> bool {
         || settings.iter().any(|name| project.variables.contains_key(&format!("{prefix}_{name}")))
 }
 
-/// Returns whether most of the application's variables have this prefix, and it is not that of a service.
+/// Returns whether most of the application's variables have this prefix. Third-party prefixes do not count.
 fn is_main_prefix(project: &Project<'_>, prefix: &str) -> bool {
     let start = format!("{prefix}_");
     let count = project

@@ -10,11 +10,11 @@ use crate::needs::project::Project;
 use crate::needs::{Need, Remedy};
 use crate::pattern::{Pattern, capture, is_match};
 
-/// A command line that migrates.
+/// Matches a command line that runs migrations.
 pub(super) const MIGRATES: Pattern = r"(?m)\bmigrate($|[^\w=-])|migrations?:(run|up)|run-?[mM]igrations|\b(db|database|alembic|aerich)\b.* upgrade|db:prepare|(db|drizzle-kit)[ :]push|flask deploy|\b(init|create)[-_]?db\b";
-/// Code by which an application migrates when it starts.
+/// Matches application code that runs migrations at startup.
 const MIGRATES_IN_CODE: Pattern = r#"drizzle-orm/[\w-]+/migrator|\.migrate\s*\.latest\(|migrateToLatest\(|[rR]un_?[mM]igrations\(|(migrationsRun|synchronize): true|(?i:sequelize|db)\s*\.sync\(|(umzug|migrator)\.up\(|command\.upgrade\(|await (ensure|apply)\w*Migrat\w*\(|\.migrate\(\)|\n\s+(flask_migrate\.)?upgrade\(\w|prodMigrations|migrate!\(|AutoMigrate\("#;
-/// A command line that does nothing but apply recorded migrations.
+/// Matches a command line that only applies existing migration files.
 const ONLY_MIGRATES: Pattern = r"(?x)
     ^((npx|bunx|bundle\ exec|(uv|poetry|pipenv|pdm)\ run|python3?|php|node|ts-node)\ )*([\w./-]*/)?
     (manage\.py\ migrate|(alembic|aerich|flask\ db)\ upgrade(\ heads?)?|(rails|rake|sequelize(-cli)?)\ db:migrate
@@ -129,7 +129,7 @@ pub(super) fn check(project: &Project<'_>, findings: &mut Findings) {
     findings.add(need.with([Remedy::set("release", "command", project.with_port(&command))]).with(rehearsal));
 }
 
-/// Offers the project's `own` command as a guess.
+/// Suggests the project's `own` migration command as a commented-out release command.
 fn suggest(project: &Project<'_>, findings: &mut Findings, own: Option<Migration>) {
     let Some(Migration { command, evidence }) = own else {
         findings.report.migrates_concurrently =
@@ -162,7 +162,7 @@ fn incomplete_record(project: &Project<'_>) -> Option<Need> {
     )))
 }
 
-/// Reports roles that only the seeds create. Until the seeds have run, nobody can sign up.
+/// Reports user roles that only the seed data creates, because nobody can sign up until the seeds have run.
 pub(super) fn check_seeds(project: &Project<'_>, findings: &mut Findings) {
     let release = project.spec.release.as_ref().map_or("", |release| &release.command);
     let creators = Vec::from_iter(
@@ -217,7 +217,7 @@ fn django(project: &Project<'_>) -> Option<Migration> {
     Some(Migration { command, evidence: manage.to_owned() })
 }
 
-/// Returns the package scripts that are named like migrations, and whether each only applies recorded ones.
+/// Returns the package scripts with migration-like names, each with whether it only applies migration files.
 fn package_scripts(project: &Project<'_>) -> Vec<(Migration, bool)> {
     let all = &project.scripts.package;
     let scripts = SCRIPT_NAMES.iter().flat_map(|names| all.iter().filter(|(name, _)| is_match(names, name)));
@@ -249,8 +249,8 @@ fn known_tool(project: &Project<'_>) -> Option<Migration> {
         let evidence = project.evidence(clues)?;
         let path = project.file(marker)?;
         let directory = parent(path);
-        // Run in the project's root if the configuration's paths start there. These tools resolve paths against the
-        // working directory.
+        // Run in the project's root if the paths in the configuration file are relative to the root. Alembic
+        // and Drizzle resolve paths against the working directory.
         let is_for_top = !directory.is_empty()
             && is_match(r"(alembic|drizzle)[^/]*$", path)
             && project.tree.text(path).contains(directory)

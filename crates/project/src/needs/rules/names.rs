@@ -7,7 +7,7 @@ use crate::file::{NAME, closest_match};
 use crate::needs::project::Project;
 use crate::needs::{Need, waiting};
 
-/// The names of needs that are valid in every project. Other needs are named after the project's variables.
+/// Names that `[needs] ignore` accepts in every project, in addition to the project's variable names.
 const FIXED_NAMES: &str = "build-files build-migration build-packages build-variables build-version command \
     compressed-files cookies data database disposable ignore image instances mail migrations port provision redis \
     schedules seeds sign-up sqlite static-files uploads volumes workers \

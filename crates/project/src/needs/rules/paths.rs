@@ -5,7 +5,7 @@ use crate::needs::code::{self, parent};
 use crate::needs::project::Project;
 use crate::pattern::{capture, capture_all, find_all, is_match};
 
-/// How many constants are followed, as from `MEDIA_ROOT` to `DATA_DIR` to `BASE_DIR`.
+/// Maximum length of a chain of constants to resolve, such as `MEDIA_ROOT` -> `DATA_DIR` -> `BASE_DIR`.
 const MAX_DEPTH: usize = 4;
 
 /// Evaluates an expression such as `BASE_DIR / "media"` or `join(__dirname, "../uploads")` in the file `path`.
@@ -54,7 +54,7 @@ fn evaluate_to_depth(project: &Project<'_>, path: &str, expression: &str, depth:
     Some(resolve(&base, segments.join("/").trim_start_matches('/')))
 }
 
-/// Returns the parts of a path that an expression spells out, without a URL's scheme or names of variables.
+/// Returns the literal path segments in an expression. Omits URL schemes and variable names.
 fn segments(expression: &str) -> Vec<&str> {
     let literals = code::literals(expression).into_iter().flat_map(|literal| {
         let text = capture(r"^(?:sqlite[\w+]*:/{0,3}|file:)?([^?]*)", literal).unwrap_or_default();
@@ -65,8 +65,7 @@ fn segments(expression: &str) -> Vec<&str> {
     literals.filter(|segment| !is_match(r"^[A-Z0-9_]*$|://", segment)).collect()
 }
 
-/// Returns whether a database is in Flask's instance directory, where Flask-SQLAlchemy 3 resolves relative
-/// URLs.
+/// Returns whether this is a relative SQLite URL that Flask-SQLAlchemy 3 resolves in the instance directory.
 fn is_in_flask_instance(project: &Project<'_>, path: &str, expression: &str) -> bool {
     is_match(r"\.db|sqlite", expression)
         && is_match(r"sqlite:///([\w.]|\{\w*NAME\})", project.tree.text(path))

@@ -32,7 +32,7 @@ pub(super) fn check(project: &Project<'_>, findings: &mut Findings) {
     let is_switched_off = |variable: &Variable<'_>| {
         variable.is_named(SWITCH) && !variable.is_on_by_default() && !project.is_set(&variable.name)
     };
-    // Assume that Laravel uses Redis only with Horizon, because its standard configuration always mentions
+    // Assume that Laravel uses Redis only with Horizon, because the stock configuration always mentions
     // Redis.
     let is_unused = project.has_package(r"^laravel/framework$") && !project.has_package(r"^laravel/horizon$");
     if is_unused || project.variables.values().any(is_switched_off) {
@@ -71,7 +71,7 @@ pub(super) fn check(project: &Project<'_>, findings: &mut Findings) {
     findings.add(need.with(still_needed(project, remedies).map(|remedy| remedy.waiting_for(Some(SOURCE)))));
 }
 
-/// Returns whether the application tries to connect even if this address is not set.
+/// Returns whether the application tries to connect to Redis even if the variable `address` is not set.
 fn is_needed(project: &Project<'_>, address: &Variable<'_>) -> bool {
     let has_local_default =
         address.default_value().is_some_and(|value| is_match(r"redis|localhost|127\.0", value));

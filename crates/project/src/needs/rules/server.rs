@@ -156,7 +156,7 @@ fn check_cookies(project: &Project<'_>, findings: &mut Findings) {
     }
 }
 
-/// Checks the port only if the start command names it. Any other mismatch shows up as a failed health check.
+/// Reports a wrong port if the start command hard-codes it. Other mismatches fail the health check instead.
 fn check_port(project: &Project<'_>, findings: &mut Findings, section: &str) {
     let ports = &project.dockerfile.image.ports;
     let chosen = ports.first().filter(|_| ports.len() == 1).map_or(8080, |port| *port);

@@ -1,4 +1,4 @@
-//! Handles the remaining variables: switches for production, mail, and whatever has no default.
+//! Checks the remaining variables: production flags, mail settings, and variables without a default.
 
 use super::Findings;
 use crate::needs::project::{PRODUCTION_SETTINGS, Project};
@@ -59,8 +59,8 @@ fn check_django_module(project: &Project<'_>, findings: &mut Findings) {
     }
 }
 
-/// Checks that the `flask` program loads the application that is served. Otherwise it may migrate another
-/// database.
+/// Checks that the `flask` program loads the same application as the web server. If it loads a different
+/// application, it may migrate the wrong database.
 fn check_flask_app(project: &Project<'_>, findings: &mut Findings) {
     const NAME: &str = "FLASK_APP";
     let Some(path) = project.own_dockerfile() else { return };
@@ -87,8 +87,8 @@ fn check_flask_app(project: &Project<'_>, findings: &mut Findings) {
     }
 }
 
-/// Repeats the need's settings as build arguments for Django, whose build must collect static files with the same
-/// settings that later serve them.
+/// For Django, also passes the settings of `need` as build arguments, because static files must be collected
+/// with the same settings that later serve them.
 fn for_build_too(project: &Project<'_>, need: Need) -> Need {
     let applies = project.has_generated_dockerfile() && project.django.is_some();
     let arguments = need
@@ -150,7 +150,7 @@ fn production_mode(project: &Project<'_>, variable: &Variable<'_>) -> Option<Rem
     if variable.is_named(r"^(IS_|DJANGO_)?PRODUCTION$") && !variable.is_on_by_default() {
         return Some(variable.switch_on());
     }
-    // Take the spelling of the production mode from the project's own deployment files.
+    // Use the project's own name for production mode, such as `prod`, as found in its deployment files.
     let is_production = |value: &str| is_match(r"(?i)^([\w.]+\.)?prod(uction)?(Config)?$", value);
     if variable.is_named(MODE_NAME)
         && !variable.default_value().is_some_and(is_production)

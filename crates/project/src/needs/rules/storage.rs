@@ -20,7 +20,7 @@ const MAX_VOLUMES: usize = 16;
 /// Paths that get no volume. Many Dockerfiles for Java have `VOLUME /tmp`, which should not tie an application to
 /// one machine.
 const TEMPORARY_PATH: Pattern = r"^(/var)?/(tmp|run|cache)(/[^/]+)?$";
-/// Mounts of other platforms that hold no data of users: logs, caches, built files and single files.
+/// Mount paths from other platforms' files that hold no user data: logs, caches, build output, single files.
 const REPLACEABLE_PATH: Pattern = r"(?i)/(logs?|\.?cache|certs?|ssl|migrations|custom|localtime|timezone)(/|$)|(static[\w-]*|assets|public)$|\w\.\w+$|/\.env";
 const SQLITE_FILE: Pattern = r"\.(db|sqlite3?|db3)(\?.*)?$";
 /// The prefix that each package expects in the URL of a SQLite file.
@@ -32,7 +32,7 @@ const SQLITE_SCHEMES: [(Pattern, &str); 3] = [
 const SQLITE_NAME: Pattern = r"(^|_)(DB|DATABASE|SQLITE3?)_(\w+_)?(PATH|FILE|FILE_?NAME|LOCATION|STORAGE)$";
 const DATA_DIRECTORY_NAME: Pattern =
     r"^([A-Z]+_)?(DATA|DB|DATABASE|INSTANCE)_?(DIR|DIRECTORY|FOLDER|ROOT)$|^([A-Z]+_)?(DATA_PATH|PATH_DATA)$";
-/// An expression for a path below the directory of such a variable.
+/// Matches a path expression that is based on a data directory variable, such as `DATA_DIR`.
 const IN_DATA_DIRECTORY: Pattern = r"(?i)(data|db|database|instance)_?(dir|folder|root)|data_?path|path_data";
 const UPLOADS_NAME: Pattern =
     r"(^|_)(UPLOADS?|MEDIA|ATTACHMENTS?|STORAGE|FILES|AVATARS?)_(DIR|DIRECTORY|FOLDER|ROOT|PATH|LOCATION)$";
@@ -110,7 +110,7 @@ fn check_sqlite(project: &Project<'_>, findings: &mut Findings, data_directory: 
     }
 }
 
-/// Returns the variables that may name a path with data of users.
+/// Returns the variables that may hold a path to user data.
 fn path_variables<'a>(project: &'a Project<'a>) -> impl Iterator<Item = &'a Variable<'a>> {
     let other_purpose = r"(^|_)(TE?MP|CACHE|LOGS?|BACKUPS?|GEOIP\w*|MIGRATIONS?)_|^(POSTGRES|PG|REDIS)";
     project
@@ -171,8 +171,8 @@ fn check_platform_mounts(project: &Project<'_>, findings: &mut Findings) {
             .chain(&others)
             .map(|(name, stated)| Remedy::set("env", name, &*stated.value))
             .collect();
-        // With a generated image, keep the mount only if a variable points to it. Otherwise its path is specific to
-        // the other platform's image.
+        // With a generated image, keep the mount only if a variable points to it. Any other mount path is
+        // specific to the other platform's image.
         let applies = project.own_dockerfile().is_some() || !settings.is_empty();
         if applies
             && !is_unused
@@ -228,7 +228,7 @@ fn current_path(project: &Project<'_>, variable: &Variable<'_>) -> Option<String
 }
 
 fn is_settled(project: &Project<'_>, findings: &Findings, variable: &Variable<'_>) -> bool {
-    // Assume that a value in the cluster points to an existing volume, because that value is not known here.
+    // Assume that a variable set in the cluster points to an existing volume, because its value is hidden.
     let may_be_on_volume =
         project.input.cluster_variables.contains(&variable.name) && !project.spec.volumes.is_empty();
     may_be_on_volume
@@ -261,8 +261,8 @@ fn keep_directory(project: &Project<'_>, findings: &mut Findings, name: &str, va
     // Keep an example's trailing slash, because some applications append file names without adding one.
     let slash = if variable.sample_like(r"/$").is_some() { "/" } else { "" };
     let need = Need::new(name, format!("a volume for its {name}"), variable.evidence());
-    // Leave the variable unset if its default is already this path. Python code that expects a `Path` may fail with
-    // a string.
+    // Leave the variable unset if it already defaults to this path. Setting it could give a string to Python
+    // code that expects a `Path`.
     let keeps_default =
         variable.is_read_like(r" / ") && current_path(project, variable).as_ref() == Some(&path);
     add_with_volume(
@@ -278,8 +278,8 @@ fn keep_sqlite_by_variable(project: &Project<'_>, findings: &mut Findings, varia
     if is_settled(project, findings, variable) {
         return;
     }
-    // Keep a committed database file in place, because it may already contain the tables. A volume at its directory
-    // starts with a copy of it.
+    // Do not move a committed database file, because it may already contain the tables. A new volume that is
+    // mounted at its directory starts with a copy of the file.
     let is_shipped = |path: &str| {
         project.tree.paths().any(|file| file_name(file) == file_name(path) && project.tree.is_uploaded(file))
     };
@@ -422,8 +422,8 @@ fn is_kept(project: &Project<'_>, findings: &Findings, path: &str) -> bool {
         || volumes(project, findings).any(|(_, volume)| is_within(path, volume))
 }
 
-/// Adds `need` with a volume at `path`. Skips it if a volume already covers the path and the need has no other
-/// steps.
+/// Reports `need`, and proposes a volume at `path` unless one covers it. Reports nothing if no remedy
+/// remains.
 fn add_with_volume(project: &Project<'_>, findings: &mut Findings, need: Need, name: &str, path: &str) {
     let need =
         need.with((!is_kept(project, findings, path)).then(|| new_volume(project, findings, name, path)));

@@ -63,11 +63,11 @@ const SCHEDULES: [(&[Clue], Schedule); 5] = [
 /// A start command that runs workers beside the server.
 const RUNS_WORKERS: Pattern =
     r"celery|sidekiq|rq ?worker|qcluster|run_huey|queue:work|supervisord|honcho|foreman|s6-|pm2";
-/// A process of which only one may run.
+/// Matches schedulers, which must run as a single instance.
 const SCHEDULER: Pattern = r"beat|clock|schedule|cron| -B\b";
 const OTHER_SERVER: Pattern = r"^(gunicorn|uvicorn|daphne) ";
-/// Matches management commands. One is assumed to exit, unless it or its process's name has one of the
-/// [`LASTING_WORDS`].
+/// Matches management commands. Such a command is assumed to be a one-off task, unless the command or its
+/// process name matches [`LASTING_WORDS`].
 const MANAGEMENT_COMMAND: Pattern = r"manage\.py|\b(flask|rake|artisan) ";
 const LASTING_WORDS: Pattern =
     r"work|queue|job|task|run|cluster|consum|listen|loop|horizon|beat|clock|schedule";
@@ -87,8 +87,8 @@ pub(super) fn check(project: &Project<'_>, findings: &mut Findings) {
     let stated = project.platforms.commands.iter().filter(|(name, command)| {
         !is_match(r"^(web|release|console|rake|postdeploy|migrate|css|js|vite)$", name)
             && !is_match(DEVELOPMENT_COMMAND, &command.value) && !is_match(OTHER_SERVER, &command.value)
-            // With a generated image, use only the Procfile's commands. Those from other files assume the project's
-            // own image.
+            // With a generated image, use only the Procfile's commands. Commands from other files assume the
+            // project's own image.
             && (command.path == "Procfile" || project.own_dockerfile().is_some())
             && (findings.has_queue || !command.value.contains("celery"))
     });
@@ -176,7 +176,7 @@ fn check_schedules(project: &Project<'_>, findings: &mut Findings) {
     findings.add(Need { remedies: need.remedies.into_iter().map(Remedy::guessed).collect(), ..need });
 }
 
-/// Fills in Celery's module, and the directory in which the command runs.
+/// Replaces `APP` with Celery's module, and makes the command run in the right directory.
 fn complete(project: &Project<'_>, command: &str) -> Option<String> {
     let mut command = command.to_owned();
     if command.contains("APP") {

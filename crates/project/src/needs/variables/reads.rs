@@ -7,7 +7,7 @@ use crate::needs::code;
 use crate::needs::project::{CONFIGURATION_FILE, Source};
 use crate::pattern::{Pattern, capture, find_all, is_match, look_up};
 
-/// Each row has a pattern for file names, and a pattern that captures the name of a variable that such files read.
+/// Pairs of patterns: the first matches file names, and the second captures variable names in those files.
 const ACCESSORS: [(Pattern, Pattern); 7] = [
     ("", r#"\b\w*(?:env|Env|ENV)\w*(?:(?:\.|::)\w+)?!?[(\[]\s*["']([A-Z][A-Z0-9_]+)["']"#),
     (r"\.py$", r#"\bconfig\(\s*["']([A-Z][A-Z0-9_]+)["']"#),
@@ -20,7 +20,7 @@ const ACCESSORS: [(Pattern, Pattern); 7] = [
     (r"\.go$", r#"\benv:"([A-Z][A-Z0-9_]+)"#),
     (r"\.(properties|ya?ml)$", r"\$\{([A-Z][A-Z0-9_]+)"),
 ];
-/// By language, the statements that fail if their variable has neither a value nor a fallback.
+/// Patterns, by language, for statements that fail if the variable is unset and has no fallback.
 const FAILING_READS: [(Pattern, Pattern); 4] = [
     (
         r"\.py$",
@@ -61,7 +61,7 @@ pub(super) fn find(source: &Source<'_>) -> Vec<(String, Read)> {
 
 fn accessors(source: &Source<'_>, reads: &mut Vec<(String, Read)>) {
     let text = &source.code;
-    // django-environ declares defaults apart from the reads: `Env(DEBUG=(bool, False))`.
+    // django-environ declares defaults separately, as in `Env(DEBUG=(bool, False))`.
     let declarations = find_all(r"\b([A-Z][A-Z0-9_]+)=\(\s*\w+,\s*(.{1,200})", text);
     let defaults: BTreeMap<_, _> =
         declarations.iter().map(|found| (found.groups[0], found.groups[1])).collect();
@@ -79,7 +79,7 @@ fn accessors(source: &Source<'_>, reads: &mut Vec<(String, Read)>) {
         let fallback =
             FALLBACKS[..if is_call { 3 } else { 1 }].iter().find_map(|pattern| capture(pattern, after));
         let fallback = fallback.or(defaults.get(name).copied()).filter(|text| !is_match(r"^(raise|!)", text));
-        // Cut at the enclosing bracket: in `join(getenv("DATA", "data"), "app.db")`, the fallback is only
+        // Stop at the enclosing bracket: in `join(getenv("DATA", "data"), "app.db")`, the fallback is
         // `"data"`.
         let fallback = fallback.map(code::until_enclosing_bracket);
         let statement = format!("{before}{rest}");
@@ -100,7 +100,7 @@ fn accessors(source: &Source<'_>, reads: &mut Vec<(String, Read)>) {
     }
 }
 
-/// Returns whether the lines `after` a read raise an error if it found no value.
+/// Returns whether the code in `after` raises an error if the variable that `statement` reads is unset.
 fn is_checked(statement: &str, after: &str) -> bool {
     if is_match(r"^\s*if (\(![\w.]+\)|not [\w.]+\([^()]*\):)[ {]*$", statement) {
         return is_match(r"^\s*(throw|raise) ", after);
@@ -111,7 +111,7 @@ fn is_checked(statement: &str, after: &str) -> bool {
         && !statement.contains(" or ")
 }
 
-/// Returns whether the code within these blocks may not run when the application starts in production.
+/// Returns whether code nested in these blocks might be skipped at startup in production.
 fn is_conditional(blocks: &str) -> bool {
     blocks.lines().any(|head| {
         is_match(r"\b(if|elif|else|unless|try|except|defp?|function|case|when|async)\b|=>|^\)|\) \{$|^class (Dev|Test)", head)
