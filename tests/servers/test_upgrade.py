@@ -198,7 +198,7 @@ def next_version(old: str) -> tuple[str, str]:
 
 def start_stalled_upload(world: World, name: str) -> None:
     """Leaves an upload behind as a laptop does that has vanished in the middle of it."""
-    steps = CHECKOUT / "crates/cli/src/commands/servers/remote"
+    steps = CHECKOUT / "crates/cli/src/commands/nodes/servers/remote"
     script = f"cat {steps}/{{common,install}}.sh; echo '{{ run_step receive_package 0; exit; }}'; sleep infinity"
     world.start(f"({script}) | ssh root@{name} bash -s")
     wait_until("the upload begins", lambda: world.servers[name].run("ls /var/cache/temps/upload", check=False).stdout, 60)

@@ -4,6 +4,7 @@ mod destinations;
 mod exposures;
 mod recover;
 mod recovery;
+pub(super) mod recovery_key;
 pub(crate) mod search;
 
 use std::path::{Path, PathBuf};

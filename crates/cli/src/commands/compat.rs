@@ -1,8 +1,9 @@
 //! Hidden commands that users may know from other deployment tools. Each one runs or suggests the Temps
 //! equivalent.
 
+use super::Console;
+use super::monitoring::status;
 use super::project_argument::WithProject;
-use super::{Console, status};
 use crate::exit::{Code, Failure};
 use crate::screen::escape;
 

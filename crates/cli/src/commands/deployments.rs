@@ -1,10 +1,15 @@
 //! `temps deployments`: lists, shows, watches and controls deployments.
+//!
+//! The submodules also hold `temps deploy`, `temps run` and `temps exec`.
 
 mod build_log;
+pub(super) mod deploy;
+pub(super) mod exec;
 pub(super) mod metrics;
 mod redeploy;
 mod rollback;
 mod wait;
+pub(super) mod why;
 
 use std::time::Duration;
 
@@ -21,7 +26,7 @@ use temps_wire::proto::{
 use temps_wire::wording::{commit, responses, timings};
 
 use super::project_argument::WithProject;
-use super::{Console, parse_deployment_number, parse_duration, versions, why};
+use super::{Console, parse_deployment_number, parse_duration, versions};
 use crate::exit::{Code, Failure};
 use crate::screen::{Table, escape};
 use crate::settings::{ConfirmArgs, Target};

@@ -1,55 +1,24 @@
-//! Definition and dispatch of the CLI commands, one module per command.
+//! Definition and dispatch of the CLI commands. The commands are grouped by subject; what serves all subjects is
+//! at the top.
 
-mod addresses;
-mod assets;
-mod audit;
-mod authority;
+mod access;
 mod backups;
-mod cluster;
 mod compat;
 mod config;
 mod context;
 mod databases;
-mod deploy;
 mod deployments;
-mod doctor;
-mod domains;
-mod env;
-mod exec;
-mod git_remote;
-mod grant;
-mod import;
-mod init;
-mod jobs;
-mod known_nodes;
-mod lifecycle;
-mod login;
-mod logs;
-mod maintenance;
 mod man;
-mod metrics;
+mod monitoring;
 mod nodes;
-mod notifications;
-mod people;
-mod previews;
 mod project_argument;
 mod projects;
-mod recovery_key;
-mod registries;
-mod repositories;
-mod scale;
-mod secrets;
-mod servers;
-mod status;
+mod routing;
 pub mod testing;
 #[cfg(test)]
 mod tests;
-mod tokens;
-mod traffic;
-mod usage;
 mod versions;
 mod volumes;
-mod why;
 
 use std::cell::OnceCell;
 use std::path::PathBuf;
@@ -72,20 +41,20 @@ pub use backups::{BackupSearch, Destination, FoundBackup, RecoverArgs, RecoveryR
 #[derive(Clone, Debug, clap::Subcommand)]
 pub enum Commands {
     /// Log in to a cluster
-    Login(login::LoginArgs),
+    Login(access::login::LoginArgs),
     /// Log out of a cluster
-    Logout(login::LogoutArgs),
+    Logout(access::login::LogoutArgs),
     /// Show the current user and the connected node
     Whoami,
     /// List clusters you are logged in to and switch between them
     #[command(subcommand)]
     Context(context::ContextCommand),
     /// Write a temps.toml for the project in a directory
-    Init(init::InitArgs),
+    Init(projects::init::InitArgs),
     /// Generate a temps.toml from a Compose, Kamal, Fly or Heroku config file
-    Import(import::ImportArgs),
+    Import(projects::import::ImportArgs),
     /// Deploy a directory or an image without downtime
-    Deploy(deploy::DeployArgs),
+    Deploy(deployments::deploy::DeployArgs),
     /// Roll back to the previous release, or to that of an earlier deployment
     #[command(
         after_help = "Examples:\n  temps rollback -p my-app\n  temps rollback -p my-app --to 42 -y\n\n\
@@ -100,31 +69,31 @@ pub enum Commands {
     #[command(subcommand, visible_alias = "project")]
     Projects(projects::ProjectsCommand),
     /// Show running applications and their instances
-    Status(project_argument::WithProject<status::StatusArgs>),
+    Status(project_argument::WithProject<monitoring::status::StatusArgs>),
     /// Check node connectivity, clocks, disks, container engines, DNS and certificates, and suggest fixes
     #[command(
         after_help = "Exits with code 9 if a problem is found, and 0 otherwise. Warnings do not affect the exit code."
     )]
     Doctor,
     /// Show the logs of an application
-    Logs(project_argument::WithProject<logs::LogsArgs>),
+    Logs(project_argument::WithProject<monitoring::logs::LogsArgs>),
     /// Show requests, errors and response times over time
-    Metrics(project_argument::WithProject<metrics::MetricsArgs>),
+    Metrics(project_argument::WithProject<monitoring::metrics::MetricsArgs>),
     /// Change the number of instances
-    Scale(scale::ScaleArgs),
+    Scale(projects::scale::ScaleArgs),
     /// Stop an application until it is started or deployed again
-    Stop(project_argument::WithProject<lifecycle::StopArgs>),
+    Stop(project_argument::WithProject<projects::lifecycle::StopArgs>),
     /// Start a stopped application
-    Start(project_argument::WithProject<lifecycle::StartArgs>),
+    Start(project_argument::WithProject<projects::lifecycle::StartArgs>),
     /// Restart all instances without downtime
-    Restart(project_argument::WithProject<lifecycle::RestartArgs>),
+    Restart(project_argument::WithProject<projects::lifecycle::RestartArgs>),
     /// Run a one-off command with an application's release and variables
-    Run(exec::RunArgs),
+    Run(deployments::exec::RunArgs),
     /// Run a command inside a running instance
-    Exec(exec::ExecArgs),
+    Exec(deployments::exec::ExecArgs),
     /// List, run and pause scheduled jobs
     #[command(subcommand, visible_alias = "job")]
-    Jobs(jobs::JobsCommand),
+    Jobs(projects::jobs::JobsCommand),
     /// List, back up, restore and move volumes
     #[command(subcommand, visible_alias = "volume")]
     Volumes(volumes::VolumesCommand),
@@ -133,48 +102,48 @@ pub enum Commands {
     Databases(databases::DatabasesCommand),
     /// Set, list and remove environment variables
     #[command(subcommand)]
-    Env(env::EnvCommand),
+    Env(projects::env::EnvCommand),
     /// Set, list and remove secrets (values cannot be read back)
     #[command(subcommand, visible_alias = "secret")]
-    Secrets(secrets::SecretsCommand),
+    Secrets(projects::secrets::SecretsCommand),
     /// Manage the cluster's credentials for image registries
     #[command(subcommand, visible_alias = "registry")]
-    Registries(registries::RegistriesCommand),
+    Registries(projects::registries::RegistriesCommand),
     /// List, open and remove previews of branches and pull requests
     #[command(subcommand, visible_alias = "preview")]
-    Previews(previews::PreviewsCommand),
+    Previews(projects::previews::PreviewsCommand),
     /// Deploy automatically from GitHub, GitLab, Forgejo, Bitbucket or any git server
     #[command(subcommand, visible_alias = "repository")]
-    Repositories(repositories::RepositoriesCommand),
+    Repositories(projects::repositories::RepositoriesCommand),
     /// Turn maintenance mode on or off
     #[command(subcommand)]
-    Maintenance(maintenance::MaintenanceCommand),
+    Maintenance(routing::maintenance::MaintenanceCommand),
     /// List and purge scripts, styles and images archived from recent releases
     #[command(subcommand)]
-    Assets(assets::AssetsCommand),
+    Assets(routing::assets::AssetsCommand),
     /// Manage domains and their certificates
     #[command(subcommand, visible_alias = "domain")]
-    Domains(domains::DomainsCommand),
+    Domains(routing::domains::DomainsCommand),
     /// Manage notification channels: email, Slack and webhooks
     #[command(subcommand, visible_alias = "notification")]
-    Notifications(notifications::NotificationsCommand),
+    Notifications(monitoring::notifications::NotificationsCommand),
     /// List, add, upgrade, drain, reboot and remove nodes
     #[command(subcommand, visible_alias = "node")]
     Nodes(nodes::NodesCommand),
     /// Create a cluster, show its status and configure it
     #[command(subcommand)]
-    Cluster(cluster::ClusterCommand),
+    Cluster(nodes::cluster::ClusterCommand),
     /// Save, schedule and check cluster backups
     #[command(visible_alias = "backup")]
     Backups(backups::BackupsArgs),
     /// Create, list and revoke API tokens
     #[command(subcommand, visible_alias = "token")]
-    Tokens(tokens::TokensCommand),
+    Tokens(access::tokens::TokensCommand),
     /// Manage user accounts and their roles
     #[command(subcommand, visible_alias = "person")]
-    People(people::PeopleCommand),
+    People(access::people::PeopleCommand),
     /// Show the audit log: who changed what
-    Audit(audit::AuditArgs),
+    Audit(access::audit::AuditArgs),
     /// Show the CLI configuration
     #[command(subcommand)]
     Config(config::ConfigCommand),
@@ -191,7 +160,7 @@ pub enum Commands {
     Man(man::ManArgs),
     /// Remote helper that git runs for a push to temps://PROJECT
     #[command(hide = true)]
-    GitRemote(git_remote::GitRemoteArgs),
+    GitRemote(projects::git_remote::GitRemoteArgs),
     /// Command names used by other deployment tools
     #[command(flatten)]
     OtherTools(compat::CompatCommand),
@@ -261,79 +230,79 @@ impl Console {
                 | Commands::Man(_)
                 | Commands::Init(_)
                 | Commands::Import(_)
-                | Commands::Cluster(cluster::ClusterCommand::Create(_))
+                | Commands::Cluster(nodes::cluster::ClusterCommand::Create(_))
                 | Commands::Nodes(nodes::NodesCommand::Add(_) | nodes::NodesCommand::Upgrade(_))
         );
         let code = self.dispatch(command, root).await?;
         if !needs_no_refresh {
-            known_nodes::refresh_if_stale(self).await;
-            authority::pin_next_ca(self)?;
+            nodes::known_nodes::refresh_if_stale(self).await;
+            nodes::authority::pin_next_ca(self)?;
         }
         Ok(code)
     }
 
     async fn dispatch(&mut self, command: Commands, root: clap::Command) -> Result<Code, Failure> {
         match command {
-            Commands::Login(args) => login::login(self, args).await,
-            Commands::Logout(args) => login::logout(self, args),
-            Commands::Whoami => login::whoami(self).await,
+            Commands::Login(args) => access::login::login(self, args).await,
+            Commands::Logout(args) => access::login::logout(self, args),
+            Commands::Whoami => access::login::whoami(self).await,
             Commands::Context(args) => context::run(self, args),
-            Commands::Deploy(args) => deploy::run(self, args).await,
+            Commands::Deploy(args) => deployments::deploy::run(self, args).await,
             Commands::Rollback(args) => {
                 let args = args.apply(self);
                 deployments::rollback(self, args).await
             }
-            Commands::Init(args) => init::run(self, &args).await,
-            Commands::Import(args) => import::run(self, &args),
-            Commands::GitRemote(args) => git_remote::run(self, args).await,
+            Commands::Init(args) => projects::init::run(self, &args).await,
+            Commands::Import(args) => projects::import::run(self, &args),
+            Commands::GitRemote(args) => projects::git_remote::run(self, args).await,
             Commands::Deployments(args) => deployments::run(self, args).await,
             Commands::Projects(args) => projects::run(self, args).await,
             Commands::Status(args) => {
                 let args = args.apply(self);
-                status::run(self, args).await
+                monitoring::status::run(self, args).await
             }
-            Commands::Doctor => doctor::run(self).await,
+            Commands::Doctor => monitoring::doctor::run(self).await,
             Commands::Logs(args) => {
                 let args = args.apply(self);
-                logs::run(self, args).await
+                monitoring::logs::run(self, args).await
             }
             Commands::Metrics(args) => {
                 let args = args.apply(self);
-                metrics::run(self, args).await
+                monitoring::metrics::run(self, args).await
             }
-            Commands::Scale(args) => scale::run(self, args).await,
+            Commands::Scale(args) => projects::scale::run(self, args).await,
             Commands::Stop(args) => {
                 let args = args.apply(self);
-                lifecycle::stop(self, args).await
+                projects::lifecycle::stop(self, args).await
             }
             Commands::Start(args) => {
                 let args = args.apply(self);
-                lifecycle::start(self, args).await
+                projects::lifecycle::start(self, args).await
             }
             Commands::Restart(args) => {
                 let args = args.apply(self);
-                lifecycle::restart(self, args).await
+                projects::lifecycle::restart(self, args).await
             }
-            Commands::Run(args) => exec::run(self, args).await,
-            Commands::Exec(args) => exec::exec(self, args).await,
-            Commands::Env(args) => env::run(self, args).await,
-            Commands::Secrets(args) => secrets::run(self, args).await,
-            Commands::Registries(args) => registries::run(self, args).await,
-            Commands::Previews(args) => previews::run(self, args).await,
-            Commands::Repositories(args) => repositories::run(self, args).await,
-            Commands::Maintenance(args) => maintenance::run(self, args).await,
-            Commands::Assets(args) => assets::run(self, args).await,
-            Commands::Jobs(args) => jobs::run(self, args).await,
+            Commands::Run(args) => deployments::exec::run(self, args).await,
+            Commands::Exec(args) => deployments::exec::exec(self, args).await,
+            Commands::Env(args) => projects::env::run(self, args).await,
+            Commands::Secrets(args) => projects::secrets::run(self, args).await,
+            Commands::Registries(args) => projects::registries::run(self, args).await,
+            Commands::Previews(args) => projects::previews::run(self, args).await,
+            Commands::Repositories(args) => projects::repositories::run(self, args).await,
+            Commands::Maintenance(args) => routing::maintenance::run(self, args).await,
+            Commands::Assets(args) => routing::assets::run(self, args).await,
+            Commands::Jobs(args) => projects::jobs::run(self, args).await,
             Commands::Volumes(args) => volumes::run(self, args).await,
             Commands::Databases(args) => databases::run(self, args).await,
-            Commands::Domains(args) => domains::run(self, args).await,
-            Commands::Notifications(args) => notifications::run(self, args).await,
+            Commands::Domains(args) => routing::domains::run(self, args).await,
+            Commands::Notifications(args) => monitoring::notifications::run(self, args).await,
             Commands::Nodes(args) => nodes::run(self, args).await,
-            Commands::Cluster(args) => cluster::run(self, args).await,
+            Commands::Cluster(args) => nodes::cluster::run(self, args).await,
             Commands::Backups(args) => backups::run(self, args).await,
-            Commands::Tokens(args) => tokens::run(self, args).await,
-            Commands::People(args) => people::run(self, args).await,
-            Commands::Audit(args) => audit::run(self, args).await,
+            Commands::Tokens(args) => access::tokens::run(self, args).await,
+            Commands::People(args) => access::people::run(self, args).await,
+            Commands::Audit(args) => access::audit::run(self, args).await,
             Commands::Config(args) => config::run(self, args),
             Commands::Completions { shell } => self.print_completions(shell, root),
             Commands::Man(args) => man::run(self, &args, root),

@@ -1,17 +1,24 @@
 //! `temps nodes`: lists and manages the cluster's nodes.
+//!
+//! The submodules also hold `temps cluster`, and the setup of machines through SSH.
 
+mod addresses;
+pub(super) mod authority;
+pub(super) mod cluster;
 mod drain;
+pub(super) mod known_nodes;
 mod reboot;
 mod remove;
+pub(super) mod servers;
 
 use serde_json::json;
 use temps_wire::client::Api;
 use temps_wire::proto::{CordonNodeRequest, GetNodeRequest, Node, UncordonNodeRequest};
 use temps_wire::wording::machine::{self, free_space, labels, role, status};
 
-use super::known_nodes::fetch_nodes;
-use super::servers::{add, known_machines, upgrade};
-use super::{Console, known_nodes};
+use self::known_nodes::fetch_nodes;
+use self::servers::{add, known_machines, upgrade};
+use super::Console;
 use crate::exit::{Code, Failure};
 use crate::screen::{Table, escape};
 use crate::settings::ConfirmArgs;
@@ -184,7 +191,7 @@ fn find_node<'a>(nodes: &'a [Node], name: &str) -> Result<&'a Node, Failure> {
     })
 }
 
-pub(super) fn render_table(nodes: &[Node]) -> String {
+fn render_table(nodes: &[Node]) -> String {
     let mut table = Table::new([
         "NODE",
         "STATUS",

@@ -1,5 +1,18 @@
 //! `temps projects`: creates, lists, configures and removes projects.
+//!
+//! The submodules also hold the commands that set up and configure a project, such as `temps init` and `temps env`.
 
+pub(super) mod env;
+pub(super) mod git_remote;
+pub(super) mod import;
+pub(super) mod init;
+pub(super) mod jobs;
+pub(super) mod lifecycle;
+pub(super) mod previews;
+pub(super) mod registries;
+pub(super) mod repositories;
+pub(super) mod scale;
+pub(super) mod secrets;
 mod settings;
 
 use serde_json::json;
@@ -7,7 +20,7 @@ use temps_project::names;
 use temps_wire::client::Api;
 use temps_wire::proto::{CreateProjectRequest, ListProjectsRequest};
 
-use super::{Console, lifecycle};
+use super::Console;
 use crate::exit::{Code, Failure};
 use crate::screen::escape;
 

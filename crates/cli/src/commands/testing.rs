@@ -8,7 +8,7 @@ use clap::error::ErrorKind;
 use clap::{CommandFactory, FromArgMatches, Parser};
 use temps_wire::client::Client;
 
-use super::servers::upgrade::health;
+use super::nodes::servers::upgrade::health;
 use super::{Commands, Console};
 use crate::exit::Failure;
 use crate::screen::testing::screen;

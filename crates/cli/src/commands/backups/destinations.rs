@@ -16,7 +16,7 @@ use temps_wire::proto::{
 use temps_wire::wording;
 
 use super::{exposures, recovery};
-use crate::commands::secrets::read_secret;
+use crate::commands::projects::secrets::read_secret;
 use crate::commands::{Console, parse_duration, versions};
 use crate::exit::{Code, Failure};
 use crate::json::{self, time};

@@ -18,7 +18,7 @@ use tokio::sync::mpsc;
 use tonic::Streaming;
 
 use super::Console;
-use crate::commands::exec::open_stream;
+use crate::commands::deployments::exec::open_stream;
 use crate::exit::{Code, Failure};
 use crate::screen::escape;
 use crate::watch::wait_for_interrupt;

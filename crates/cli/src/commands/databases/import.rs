@@ -17,7 +17,7 @@ use tonic::Streaming;
 use super::connect::open;
 use super::dumps::{self, STANDARD_STREAM, receive};
 use super::{Console, confirm, versions};
-use crate::commands::exec::forward_input;
+use crate::commands::deployments::exec::forward_input;
 use crate::exit::{Code, Failure};
 use crate::screen::{Screen, escape};
 use crate::settings::ConfirmArgs;

@@ -1,0 +1,148 @@
+//! `temps login`, `logout` and `whoami`.
+
+use std::path::{Path, PathBuf};
+
+use serde_json::json;
+use temps_identity::token::ApiToken;
+use temps_project::text_file;
+use temps_wire::proto::{Node, WhoAmIRequest, WhoAmIResponse};
+
+use super::grant;
+use crate::commands::nodes::known_nodes;
+use crate::commands::{Console, SecretArg, versions};
+use crate::connection;
+use crate::exit::{Code, Failure};
+use crate::json::text_or_null;
+use crate::screen::escape;
+use crate::settings::{Context, Credentials, DEFAULT_CONTEXT, Origin, Settings};
+
+#[derive(Clone, Debug, clap::Args)]
+#[command(
+    group = clap::ArgGroup::new("source").required(true).args(["token", "token_stdin", "token_file"]),
+    after_help = "You only need to specify one node: the CLI discovers the other nodes and keeps the list up to date.\n\n\
+    Examples:\n  temps login 10.0.0.1:7400 10.0.0.2:7400 --token-file token.txt\n  pass show temps | temps login node.example.com:7400 --token-stdin --context prod\n\n\
+    A token belongs to one cluster: the CLI refuses to connect to nodes of another cluster."
+)]
+pub struct LoginArgs {
+    /// Cluster nodes, tried in order
+    #[arg(required = true, value_name = "HOST:PORT")]
+    endpoints: Vec<String>,
+    /// The token; other users of this machine may see it while the command runs
+    #[arg(long, value_name = "TOKEN")]
+    token: Option<SecretArg>,
+    /// Read the token from stdin
+    #[arg(long)]
+    token_stdin: bool,
+    /// Read the token from a file
+    #[arg(long, value_name = "FILE")]
+    token_file: Option<PathBuf>,
+}
+
+#[derive(Clone, Debug, clap::Args)]
+pub struct LogoutArgs {
+    /// Also remove the context and its endpoints
+    #[arg(long)]
+    forget: bool,
+}
+
+pub(in crate::commands) async fn login(console: &mut Console, args: LoginArgs) -> Result<Code, Failure> {
+    let text = read_token(console, &args)?;
+    let token = connection::parse_token(&text, &Origin::Flag("the command line"))?;
+    let client = connection::connect(args.endpoints.clone(), &token, &console.settings);
+    // Store the token only after a node has accepted it.
+    let identity = client.call(|mut api| async move { api.who_am_i(WhoAmIRequest {}).await }).await?;
+    let context_name =
+        console.settings.globals.context.clone().or_else(|| console.settings.env_vars.get("TEMPS_CONTEXT"));
+    let context_name = context_name.unwrap_or_else(|| DEFAULT_CONTEXT.to_owned());
+    console.settings.user_file.context = Some(context_name.clone());
+    save(console, &context_name, args.endpoints, &token)?;
+    let nodes = known_nodes::refresh(console, &client, &context_name).await;
+    note_version_difference(console, &nodes);
+    print_identity(console, &identity, &context_name)
+}
+
+pub(in crate::commands) fn save(
+    console: &mut Console,
+    context: &str,
+    endpoints: Vec<String>,
+    token: &ApiToken,
+) -> Result<(), Failure> {
+    let Settings { paths, user_file, .. } = &mut console.settings;
+    let mut credentials = Credentials::load(&paths.credentials)?;
+    credentials.tokens.insert(context.to_owned(), token.reveal());
+    credentials.store(&paths.credentials)?;
+    user_file.contexts.insert(context.to_owned(), Context { endpoints });
+    user_file.store(&paths.config)
+}
+
+fn read_token(console: &mut Console, args: &LoginArgs) -> Result<String, Failure> {
+    if let Some(token) = &args.token {
+        return Ok(token.0.clone());
+    }
+    let bytes = match &args.token_file {
+        Some(path) => read_file(&console.cwd.join(path))?,
+        None => console.screen.read_input()?,
+    };
+    text_file::decode(bytes).map_err(|_| Failure::usage("the token is not valid text"))
+}
+
+fn read_file(path: &Path) -> Result<Vec<u8>, Failure> {
+    std::fs::read(path).map_err(|e| Failure::usage(format!("cannot read {}: {e}", path.display())))
+}
+
+pub(in crate::commands) fn logout(console: &mut Console, args: LogoutArgs) -> Result<Code, Failure> {
+    let context_name = console.settings.context().value;
+    let paths = console.settings.paths.clone();
+    let mut credentials = Credentials::load(&paths.credentials)?;
+    let had_token = credentials.tokens.remove(&context_name).is_some();
+    if had_token {
+        credentials.store(&paths.credentials)?;
+    }
+    let user_config = &mut console.settings.user_file;
+    let context_removed = args.forget && user_config.contexts.remove(&context_name).is_some();
+    if context_removed {
+        user_config.context = user_config.context.take().filter(|current| *current != context_name);
+        user_config.store(&paths.config)?;
+        console.settings.node_cache.store(&context_name, Vec::new(), &paths.nodes);
+    }
+    if console.screen.is_json() {
+        console.screen.print_json(
+            &json!({ "context": context_name, "logged_out": had_token, "forgotten": context_removed }),
+        )?;
+    } else if had_token {
+        console.screen.print(&format!(
+            "Logged out of {context_name}. The token itself stays valid; revoke it with `temps tokens revoke`."
+        ))?;
+    } else {
+        console.screen.print(&format!("Not logged in to {context_name}; nothing was changed."))?;
+    }
+    Ok(Code::Success)
+}
+
+pub(in crate::commands) async fn whoami(console: &mut Console) -> Result<Code, Failure> {
+    let client = console.client()?;
+    let identity = client.call(|mut api| async move { api.who_am_i(WhoAmIRequest {}).await }).await?;
+    let context = console.settings.context().value;
+    note_version_difference(console, &known_nodes::try_fetch_nodes(&client).await);
+    print_identity(console, &identity, &context)
+}
+
+fn note_version_difference(console: &mut Console, nodes: &[Node]) {
+    if let Some(advice) = versions::advice(nodes) {
+        console.screen.note(&format!("note: {advice}"));
+    }
+}
+
+fn print_identity(console: &mut Console, identity: &WhoAmIResponse, context: &str) -> Result<Code, Failure> {
+    if console.screen.is_json() {
+        console.screen.print_json(&json!({
+            "name": identity.name, "kind": text_or_null(&identity.kind), "role": text_or_null(&identity.role), "projects": identity.projects,
+            "node": identity.node, "context": context,
+        }))?;
+    } else {
+        let (name, node) = (escape(&identity.name), escape(&identity.node));
+        let roles = grant::describe_roles(&identity.role, &identity.projects);
+        console.screen.print(&format!("{name} ({roles}) at node {node}, context {context}"))?;
+    }
+    Ok(Code::Success)
+}

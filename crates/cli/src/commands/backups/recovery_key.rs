@@ -1,0 +1,127 @@
+//! `temps cluster recovery-key`: generates the key that decrypts backups.
+
+use std::io::Write;
+use std::path::{Path, PathBuf};
+
+use serde_json::json;
+use temps_identity::files::FileMode;
+use temps_identity::recovery::RecoverySecret;
+use temps_wire::client::{Api, Client};
+use temps_wire::proto::{ClusterStatusRequest, SetRecoveryKeyRequest};
+
+use super::read_recovery_key;
+use crate::commands::Console;
+use crate::exit::{Code, Failure};
+use crate::screen::escape;
+use crate::settings::{ConfirmArgs, Settings};
+
+#[derive(Clone, Debug, clap::Args)]
+#[command(
+    after_help = "The cluster only stores the public key. Store the recovery key outside the cluster, such as in a\n\
+    password manager or on paper. Anyone with the key and a backup can read all of the cluster's secrets.\n\n\
+    A new key applies to future backups; existing backups still need the old key.\n\n\
+    Examples:\n  temps cluster recovery-key\n  temps cluster recovery-key --file recovery.key"
+)]
+pub struct RecoveryKeyArgs {
+    /// Write the key to a new file instead of showing it
+    #[arg(long, value_name = "FILE")]
+    file: Option<PathBuf>,
+    #[command(flatten)]
+    consent: ConfirmArgs,
+}
+
+pub(in crate::commands) async fn run(console: &mut Console, args: RecoveryKeyArgs) -> Result<Code, Failure> {
+    let confirm_mode = console.settings.confirm_mode(args.consent);
+    let client = console.client()?;
+    let status =
+        client.call(|mut api| async move { api.cluster_status(ClusterStatusRequest {}).await }).await?;
+    if let Some(existing_key) = &status.recovery_key {
+        let question = format!(
+            "The cluster already has a recovery key, created by {}. Use a new key for future backups?",
+            escape(&existing_key.by)
+        );
+        console.screen.confirm(&question, confirm_mode)?;
+    }
+    let key = RecoverySecret::random();
+    match &args.file {
+        Some(file) => write_key_file(&console.cwd.join(file), &key)?,
+        None => show_and_confirm(console, &key)?,
+    }
+    set_key(&client, &key).await?;
+    if console.screen.is_json() {
+        console.screen.print_json(&json!({ "recipient": key.recipient(), "file": args.file }))?;
+    } else {
+        let location =
+            args.file.map(|file| format!(" The key is in {}.", escape(&file.display().to_string())));
+        console.screen.print(&format!(
+            "Backups are encrypted with this key from now on.{}",
+            location.unwrap_or_default()
+        ))?;
+        console.screen.note(
+            "Schedule backups with  temps backups add, or save one with  temps backups save cluster.age",
+        );
+    }
+    Ok(Code::Success)
+}
+
+pub(in crate::commands) fn default_file(settings: &Settings, name: &str) -> PathBuf {
+    settings.paths.config.with_file_name(format!("recovery-{name}.key"))
+}
+
+/// Creates the cluster's recovery key if it has none, and returns whether it did. Reuses an existing file, which an
+/// interrupted call may have written.
+pub(in crate::commands) async fn create_if_missing(
+    console: &mut Console,
+    file: &Path,
+) -> Result<bool, Failure> {
+    let client = console.client()?;
+    if client.send(&ClusterStatusRequest {}, Api::cluster_status).await?.recovery_key.is_some() {
+        return Ok(false);
+    }
+    console.screen.note(&format!("Saving the recovery key in {}", escape(&file.display().to_string())));
+    if !file.exists() {
+        write_key_file(file, &RecoverySecret::random())?;
+    }
+    set_key(&client, &read_recovery_key(file)?).await?;
+    Ok(true)
+}
+
+/// Gives the cluster the public parts of the key.
+async fn set_key(client: &Client, key: &RecoverySecret) -> Result<(), Failure> {
+    let request = SetRecoveryKeyRequest { recipient: key.recipient(), verifier: key.verifying_key() };
+    client.send(&request, Api::set_recovery_key).await?;
+    Ok(())
+}
+
+/// Shows the key and requires the user to type or paste it back, because backups are useless if the key was
+/// not saved.
+fn show_and_confirm(console: &mut Console, key: &RecoverySecret) -> Result<(), Failure> {
+    if !console.screen.options.is_tty.stdin || console.screen.is_json() {
+        return Err(Failure::usage("a terminal is required to show and confirm the key")
+            .help("write the key to a file instead:  temps cluster recovery-key --file recovery.key"));
+    }
+    console.screen.note(&format!("The recovery key, which is shown only once:\n\n  {}\n", key.reveal()));
+    let input = console.screen.prompt("Save the key, then type or paste it here to confirm:")?;
+    if input.parse() == Ok(key.clone()) {
+        return Ok(());
+    }
+    Err(Failure::other("the entered key does not match the recovery key shown above; nothing was changed"))
+}
+
+fn write_key_file(path: &Path, key: &RecoverySecret) -> Result<(), Failure> {
+    let name = escape(&path.display().to_string());
+    let text = format!(
+        "# The recovery key of a temps cluster. To bring the cluster back: temps cluster create MACHINE... --recover --backups DESTINATION --key-file THIS_FILE\n\
+         # public key: {}\n{}\n",
+        key.recipient(),
+        key.reveal()
+    );
+    let file = FileMode::OwnerOnly.open(std::fs::OpenOptions::new().write(true).create_new(true), path);
+    let result = file.and_then(|mut file| file.write_all(text.as_bytes()).and_then(|()| file.sync_all()));
+    result.map_err(|error| match error.kind() {
+        std::io::ErrorKind::AlreadyExists => Failure::usage(format!(
+            "{name} already exists and may contain a key that is still needed; choose another file"
+        )),
+        _ => Failure::other(format!("cannot write {name}: {error}")),
+    })
+}

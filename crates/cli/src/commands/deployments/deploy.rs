@@ -1,0 +1,170 @@
+//! `temps deploy`: deploys a directory or an image.
+
+mod dry_run;
+mod plan;
+mod target;
+
+use std::path::Path;
+
+use temps_core::model::{Commit, PREVIEW_ENVIRONMENT};
+use temps_deploy::job::{DeployJob, load_project_file};
+use temps_deploy::{SubmitOptions, follow, previews, submit};
+use temps_project::file::{self, ProjectFile};
+use temps_project::push::PreviewPolicy;
+use temps_project::{Directory, build_plan, git, names};
+use temps_wire::client::new_idempotency_key;
+
+use super::{NoRollbackArgs, WaitArgs};
+use crate::commands::{Console, no_project_error};
+use crate::exit::{Code, Failure};
+use crate::screen::escape;
+use crate::settings::{ConfirmArgs, Target};
+
+#[derive(Clone, Debug, clap::Args)]
+#[command(after_help = HELP)]
+pub struct DeployArgs {
+    /// The project name; treated as a path if it contains `/` or `.`, or names an existing directory
+    #[arg(value_name = "PROJECT")]
+    first: Option<String>,
+    /// The directory to deploy [default: .]
+    #[arg(value_name = "PATH")]
+    second: Option<String>,
+    #[command(flatten)]
+    target: Target,
+    /// Deploy a prebuilt image instead of the directory
+    #[arg(long, value_name = "REF")]
+    image: Option<String>,
+    /// Build even unchanged source, with current base images and no cache; with --image, fail unless it can be pulled
+    #[arg(long)]
+    rebuild: bool,
+    #[command(flatten)]
+    consent: ConfirmArgs,
+    #[command(flatten)]
+    waiting: WaitArgs,
+    /// Cancel a deployment in progress instead of waiting for it
+    #[arg(long)]
+    supersede: bool,
+    #[command(flatten)]
+    no_rollback: NoRollbackArgs,
+    /// Show what would be deployed and how, including defaults, without changing anything
+    #[arg(long)]
+    dry_run: bool,
+    /// Run the release command without the rehearsal that temps.toml asks for
+    #[arg(long)]
+    skip_rehearsal: bool,
+    /// Deploy the current branch as a preview
+    #[arg(long, conflicts_with = "environment")]
+    preview: bool,
+}
+
+const HELP: &str = "Examples:
+  temps deploy my-app -e production -y
+  temps deploy my-app ./app
+  temps deploy my-app --image registry.example.com/my-app:1.2
+  temps deploy . --dry-run
+  temps deploy --preview
+
+If the cluster runs containers, one of its nodes builds an image using the directory's
+Dockerfile. Without one, a Dockerfile is generated for static sites and for Node, Python, PHP, Ruby,
+Go, Rust and Java projects; --dry-run shows it. Without containers, or with builder = \"bundle\" in [build] of
+temps.toml, the directory runs unchanged as local processes.
+
+The build context is the directory containing temps.toml, unless `context` in [build] is set: with
+context = \"../..\" in apps/web/temps.toml, `temps deploy apps/web` uploads the directory two levels up
+and builds it with apps/web/Dockerfile.
+
+The upload excludes .git, files matched by .tempsignore and, for image builds, files matched by
+.dockerignore. Each line of .tempsignore is a pattern: `name` matches anywhere, `name/` for
+directories, `/name` at the root; `*` matches any characters. `!`, `**` and `?` are not supported,
+and .gitignore is not read.
+
+Ctrl-C stops watching, not the deployment. Exit codes are the same as for `temps deployments watch`.";
+
+pub(in crate::commands) async fn run(console: &mut Console, args: DeployArgs) -> Result<Code, Failure> {
+    let mut job = job_from_args(console, &args)?;
+    if let Some(command) = &mut job.file.spec.release {
+        command.rehearse &= !args.skip_rehearsal;
+    }
+    if args.dry_run {
+        return dry_run::run(console, &mut job).await;
+    }
+    let client = console.client()?;
+    if let Some(rules) = &job.file.spec.preview {
+        job.environment = previews::name_for_branch(&client, &job.project, &rules.branch).await?;
+    }
+    let options = SubmitOptions {
+        confirm_mode: console.settings.confirm_mode(args.consent),
+        supersede: args.supersede,
+        no_rollback: args.no_rollback.checked(console).await?,
+        idempotency_key: &new_idempotency_key(),
+        database_timeout: args.waiting.timeout,
+    };
+    let response = submit(&mut console.screen, &client, &mut job, options).await?;
+    follow(&mut console.screen, &client, &job, &response, args.waiting.into()).await
+}
+
+/// Returns the commit checked out in `directory`. CI systems check out a detached HEAD, so the branch name
+/// falls back to their environment variables.
+fn current_commit(console: &Console, directory: &Path) -> Option<Commit> {
+    let mut commit = git::head_commit(directory)?;
+    if commit.reference.is_empty() {
+        let mut ci_variables = ["GITHUB_HEAD_REF", "GITHUB_REF_NAME", "CI_COMMIT_REF_NAME"].into_iter();
+        // `GITHUB_HEAD_REF` is empty unless a pull request is being built.
+        let branch =
+            ci_variables.find_map(|name| console.settings.env_vars.get(name).filter(|name| !name.is_empty()));
+        let branch = branch.unwrap_or_default();
+        commit.reference = git::sanitize(&branch);
+    }
+    Some(commit)
+}
+
+/// Returns the preview policy for the current branch.
+fn preview_policy(file: &ProjectFile) -> Result<PreviewPolicy, Failure> {
+    let branch = file.spec.commit.as_ref().map(|commit| commit.reference.as_str()).unwrap_or_default();
+    if branch.is_empty() {
+        return Err(Failure::usage(
+            "a preview needs a branch, but no branch is checked out in this directory",
+        )
+        .help("run this command in a git repository with a branch checked out"));
+    }
+    Ok(PreviewPolicy::new(file, branch, None))
+}
+
+fn job_from_args(console: &Console, args: &DeployArgs) -> Result<DeployJob, Failure> {
+    let is_directory = |text: &str| console.cwd.join(text).is_dir();
+    let positional_args = target::parse_positionals(
+        args.first.as_deref(),
+        args.second.as_deref(),
+        args.target.project.as_deref(),
+        is_directory,
+    )
+    .map_err(Failure::usage)?;
+    let environment = console.environment(&args.target)?;
+    let path = file::config_path(&console.cwd.join(&positional_args.path));
+    let directory =
+        Directory::local(path.parent().filter(|p| !p.as_os_str().is_empty()).unwrap_or(Path::new(".")));
+    let (mut file, missing_file_path) =
+        load_project_file(&directory, if args.preview { PREVIEW_ENVIRONMENT } else { &environment })?;
+    let project_in_file = file.project.clone().map(|name| (name, path.clone()));
+    let project = match (
+        console.settings.project(positional_args.project.as_deref(), project_in_file),
+        &missing_file_path,
+    ) {
+        (Some(project), _) => project.value,
+        (None, Some(path)) => return Err(build_plan::missing_file_error(path).into()),
+        (None, None) => return Err(no_project_error()),
+    };
+    names::check("project", &project).map_err(Failure::usage)?;
+    if missing_file_path.is_some() && !directory.is_dir() {
+        let path = escape(&directory.path().display().to_string());
+        return Err(Failure::usage(format!("there is no directory `{path}`")));
+    }
+    if args.image.is_none() {
+        file.spec.commit = current_commit(console, directory.path());
+    }
+    let preview = args.preview.then(|| preview_policy(&file)).transpose()?;
+    let mut job = DeployJob::new(directory, project, environment, file, missing_file_path);
+    job.image.clone_from(&args.image);
+    job.rebuild = args.rebuild;
+    job.resolve(preview)
+}

@@ -1,0 +1,9 @@
+//! Commands that show the state of applications and nodes, and that manage notifications.
+
+pub(super) mod doctor;
+pub(super) mod logs;
+pub(super) mod metrics;
+pub(super) mod notifications;
+pub(super) mod status;
+mod traffic;
+mod usage;

@@ -1,0 +1,227 @@
+//! `temps logs`: prints and follows application logs.
+
+use std::io;
+use std::time::{Duration, Instant};
+
+use serde_json::json;
+use temps_core::version::NETWORK_FORMAT;
+use temps_wire::client::{Api, Client, ClientError};
+use temps_wire::proto::{ExplainInstanceRequest, LogLine, LogsRequest};
+
+use crate::commands::deployments::why::parse_instance_id;
+use crate::commands::nodes::known_nodes::try_fetch_nodes;
+use crate::commands::projects::previews;
+use crate::commands::{Console, parse_deployment_number, versions};
+use crate::exit::{Code, Failure};
+use crate::screen::{Screen, Tone, escape, escape_bytes};
+use crate::settings::Target;
+use crate::timeline;
+use crate::watch::{self, wait_for_interrupt};
+
+const RECONNECT_DELAY: Duration = Duration::from_secs(1);
+/// How long to keep trying to reconnect after the log stream disconnects.
+const RECONNECT_TIMEOUT: Duration = Duration::from_secs(30);
+
+#[derive(Clone, Debug, clap::Args)]
+#[command(
+    after_help = "Logs of exited instances are kept on their nodes for 7 days, up to 100 MiB per environment.\n\
+                  The --level and --search filters apply to the last \
+                  10,000 lines of each node. With --follow, they apply to the lines selected by --tail and to all new lines.\n\n\
+                  Examples:\n  temps logs -f -p my-app --process web\n  temps logs --deployment 42\n  \
+                  temps logs --instance i7 --tail 1000\n  temps logs -p my-app --level error --search coupon"
+)]
+pub struct LogsArgs {
+    /// Keep printing new lines
+    #[arg(short, long)]
+    follow: bool,
+    /// Only show logs of this process
+    #[arg(long, value_name = "NAME")]
+    process: Option<String>,
+    /// Number of recent lines to show per instance
+    #[arg(long, value_name = "N", default_value_t = 100)]
+    tail: u32,
+    /// Only show logs of this deployment's instances, including exited ones
+    #[arg(long, value_name = "NUMBER", value_parser = parse_deployment_number, conflicts_with = "instance")]
+    deployment: Option<u64>,
+    /// Only show logs of this instance, even if it has exited
+    #[arg(long, value_name = "INSTANCE", value_parser = parse_instance_id)]
+    instance: Option<u64>,
+    /// Minimum level to show, inferred from the text of each line
+    #[arg(long, value_name = "LEVEL", value_parser = ["warning", "error"])]
+    level: Option<String>,
+    /// Only show lines containing this text (case-insensitive)
+    #[arg(long, value_name = "TEXT")]
+    search: Option<String>,
+    #[command(flatten)]
+    target: Target,
+}
+
+pub(in crate::commands) async fn run(console: &mut Console, args: LogsArgs) -> Result<Code, Failure> {
+    let (project, environment) = match infer_target(console, &args).await? {
+        Some(target) => target,
+        None => {
+            let project = console.project(&args.target)?;
+            let environment = previews::environment_or_branch(console, &project, &args.target).await?;
+            (project, environment)
+        }
+    };
+    let request = LogsRequest {
+        project,
+        environment,
+        process: args.process.unwrap_or_default(),
+        follow: args.follow,
+        tail: args.tail,
+        deployment: args.deployment,
+        instance: args.instance,
+        level: args.level.unwrap_or_default(),
+        search: args.search.unwrap_or_default(),
+    };
+    let client = console.client()?;
+    let has_filter = request.deployment.is_some() || !request.level.is_empty() || !request.search.is_empty();
+    // Logs stay readable during an upgrade, so this is only a warning.
+    if has_filter
+        && let Some(warning) =
+            versions::unsupported(&try_fetch_nodes(&client).await, NETWORK_FORMAT, "filtering logs")
+    {
+        console.screen.warn(&warning);
+    }
+    let screen = &mut console.screen;
+    tokio::select! {
+        biased;
+        () = wait_for_interrupt(), if args.follow => Ok(Code::Interrupted),
+        result = print_logs(&client, screen, request) => result.map(|()| Code::Success),
+    }
+}
+
+/// Looks up the project and environment of `--deployment` or `--instance`. Returns `None` if `-p` or `-e` was
+/// given.
+async fn infer_target(console: &mut Console, args: &LogsArgs) -> Result<Option<(String, String)>, Failure> {
+    if args.target.project.is_some() || args.target.environment.is_some() {
+        return Ok(None);
+    }
+    let client = console.client()?;
+    if let Some(instance) = args.instance {
+        let request = ExplainInstanceRequest { instance };
+        let explanation = client.call(|mut api| async move { api.explain_instance(request).await }).await?;
+        return Ok(explanation.instance.map(|i| (i.project, i.environment)));
+    }
+    let Some(number) = args.deployment else { return Ok(None) };
+    let detail = watch::get_deployment(&client, number).await?;
+    Ok(detail.deployment.map(|d| (d.project, d.environment)))
+}
+
+async fn print_logs(client: &Client, screen: &mut Screen, mut request: LogsRequest) -> Result<(), Failure> {
+    let mut disconnected_at: Option<Instant> = None;
+    let mut line_count = 0;
+    loop {
+        let error = stream_logs(client, screen, &request, &mut disconnected_at, &mut line_count).await?;
+        if error.is_none() && !request.follow {
+            if line_count == 0 {
+                screen.note("no log lines: the application printed nothing, or the logs have expired");
+            }
+            return Ok(());
+        }
+        if request.follow && disconnected_at.is_none() && error.as_ref().is_none_or(is_transient) {
+            screen.warn("the connection was lost; reconnecting (some log lines may be missing)");
+        }
+        let outage_start = *disconnected_at.get_or_insert_with(Instant::now);
+        if let Some(error) = error
+            && (!request.follow || !is_transient(&error) || outage_start.elapsed() > RECONNECT_TIMEOUT)
+        {
+            return Err(error.into());
+        }
+        request.tail = 0;
+        tokio::time::sleep(RECONNECT_DELAY).await;
+    }
+}
+
+/// Prints lines until the stream closes. Returns the stream's error, if any.
+async fn stream_logs(
+    client: &Client,
+    screen: &mut Screen,
+    request: &LogsRequest,
+    disconnected_at: &mut Option<Instant>,
+    line_count: &mut u64,
+) -> Result<Option<ClientError>, Failure> {
+    let result = client.send(request, Api::logs).await;
+    let mut lines = match result {
+        Ok(lines) => lines,
+        Err(error) => return Ok(Some(error)),
+    };
+    loop {
+        match lines.message().await {
+            Ok(Some(line)) => {
+                *disconnected_at = None;
+                // Nodes running an older version ignore the instance filter.
+                if request.instance.is_some_and(|instance| line.instance != format!("i{instance}")) {
+                    continue;
+                }
+                *line_count += 1;
+                print_line(screen, &line)?;
+            }
+            Ok(None) => return Ok(None),
+            Err(status) => return Ok(Some(status.into())),
+        }
+    }
+}
+
+/// Returns whether a retry, on this or another node, may succeed.
+fn is_transient(error: &ClientError) -> bool {
+    matches!(error, ClientError::Unreachable { .. } | ClientError::NoQuorum { .. })
+}
+
+pub(in crate::commands) fn print_line(screen: &mut Screen, line: &LogLine) -> io::Result<()> {
+    if screen.is_json() {
+        return screen.print_json_line(&json!({
+            "time": timeline::timestamp(line.wall_ms).map(|at| at.to_string()),
+            "instance": line.instance,
+            "node": line.node,
+            "stream": line.stream,
+            "level": Some(&line.level).filter(|level| !level.is_empty()),
+            "text": String::from_utf8_lossy(&line.text),
+        }));
+    }
+    let time = timeline::time_of_day(line.wall_ms, &screen.options.zone);
+    let prefix = format!("{time}  {} on {}", escape(&line.instance), escape(&line.node));
+    let prefix = screen.options.stdout_colours.paint(Tone::Dim, &prefix);
+    if screen.options.is_tty.stdout {
+        return screen.print(&format!("{prefix}  {}", escape_bytes(&line.text)));
+    }
+    // When stdout is not a terminal, pass the bytes through unchanged.
+    let mut bytes = format!("{prefix}  ").into_bytes();
+    bytes.extend_from_slice(&line.text);
+    bytes.push(b'\n');
+    screen.write_stdout(&bytes)
+}
+
+#[cfg(test)]
+mod tests {
+    use temps_wire::proto::LogLine;
+
+    use super::print_line;
+    use crate::screen::testing::screen;
+    use crate::screen::{OutputOptions, TtyFlags};
+
+    fn line_with_escapes() -> LogLine {
+        LogLine {
+            wall_ms: 52_263_000,
+            instance: "i7".to_owned(),
+            node: "n2".to_owned(),
+            stream: "out".to_owned(),
+            text: b"\x1b[2Jowned\x07\r".as_slice().into(),
+            ..LogLine::default()
+        }
+    }
+
+    #[test]
+    fn escapes_control_characters_only_on_terminals() {
+        let is_tty = TtyFlags { stdout: true, ..TtyFlags::default() };
+        let (mut terminal, out, _) = screen("", OutputOptions { is_tty, ..OutputOptions::default() });
+        print_line(&mut terminal, &line_with_escapes()).unwrap();
+        assert_eq!(out.text(), "14:31:03  i7 on n2  \\x1b[2Jowned\\x07\\r\n");
+
+        let (mut pipe, out, _) = screen("", OutputOptions::default());
+        print_line(&mut pipe, &line_with_escapes()).unwrap();
+        assert_eq!(out.text(), "14:31:03  i7 on n2  \x1b[2Jowned\x07\r\n");
+    }
+}

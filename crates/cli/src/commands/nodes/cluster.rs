@@ -1,0 +1,322 @@
+//! `temps cluster`: status, join tokens, upgrades, the setup code and certificates.
+
+mod domain;
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use serde_json::json;
+use temps_core::version::{LIFECYCLE_FORMAT, PREVIEWS_FORMAT};
+use temps_wire::client::Api;
+use temps_wire::proto::{
+    AcmeDns, ClusterStatusRequest, ClusterStatusResponse, CreateJoinTokenRequest, ListDomainsRequest,
+    SetAcmeRequest, UpgradeClusterRequest,
+};
+use temps_wire::wording::machine;
+
+use super::servers::create;
+use super::{addresses, authority, render_table};
+use crate::commands::access::people;
+use crate::commands::backups::recovery_key;
+use crate::commands::routing::domains;
+use crate::commands::{Console, parse_duration, versions};
+use crate::exit::{Code, Failure};
+use crate::json;
+use crate::screen::escape;
+use crate::settings::ConfirmArgs;
+
+#[derive(Clone, Debug, clap::Subcommand)]
+pub enum ClusterCommand {
+    /// Make a cluster of fresh machines through SSH, or recover a lost one on them
+    Create(Box<create::CreateArgs>),
+    /// Show the leader, log index and nodes, as seen by the connected node
+    Status,
+    /// Create a join token for new machines
+    #[command(after_help = "Example, on the new machine:\n  temps server --join HOST:PORT --token TOKEN")]
+    Token {
+        /// How long the token is valid
+        #[arg(long, default_value = "1h", value_name = "DURATION", value_parser = parse_duration)]
+        ttl: Duration,
+        /// How many machines can join with the token
+        #[arg(long, default_value_t = 1, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
+        uses: u32,
+    },
+    /// Manage public addresses, which fail over when a machine goes down
+    #[command(subcommand, visible_alias = "addresses")]
+    Address(addresses::AddressCommand),
+    /// Show or change the domain of the applications' default addresses
+    Domain(domain::DomainArgs),
+    /// Create a setup code that lets the first admin set a password
+    #[command(
+        after_help = "A new setup code replaces the previous one. A cluster also prints a code when it first starts."
+    )]
+    SetupCode {
+        /// How long the code is valid
+        #[arg(long, default_value = "1h", value_name = "DURATION", value_parser = parse_duration)]
+        ttl: Duration,
+    },
+    /// Generate the key needed to decrypt and restore backups
+    RecoveryKey(recovery_key::RecoveryKeyArgs),
+    /// Enable this version's new features once all nodes run it
+    #[command(
+        after_help = "New features are enabled automatically three days after the last node is upgraded. From then on, an older\n\
+        version of temps can no longer start on the cluster's nodes."
+    )]
+    Upgrade(ConfirmArgs),
+    /// Print the cluster's CA certificate, for clients such as curl
+    #[command(after_help = "Example:\n  temps cluster ca > ca.pem")]
+    Ca,
+    /// Rotate the certificate authority that clients use to verify the cluster
+    RotateCa(authority::RotateCaArgs),
+    /// Order certificates for all domains from Let's Encrypt or another ACME server
+    #[command(after_help = "Without options, shows the configured ACME server.\n\n\
+        Examples:\n  temps cluster acme --email ops@example.com --agree-to-terms\n  temps cluster acme --off")]
+    Acme(AcmeArgs),
+}
+
+#[derive(Clone, Debug, clap::Args)]
+pub struct AcmeArgs {
+    /// Contact email address for the ACME account
+    #[arg(long, value_name = "ADDRESS", requires = "agree_to_terms")]
+    email: Option<String>,
+    /// Directory URL of the ACME server; defaults to Let's Encrypt
+    #[arg(long, value_name = "URL", requires = "agree_to_terms")]
+    directory: Option<String>,
+    /// File containing the ACME server's root certificate, if it is not publicly trusted
+    #[arg(long, value_name = "FILE", requires = "agree_to_terms")]
+    root: Option<PathBuf>,
+    /// Key ID for external account binding (EAB)
+    #[arg(long, value_name = "ID", requires = "eab_key_file")]
+    eab_kid: Option<String>,
+    /// File containing the key for external account binding (EAB)
+    #[arg(long, value_name = "FILE", requires = "eab_kid")]
+    eab_key_file: Option<PathBuf>,
+    /// The certificate profile, if the server offers several, such as shortlived
+    #[arg(long, value_name = "NAME", requires = "agree_to_terms")]
+    profile: Option<String>,
+    /// Validate domains with DNS records, which allows wildcard certificates: cloudflare, hetzner, route53,
+    /// rfc2136, command
+    #[arg(long, value_name = "PROVIDER", requires = "dns_file")]
+    dns: Option<String>,
+    /// File with DNS provider settings, one NAME=VALUE per line (such as token=…); - for stdin
+    #[arg(long, value_name = "FILE", requires = "dns")]
+    dns_file: Option<PathBuf>,
+    /// Use DNS validation only for this domain and its subdomains; can be repeated
+    #[arg(long, value_name = "DOMAIN", requires = "dns")]
+    dns_zone: Vec<String>,
+    /// Agree to the ACME server's terms of service
+    #[arg(long)]
+    agree_to_terms: bool,
+    /// Stop ordering certificates; existing ones stay valid until they expire
+    #[arg(long, conflicts_with = "agree_to_terms")]
+    off: bool,
+}
+
+pub(in crate::commands) async fn run(
+    console: &mut Console,
+    command: ClusterCommand,
+) -> Result<Code, Failure> {
+    match command {
+        ClusterCommand::Create(args) => create::run(console, *args).await,
+        ClusterCommand::Status => show_status(console).await,
+        ClusterCommand::Token { ttl, uses } => create_join_token(console, ttl, uses).await,
+        ClusterCommand::Address(args) => addresses::run(console, args).await,
+        ClusterCommand::Domain(args) => domain::run(console, args).await,
+        ClusterCommand::SetupCode { ttl } => people::create_setup_code(console, ttl).await,
+        ClusterCommand::RecoveryKey(args) => recovery_key::run(console, args).await,
+        ClusterCommand::Upgrade(consent) => upgrade(console, consent).await,
+        ClusterCommand::Ca => authority::print_certificates(console).await,
+        ClusterCommand::RotateCa(args) => authority::rotate(console, args).await,
+        ClusterCommand::Acme(acme) => self::acme(console, acme).await,
+    }
+}
+
+async fn show_status(console: &mut Console) -> Result<Code, Failure> {
+    let request = ClusterStatusRequest {};
+    let status = console.client()?.call(|mut api| async move { api.cluster_status(request).await }).await?;
+    if console.screen.is_json() {
+        console.screen.print_json(&json!({
+            "node": status.node,
+            "leader": status.leader,
+            "term": status.term,
+            "index": status.index,
+            "state_hash": status.state_hash,
+            "quorum": status.quorum,
+            "version": status.version,
+            "known_version": status.known_version,
+            "nodes": status.nodes.iter().map(json::node).collect::<Vec<_>>(),
+            "recovery_key": status.recovery_key.as_ref().map(|key| json!({
+                "recipient": key.recipient, "set_ms": key.set_ms, "by": key.by,
+            })),
+        }))?;
+    } else {
+        console.screen.print(&render_status(&status))?;
+    }
+    Ok(Code::Success)
+}
+
+fn render_status(status: &ClusterStatusResponse) -> String {
+    let leader = status.leader.map_or("none".to_owned(), |id| {
+        status.nodes.iter().find(|n| n.id == id).map_or(format!("n{id}"), |n| escape(&n.name))
+    });
+    let quorum_text =
+        if status.quorum { "yes" } else { "no: changes are refused, applications keep serving" };
+    let key = match &status.recovery_key {
+        Some(key) => format!("created by {}", escape(&key.by)),
+        None => {
+            "none; a key is needed to restore the cluster, so create one with  temps cluster recovery-key"
+                .to_owned()
+        }
+    };
+    let version = match (status.version, status.known_version) {
+        (current, supported) if current < supported => {
+            format!(
+                "log format {current}; the upgrade to format {supported} happens automatically within three days. Upgrade now with  temps cluster upgrade"
+            )
+        }
+        (current, _) => format!("log format {current}"),
+    };
+    let hash = escape(status.state_hash.get(..16).unwrap_or(&status.state_hash));
+    format!(
+        "answered by  {}\nleader       {leader} (term {})\nquorum       {quorum_text}\nlog index    {}\nstate hash   {hash}\nversion      {version}\nrecovery key {key}\n\n{}",
+        escape(&status.node),
+        status.term,
+        status.index,
+        render_table(&status.nodes),
+    )
+}
+
+async fn upgrade(console: &mut Console, consent: ConfirmArgs) -> Result<Code, Failure> {
+    let confirm_mode = console.settings.confirm_mode(consent);
+    let question = "Older versions of temps will no longer start on these nodes. Upgrade the cluster now?";
+    console.screen.confirm(question, confirm_mode)?;
+    let call = |mut api: Api| async move { api.upgrade_cluster(UpgradeClusterRequest {}).await };
+    let no_change = console.client()?.call(call).await?.no_change;
+    if console.screen.is_json() {
+        console.screen.print_json(&json!({ "no_change": no_change }))?;
+    } else if no_change {
+        console.screen.print("The cluster already uses the newest log format that all nodes support.")?;
+    } else {
+        console.screen.print("The cluster was upgraded; new features are enabled.")?;
+    }
+    Ok(Code::Success)
+}
+
+async fn create_join_token(console: &mut Console, ttl: Duration, uses: u32) -> Result<Code, Failure> {
+    if ttl.is_zero() {
+        return Err(Failure::usage("--ttl must be greater than 0").help("for example: --ttl 1h"));
+    }
+    let ttl_ms = u64::try_from(ttl.as_millis()).map_err(Failure::usage)?;
+    let request = CreateJoinTokenRequest { ttl_ms, uses };
+    let token =
+        console.client()?.call(|mut api| async move { api.create_join_token(request).await }).await?.token;
+    if console.screen.is_json() {
+        console.screen.print_json(&json!({ "token": token, "ttl_ms": ttl_ms, "uses": uses }))?;
+    } else {
+        console
+            .screen
+            .note(&format!("{}; the token is shown only once.", machine::join_token_summary(ttl_ms, uses)));
+        console.screen.print(&escape(&token))?;
+    }
+    Ok(Code::Success)
+}
+
+pub(super) const LETS_ENCRYPT_DIRECTORY_URL: &str = "https://acme-v02.api.letsencrypt.org/directory";
+
+async fn acme(console: &mut Console, args: AcmeArgs) -> Result<Code, Failure> {
+    let AcmeArgs {
+        email,
+        directory,
+        root,
+        eab_kid,
+        eab_key_file,
+        profile,
+        dns,
+        dns_file,
+        dns_zone,
+        agree_to_terms,
+        off,
+    } = args;
+    if agree_to_terms || off {
+        let dns = match (dns, dns_file) {
+            (Some(provider), Some(file)) => Some(AcmeDns {
+                provider,
+                zones: dns_zone,
+                settings: addresses::read_settings(console, &file)?,
+            }),
+            _ => None,
+        };
+        let root = match root {
+            Some(path) => domains::read_pem(console, &path)?,
+            None => String::new(),
+        };
+        let external_key = match eab_key_file {
+            Some(path) => domains::read_pem(console, &path)?.trim().to_owned(),
+            None => String::new(),
+        };
+        let directory = directory.unwrap_or_else(|| LETS_ENCRYPT_DIRECTORY_URL.to_owned());
+        let request = SetAcmeRequest {
+            directory: if off { String::new() } else { directory },
+            email: email.unwrap_or_default(),
+            terms_agreed: agree_to_terms,
+            root,
+            external_id: eab_kid.unwrap_or_default(),
+            external_key,
+            profile: profile.unwrap_or_default(),
+            dns,
+        };
+        if request.dns.is_some() {
+            versions::require(console, PREVIEWS_FORMAT, "DNS validation").await?;
+        } else if !request.external_id.is_empty() || !request.profile.is_empty() {
+            versions::require(console, LIFECYCLE_FORMAT, "--eab-kid or --profile").await?;
+        }
+        console.client()?.send(&request, Api::set_acme).await?;
+    }
+    let request = ListDomainsRequest::default();
+    let acme = console.client()?.send(&request, Api::list_domains).await?.acme;
+    if console.screen.is_json() {
+        let acme =
+            acme.map(|acme| json!({ "directory": acme.directory, "contact": json::text_or_null(&acme.contact), "dns": json::text_or_null(&acme.dns) }));
+        console.screen.print_json(&json!({ "acme": acme }))?;
+    } else {
+        console.screen.print(&match acme {
+            Some(acme) if !acme.dns.is_empty() => format!(
+                "Certificates are ordered from {}, using DNS validation through {}.",
+                escape(&acme.directory),
+                escape(&acme.dns)
+            ),
+            Some(acme) => format!("Certificates are ordered from {}.", escape(&acme.directory)),
+            None => "Automatic certificate ordering is off.".to_owned(),
+        })?;
+    }
+    Ok(Code::Success)
+}
+
+#[cfg(test)]
+mod tests {
+    use temps_wire::proto::{ClusterStatusResponse, Node};
+
+    use super::render_status;
+
+    #[test]
+    fn status_explains_missing_quorum() {
+        let node = Node { id: 1, name: "n1".to_owned(), status: "up".to_owned(), ..Node::default() };
+        let status = ClusterStatusResponse {
+            node: "n1".to_owned(),
+            term: 4,
+            index: 99,
+            nodes: vec![node],
+            state_hash: "ab".repeat(32),
+            ..ClusterStatusResponse::default()
+        };
+        let output = render_status(&status);
+        assert!(output.contains("leader       none (term 4)"), "{output}");
+        assert!(
+            output.contains("quorum       no: changes are refused, applications keep serving"),
+            "{output}"
+        );
+        assert!(output.contains("state hash   abababababababab\n"), "{output}");
+        let status_with_leader = ClusterStatusResponse { leader: Some(1), quorum: true, ..status };
+        assert!(render_status(&status_with_leader).contains("leader       n1 (term 4)\nquorum       yes\n"));
+    }
+}

@@ -1,0 +1,146 @@
+//! Finds the packages for a recovery, and runs `temps recover` on the first machine.
+
+mod mounted;
+mod saved_packages;
+
+use std::collections::BTreeMap;
+use std::path::Path;
+
+use semver::Version;
+use temps_bucket::{Location, ObjectStore};
+use temps_core::model::BackupTarget;
+use temps_identity::recovery::RecoverySecret;
+use temps_wire::proto::AddBackupPlaceRequest;
+
+use self::mounted::MountedDirectory;
+use self::saved_packages::Needs;
+use super::CreateArgs;
+use crate::commands::Console;
+use crate::commands::backups::{BackupSearch, Destination, read_recovery_key};
+use crate::commands::nodes::servers::Problems;
+use crate::commands::nodes::servers::machine::Machine;
+use crate::commands::nodes::servers::packages::{Package, PackageArgs, Packages};
+use crate::commands::nodes::servers::ssh::Ssh;
+use crate::exit::Failure;
+use crate::screen::escape;
+
+/// Earlier versions would recover a backup that another cluster has written.
+const FIRST_VERIFYING_VERSION: (u64, u64) = (0, 17);
+
+pub(super) struct Recovery {
+    key: RecoverySecret,
+    target: BackupTarget,
+    backup: Option<String>,
+    /// The arguments of the step `recover`, which contain keys.
+    words: Vec<String>,
+}
+
+impl Recovery {
+    pub(super) fn read(console: &mut Console, args: &CreateArgs) -> Result<Self, Failure> {
+        let backups = args.backups.clone();
+        if backups.rehearse && args.machines.len() > 1 {
+            return Err(Failure::usage("a rehearsal runs on one machine; name only one"));
+        }
+        let key = read_recovery_key(&console.cwd.join(backups.key_file.unwrap_or_default()))?;
+        let source = backups.bucket.into_request(console, backups.backups.unwrap_or_default())?;
+        let AddBackupPlaceRequest { to, endpoint, region, access_key, secret_key, .. } = &source;
+        let target =
+            Location { to, endpoint, region, access_key, secret_key }.parse().map_err(Failure::usage)?;
+        let flags = [
+            ("from", to),
+            ("s3-endpoint", endpoint),
+            ("region", region),
+            ("access-key", access_key),
+            ("backup", &backups.backup.clone().unwrap_or_default()),
+        ];
+        let mut words = vec!["recover".to_owned(), key.reveal(), secret_key.clone()];
+        words.extend(
+            flags
+                .iter()
+                .filter(|(_, value)| !value.is_empty())
+                .map(|(name, value)| format!("--{name}={value}")),
+        );
+        words.extend(backups.rehearse.then(|| "--rehearse".to_owned()));
+        Ok(Self { key, target, backup: backups.backup, words })
+    }
+
+    /// Like [`Packages::load`], but prefers the cluster's own packages in the destination to those in `dist`.
+    pub(super) async fn load_packages(
+        &self,
+        console: &mut Console,
+        args: &PackageArgs,
+        version: Option<&str>,
+        machines: &[&Machine],
+        problems: &mut Problems,
+    ) -> Packages {
+        let Some(first) = machines.first() else { return Packages::default() };
+        if !args.is_named(console) {
+            // Other checks refuse a system without dpkg, which reports no architecture.
+            let architectures = machines.iter().map(|machine| machine.system.architecture.as_str());
+            let needs =
+                Needs { architectures: architectures.filter(|name| !name.is_empty()).collect(), version };
+            let result = match &self.target {
+                BackupTarget::Directory { path } => {
+                    self.download(console, &MountedDirectory { ssh: &first.ssh, path }, &needs).await
+                }
+                BackupTarget::Bucket { .. } => {
+                    self.download(console, &ObjectStore::new(self.target.clone()), &needs).await
+                }
+            };
+            match result {
+                Ok((version, files)) => {
+                    let signer = problems.check(args.trust.given_or_saved(console));
+                    if signer == Some(None) {
+                        console.screen.note(
+                            "No key for signed packages is known here; if you use one, name it with --signer now or at the next upgrade",
+                        );
+                    }
+                    return Packages::new(version, files, signer.flatten());
+                }
+                Err(reason) if Path::new("dist/SHA256SUMS").exists() => {
+                    console.screen.warn(&escape(&format!("{reason}. The packages in dist are used instead")));
+                }
+                Err(reason) => {
+                    problems
+                        .add(format!("{reason}. If only the package is missing, name others with --from"));
+                    return Packages::default();
+                }
+            }
+        }
+        let packages = Packages::load(console, args, version, machines, problems).await;
+        let is_too_old =
+            packages.version.parse::<Version>().is_ok_and(|v| (v.major, v.minor) < FIRST_VERIFYING_VERSION);
+        if version.is_none() && is_too_old {
+            problems.add(format!(
+                "Temps {} does not check which cluster wrote a backup; name newer packages with --from, which recover its backups too",
+                packages.version
+            ));
+        }
+        packages
+    }
+
+    /// Begins or continues the recovery, and returns whether everything is back.
+    pub(super) async fn run(&self, ssh: &Ssh) -> Result<bool, Failure> {
+        Ok(ssh
+            .run(&self.words.iter().map(String::as_str).collect::<Vec<_>>())
+            .await?
+            .get("recovery")
+            .is_some())
+    }
+
+    /// Returns the version, and its packages by architecture.
+    async fn download(
+        &self,
+        console: &mut Console,
+        destination: &impl Destination,
+        needs: &Needs<'_>,
+    ) -> Result<(String, BTreeMap<String, Package>), String> {
+        let report = &mut |line: &str| console.screen.note(&escape(line));
+        report(&format!("Looking for the cluster's package in {}", destination.location()));
+        let backup =
+            BackupSearch { destination, key: &self.key, report }.find(self.backup.as_deref()).await?;
+        let (version, files) = saved_packages::download(destination, &backup.header, needs, report).await?;
+        report(&format!("Found Temps {version}, and the recovery key proves that the cluster saved it"));
+        Ok((version, files))
+    }
+}

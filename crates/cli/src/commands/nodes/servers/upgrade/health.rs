@@ -1,0 +1,97 @@
+//! What must work before a node is upgraded, and again after it.
+
+use std::collections::BTreeMap;
+use std::net::{Ipv4Addr, SocketAddr};
+
+use temps_core::problems::ProblemKind;
+use temps_core::version::LogFormat;
+use temps_wire::client::{Api, Client};
+use temps_wire::conditions;
+use temps_wire::proto::{
+    ClusterStatusResponse, Database, EnvironmentStatus, ListDatabasesRequest, Node, StatusRequest,
+};
+use temps_wire::states::{DatabaseState, NodeState, Standing};
+
+use crate::commands::nodes::servers::api;
+use crate::exit::Failure;
+
+/// Maximum number of applications whose page a node requests from its own edge.
+const MAX_PAGES: usize = 10;
+
+/// Returns the faults that block an upgrade, as one sentence per subject.
+pub(crate) async fn faults(cluster: &Client) -> Result<BTreeMap<String, String>, Failure> {
+    let (status, mut faults) = (api::status(cluster).await?, BTreeMap::new());
+    // Check the quorum directly, because nodes before 0.17 report its loss without a problem kind.
+    if !status.quorum {
+        faults.insert("the cluster".to_owned(), "the cluster has no quorum".to_owned());
+    }
+    // Check each copy too. A database that is changing reports no problem, but may have no standby to take over.
+    for database in databases(cluster, &status).await? {
+        let subject = format!("the database {}", database.name);
+        for copy in database.copies.iter().filter(|copy| !copy.is_healthy()) {
+            let subject = format!("{} of {subject}", copy.name);
+            faults.insert(subject.clone(), format!("{subject} is {}", copy.role));
+        }
+        if database.state() != Some(DatabaseState::Ready) {
+            faults.insert(subject.clone(), format!("{subject} is {}", database.state));
+        }
+    }
+    let conditions = conditions::of_status(&cluster.send(&StatusRequest::default(), Api::status).await?);
+    let blocking = conditions.into_iter().filter(|c| c.kind().is_some_and(ProblemKind::blocks_upgrade));
+    faults.extend(blocking.map(|condition| (condition.subject, condition.text)));
+    Ok(faults)
+}
+
+pub(super) async fn databases(
+    cluster: &Client,
+    status: &ClusterStatusResponse,
+) -> Result<Vec<Database>, Failure> {
+    if !LogFormat(u16::try_from(status.version).unwrap_or(u16::MAX)).has_databases() {
+        return Ok(Vec::new());
+    }
+    Ok(cluster.send(&ListDatabasesRequest {}, Api::list_databases).await?.databases)
+}
+
+/// Fails if restarting the server of `node` would cost the quorum. Clusters of fewer than three nodes are exempt,
+/// because they always lose it.
+pub(super) fn check_can_restart(status: &ClusterStatusResponse, node: &Node) -> Result<(), Failure> {
+    let others_up = status
+        .nodes
+        .iter()
+        .filter(|other| other.id != node.id && other.status() == Some(NodeState::Up))
+        .count();
+    if status.nodes.len() >= 3 && others_up <= status.nodes.len() / 2 {
+        return Err(Failure::other(
+            "another node is down, so a restart would cost the quorum; bring it back, or remove it",
+        ));
+    }
+    Ok(())
+}
+
+/// Returns pages to request from the edge of `node`, each as its URL and the local address to connect to. The first is the
+/// edge's own.
+pub(super) async fn pages(cluster: &Client, node: &Node) -> Result<Vec<String>, Failure> {
+    let Ok(mut http) = node.edge_http.parse::<SocketAddr>() else { return Ok(Vec::new()) };
+    if http.ip().is_unspecified() {
+        http.set_ip(Ipv4Addr::LOCALHOST.into());
+    }
+    let applications = applications(cluster).await?;
+    let hosts = applications
+        .iter()
+        .filter_map(|application| application.hosts.iter().find(|host| !host.starts_with('*')));
+    let mut pages = vec![format!("http://localhost/.well-known/temps/health {http}")];
+    for host in hosts.take(MAX_PAGES) {
+        pages.push(format!("http://{host}/ {http}"));
+        pages.extend(
+            (http.port() == 80).then(|| format!("https://{host}/ {}", SocketAddr::new(http.ip(), 443))),
+        );
+    }
+    Ok(pages)
+}
+
+/// Returns the applications to check. It omits previews, because any branch can break one, and a request would wake it.
+async fn applications(cluster: &Client) -> Result<Vec<EnvironmentStatus>, Failure> {
+    let mut environments = cluster.send(&StatusRequest::default(), Api::status).await?.environments;
+    environments.retain(|environment| !environment.preview && environment.standing() == Some(Standing::Open));
+    Ok(environments)
+}

@@ -1,0 +1,99 @@
+//! Keeps two upgrades from running at once, also from different computers.
+//!
+//! The lock is on the machines, because the cluster may run a version that has none, and its API restarts during an upgrade.
+//! A session of SSH holds it, so it ends with the command, or a minute after the computer has gone silent.
+
+use std::io::Write;
+use std::process::Stdio;
+use std::time::Duration;
+
+use jiff::Timestamp;
+use tokio::io::{AsyncBufReadExt, BufReader};
+use tokio::process::Child;
+
+use crate::commands::nodes::servers::REPEAT_ADVICE;
+use crate::commands::nodes::servers::ssh::{Reply, Ssh, parse_line};
+use crate::exit::{Code, Failure};
+
+/// The step `hold_upgrade_lock` tolerates six times this interval.
+const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(10);
+
+/// Dropping it releases the machines.
+pub(super) struct UpgradeLock {
+    started_at: Timestamp,
+    /// Each session with the name of its machine.
+    sessions: Vec<(String, Child)>,
+    /// The connections that nothing else keeps open.
+    connections: Vec<Ssh>,
+}
+
+impl UpgradeLock {
+    pub(super) fn new() -> Self {
+        Self { started_at: Timestamp::now(), sessions: Vec::new(), connections: Vec::new() }
+    }
+
+    /// Locks one more machine. Fails with [`Code::Conflict`] if another upgrade has locked it.
+    pub(super) async fn extend(&mut self, ssh: &Ssh, login: &Reply) -> Result<(), Failure> {
+        let id = format!("{}-{}", self.started_at.as_nanosecond(), std::process::id());
+        let address = login.get("connection").and_then(|text| text.split(' ').next()).unwrap_or_default();
+        let holder = format!("{id} from {address} since {}", self.started_at.strftime("%F %T UTC"));
+        let mut session = start_session(ssh, &holder)?;
+        let mut lines = BufReader::new(session.stdout.take().expect("it is piped")).split(b'\n');
+        while let Some(line) = lines.next_segment().await? {
+            match parse_line(&String::from_utf8_lossy(&line)) {
+                Some(("locked", _)) => {
+                    self.sessions.push((ssh.target.destination.clone(), session));
+                    return Ok(());
+                }
+                Some(("holder", holder)) => {
+                    let (other_id, origin) = holder.split_once(' ').unwrap_or_default();
+                    // The user may have named a machine twice.
+                    return if other_id == id { Ok(()) } else { Err(refusal(ssh, origin)) };
+                }
+                Some(_) | None => {}
+            }
+        }
+        Err(ssh.failure("cannot lock it against other upgrades; check that /run has free space"))
+    }
+
+    pub(super) fn keep_open(&mut self, ssh: Ssh) {
+        self.connections.push(ssh);
+    }
+
+    /// Releases a machine whose inspection has failed.
+    pub(super) fn release(&mut self, destination: &str) {
+        self.sessions.retain(|(machine, _)| machine != destination);
+    }
+
+    /// Fails if a machine is no longer locked, for example because this computer has slept.
+    pub(super) fn check(&mut self) -> Result<(), Failure> {
+        for (machine, session) in &mut self.sessions {
+            if session.try_wait()?.is_some() {
+                let text = format!("the connection to {machine} was lost, so another upgrade may have begun");
+                return Err(Failure::new(Code::Unreachable, crate::screen::escape(&text)).help(REPEAT_ADVICE));
+            }
+        }
+        Ok(())
+    }
+}
+
+fn start_session(ssh: &Ssh, holder: &str) -> Result<Child, Failure> {
+    let (mut command, script) = ssh.command(&["hold_upgrade_lock", holder])?;
+    let (reader, mut writer) = std::io::pipe()?;
+    let session = command.stdin(reader).stdout(Stdio::piped()).stderr(Stdio::null()).spawn()?;
+    // A thread sends the heartbeats, because a question to the user blocks the runtime. It ends with the session.
+    std::thread::spawn(move || {
+        let mut result = writer.write_all(script.as_bytes());
+        while result.is_ok() {
+            std::thread::sleep(HEARTBEAT_INTERVAL);
+            result = writer.write_all(b"\n");
+        }
+    });
+    Ok(session)
+}
+
+fn refusal(ssh: &Ssh, origin: &str) -> Failure {
+    let failure = ssh.failure(&format!("another upgrade is running, {origin}; this one has changed nothing"));
+    Failure { code: Code::Conflict, ..failure }
+        .help("wait until it ends; if its computer has lost the connection, that takes a minute")
+}

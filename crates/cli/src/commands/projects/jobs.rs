@@ -1,0 +1,221 @@
+//! `temps jobs`: lists and controls the scheduled jobs of an application.
+
+mod follow;
+mod view;
+
+use serde_json::json;
+use temps_core::model::RunState;
+use temps_wire::client::{Api, Client};
+use temps_wire::proto::{Job, JobRequest, ListJobsRequest};
+use temps_wire::wording;
+
+use crate::commands::Console;
+use crate::exit::{Code, Failure};
+use crate::screen::escape;
+use crate::settings::Target;
+use crate::watch::wait_for_interrupt;
+use follow::RunLog;
+
+#[derive(Clone, Debug, clap::Subcommand)]
+pub enum JobsCommand {
+    /// List the jobs, with their last and next runs
+    #[command(visible_alias = "ls")]
+    List {
+        #[command(flatten)]
+        target: Target,
+    },
+    /// Show a job, its last 20 runs and older failures
+    Show(JobArgs),
+    /// Run a job now, print its output, and exit with its exit code
+    Run {
+        #[command(flatten)]
+        job: JobArgs,
+        /// Return as soon as the run is queued
+        #[arg(long)]
+        detach: bool,
+    },
+    /// Print the output of a run
+    Logs {
+        #[command(flatten)]
+        job: JobArgs,
+        /// The run's number [default: the last run that started]
+        #[arg(long, value_name = "NUMBER")]
+        run: Option<u64>,
+        /// Keep printing new lines until the run ends
+        #[arg(short, long)]
+        follow: bool,
+    },
+    /// Stop the current run of a job
+    Cancel(JobArgs),
+    /// Suspend a job's schedule; a run that has started continues
+    Pause(JobArgs),
+    /// Continue a job's schedule with its next due time
+    Resume(JobArgs),
+}
+
+#[derive(Clone, Debug, clap::Args)]
+pub struct JobArgs {
+    /// The job's name, as in [jobs.NAME] of temps.toml
+    #[arg(value_name = "JOB")]
+    job: String,
+    #[command(flatten)]
+    target: Target,
+}
+
+pub(in crate::commands) async fn run(console: &mut Console, command: JobsCommand) -> Result<Code, Failure> {
+    match command {
+        JobsCommand::List { target } => list(console, &target).await,
+        JobsCommand::Show(args) => show(console, args).await,
+        JobsCommand::Run { job, detach } => {
+            let request = job.into_request(console)?;
+            let number = console.client()?.send(&request, Api::run_job).await?.run;
+            if detach {
+                print_queued(console, &request, number)
+            } else {
+                await_run(console, &request, number).await
+            }
+        }
+        JobsCommand::Logs { job, run, follow } => {
+            let request = job.into_request(console)?;
+            let client = console.client()?;
+            let mut log = RunLog::open(&client, &request, run).await?;
+            tokio::select! {
+                () = wait_for_interrupt() => return Ok(Code::Interrupted),
+                result = async {
+                    if follow { log.follow(&mut console.screen).await.map(drop) } else { log.print(&mut console.screen).await }
+                } => result?,
+            }
+            Ok(Code::Success)
+        }
+        JobsCommand::Cancel(args) => {
+            let request = args.into_request(console)?;
+            let no_change = console.client()?.send(&request, Api::cancel_job).await?.no_change;
+            print_change(console, &request, no_change, ["is cancelled", "is not running"])
+        }
+        JobsCommand::Pause(args) => {
+            let request = args.into_request(console)?;
+            let no_change = console.client()?.send(&request, Api::pause_job).await?.no_change;
+            print_change(console, &request, no_change, ["is paused", "was already paused"])
+        }
+        JobsCommand::Resume(args) => {
+            let request = args.into_request(console)?;
+            let no_change = console.client()?.send(&request, Api::resume_job).await?.no_change;
+            print_change(console, &request, no_change, ["is resumed", "was not paused"])
+        }
+    }
+}
+
+impl JobArgs {
+    fn into_request(self, console: &mut Console) -> Result<JobRequest, Failure> {
+        let project = console.project(&self.target)?;
+        let environment = console.environment(&self.target)?;
+        Ok(JobRequest { project, environment, job: self.job })
+    }
+}
+
+async fn list(console: &mut Console, target: &Target) -> Result<Code, Failure> {
+    let request =
+        ListJobsRequest { project: console.project(target)?, environment: console.environment(target)? };
+    let jobs = console.client()?.send(&request, Api::list_jobs).await?.jobs;
+    let ListJobsRequest { project, environment } = request;
+    if console.screen.is_json() {
+        let jobs: Vec<_> = jobs.iter().map(view::job_json).collect();
+        console
+            .screen
+            .print_json(&json!({ "project": project, "environment": environment, "jobs": jobs }))?;
+    } else if jobs.is_empty() {
+        console.screen.print(&format!(
+            "{project} ({environment}) has no jobs. Add [jobs.NAME] to temps.toml, and deploy."
+        ))?;
+    } else {
+        let table = view::jobs_table(&jobs, &console.screen.options.zone);
+        console.screen.print(&table)?;
+    }
+    Ok(Code::Success)
+}
+
+async fn show(console: &mut Console, args: JobArgs) -> Result<Code, Failure> {
+    let request = args.into_request(console)?;
+    let job = fetch_job(&console.client()?, &request).await?.ok_or_else(|| unknown_job(&request))?;
+    if console.screen.is_json() {
+        console.screen.print_json(&view::job_json(&job))?;
+    } else {
+        let description = view::describe_job(&job, &console.screen.options.zone);
+        console.screen.print(&description)?;
+    }
+    Ok(Code::Success)
+}
+
+fn print_queued(console: &mut Console, request: &JobRequest, number: u64) -> Result<Code, Failure> {
+    let JobRequest { project, environment, job } = request;
+    if console.screen.is_json() {
+        console.screen.print_json(
+            &json!({ "project": project, "environment": environment, "job": job, "run": number }),
+        )?;
+    } else {
+        console.screen.print(&format!("Run {number} of job {job} is queued."))?;
+        console.screen.note(&format!(
+            "Follow it with  temps jobs logs {job} --run {number} -f -p {project} -e {environment}"
+        ));
+    }
+    Ok(Code::Success)
+}
+
+async fn await_run(console: &mut Console, request: &JobRequest, number: u64) -> Result<Code, Failure> {
+    let JobRequest { project, environment, job } = request;
+    let client = console.client()?;
+    let mut log = RunLog::open(&client, request, Some(number)).await?;
+    let run = tokio::select! {
+        () = wait_for_interrupt() => {
+            console.screen.note(&format!("The run continues. Stop it with  temps jobs cancel {job} -p {project} -e {environment}"));
+            return Ok(Code::Interrupted);
+        }
+        run = log.follow(&mut console.screen) => run?,
+    };
+    if console.screen.is_json() {
+        console.screen.print_json_line(&json!({ "run": view::run_json(&run) }))?;
+    }
+    if run.state() == Some(RunState::Succeeded) {
+        let duration = wording::jobs::duration(&run).unwrap_or_default();
+        console.screen.note(&format!("Run {number} of job {job} succeeded after {duration}."));
+        return Ok(Code::Success);
+    }
+    let code = run.exit_code.and_then(|code| u8::try_from(code).ok()).map_or(Code::Other, Code::Command);
+    let result =
+        if run.detail.is_empty() { format!("was {}", run.state) } else { format!("failed: {}", run.detail) };
+    Err(Failure::new(code, escape(&format!("run {number} of job {job} {result}"))))
+}
+
+/// `texts` are two messages about the job: one for a change, and one for a request that changed nothing.
+fn print_change(
+    console: &mut Console,
+    request: &JobRequest,
+    no_change: bool,
+    texts: [&str; 2],
+) -> Result<Code, Failure> {
+    let JobRequest { project, environment, job } = request;
+    if console.screen.is_json() {
+        let result =
+            json!({ "project": project, "environment": environment, "job": job, "no_change": no_change });
+        console.screen.print_json(&result)?;
+    } else {
+        console
+            .screen
+            .print(&format!("Job {job} of {project} ({environment}) {}.", texts[usize::from(no_change)]))?;
+    }
+    Ok(Code::Success)
+}
+
+async fn fetch_job(client: &Client, request: &JobRequest) -> Result<Option<Job>, Failure> {
+    let list_request =
+        ListJobsRequest { project: request.project.clone(), environment: request.environment.clone() };
+    let jobs = client.send(&list_request, Api::list_jobs).await?.jobs;
+    Ok(jobs.into_iter().find(|job| job.name == request.job))
+}
+
+fn unknown_job(JobRequest { project, environment, job }: &JobRequest) -> Failure {
+    let message = format!(
+        "there is no job {job:?} in the live release of {project} ({environment}); see `temps jobs list`"
+    );
+    Failure::other(message)
+}

@@ -1,0 +1,318 @@
+//! `temps stop`, `start` and `restart`, and `temps projects rm`.
+
+use std::time::Duration;
+
+use serde_json::json;
+use temps_core::model::Phase;
+use temps_core::version::MACHINES_FORMAT;
+use temps_project::names;
+use temps_wire::client::Api;
+use temps_wire::proto::{
+    Deployment, EnvironmentStatus, GetSettingsRequest, LifecycleChanged, ListDeploymentsRequest,
+    ListProjectsRequest, RedeployRequest, RemainingVolume, RemoveEnvironmentRequest, RemoveProjectRequest,
+    StartEnvironmentRequest, StatusRequest, StopEnvironmentRequest,
+};
+
+use crate::commands::deployments::{NoRollbackArgs, WaitArgs, wait_for_deployment};
+use crate::commands::{Console, risks, versions};
+use crate::exit::{Code, Failure};
+use crate::screen::escape;
+use crate::settings::{ConfirmArgs, PRODUCTION, Target};
+
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+/// How many linking environments the confirmation of a removal names.
+const MAX_NAMED_LINKS: usize = 10;
+
+#[derive(Clone, Debug, clap::Args)]
+#[command(
+    after_help = "Requests in progress finish first; new ones get 503. Domains, variables, settings and volumes are kept.\n\n\
+    Example:\n  temps stop -p shop -e staging"
+)]
+pub struct StopArgs {
+    #[command(flatten)]
+    target: Target,
+    #[command(flatten)]
+    consent: ConfirmArgs,
+}
+
+#[derive(Clone, Debug, clap::Args)]
+pub struct StartArgs {
+    #[command(flatten)]
+    target: Target,
+    /// Start with empty volumes in place of those that are missing, or were lost with their node
+    #[arg(long)]
+    empty_volumes: bool,
+}
+
+#[derive(Clone, Debug, clap::Args)]
+#[command(
+    after_help = "All instances are replaced as in any deployment, so no request fails. A restart is a new deployment of the same\n\
+    bundle or image, with the current variables and settings. If nothing is live, it repeats the deployment that has failed last.\n\n\
+    Exit codes are the same as for `temps deployments watch`."
+)]
+pub struct RestartArgs {
+    #[command(flatten)]
+    target: Target,
+    #[command(flatten)]
+    consent: ConfirmArgs,
+    #[command(flatten)]
+    waiting: WaitArgs,
+    #[command(flatten)]
+    no_rollback: NoRollbackArgs,
+}
+
+#[derive(Clone, Debug, clap::Args)]
+#[command(
+    after_help = "Running instances finish their requests first. Then releases, history, variables, settings and certificates\n\
+    are permanently deleted, and a connected repository is disconnected.\n\
+    Volumes stay on their node, and the command lists them. A new project of the same name gets empty volumes.\n\n\
+    Examples:\n  temps projects rm shop\n  temps projects rm shop -e staging"
+)]
+pub struct RemoveArgs {
+    /// The project
+    #[arg(value_name = "PROJECT")]
+    project: String,
+    /// Remove only this environment
+    #[arg(short, long, value_name = "NAME")]
+    environment: Option<String>,
+    #[command(flatten)]
+    consent: ConfirmArgs,
+}
+
+pub(in crate::commands) async fn stop(console: &mut Console, args: StopArgs) -> Result<Code, Failure> {
+    let (project, environment) = (console.project(&args.target)?, console.environment(&args.target)?);
+    let confirm_mode = console.settings.confirm_mode(args.consent);
+    let question = format!(
+        "Stop {project} ({environment})? Requests will get 503 until the environment is started again."
+    );
+    console.screen.confirm(&question, confirm_mode)?;
+    let request = StopEnvironmentRequest { project, environment };
+    let no_change = console.client()?.send(&request, Api::stop_environment).await?.no_change;
+    let StopEnvironmentRequest { project, environment } = request;
+    if console.screen.is_json() {
+        let value = json!({ "project": project, "environment": environment, "stopped": true, "no_change": no_change });
+        console.screen.print_json(&value)?;
+        return Ok(Code::Success);
+    }
+    let status =
+        if no_change { "is already stopped" } else { "will stop once its in-flight requests have finished" };
+    console.screen.print(&format!("{project} ({environment}) {status}."))?;
+    console.screen.note(&format!("Start it again with  temps start -p {project} -e {environment}"));
+    Ok(Code::Success)
+}
+
+pub(in crate::commands) async fn start(console: &mut Console, args: StartArgs) -> Result<Code, Failure> {
+    let (project, environment) = (console.project(&args.target)?, console.environment(&args.target)?);
+    if args.empty_volumes {
+        versions::require(console, MACHINES_FORMAT, "--empty-volumes").await?;
+    }
+    let request = StartEnvironmentRequest { project, environment, empty_volumes: args.empty_volumes };
+    let no_change = console.client()?.send(&request, Api::start_environment).await?.no_change;
+    let StartEnvironmentRequest { project, environment, .. } = request;
+    if console.screen.is_json() {
+        let value = json!({ "project": project, "environment": environment, "stopped": false, "no_change": no_change });
+        console.screen.print_json(&value)?;
+        return Ok(Code::Success);
+    }
+    let status = if no_change { "is not stopped" } else { "is starting" };
+    console.screen.print(&format!("{project} ({environment}) {status}."))?;
+    Ok(Code::Success)
+}
+
+pub(in crate::commands) async fn restart(console: &mut Console, args: RestartArgs) -> Result<Code, Failure> {
+    let (project, environment) = (console.project(&args.target)?, console.environment(&args.target)?);
+    let confirm_mode = console.settings.confirm_mode(args.consent);
+    let no_rollback = args.no_rollback.checked(console).await?;
+    let client = console.client()?;
+    let request = GetSettingsRequest { project, environment };
+    let current_deployment = client.send(&request, Api::get_settings).await?.deployment;
+    let GetSettingsRequest { project, environment } = request;
+    let request =
+        ListDeploymentsRequest { project: project.clone(), environment: environment.clone(), limit: 1 };
+    let newest = client.send(&request, Api::list_deployments).await?.deployments.into_iter().next();
+    let failed = newest.filter(|d| matches!(d.phase(), Some(Phase::Failed | Phase::RolledBack)));
+    let (deployment, question) = match (current_deployment, failed) {
+        (Some(current), failed) => {
+            if let Some(Deployment { number, .. }) = failed.filter(|d| d.number != current) {
+                console.screen.note(&format!(
+                    "This restarts the live release. To try the failed one again:  temps deployments redeploy {number}"
+                ));
+            }
+            (current, format!("Restart all instances of {project} ({environment})?"))
+        }
+        (None, Some(Deployment { number, .. })) => {
+            console.screen.note(&format!("Nothing is live, so this repeats deployment #{number}."));
+            (number, format!("Deploy its source to {project} ({environment}) again?"))
+        }
+        (None, None) => {
+            return Err(Failure::other(format!("{project} ({environment}) has no release to restart"))
+                .help("deploy a release with `temps deploy`"));
+        }
+    };
+    console.screen.confirm(&question, confirm_mode)?;
+    let accepted =
+        client.send(&RedeployRequest { deployment, rebuild: false, no_rollback }, Api::redeploy).await?;
+    let code = wait_for_deployment(console, &accepted, args.waiting).await?;
+    // Until a detached restart has finished, the risks are those of the old release.
+    if code == Code::Success && !args.waiting.detach {
+        risks::warn_about_risks(&mut console.screen, &client, &project, &environment).await;
+    }
+    Ok(code)
+}
+
+pub(super) async fn remove(console: &mut Console, args: RemoveArgs) -> Result<Code, Failure> {
+    let RemoveArgs { project, environment, consent } = args;
+    names::check("project", &project).map_err(Failure::usage)?;
+    if let Some(name) = &environment {
+        names::check("environment", name).map_err(Failure::usage)?;
+    }
+    let confirm_mode = console.settings.confirm_mode(consent);
+    let environments = fetch_environments(console, &project, environment.as_deref()).await?;
+    let subject =
+        environment.as_ref().map_or_else(|| format!("project {project}"), |e| format!("{project} ({e})"));
+    let all_environments = fetch_environments(console, "", None).await?;
+    let link_warning = link_warning(&all_environments, &project, environment.as_deref());
+    let question = format!("{link_warning}{}", removal_prompt(&subject, &environments));
+    match environments.iter().any(|e| e.environment == PRODUCTION && e.release.is_some()) {
+        true => console.screen.confirm_by_name(&question, &project, confirm_mode)?,
+        false => console.screen.confirm(&question, confirm_mode)?,
+    }
+    let client = console.client()?;
+    let LifecycleChanged { no_change, volumes, references } = match &environment {
+        Some(environment) => {
+            let request =
+                RemoveEnvironmentRequest { project: project.clone(), environment: environment.clone() };
+            client.send(&request, Api::remove_environment).await?
+        }
+        None => {
+            let request = RemoveProjectRequest { project: project.clone() };
+            client.send(&request, Api::remove_project).await?
+        }
+    };
+    if environments.iter().any(|e| !e.instances.is_empty()) {
+        console.screen.note(
+            "Waiting for running instances to stop; the removal continues if you interrupt this command.",
+        );
+    }
+    while target_exists(console, &project, environment.as_deref()).await? {
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+    if console.screen.is_json() {
+        let volume_json =
+            |v: &RemainingVolume| json!({ "environment": v.environment, "node": v.node, "name": v.name });
+        let volumes: Vec<_> = volumes.iter().map(volume_json).collect();
+        let value = json!({
+            "project": project, "environment": environment, "removed": true, "no_change": no_change, "volumes": volumes,
+            "references": references,
+        });
+        console.screen.print_json(&value)?;
+    } else {
+        console.screen.print(&format!("Removed {subject}."))?;
+        if !volumes.is_empty() {
+            console
+                .screen
+                .print("These volumes keep their data until you delete them with `temps volumes rm`:")?;
+        }
+        for volume in &volumes {
+            console.screen.print(&escape(&describe_volume(&project, volume)))?;
+        }
+        if !references.is_empty() {
+            console.screen.print(&format!(
+                "The following entries still refer to {project} and will apply to a new project with that name:"
+            ))?;
+        }
+        for reference in &references {
+            console.screen.print(&format!("  {}", escape(reference)))?;
+        }
+    }
+    Ok(Code::Success)
+}
+
+/// Formats an output line for a volume that remains on a node after the removal.
+fn describe_volume(project: &str, volume: &RemainingVolume) -> String {
+    let RemainingVolume { environment, node, name } = volume;
+    match name {
+        Some(name) => format!("  {name} on {node}"),
+        None => format!(
+            "  volumes of {environment} on {node} (names unavailable); list them on that node with: docker volume ls \
+             -f label=dev.temps.project={project} -f label=dev.temps.environment={environment}"
+        ),
+    }
+}
+
+/// Returns a sentence that names the environments of other projects whose links the removal would break, or
+/// nothing if there are none.
+fn link_warning(all_environments: &[EnvironmentStatus], project: &str, environment: Option<&str>) -> String {
+    let has_link = |source: &&EnvironmentStatus| {
+        source.project != project
+            && source.names.iter().any(|name| {
+                // Older nodes do not report the target's environment, which usually has the source's name.
+                let target =
+                    if name.environment.is_empty() { &source.environment } else { &name.environment };
+                name.project == project && environment.is_none_or(|removed| removed == target.as_str())
+            })
+    };
+    let mut sources: Vec<_> = all_environments
+        .iter()
+        .filter(has_link)
+        .map(|e| format!("{} ({})", e.project, e.environment))
+        .collect();
+    if sources.is_empty() {
+        return String::new();
+    }
+    if sources.len() > MAX_NAMED_LINKS {
+        let unnamed_count = sources.split_off(MAX_NAMED_LINKS).len();
+        sources.push(format!("and {unnamed_count} more"));
+    }
+    format!("This breaks the links from {}. ", escape(&sources.join(", ")))
+}
+
+/// Builds the confirmation prompt, which lists everything that would be removed.
+fn removal_prompt(subject: &str, environments: &[EnvironmentStatus]) -> String {
+    let describe = |e: &EnvironmentStatus| {
+        let instance_count = match e.instances.len() {
+            0 => "no instances".to_owned(),
+            1 => "1 instance".to_owned(),
+            n => format!("{n} instances"),
+        };
+        let hosts_text =
+            if e.hosts.is_empty() { String::new() } else { format!(" at {}", e.hosts.join(", ")) };
+        format!("{}: {instance_count}{hosts_text}", e.environment)
+    };
+    let descriptions: Vec<_> = environments.iter().map(describe).collect();
+    let details = if descriptions.is_empty() {
+        String::new()
+    } else {
+        format!(" ({})", escape(&descriptions.join("; ")))
+    };
+    // The volumes of a preview are deleted with it.
+    let volumes =
+        if environments.iter().any(|e| !e.preview) { "Any volumes stay on their nodes. " } else { "" };
+    format!(
+        "{volumes}Permanently remove {subject}{details} with its releases, history, variables and certificates?"
+    )
+}
+
+async fn fetch_environments(
+    console: &Console,
+    project: &str,
+    environment: Option<&str>,
+) -> Result<Vec<EnvironmentStatus>, Failure> {
+    let request = StatusRequest {
+        project: project.to_owned(),
+        environment: environment.unwrap_or_default().to_owned(),
+    };
+    Ok(console.client()?.send(&request, Api::status).await?.environments)
+}
+
+async fn target_exists(console: &Console, project: &str, environment: Option<&str>) -> Result<bool, Failure> {
+    let client = console.client()?;
+    let projects =
+        client.call(|mut api| async move { api.list_projects(ListProjectsRequest {}).await }).await?;
+    if !projects.names.iter().any(|name| name == project) {
+        return Ok(false);
+    }
+    let Some(environment) = environment else { return Ok(true) };
+    let statuses = fetch_environments(console, project, None).await?;
+    Ok(statuses.iter().any(|e| e.environment == environment))
+}

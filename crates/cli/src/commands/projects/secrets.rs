@@ -1,0 +1,284 @@
+//! `temps secrets`: manages values that are passed to an application and cannot be read back.
+
+use std::path::{Path, PathBuf};
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use serde_json::json;
+use temps_core::version::{FORMAT_0_17, REFS_FORMAT};
+use temps_project::{names, text_file};
+use temps_wire::client::Api;
+use temps_wire::proto::{ListSecretsRequest, NewSecret, SetSecretsRequest};
+
+use super::env;
+use crate::commands::{Console, legacy_defaults, versions};
+use crate::exit::{Code, Failure};
+use crate::json::time;
+use crate::screen::{Table, escape};
+use crate::settings::{ConfirmArgs, Target};
+use crate::timeline;
+
+#[derive(Clone, Debug, clap::Subcommand)]
+pub enum SecretsCommand {
+    /// Set a secret for the next deployment
+    #[command(
+        after_help = "The value is read from a file or stdin, never from the command line, where other users could see it.\n\
+        A byte-order mark and one trailing newline are removed. With --as-file, the file is stored byte for byte, and may be binary.\n\n\
+        Examples:\n  temps secrets set DB_PASSWORD < password.txt\n  \
+        temps secrets set tls.key --as-file --file server.key"
+    )]
+    Set {
+        /// Name of the environment variable, or of the file in /run/secrets
+        name: String,
+        /// File containing the value; defaults to stdin
+        #[arg(long, value_name = "FILE")]
+        file: Option<PathBuf>,
+        /// Provide the secret as the file /run/secrets/NAME instead of an environment variable
+        #[arg(long)]
+        as_file: bool,
+        /// Accept an empty value
+        #[arg(long)]
+        allow_empty: bool,
+        #[command(flatten)]
+        target: Target,
+    },
+    /// List secret names and who set them
+    #[command(visible_alias = "ls")]
+    List {
+        #[command(flatten)]
+        target: Target,
+    },
+    /// Remove secrets, starting with the next deployment
+    #[command(visible_alias = "remove")]
+    #[command(arg = ConfirmArgs::ignored())]
+    Rm {
+        /// Names of the secrets
+        #[arg(required = true, value_name = "NAME")]
+        names: Vec<String>,
+        #[command(flatten)]
+        target: Target,
+    },
+    /// Take back a new value that has not been applied
+    #[command(
+        after_help = "The secret gets the value with which the live release runs, or is removed if that release has none. Use this\n\
+        when a deployment has failed because the new value is wrong."
+    )]
+    Withdraw {
+        /// Names of the secrets
+        #[arg(required = true, value_name = "NAME")]
+        names: Vec<String>,
+        #[command(flatten)]
+        target: Target,
+    },
+    /// Erase old, revoked values of secrets from all releases
+    #[command(
+        after_help = "Each release keeps the secret values it was deployed with, and a rollback can restore them. This command gives all\n\
+        releases the latest value instead. Running instances keep the values they were started with.\n\n\
+        Example:\n  temps secrets set DB_PASSWORD < new.txt\n  temps restart\n  temps secrets retire DB_PASSWORD"
+    )]
+    Retire {
+        /// Names of the secrets
+        #[arg(required = true, value_name = "NAME")]
+        names: Vec<String>,
+        #[command(flatten)]
+        target: Target,
+    },
+}
+
+pub(in crate::commands) async fn run(
+    console: &mut Console,
+    subcommand: SecretsCommand,
+) -> Result<Code, Failure> {
+    match subcommand {
+        SecretsCommand::Set { name, file, as_file, allow_empty, target } => {
+            let summary = format!("Set {}", escape(&name));
+            let secret = match as_file {
+                true => read_file_secret(console, name, file.as_deref()).await?,
+                false => read_variable_secret(console, name, file.as_deref())?,
+            };
+            if secret.value.is_empty() && !allow_empty {
+                check_empty_value(console, &target).await?;
+            }
+            update(console, &target, SetSecretsRequest { set: vec![secret], ..Default::default() }, &summary)
+                .await
+        }
+        SecretsCommand::List { target } => list(console, &target).await,
+        SecretsCommand::Rm { names, target } => {
+            let summary = format!("Removed {}", escape(&names.join(", ")));
+            update(console, &target, SetSecretsRequest { remove: names, ..Default::default() }, &summary)
+                .await
+        }
+        SecretsCommand::Withdraw { names, target } => withdraw_secrets(console, &target, names).await,
+        SecretsCommand::Retire { names, target } => retire_secrets(console, &target, names).await,
+    }
+}
+
+/// Rejects an empty value, which would overwrite the old one. It usually means that the command before the
+/// pipe has failed. Environments with the defaults of version 0.7 only get a warning.
+async fn check_empty_value(console: &mut Console, target: &Target) -> Result<(), Failure> {
+    let (project, environment) = (&console.project(target)?, &console.environment(target)?);
+    let target = temps_core::legacy_defaults::Target { project, environment, is_preview: false };
+    if !legacy_defaults::fetch(&console.client()?, target).await?.legacy {
+        return Err(Failure::usage("the value is empty, so the secret was not changed")
+            .help("pass the value on stdin or with --file; if it should be empty, add --allow-empty"));
+    }
+    console.screen.warn(
+        "the value is empty, and replaces any earlier one, as in temps 0.7. If it should be empty, add --allow-empty",
+    );
+    Ok(())
+}
+
+fn read_variable_secret(
+    console: &mut Console,
+    name: String,
+    file: Option<&Path>,
+) -> Result<NewSecret, Failure> {
+    names::check_variable_name(&name).map_err(|error| {
+        Failure::usage(escape(&error))
+            .help("to use this name, store the secret as a file with --as-file (containers only)")
+    })?;
+    let mut value = text_file::decode_verbatim(read_secret_bytes(console, file)?).map_err(|_| {
+        Failure::usage("the value is not text, so it cannot be an environment variable")
+            .help("for a container, store it as a file with --as-file")
+            .help(format!(
+                "for a local process, encode it, and decode it in the application:  base64 < FILE | temps secrets set {name}"
+            ))
+    })?;
+    // Editors and `echo` add a trailing newline that is not part of the password.
+    if value.ends_with('\n') {
+        value.pop();
+        value.truncate(value.trim_end_matches('\r').len());
+    }
+    env::warn_if_too_large(console, &name, &value);
+    Ok(NewSecret { name, value, file: false, base64: false })
+}
+
+async fn read_file_secret(
+    console: &mut Console,
+    name: String,
+    file: Option<&Path>,
+) -> Result<NewSecret, Failure> {
+    Ok(match String::from_utf8(read_secret_bytes(console, file)?) {
+        Ok(value) => NewSecret { name, value, file: true, base64: false },
+        Err(error) => {
+            versions::require(console, REFS_FORMAT, "a binary secret").await?;
+            NewSecret { name, value: STANDARD.encode(error.as_bytes()), file: true, base64: true }
+        }
+    })
+}
+
+/// Reads a password or key from a text file or stdin, without trimming it.
+pub(in crate::commands) fn read_secret(
+    console: &mut Console,
+    file: Option<&Path>,
+) -> Result<String, Failure> {
+    text_file::decode_verbatim(read_secret_bytes(console, file)?).map_err(Failure::usage)
+}
+
+/// Reads `file`, or stdin if `file` is `-` or `None`.
+pub(in crate::commands) fn read_secret_bytes(
+    console: &mut Console,
+    file: Option<&Path>,
+) -> Result<Vec<u8>, Failure> {
+    Ok(match file.filter(|file| *file != Path::new("-")) {
+        None => console.screen.read_input()?,
+        Some(file) => std::fs::read(console.cwd.join(file)).map_err(|error| {
+            Failure::usage(format!("cannot read {}: {error}", escape(&file.display().to_string())))
+        })?,
+    })
+}
+
+async fn update(
+    console: &mut Console,
+    target: &Target,
+    changes: SetSecretsRequest,
+    summary: &str,
+) -> Result<Code, Failure> {
+    let (request, no_change) = send_changes(console, target, changes).await?;
+    if console.screen.is_json() {
+        let secret_names: Vec<_> = request.set.iter().map(|secret| &secret.name).collect();
+        console
+            .screen
+            .print_json(&json!({ "set": secret_names, "removed": request.remove, "no_change": no_change }))?;
+    } else if no_change {
+        console.screen.print("Nothing changed.")?;
+    } else {
+        console.screen.print(&format!("{summary}. The change takes effect with the next deployment."))?;
+        console.screen.note(&format!(
+            "To apply the change now:  temps restart -p {} -e {}",
+            escape(&request.project),
+            escape(&request.environment)
+        ));
+    }
+    Ok(Code::Success)
+}
+
+/// Applies `changes` to the target environment. Returns the request that was sent and whether it was a no-op.
+async fn send_changes(
+    console: &Console,
+    target: &Target,
+    changes: SetSecretsRequest,
+) -> Result<(SetSecretsRequest, bool), Failure> {
+    let (project, environment) = (console.project(target)?, console.environment(target)?);
+    let request = SetSecretsRequest { project, environment, ..changes };
+    let no_change = console.client()?.send(&request, Api::set_secrets).await?.no_change;
+    Ok((request, no_change))
+}
+
+async fn withdraw_secrets(
+    console: &mut Console,
+    target: &Target,
+    names: Vec<String>,
+) -> Result<Code, Failure> {
+    versions::require(console, FORMAT_0_17, "`secrets withdraw`").await?;
+    let changes = SetSecretsRequest { withdraw: names, ..Default::default() };
+    let (request, no_change) = send_changes(console, target, changes).await?;
+    if console.screen.is_json() {
+        console.screen.print_json(&json!({ "withdrawn": request.withdraw, "no_change": no_change }))?;
+    } else if no_change {
+        console.screen.print("Nothing changed: the live release has these values.")?;
+    } else {
+        let names = escape(&request.withdraw.join(", "));
+        console.screen.print(&format!(
+            "Withdrew the new value of {names}. The next deployment runs with what the live release has."
+        ))?;
+    }
+    Ok(Code::Success)
+}
+
+async fn retire_secrets(console: &mut Console, target: &Target, names: Vec<String>) -> Result<Code, Failure> {
+    let changes = SetSecretsRequest { retire: names, ..Default::default() };
+    let (request, no_change) = send_changes(console, target, changes).await?;
+    if console.screen.is_json() {
+        console.screen.print_json(&json!({ "retired": request.retire, "no_change": no_change }))?;
+    } else if no_change {
+        console.screen.print("No release has an old value of the given secrets.")?;
+    } else {
+        console.screen.print("Erased the old values. All releases now use the latest value.")?;
+    }
+    Ok(Code::Success)
+}
+
+async fn list(console: &mut Console, target: &Target) -> Result<Code, Failure> {
+    let request =
+        ListSecretsRequest { project: console.project(target)?, environment: console.environment(target)? };
+    let secrets = console.client()?.send(&request, Api::list_secrets).await?.secrets;
+    if console.screen.is_json() {
+        let items: Vec<_> = secrets
+            .iter()
+            .map(|s| json!({ "name": s.name, "file": s.file, "set_at": time(Some(s.set_ms)), "by": s.by }))
+            .collect();
+        console.screen.print_json(&json!({ "secrets": items }))?;
+    } else if secrets.is_empty() {
+        console.screen.print("There are no secrets.")?;
+    } else {
+        let mut table = Table::new(["NAME", "TYPE", "SET", "BY"]);
+        for s in &secrets {
+            let kind = if s.file { "file" } else { "variable" };
+            let set_at = timeline::format_date(s.set_ms, &console.screen.options.zone);
+            table.add_row([escape(&s.name), kind.to_owned(), set_at, escape(&s.by)]);
+        }
+        console.screen.print(&table.render())?;
+    }
+    Ok(Code::Success)
+}
