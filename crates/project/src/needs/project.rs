@@ -150,11 +150,6 @@ impl<'a> Project<'a> {
         self.package(name).is_some()
     }
 
-    /// Returns whether `name` matches the host name or the target project of any network link.
-    pub(super) fn has_link(&self, name: Pattern) -> bool {
-        self.spec.network.links.iter().any(|(host, project)| is_match(name, host) || is_match(name, project))
-    }
-
     /// Finds a matching file whose path needs no quoting in a shell command.
     pub(super) fn file(&self, pattern: Pattern) -> Option<&'a str> {
         self.paths.iter().copied().find(|path| is_match(pattern, path) && is_safe_path(path))

@@ -83,8 +83,9 @@ pub(super) fn check(project: &Project<'_>, findings: &mut Findings) {
     findings.store = Some(store);
     connection.claim(findings);
     let address = connection.addresses().next();
-    let may_be_linked = address.is_none() && project.is_set("DATABASE_URL");
-    if connection.is_configured(project) || may_be_linked || project.has_link(r"db|data|postg|pg|sql|mongo") {
+    let may_be_linked =
+        !project.spec.network.links.is_empty() || (address.is_none() && project.is_set("DATABASE_URL"));
+    if connection.is_configured(project) || may_be_linked {
         return;
     }
     let evidence = address.map_or(driver.clone(), |variable| format!("{driver}, {}", variable.evidence()));

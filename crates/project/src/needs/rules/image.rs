@@ -47,7 +47,7 @@ fn missing_input(project: &Project<'_>) -> Option<String> {
 
 fn fixed_service(project: &Project<'_>) -> Option<String> {
     let waits = r"(?:\bnc(?: -\w+)+|pg_isready.* -h|wait-for[\w.-]*) '?(db|database|postgres\w*|redis)[ :]";
-    let host = capture(waits, &project.startup).filter(|h| !project.spec.network.links.contains_key(*h))?;
+    let host = capture(waits, &project.startup).filter(|_| project.spec.network.links.is_empty())?;
     Some(format!("a start command that does not wait for the Compose service `{host}`"))
 }
 

@@ -25,7 +25,7 @@ pub(super) fn check(project: &Project<'_>, findings: &mut Findings) {
     connection.claim(findings);
     let Some(client) = project.package(CLIENTS) else { return };
     let need = |evidence: &str| Need::new("redis", "Redis or Valkey", format!("{client}, {evidence}"));
-    if connection.is_configured(project) || project.has_link(r"redis|valkey|cache|queue|broker|rabbit|mq") {
+    if connection.is_configured(project) || !project.spec.network.links.is_empty() {
         findings.has_queue = true;
         return;
     }
@@ -62,9 +62,16 @@ pub(super) fn check(project: &Project<'_>, findings: &mut Findings) {
     }
     for variable in connection.urls.iter().filter(|variable| variable.name != SOURCE) {
         // Keep the example's database number, so that clearing a cache does not delete the queue.
-        let number = variable.samples().find_map(|url| capture(r"(/[1-9])$", url));
-        let server = format!("redis://default:${{{SOURCE}.password}}@${{{SOURCE}.host}}:${{{SOURCE}.port}}");
-        remedies.push(variable.derive_from(&number.map_or(format!("${{{SOURCE}}}"), |path| server + path)));
+        remedies.push(variable.derive_from(
+            &match variable.samples().find_map(|url| capture(r"(/[1-9])$", url)) {
+                Some(number) => {
+                    format!(
+                        "redis://default:${{{SOURCE}.password}}@${{{SOURCE}.host}}:${{{SOURCE}.port}}{number}"
+                    )
+                }
+                None => format!("${{{SOURCE}}}"),
+            },
+        ));
     }
     remedies.extend(connection.derive_parts(SOURCE));
     findings.has_queue = true;

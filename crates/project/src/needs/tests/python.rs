@@ -43,9 +43,6 @@ fn django_gets_a_database_a_queue_and_its_own_address() {
     let dismissed = format!("{text}[needs]\nignore = [\"redis\", \"STRIPE_SECRET_KEY\"]");
     assert_eq!(example.unmet(&dismissed, &["DATABASE_URL"]), "SECRET_KEY");
     assert_eq!(example.unmet("[needs]\nignore = [\"*\"]", &[]), "");
-    let linked = |name: &str| example.unmet(&format!("{text}[network.links]\n{name} = \"other\""), &[]);
-    assert_eq!(linked("redis"), "database SECRET_KEY STRIPE_SECRET_KEY");
-    assert_eq!(linked("db"), "redis SECRET_KEY STRIPE_SECRET_KEY");
 }
 
 #[test]
