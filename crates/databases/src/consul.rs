@@ -52,8 +52,8 @@ async fn create_session(container: Container, _options: String) -> HttpResult<St
 }
 
 async fn renew_session(container: Container, Path(session): Path<Index>) -> HttpResult<String> {
-    // Record the renewal before the barrier, which may be slow. The request itself proves that the copy is
-    // alive.
+    // Record the renewal before waiting for this node's state to catch up, which may be slow. The request
+    // itself proves that the copy is alive.
     if session_of(&container)? == Some(session) {
         container.server.renewals.record(session);
     }

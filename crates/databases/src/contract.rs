@@ -16,8 +16,8 @@ use temps_core::model::{
     WalArchiveStatus,
 };
 
-/// Tells the program which reports the cluster's log format can store. Sent to every part with its
-/// instructions.
+/// Tells the program which kinds of report it may send, depending on the cluster's log format. Included in
+/// the instructions for every container.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct Capabilities {
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -59,7 +59,7 @@ pub(crate) struct PostgresCopy {
     pub should_stream: bool,
     pub awaited_timeline: Option<u64>,
     pub nosync: bool,
-    /// The ID of the switchover that needs a checkpoint, or 0.
+    /// The ID of a pending switchover for which this copy should run `CHECKPOINT`, or 0 if there is none.
     pub checkpoint: Index,
     pub archive: WalArchiveStatus,
     pub marker_after: Millis,
@@ -100,7 +100,7 @@ pub(crate) struct CopyInstructions {
 #[derive(Serialize, Deserialize)]
 pub(crate) struct PoolInstructions {
     pub password: String,
-    /// The ID of the switchover that needs a pause, or 0.
+    /// The ID of a switchover during which the pool should pause new transactions, or 0 if there is none.
     pub pause: Index,
     pub access: Access,
     pub connections: u64,
@@ -173,7 +173,8 @@ pub(crate) struct OtherCopy {
     pub may_succeed: bool,
 }
 
-/// A switchover, and the port of its target.
+/// Asks a Valkey primary to stop writes for switchover `id`, and to wait until the standby at `port` has
+/// caught up.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct Pause {
     pub id: Index,
@@ -185,7 +186,8 @@ pub(crate) struct RehearsalRequest {
     pub id: DeploymentId,
     pub environment: String,
     pub stage: RehearsalStage,
-    /// Whether this is the second attempt, whose copy has only the rows of migration tools.
+    /// Whether this is the rehearsal's second attempt, which copies rows only from the tables of migration
+    /// tools.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_repeated: bool,
 }

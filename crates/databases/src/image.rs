@@ -80,7 +80,7 @@ const POSTGRES_FILES: &[(&str, &str)] = &files![
     "temps_database/tuning.py",
 ];
 
-/// The Dockerfile goes to the root of the context.
+/// `build_context` strips the leading `valkey/`, so that the Dockerfile is at the root of the build context.
 const VALKEY_FILES: &[(&str, &str)] = &files![
     "valkey/Dockerfile",
     "bin/temps-valkey",

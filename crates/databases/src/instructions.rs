@@ -225,7 +225,8 @@ pub(crate) fn for_backups(view: DatabaseView<'_>) -> BackupInstructions {
     }
 }
 
-/// Returns the location of the `former` repository if there is one, and otherwise that of the current one.
+/// Returns the location of the database's current backup repository, or of the earlier one if `former` is
+/// given.
 fn repository(view: DatabaseView<'_>, former: Option<&FormerRepository>) -> Location {
     let database = view.database;
     let name = former.map(|former| &former.destination).or(database.settings.destination.as_ref());

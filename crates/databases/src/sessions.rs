@@ -1,5 +1,6 @@
-//! Ends the sessions that copies no longer renew. Renewals are not logged: each node times its own copies, and the
-//! leader ends the sessions of a lost node.
+//! Expires the Consul-style sessions that database copies have stopped renewing. Renewals are not written to
+//! the cluster's log, so each node tracks the timeouts of its own copies. The leader ends the sessions of a
+//! lost node.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};

@@ -7,7 +7,7 @@ use temps_core::model::{DatabaseSettings, StoredKey};
 
 use crate::sessions::SESSION_TTL;
 
-/// The limit of a database whose image is from before Temps 0.16.
+/// The `max_connections` of a database whose image was built before Temps 0.16.
 const OLD_MAX_CONNECTIONS: u64 = 200;
 /// Sizes the shared lock table. The value is high, because a dump or an import takes several locks for each
 /// table.
@@ -31,8 +31,8 @@ pub(crate) fn patroni_config(view: DatabaseView<'_>) -> StoredKey {
         "maximum_lag_on_failover": i64::MAX,
         "synchronous_mode": true,
         "synchronous_mode_strict": database.is_strict,
-        // In failsafe mode, a primary that cannot reach the store stays primary while all standbys accept it.
-        // They stop accepting it once it loses the lock.
+        // In failsafe mode, a primary that cannot reach Patroni's store stays primary as long as all standbys
+        // agree. The standbys stop agreeing once the primary loses the leader lock.
         "failsafe_mode": !database.is_strict || database.lock_holder.is_some() && view.outlasts_servers(),
         "max_timelines_history": 20,
         "postgresql": {
@@ -43,8 +43,8 @@ pub(crate) fn patroni_config(view: DatabaseView<'_>) -> StoredKey {
             "parameters": { "max_connections": OLD_MAX_CONNECTIONS, "max_replication_slots": 30, "wal_keep_size": "512MB" },
         },
     });
-    // Patroni reloads its configuration when this number changes. `failsafe_mode` need not affect it, because
-    // Patroni rereads that in each round.
+    // Patroni reloads its configuration when `modified` changes. The value need not depend on
+    // `failsafe_mode`, because Patroni rereads that setting in every iteration of its loop.
     let mut modified = 1 + u64::from(database.is_strict);
     if !view.has_old_image() {
         let wal_level = settings.parameters.get(WAL_LEVEL).map_or("replica", String::as_str);
@@ -72,7 +72,8 @@ pub(crate) fn tuned_parameters(settings: &DatabaseSettings, memory: u64, disk: u
     // PostgreSQL's default formula, but without its cap of one WAL segment.
     parameters["wal_buffers"] = format!("{}MB", ((memory >> 20) / 128).clamp(1, 16)).into();
     parameters["autovacuum_work_mem"] = parameters["maintenance_work_mem"].clone();
-    // Hold back the `work_mem` settings until this container has the memory that they were validated against.
+    // Apply the user's `*work_mem` settings only once this container has the configured memory limit, because
+    // they were validated against that limit.
     let applies = |name: &str| {
         !NEED_RESTART.contains(&name) && (memory >= settings.memory || !name.ends_with("work_mem"))
     };

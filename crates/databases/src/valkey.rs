@@ -1,4 +1,4 @@
-//! The instructions for the parts of Valkey.
+//! Builds the instructions for a Valkey database's copies and backup container.
 
 use temps_core::databases::routing::copy_ports;
 use temps_core::databases::{DatabaseView, valkey};

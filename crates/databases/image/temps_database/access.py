@@ -56,7 +56,7 @@ where relkind in ('r', 'p', 'v', 'm', 'S') and relowner in (table owners) and re
 
 class Access:
     def __init__(self) -> None:
-        # Fields for the copy's report.
+        # Extra fields to include in this copy's report to the node.
         self.report: PartReport = {}
         self._app_revoked_at = "-infinity"
         self._next_grants = 0.0
@@ -110,7 +110,8 @@ class Access:
             logins.set_password(session, APP, password)
             (self._app_revoked_at,) = query_row(session, "select now()::text")
         if is_revoked:
-            # Repeat this on each pass, because a connection that began before the password change can finish logging in much later.
+            # Terminate the old sessions on every pass, because a connection that began before the password change can finish
+            # logging in much later.
             logins.end_sessions(session, APP, self._app_revoked_at)
 
 
@@ -136,7 +137,7 @@ def _prepare_pool(session: cursor, password: str) -> None:
 
 
 def _add(session: cursor, login: Login) -> bool:
-    """Creates or updates a login. Returns False if the role that it acts as does not exist."""
+    """Creates or updates a login. Returns False if the login's target role, `login["role"]`, does not exist."""
     settings, groups = (OPERATOR_SETTINGS, OPERATOR_GROUPS) if login["is_operator"] else ({}, [])
     try:
         logins.ensure_login(session, login["name"], login["password"], login["role"], settings, groups)

@@ -21,7 +21,7 @@ CONNECTIONS = f"""
         count(*) filter (where state like 'idle in%') as idle_in_transaction
     from pg_stat_activity where backend_type = 'client backend' and pid <> pg_backend_pid()
 """
-# Excludes the superuser (role 10), whose statements can contain passwords.
+# Excludes the superuser (OID 10), whose statements can contain passwords.
 OLDEST_TRANSACTION = """
     select pid, greatest(extract(epoch from now() - xact_start) * 1000, 0)::bigint as age_ms,
         coalesce(usename, '') as role, coalesce(state, '') as state, query as statement
@@ -55,7 +55,8 @@ def _collect(guard: MemoryGuard) -> Activity:
             session.execute("set statement_timeout = '1s'")
             activity |= count_connections(session)
             activity["oldest_transaction"] = next(iter(_query(session, OLDEST_TRANSACTION, Transaction)), None)
-            # Omit the statements after an error: the extension may not exist yet, or its texts may be too large or invalid UTF-8.
+            # Omit the slowest statements if the query fails. pg_stat_statements may not be installed yet, or its query texts may be
+            # too large or invalid UTF-8.
             with contextlib.suppress(psycopg2.DatabaseError):
                 activity["slowest_statements"] = _query(session, SLOWEST_STATEMENTS, SlowStatement)
     except EXPECTED_ERRORS as error:

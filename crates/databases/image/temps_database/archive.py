@@ -1,7 +1,7 @@
-"""Tracks, on the primary, up to which moment the database can be restored.
+"""Tracks the latest time to which the database can be restored. Runs on the primary.
 
-A recovery stops only at a commit after its target. So the primary commits a marker at regular intervals if anything else
-was committed, and ends the WAL segment. An idle database writes nothing.
+Point-in-time recovery can only stop at a commit that is later than the target time. The primary therefore regularly commits an
+empty transaction, called a marker, and switches to a new WAL segment. It writes no marker while the database is idle.
 """
 
 import contextlib
@@ -17,7 +17,7 @@ from .node import Node, is_primary
 from .postgres import DATA, query_row, superuser
 from .processes import EXPECTED_ERRORS, VOLUME, now_ms
 
-# Interval between markers. It leaves 20 s to archive a marker before the previous one is a minute old.
+# Interval between markers. To keep the latest archived marker under a minute old, archiving may take up to 20 s.
 INTERVAL_MS = 40_000
 # Archiving counts as failing when one file has waited for this long.
 MAX_WAIT_SECONDS = 90
@@ -50,7 +50,7 @@ def commit_marker(session: cursor) -> Marker:
 
 
 def measure_backlog() -> tuple[int, float]:
-    """Returns how many bytes of WAL wait to be archived, and for how many seconds the oldest of them have waited."""
+    """Returns the size of the unarchived WAL in bytes, and how long its oldest segment has been queued in seconds."""
     size, queued_at = 0, []
     for path in STATUS_DIR.glob("?" * 24 + ".ready"):
         with contextlib.suppress(FileNotFoundError):
@@ -65,7 +65,7 @@ def requeue_inherited_wal(status_dir: Path, last_archived: str) -> None:
     # The segment in which a timeline ends is incomplete, and the next timeline has its content.
     complete = {name[8:]: name for name in segments}.values()
     for path in status_dir.glob("*.done"):
-        # Skip empty history files, which only reserve a timeline.
+        # Skip empty history files. They are placeholders that keep a timeline number from being reused.
         is_history = path.stem.endswith(".history") and _has_content(status_dir.parent / path.stem)
         if is_history or path.stem > last_archived and path.stem in complete:
             path.rename(path.with_suffix(".ready"))
@@ -112,9 +112,10 @@ class ArchiveTracker:
             raise
 
     def _save_marker(self, status: WalArchiveStatus) -> None:
-        """Saves the latest marker in the repository, so that a recovery can reach it even if the cluster has not recorded it.
+        """Writes the latest marker directly to the backup repository, so that a recovery can use it.
 
-        The `backups` part saves only the markers that the cluster has recorded.
+        This is the fallback for when reporting to the cluster fails. The backup container saves only the markers that the cluster
+        has recorded.
         """
         if status["until"] != self._saved_until:
             pgbackrest.advance_marker(status["marker"], status["until"])

@@ -7,7 +7,7 @@ MIN_REPORTED_FAILURES = 3
 
 
 class BackupFailures:
-    """The failures since the last backup that succeeded."""
+    """Counts the failed backups since the last successful one."""
 
     def __init__(self) -> None:
         self.count = 0

@@ -60,8 +60,8 @@ class Repository:
     def __init__(self, node: Node[BackupInstructions]) -> None:
         self._node = node
         self._status = node.instructions["status"].copy()
-        # The time of a failed restore test that suggests damaged backups. A failure in an earlier container always counts, because
-        # its cause is unknown.
+        # When the last restore test failed, if damaged backups may be the cause. This triggers a new full backup. A failure from
+        # before this container started always counts, because its cause is unknown.
         self._failed_test_at = self._status["tested_at"] if self._status["test_failure"] else None
         self._backups: list[Backup] = []
         self._failures = BackupFailures()
@@ -105,7 +105,8 @@ class Repository:
     def _free_space(self, keep_days: int) -> None:
         """Deletes expired backups.
 
-        Their age counts from the newest backup, so that a long series of failures does not expire them.
+        The retention period is measured back from the newest backup instead of from now, so that the existing backups do not expire
+        while new ones keep failing.
         """
         if sum(backup.is_full for backup in self._backups) < 2:
             return
@@ -135,7 +136,7 @@ class Repository:
         except EXPECTED_ERRORS as error:
             log(f"the restore test failed: {error}")
             failure = one_line(error)
-            # Suspect the backup only if the test was able to start.
+            # Treat the backup as possibly damaged, unless the test could not start for lack of disk space or archived WAL.
             if not isinstance(error, NoSpace | NoMarker):
                 self._failed_test_at = now_ms()
         shutil.rmtree(TEST_DIR, ignore_errors=True)

@@ -1,4 +1,4 @@
-"""The resources of this container, with version 1 or 2 of cgroups."""
+"""Reads this container's resource limits and usage from cgroup v1 or v2."""
 
 from pathlib import Path
 
@@ -21,7 +21,10 @@ def limit() -> int:
 
 
 def usage() -> int:
-    """Returns the memory in use, without the reclaimable file cache, and without page tables, which only some kernels list."""
+    """Returns the memory in use, in bytes.
+
+    Excludes the file cache, which is reclaimable, and page tables, which only some kernels report.
+    """
     return _sum(_read("memory.stat", "memory.stat"), "rss", "anon", "shmem", "sock", "kernel_stack", "slab_unreclaimable")
 
 
@@ -35,8 +38,8 @@ def has_own_cpu_share() -> bool:
 
 
 def lower_priority() -> list[str]:
-    """Returns a command prefix that lowers the CPU priority, so that many busy sessions cannot delay the guards.
+    """Returns a command prefix that lowers the CPU priority, so that busy sessions cannot delay the memory and lock guards.
 
-    Ten nice levels remain for rehearsals, which run at a lower priority still.
+    It adds only 9 nice levels, which leaves 10 for running rehearsals at an even lower priority.
     """
     return ["nice", "--adjustment=9"] if has_own_cpu_share() else []

@@ -1,6 +1,6 @@
-"""What the program sends to its node, and what it receives.
+"""The types of the messages between this program and its node.
 
-The Rust types describe the fields; see src/contract.rs. Tests check both sides against the examples in contract/.
+The fields are documented on the Rust types in src/contract.rs. Tests check both sides against the examples in contract/.
 """
 
 from typing import Literal, NotRequired, TypedDict
@@ -142,7 +142,7 @@ class GuardLogin(TypedDict):
 
 class Guard(TypedDict):
     id: int
-    # Absent if the node has Temps 0.16.
+    # Absent if the node runs Temps 0.16.
     run_flags: NotRequired[str]
     logins: list[GuardLogin]
     max_blocking: int | None
@@ -204,7 +204,8 @@ class PostgresPasswords(TypedDict):
 
 
 class Instructions(TypedDict):
-    # Absent until every node has Temps 0.16. A node of 0.15 also omits the keys that the program reads with `get`.
+    # Absent until every node runs Temps 0.16 or later. A node that runs 0.15 also omits some other keys, so the program reads those
+    # keys with `get`.
     protocol: NotRequired[int]
     # Absent until every node has Temps 0.17.
     accepts_revision: NotRequired[bool]

@@ -12,7 +12,7 @@ from .processes import EXIT_WITH_PARENT
 def export_dump(form: str) -> None:
     """Writes a dump to stdout.
 
-    Uses a temporary login, because policies may hide rows from `app`, and other roles may own tables.
+    Uses a temporary login instead of `app`, because row-level security may hide rows from `app`, and other roles may own tables.
     """
     with superuser() as session:
         name, password = create_export_login(session)

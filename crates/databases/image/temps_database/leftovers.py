@@ -29,7 +29,7 @@ INVALID_INDEXES = """
 TOOL_TABLES = """
     select format('%%s.%%I', relnamespace::regnamespace, relname), relname from pg_class
     where relkind = 'r' and relpersistence <> 't' and relname = any(%s) order by oid limit 100"""
-# Keyed by the table in which a migration tool marks failures. Each value has a query for the failed migration, and the advice.
+# Maps the name of each migration tool's bookkeeping table to a query that finds a failed migration, and to advice for the user.
 MARKS = {
     "_prisma_migrations": (
         "select migration_name from {} where finished_at is null and rolled_back_at is null",
@@ -51,14 +51,14 @@ MARKS = {
         "has committed, and run `{run} flyway repair`",
     ),
 }
-# Only names that match are shown in advice, because users paste it into a shell.
+# Advice includes a migration's name only if it matches this pattern, because users paste the advice into a shell.
 PLAIN_NAME = re.compile(r"\w[\w.-]{0,199}", re.ASCII)
 # These override the settings that the application has given its role.
 APP_OPTIONS = "-c search_path=pg_catalog,pg_temp -c statement_timeout=1s -c default_transaction_read_only=on"
 
 
 class IndexCheck:
-    """Keeps the description of the primary's invalid indexes for its report."""
+    """Periodically scans the primary for invalid indexes, and caches their description for the report to the node."""
 
     def __init__(self) -> None:
         self.description: str | None = None
@@ -75,7 +75,7 @@ class IndexCheck:
 
 
 def describe_invalid_indexes() -> list[str]:
-    """Describes each invalid index, in a phrase that follows the database's name."""
+    """Returns a sentence fragment for each invalid index, such as "has the invalid index ...". Callers prepend the subject."""
 
     def describe(database: str) -> Iterator[str]:
         with superuser(database) as session:

@@ -1,7 +1,7 @@
-"""Protects the application from the locks of release commands.
+"""Keeps release commands from blocking the application with their locks.
 
-Each release command gets its own logins, and waits for old transactions before it starts. Its sessions are terminated when it
-blocks the application or exits.
+Each release command gets its own logins, and starts only after long-running transactions have ended. The command's sessions are
+terminated when it blocks the application for too long, or when it exits.
 """
 
 import contextlib
@@ -28,13 +28,16 @@ TERMINATE = "select pg_terminate_backend(pid) from pg_stat_activity where usenam
 
 
 class LockGuard:
-    """`watch` and `reconcile` run in separate threads, so that neither the node nor a locked catalog delays the guard."""
+    """Monitors the locks of release commands (`watch`), and manages their logins (`reconcile`).
+
+    The two run in separate threads, so that a slow node or a locked catalog cannot delay the monitoring.
+    """
 
     def __init__(self, node: Node[PostgresCopy]) -> None:
         self._node = node
-        # By deployment.
+        # The lock conflict that stopped each release command, by deployment ID.
         self._conflicts: dict[int, Conflict] = {}
-        # When the wait for old transactions began, and the sessions that were last reported.
+        # By deployment ID: when the release command began to wait for old transactions, and the PIDs last reported to the node.
         self._waits: dict[int, tuple[float, list[int]]] = {}
         self._reconciled: object = None
 
@@ -60,7 +63,8 @@ class LockGuard:
                     transaction, seconds = blocked_seconds.get(blocker.pid, ("", 0.0))
                     seconds += now - last_poll if blocker.pid in was_blocking else min(now - last_poll, POLL_SECONDS)
                     if transaction != blocker.transaction:
-                        # For a new transaction, count only the time since the last poll. Any earlier wait had another cause.
+                        # The blocker has started a new transaction, so reset its timer. Count at most the time since the last poll,
+                        # because this transaction did not cause any earlier waiting.
                         seconds = min(blocker.longest_wait_seconds, now - last_poll)
                     blocked_seconds[blocker.pid] = (blocker.transaction, seconds)
                     guard = guards[blocker.login]
@@ -94,7 +98,8 @@ class LockGuard:
                     try:
                         ensure_login(session, name, login["password"], login["acts_as"], SETTINGS)
                     except MissingRole:
-                        # Try again on the next pass, because the command may be about to create the role that another link uses.
+                        # Retry on the next pass. The login's role does not exist yet, but the release command may be about to
+                        # create it.
                         wanted = None
                 for guard in guards:
                     if guard not in running:
@@ -108,9 +113,10 @@ class LockGuard:
         self._reconciled = wanted
 
     def _must_wait(self, session: cursor, guard: Guard, instructions: PostgresCopy) -> bool:
-        """Whether the command must wait for old transactions.
+        """Whether the release command must wait for long-running transactions to end.
 
-        Only those that were already old when the wait began count. Otherwise the wait might never end on a busy database.
+        Considers only transactions that were already older than `max_blocking` when the wait began. If newer ones counted too, the
+        wait might never end on a busy database.
         """
         if not (guard["max_blocking"] and _writing_roles(guard) and instructions.get("accepts_revision")):
             return False
@@ -130,7 +136,8 @@ class LockGuard:
         elif not guard["awaits_report"]:
             return
         if _writing_roles(guard):
-            # Look for failed migrations only if no other command is running, because a running migration has the same mark.
+            # Look for failed migrations only if no other release command is running, because migration tools record a running
+            # migration in the same way as a failed one.
             if not any(map(_writing_roles, running)):
                 report["details"] += [f"{text}." for text in _find_marks(session, guard)]
             report["details"] += [f"The database {database_name()} {text}." for text in describe_invalid_indexes()]
@@ -142,9 +149,10 @@ def _send(report: MigrationReport) -> None:
 
 
 def _find_marks(session: cursor, guard: Guard) -> list[str]:
-    """Describes failed migrations.
+    """Describes the migrations that a migration tool has recorded as failed.
 
-    Uses a separate login with the same rights, because `watch` terminates the command's sessions.
+    Connects with a separate login that has the release command's privileges, because `watch` terminates any session that uses the
+    command's own logins.
     """
     name, password, marks = f"{PREFIX}{guard['id']}_marks", secrets.token_hex(16), []
     run = f"temps run {guard['run_flags']} --" if "run_flags" in guard else "temps run --"

@@ -23,7 +23,8 @@ where not request.granted and request.locktype not in ('advisory', 'virtualxid')
     and (not starts_with(waiter.usename, 'temps_operator_') or request.mode <> 'AccessShareLock')
 group by 1, 2, blocker.xact_start
 """
-# Finds the table that sessions wait for. If they wait for a row, uses the table on which they hold a tuple or write lock.
+# Finds the table that the given sessions are waiting to lock. A row lock wait names no table, so the query falls back to a table on
+# which the sessions hold a tuple lock or a write lock.
 RELATION = """
 select namesend(datname), relation from pg_locks join pg_database on pg_database.oid = database
 where pid = any(%s) and relation is not null and (not granted or mode <> 'AccessShareLock')

@@ -1,7 +1,7 @@
-"""Roles that Temps owns, and logins that act as another role.
+"""Manages the roles that Temps owns, including logins that switch to another role when they connect ("act as" that role).
 
-The application can create a role of any name, so the table `temps_access.roles` says which roles are ours. All functions take
-a session of the superuser in the database `postgres`, and write nothing if nothing has changed.
+The table `temps_access.roles` lists the roles that Temps owns, because the application can create a role with any name. All
+functions take a superuser session in the database `postgres`, and write only if something needs to change.
 """
 
 import base64
@@ -22,7 +22,7 @@ from .processes import Failure, log
 READER = "temps_reader"
 POOL = "temps_pool"
 SCRAM_ITERATIONS = 4096
-# The logins that interrupted exports have left.
+# Finds expired logins that interrupted exports have left behind.
 EXPIRED_EXPORT_LOGINS = """
     select rolname from pg_roles where rolname ~ '^temps_export_[0-9a-f]+$' and rolbypassrls and rolvaliduntil < now()
         and not exists (select from pg_stat_activity where usename = rolname)"""
@@ -33,13 +33,13 @@ class MissingRole(Failure):
 
 
 def execute(session: cursor, statement: str, *names: str) -> None:
-    """Replaces each `{}` with a quoted name."""
+    """Executes a statement after replacing each `{}` with the next name, quoted as an identifier."""
     session.execute(sql.SQL(statement).format(*map(sql.Identifier, names)))
 
 
 @contextlib.contextmanager
 def _transaction(session: cursor) -> Iterator[None]:
-    """Opens a transaction that excludes other role changes by this module, because concurrent changes of a role fail."""
+    """Opens a transaction with a lock that serializes role changes, because PostgreSQL rejects concurrent updates of a role."""
     with session.connection:
         session.execute("lock temps_access.roles in share update exclusive mode")
         yield
@@ -60,7 +60,7 @@ def own_roles(session: cursor) -> dict[str, str | None]:
 
 
 def ensure_role(session: cursor, name: str) -> None:
-    """Creates a role without login. A role of the application that has this name is renamed."""
+    """Creates a NOLOGIN role if it is missing. If the application has a role with this name, renames that role first."""
     create_registry(session)
     with _transaction(session):
         if name in own_roles(session):
@@ -78,10 +78,10 @@ def ensure_role(session: cursor, name: str) -> None:
 def ensure_login(
     session: cursor, name: str, password: str, role: str, settings: Mapping[str, str] | None = None, groups: Sequence[str] = ()
 ) -> None:
-    """Creates or updates a login that acts as `role`, also after RESET ROLE and DISCARD ALL.
+    """Creates or updates a login whose sessions run as `role`, even after RESET ROLE or DISCARD ALL.
 
-    It has that role's `ALTER ROLE ... SET` settings, overridden by `settings`, and is also a member of `groups`. If `role` is
-    such a login itself, the new one acts as the same role.
+    The login gets the `ALTER ROLE ... SET` settings of `role`, overridden by `settings`, and is also a member of `groups`. If
+    `role` is itself a login that acts as another role, the new login acts as that other role.
     """
     ensure_role(session, name)
     with _transaction(session):
@@ -107,7 +107,7 @@ def ensure_login(
 
 
 def drop_login(session: cursor, name: str) -> None:
-    """Terminates the sessions of one of our logins, and drops it. Its objects pass to the role that it acted as."""
+    """Terminates a login's sessions, and drops the login. Objects that it owns are reassigned to the role that it acted as."""
     create_registry(session)
     own = own_roles(session)
     if name not in own:
@@ -133,10 +133,10 @@ def drop_login(session: cursor, name: str) -> None:
 
 
 def create_export_login(session: cursor) -> tuple[str, str]:
-    """Returns the name and password of a new login that can read everything, and expires after five minutes.
+    """Creates a login that can read all data and expires after five minutes. Returns its name and password.
 
-    The login is not registered in `temps_access.roles`, because a commit that waits for a standby may hold that table's lock. It is
-    identified by BYPASSRLS instead, which the application cannot give to a role.
+    The login is not registered in `temps_access.roles`, because a commit that waits for a standby may hold that table's lock.
+    Export logins are recognized by BYPASSRLS instead, an attribute that the application cannot grant.
     """
     for expired in query_column(session, EXPIRED_EXPORT_LOGINS):
         drop_export_login(session, expired)
@@ -205,7 +205,10 @@ def _copy_settings(session: cursor, source: str, target: str, forced: Mapping[st
 
 
 def has_password(session: cursor, name: str, password: str) -> bool:
-    """Whether a login still has this password. An application can change its login's password, and so lock out the others."""
+    """Whether a login still has this password.
+
+    An application instance can change its login's password, which would lock out all other users of that login.
+    """
     session.execute("select coalesce(max(rolpassword), '') from pg_authid where rolname = %s and rolcanlogin", [name])
     stored: str = session.fetchall()[0][0]
     salt = re.search(r":([A-Za-z0-9+/]{22}==)\$", stored)

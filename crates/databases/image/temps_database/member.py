@@ -52,7 +52,7 @@ def main() -> None:
     tls.create_certificate()
     timelines.save_newest(node.instructions)
     write_atomically(PATRONI_CONFIG, patroni_config(node.instructions))
-    # For bin/limited-postgres.
+    # bin/limited-postgres reads this variable.
     os.environ["CONNECTION_LIMIT"] = str(node.instructions.get("max_connections") or "")
     patroni = subprocess.Popen([*cgroup.lower_priority(), "patroni", PATRONI_CONFIG], stderr=subprocess.PIPE)
     background(lambda: filter_log(cast(IO[bytes], patroni.stderr)))
@@ -147,7 +147,8 @@ class Member:
             prepare_catalogs()
         pgbackrest.RESTORE_CONFIG.unlink(missing_ok=True)
         run("initdb", "--sync-only", directory)
-        # Report the restored time before the rename. After a restart, the container would find the data but not know that time.
+        # Report `restored_to` before the rename. If the container restarted right after the rename, it would skip the restore and
+        # never report the value.
         self._report["restored_to"] = restored_to
         with contextlib.suppress(*EXPECTED_ERRORS):
             self._node.report("part", self._report)
@@ -196,14 +197,14 @@ class Member:
 
 
 def discard_data() -> None:
-    # Delete this file first. If the deletion is interrupted, the next container sees that it is missing, and deletes the rest.
+    # Delete pg_control first. If the container stops midway, the next one sees that pg_control is missing and deletes the rest.
     (DATA / "global/pg_control").unlink(missing_ok=True)
     shutil.rmtree(DATA, ignore_errors=True)
     REWIND_MARKER.unlink(missing_ok=True)
 
 
 def has_primary_stepped_down(instructions: PostgresCopy) -> bool:
-    """Asks the primary directly whether it has become a standby, for when it cannot report that to the cluster.
+    """Asks the recorded primary whether it has become a standby. Used when the primary's node cannot report to the cluster.
 
     Returns False if the primary is down. That case is detected separately, because this standby stops streaming.
     """
@@ -214,7 +215,7 @@ def patroni_config(instructions: PostgresCopy) -> str:
     """Has no section `bootstrap`, so Patroni never creates an empty database."""
     (postgres_port, patroni_port), passwords = instructions["ports"], instructions["passwords"]
     logins = {role: {"username": role, "password": password} for role, password in passwords.items()}
-    # Replication needs no TLS, because the edges already encrypt it.
+    # Replication needs no TLS, because the edge proxies already encrypt traffic between machines.
     plain = {"sslmode": "disable"}
     config = {
         "scope": "temps",

@@ -1,8 +1,8 @@
-"""Keeps the sessions within the container's memory, because an OOM kill of one session stops all of PostgreSQL.
+"""Keeps the sessions within the container's memory limit, because an OOM kill of one session stops all of PostgreSQL.
 
-Each session may allocate the free memory minus a reserve, and then gets the error `out of memory`. If several sessions exceed that
-together, the largest are terminated. Cancelling is not an option, because PostgreSQL reports a commit as successful if its wait for
-the standby is cancelled.
+Each session may allocate up to the free memory minus a reserve. Beyond that, it gets an `out of memory` error. If several sessions
+together exceed the limit, the largest are terminated. They are not merely cancelled, because PostgreSQL reports a commit as
+successful if its wait for the standby is cancelled.
 """
 
 import contextlib
@@ -53,7 +53,10 @@ def _read(pid: int, name: str) -> bytes:
 
 
 class Children:
-    """The processes of PostgreSQL. Each is classified once, and its page tables are measured then."""
+    """Tracks PostgreSQL's child processes.
+
+    When a process is first seen, it is classified as a session or a background process, and its page tables are measured.
+    """
 
     def __init__(self) -> None:
         self.postmaster = find_postmaster()
@@ -96,7 +99,7 @@ def _set_limit(pid: int, size: int | None) -> None:
 
 class MemoryGuard:
     def __init__(self) -> None:
-        # In bytes. All stay 0 if the cgroup cannot be read.
+        # These three sizes are in bytes. They stay 0 if the cgroup cannot be read.
         self.limit = self.used = self.reserve = 0
         with contextlib.suppress(OSError):
             self.limit = cgroup.limit()
@@ -136,7 +139,8 @@ class MemoryGuard:
         self._last_sizes, self._page_tables = sizes, sum(children.page_tables.values())
         self._terminated &= sizes.keys()
         self.used = cgroup.usage() + self._page_tables
-        # Assume that the sessions grow as much again before the next check. Leave out the fastest one, which its own limit stops.
+        # Predict the free memory at the next check, assuming that each session grows as much as it did since the last check.
+        # Exclude the fastest-growing session, because its own memory limit will stop it.
         expected_free = self.free - sum(sorted(growth.values())[:-1])
         spare = expected_free - self.reserve
         for rank, (pid, size) in enumerate(sizes.items()):
@@ -151,12 +155,13 @@ class MemoryGuard:
             _set_limit(pid, None)
 
     def _terminate(self, sizes: dict[int, int], growth: dict[int, int], needed: int) -> None:
-        # Terminate small sessions only if the sessions together use much of the memory. Otherwise another program is the cause.
+        # Terminate small sessions only if all sessions together use over a quarter of the memory limit. If they use less, another
+        # program is causing the shortage.
         is_crowded, victims = sum(sizes.values()) > self.limit // 4, []
         for pid, size in sizes.items():
             is_large = size > MIN_ALLOWANCE
-            # Also terminate any large session that is still growing. It can fill memory that it allocated earlier, before a larger
-            # session has exited.
+            # Also terminate any large session that is still growing. Its limit does not stop it from touching memory that it has
+            # already allocated, so it could exhaust the memory before the terminated sessions exit.
             if needed > 0 and (is_large or is_crowded) or is_large and growth[pid]:
                 needed -= size
                 if pid not in self._terminated:

@@ -31,7 +31,7 @@ PROTOCOL = 1
 # The node adds this file to the build context.
 REVISION_FILE = Path(__file__).with_name("revision")
 ACTIVITY_PORT = 8009
-# Minimum interval between collections of the activity, however many clients poll.
+# How long the activity statistics are cached, so that more polling clients cause no extra load.
 ACTIVITY_SECONDS = 2
 # Maximum delay between attempts to restore. It is long, because each attempt may download the whole database.
 MAX_RETRY_SECONDS = 16 * 60
@@ -74,7 +74,10 @@ def disk_space() -> DiskSpace:
 
 
 def serve_activity(token: str, collect: Callable[[], Activity]) -> None:
-    """Responds to one request at a time, so a server that hangs ties up only one thread and one connection."""
+    """Serves activity statistics on ACTIVITY_PORT.
+
+    Handles one request at a time, so that a hung database ties up only one thread and one connection.
+    """
     listener = socket.create_server(("", ACTIVITY_PORT))
 
     def accept() -> None:
@@ -144,7 +147,7 @@ class Node(Generic[T]):
             self._reported[kind] = body
 
     def create_with_retries(self, create: Callable[[T], None], report: PartReport) -> None:
-        """Creates or restores the data of the first copy, and adds each failure to its `report`."""
+        """Calls `create` to initialize or restore the first copy's data, and retries until it succeeds. Reports each failure."""
         delay = 60
         while True:
             try:

@@ -1,4 +1,4 @@
-"""Configures and runs pgBackRest. Its only other callers are the scripts in bin/."""
+"""Configures and runs pgBackRest. Outside this module, only the scripts in bin/ run pgBackRest."""
 
 import json
 import shutil
@@ -17,7 +17,7 @@ from .processes import RUN_DIR, VOLUME, Failure, run
 # The TLS server, and what it runs for its clients, read this file.
 CONFIG = Path("/etc/pgbackrest/pgbackrest.conf")
 RESTORE_CONFIG = RUN_DIR / "restore.conf"
-# A restore fetches WAL ahead, because each segment takes several round trips.
+# A restore prefetches WAL segments into this directory, because fetching each segment takes several round trips.
 PREFETCH_DIR = RUN_DIR / "prefetch"
 PREFETCH_PROCESSES = 8
 SERVER_PORT = 8432
@@ -26,8 +26,8 @@ REPOSITORY_PORT = 8433
 MARKER_FILE = "restorable.json"
 # What precedes the 32 bytes of an Ed25519 key in PKCS #8.
 KEY_PREFIX = "302e020100300506032b657004220420"
-# How pgBackRest reports a held lock. A local lock gives the first form. A lock on the primary gives the second, as a warning next
-# to the error "unable to find primary".
+# Text in pgBackRest's output that means another process holds its lock. The first appears for a local lock. The second appears for
+# a lock on the primary, in a warning next to the error "unable to find primary".
 LOCK_ERRORS = ("ERROR: [050]", "[LockAcquireError]")
 LOCK_WAIT_SECONDS = 60
 # How long a backup waits for its WAL, which may be queued behind a bulk write.
@@ -158,9 +158,9 @@ def list_backups() -> list[Backup]:
 
 
 def create_stanza(has_backups: bool = False) -> None:
-    """Creates the stanza.
+    """Creates the stanza, pgBackRest's record of the database in the repository. Idempotent.
 
-    Idempotent, but takes the archiving lock: it waits for a running transfer, and new ones fail meanwhile.
+    This needs the archiving lock, so it waits for any running WAL upload, and new uploads fail until it has finished.
     """
     deadline = time.monotonic() + LOCK_WAIT_SECONDS
     while True:
@@ -169,7 +169,8 @@ def create_stanza(has_backups: bool = False) -> None:
             return
         except Failure as error:
             is_locked = any(code in str(error) for code in LOCK_ERRORS)
-            # Do not wait if backups exist, because the stanza then exists too. With a WAL backlog, the lock is hardly ever free.
+            # Do not wait for the lock if backups exist, because then the stanza exists too. The wait could time out, since
+            # archiving holds the lock almost constantly while there is a WAL backlog.
             if is_locked and has_backups:
                 return
             if not is_locked or time.monotonic() >= deadline:
@@ -211,9 +212,9 @@ def read_marker(config: Path = RESTORE_CONFIG) -> Restorable | None:
 
 
 def advance_marker(marker: int, until: int) -> None:
-    """Advances the marker in the repository, from the primary.
+    """Updates the latest restorable time in the repository's MARKER_FILE. Called on the primary.
 
-    Does nothing if the file is missing, as it is before the first backup.
+    Does nothing before the first backup, when the file does not exist yet.
     """
     saved = read_marker(CONFIG)
     if saved and saved["until"] < until:

@@ -25,8 +25,8 @@ READER_POOL_SIZE = 8
 MAX_PAUSE_SECONDS = 40
 ADMIN = ["psql", "--no-psqlrc", "--quiet", f"--port={PORT}", "--username=pgbouncer", "pgbouncer", "--command"]
 CONFIG_FILE = RUN_DIR / "pgbouncer.ini"
-# Drops prepared statements after each transaction, so that none goes stale after a schema change. PgBouncer shares them between
-# clients, and PostgreSQL rejects one whose result columns have changed.
+# Drops prepared statements after each transaction, so that they cannot go stale after a schema change. PgBouncer shares prepared
+# statements between clients, and PostgreSQL rejects a prepared statement whose result columns have changed.
 DROP_STATEMENTS = "deallocate all"
 # Resets a session without DISCARD ALL, which would also drop the plans of functions, and silently release a migration's advisory
 # lock.
@@ -129,8 +129,8 @@ class Pool:
             self._known_users = users
 
     def _render(self, instructions: PoolInstructions) -> dict[Path, str]:
-        # Reset as little as possible for links from before Temps 0.16. Any reset also drops the unnamed statement, which Go's
-        # lib/pq prepares in one transaction and runs in the next.
+        # For databases linked before Temps 0.16, send a reset query only once a client has used named prepared statements. Any
+        # reset query also drops the unnamed statement, which Go's lib/pq prepares in one transaction and runs in the next.
         reset = DROP_STATEMENTS if self._has_named_statements else ""
         reset = RESET_SESSION if instructions.get("resets_sessions") else reset
         limits = "".join(f"max_{scope}_connections = {instructions.get('connections', 50)}\n" for scope in ("db", "user"))
@@ -142,7 +142,10 @@ class Pool:
 
 
 def _passwords(instructions: PoolInstructions) -> dict[str, str]:
-    """Returns the passwords for PgBouncer's file. These logins need no lookup, so their clients can connect without a primary."""
+    """Returns the logins and passwords for PgBouncer's auth_file.
+
+    PgBouncer checks these logins without querying PostgreSQL, so their clients can connect while there is no primary.
+    """
     if not (access := instructions.get("access")):
         return {APP: instructions["password"]}
     issued = {login["name"]: login["password"] for login in access["logins"] if not login["is_operator"]}

@@ -33,7 +33,7 @@ def open_session(dsn: str = "", **parameters: Any) -> Iterator[cursor]:
 
 
 def superuser(database: str = "postgres") -> contextlib.AbstractContextManager[cursor]:
-    """Opens a session whose commits wait for no standby, and in which no name resolves to an object of the application."""
+    """Opens a superuser session. Its commits do not wait for a standby, and its search_path excludes the application's schemas."""
     options = f"-c search_path=pg_catalog,pg_temp -c synchronous_commit=local -c lock_timeout={LOCK_TIMEOUT}"
     # Hide this session's statements, because the application can read all statistics. Also override the defaults that the
     # application can set for its databases.

@@ -54,7 +54,7 @@ def one_line(error: Exception) -> str:
 
 
 def write_atomically(path: Path, text: str) -> None:
-    """A reader sees either the old content or the new one."""
+    """Replaces a file atomically, so that readers never see partial content."""
     draft = path.with_suffix(".new")
     draft.write_text(text)
     draft.replace(path)
@@ -65,7 +65,7 @@ def run(*command: str | Path, stdin: str = "") -> str:
     result = subprocess.run(command, input=stdin, capture_output=True, text=True, errors="replace", check=False)
     if result.returncode != 0:
         output = result.stderr + result.stdout
-        # Put the error first, because long messages are truncated. Keep the warnings before it, which may state its cause.
+        # Put the error first, because long messages are truncated. Append the warnings that preceded it, which may state its cause.
         earlier, marker, error = output.partition("ERROR")
         warnings = [line for line in earlier.splitlines() if "WARN:" in line] if marker else [earlier]
         raise Failure(f"{command[0]}: " + "\n".join([(marker + error).strip(), *warnings]).strip())
@@ -86,9 +86,10 @@ def background(work: Callable[[], object]) -> None:
 
 
 def repeat(name: str, step: Callable[[], None], pause: Callable[[], object]) -> None:
-    """Repeats `step` in a thread. An error is logged once, until the step succeeds or fails differently.
+    """Calls `step` in a loop in a background thread. Consecutive identical errors are logged only once.
 
-    Even unexpected errors are caught. Steps read data that the application controls, which must not be able to stop the container.
+    Catches even unexpected exceptions, because steps read data that the application controls, and such data must not be able to
+    crash the container.
     """
 
     def loop() -> None:

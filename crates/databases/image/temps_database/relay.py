@@ -46,9 +46,9 @@ def forward_port(address: tuple[str, int], socket_path: str) -> None:
 
 
 def connect_standard_streams() -> None:
-    """Relays stdin and stdout to PostgreSQL. Only nodes with Temps 0.15 run this; later ones connect to the container's port.
+    """Relays stdin and stdout to PostgreSQL. Only nodes that run Temps 0.15 use this; newer nodes connect to the container's port.
 
-    It uses TCP, so that PostgreSQL asks for a password. Over the Unix socket, the client would be the superuser.
+    Connects over TCP, so that PostgreSQL asks for a password. Over the Unix socket, the client could log in as the superuser.
     """
     server = socket.create_connection(("127.0.0.1", 5432))
     server.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)

@@ -21,8 +21,8 @@ from .processes import VOLUME, log
 HOLD_SECONDS = 5
 MAX_ARCHIVE_DELAY_SECONDS = 120
 MAX_IMPORT_STALL_SECONDS = 120
-# Finds import subscriptions without a worker that has stayed connected for a while. A failing worker is restarted, so its mere
-# presence is not enough.
+# Finds stalled import subscriptions: those with no worker that has been connected for the given number of seconds. Checking that a
+# worker exists is not enough, because PostgreSQL keeps restarting a failing worker.
 STALLED_IMPORT = """
     select from pg_stat_subscription left join pg_stat_activity using (pid) where starts_with(subname, 'temps_import_')
     group by subid having bool_or(received_lsn is not null and backend_start < now() - make_interval(secs => %s)) is not true"""
@@ -84,7 +84,8 @@ def protect_disk() -> None:
             if owner := re.search(r"/pgsql_tmp(\d+)", str(path)):
                 sizes[int(owner[1])] += path.stat().st_size
     sessions = sizes.keys() & Children().measure_sessions().keys() if sizes else set()
-    # Act only if temporary files matter, so that small sorts keep working on a disk that is nearly full for other reasons.
+    # Terminate a session only if the temporary files exceed half of the free space. This lets small sorts keep working on a disk
+    # that is nearly full for other reasons.
     if sessions and sizes.total() > free // 2:
         pid = max(sessions, key=sizes.__getitem__)
         log(f"the disk is filling up; terminating session {pid}, which has {sizes[pid] >> 20} MiB of temporary files")

@@ -1,4 +1,4 @@
-"""The self-signed certificate for clients that require TLS. The edges already encrypt the traffic between machines."""
+"""The self-signed certificate for clients that insist on TLS. The edge proxies already encrypt traffic between machines."""
 
 import os
 

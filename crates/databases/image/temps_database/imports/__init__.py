@@ -1,1 +1,1 @@
-"""Moves a database in, from a dump or from another server. See docs/design/database-import.md."""
+"""Imports a database from a dump or from another server. See docs/design/database-import.md."""

@@ -30,7 +30,10 @@ RETRY_SECONDS = 60
 
 @contextlib.contextmanager
 def exclusive() -> Iterator[None]:
-    """Holds the import lock, and provides an empty work directory. Cleans up after an error; after a success, `Cleaner` does."""
+    """Holds the import lock, and provides an empty work directory.
+
+    Cleans up if the block raises an error. If the block succeeds, `Cleaner` cleans up later in the background.
+    """
     with LOCK_FILE.open("w") as lock:
         if not _try_lock(lock):
             report("Waiting for another import, or its cleanup")
@@ -54,7 +57,8 @@ def settle() -> None:
         with Source(state.source).connect() as session:
             Fence(session, state.name).open()
         return replication.resume(state)
-    # Save even an unchanged stage. That waits for the standby, which may lack the swap if the swapping process was killed.
+    # Save the stage even if it is unchanged, because saving waits for the standby to catch up. If the import was killed during the
+    # database swap, the standby may not have received the swap yet.
     state.save(Stage.ABANDONED if state.stage is Stage.LOADING else state.stage)
     try:
         release_source(state)
@@ -83,9 +87,9 @@ def release_source(state: State) -> None:
 
 
 def release_earlier(source: Source | None = None) -> list[str]:
-    """Releases the sources of earlier imports, and returns the errors.
+    """Removes the replication slots and other objects that earlier imports left on their source servers. Returns the errors.
 
-    With `source`, releases only that one, using its credentials.
+    If `source` is given, cleans up only that server, and connects with the credentials in `source`.
     """
     problems = []
     for state in load_unreleased():
@@ -111,7 +115,10 @@ def describe_leftovers(state: State) -> str:
 
 
 def forget_restored_import() -> None:
-    """Discards the import in a restored database. Does not touch the source, because the original database may still follow it."""
+    """Discards an unfinished import in a database that was restored from a backup.
+
+    Leaves the import's source server unchanged, because the original database may still be replicating from that server.
+    """
     state = load()
     if state.stage is not Stage.NONE:
         replication.unsubscribe(state.name)

@@ -21,7 +21,7 @@ END_OF_DUMP = b"\0end of the dump\0"
 CHUNK_BYTES = 1 << 20
 PROGRESS_SECONDS = 5
 OTHER_DISKS_SECONDS = 1
-# An import leaves this much space to the database.
+# An import is aborted when the free disk space falls below this size.
 RESERVED_BYTES = 512 << 20
 MAX_LISTED_NAMES = 12
 
@@ -54,7 +54,7 @@ def read_until_end_mark() -> Iterator[bytes]:
 
 
 def exit_on_disconnect() -> None:
-    """Exits when stdin is closed. That is the only way for a node without root privileges to stop this process."""
+    """Makes this process exit when stdin is closed. A node without root privileges has no other way to stop the process."""
 
     def watch() -> None:
         while os.read(sys.stdin.fileno(), CHUNK_BYTES):

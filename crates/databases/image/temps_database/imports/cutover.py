@@ -1,4 +1,4 @@
-"""Finishes a followed import."""
+"""Performs the cutover that finishes an import with --follow."""
 
 import math
 import time
@@ -20,7 +20,7 @@ from .source import Source
 from .state import Stage, State
 from .survey import Survey, Table, compare_digests, digest_statements
 
-# Writes are stopped only once the copy is less than this far behind.
+# The cutover blocks writes on the source only once the replication lag is below this limit.
 MAX_LAG_SECONDS = 2
 CATCH_UP_ROUNDS = 10
 LAST_CHANGES_SECONDS = 20
@@ -51,7 +51,8 @@ def cut_over(state: State, verify_seconds: float) -> Json:
             refuse(survey.find_changes())
             stale, result = survey.find_stale(), _complete_copy(session, state, tables, verify_seconds)
         except Exception:
-            # Allow writes again right here. The usual cleanup needs the primary, which may be the cause of the failure.
+            # Unblock the source's writes now instead of in the usual cleanup. The cleanup needs our primary, which may be what has
+            # failed.
             if not session.connection.closed:
                 fence.open()
             raise
@@ -73,7 +74,7 @@ def _catch_up(source: cursor, state: State) -> None:
 
 
 def _await_changes(source: cursor, state: State, limit: float) -> float:
-    """Waits until all that the source has committed so far is applied, and returns how many seconds that took."""
+    """Waits until every transaction that the source has committed so far is applied here. Returns the seconds waited."""
     position = replication.read_position(source)
     started = reported = time.monotonic()
     while lag := replication.measure_lag(source, state.name, position):
@@ -110,7 +111,7 @@ def _copy_sequences(source: cursor, copy: cursor) -> int:
 
 
 def _verify(source: cursor, copy: cursor, tables: list[str], seconds: float) -> int:
-    """Compares the row counts of as many tables as the time allows, and returns their number."""
+    """Compares row counts between the source and the copy for up to `seconds`. Returns the number of tables compared."""
     deadline = time.monotonic() + seconds
 
     def count(session: cursor, table: str) -> int:

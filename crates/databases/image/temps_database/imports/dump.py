@@ -1,4 +1,4 @@
-"""Reads a stored dump as a list of steps. The rows stay in the file."""
+"""Parses a dump file into a list of steps. Table data is not loaded into memory."""
 
 import contextlib
 import enum
@@ -26,12 +26,12 @@ OWNERSHIP = pattern(
 )
 COPY = pattern(rb"copy .*\sfrom stdin\b")
 DUMPED_ROWS = pattern(rb"insert |select pg_catalog\.lo(?:_|write)")
-# A line of `pg_restore --list` for rows, with their schema and table.
+# Matches a data entry in the output of `pg_restore --list`, and captures the entry's schema and table.
 DATA_ENTRY = re.compile(rb"\d+; \d+ \d+ (?:TABLE DATA (.*) |BLOBS )")
 
 
 class Kind(enum.Enum):
-    """The kind of a step. Each value is a pattern for statements, and the first one that matches decides."""
+    """The kind of a step. Each value is a regular expression, and a statement belongs to the first kind that matches it."""
 
     COPY = COPY
     # Statements that change rows. Consecutive ones form a single step.
@@ -41,7 +41,7 @@ class Kind(enum.Enum):
     INDEX = pattern(rb"create (?:unique )?index NAME on |alter table only NAME add constraint NAME (?:primary key|unique)\s*\(")
     FOREIGN_KEY = pattern(rb"alter table (?:only )?NAME add constraint NAME foreign key")
     OTHER = pattern(rb"")
-    # Rows of an archive.
+    # The table data of a pg_dump archive. The pattern never matches, because this step is not parsed from a statement.
     ARCHIVE = pattern(rb"(?!)")
 
 
@@ -50,7 +50,7 @@ class Step:
     kind: Kind
     text: bytes
     line: int = 0
-    # Where the statements and their rows are in the file.
+    # The byte range in the file that contains the step's statements and their data.
     start: int = 0
     end: int = 0
     # Lines of the archive's table of contents.
@@ -69,7 +69,7 @@ def is_archive(path: Path) -> bool:
 
 
 class Dump:
-    """A stored dump. An archive can be read before its rows have arrived, because it begins with the schema."""
+    """A dump on disk. A pg_dump archive can be parsed before its upload has finished, because the schema precedes the data."""
 
     def __init__(self, path: Path) -> None:
         self.path = self._script = path
@@ -78,7 +78,7 @@ class Dump:
         self.changes_rows = False
         # Maps each archive entry that has rows to "SCHEMA TABLE".
         self.entries: dict[bytes, str] = {}
-        # The tables that get rows, also as "SCHEMA TABLE".
+        # The tables into which the dump loads rows, each as "SCHEMA TABLE".
         self.filled_tables: set[str] = set()
         if is_archive(path):
             self._read_archive()

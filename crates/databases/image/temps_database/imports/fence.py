@@ -29,7 +29,10 @@ class Fence:
         self._session, self._name = session, name
 
     def install(self, tables: list[Table]) -> None:
-        """Adds triggers that still allow writes. Locking one table at a time rules out a deadlock with the application."""
+        """Installs the triggers, which allow writes until `close` is called.
+
+        Locks one table at a time, to avoid a deadlock with the application.
+        """
         session, name = self._session, self._name
         session.execute(f"create schema if not exists {name}")
         self.open()

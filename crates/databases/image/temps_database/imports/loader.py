@@ -25,7 +25,7 @@ from .plan import Plan
 from .sessions import application
 from .sql_script import BUFFER_BYTES, Script, Statement
 
-# Limits the size of a transaction, because it holds a few locks for each statement.
+# Keeps transactions small, because each statement takes a few locks that are held until the commit.
 STEPS_PER_TRANSACTION = 100
 ARCHIVE_STEPS_PER_JOB = 8
 ORDERS_ROWS = pattern(rb"create (?:or replace )?(?:constraint )?trigger |(?:create (?:unlogged )?|alter )table .*\sreferences ")
@@ -82,7 +82,8 @@ class Loader:
                         self._execute(session, step.line, step.text)
                     self._done += len(batch)
                 elif kind is Kind.ARCHIVE:
-                    # Use only a few steps, because each starts a pg_restore that reads the archive's whole table of contents.
+                    # Split the entries into only a few steps, because each step starts a pg_restore that reads the archive's whole
+                    # table of contents.
                     entries, count = batch[0].entries, ARCHIVE_STEPS_PER_JOB * jobs if jobs > 1 else 1
                     batch = [Step(kind, b"", entries=entries[start::count]) for start in range(min(count, len(entries)))]
                     self._total += len(batch) - 1
@@ -101,9 +102,10 @@ class Loader:
             self._distribute(workers, batch)
 
     def _classify(self, step: Step) -> Kind:
-        """Returns a step's kind.
+        """Returns the kind that decides how a step is scheduled.
 
-        After a trigger or a foreign key, COPY counts as ROWS, which are loaded in order in one transaction.
+        Once the dump has created a trigger or a foreign key, the order of rows matters. Later COPY steps are then classified as
+        ROWS, so that they run sequentially in one transaction.
         """
         self._is_ordered = self._is_ordered or bool(ORDERS_ROWS.match(step.text))
         return Kind.ROWS if self._is_ordered and step.kind is Kind.COPY else step.kind
@@ -151,7 +153,8 @@ class Loader:
                         with contextlib.suppress(psycopg2.Error):
                             worker.connection.cancel()
                     raise error
-        # Retry deadlocked steps one per transaction. Foreign keys in a cycle lock their tables in different orders.
+        # Retry the deadlocked steps sequentially, each in its own transaction. Foreign keys that form a cycle can deadlock, because
+        # they lock their tables in different orders.
         self._run_batches(deadlocked, 1)
 
     def _run(self, session: cursor, step: Step) -> None:
@@ -187,7 +190,7 @@ class Loader:
     def _copy(self, session: cursor, statement: Statement, rows: Script) -> None:
         """Runs a COPY, with FREEZE if possible.
 
-        Otherwise the first reader and the first vacuum would write and log the rows again.
+        Without FREEZE, the first read and the first vacuum would rewrite the table's pages and generate more WAL.
         """
         text, match = statement.text, PLAIN_COPY.match(statement.text)
         is_worker = session is not self._session

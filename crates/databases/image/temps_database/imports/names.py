@@ -1,4 +1,4 @@
-"""Finds the objects that a statement is about, in the forms that pg_dump writes."""
+"""Finds the database objects that an SQL statement acts on. Recognizes the syntax that pg_dump writes."""
 
 import re
 from typing import NamedTuple

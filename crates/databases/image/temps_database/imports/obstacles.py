@@ -1,4 +1,4 @@
-"""Tries a dump without its rows, and explains everything that fails."""
+"""Checks a dump by running its statements without the table data, and explains each failure."""
 
 import contextlib
 import io
@@ -35,7 +35,10 @@ class LockConflict(Failure):
 
 @contextlib.contextmanager
 def giving_way(session: cursor) -> Iterator[None]:
-    """Terminates the session if it waits for locks or blocks others. A lock timeout would not release the locks that it holds."""
+    """Terminates the session once it has spent MAX_CONFLICT_SECONDS waiting for locks or blocking other sessions.
+
+    A lock timeout is not enough, because it would not release the locks that the session already holds.
+    """
     pid, done = session.connection.info.backend_pid, threading.Event()
 
     def watch(observer: cursor) -> None:
@@ -59,7 +62,10 @@ def giving_way(session: cursor) -> Iterator[None]:
 
 
 def refuse(obstacles: list[str]) -> None:
-    """Fails if there are obstacles. Each has the problem in its first line, and advice in the others."""
+    """Raises a Failure that lists the obstacles, if there are any.
+
+    The first line of each obstacle states the problem, and the remaining lines give advice.
+    """
     if len(obstacles) == 1:
         raise Failure(obstacles[0])
     if obstacles:
@@ -90,7 +96,10 @@ def try_step(session: cursor, step: Step) -> psycopg2.Error | None:
 
 
 def find_obstacles(session: cursor, dump: Dump, steps: list[Step]) -> list[str]:
-    """Tries the steps, and describes their errors. Groups equal errors, and omits those that are caused by earlier ones."""
+    """Runs the steps without table data, and describes their errors.
+
+    Groups identical errors, and omits errors that result from an earlier failure.
+    """
     found: dict[str, list[tuple[Step, psycopg2.Error]]] = {}
     missing: set[str] = set()
     number = 0

@@ -1,4 +1,4 @@
-"""Decides which objects an import leaves out: those of the former provider, and those that the user names."""
+"""Decides which objects an import leaves out: the previous hosting provider's own objects, and any named with --skip."""
 
 import re
 
@@ -28,7 +28,7 @@ CONSEQUENCES = {
 PROVIDER_OBJECT = re.compile(
     r"event trigger (?:pgrst_\w+_watch|issue_pg_\w+_access|issue_graphql_placeholder)|publication supabase_realtime\w*"
 )
-# What a followed import creates on its source.
+# Matches the names of the objects that an import with --follow creates on the source server.
 OWN_OBJECT = re.compile(r"temps_import_[0-9a-f]{12}")
 
 
@@ -56,7 +56,7 @@ class Omissions:
         if is_covered and subjects[0].kind == "event trigger" and subjects[0] not in self._on_request:
             self._of_provider.add(subjects[0])
         if is_covered:
-            # Remember the indexes that are left out, so that comments on them are too. Such a comment does not name the table.
+            # Remember skipped indexes, so that their COMMENT statements are skipped too. COMMENT ON INDEX does not name the table.
             self._dependents.update(subjects[2:])
         return is_covered
 
@@ -75,7 +75,7 @@ class Omissions:
     def _covers(self, subject: Subject) -> bool:
         kind, name = subject
         schema = Subject("schema", name[:1])
-        # A column is skipped with its table, and both with their schema.
+        # Skipping a table also skips its columns, and skipping a schema skips everything in the schema.
         if requested := next(
             (found for found in (subject, Subject("table", name[:2]), schema) if found.name in self._skipped), None
         ):

@@ -1,4 +1,4 @@
-"""The operations that the client starts beside the primary."""
+"""The import commands that the client runs in the primary's container."""
 
 import contextlib
 import gzip
@@ -161,7 +161,7 @@ def _explaining(outcome: str, advice_if_unknown: str) -> Iterator[None]:
     try:
         yield
     except (Failure, EOFError, UnicodeError, gzip.BadGzipFile, zlib.error, psycopg2.Error) as error:
-        # If the connection broke, the outcome is unknown, because that may have happened during the commit.
+        # Report the outcome as unknown if the connection broke, because the commit may or may not have succeeded.
         if isinstance(error, psycopg2.Error) and (error.cursor is None or error.cursor.connection.closed > 1):
             raise Failure(f"{str(error).strip()}\n{advice_if_unknown}") from error
         raise Failure(f"{outcome}: {error}") from error

@@ -9,7 +9,8 @@ from .omissions import Omissions
 
 CONNECT = pattern(rb"\\c(?:onnect)? (?:-reuse-previous=on )?(.+?);?\Z")
 UNSUPPORTED = pattern(rb"\\|(?:rollback|abort)\b(?!.*\bto\b)|prepare transaction ")
-# What pg_dumpall and pg_dump --create write about the server itself, and replication that needs a superuser.
+# Matches statements about server-wide objects, as written by pg_dumpall and pg_dump --create, and replication statements that need
+# a superuser.
 SERVER_OBJECT = pattern(
     rb"(?:create|drop) (?:database|tablespace|role|user(?! mapping)|subscription) "
     rb"|create publication NAME for (?:all tables|tables in)|alter publication NAME add tables in"
@@ -52,7 +53,8 @@ class Plan:
         for step in self.steps:
             if step.kind is Kind.ARCHIVE:
                 step.entries = self._choose_entries()
-            # Setting a sequence may fail with --skip, because skipping a table also skips the sequences of its identity columns.
+            # Ignore failures of GRANT and REVOKE. With --skip, also ignore failures of setval, because the sequence may belong to
+            # an identity column of a skipped table.
             step.is_optional = bool(PRIVILEGE.match(step.text) or skip and step.kind is Kind.SEQUENCE)
         # Whether the steps can be split across transactions and sessions, and run in a database with another name.
         self.is_divisible = (
@@ -71,9 +73,9 @@ class Plan:
             self.obstacles.append("the dump has no statements to run")
 
     def for_new_database(self) -> list[Step]:
-        """Returns the steps for a new database.
+        """Returns the steps to run in a new, empty database.
 
-        Omits the drops of pg_dump --clean, and the creation of schemas that already exist.
+        Omits the DROP statements that pg_dump --clean writes, and CREATE SCHEMA for schemas that already exist.
         """
         existing = [[Subject("schema", (name,))] for name in ("public", *self.extensions.values())]
         steps, is_cleaning = [], True
@@ -133,7 +135,10 @@ class Plan:
         return steps
 
     def _keeps_privilege(self, step: Step) -> bool:
-        """Whether to keep a GRANT or REVOKE. Roles that policies name must not lose privileges, and PUBLIC must not gain any."""
+        """Whether to keep a GRANT or REVOKE statement.
+
+        Roles that appear in row-level security policies must keep their privileges, and PUBLIC must not gain any.
+        """
         match = GRANTEE.match(step.text) if self.roles or step.text in self._revokes else None
         is_kept = bool(match and parse_name(match[1])[0] in ("public", *self.roles))
         self._left_privileges += not is_kept
@@ -142,7 +147,8 @@ class Plan:
     def _choose_entries(self) -> list[bytes]:
         """Returns the archive entries whose rows are imported.
 
-        The archive's list does not quote names, so they can be ambiguous. An entry that matches a kept table is always imported.
+        Names in the archive's table of contents are unquoted, so they can be ambiguous. To avoid losing rows, an entry is always
+        imported if its name matches an imported table.
         """
         subjects = (subject for step in self.steps for subject in find_subjects(step.text))
         kept = {" ".join(subject.name) for subject in subjects if subject.kind == "table"}
@@ -164,7 +170,10 @@ def _find_extensions(steps: list[Step]) -> dict[str, str]:
 
 
 def _find_lasting_revokes(steps: list[Step]) -> set[bytes]:
-    """Returns the revokes from PUBLIC that no grant follows. pg_dump also revokes a default privilege just to grant a wider one."""
+    """Returns the REVOKE ... FROM PUBLIC statements that are not followed by a GRANT to PUBLIC on the same object.
+
+    The other revokes are not real restrictions: pg_dump revokes a default privilege before it grants a wider one.
+    """
     revokes: dict[bytes, list[bytes]] = {}
     for match in filter(None, (PUBLIC_PRIVILEGE.match(step.text) for step in steps)):
         revokes[match[2]] = [*revokes.get(match[2], []), match[0]] if match[1] else []

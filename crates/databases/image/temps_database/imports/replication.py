@@ -22,8 +22,8 @@ STOP_SECONDS = 10
 WORKER_SECONDS = 8
 SUBSCRIBED_DATABASE = "select datname from pg_subscription join pg_database d on d.oid = subdbid where subname = %s"
 WORKER = "select pid from pg_stat_subscription where subname = %s and pid is not null"
-# Overrides the short timeouts for standbys, which also apply to subscriptions. With those, a subscription would give up on a source
-# that is decoding a large transaction.
+# Longer timeouts that apply while an import follows its source. Subscriptions share these settings with standbys, and the standbys'
+# short values would disconnect from a source that is busy decoding a large transaction.
 SUBSCRIBER_TIMEOUTS = {"wal_receiver_timeout": "90s", "wal_retrieve_retry_interval": "2s"}
 
 
@@ -58,15 +58,16 @@ def unpublish(session: cursor, name: str) -> None:
 def subscribe(state: State) -> None:
     """Creates the subscription, owned by a new role.
 
-    The owner must not be a superuser, because it runs the application's code. It must not be `app` either, which could then change
-    the connection string.
+    The owner must not be a superuser, because applying changes runs the application's code as the owner. The owner must not be
+    `app` either, because the application could then change the connection string.
     """
     name = state.name
     with application(name) as session:
         state.forced_tables = row_security.find_forced(session)
     with unlogged_superuser(name) as session:
         session.execute(f"create role {name} login in role {APP}, pg_create_subscription; set role {name}")
-        # Commit synchronously. The source discards the changes that are confirmed, so they must have reached the standby.
+        # Apply changes with synchronous commits, so that they reach our standby before we confirm them. The source discards
+        # confirmed changes.
         options = "create_slot = false, copy_data = false, enabled = false, synchronous_commit = on"
         session.execute(
             f"create subscription {name} connection %s publication {name} with ({options})", [Source(state.source).dsn()]
@@ -95,7 +96,8 @@ def unsubscribe(name: str) -> None:
                 subscriber.execute(f"alter subscription {name} disable")
                 subscriber.execute(f"alter subscription {name} set (slot_name = none)")
                 subscriber.execute(f"drop subscription {name}")
-        # The role cannot be dropped if the application has granted it a privilege. That is harmless, because it has no password.
+        # Leave the role in place if the application has granted it a privilege, which prevents the drop. The role has no password,
+        # so it is harmless.
         with contextlib.suppress(errors.DependentObjectsStillExist):
             session.execute(f"drop role if exists {name}")
 

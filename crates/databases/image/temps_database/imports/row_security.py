@@ -37,7 +37,7 @@ a client older than Temps 0.16 lacks this flag, and must be upgraded first"""
 
 
 class RowSecurity:
-    """Handles the tables that get row-level security after this object is created."""
+    """Applies the --row-security choice to imported tables. Create it before the import, so it can tell new tables from old."""
 
     def __init__(self, session: cursor, choice: str | None) -> None:
         self._session, self._choice = session, choice
@@ -46,18 +46,18 @@ class RowSecurity:
         self._suspended: set[int] = set()
 
     def admit_rows(self, plan: Plan) -> None:
-        """Suspends the policies of the existing tables that a dump fills, until `apply` restores them in the same transaction.
+        """Lets the dump load rows into existing tables by suspending their policies. `apply` restores them in the same transaction.
 
-        This applies only to the output of pg_dump, because any other script may rely on the policies.
+        Does this only for the output of pg_dump, because any other script may rely on the policies.
         """
         if plan.is_divisible:
             self._suspended = set(query_column(self._session, FORCED_AMONG, list(plan.dump.filled_tables)))
             suspend(self._session, self._find_suspended())
 
     def find_obstacles(self) -> list[str]:
-        """Returns the obstacles that concern row-level security.
+        """Returns the row-level security problems that prevent the import.
 
-        The user must choose how to treat policies, unless the dump forces all of them and none is limited to certain roles.
+        The user must pass --row-security if a new table has row-level security without FORCE, or has a policy for specific roles.
         """
         self._session.execute("reset all")
         tables = query(self._session, TABLES, self._earlier)
@@ -72,7 +72,7 @@ class RowSecurity:
         ]
 
     def apply(self) -> list[str]:
-        """Applies the choice to the new tables, and returns notes for the user."""
+        """Applies the --row-security choice to the new tables, and returns notes for the user."""
         refuse(self.find_obstacles())
         force(self._session, self._find_suspended())
         tables = query(self._session, TABLES, self._earlier)
@@ -122,6 +122,6 @@ def force(session: cursor, tables: list[str]) -> None:
 
 
 def suspend(session: cursor, tables: list[str]) -> None:
-    """Exempts the tables' owner from their policies. Otherwise COPY and logical replication refuse to write to the tables."""
+    """Lets the owner bypass the tables' policies, because COPY and logical replication refuse to write while policies apply."""
     for table in tables:
         session.execute(f"alter table only {table} no force row level security")

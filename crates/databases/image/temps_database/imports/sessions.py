@@ -1,4 +1,4 @@
-"""Sessions on the primary. Anything from a dump or a source runs as the application, never as the superuser."""
+"""Opens sessions on the primary. SQL from a dump or a source server always runs as `app`, never as the superuser."""
 
 import contextlib
 from collections.abc import Iterator
@@ -10,11 +10,11 @@ from ..node import fetch_instructions
 from ..postgres import APP, LOCK_TIMEOUT, open_session, superuser
 from ..tuning import SUPERUSER_SETTINGS
 
-# The first option cancels the running statement if the import is interrupted. The second keeps `app` from inheriting from the roles
-# that it creates, so that their policies do not apply to it.
+# `client_connection_check_interval` cancels the running statement if the import is interrupted. `createrole_self_grant` keeps `app`
+# from inheriting from the roles that it creates, so that those roles' policies do not apply to `app`.
 OPTIONS = "-c client_connection_check_interval=1s -c createrole_self_grant=set"
 TIMEOUTS = ("statement", "lock", "transaction", "idle_session", "idle_in_transaction_session")
-# Includes the superuser's own settings, because its role lacks them until `prepare_catalogs` has run.
+# Repeats SUPERUSER_SETTINGS, because they are not set on the superuser's role until `prepare_catalogs` has run.
 UNLOGGED_SETTINGS = SUPERUSER_SETTINGS | {"lock_timeout": LOCK_TIMEOUT, "log_min_error_statement": "panic", "log_min_messages": "panic"}
 
 

@@ -17,8 +17,8 @@ from .names import quote
 from .omissions import find_provider_schemas, parse_skipped
 
 EXAMPLE = "use postgres://USER:PASSWORD@HOST:PORT/DATABASE, with special characters percent-encoded"
-# The permitted URL parameters and their values. Others are rejected, because they can name files in this container. So is a host
-# that begins with / or @, which is a Unix socket.
+# The permitted URL parameters, each with a pattern for its value. Other parameters are rejected, because they can name files in
+# this container. The host must not begin with / or @, which would select a Unix socket.
 ALLOWED = {
     "host": r"[\w:][\w.:-]*",
     "port": r"\d{1,5}",

@@ -31,7 +31,7 @@ class Statement:
 class Script:
     def __init__(self, source: BufferedReader, offset: int = 0, line: int = 1) -> None:
         self._source = source
-        # Where the unread bytes and the current line begin.
+        # File offsets of the first unread byte and of the start of the current line.
         self.offset = self._line_offset = offset
         self._number = line - 1
         self._line = b""

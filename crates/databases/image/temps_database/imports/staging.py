@@ -1,4 +1,4 @@
-"""The staging database, which is filled in many transactions and then replaces an empty `app` in one."""
+"""Manages the staging database. An import fills it in many transactions, then atomically swaps it for the empty `app`."""
 
 import time
 from concurrent.futures import ThreadPoolExecutor
@@ -12,8 +12,8 @@ from .sessions import application, unlogged_superuser
 from .state import State, mark_swapped
 
 NOT_EMPTY = "the database app is not empty\nimport into a new database, and link the application afterwards"
-# Finds objects that a role owns, and default or schema privileges other than those that the cluster grants itself. The cluster's
-# extensions do not match, because pg_shdepend has no rows for the superuser.
+# Finds signs that the database is in use: objects owned by a role, and default or schema privileges that Temps did not grant.
+# Extensions that Temps installed do not match, because the superuser owns them and pg_shdepend has no rows for the superuser.
 OWNED_OBJECTS = """
     select from pg_shdepend join pg_database d on d.oid = dbid
     where datname = %s and case deptype when 'o' then classid <> 'pg_default_acl'::regclass
@@ -26,7 +26,7 @@ OTHER_OBJECTS = """
     union all select from pg_default_acl where defaclobjtype in ('f', 'T')
     union all select from pg_class c where oid >= 16384 and relkind = 'r'
         and not exists (select from pg_depend where objid = c.oid and deptype = 'e') limit 1"""
-# Queries for the rows that the application has added to the tables of extensions.
+# Generates one query per extension table. Each query finds rows that the application has added to that table.
 EXTENSION_ROWS = """
     select format('select from %s %s limit 1', name::regclass, condition)
     from pg_extension, unnest(extconfig, extcondition) as tables (name, condition) where extowner = 10"""
@@ -54,8 +54,8 @@ def can_replace() -> bool:
 def create(name: str, extensions: list[str], schemas: dict[str, str]) -> None:
     """Creates the staging database with its extensions.
 
-    The application becomes the owner only afterwards. Otherwise it could plant a function that an extension's script would call as
-    the superuser.
+    `app` becomes the owner only after the extensions are installed. As the owner, it could plant a function that an extension's
+    install script would call as the superuser.
     """
     drop(name)
     with unlogged_superuser() as session:
@@ -97,7 +97,10 @@ def swap(state: State) -> None:
 
 
 def _rename(transaction: cursor, old: str, new: str) -> int:
-    """Renames a database, and returns its OID. Terminates its sessions meanwhile, because the rename waits only 5 s for them."""
+    """Renames a database, and returns its OID.
+
+    Keeps terminating the database's sessions during the rename, because PostgreSQL waits only 5 s for them to exit.
+    """
     with ThreadPoolExecutor(1) as pool, unlogged_superuser() as session:
         renaming = pool.submit(transaction.execute, f"alter database {old} rename to {new}")
         while not renaming.done():

@@ -11,7 +11,7 @@ from psycopg2.extensions import cursor
 from ..postgres import query, query_column, superuser
 from .sessions import unlogged_superuser
 
-# Row-level security without a policy hides the source's password from `pg_read_all_data` too.
+# Enable row-level security without any policy, so that even members of `pg_read_all_data` cannot read the source's password.
 CREATE_TABLE = """
     create schema temps_import;
     create table temps_import.state (stage text, details json);
@@ -19,8 +19,8 @@ CREATE_TABLE = """
     insert into temps_import.state values ('none', '{}');
     create table temps_import.unreleased (like temps_import.state);
     alter table temps_import.unreleased enable row level security"""
-# Saves the record. An earlier import's record moves to `unreleased` if its source may still have a slot, which is the case while
-# the record contains the source's password.
+# Saves the import's record. If this overwrites an earlier import whose replication slot may still exist, the old record is first
+# copied to `unreleased` for later cleanup. A record keeps the source's password until its slot is dropped.
 SAVE = """
     insert into temps_import.unreleased
         select * from temps_import.state where details->>'name' <> %s and details->'source'->'password' is not null;
@@ -36,7 +36,7 @@ class Stage(enum.StrEnum):
     FOLLOWING = "following"
     # The source may be refusing writes.
     CUTTING_OVER = "cutting-over"
-    # The import is over in these two stages, but not yet cleaned up.
+    # SWAPPED and ABANDONED both mean that the import has ended, but still needs cleanup.
     SWAPPED = "swapped"
     ABANDONED = "abandoned"
     # A cutover is complete.
@@ -50,24 +50,25 @@ FOLLOWED = (Stage.FOLLOWING, Stage.CUTTING_OVER)
 @dataclass
 class State:
     stage: Stage = Stage.NONE
-    # The name of the staging database, and of all that a followed import creates on either server.
+    # The name of the staging database. With --follow, the slot, publication, subscription and other objects also use this name.
     name: str = field(default_factory=lambda: f"temps_import_{secrets.token_hex(6)}")
     new_roles: list[str] = field(default_factory=list)
-    # The other fields are for a followed import.
+    # The remaining fields are needed only for an import with --follow.
     source: dict[str, str] = field(default_factory=dict)
     skip: list[str] = field(default_factory=list)
     allows_stale: bool = False
     forced_promotions: int = 0
     forced_tables: list[str] = field(default_factory=list)
-    # Digests of the source's schema, with descriptions. One set covers the dumped statements, and one the tables in the catalog.
+    # Used to detect schema changes on the source. Both map a digest to a description for error messages: `statements` for each
+    # dumped statement, and `tables` for each table's catalog entries.
     statements: dict[str, str] = field(default_factory=dict)
     tables: dict[str, str] = field(default_factory=dict)
 
     def save(self, stage: Stage) -> None:
-        """Saves the record, and waits until the synchronous standby has it and all earlier writes.
+        """Saves the record, and waits until the synchronous standby has received it and all earlier writes.
 
-        The stages ABANDONED and NONE do not wait. If a failover loses such a record, the cleanup runs again, or the import finds
-        that its slot is gone.
+        Does not wait when saving ABANDONED or NONE, because losing those in a failover is safe: either the cleanup runs again, or
+        the import detects that its slot is gone.
         """
         self.stage = stage
         with unlogged_superuser() as session:
@@ -85,7 +86,7 @@ def read_stage() -> Stage:
 
 
 def load() -> State:
-    """Reads the record. Waits for any commit of an interrupted import that is still in progress."""
+    """Reads the record. If an interrupted import is still committing a change to it, waits for that commit first."""
     with superuser() as session:
         if not _has_table(session):
             return State()

@@ -1,4 +1,4 @@
-"""Finds what logical replication would lose, or would break on the source."""
+"""Inspects the source for data that logical replication would miss, and for tables whose writes it would break."""
 
 import hashlib
 from typing import NamedTuple
@@ -64,7 +64,7 @@ class Table(NamedTuple):
 
 
 class Survey:
-    """The source's tables that are imported, the smallest first."""
+    """Lists and checks the source tables to import. `tables` is sorted by size, smallest first."""
 
     def __init__(self, session: cursor, state: State) -> None:
         self._session, self._state = session, state

@@ -42,7 +42,8 @@ class Target:
 
     def check(self, plan: Plan) -> list[str]:
         """Returns all obstacles that do not depend on the rows."""
-        # Do not give way to the application if a load follows, because the load takes the same locks anyway.
+        # Abort the check if it conflicts with the application's locks, except when the load is about to take the same locks anyway.
+        # A check in the staging database cannot conflict.
         precedes_load = self._may_load_in_place and plan.is_divisible and not plan.obstacles
         gives_way = not (self.is_staged(plan) or precedes_load)
         try:
@@ -72,8 +73,8 @@ class Target:
         except Failure as failure:
             if plan.is_divisible:
                 raise
-            # The script has failed, so check it without rows to list further obstacles. That is not done in advance, because a
-            # script's statements may depend on its rows.
+            # The script has failed, so run it again without table data to list any further errors. This check does not run before
+            # the load, because the script's statements may depend on its data.
             first = str(failure)
             refuse([first, *(text for text in self.check(plan) if text.splitlines()[0] != first.splitlines()[0])])
 

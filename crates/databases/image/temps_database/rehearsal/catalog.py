@@ -30,7 +30,7 @@ class ColumnName(NamedTuple):
 
 @dataclass(slots=True)
 class Column:
-    # A domain is described by its base type.
+    # For a column whose type is a domain, the type fields describe the domain's base type.
     full_type: str
     bare_type: str
     modifier: int
@@ -64,9 +64,9 @@ class Catalog:
     tables: dict[Table, int] = field(default_factory=dict)
     constraints: set[tuple[Table, str]] = field(default_factory=set)
     unique_indexes: set[tuple[Table, str]] = field(default_factory=set)
-    # The source and the arguments of the row triggers that run before an INSERT.
+    # For each table, the source code and arguments of its BEFORE INSERT row triggers.
     insert_triggers: dict[Table, str] = field(default_factory=dict)
-    # The source of all row triggers.
+    # For each table, the source code of all its row triggers.
     triggers: dict[Table, str] = field(default_factory=dict)
 
 
@@ -91,7 +91,7 @@ def read_catalog(session: cursor) -> Catalog:
     catalog.constraints = {(tables[oid], name) for oid, name in session if oid in tables}
     session.execute("select indrelid, relname from pg_index join pg_class on oid = indexrelid where indisunique")
     catalog.unique_indexes = {(tables[oid], name) for oid, name in session if oid in tables}
-    # The bits of tgtype are 1 for each row, 2 for before, and 4 for INSERT.
+    # tgtype is a bit mask: 1 = FOR EACH ROW, 2 = BEFORE, 4 = INSERT.
     session.execute(
         """select tgrelid, string_agg(prosrc, ' '), string_agg(prosrc || ' ' || pg_get_triggerdef(t.oid), ' ') filter (where tgtype & 7 = 7)
            from pg_trigger t join pg_proc p on p.oid = tgfoid where tgenabled in ('O', 'A') and tgtype & 1 = 1 group by 1"""

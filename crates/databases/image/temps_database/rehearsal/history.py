@@ -17,9 +17,9 @@ class Statement:
     database: str
     role: str
     text: str
-    # Whether the text's `*` is misleading. `SELECT *` and the equivalent column list share one entry, which keeps the text that
-    # came first. If the same text also has a newer, unused entry, then `*` has gained columns, and the calls of this entry come
-    # from a statement that lists the old columns.
+    # Whether the application has probably replaced the `*` in this text with a column list. pg_stat_statements counts `SELECT *`
+    # and the equivalent column list in one entry, and keeps the text that it saw first. Adding a column gives `SELECT *` a new
+    # entry. If only the old entry still gets calls, they must come from the explicit column list.
     is_superseded: bool
 
 
@@ -51,7 +51,7 @@ class History:
             elif period.before_mixing is None:
                 period.before_mixing = {key for key, count in calls if count > period.baseline["calls"].get(key, 0)}
             else:
-                # The other release was rolled back, so its statements do not count.
+                # The second release was rolled back. Move the baseline forward, so that the statements it introduced are ignored.
                 others = {key: count for key, count in calls if key not in period.before_mixing}
                 self._periods[name] = Period(marker, period.baseline | {"calls": others})
 

@@ -1,7 +1,8 @@
-"""Makes the scratch server analyse and plan the statements from pg_stat_statements, without executing them.
+"""Checks the statements from pg_stat_statements on the scratch server, by analysing and planning them without executing them.
 
-pg_stat_statements replaces values with parameters, and does not record their types. An untyped NULL works as a stand-in nearly
-everywhere. Where it does not, other stand-ins are tried for the parameters near PostgreSQL's error position.
+pg_stat_statements replaces values with parameters such as $1, and does not record their types. Each parameter is first replaced
+with an untyped NULL, which works nearly everywhere. If PostgreSQL rejects the statement, other stand-in values are tried for the
+parameters near the error position.
 """
 
 import itertools
@@ -28,7 +29,7 @@ TOKEN = re.compile(
 )
 PLANNABLE = {"select", "insert", "update", "delete", "merge", "with", "values", "table"}
 TYPED_NULLS = [f"(null::{name})" for name in ("int", "text", "interval", "timestamptz", "bool", "jsonb", "uuid", "int[]", "text[]")]
-# For places such as `interval $1` and `extract($1 from ...)`.
+# Stand-ins for syntax that requires a literal, such as `interval $1` and `extract($1 from ...)`.
 LITERALS = ["'1'", "'2000-01-01 00:00'", "'{}'", f"'{'0' * 32}'", "'::1'", "1"]
 NEAREST_PARAMETERS = 4
 MAX_ATTEMPTS = 200
@@ -45,7 +46,7 @@ class Rejection:
 
 @dataclass
 class Probe:
-    """A form of a statement that PostgreSQL accepted before the release command."""
+    """A statement with stand-in values for its parameters, which PostgreSQL accepted before the release command ran."""
 
     statement: Statement
     text: str
@@ -128,8 +129,8 @@ def _repairs(text: str, error: Rejection, by_distance: list[int]) -> list[dict[i
     elif error.code == errorcodes.SYNTAX_ERROR or error.code.startswith("22"):
         indexes, values = by_distance[:1], LITERALS + TYPED_NULLS[:1]
     elif error.code in (errorcodes.GROUPING_ERROR, errorcodes.INVALID_COLUMN_REFERENCE):
-        # Try the statement's own literals. GROUP BY and ORDER BY keep theirs, and the same expression in the select list must
-        # match.
+        # Try the literals that remain in the statement. pg_stat_statements keeps the literals in GROUP BY and ORDER BY, and the
+        # same expression in the select list must use the same values.
         fields = [f"'{field}'" for word, field in itertools.pairwise(words(text)) if word == "extract"]
         values = list(dict.fromkeys([token["value"] for token in TOKEN.finditer(text) if token["value"]] + fields))
         # Also try pairs, because one expression may have two literals, as in date_trunc('day', at AT TIME ZONE 'UTC').

@@ -16,8 +16,8 @@ TOOL_TABLE = re.compile(
 def tables_to_leave_empty(primary: cursor, budget: int, is_repeated: bool) -> list[str]:
     """Returns the quoted names of the tables to copy without rows.
 
-    A partitioned table counts as one table, and no copied row refers to a row that is left out. The second attempt of a rehearsal
-    copies only the rows of migration tools, so that a new foreign key has no rows to check.
+    A partitioned table counts as one table. A table with a foreign key to an emptied table is emptied too. The second attempt of a
+    rehearsal (`is_repeated`) copies only the rows of migration tools, so that a new foreign key has no rows to check.
     """
     primary.execute(
         """select coalesce(pg_partition_root(oid), oid::regclass)::text, coalesce(sum(pg_table_size(oid)), 0)::bigint from pg_class

@@ -59,19 +59,20 @@ SETTINGS = {
     "autovacuum": "off",
     "jit": "off",
     "restart_after_crash": "off",
-    # For `has_missed_rows`. The log is deleted with the server.
+    # Log errors, because `has_missed_rows` searches the log for them. The log is deleted with the server.
     "log_min_messages": "error",
     "log_min_error_statement": "fatal",
     "lc_messages": "C",
 }
 COPIED_SETTINGS = "^(ssl|default_t|(TimeZone|DateStyle|IntervalStyle|search_path|createrole_self_grant)$)"
-# Entries of a dump that the superuser has created already, or that only a superuser could.
+# Matches the dump entries to skip: objects that the superuser has already created, or that only a superuser can create.
 SKIPPED_ENTRY = re.compile(r"\d+; \d+ \d+ ((ACL - |COMMENT - )?(SCHEMA|EXTENSION|EVENT TRIGGER) |.* postgres$)")
 OWN_SCHEMA = "nspname !~ '^pg_' and nspname <> 'information_schema'"
 GRANTEE = "case grantee when 0 then 'public' else grantee::regrole::text end || case when is_grantable then ' with grant option' else '' end"
 
-# Each of these queries of the primary returns statements for the scratch server.
-# Statements are checked in a session of their own role, so every role can log in, but only with a password over the network.
+# The following queries run on the primary, and return SQL statements to run on the scratch server.
+# ROLES gives every role LOGIN, because each statement is checked in a session of the role that ran it. Network connections still
+# require a password.
 ROLES = f"""
     select format('create role %I login %s %s %s %s password %L role {LOADER}', rolname,
         case when rolcreatedb then 'createdb' end, case when rolcreaterole then 'createrole' end,
@@ -247,7 +248,9 @@ def _dump(name: str, copy: Copy) -> list[str]:
 
 
 def _check_lock_capacity(primary: cursor) -> None:
-    """Fails if there are too many tables. pg_dump locks each one, and a full lock table would make the application's queries fail.
+    """Fails if the database has too many tables to dump safely.
+
+    pg_dump locks every table, and filling PostgreSQL's shared lock table would make the application's queries fail.
     """
     tables, capacity = query_row(
         primary,

@@ -1,6 +1,6 @@
-"""Starts, limits and removes the processes that rehearse a release command beside the primary.
+"""Starts, limits and stops the processes that rehearse a release command in the primary's container.
 
-The work is done by `worker` and its children, so that it can be ended at any moment.
+The rehearsal runs in a separate process, `worker`, so that it can be killed at any time.
 """
 
 import contextlib
@@ -189,7 +189,10 @@ def _end_processes() -> None:
 
 
 def _terminate_blocking_dump() -> None:
-    """Terminates pg_dump if it blocks a session. Even its weak locks block a TRUNCATE, and so all later queries of that table."""
+    """Terminates pg_dump if it blocks another session.
+
+    Even pg_dump's read locks block a TRUNCATE, and all later queries of that table then queue behind the TRUNCATE.
+    """
     with superuser() as session:
         session.execute(
             f"""select count(pg_terminate_backend(pid)) from pg_stat_activity

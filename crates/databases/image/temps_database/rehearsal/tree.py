@@ -1,6 +1,6 @@
-"""Reads which columns a statement uses from the query tree that PostgreSQL prints with `debug_print_rewritten`.
+"""Finds the columns that a statement uses, by parsing the query tree that PostgreSQL prints with `debug_print_rewritten`.
 
-In that tree, `*`, views and defaults are expanded. Its format belongs to the major version.
+In that tree, `*`, views and defaults are expanded. The tree's format can change between major versions of PostgreSQL.
 """
 
 import re

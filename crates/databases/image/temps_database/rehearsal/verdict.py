@@ -55,7 +55,7 @@ class Breakage:
 
 @dataclass
 class Change:
-    """A change that breaks the statements that depend on it, if there are any."""
+    """A schema change that would break any statement that depends on the changed table or column."""
 
     description: str
     advice: Advice
@@ -71,9 +71,9 @@ class Verdict:
     notes: list[str] = field(default_factory=list)
 
     def explain_refusal(self) -> list[str]:
-        """Describes the breakages.
+        """Describes up to MAX_BREAKAGES breakages, followed by advice.
 
-        If there are too many, prefers one statement for each problem to several for the same problem.
+        If there are more, showing each distinct problem takes priority over showing several statements with the same problem.
         """
         counts: Counter[str] = Counter()
         ranked = []
@@ -206,8 +206,8 @@ class Comparison:
         if not new.holds_values_of(old):
             self._changes.append(Change(retyped, Advice.REPLACE, name.table, name, affects_values=True))
         elif lost := [label for label in old.labels if label not in new.labels]:
-            # Only warn about a removed label, unless it was renamed. Removal is the usual last step of replacing a label, and the
-            # statements do not show whether it is still in use.
+            # Refuse a renamed enum label, but only warn about a removed one. Removal is the usual last step of replacing a label,
+            # and the statements do not show whether the label is still in use.
             is_renamed = not set(new.labels) <= set(old.labels)
             description = f"column {name} loses the enum label {', '.join(lost)}"
             self._changes.append(Change(description, Advice.LABEL, name.table, name, affects_values=is_renamed))

@@ -1,4 +1,4 @@
-"""The process of one rehearsal. It prepares the copy, and judges it when its standard input is closed."""
+"""Runs one rehearsal. Copies the schema, waits until stdin is closed, then checks the changes that the release command made."""
 
 import contextlib
 import json
@@ -99,7 +99,8 @@ def _rehearse() -> None:
         if not scratch.is_running():
             raise Failure("the copy's server crashed, probably for lack of memory; raise the database's --memory")
     scratch.end_sessions()
-    # Judge the schema even if rows were missed, because the command may have handled that error.
+    # Check the schema even if the command hit a foreign key error on rows that were not copied, because the command may have
+    # handled that error.
     missed_rows = scratch.has_missed_rows(copy)
     verdict = Verdict()
     for database in databases:

@@ -14,7 +14,7 @@ from .repository import Repository
 from .server import HOST, PEER_PORT, check_dump, save_dump
 
 HOUR = 60 * 60 * 1000
-# Tests are rare, because each one downloads a whole snapshot.
+# Interval between restore tests. It is long, because each test downloads a whole snapshot.
 TEST_INTERVAL = 7 * 24 * HOUR
 MAX_RETRY_SECONDS = 300
 DUMP = Path("/var/tmp/dump.rdb")

@@ -1,7 +1,7 @@
-"""Decides when applications can connect, and with which passwords.
+"""Controls when applications can connect, and with which passwords.
 
-While the port is closed, the edges hold new connections. Clients therefore wait, instead of getting errors such as READONLY,
-LOADING or NOREPLICAS.
+While Valkey's port is closed, the edge proxies keep new connections waiting. Clients therefore see a delay instead of errors such
+as READONLY, LOADING or NOREPLICAS.
 """
 
 import re
@@ -13,9 +13,9 @@ from ..processes import Failure, log
 from .replication import STALE_SECONDS, Replication
 from .server import HOST, PORT, Server
 
-# Finds the clients in CLIENT LIST whose last command takes from a queue.
+# Matches the lines of CLIENT LIST for queue consumers: clients whose last command was a pop, a list move or XREADGROUP.
 CONSUMER = re.compile(rb"^id=(\d+) .* cmd=(?:\w*pop\w*|b?lmove|xreadgroup) ", re.MULTILINE)
-# The time for a worker to record the job that it has just taken.
+# How long a queue worker gets to record the job that it has just taken, before its connections are closed.
 SETTLE_SECONDS = 1
 REPLY_SECONDS = 0.05
 CATCH_UP_SECONDS = 3
@@ -25,7 +25,7 @@ PAUSE_MS = 1500
 
 class Clients:
     def __init__(self, server: Server, replication: Replication) -> None:
-        # The switchover that this copy is ready for, and the revision of the passwords that it accepts.
+        # Reported to the node: the ID of the switchover that this copy is ready for, and the revision of the passwords in use.
         self.report: PartReport = {"switch": 0, "logins": None}
         self._server = server
         self._replication = replication
@@ -52,8 +52,8 @@ class Clients:
             return False
         info, standbys = self._server.info("replication"), self._replication.standbys
         heard = standbys.heard_within(instructions["max_silence_ms"] / 1000, instructions, info)
-        # Require recent contact with every named standby. The cluster would already have dropped one that is down, so a silent one
-        # is on the other side of a partition, where it may be promoted.
+        # Serve only if every promotable standby has responded recently. The cluster would already have dropped a standby that is
+        # down, so a silent standby is behind a network partition, where it may be promoted.
         hears_all = standbys.named <= set(standbys.heard_within(2 * STALE_SECONDS, instructions, info))
         return bool(info["role"] == "master" and hears_all and (heard or not standbys.named))
 
@@ -68,9 +68,9 @@ class Clients:
         self.report["logins"] = access["revision"]
 
     def _disconnect_gently(self) -> None:
-        """Disconnects the applications, starting with queue consumers.
+        """Disconnects the queue consumers first, and all other application connections after SETTLE_SECONDS.
 
-        Celery takes a job with one command and records it with another, so the other connections stay open long enough for that.
+        Celery takes a job on one connection and records it on another, so the delay keeps the job from being lost.
         """
         if not self._may_have_clients:
             return

@@ -1,4 +1,4 @@
-"""The files of a copy, and whether they have ever held the whole database."""
+"""Manages a copy's data files, and tracks whether they have ever contained the complete database."""
 
 import os
 import shutil
@@ -62,7 +62,7 @@ def _create(node: Node[ValkeyCopy], instructions: ValkeyCopy, report: PartReport
     base.touch()
     if instructions["origin"]:
         restored_to = repository.restore(instructions["origin"], base)
-        # Allow a margin, because a full server uses somewhat more than its limit.
+        # Allow 50% more than the limit, because a full Valkey server uses somewhat more memory than its `maxmemory`.
         check_dump(base, instructions["max_data_bytes"] * 3 // 2)
         report["restored_to"] = restored_to
         node.report("part", report)

@@ -1,4 +1,4 @@
-"""Imports and exports RDB files beside the primary."""
+"""Imports and exports RDB files. Runs in the primary's container."""
 
 import contextlib
 import fcntl
@@ -73,9 +73,9 @@ def _work_file(operation: str) -> Iterator[Path]:
 
 @contextlib.contextmanager
 def _staging_server(path: Path) -> Iterator[Server]:
-    """Loads the file into a second server, because a primary cannot load a file and replicate it.
+    """Loads the RDB file into a temporary Valkey server, because the primary cannot load a file and replicate it.
 
-    An OOM kill hits that server first.
+    If memory runs out, the kernel kills the temporary server instead of the primary.
     """
     settings = f"unixsocket {STAGING_SOCKET}\ndir {path.parent}\ndbfilename {path.name}\nsanitize-dump-payload yes"
     process = launch(f"{settings}\nloglevel warning", *EXIT_WITH_PARENT, "choom", "-n", "1000", "--", output=subprocess.PIPE)
@@ -102,7 +102,10 @@ def _has_loaded(server: Server) -> bool:
 
 
 def _move_keys(instructions: ValkeyCopy, number: int) -> int:
-    """Moves one database's keys to the primary, and returns their count. MIGRATE keeps expiry times, and frees each sent key."""
+    """Moves the keys of one numbered database from the temporary server to the primary, and returns their count.
+
+    Uses MIGRATE, which preserves expiry times and frees the memory of each key once it is sent.
+    """
     staging = Server(2 * BATCH_SECONDS, unix_socket_path=STAGING_SOCKET, db=number)
     login, count, cursor = ("AUTH", instructions["access"]["passwords"][-1]), int(staging.call("DBSIZE")), 0
     while True:

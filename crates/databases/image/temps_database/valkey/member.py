@@ -19,7 +19,7 @@ RENEW_SECONDS = 3
 MEASURE_SECONDS = 5
 # A Valkey that does not respond for this long, such as in an endless script, is restarted.
 HANG_SECONDS = 60
-# Fractions of a limit: a shortage begins at the first, and ends below the second.
+# A shortage begins when usage reaches 90% of a limit, and ends when usage falls below 80%.
 SHORTAGE_LEVELS = (0.9, 0.8)
 
 

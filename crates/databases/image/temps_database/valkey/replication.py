@@ -1,4 +1,4 @@
-"""Gives Valkey the role that the cluster has recorded, and reports the role that Sentinel gives it."""
+"""Makes Valkey a primary or a standby according to the cluster's state, and reports promotions by Sentinel to the cluster."""
 
 import json
 import threading
@@ -12,10 +12,11 @@ from .server import HOST, SOCKET, Server
 
 # A primary that has restarted gives Sentinel this long to promote a standby, which may have newer data.
 TAKEOVER_SECONDS = 15
-# A standby that acknowledges nothing for this long loses the right to take over. A failover takes less time than this.
+# A standby that sends no acknowledgement for this long is no longer promotable. A failover takes less time than this.
 STALE_SECONDS = 10
 REPORT_SECONDS = 2
-# Standbys acknowledge every second. After a longer stall of its own, the primary waits this long before it counts them as silent.
+# Standbys send an acknowledgement every second. If the primary itself stalls for longer than this value, it gives the standbys this
+# much time to respond before it treats them as silent.
 ACKNOWLEDGE_SECONDS = 1.5
 STUCK_SECONDS = 15 * 60
 
@@ -25,11 +26,11 @@ def promotable_others(instructions: ValkeyCopy) -> list[OtherCopy]:
 
 
 class Standbys:
-    """What a primary knows about its standbys in one epoch."""
+    """Tracks the standbys' acknowledgements on the primary. It is reset in each epoch, that is, whenever a primary is appointed."""
 
     def __init__(self, instructions: ValkeyCopy) -> None:
-        # The standbys that the cluster may regard as promotable. They start out as just heard from, so that they have time to
-        # connect.
+        # The standbys that the cluster may have recorded as promotable. Treat them as if they had just sent an acknowledgement, so
+        # that they have time to connect.
         self.named = {other["id"] for other in promotable_others(instructions)}
         self._acknowledged = dict.fromkeys(self.named, (time.monotonic(), 0))
         self._checked_at = self._stalled_at = self._resumed_at = time.monotonic()
@@ -55,9 +56,9 @@ class Replication:
         self.has_loaded = False
         self._server = server
         self._has_data = instructions["is_cache"] or data.is_complete()
-        # Whether the data in memory has come from a primary, and not only from files of an unknown age.
+        # Whether the data in memory was synchronized from a primary. Data that was only loaded from disk may be outdated.
         self._is_current = False
-        # Whether this process has been the recorded primary, and has followed no other copy since.
+        # Whether the cluster has accepted this process as the primary, and the process has not been a standby since.
         self._has_led = False
         self._has_announced_start = False
         self._followed: tuple[int, int] | None = None
@@ -74,7 +75,7 @@ class Replication:
         return {"failure": "it has not caught up with the primary for 15 minutes"} if is_stuck else {}
 
     def has_entered(self, instructions: ValkeyCopy) -> bool:
-        """Whether the epoch of the instructions is in effect."""
+        """Whether Valkey has already been configured for the epoch and the primary that the instructions name."""
         return self._followed == (instructions["epoch"], instructions["followed_port"])
 
     def step(self, instructions: ValkeyCopy) -> None:
@@ -130,7 +131,8 @@ class Replication:
             return False
         if instructions["followed_port"] != instructions["ports"][0]:
             return bool(info["role"] == "master" and self._is_current)
-        # Prefer a primary that has lost only its session, because it still has every write, which a standby may not.
+        # Stay primary if this copy has only lost its session with the cluster. It still has every write, whereas a standby may lack
+        # some.
         if self._has_led and info["role"] == "master":
             return True
         has_successor = any(other["may_succeed"] for other in promotable_others(instructions))
@@ -145,7 +147,8 @@ class Replication:
         eligible = {other["id"] for other in instructions["others"] if other["may_succeed"]}
         heard = self.standbys.heard_within(STALE_SECONDS, instructions, info)
         named = {copy: offset for copy, offset in heard.items() if copy in eligible}
-        # Count the standbys as named before sending the report, because it may be recorded even if its response is lost.
+        # Treat these standbys as promotable before sending the report, because the cluster may record the report even if the
+        # response is lost.
         self.standbys.named = self.standbys.named | set(named)
         if self._report(instructions, "primary", info["master_repl_offset"], named):
             self.standbys.named = set(named)
@@ -179,9 +182,9 @@ class Replication:
             self._priority = priority
 
     def _report(self, instructions: ValkeyCopy, status: CopyStatus, offset: int = 0, standbys: dict[int, int] | None = None) -> bool:
-        """Returns whether a report was sent and accepted.
+        """Reports the replication status to the node. Returns whether a report was sent and accepted.
 
-        If only offsets have changed, reports are throttled, as each is a log entry.
+        Reports that only update offsets are rate-limited, because each report adds an entry to the cluster's log.
         """
         summary = f"{instructions['epoch']} {status} {sorted(standbys or ())}"
         is_due = standbys and time.monotonic() - self._reported_at >= REPORT_SECONDS

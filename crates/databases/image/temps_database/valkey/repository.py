@@ -19,7 +19,7 @@ from ..node import Node, call
 from ..processes import EXPECTED_ERRORS, RUN_DIR, VOLUME, Failure, background, one_line, write_atomically
 
 PORT = 8432
-# This address is forwarded to PORT of the database whose backup is being restored.
+# During a restore, this address is forwarded to PORT of the original database's backup container.
 ORIGIN_ADDRESS = ("origin", 8433)
 ORIGIN_ATTEMPTS = 15
 FILE_NAME = "dump.rdb"
@@ -65,7 +65,7 @@ class Repository:
         return self._status()
 
     def free_space(self, keep_days: int) -> StoredBackups:
-        """Deletes old snapshots and the data of failed ones. It repacks nothing, because that needs free space."""
+        """Deletes expired snapshots and data left by failed backups. Skips repacking, which would need free disk space."""
         self._unlock()
         self._forget(keep_days)
         self._restic("prune", "--max-repack-size=0")
@@ -76,7 +76,10 @@ class Repository:
         self._restic("unlock", "--remove-all", seconds=LIST_SECONDS)
 
     def _forget(self, keep_days: int, *options: str) -> None:
-        """Applies the retention. restic counts from the newest snapshot, so a long series of failed backups expires nothing."""
+        """Removes expired snapshots.
+
+        restic measures age from the newest snapshot, so nothing more expires while backups keep failing.
+        """
         self._restic("forget", "--group-by=", "--keep-within=24h", f"--keep-within-daily={keep_days}d", *options)
 
     def _status(self) -> StoredBackups:
@@ -84,7 +87,7 @@ class Repository:
         return {"oldest": min(times, default=None), "newest": max(times, default=None), "bytes": stats["total_size"]}
 
     def read(self, target: int | None, file: IO[bytes]) -> int:
-        """Writes the last snapshot up to `target` to the file, and returns its time."""
+        """Writes the newest snapshot taken at or before `target` to `file`, and returns the snapshot's time."""
         snapshots = self.snapshots()
         taken_at = max((at for at in snapshots if target is None or at <= target), default=None)
         if taken_at is None:
@@ -134,7 +137,7 @@ def _request_snapshot(connection: HTTPConnection, target: int | None, password: 
 
 
 def serve(node: Node[ValkeyBackups]) -> None:
-    """Sends snapshots to the databases that are restored from this one."""
+    """Starts an HTTP server from which new databases download a snapshot when they are restored from this database."""
 
     class Handler(BaseHTTPRequestHandler):
         def do_GET(self) -> None:

@@ -27,7 +27,7 @@ class Sentinel:
 
     def step(self, instructions: ValkeyCopy) -> None:
         settings = _settings(instructions, UNREACHABLE_QUORUM)
-        # A node of Temps 0.16 leaves the decision to Sentinel.
+        # A node that runs Temps 0.16 does not send `may_fail_over`. Sentinel then decides on its own when to fail over.
         quorum = QUORUM if instructions.get("may_fail_over", True) else UNREACHABLE_QUORUM
         if self._process and (settings != self._settings or self._process.poll() is not None):
             self._process.kill()
@@ -45,9 +45,9 @@ class Sentinel:
 def _name(instructions: ValkeyCopy) -> str:
     """Returns the name under which Sentinel monitors the primary.
 
-    The name includes the promotable copies, because Sentinels share decisions only under the same name. If the cluster refuses a
-    promotion because the copy is no longer promotable, the name has changed. All Sentinels then forget that promotion, and watch
-    the real primary again.
+    The name includes the IDs of the promotable copies, so it changes whenever that set changes. Sentinels share decisions only
+    under the same name. So if the cluster refuses a promotion because the copy is no longer promotable, all Sentinels forget that
+    promotion and monitor the real primary again.
     """
     return "-".join(map(str, ["epoch", instructions["epoch"], "copies", *instructions["promotable"]]))
 

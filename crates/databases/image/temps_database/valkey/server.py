@@ -16,9 +16,9 @@ from ..processes import RUN_DIR, VOLUME, Failure, run
 SOCKET = str(RUN_DIR / "valkey.sock")
 # The port for applications. It is open only on the primary.
 PORT = 6379
-# The port for the database's other parts. It is forwarded to the Unix socket.
+# The port for the other copies, their Sentinels and the backup container. It is forwarded to the Unix socket.
 PEER_PORT = 6380
-# The host name under which the other parts are reached, each at its own ports.
+# The host name for reaching the database's other containers. The port number selects the container.
 HOST = "database"
 
 # Applications get no admin commands, because reading the configuration would reveal the replication password.
@@ -61,7 +61,7 @@ class Server:
 def launch(settings: str, *prefix: str, output: int | None = None) -> subprocess.Popen[bytes]:
     """Starts Valkey with its settings on stdin.
 
-    Without a configuration file, a role that Sentinel assigns cannot survive a restart.
+    There is deliberately no configuration file, so that a role assigned by Sentinel does not survive a restart.
     """
     process = subprocess.Popen([*prefix, "valkey-server", "-"], stdin=subprocess.PIPE, stdout=output)
     assert process.stdin
@@ -101,7 +101,7 @@ def copy_settings(instructions: ValkeyCopy) -> str:
 
 
 def save_dump(password: str, path: Path, *address: str) -> None:
-    """Fetches a snapshot as a standby would. `address` has options of valkey-cli."""
+    """Downloads an RDB snapshot over the replication protocol. `address` contains the connection options for valkey-cli."""
     login = f"REDISCLI_AUTH={password}"
     path.unlink(missing_ok=True)
     try:
@@ -111,7 +111,7 @@ def save_dump(password: str, path: Path, *address: str) -> None:
 
 
 def check_dump(path: Path, max_bytes: int | None = None) -> None:
-    """Checks every value and the checksum, and that the server which saved the file used at most `max_bytes`."""
+    """Validates an RDB file's values and checksum. Also fails if the server that saved the file used more than `max_bytes`."""
     result = subprocess.run(["valkey-check-rdb", path], capture_output=True, text=True, errors="replace", check=False)
     if result.returncode != 0:
         reason = result.stdout.rpartition("ERROR DETECTED ---")[2].strip().partition("\n")[0]
