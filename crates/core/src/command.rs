@@ -156,7 +156,8 @@ pub enum Command {
         environment: String,
         /// The deployment to roll back to. Defaults to the last successful deployment of a different release.
         to: Option<DeploymentId>,
-        /// `None` leaves the choice to the environment's default.
+        /// Whether to keep or restore secrets that have changed since the target ran. `None` uses the
+        /// environment's default.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         secrets: Option<RotatedSecrets>,
     },

@@ -295,7 +295,8 @@ impl ApplyContext<'_> {
         if let Some(user) = users.by_id.get_mut(&id) {
             user.code = None;
         }
-        // Delete expired sessions by the cluster clock only, because the wall clock may be wrong.
+        // Use only the cluster clock to decide which sessions have expired, because the wall clock may be
+        // wrong.
         users.sessions.retain(|_, session| session.is_valid(clock, 0));
         let user_sessions = users.sessions.values().filter(|s| s.user == id);
         if user_sessions.clone().count() >= MAX_USER_SESSIONS

@@ -170,8 +170,9 @@ impl ApplyContext<'_> {
         let mut record = destination.ok_or_else(|| unknown_destination(name))?.images.clone();
         let saved = Arc::make_mut(&mut record.saved);
         if matches!(report, ImageReport::Finished { .. }) {
-            // Convert the time of the last backup to the cluster clock. That clock stops without a leader, so the
-            // result may be too early, which only keeps images for longer.
+            // Convert the time of the last backup from the wall clock to the cluster clock. The result may be
+            // too early, because the cluster clock stops while there is no leader. That is safe: it only
+            // keeps images for longer.
             let last_backup =
                 destination.and_then(|d| d.last.as_ref()).filter(|_| self.format.tracks_backup_progress());
             let age = last_backup.and_then(|backup| self.wall_time.checked_sub(backup.taken_at));
@@ -201,7 +202,8 @@ impl ApplyContext<'_> {
     }
 }
 
-/// Begins or continues a series of failures. Returns whether to report it, which happens once a day.
+/// Records a failed attempt in `series`. Returns whether to send a notification, which happens for the first
+/// failure and then once a day.
 fn record_failure(series: &mut Option<BackupFailure>, reason: &str, (now, wall): (Millis, Millis)) -> bool {
     let since = series.as_ref().map_or(wall, |failure| failure.since);
     let notified_at = series.as_ref().map(|failure| failure.notified_at).filter(|at| now < at + DAY);

@@ -71,8 +71,8 @@ impl ApplyContext<'_> {
         DatabaseView::new(self.state, self.database(id))
     }
 
-    /// Returns a database that is known to exist. Each command and step checks that once, before it calls this
-    /// function or one of the next two.
+    /// Returns the database, and panics if it does not exist. Every command and step checks that it exists
+    /// before calling this function, `database_mut` or `store_mut`.
     #[expect(clippy::expect_used)]
     fn database(&self, id: ProjectId) -> &Database {
         self.state.databases.get(&id).expect("the caller has found the database")

@@ -1,4 +1,4 @@
-//! Applies the commands and decisions that take a release from its build to its instances, and back in a rollback.
+//! Applies the commands and planner decisions that build, roll out and roll back a release.
 
 pub(super) mod admission;
 pub(super) mod builds;

@@ -99,7 +99,8 @@ pub(crate) struct ApplyContext<'a> {
 impl ApplyContext<'_> {
     fn run(&mut self, command: &Command) -> ApplyResult {
         self.check_database_guard(command)?;
-        // Repeat the API's check, which cannot see the requests that other nodes accepted at the same time.
+        // Check the size limits again, because the API's check cannot see requests that other nodes accepted
+        // at the same time.
         if self.format.limits_growth() {
             crate::limits::check_growth(self.state, command).map_err(invalid)?;
         }

@@ -1,4 +1,4 @@
-//! Applies changes to the cluster's nodes. This file has cordoning, draining and removing.
+//! Applies changes to the cluster's nodes. This file handles cordoning, draining and removing a node.
 
 pub(super) mod addresses;
 pub(super) mod authority;

@@ -96,7 +96,7 @@ pub enum Access {
 pub enum SecondFactorCommand {
     /// Sets a user's second factor, and replaces all of their sessions with a new one.
     Enrol {
-        /// Encrypted with the cluster's seal.
+        /// The TOTP key, encrypted with the cluster's seal.
         key: Redacted,
         sign_in: CodeSignIn,
     },
@@ -118,6 +118,6 @@ pub struct CodeSignIn {
     pub password_index: Index,
     /// SHA-256 of the session's secret, in hex.
     pub hash: String,
-    /// Time step of the code.
+    /// The TOTP time step of the code.
     pub step: u64,
 }

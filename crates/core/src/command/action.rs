@@ -16,12 +16,13 @@ pub enum Action {
     Begin { deployment: DeploymentId },
     /// Assigns a deployment's image build to a node.
     Build { deployment: DeploymentId, node: NodeId },
-    /// Runs a deployment's release command once, on the given node. If the command is rehearsed or guarded, this action
-    /// first begins each stage of those checks.
+    /// Runs a deployment's release command once, on the given node. If the command has a rehearsal or a lock
+    /// guard, the planner also uses this action to start each of those stages first.
     RunReleaseCommand { deployment: DeploymentId, node: NodeId },
-    /// Lets the lock guard end the sessions of a release command that has timed out, before its deployment fails.
+    /// Tells the lock guard to close the database sessions of a release command that has timed out. The
+    /// deployment fails afterwards.
     CloseReleaseCommand { deployment: DeploymentId },
-    /// Runs the smoke test of an instance's deployment in that instance.
+    /// Runs the deployment's smoke test inside the given instance.
     StartSmokeTest { instance: InstanceId },
     /// Starts a job's waiting run.
     StartJob { environment: EnvironmentId, job: String, release: ReleaseId, node: NodeId },
@@ -61,7 +62,7 @@ pub enum Action {
     Hold { deployment: DeploymentId, process: String },
     /// Starts the watch period after all steps are complete.
     Watch { deployment: DeploymentId },
-    /// Asks every edge for its counts, because the deployment is about to end.
+    /// Asks every edge for its final request counts, because the deployment is about to end.
     RequestFinalReports { deployment: DeploymentId },
     /// Starts rolling back a deployment.
     Revert { deployment: DeploymentId, cause: Cause },
@@ -76,11 +77,12 @@ pub enum Action {
     Judge { release: ReleaseId, verdict: ReleaseVerdict, cause: Option<Cause> },
     /// Makes `to` the current release, on probation, because `from` has failed.
     Retarget { from: ReleaseId, to: ReleaseId, change: TargetChange, cause: Cause },
-    /// Stores or deletes the record of a wait.
+    /// Stores the record of a [wait](crate::waits), or deletes it if `record` is `None`.
     RecordWait {
         subject: WaitSubject,
         record: Option<WaitRecord>,
-        /// The lines of the notification to send, if any. For a problem that has ended, this is only its subject.
+        /// The lines of the notification, or empty to send none. When a problem has ended, the only line
+        /// names what was blocked.
         report: Vec<String>,
     },
     /// Puts an idle preview to sleep. The preview runs no instances until it receives a request.

@@ -28,10 +28,11 @@ pub enum BackupCommand {
     /// Records the result of the leader's backup attempt.
     #[serde(rename = "tried")]
     Attempted { name: String, outcome: Result<SavedBackup, String> },
-    /// Records what the leader has done with the images in a destination.
+    /// Records the leader's progress in saving images to a destination.
     Images {
         name: String,
-        /// Identifies the destination's location. The command has no effect if that has changed since.
+        /// The destination's `located_at` when the leader began the work. The command is ignored if the
+        /// destination has moved since.
         located_at: Option<Millis>,
         report: ImageReport,
     },
@@ -43,9 +44,11 @@ pub enum ImageReport {
     Saved(Artifact),
     /// The destination lacks a part of the image with this digest.
     Damaged(String),
-    /// The leader has checked or uploaded its own package.
+    /// The leader has uploaded the Debian package of its Temps version, or checked that the destination has
+    /// it.
     Package(Result<crate::model::SavedPackage, String>),
-    /// The leader has tried to save all images. This also drops the records of images that have expired.
+    /// The leader has finished an attempt to save all images. Applying this report also deletes the records
+    /// of expired images.
     Finished {
         failure: Option<String>,
     },

@@ -127,7 +127,7 @@ pub enum DatabaseStep {
     Stop(CopyId),
     /// Removes a part, and a copy's volume with it.
     Remove(DatabasePart),
-    /// Sends new connections to the other pool of the node.
+    /// Retires a connection pool, so that new connections go to the other pool on the same node.
     RetirePool(DatabasePart),
     AdvanceRotation,
     BeginSwitch(CopyId),

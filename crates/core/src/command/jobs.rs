@@ -19,8 +19,8 @@ pub enum JobCommand {
         /// Number of due times that were skipped before the newest one. Counting stops at a limit.
         skipped_count: u64,
     },
-    /// Resumes a schedule from the current time, after [a wrong clock has moved it into the
-    /// future](crate::model::Job::has_skipped).
+    /// Moves a schedule back to the current time, after a wrong clock had advanced it into the future. See
+    /// [`Job::has_skipped`](crate::model::Job::has_skipped).
     Rewind { environment: EnvironmentId, job: String },
     /// A user's request.
     Control { project: String, environment: String, job: String, operation: JobOperation },

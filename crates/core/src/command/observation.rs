@@ -111,10 +111,10 @@ pub enum Observation {
         /// identical.
         requests: u64,
     },
-    /// Whether an environment's requests keep failing at this node's edge.
+    /// An environment's requests have started or stopped failing persistently at this node's edge.
     FailingRequests {
         environment: EnvironmentId,
-        /// The failed share of the latest requests. `None` once the failures have ended.
+        /// The fraction of recent requests that failed. `None` once the failures have ended.
         failures: Option<Ratio>,
     },
     /// A worker's recent error lines, during a deployment of its environment.

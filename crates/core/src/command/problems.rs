@@ -11,6 +11,6 @@ use crate::model::{FailingTask, NodeId, ProblemRecord};
 pub enum ProblemCommand {
     /// Replaces a node's failing background tasks, which are keyed by name.
     TaskFailures { node: NodeId, failures: BTreeMap<String, FailingTask> },
-    /// Sets or removes records. A notification is sent when a record gains or loses its notice.
+    /// Sets or removes problem records. A notification is sent when a record's `notice` is set or cleared.
     Record { changes: BTreeMap<String, Option<ProblemRecord>> },
 }

@@ -1,7 +1,7 @@
-//! The properties of each command: its log format, its effect on a pending plan, how it is retried, and how databases
-//! are protected from it.
+//! A table with the properties of each command: its log format, whether it invalidates a pending plan, how it
+//! is retried, and whether it may target a managed database.
 //!
-//! The table names every variant of every group, so a new command does not compile without a row.
+//! The table lists every variant, including nested ones, so a new command does not compile without a row.
 
 #![deny(clippy::wildcard_enum_match_arm, clippy::match_wildcard_for_single_variants)]
 
@@ -20,26 +20,26 @@ use crate::version::{
 };
 
 pub(crate) struct Properties<'a> {
-    /// The log format that introduced the command. Its contents may need a newer one.
+    /// The log format that introduced the command. Some field values may require a newer format.
     pub(crate) format: u16,
     pub(crate) pending_plan: PendingPlan,
     pub(crate) guard: Guard<'a>,
     retry: Retry,
 }
 
-/// What becomes of a plan that was computed before the command took effect.
+/// Says whether a command invalidates a plan that was computed before the command was applied.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum PendingPlan {
     Valid,
-    /// The command changes something that the planner reads.
+    /// The plan is outdated, because the command changes state that the planner reads.
     Stale,
 }
 
 /// The check that keeps a command from changing a managed database.
 #[derive(Clone, Copy)]
 pub(crate) enum Guard<'a> {
-    /// No check is needed. The command is meant for databases, or cannot affect what they run or where their data
-    /// goes.
+    /// No check is needed. Either the command is meant for databases, or it cannot affect what a database
+    /// runs or where its data goes.
     Unguarded,
     /// The named project must not be a database.
     Application(&'a str),
@@ -49,7 +49,7 @@ pub(crate) enum Guard<'a> {
     Destination { name: &'a str, target: Option<&'a BackupTarget> },
 }
 
-/// How a proposal with an unknown result is repeated. See [`Command::is_idempotent`] and
+/// How to retry a proposal whose result is unknown. See [`Command::is_idempotent`] and
 /// [`Command::is_bound_to_term`].
 #[derive(Clone, Copy)]
 enum Retry {
@@ -152,7 +152,8 @@ fn row(command: &Command) -> Row<'_> {
         Command::SetClusterDomain { .. } | Command::ForgetClusterDomain { .. } => {
             (FORMAT_0_16, Stale, ByKey, Unguarded)
         }
-        // `version::for_command` also requires a newer format than the cluster's.
+        // This format is only the minimum. `version::for_command` raises it above the cluster's current
+        // format.
         Command::Upgrade => (FORMAT_0_16, Valid, ByKey, Unguarded),
         Command::RemoveCertificate { .. } => (LIFECYCLE_FORMAT, Valid, ByKey, Unguarded),
         Command::SetRecoveryKey { .. } => (RECOVERY_FORMAT, Valid, ByKey, Unguarded),
@@ -286,8 +287,8 @@ fn database_row(request: &DatabaseRequest) -> Row<'_> {
     }
 }
 
-/// Returns the row of a write to a database's store. Writes marked `Valid` still make the pending plan stale if they
-/// change a role or a session.
+/// Returns the table row for a write to a database's store. Even a write that is marked `Valid` makes the
+/// pending plan stale if it changes a role or a session.
 fn store_row(write: &StoreWrite) -> Row<'_> {
     match write {
         StoreWrite::Migration(_) => (FORMAT_0_16, Stale, Idempotent, Unguarded),

@@ -88,7 +88,8 @@ pub enum Rejection {
 }
 
 impl Rejection {
-    /// Truncates the message. It may quote a whole request, and the state keeps thousands of receipts.
+    /// Truncates the message to limit the size of the state. A message may quote a whole request, and the
+    /// state keeps thousands of receipts.
     pub(crate) fn shortened(mut self) -> Self {
         const MAX_CHARS: usize = 4_000;
         match &mut self {

@@ -17,7 +17,8 @@ pub struct SecretsChange {
     /// Secrets whose old values are revoked. Earlier releases are updated to use the latest value.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub retire: Vec<String>,
-    /// Secrets to reset to their value in the live release. Those that it lacks are removed.
+    /// Secrets to reset to their value in the live release. A secret that the live release does not have is
+    /// removed.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub withdraw: Vec<String>,
 }

@@ -57,7 +57,8 @@ pub enum VolumeCommand {
         node: NodeId,
         deletion: Deletion,
     },
-    /// A user's request to fill the volume `name`, or the one at the same path, from a kept volume.
+    /// A user's request to copy a kept volume's data into the volume `name`. Without a name, the data goes to
+    /// the volume that is mounted at the same path.
     Adopt {
         project: String,
         volume: VolumeId,
@@ -69,7 +70,7 @@ pub enum VolumeCommand {
     },
     /// A user's request to change the password of the backups.
     RotateKey,
-    /// A node has tried to set this password on all repositories in a location.
+    /// A node has tried to switch all backup repositories in `place` to the password `key`.
     KeyApplied {
         key: VolumeKeyId,
         place: BackupPlace,
@@ -88,7 +89,7 @@ pub enum VolumeCommand {
     },
 }
 
-/// What a node has found outside the current volumes.
+/// A node's report about data outside the current volumes.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum DataReport {
@@ -98,7 +99,8 @@ pub enum DataReport {
     Kept(Box<KeptData>),
     /// The node has deleted a kept volume.
     Dropped(VolumeId),
-    /// A replaced volume, or one of a removed environment, has disappeared or returned.
+    /// An old volume has disappeared from its node or reappeared. Old volumes are those that were replaced,
+    /// or whose environment was removed.
     Presence { environment: EnvironmentId, volume: VolumeId, is_missing: bool },
 }
 

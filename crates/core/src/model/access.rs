@@ -1,4 +1,4 @@
-//! Who may do what, and the record of what they did.
+//! Users, their permissions, and the audit log.
 
 pub(super) mod audit;
 pub(super) mod users;

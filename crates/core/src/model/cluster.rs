@@ -59,7 +59,8 @@ pub struct Project {
     /// Whether the project's previews keep the [defaults of version 0.7](crate::legacy_defaults).
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub legacy_defaults: Option<LegacyDefaults>,
-    /// The log format at its creation, which decides about newer defaults. `None` before format 21.
+    /// The log format in which the project was created. It determines which newer defaults apply. `None`
+    /// before format 21.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub created_in_format: Option<u16>,
 }
@@ -68,7 +69,7 @@ pub struct Project {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum LegacyDefaults {
-    /// Only those of `pass_authorization` and `rewrite_redirects`.
+    /// Keeps only the old defaults of `pass_authorization` and `rewrite_redirects`.
     Routes,
     All,
 }
@@ -132,13 +133,14 @@ pub struct Environment {
     pub crashes: u32,
     /// Before log format 21, the time on the cluster clock before which no instance starts.
     pub backoff_until: Millis,
-    /// Determines the restart backoff of each process, and the nodes that it avoids.
+    /// Recent failures of each process. They determine its restart backoff and which nodes it avoids.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub failures: Vec<ProcessFailures>,
     /// Set while the current release is on probation.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub probation: Option<Box<Probation>>,
-    /// The nodes at whose edges requests keep failing, with the failed share.
+    /// The nodes whose edges see this environment's requests fail persistently, each with the fraction that
+    /// failed.
     #[serde(default, skip_serializing_if = "super::is_default")]
     pub failing_edges: super::SmallMap<NodeId, super::Ratio>,
     /// The node that holds the environment's volumes, if it has any. All instances run there.
@@ -166,7 +168,8 @@ pub struct Environment {
     /// Whether the environment keeps the [defaults of version 0.7](crate::legacy_defaults).
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub legacy_defaults: Option<LegacyDefaults>,
-    /// The log format at its creation, which decides about newer defaults. `None` before format 21.
+    /// The log format in which the environment was created. It determines which newer defaults apply. `None`
+    /// before format 21.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub created_in_format: Option<u16>,
 }
@@ -194,8 +197,8 @@ pub struct Release {
     pub created_at: Millis,
     #[serde(default, skip_serializing_if = "super::is_default")]
     pub verdict: ReleaseVerdict,
-    /// The original release, if an automatic rollback made this copy to give it the current database links and
-    /// secrets.
+    /// Set if this release is a copy of another release. An automatic rollback makes such a copy to combine
+    /// the old release with the current database URLs and secrets.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub copy_of: Option<ReleaseId>,
     /// Digest of the addresses in the derived variables at the time of deployment. The image may contain those
@@ -205,7 +208,7 @@ pub struct Release {
 }
 
 impl Release {
-    /// Returns the release that was deployed: this one, or the one that it is a copy of.
+    /// Returns the ID of the original release if this release is a copy, and its own ID if not.
     pub(crate) fn origin(&self) -> ReleaseId {
         self.copy_of.unwrap_or(self.id)
     }
@@ -255,8 +258,9 @@ pub struct Token {
     /// Expiry time in Unix milliseconds. `None` before log format 22.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub wall_expires_at: Option<Millis>,
-    /// The user who created the token, directly or through other tokens. `None` before log format 22, for the
-    /// cluster's first token, and for tokens that were created with such a token.
+    /// The user who created the token, directly or through other tokens. `None` for the cluster's first token
+    /// and for tokens from before log format 22. A token that is created with one of those has no creator
+    /// either.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub creator: Option<TokenCreator>,
 }
@@ -307,7 +311,7 @@ pub struct ClusterState {
     pub instances: Records<Instance>,
     #[serde(default, skip_serializing_if = "Records::is_empty")]
     pub volumes: Records<VolumeSet>,
-    /// The data that removed containers had outside their volumes.
+    /// Volumes that temporarily preserve the data that removed containers had written outside `[volumes]`.
     #[serde(default, skip_serializing_if = "Records::is_empty")]
     pub kept_volumes: Records<KeptVolume>,
     /// `None` until the password for volume backups is first rotated.

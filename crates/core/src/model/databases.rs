@@ -1,4 +1,4 @@
-//! Managed databases, and the checks around their migrations.
+//! Managed databases, and the safety checks for their schema migrations.
 
 pub(super) mod access;
 pub(super) mod database;

@@ -31,8 +31,8 @@ impl Node {
 }
 
 impl Environment {
-    /// Returns what rollbacks do with rotated secrets by default. Environments from before version 0.17 restore the
-    /// old values.
+    /// Returns the environment's default for handling rotated secrets in a rollback. Environments that were
+    /// created before version 0.17 restore the old values.
     #[must_use]
     pub fn rotated_secrets(&self) -> RotatedSecrets {
         if self.created_in_format.map(LogFormat).is_some_and(LogFormat::keeps_rotated_secrets) {
@@ -223,7 +223,8 @@ impl ClusterState {
         self.releases.get(&release).map(|release| release.verdict).unwrap_or_default()
     }
 
-    /// Whether an environment's outages and waits are reported. Previews never are, and databases have their own messages.
+    /// Returns whether to report an environment's outages and waits. They are reported only for applications:
+    /// previews get no such reports, and databases have their own messages.
     #[must_use]
     pub fn reports_problems_of(&self, environment: &Environment) -> bool {
         matches!(Workload::of(self, environment), Workload::Application)
@@ -235,7 +236,8 @@ impl ClusterState {
         instances.any(|i| i.release == release.id && i.admitted.is_some())
     }
 
-    /// Returns the finished deployment that rolled a release out, or the original of a copy.
+    /// Returns the finished deployment that rolled out `release`. If the release is a copy, a deployment of
+    /// its original also matches.
     #[must_use]
     pub fn deployment_of(&self, release: &Release) -> Option<&Deployment> {
         let deployments = self.deployments_of(release.environment).filter(|d| d.phase.is_terminal());
@@ -259,8 +261,9 @@ impl ClusterState {
         self.nodes.values().filter(|n| n.is_up_and_not_draining())
     }
 
-    /// Returns the deployments that an environment can roll back to, newest first. These are the successful ones, and
-    /// while the current release fails, those that were rolled back to it.
+    /// Returns the deployments that an environment can roll back to, newest first. These are the successful
+    /// deployments. While the current release is failing, deployments of its fallback releases also qualify,
+    /// even if they were rolled back.
     ///
     /// The deployment's release must still exist and differ from the current release. It must support the
     /// database's schema version, and its artifact must be stored on a node that is up.
@@ -287,7 +290,8 @@ impl ClusterState {
                 .is_some_and(|r| crate::rollout::schema::is_compatible(environment, r))
     }
 
-    /// Returns whether no remaining node stores the release's artifact or has run it, as after a recovery.
+    /// Returns whether the release's artifact is lost: no remaining node stores it or has run it. This can
+    /// happen after a cluster recovery.
     #[must_use]
     pub fn has_lost_artifact(&self, id: ReleaseId) -> bool {
         let Some((release, artifact)) = self.releases.get(&id).and_then(|r| Some((r, r.artifact.as_ref()?)))

@@ -1,4 +1,4 @@
-//! How requests reach applications, and the counts of those requests.
+//! Routing configuration and traffic statistics.
 
 pub(super) mod archive;
 pub(super) mod maintenance;

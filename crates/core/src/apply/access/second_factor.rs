@@ -10,7 +10,8 @@ use crate::command::{CodeSignIn, Rejection, SecondFactorCommand};
 use crate::model::{DAY, Millis, Redacted, SecondFactor, UserId};
 
 const MAX_SEALED_KEY_LEN: usize = 256;
-/// Number of consecutive wrong codes that start a lockout. Each further wrong code doubles its length.
+/// Number of consecutive wrong codes that start a lockout. Each further wrong code doubles the lockout's
+/// length.
 const MAX_FAILURES: u32 = 5;
 const INITIAL_LOCKOUT: Millis = 30_000;
 const MAX_LOCKOUT: Millis = DAY;

@@ -30,7 +30,7 @@ pub struct Recovery {
     pub wall_time: Millis,
     /// See [`Era::signature`].
     pub signature: String,
-    /// Hash of a new admin token, because the old ones may be lost with the machines.
+    /// Hash of a new admin token. The old tokens may have been lost together with the machines.
     pub token_hash: Option<String>,
     /// Whether this is a trial, which never contacts the abandoned nodes and shuts down afterwards.
     pub is_trial: bool,

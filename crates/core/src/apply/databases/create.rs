@@ -17,7 +17,7 @@ use crate::{backups, recovery, text};
 
 const DEFAULT_MEMORY: u64 = 1 << 30;
 const DEFAULT_VALKEY_MEMORY: u64 = 512 << 20;
-/// The smallest memory limit of a copy. Patroni, pgBackRest and their supervisor use about 100 MB.
+/// The smallest memory limit of a database copy. Patroni, pgBackRest and their supervisor use about 100 MB.
 const MIN_MEMORY: u64 = 384 << 20;
 const DEFAULT_KEEP_DAYS: u32 = 14;
 const MAX_KEEP_DAYS: u32 = 3_650;
@@ -49,7 +49,8 @@ impl ApplyContext<'_> {
         }
         let settings = self.changed_settings(&defaults, &new.changes)?;
         self.check_nodes_for(&settings)?;
-        // A restore reuses the original database's image if it still exists, and then needs no package mirror.
+        // A restore reuses the original database's image if that image still exists, so it works without a
+        // package mirror.
         let image = source
             .and_then(DatabaseView::image)
             .filter(|image| image.spec.variables.keys().eq(&settings.extensions))
@@ -60,8 +61,8 @@ impl ApplyContext<'_> {
             super::logins::require_logins(origin)?;
         }
         let source = self.image_source(&settings, &new.context, image);
-        // Only a new database may share another database's image. For a restore, that image's packages could be older
-        // than those that wrote the data.
+        // Only a new database may share another database's image. A restored database must not, because the
+        // shared image could have older packages than the image that wrote the data.
         let artifact = if origin.is_none() && self.format.shares_database_images() {
             shared_image::find(self.state, &settings, &source, self.wall_time).cloned()
         } else {
@@ -128,8 +129,8 @@ impl ApplyContext<'_> {
             self.store_mut(id).backups = RepositoryStatus::default();
             self.store_mut(id).backups_moved_at =
                 self.format.tracks_backup_progress().then_some(self.state.clock);
-            // Forget the former repository. The new one starts empty, which must not be taken to mean that the former
-            // one has the newest data.
+            // Clear the reference to the former backup repository. The new repository starts empty, and the
+            // database could then wrongly conclude that the former repository has the newest data.
             if let Some(origin) = &mut self.database_mut(id).origin {
                 origin.former_repository = None;
             }
@@ -144,8 +145,8 @@ impl ApplyContext<'_> {
         source.map_or_else(done, |source| self.deploy_image(id, source, None))
     }
 
-    /// Moves the backups of all permanent databases that have no destination to `destination`. Returns whether any
-    /// database changed.
+    /// Makes `destination` the backup destination of every permanent database that has none. Returns whether
+    /// any database changed.
     pub(in crate::apply) fn move_database_backups(&mut self, destination: &str) -> bool {
         let changes =
             DatabaseChanges { destination: Some(destination.to_owned()), ..DatabaseChanges::default() };
@@ -155,8 +156,8 @@ impl ApplyContext<'_> {
         ids.into_iter().filter(|id| self.update_database(*id, &changes, None).is_ok()).count() > 0
     }
 
-    /// Returns the source of a database's image. `reused` is the existing image that is used instead of a build, if
-    /// any.
+    /// Returns the source of a database's image. If `reused` is set, that existing image is used instead of a
+    /// new build.
     fn image_source(
         &self,
         settings: &DatabaseSettings,
@@ -199,8 +200,9 @@ impl ApplyContext<'_> {
         ))))
     }
 
-    /// Resets the extensions to those of the last image that was built, after a deployment of `environment` has
-    /// ended. Otherwise an extension that cannot be built would fail every later update.
+    /// Resets a database's list of extensions to match its last successfully built image. Runs after a
+    /// deployment of `environment` has ended, so that an extension that cannot be built does not fail every
+    /// later update.
     pub(in crate::apply) fn drop_unbuilt_extensions(&mut self, environment: EnvironmentId) {
         let is_building = self.state.open_deployments_of(environment).next().is_some();
         let Some(view) = crate::databases::owner(self.state, environment).filter(|_| !is_building) else {
@@ -352,8 +354,8 @@ impl ApplyContext<'_> {
                 "the backups of {name} are in the cluster, and their repository is not running; see `temps databases show {name}`"
             )));
         }
-        // Require a recorded backup only if the origin is live. After a recovery, its repository may contain backups
-        // that the recovered state does not list.
+        // Require a recorded backup only if the original database is live. After a cluster recovery, its
+        // repository may contain backups that the recovered state does not list.
         if is_live && store.backups.oldest.is_none() {
             return Err(conflict(format!(
                 "the first backup of {name} is not finished; see `temps databases show {name}`"

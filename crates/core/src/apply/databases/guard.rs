@@ -7,8 +7,8 @@ use crate::databases;
 use crate::model::BackupTarget;
 
 impl ApplyContext<'_> {
-    /// Refuses a command for applications if it targets a database. Containers in a database's project get the
-    /// database's keys, so users must not be able to choose what they run.
+    /// Rejects an application command, such as a deploy, that targets a database. Users must not be able to
+    /// choose what runs in a database's project, because its containers get the database's keys.
     pub(in crate::apply) fn check_database_guard(&self, command: &Command) -> Result<(), Rejection> {
         match command.properties().guard {
             Guard::Unguarded => Ok(()),

@@ -52,7 +52,8 @@ impl ApplyContext<'_> {
             && !database.links_of(id).any(|known| *known == link)
         {
             record_links(database, linked, link);
-            // Renew the environment's old URLs, in case it was unlinked during a rotation and missed it.
+            // Renew the environment's old URLs, because it may have missed a password rotation while it was
+            // unlinked.
             if database.access.generation > 0 {
                 self.renew_urls(database, id);
             }
@@ -63,7 +64,8 @@ impl ApplyContext<'_> {
         Ok(outcome)
     }
 
-    /// Adds the records and direct URLs that links from before log format 21 lack.
+    /// Upgrades links that were created before log format 21, by adding their missing records and direct
+    /// URLs.
     pub(super) fn complete_links(&mut self, id: ProjectId) {
         if !self.format.has_direct_urls() {
             return;
@@ -88,8 +90,9 @@ impl ApplyContext<'_> {
         self.state.databases.insert(id, database);
     }
 
-    /// Whether a link also sets the variable with the direct URL. A pooled link does so if that variable is unused.
-    /// Any link does so if an earlier link has set the variable.
+    /// Returns whether `link` should also set the variable for the direct (unpooled) URL. If that variable is
+    /// unset, only a pooled link sets it. If the variable has a value from an earlier link, any link updates
+    /// it.
     fn needs_direct_url(&self, database: &Database, environment: &Environment, link: &DatabaseLink) -> bool {
         let name = link.direct_variable();
         let Some(value) = self.value_of(environment, &name) else { return link.is_pooled };
@@ -176,7 +179,8 @@ impl ApplyContext<'_> {
     }
 }
 
-/// Records `newest`, and the environment's other links whose secrets still lead to the database.
+/// Records the link `newest`, and also the environment's other links whose secrets still contain a URL of
+/// this database.
 fn record_links(database: &mut Database, environment: &Environment, newest: DatabaseLink) {
     let known: BTreeMap<_, _> =
         database.links_of(environment.id).map(|link| (&link.variable, link)).collect();

@@ -1,4 +1,4 @@
-//! Adds logins for further roles, and rotates all passwords.
+//! Adds database logins for roles other than the owner, and rotates all passwords.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,14 +12,15 @@ use crate::model::{
 };
 
 const MAX_ROLES: usize = 50;
-/// Limits a role's name, because the login name that is derived from it must fit into PostgreSQL's 63 bytes.
+/// Maximum length of a role name. The login name that is derived from it must fit into PostgreSQL's limit of
+/// 63 bytes.
 const MAX_ROLE_BYTES: usize = 40;
 
 /// Refuses a database whose image is so old that it supports only the login `app`.
 pub(super) fn require_logins(view: DatabaseView<'_>) -> Result<(), Rejection> {
     let is_old =
         |pool| view.is_outdated(pool) && !view.speaks_protocol(pool) && view.last_client(pool).is_none();
-    // Ignore the pools of lost nodes. They are replaced when their nodes return.
+    // Ignore connection pools on lost nodes, because those pools are replaced when their nodes return.
     if view.has_current_copies() && !view.pools().filter(|pool| view.instance(*pool).is_some()).any(is_old) {
         return Ok(());
     }
@@ -78,7 +79,8 @@ impl ApplyContext<'_> {
         Ok(())
     }
 
-    /// Starts a rotation. If one is already running, the request can only make it immediate.
+    /// Starts a password rotation. If a rotation is already running, the only possible effect is to make that
+    /// rotation immediate.
     pub(super) fn begin_rotation(&mut self, id: ProjectId, rotation: Rotation) -> ApplyResult {
         match self.database(id).access.rotation {
             Some(running) if running.is_immediate || !rotation.is_immediate => return unchanged(),
@@ -113,7 +115,8 @@ impl ApplyContext<'_> {
         }
     }
 
-    /// Writes the current logins into the variables, secrets and releases that use the links of `linked`.
+    /// Updates the database URLs in the variables, secrets and releases to the current logins. Covers every
+    /// environment that uses the links of the environment `linked`.
     pub(super) fn renew_urls(&mut self, database: &Database, linked: EnvironmentId) {
         // Renew only the logins that a link entitles the environment to. Knowing an old password must not be enough
         // to get the new one.

@@ -28,8 +28,8 @@ impl ApplyContext<'_> {
         self.state.databases.clear_changes();
     }
 
-    /// Restores a database that has lost all its copies from its bucket. It keeps its name, passwords and links, and
-    /// starts a new repository. A cache starts empty.
+    /// Restores a database from its bucket after all its copies were lost. The database keeps its name,
+    /// passwords and links, and starts a new backup repository. A database that is a cache starts empty.
     pub(in crate::apply) fn restore_database_in_place(&mut self, id: ProjectId) {
         let view = self.view(id);
         let mut old = view.database.clone();
@@ -57,7 +57,8 @@ impl ApplyContext<'_> {
         }
         let former_repository = old.former_repositories.last().map(|repository| repository.id);
         *self.store_mut(id) = DatabaseStore::default();
-        // Commits do not wait for a standby until the first one exists, so one machine can accept writes.
+        // Leave `is_strict` off, so that the database accepts writes with only one machine. Commits start to
+        // wait for a standby once the first standby exists.
         *self.database_mut(id) = Database {
             id,
             origin: (!old.settings.is_cache).then(|| DatabaseOrigin {

@@ -69,8 +69,8 @@ impl ApplyContext<'_> {
         let view = self.view(id);
         let last = InstanceId(self.state.last_ids.instance);
         let Some(environment) = view.environment(pool).map(|e| e.id) else { return };
-        // Reconnect the clients of a pool from Temps 0.15 now, if that causes no downtime. Such a pool fails after a
-        // migration.
+        // If the pool is from Temps 0.15, move its clients to the new pool now, because such a pool fails
+        // after a schema migration. Skip clients that cannot be replaced without downtime.
         let can_overlap = |i: &Instance| {
             let spec = view.state.releases.get(&i.release).map(|release| &release.spec);
             !i.is_one_off()

@@ -81,7 +81,8 @@ impl ApplyContext<'_> {
             StoreWrite::Report(report) => self.record_part_report(id, part, report),
             StoreWrite::Archive(status) if is_primary => self.store_mut(id).archive = status.clone(),
             StoreWrite::Backups(status) if part == DatabasePart::Backups => {
-                // Use Valkey's newest backup as its latest restorable time, because it has no WAL archive.
+                // Valkey has no WAL archive, so the latest time that it can be restored to is the time of its
+                // newest backup.
                 if let Some(newest) = status.newest.filter(|_| !view.database.is_postgres()) {
                     let archive = &mut self.store_mut(id).archive;
                     (archive.marker, archive.until) = (newest, newest);
@@ -99,7 +100,7 @@ impl ApplyContext<'_> {
         done()
     }
 
-    /// Records an OOM kill if the environment is a copy of a database.
+    /// Records an OOM kill if the environment runs a database copy (a primary or a standby).
     pub(in crate::apply) fn record_oom_kill(&mut self, environment: EnvironmentId) {
         if self.format.has_database_protocol()
             && let Some((view, DatabasePart::Copy(copy))) = databases::part_of(self.state, environment)

@@ -1,4 +1,5 @@
-//! Records which copy of Valkey leads. Sentinel chooses it after a failure, and the planner in a switchover.
+//! Records which Valkey copy is the primary. Sentinel chooses the primary in a failover, and the planner
+//! chooses it in a switchover.
 
 use std::collections::BTreeSet;
 
@@ -36,7 +37,8 @@ impl ApplyContext<'_> {
         Ok(())
     }
 
-    /// Gives the leader lock to a copy. The other copies count as standbys again only once they follow it.
+    /// Gives the leader lock to `copy`. The other copies do not count as standbys until they replicate from
+    /// the new primary.
     pub(super) fn begin_epoch(&mut self, id: ProjectId, copy: CopyId) {
         let database = self.database_mut(id);
         let session = database.copies.get(&copy).and_then(|copy| copy.session);
@@ -77,7 +79,8 @@ impl ApplyContext<'_> {
         if promotable != database.promotable {
             self.set_promotable(id, promotable);
         }
-        // A restarted copy reports no offset. Keep its previous one, which helps users choose a copy to promote.
+        // Keep the previous offset of a restarted copy, which reports none. The offset helps users choose a
+        // copy to promote.
         let known = offsets.into_iter().filter(|(_, offset)| *offset > 0);
         self.store_mut(id).positions.extend(known.map(|(copy, offset)| (copy, (epoch, offset))));
     }

@@ -11,8 +11,8 @@ use crate::model::{
 };
 use crate::nodes::builds::{competing_builds, must_yield_to};
 
-/// Number of attempts for which a build gets a fresh deadline after its node has failed. It is limited because the
-/// build itself may be what makes the nodes fail.
+/// Maximum number of build attempts that get a fresh deadline. A build is retried when its node fails, and
+/// the limit is needed because the build itself may be crashing the nodes.
 const MAX_FULL_ATTEMPTS: usize = 3;
 
 /// Returns whether `node` is currently building the deployment's image.
@@ -38,8 +38,8 @@ pub(in crate::apply) fn reusable_image(state: &ClusterState, release: &Release) 
                     && template.is_none_or(|text| derived::referenced_names(text).all(has_same_value))
             })
     };
-    // Every release that uses the image must have the same inputs, because a rollback can pair an image with newer
-    // secrets than it was built with.
+    // Compare the inputs of every release that uses the image. One release is not enough, because after a
+    // rollback a release can have newer secrets than its image was built with.
     let is_reusable = !options.pull
         && state.can_start(built.id)
         && releases().filter(|r| r.artifact == built.artifact).all(has_same_inputs);

@@ -134,8 +134,8 @@ impl ApplyContext<'_> {
         Outcome::Done(resource)
     }
 
-    /// Turns off automatic rollback for the deployment in `outcome`, whether the request started it or found it
-    /// already running.
+    /// Turns off automatic rollback for the deployment in `outcome`. This applies both to a new deployment
+    /// and to one that was already running.
     pub(in crate::apply) fn turn_off_rollback(&mut self, outcome: Outcome) -> Outcome {
         let (Outcome::Done(Resource::Deployment(id)) | Outcome::NoChange(Resource::Deployment(id))) = outcome
         else {

@@ -1,4 +1,4 @@
-//! Records the instances that exit or become unhealthy, and delays the next attempt.
+//! Records instances that exit or become unhealthy, and applies the restart backoff.
 
 use crate::apply::ApplyContext;
 use crate::backoff;
@@ -54,11 +54,11 @@ impl ApplyContext<'_> {
         Some(())
     }
 
-    /// Whether an instance may miss its health checks only because it is busy with long requests, which its process
-    /// declares with `response_timeout`.
+    /// Returns whether a hung instance may only be busy with long requests, so that its missed health checks
+    /// should not count against its release. A process declares long requests by setting `response_timeout`.
     ///
-    /// If it really hangs, its requests time out and count as failures. That can take longer than the watch period,
-    /// so a new release gets this excuse only once it has answered a request.
+    /// A real hang is still detected, because the requests time out and count as failures. But that can take
+    /// longer than the watch period, so this returns false for a new release until it has answered a request.
     fn may_be_busy(&self, id: InstanceId) -> bool {
         let Some(instance) = self.state.instances.get(&id).filter(|i| i.hung) else { return false };
         let spec =
@@ -79,13 +79,13 @@ impl ApplyContext<'_> {
             return Some(());
         }
         let instance = self.state.instances.get_mut(&id)?;
-        // A database failover excuses only a failed start. An instance that had been healthy is expected to recover
-        // with its database.
+        // During a database failover, excuse only instances that failed to start. An instance that had been
+        // healthy should survive the failover and recover once the database is back.
         instance.excused = is_excused && !instance.was_ready || may_be_busy;
         let (release, process) = (instance.release, instance.process.clone());
         let previous =
             environment.failures.extract_if(.., |f| f.release == release && f.process == process).last();
-        // A failed start continues a series of failed starts, however long the instance took to fail.
+        // Count consecutive failed starts as one series, even if each instance takes a long time to fail.
         let is_series = |f: &ProcessFailures| {
             now <= f.retry_at.saturating_add(MAX_BACKOFF)
                 || !instance.was_ready && !f.failed_starts.is_empty()
@@ -106,7 +106,7 @@ impl ApplyContext<'_> {
         Some(())
     }
 
-    /// Forgets the failed starts on the node of an instance that has become healthy.
+    /// Resets the process's count of failed starts on a node, because an instance has become healthy there.
     pub(in crate::apply) fn record_successful_start(&mut self, id: InstanceId) -> Option<()> {
         let instance = self.state.instances.get(&id)?;
         self.state

@@ -12,10 +12,11 @@ use crate::routing::acknowledged::withdrawn_everywhere;
 /// Maximum time to wait for a live node's edge to stop routing to an instance. After this, the drain proceeds
 /// anyway.
 pub(in crate::apply) const WITHDRAWAL_TIMEOUT: Millis = 60_000;
-/// The drain timeout of a hung instance whose replacement cannot start beside it. It can be short, because the
-/// instance has already been silent for longer than its longest request.
+/// Drain timeout for a hung instance that must stop before its replacement can start. The timeout can be
+/// short, because the instance has already been unresponsive for longer than any request may take.
 const HUNG_DRAIN_TIMEOUT: Millis = 5_000;
-/// The drain timeout of a release that fails most requests, and whose replacement cannot start beside it.
+/// Drain timeout for an instance that must stop before its replacement can start, if its release fails most
+/// requests.
 const FAILING_DRAIN_TIMEOUT: Millis = 2_000;
 
 impl ApplyContext<'_> {
@@ -73,7 +74,8 @@ impl ApplyContext<'_> {
         let environment = instance.environment;
         let node = instance.node;
         let release = instance.release;
-        // Restart the watch period of a probation whenever one of its instances becomes healthy.
+        // If the release is on probation, restart its watch period whenever one of its instances becomes
+        // healthy.
         if self.state.environments.get(&environment).is_some_and(|e| e.current == Some(release)) {
             self.extend_probation(environment);
         }
@@ -94,8 +96,8 @@ impl ApplyContext<'_> {
         self.set_drain_deadline(id, WITHDRAWAL_TIMEOUT);
     }
 
-    /// Gives an instance the drain timeout of the release that replaces it, if that is longer. A raised timeout then
-    /// already applies to the deployment that introduces it.
+    /// Raises an instance's drain timeout to that of the release that replaces it. This way, a longer timeout
+    /// takes effect in the same deployment that introduces it.
     fn raise_drain_timeout(&mut self, id: InstanceId) -> Option<()> {
         let instance = self.state.instances.get(&id).filter(|_| self.format.raises_drain_timeouts())?;
         let timeout_of = |release| {
@@ -132,8 +134,8 @@ impl ApplyContext<'_> {
                 && (limits(&target.spec, &instance.process).surge == 0
                     || limits(&own.spec, &instance.process).no_overlap)
         });
-        // Shorten the drain only if the instance's own release allows no surge. A later release that needs the
-        // instance to stop first must not cut off its requests.
+        // Shorten the drain only if the instance's own release allows no surge. If only the newer release
+        // requires the instance to stop first, the running requests get the full timeout.
         let may_shorten = !self.format.protects_long_requests()
             || release.is_some_and(|own| limits(&own.spec, &instance.process).surge == 0);
         let timeout = if may_shorten && instance.hung && instance.observed == ObservedState::Unready {

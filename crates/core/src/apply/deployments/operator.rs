@@ -117,8 +117,8 @@ impl ApplyContext<'_> {
         self.check_not_removing(project, environment)?;
         self.check_preview(project, environment, spec)?;
         let existing = self.state.environment(project, environment);
-        // Put the new release's ID into the source of a rebuild, so that it differs from the source of every other
-        // release.
+        // For a rebuild, store the new release's ID in the source. This makes the source unique, so it
+        // matches no earlier build.
         let source = &source.with_last_rebuild(
             if matches!(source, Source::Build { options, .. } if options.rebuild) {
                 Some(ReleaseId(self.state.last_ids.release + 1))
@@ -296,7 +296,8 @@ impl ApplyContext<'_> {
         if let Some(queued_id) = self.state.queued_deployment(environment).map(|d| d.id) {
             self.end_deployment(queued_id, Phase::Superseded);
         }
-        // Never cancel a first release that is already live, because nothing else could serve if the new one failed.
+        // Never cancel an environment's first deployment once it is live, because there would be no release
+        // to fall back to if the new deployment failed.
         let must_stay = |d: &&Deployment| {
             self.format.keeps_first_release() && d.phase == Phase::Watching && d.from.is_none()
         };

@@ -327,7 +327,8 @@ impl ApplyContext<'_> {
         deployment.ended_at = Some(clock);
         deployment.deadline = None;
         deployment.unstored_image = None;
-        // Count a hung release as an outage, even if another release answered the waiting visitors in the end.
+        // Record an outage if the release hung, even if another release eventually answered the waiting
+        // requests.
         deployment.incidents.had_outage |= deployment.cause.as_deref().is_some_and(
             |cause| matches!(cause, Cause::Traffic { finding } if finding.unanswered > finding.new.total / 2),
         );

@@ -1,4 +1,4 @@
-//! Records whether a deployment's receipt has the counts of every edge.
+//! Records whether the request counts in a deployment's final summary (its receipt) include every edge.
 
 use crate::apply::ApplyContext;
 use crate::model::{DeploymentId, NodeStatus, ReportRequest};
@@ -10,8 +10,9 @@ impl ApplyContext<'_> {
         }
     }
 
-    /// Records the gaps in a deployment's request counts: nodes that have not reported, and whether most visitors
-    /// gave up. An edge keeps serving while its server is down, but cannot report.
+    /// Records why a deployment's request counts may be incomplete: some nodes have not reported, or most
+    /// clients disconnected before the response. Counts can be missing because an edge keeps serving while
+    /// its node's server is down, but cannot report.
     pub(in crate::apply) fn close_receipt(&mut self, id: DeploymentId) -> Option<()> {
         let deployment = self.state.deployments.get_mut(&id).filter(|_| self.format.has_final_reports())?;
         let index = deployment.final_reports.take().map_or(0, |request| request.index);

@@ -1,4 +1,5 @@
-//! Takes a release command through its rehearsal, its lock guard and its run.
+//! Runs a release command in stages: an optional rehearsal, the setup of the lock guard, and then the command
+//! itself.
 
 use std::collections::BTreeSet;
 
@@ -14,7 +15,7 @@ use crate::model::{
 use crate::rollout::command_harm;
 
 impl ApplyContext<'_> {
-    /// Begins the next stage of the checks, or starts the command if none is left.
+    /// Starts the next stage of the migration checks, or the release command itself if no stage is left.
     pub(in crate::apply) fn run_release_command(&mut self, id: DeploymentId, node: NodeId) -> Option<()> {
         let deployment = self.state.deployments.get(&id)?;
         if !deployment.is_in_command_phase()
@@ -103,8 +104,8 @@ impl ApplyContext<'_> {
         }
     }
 
-    /// Stops guarding the databases that have not responded, so that one that is down cannot block a deployment. The
-    /// command connects to them with the application's own URL.
+    /// Turns off the lock guard for databases that have not responded, so that a database that is down cannot
+    /// block a deployment. The release command connects to those databases with the application's own URL.
     fn drop_silent_databases(&mut self, id: DeploymentId) -> Option<()> {
         let checks = self.state.deployments.get_mut(&id)?.migration.as_mut()?;
         let mut silent = std::mem::take(&mut checks.pending);
@@ -177,7 +178,8 @@ impl ApplyContext<'_> {
         Some(())
     }
 
-    /// Starts the timeout of the command or its rehearsal when it is first seen running, and the next stage when it exits.
+    /// Handles a state change of the instance that runs a release command or its rehearsal. Starts the
+    /// timeout when the instance starts, and begins the next stage when the instance exits.
     pub(in crate::apply) fn observe_release_command(
         &mut self,
         before: &Instance,
@@ -254,7 +256,8 @@ impl ApplyContext<'_> {
         } else if checks.open_transactions.insert(database, report.clone()).is_none() {
             extra_time = TRANSACTION_TIMEOUT;
         }
-        // Ignore objections after a failed attempt, because they concern a migration that was only partly applied.
+        // If the rehearsal itself failed, ignore the database's objections, because they describe a partly
+        // applied migration.
         let has_failed = checks.attempt.has_failed();
         if has_failed && report.missed_rows {
             checks.attempt = RehearsalAttempt::MissedRows;

@@ -1,4 +1,4 @@
-//! A rollback that an operator requests.
+//! Applies manual rollbacks.
 
 use std::sync::Arc;
 
@@ -21,8 +21,9 @@ impl ApplyContext<'_> {
     ) -> ApplyResult {
         let env = self.require_environment(project, environment)?;
         let (id, current) = (env.id, env.current);
-        // If a deployment is queued or active, it is the one to roll back. A repeated request returns the
-        // existing rollback, unless it makes a choice about secrets.
+        // If a deployment is queued or active, roll back that deployment. If it is already the requested
+        // rollback, return it instead of starting another, unless this request specifies what to do with
+        // secrets.
         let newest_deployment = self.state.queued_deployment(id).or_else(|| self.state.active_deployment(id));
         if let Some(Deployment { id, kind: DeploymentKind::Rollback { target }, cancelled_by: None, .. }) =
             newest_deployment
@@ -50,7 +51,8 @@ impl ApplyContext<'_> {
             let active = self.state.active_deployment(id).filter(|_| self.format.has_verdicts());
             active.is_some_and(|d| d.id == to && d.phase == Phase::Reverting && d.watch_until.is_some())
         };
-        // A rollback that names the current release cancels its rejection.
+        // Allow a rollback to the current release if that release is marked `Rejected`, because the rollback
+        // clears the mark.
         let is_rejected = current.is_some_and(|id| self.state.verdict(id) == ReleaseVerdict::Rejected);
         let leaves_copy = original.is_some() && secrets == Some(RotatedSecrets::Restore);
         let target = match to {
@@ -86,8 +88,8 @@ impl ApplyContext<'_> {
                 list_targets()
             )));
         };
-        // Prefer the current release if the target is its deployment, because it may be a copy of that deployment's
-        // release.
+        // If the target is the current deployment, use the current release instead of the deployment's `to`.
+        // The two differ if the current release is a copy with newer secrets.
         let release = current
             .filter(|_| Some(target) == current_deployment && !leaves_copy)
             .or_else(|| self.state.deployments.get(&target).map(|d| d.to))
@@ -118,8 +120,8 @@ impl ApplyContext<'_> {
         Ok(Outcome::Done(Resource::Deployment(rollback_id)))
     }
 
-    /// Returns the ID of a release that equals `id` except for the values in `kept`. That is `id` itself, the current
-    /// release, or a new copy.
+    /// Returns a release that equals release `id`, but has the values in `kept`. Returns `id` if `kept` is
+    /// empty, the current release if that is equivalent, and a new copy in all other cases.
     fn with_secrets(&mut self, id: ReleaseId, kept: &Variables, current: Option<ReleaseId>) -> ReleaseId {
         let Some(original) = self.state.releases.get(&id).filter(|_| !kept.is_empty()) else { return id };
         let copy = values::copy_with(original, kept);

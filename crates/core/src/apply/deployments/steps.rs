@@ -19,7 +19,8 @@ pub(in crate::apply) fn steps_of(
 }
 
 impl ApplyContext<'_> {
-    /// Adapts the remaining steps of a rollout to a new instance count. Traffic shares and holds stay as they are.
+    /// Adapts the remaining steps of a rollout to a new instance count. Each step keeps its traffic weight
+    /// and its hold time.
     pub(in crate::apply) fn rescale_steps(&mut self, id: EnvironmentId, process: &str) -> Option<()> {
         let deployment = self.state.active_deployment(id).filter(|d| d.phase == Phase::Stepping);
         let deployment = deployment.filter(|_| self.format.rescales_rollouts())?;

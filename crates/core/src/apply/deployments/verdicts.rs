@@ -1,4 +1,5 @@
-//! Records the verdicts on releases, and the changes of target that the planner derives from them.
+//! Records the verdict on each release, and switches an environment to another release when the planner
+//! decides to.
 
 use std::collections::BTreeSet;
 
@@ -9,9 +10,11 @@ use crate::model::{
 };
 use crate::rollout::values;
 
-/// Maximum number of alternatives. It limits how many releases a series of failed deployments keeps stored.
+/// Maximum number of fallback releases in a probation. The limit keeps a series of failed deployments from
+/// retaining ever more releases.
 const MAX_ALTERNATIVES: usize = 10;
-/// Minimum length of a probation. Its limits are stricter than a deployment's, and it needs this long to apply them.
+/// Minimum length of a probation. A probation has stricter failure thresholds than a deployment, and needs
+/// this much time to check them.
 const MIN_PROBATION: Millis = 30_000;
 
 impl ApplyContext<'_> {
@@ -42,7 +45,7 @@ impl ApplyContext<'_> {
         if was_bad != verdict.is_bad() {
             probation.since = now;
         }
-        // Once the release has recovered, the rollback to it is no longer undone.
+        // Once the release has recovered, a later failure must not undo the rollback that made it current.
         probation.may_return &= verdict.is_bad();
         self.extend_probation(environment)
     }
@@ -56,8 +59,8 @@ impl ApplyContext<'_> {
         Some(())
     }
 
-    /// Makes `to` the current release, because `from` has failed. The two are equal if a failed deployment's release
-    /// stays.
+    /// Makes `to` the current release, because `from` has failed. `from` equals `to` if the release of a
+    /// failed deployment keeps running.
     pub(crate) fn retarget(
         &mut self,
         from: ReleaseId,
@@ -73,8 +76,8 @@ impl ApplyContext<'_> {
         // cause there.
         let deployment = self.state.deployments_of(id).find(|d| d.started_at.is_some()).map(|d| d.id);
 
-        // A release whose rollout was superseded halfway does not become an alternative, because nobody wants it any
-        // more.
+        // Do not keep `from` as a fallback if a newer deployment superseded its rollout halfway, because
+        // nobody wants that release any more.
         let is_abandoned = self.state.verdict(from) == ReleaseVerdict::Unproven
             && active.is_some_and(|d| d.to == from && !d.is_rollback() && d.watch_until.is_none());
         let target = self.with_values_of(from, to, deployment).unwrap_or(to);
@@ -113,8 +116,8 @@ impl ApplyContext<'_> {
         Some(())
     }
 
-    /// Makes the release of a successful deployment the current one. It goes on probation unless it has already
-    /// passed.
+    /// Makes a deployment's release the current release. Starts a probation, unless the release's verdict is
+    /// already `Good`.
     pub(in crate::apply) fn make_current(&mut self, id: DeploymentId) -> Option<()> {
         let Deployment { environment, to: release, watch_until, .. } = *self.state.deployments.get(&id)?;
         if !self.format.has_verdicts() || self.state.verdict(release) == ReleaseVerdict::Good {
@@ -129,7 +132,8 @@ impl ApplyContext<'_> {
         Some(())
     }
 
-    /// Makes `release` current, and the previous one an alternative. `ended` is the deployment that led to this.
+    /// Makes `release` current and starts its probation, with the previous release as a fallback. `ended` is
+    /// the deployment whose end caused the change, if any.
     fn begin_probation(
         &mut self,
         id: EnvironmentId,
@@ -206,7 +210,8 @@ impl ApplyContext<'_> {
         Some(())
     }
 
-    /// Records a manual rollback to `target`, by rejecting every other release that runs or is being rolled out.
+    /// Records a manual rollback to `target`. Every other release that is running or being rolled out gets
+    /// the verdict `Rejected`.
     pub(crate) fn reject_others(
         &mut self,
         id: EnvironmentId,
@@ -233,7 +238,7 @@ impl ApplyContext<'_> {
         Some(())
     }
 
-    /// Prepares the traffic analysis of a deployment that begins.
+    /// Prepares the traffic analysis at the start of a deployment.
     pub(in crate::apply) fn begin_analysis(&mut self, id: DeploymentId) -> Option<()> {
         let deployment = self.state.deployments.get_mut(&id).filter(|_| self.format.has_verdicts())?;
         let environment = self.state.environments.get_mut(&deployment.environment)?;
@@ -244,8 +249,8 @@ impl ApplyContext<'_> {
             deployment.traffic.restart();
             deployment.traffic.baseline = SmallMap::default();
         }
-        // Treat the target of a manual rollback like a new release: it must pass again, and no earlier release
-        // replaces it automatically.
+        // Treat the target of a manual rollback like a new release: it must pass a watch period again, and it
+        // is not automatically replaced by an earlier release.
         if deployment.is_rollback() && deployment.build_failure.is_none() {
             let target = deployment.to;
             let verdict = |id: &ReleaseId| self.state.releases.get(id).map(|release| release.verdict);

@@ -19,8 +19,9 @@ impl ApplyContext<'_> {
             self.state.active_deployment(environment).filter(|d| d.id == id && d.watches_error_lines())?;
         let previous = deployment.usual_error_lines.get(&process).copied();
         let is_new = worker.release == deployment.to && worker.deployment == Some(id);
-        // The lines of old workers set the baseline. So do lines during a database failover, because they stay in the
-        // counted window afterwards.
+        // Use the error lines of old workers as the baseline. Also raise the baseline for lines that are
+        // logged during a database failover, because nodes keep counting them for a while after the failover
+        // ends.
         if !is_new || failover::affects(self.state, environment, self.state.clock) {
             let deployment = self
                 .state

@@ -340,7 +340,8 @@ impl ApplyContext<'_> {
         let low_disk_nodes = &mut self.state.notifications.low_disk_nodes;
         let nodes = &self.state.nodes;
         low_disk_nodes.retain(|id| nodes.contains_key(id));
-        // Clear the flag only well above the threshold, to avoid repeated notifications.
+        // Clear the low-disk flag only when free space is well above the threshold, to avoid repeated
+        // notifications.
         if free_bytes >= disk::low_threshold(facts.disk_size) * 3 / 2 {
             low_disk_nodes.remove(&node);
         } else if disk::is_low(facts) && low_disk_nodes.insert(node) {

@@ -34,8 +34,8 @@ impl ApplyContext<'_> {
     }
 
     fn record_problems(&mut self, changes: &BTreeMap<String, Option<ProblemRecord>>) -> ApplyResult {
-        // Group the problems into shared notifications, because one cause can lead to many, such as one for each name
-        // of a certificate.
+        // Group related problems into one notification, because a single cause can produce many problems. For
+        // example, a failing certificate produces one for each of its names.
         let mut groups = BTreeMap::<_, Vec<ProblemNotice>>::new();
         for (key, record) in changes {
             let old = match record {
@@ -46,7 +46,8 @@ impl ApplyContext<'_> {
             let (topic, notice) = match (old.and_then(|record| record.notice), new) {
                 (None, Some(notice)) if notice.is_warning => (Topic::Warning, notice),
                 (None, Some(notice)) => (Topic::Problem, notice),
-                // Do not report the end of a warning, because it also ends when it turns into a problem.
+                // Send `Resolved` only for problems, not for warnings. A warning may have ended because it
+                // turned into a problem.
                 (Some(notice), None) if !notice.is_warning => (Topic::Resolved, notice),
                 _ => continue,
             };

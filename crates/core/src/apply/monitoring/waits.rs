@@ -1,4 +1,4 @@
-//! Stores when each wait began, and reports the waits that have become problems.
+//! Records when each [wait](crate::waits) began, and sends a notification when a wait becomes a problem.
 
 use crate::apply::ApplyContext;
 use crate::model::{TargetEvent, WaitRecord, WaitSubject};

@@ -70,7 +70,8 @@ impl ApplyContext<'_> {
             job.skipped_span = Some((job.handled_until, due_at));
         }
         job.handled_until = due_at;
-        // Skip a due time that already has a run, which can happen after a rewind.
+        // Do not queue a second run for the same due time. A due time can come up twice after `Rewind` has
+        // moved the schedule back.
         if can_rewind && job.runs.iter().any(|run| run.due_at == due_at && run.requested_by.is_none()) {
             return;
         }

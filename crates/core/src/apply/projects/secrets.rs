@@ -153,7 +153,8 @@ impl ApplyContext<'_> {
     }
 }
 
-/// Returns a release's value of a secret, unless it has none or the value comes from `temps.toml`.
+/// Returns the value that a release uses for a secret. Returns `None` if there is no value, or if it comes
+/// from `temps.toml`.
 fn running_secret(release: &Release, name: &str) -> Option<NewSecret> {
     let value = release.value(name).filter(|value| release.spec.variables.get(name) != Some(value))?;
     let form = if release.files.contains_key(name) { SecretForm::File } else { SecretForm::Variable };
@@ -209,7 +210,8 @@ pub(crate) fn has_stale_build_secrets(state: &ClusterState, release: &Release) -
     })
 }
 
-/// Returns whether a new build would get other addresses through its derived variables.
+/// Returns whether the release's image was built with outdated addresses: a new build would get different
+/// values from its derived variables.
 pub(in crate::apply) fn has_stale_build_addresses(state: &ClusterState, release: &Release) -> bool {
     let Source::Build { options, .. } = &release.source else { return false };
     let (environment, spec) = (state.environments.get(&release.environment), &*release.spec);

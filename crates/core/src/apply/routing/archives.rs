@@ -93,7 +93,8 @@ impl ApplyContext<'_> {
         true
     }
 
-    /// Ends the comparison of a release's home page with that of its predecessor.
+    /// Clears the previous release's home page status, so that an error on this release's home page no longer
+    /// causes a rollback.
     pub(in crate::apply) fn accept_home_page(&mut self, release: ReleaseId) -> Option<()> {
         let id = self.state.releases.get(&release)?.environment;
         self.state.environments.get(&id)?.archives.get(&release)?.previous_home_status?;
@@ -134,8 +135,8 @@ impl ApplyContext<'_> {
             archive.expires_at = Some(archive.expires_at.map_or(expires_at, |at| at.min(expires_at)));
             let is_collecting =
                 archive.content == ArchiveContent::Pending && running_releases.contains(release);
-            // Keep an archive that records a broken home page. The release may be tried again, and its home page is
-            // checked only once.
+            // Keep an archive that records a broken home page. The home page is checked only once, and the
+            // result is needed if the release is tried again.
             let is_evidence = archive.broken_home_page().is_some();
             rules.archive && (archive.stored().is_some() || is_collecting || is_evidence)
         });

@@ -8,8 +8,8 @@ use crate::model::{ClusterState, Environment, EnvironmentId};
 use crate::routing::domains::DomainOrigin;
 use crate::routing::{address, domains, host};
 
-/// Maximum length of the cluster's domain. A host name has at most 253 characters, and an environment's label with
-/// its dot may take 64 of them.
+/// Maximum length of the cluster's domain. A host name has at most 253 characters, and up to 64 of them are
+/// needed for an environment's subdomain label and the dot.
 const MAX_DOMAIN_LEN: usize = 189;
 
 impl ApplyContext<'_> {
@@ -51,7 +51,8 @@ impl ApplyContext<'_> {
             return Err(not_found(format!("former domain {name:?}")));
         }
         let mut previous_names = domains::names(self.state);
-        // Include the wildcard name, because the domain may have a wildcard certificate even if it has no addresses.
+        // Include the wildcard name, so that the domain's wildcard certificate is removed even if no
+        // environment uses the domain.
         previous_names.entry(format!("*.{name}")).or_default();
         let is_forgotten = |address: &String| host::parent(address) == name;
         self.state.former_domains.retain(|former| former != name);
@@ -63,11 +64,12 @@ impl ApplyContext<'_> {
         done()
     }
 
-    /// Drops the former addresses of an environment without routes, and gives it a new label if its default address
-    /// is taken.
+    /// Clears `former_hosts` for an environment without routes, and gives the environment a new subdomain
+    /// label if its default host name is taken.
     ///
-    /// An environment claims no names before its first deployment, or after that has failed, so other environments
-    /// may have taken its addresses. Its next deployment must not receive their requests.
+    /// An environment reserves no host names until its first deployment, or after that deployment has failed.
+    /// Other environments may have taken the names meanwhile, and this environment must not receive their
+    /// requests.
     pub(in crate::apply) fn drop_unclaimed_hosts(&mut self, id: EnvironmentId) {
         let state = &*self.state;
         let Some(environment) = state
@@ -144,8 +146,8 @@ fn check_addresses_are_free(state: &ClusterState, domain: &str) -> Result<(), Re
             let problem = format!("would become the address of {}", describe(environment.id));
             return Err(conflict(&address, owner, &problem));
         }
-        // Refuse an address that another project's uploaded certificate covers, because that project has the private
-        // key.
+        // Refuse a host name that is covered by another project's uploaded certificate, because that project
+        // has the private key and could impersonate the host.
         let uploader = certificate_for(&address)
             .and_then(|(_, certificate)| state.environments.get(&certificate.environment?));
         if !is_kept

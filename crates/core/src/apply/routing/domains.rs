@@ -119,8 +119,9 @@ impl ApplyContext<'_> {
         done()
     }
 
-    /// Cleans up after some of `previous_names` were removed. Deletes their orders and certificates, and the
-    /// certificates that were uploaded for the `deleted` environment, unless a remaining name needs them.
+    /// Deletes the certificate orders and certificates of those `previous_names` that no longer exist. Also
+    /// deletes the certificates that were uploaded for the `deleted` environment. Certificates that a
+    /// remaining name needs are kept.
     pub(crate) fn release_certificates(
         &mut self,
         previous_names: DomainOwners,

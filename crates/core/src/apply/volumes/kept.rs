@@ -1,4 +1,5 @@
-//! Records what nodes report about data that no current volume holds, and adopts or removes kept volumes.
+//! Records nodes' reports about data outside the current volumes. Also handles requests to adopt a kept
+//! volume (copy its data into an application's volume) or to remove it.
 
 use super::super::{ApplyContext, ApplyResult, done, not_found, unchanged};
 use crate::command::{DataReport, Rejection};
@@ -9,8 +10,8 @@ use crate::model::{
 };
 use crate::volumes::prepare;
 
-/// Tolerance for early deletions, because a node's reading of the cluster clock may be slightly ahead of the
-/// leader's.
+/// A kept volume that is deleted at most this long before its expiry is not reported as deleted early. The
+/// margin is needed because a node's reading of the cluster clock may be slightly ahead of the leader's.
 const EXPIRY_MARGIN: Millis = 60_000;
 
 impl ApplyContext<'_> {
@@ -47,7 +48,8 @@ impl ApplyContext<'_> {
         Some(())
     }
 
-    /// Adds the warnings that a deployment's timeline does not have yet.
+    /// Adds warnings about data outside `[volumes]` to a deployment's timeline. Skips warnings that are
+    /// already there.
     pub(in crate::apply) fn warn_about_unsaved_data(&mut self, id: DeploymentId) {
         let state = &*self.state;
         let Some(release) = state.release(state.deployments.get(&id).map(|d| d.to)) else { return };
@@ -152,8 +154,8 @@ impl ApplyContext<'_> {
             .ok_or_else(|| not_found(format!("kept volume {id} in project {project:?}")))
     }
 
-    /// Returns the environment and the name of the volume that a kept volume is adopted into. Only the environment
-    /// that wrote the data qualifies, and not a later one with the same name.
+    /// Returns the environment and the name of the volume that receives a kept volume's data. The environment
+    /// must be the same one that wrote the data, not a later environment with the same name.
     fn adoption_target(
         &self,
         kept: &KeptVolume,

@@ -1,4 +1,5 @@
-//! Records a change of the password for volume backups, and which locations already use it.
+//! Records a change of the password for volume backups, and tracks which backup locations already use the new
+//! password.
 
 use std::sync::Arc;
 

@@ -358,8 +358,8 @@ impl ApplyContext<'_> {
         done()
     }
 
-    /// Records the volume backups that a restore has found. After a recovery, the state lacks those that are newer
-    /// than the cluster's backup.
+    /// Records the volume backups that a restore found in the repository. After a cluster recovery, the state
+    /// does not list volume backups that were made after the cluster backup.
     fn record_unknown_backups(&mut self, id: EnvironmentId, place: &BackupPlace, snapshots: &[Snapshot]) {
         let Some(set) = self.state.volumes.get_mut(&id).filter(|_| self.format.records_found_backups())
         else {

@@ -56,8 +56,8 @@ pub struct AuditEntry {
     pub kind: ActorKind,
     #[serde(rename = "by")]
     pub actor: String,
-    /// ID of the token or user, which distinguishes it from a later one with the same name. Recorded from log format
-    /// 21. It only affects how long the entry is kept, and is not part of the hash.
+    /// ID of the token or user, to tell apart actors that had the same name at different times. Recorded
+    /// since log format 21. The ID only affects how long the entry is kept, and is not part of the hash.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub actor_id: Option<u64>,
     /// Network address of the actor, if known.
@@ -74,26 +74,28 @@ pub struct AuditEntry {
     pub hash: String,
 }
 
-/// The most recent entries of the audit log, and each actor's share of the older ones.
+/// The audit log. It keeps the most recent entries, plus a limited number of older entries for each actor.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AuditLog {
     /// The newest entries by log index, as a chain without gaps. Stored in a shared map because the cluster
     /// state is cloned often.
     pub entries: SharedMap<Index, Arc<AuditEntry>>,
-    /// Hash that the oldest of `entries` chains to. Empty if that is the cluster's first entry.
+    /// Hash of the entry before the oldest one in `entries`. Empty if `entries` starts with the cluster's
+    /// first entry.
     #[serde(rename = "before")]
     pub base_hash: String,
     #[serde(rename = "forgotten")]
     pub pruned: u64,
-    /// Entries that have left `entries`, by log index.
+    /// Older entries that were moved out of `entries`, by log index.
     #[serde(default, skip_serializing_if = "SharedMap::is_empty")]
     pub older: SharedMap<Index, Arc<OlderAuditEntry>>,
-    /// Which of `older` belong to each actor.
+    /// For each actor, the indexes of that actor's entries in `older`.
     #[serde(default, skip_serializing_if = "SharedMap::is_empty")]
     pub shares: SharedMap<String, AuditShare>,
 }
 
-/// An entry that has left the chain. It stores the hash of its predecessor, which may have been pruned.
+/// An entry that was moved out of the hash chain. It stores its predecessor's hash, because the predecessor
+/// may have been pruned.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OlderAuditEntry {
     pub entry: Arc<AuditEntry>,
@@ -103,7 +105,7 @@ pub struct OlderAuditEntry {
 /// The older entries of one actor.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AuditShare {
-    /// Log index of the first entry that this share held.
+    /// Log index of the first entry that was ever added to `indexes`.
     pub since: Index,
     /// Oldest first, and never empty.
     pub indexes: VecDeque<Index>,

@@ -148,7 +148,7 @@ pub struct SecondFactor {
 }
 
 impl SecondFactor {
-    /// Returns the reason why no code is accepted at cluster time `now`, if there is one.
+    /// Returns an error message if the second factor is locked at cluster time `now`.
     #[must_use]
     pub fn lockout(&self, now: Millis) -> Option<String> {
         let seconds = self.locked_until.saturating_sub(now).div_ceil(1_000);

@@ -34,7 +34,7 @@ pub enum BackupTarget {
 }
 
 impl BackupTarget {
-    /// Whether two targets differ at most in how they are accessed.
+    /// Returns whether two targets point to the same location, even if their access settings differ.
     #[must_use]
     pub fn has_same_location(&self, other: &Self) -> bool {
         match (self, other) {
@@ -47,7 +47,7 @@ impl BackupTarget {
     }
 }
 
-/// Writes the location as users give it, without the endpoint and the keys.
+/// Formats the location as users type it, without the endpoint and the access keys.
 impl fmt::Display for BackupTarget {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
@@ -73,8 +73,8 @@ pub struct SavedBackup {
     pub is_write_only: bool,
 }
 
-/// What a backup of the cluster gives access to. Backups of databases and volumes can only be restored with a cluster
-/// backup that has their keys and locations.
+/// Lists the data that can be recovered with a cluster backup. Database and volume backups can only be
+/// restored with a cluster backup that contains their keys and locations.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BackupContents {
     /// The last log entry in the backup.
@@ -85,13 +85,13 @@ pub struct BackupContents {
     pub databases: BTreeMap<ProjectId, String>,
     /// The destination from which each environment's volumes would be restored.
     pub volumes: BTreeMap<EnvironmentId, String>,
-    /// The [`crate::model::Database::repository`] of each database that has a restorable moment in its destination.
+    /// The [`crate::model::Database::repository`] of each database that can be restored from its destination.
     #[serde(default)]
     pub repositories: BTreeMap<ProjectId, Millis>,
     /// The live release of each environment whose images are sent to a destination.
     #[serde(default)]
     pub releases: BTreeMap<EnvironmentId, ReleaseId>,
-    /// The deployments that are live, but whose release command is still to come.
+    /// The deployments that are live, but whose release command has not finished yet.
     #[serde(default)]
     pub pending_migrations: BTreeSet<DeploymentId>,
 }
@@ -105,14 +105,15 @@ pub struct OffsiteImages {
     pub check_request: Index,
     /// Set while images cannot be saved.
     pub failure: Option<BackupFailure>,
-    /// Since when an image has been missing while no upload has succeeded, on the cluster clock. Each backup of the
-    /// cluster updates it, so it is set even if the uploads never begin.
+    /// Cluster time since which an image has been missing from the destination without any upload succeeding.
+    /// Each cluster backup updates this field, so it is set even if the uploads never begin.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub missing_since: Option<Millis>,
     /// The wall-clock time of the last successful upload or check of all images.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub completed_at: Option<Millis>,
-    /// The package of Temps that the destination has, or why it has none of the leader's version.
+    /// The Temps package that is saved in the destination, or the reason why the leader's version could not
+    /// be saved.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub package: Option<Result<SavedPackage, String>>,
 }
@@ -121,14 +122,14 @@ pub struct OffsiteImages {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SavedPackage {
     pub version: String,
-    /// As Debian names it.
+    /// The Debian architecture name, such as `amd64`.
     pub architecture: String,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SavedImage {
     pub artifact: Artifact,
-    /// Since when no recovery has needed the image, on the cluster clock.
+    /// Cluster time since which the image is no longer needed for a recovery. `None` while it is needed.
     pub unneeded_since: Option<Millis>,
 }
 
@@ -165,7 +166,8 @@ pub struct BackupDestination {
     /// Whether volumes and new databases use this destination unless they name one.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_default: bool,
-    /// Whether an admin has declared that the key cannot read, so that backups are not read back.
+    /// Whether an admin has declared that the access key has no read permission. If so, backups are not read
+    /// back to verify them.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_write_only: bool,
     /// When the destination got its current location, in Unix milliseconds. Earlier backups may be elsewhere.
@@ -176,7 +178,8 @@ pub struct BackupDestination {
 }
 
 impl BackupDestination {
-    /// Whether a recovery could not use the key, although nobody has declared it write-only.
+    /// Returns whether the destination denied reading the last backup, although it is not declared
+    /// write-only. A recovery with the same access key would fail.
     #[must_use]
     pub fn is_unreadable(&self) -> bool {
         !self.is_write_only && self.last.as_ref().is_some_and(|backup| backup.is_write_only)

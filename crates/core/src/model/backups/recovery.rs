@@ -12,8 +12,8 @@ use crate::model::id::{DeploymentId, EnvironmentId, Index, Millis, NodeId, Proje
 pub struct RecoveryKey {
     /// The age recipient (`age1…`) that backups are encrypted to.
     pub recipient: String,
-    /// The key that verifies the recovery key's signatures, in hex. It is a secret, because a backup proves its origin
-    /// by containing it.
+    /// The public key that verifies the recovery key's signatures, in hex. It must be kept secret, because a
+    /// backup is accepted as authentic if it contains this key.
     pub verifier: String,
     /// When the key was set, in Unix milliseconds. For display only.
     #[serde(rename = "set")]
@@ -59,11 +59,13 @@ pub struct RecoveryRecord {
     pub cancelled_deployments: BTreeSet<DeploymentId>,
     /// The deployments whose release command may or may not have run before the loss.
     pub pending_migrations: BTreeSet<DeploymentId>,
-    /// The applications whose previous release has no image.
+    /// The applications that cannot be rolled back, because the image of their previous release was lost.
     pub lost_rollbacks: BTreeSet<EnvironmentId>,
-    /// Describes each place outside volumes where an application had written data.
+    /// One description for each path outside `[volumes]` where an application had written data, which is now
+    /// lost.
     pub lost_container_data: Vec<String>,
-    /// Whether previews were lost, or databases of previews that kept their backups in the cluster.
+    /// Whether the recovery lost any previews, or any preview databases whose backups were stored inside the
+    /// cluster.
     pub has_lost_previews: bool,
 }
 
@@ -91,7 +93,7 @@ pub enum RecoveredVolumes {
     Pending,
     /// Restored from a backup that was made at this wall-clock time.
     Restored(Millis),
-    /// An operator has accepted empty volumes.
+    /// An operator has chosen to start the application with empty volumes.
     GivenUp,
 }
 

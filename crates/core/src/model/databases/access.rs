@@ -9,21 +9,21 @@ use crate::model::id::{EnvironmentId, Index};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DatabaseAccess {
-    /// The roles besides the owner for which a URL has been issued.
+    /// The roles, other than the owner, for which a URL has been issued.
     pub roles: BTreeSet<DatabaseRole>,
-    /// The links of each environment besides the one in [`crate::model::Database::links`].
+    /// Each environment's older links. Its newest link is in [`crate::model::Database::links`].
     pub further_links: BTreeMap<EnvironmentId, Vec<DatabaseLink>>,
-    /// How often the URLs have been rotated. Each generation has its own logins.
+    /// Number of password rotations so far. Each rotation creates a new generation of logins.
     pub generation: u32,
     pub rotation: Option<Rotation>,
-    /// The index of the log entry that last changed which logins must work.
+    /// Index of the log entry that last changed the set of valid logins.
     pub revision: Index,
     /// Whether the pools reset each session after its transaction. It stays set after the pooled links are removed,
     /// because their URLs may still be in use.
     pub resets_sessions: bool,
 }
 
-/// The privileges of a URL.
+/// The database role that a connection URL acts as. It determines the URL's privileges.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum DatabaseRole {
@@ -38,7 +38,7 @@ pub enum DatabaseRole {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Rotation {
     pub stage: RotationStage,
-    /// Whether the old passwords are revoked although applications still have them.
+    /// Whether to revoke the old passwords without waiting for applications to switch to the new ones.
     pub is_immediate: bool,
 }
 

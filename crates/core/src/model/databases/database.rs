@@ -1,4 +1,4 @@
-//! Managed databases. Each is a project whose environments the cluster creates.
+//! Managed databases. Each database is a project, and the cluster itself creates that project's environments.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -12,8 +12,8 @@ use crate::model::id::{CopyId, EnvironmentId, Index, InstanceId, Millis, NodeId,
 use crate::model::records::{MAX_GROUPS, Record};
 use crate::model::redacted::Redacted;
 
-/// The record of a database, with everything that planning and routing depend on. What changes every second is in the
-/// [`crate::model::DatabaseStore`].
+/// A managed database, with all the state that planning and routing depend on. Frequently changing state is
+/// in [`crate::model::DatabaseStore`] instead.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Database {
     pub id: ProjectId,
@@ -27,8 +27,8 @@ pub struct Database {
     pub last_copy: CopyId,
     /// The copy that holds the leader lock.
     pub lock_holder: Option<CopyId>,
-    /// The copies that may take the leader lock. They have every confirmed write, or with Valkey all but those of the
-    /// last few seconds.
+    /// The copies that may take the leader lock. With PostgreSQL, they have every confirmed write. With
+    /// Valkey, they may lack the writes of the last few seconds.
     pub promotable: BTreeSet<CopyId>,
     /// `None` until the database has run for the first time.
     pub last_primary: Option<CopyId>,
@@ -44,7 +44,8 @@ pub struct Database {
     pub links: BTreeMap<EnvironmentId, DatabaseLink>,
     #[serde(default, skip_serializing_if = "crate::model::is_default")]
     pub access: DatabaseAccess,
-    /// The pools that get no new connections, each with the last instance that may be its client.
+    /// The connection pools that get no new connections. Each value is the highest ID of an instance that may
+    /// still use the pool.
     #[serde(default, skip_serializing_if = "crate::model::is_default")]
     pub retired_pools: BTreeMap<EnvironmentId, InstanceId>,
     /// Set by the first link. A database never serves both previews and permanent environments.
@@ -56,23 +57,24 @@ pub struct Database {
     /// Whether a problem has been reported since the database was last free of problems.
     pub is_degraded: bool,
     pub is_removed: bool,
-    /// The highest earlier `max_connections`. Copies inherit this value from their primaries, and need the shared
-    /// memory for it.
+    /// The highest value that `max_connections` had in the past. Copies inherit this value from their
+    /// primaries, so they still need enough shared memory for it.
     #[serde(default, skip_serializing_if = "crate::model::is_default")]
     pub peak_connections: u64,
-    /// Identifies the repository in the bucket: 0, or the wall-clock time of the recovery that began it.
+    /// Identifies the backup repository in the bucket. It is 0 for the first repository. A recovery starts a
+    /// new repository, whose ID is the wall-clock time of that recovery.
     #[serde(default, skip_serializing_if = "crate::model::is_default")]
     pub repository: Millis,
     /// The repositories that recoveries have restored from, oldest first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub former_repositories: Vec<FormerRepository>,
-    /// Counts how often a copy of Valkey has taken the lock. Reports from an earlier epoch are refused.
+    /// Incremented each time a Valkey copy takes the leader lock. Reports from an earlier epoch are rejected.
     #[serde(default, skip_serializing_if = "crate::model::is_default")]
     pub epoch: u64,
 }
 
-/// The repository from which a recovery has restored a database. Nothing writes to it again, so a recovery can be
-/// rehearsed and repeated.
+/// A backup repository from which a recovery has restored a database. It is never written to again, so a
+/// recovery can be rehearsed and repeated.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FormerRepository {
     /// See [`Database::repository`].
@@ -101,7 +103,8 @@ pub struct DatabaseSettings {
     /// Whether Valkey evicts keys when it is full, and has neither files nor backups.
     #[serde(default, skip_serializing_if = "crate::model::is_default")]
     pub is_cache: bool,
-    /// Never changes, and a restore inherits it. `None` before log format 22; use [`Self::platform`].
+    /// The versions that the database's files depend on. They never change, and a restored database inherits
+    /// them. `None` before log format 22, so read it through [`Self::platform`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub recorded_platform: Option<DatabasePlatform>,
 }
@@ -148,7 +151,8 @@ pub enum DatabasePart {
     Pool(NodeId),
     /// The repository of the backups.
     Backups,
-    /// A node's second pool. The two alternate, so that a pool with a new image can start beside the old one.
+    /// A node's second connection pool. Updates alternate between the two pools, so that a pool with a new
+    /// image can start while the old pool still runs.
     AlternatePool(NodeId),
 }
 
@@ -168,9 +172,10 @@ pub struct Switchover {
 pub enum SwitchStage {
     /// The target becomes the synchronous standby, and the primary makes a checkpoint.
     Preparing,
-    /// The pools let open transactions finish, and hold new ones. Valkey's primary closes its clients' connections.
+    /// The pools let open transactions finish, and make new transactions wait. With Valkey, the primary
+    /// closes its clients' connections.
     Pausing,
-    /// The copies exchange their roles.
+    /// The primary and the target standby swap roles.
     Switching,
 }
 
@@ -190,7 +195,8 @@ pub struct DatabaseLink {
     pub is_inferred: bool,
 }
 
-/// The database from whose backups another one is restored. A recovered database is its own origin.
+/// The source database of a restore. After a cluster recovery, a database is restored from its own backups,
+/// so it is its own origin.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DatabaseOrigin {
     pub id: ProjectId,
@@ -251,7 +257,8 @@ impl Database {
         self.primary() == Some(copy) || self.status_of(copy) == CopyStatus::Streaming
     }
 
-    /// Returns the standby that confirms each commit. With Valkey, it is one of those that may take over.
+    /// Returns the standby that confirms each commit. With Valkey, returns one of the standbys that may take
+    /// over.
     #[must_use]
     pub fn synchronous_standby(&self) -> Option<CopyId> {
         self.promotable.iter().copied().find(|id| self.status_of(*id) == CopyStatus::Streaming)
@@ -297,7 +304,7 @@ impl CopyId {
 }
 
 impl DatabasePart {
-    /// Returns the node whose applications the part serves, if it is a pool.
+    /// If this part is a connection pool, returns the node whose applications use the pool.
     #[must_use]
     pub fn pool_node(self) -> Option<NodeId> {
         match self {

@@ -1,4 +1,4 @@
-//! The programs that a managed database can run.
+//! The database engines that Temps can manage: PostgreSQL and Valkey.
 
 use serde::{Deserialize, Serialize};
 
@@ -34,7 +34,7 @@ impl DatabaseEngine {
         Self::ALL.into_iter().find(|engine| engine.name() == name)
     }
 
-    /// Returns the name in commands and in the API, which is also that of a copy's process.
+    /// Returns the engine's name in the CLI and the API. It is also the process name of a database copy.
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {
@@ -51,8 +51,8 @@ impl DatabaseEngine {
         }
     }
 
-    /// Returns the platform of databases that were created up to log format 22. The result must never change: a newer
-    /// platform for new databases needs a new log format.
+    /// Returns the platform of all databases that were created in log format 22 or earlier. The result must
+    /// never change. To give new databases a newer platform, add a new log format.
     #[must_use]
     pub fn original_platform(self) -> DatabasePlatform {
         match self {
@@ -61,8 +61,9 @@ impl DatabaseEngine {
         }
     }
 
-    /// Returns the revision of the program that this version of Temps puts into the image. It must rise whenever the
-    /// program's files change, so neither `apply` nor the planner may depend on it.
+    /// Returns the revision of the supervisor program that this Temps version puts into the database image.
+    /// Increase it whenever that program's files change. `apply` and the planner must not depend on it,
+    /// because it differs between Temps versions.
     #[must_use]
     pub fn program_revision(self) -> u32 {
         match self {
@@ -79,7 +80,7 @@ impl DatabaseEngine {
         }
     }
 
-    /// Returns the secret that gets the URL, unless a link names another.
+    /// Returns the default name of the secret in which a link stores the database URL.
     #[must_use]
     pub fn default_variable(self) -> &'static str {
         match self {

@@ -18,11 +18,12 @@ pub struct MigrationChecks {
     pub pending: BTreeSet<ProjectId>,
     /// The instance that rehearses the command.
     pub rehearsal: Option<InstanceId>,
-    /// The first report that ends the deployment, with the name of its database.
+    /// The first report that makes the deployment fail, with the name of the database that sent it.
     pub objection: Option<(String, MigrationReport)>,
     #[serde(default, skip_serializing_if = "crate::model::is_default")]
     pub attempt: RehearsalAttempt,
-    /// The reports of the pending databases whose old transactions the command waits for.
+    /// The reports of databases in `pending` that still have old transactions open. The command waits for
+    /// those transactions.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub open_transactions: BTreeMap<ProjectId, MigrationReport>,
     /// Whether `Closing` began because the command reached its timeout.
@@ -34,8 +35,8 @@ pub struct MigrationChecks {
     pub notes: Vec<String>,
 }
 
-/// Which attempt a rehearsal is in. It is repeated once if it has failed on a foreign key to a table whose rows were
-/// not copied.
+/// The current attempt of a rehearsal. A rehearsal is retried once if it violated a foreign key to a table
+/// whose rows were not copied.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum RehearsalAttempt {
@@ -44,25 +45,27 @@ pub enum RehearsalAttempt {
     /// The first attempt has failed. The stage `Judging` now only checks whether missing rows were the cause.
     Failed,
     MissedRows,
-    /// The second attempt, in which the scratch copies contain only the rows of migration tools.
+    /// The second attempt. The scratch copies now contain no rows, except in the bookkeeping tables of
+    /// migration tools.
     Second,
 }
 
-/// The stages of the checks, in order. Only a second attempt of the rehearsal goes back. Without a rehearsal, the
-/// checks begin with `Guarding`.
+/// The stages of the checks, in order. The stage only moves forward, except when the rehearsal is retried.
+/// Without a rehearsal, the checks begin with `Guarding`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum MigrationStage {
     /// Each primary copies its schema to a scratch server.
     #[default]
     Copying,
-    /// The command runs against the copies.
+    /// The release command runs against the scratch servers.
     Rehearsing,
-    /// Each primary checks the live release against its changed copy.
+    /// Each primary checks whether the live release would still work with the migrated schema on the scratch
+    /// server.
     Judging,
     /// Each primary creates the command's logins, waits for old transactions, and then watches the command's sessions.
     Guarding,
-    /// The command has exited or timed out, and each primary ends its sessions.
+    /// The command has exited or timed out, and each primary closes the command's sessions.
     Closing,
 }
 
@@ -90,7 +93,7 @@ pub enum MigrationOutcome {
     Refused,
     /// The rehearsal cannot be carried out.
     Unavailable,
-    /// The command's logins exist, but transactions that would hold it up are still open.
+    /// The command's logins exist, but the command must wait for open transactions that would block it.
     Waiting,
     /// The command's logins exist, and it may start.
     Guarded,
@@ -100,7 +103,7 @@ pub enum MigrationOutcome {
     Closed,
 }
 
-/// The live release's failures during a deployment, up to the start of the release command.
+/// Counts the live release's failures between the start of a deployment and the start of its release command.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CommandBaseline {
     pub failures: Ratio,

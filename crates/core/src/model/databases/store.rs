@@ -16,10 +16,10 @@ pub struct DatabaseStore {
     pub reports: BTreeMap<String, PartReport>,
     pub archive: WalArchiveStatus,
     pub backups: RepositoryStatus,
-    /// When the backups last got another destination, on the cluster clock.
+    /// When the backup destination last changed, on the cluster clock.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub backups_moved_at: Option<Millis>,
-    /// The last OOM kill since the memory limit was raised.
+    /// The last OOM kill. Cleared when the memory limit is raised.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub oom_kill: Option<OomKill>,
     /// The epoch and the replication offset of each copy of Valkey.
@@ -27,7 +27,8 @@ pub struct DatabaseStore {
     pub positions: BTreeMap<CopyId, (u64, u64)>,
 }
 
-/// The role of a copy of Valkey. A copy without the lock asks for it by reporting that it is the primary.
+/// A Valkey copy's report of its replication role. A copy requests the leader lock by reporting that it is
+/// the primary.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReplicationReport {
     /// The [epoch](crate::model::Database::epoch) in which the copy got this role.
@@ -60,7 +61,7 @@ pub struct PartReport {
     /// The [revision](crate::model::DatabaseAccess::revision) of the logins that a primary or a pool has applied.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub logins: Option<Index>,
-    /// A role of a link that the application has not created.
+    /// A role that a link refers to, but that the application has not created in the database.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub missing_role: Option<String>,
     /// The version of PostgreSQL or Valkey.
@@ -80,24 +81,26 @@ pub struct PartReport {
     /// The [revision](crate::model::DatabaseEngine::program_revision) of the part's program, or 0 before Temps 0.17.
     #[serde(skip_serializing_if = "crate::model::is_default")]
     pub revision: u32,
-    /// Whether this standby has found that its unattended primary has stepped down. The standby may still be
-    /// streaming from it.
+    /// Whether this standby has found that its primary has stepped down, even if it still streams from that
+    /// primary. It checks this only while the Temps server on the primary's node is not responding.
     #[serde(skip_serializing_if = "crate::model::is_default")]
     pub follows_standby: bool,
-    /// Describes the primary's invalid indexes and their repair. The text follows the database's name.
+    /// Describes the primary's invalid indexes and how to repair them. The text is displayed after the
+    /// database's name.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub invalid_indexes: Option<String>,
 }
 
-/// Which limits a primary is close to. Only flags are stored, because the measurements change too often for the log.
+/// Flags for the limits that a primary is close to. The measurements themselves are not stored, because they
+/// change too often for the replicated log.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Shortages {
     pub memory: bool,
     pub connections: bool,
-    /// Whether WAL waits too long to be archived.
+    /// Whether WAL archiving has fallen too far behind.
     pub archive: bool,
-    /// Whether a followed import applies no changes.
+    /// Whether an import that replicates from another server has stopped applying changes.
     pub import: bool,
 }
 

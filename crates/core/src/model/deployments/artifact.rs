@@ -134,7 +134,8 @@ impl Source {
         if let Source::Build { options, .. } = self { options.last_rebuild } else { None }
     }
 
-    /// Returns the source as a release stores it. Its build uses the cache that was started by `last_rebuild`.
+    /// Returns the source in the form that a release stores. Building it uses only cache layers from the
+    /// rebuild `last_rebuild` or later.
     pub(crate) fn with_last_rebuild(&self, last_rebuild: Option<ReleaseId>) -> Self {
         let mut source = self.clone();
         if let Source::Build { options, .. } = &mut source {

@@ -85,7 +85,7 @@ pub enum Cause {
     /// The release command would harm the application or has harmed it, or its rehearsal could not run.
     Migration {
         reason: String,
-        /// The evidence, and what to do.
+        /// Lines that show the evidence and tell the user what to do.
         details: Vec<String>,
         /// Last lines of the command's output.
         log_tail: Vec<String>,
@@ -105,7 +105,7 @@ pub enum Cause {
         /// Total number of requests during the deployment.
         requests: u64,
     },
-    /// The home page responds with a server error, and did not in the previous release.
+    /// The home page responds with a server error, although it worked in the previous release.
     HomePage { status: u16, previous_status: u16 },
     /// A worker logs far more errors than before, and `rollback.on_worker_errors` is set.
     WorkerErrors { jump: ErrorJump },
@@ -168,7 +168,7 @@ impl Cause {
         }
     }
 
-    /// Returns the lines that explain the description.
+    /// Returns additional lines to display below the cause's description.
     #[must_use]
     pub fn details(&self) -> &[String] {
         if let Cause::Migration { details, .. } = self { details } else { &[] }

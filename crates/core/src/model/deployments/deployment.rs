@@ -137,8 +137,8 @@ pub struct Deployment {
     pub id: DeploymentId,
     pub environment: EnvironmentId,
     pub kind: DeploymentKind,
-    /// The release that a rollback restores. It is the one that was live when the deployment started, unless that has
-    /// failed.
+    /// The release to restore if this deployment is rolled back. Normally this is the release that was live
+    /// when the deployment started, but it can be another one if that release has failed.
     pub from: Option<ReleaseId>,
     /// The release being deployed.
     pub to: ReleaseId,
@@ -212,21 +212,22 @@ pub struct Deployment {
     /// Whether an operator has ended the watch period.
     #[serde(default, skip_serializing_if = "crate::model::is_default")]
     pub is_promoted: bool,
-    /// Whether `to` is a copy of the rollback's target, with the secrets that have been rotated since.
+    /// Whether `to` is a copy of the rollback's target that keeps the current values of rotated secrets.
     #[serde(default, skip_serializing_if = "crate::model::is_default")]
     pub keeps_secrets: bool,
     #[serde(default, skip_serializing_if = "crate::model::is_default")]
     pub incidents: crate::model::Incidents,
-    /// Set while the end of the deployment waits for the last counts.
+    /// Set while the deployment waits for the edges' final request counts before it ends.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub final_reports: Option<ReportRequest>,
-    /// The nodes whose counts are incomplete.
+    /// The nodes whose request counts are incomplete.
     #[serde(default, skip_serializing_if = "crate::model::is_default")]
     pub uncounted_nodes: BTreeSet<NodeId>,
     /// The baseline of error lines for each worker process. Kept until the deployment ends.
     #[serde(default, skip_serializing_if = "crate::model::is_default")]
     pub usual_error_lines: SmallMap<String, ErrorLines>,
-    /// The first worker whose error lines exceeded the baseline. A conclusive jump replaces an inconclusive one.
+    /// The first new worker that logged far more error lines than the baseline. If that finding is
+    /// inconclusive, a later conclusive one replaces it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub error_jump: Option<Box<ErrorJump>>,
 }
@@ -244,7 +245,8 @@ impl Deployment {
         matches!(self.kind, DeploymentKind::Rollback { .. })
     }
 
-    /// Returns whether the error lines of workers can still change the deployment.
+    /// Returns whether reports of workers' error lines are still needed. They are needed until a conclusive
+    /// jump is recorded.
     #[must_use]
     pub fn watches_error_lines(&self) -> bool {
         self.error_jump.as_ref().is_none_or(|jump| !jump.is_conclusive())
@@ -261,20 +263,22 @@ impl Deployment {
         self.phase == Phase::Releasing || self.phase == Phase::Watching && self.contracts_schema
     }
 
-    /// Returns the checks around the release command, while they are under way.
+    /// Returns the release command's migration checks (rehearsal and lock guard), if they are in progress.
     #[must_use]
     pub fn open_checks(&self) -> Option<&crate::model::MigrationChecks> {
         self.migration.as_deref().filter(|_| self.is_in_command_phase())
     }
 
-    /// Whether a pause keeps the release command from starting after its checks. No deadline applies meanwhile.
+    /// Returns whether the deployment is paused after any rehearsal, but before its release command starts.
+    /// No deadline applies during such a pause.
     pub(crate) fn is_paused_before_command(&self) -> bool {
         self.paused_by.is_some()
             && self.command_instance.is_none()
             && self.open_checks().is_some_and(|checks| !checks.stage.is_rehearsal())
     }
 
-    /// Returns the instance of the release command, or before it that of its rehearsal.
+    /// Returns the instance that runs the release command. If the command has not started, returns the
+    /// instance of its rehearsal.
     pub(crate) fn command_or_rehearsal(&self) -> Option<InstanceId> {
         self.command_instance.or_else(|| self.migration.as_ref()?.rehearsal)
     }

@@ -6,11 +6,12 @@ use crate::model::id::{Index, Millis, NodeId, ReleaseId};
 use crate::model::routing::traffic::{BaselineTraffic, ReleaseCounts, TrafficStats};
 use crate::model::small_map::SmallMap;
 
-/// How long a node may take to send its first and its final traffic report. After that, the receipt notes that counts
-/// are missing.
+/// Timeout for a node's first and final traffic reports. If a report is later than this, the deployment's
+/// summary says that counts are missing.
 pub const REPORT_TIMEOUT: Millis = 4_000;
 
-/// Asks every edge for its final counts. An edge sends them when it acknowledges the routing table at `index`.
+/// A request to every edge for its final traffic counts. An edge sends the counts when it acknowledges the
+/// routing table at `index`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReportRequest {
     pub index: Index,
@@ -55,7 +56,8 @@ impl DeploymentTraffic {
         report.since(Some(&previous))
     }
 
-    /// Whether counts are missing before a report, because the node's first report is late or its edge has crashed.
+    /// Returns whether some of a node's requests before `report` were not counted. This happens if the node's
+    /// first report is late, or if its edge has crashed.
     pub(crate) fn has_gap_before(&self, node: NodeId, report: &TrafficStats, elapsed: Millis) -> bool {
         self.latest.get(&node).map_or(elapsed > REPORT_TIMEOUT, |previous| report.is_reset_since(previous))
     }

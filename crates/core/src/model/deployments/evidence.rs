@@ -23,11 +23,11 @@ const MAX_POINTS_PER_SAMPLE: u64 = 4_000;
 const MAX_POINTS: u64 = 20_000;
 /// A score at or above this makes a release suspect.
 const SUSPECT_POINTS: u64 = 3_000;
-/// How long a release must have been suspect before its score can be a breach. This tolerates a blip of five seconds,
-/// plus the time that nodes need to report it.
+/// How long a release must have been suspect before its score can reach the breach threshold. This tolerates
+/// a five-second burst of failures, plus the time that nodes need to report it.
 const BLIP_TIME: Millis = 7_000;
-/// Decides when failures have ended: after a run of successes in which the earlier failure rate predicts this many
-/// failures.
+/// Threshold for deciding that failures have ended. They have ended once a run of good requests is so long
+/// that this many of them would have failed at the earlier failure rate.
 const MISSING_FAILURES: u64 = 10;
 /// A rate of 100%, in parts per million.
 pub const MILLION: u64 = 1_000_000;
@@ -41,7 +41,7 @@ pub struct Ratio {
 }
 
 impl Ratio {
-    /// Removes up to `count` cases from both the count and the total.
+    /// Subtracts `count` from both the count and the total. Subtracts at most `self.count`.
     pub(crate) fn without(self, count: u64) -> Self {
         let count = count.min(self.count);
         Self { count: self.count - count, total: self.total.saturating_sub(count) }
@@ -130,8 +130,8 @@ impl Score {
         self.observed.add(pair);
     }
 
-    /// Caps the score below a breach if the failures have only just begun, or have already ended. The capped score is
-    /// still high, so failures that continue or return cause a breach at once.
+    /// Keeps the score below the breach threshold if the failures have only just begun, or have already
+    /// ended. The capped score is still high, so failures that continue or return cause a breach at once.
     fn allow_for_blip(&mut self, sample_start: Millis, sample: Ratio, allowed_rate: u64) {
         let is_good = sample.rate() <= allowed_rate.min(self.observed.new.rate() / 2);
         self.good_requests = if is_good { self.good_requests.saturating_add(sample.total) } else { 0 };
@@ -145,7 +145,7 @@ impl Score {
         }
     }
 
-    /// Returns whether there are failures that may still become a breach.
+    /// Returns whether the release is suspect and its failures have not ended yet.
     fn is_suspect(&self) -> bool {
         let Ratio { count, total } = self.observed.new;
         let rate = Ratio { count, total: total.saturating_sub(self.good_requests) }.rate();
@@ -176,8 +176,8 @@ pub struct Evidence {
     /// See [`TrafficSample::regressed`].
     #[serde(default, skip_serializing_if = "Score::is_empty")]
     pub regressed: Score,
-    /// Whether short bursts of failures are tolerated. False for deployments that began before log format 21, where
-    /// three seconds of failures are a breach.
+    /// Whether short bursts of failures are tolerated. False for deployments that began before log format 21.
+    /// For those, three seconds of failures are enough for a breach.
     #[serde(default, skip_serializing_if = "crate::model::is_default")]
     pub tolerates_blips: bool,
     /// When the newest sample began. Recorded from log format 22.

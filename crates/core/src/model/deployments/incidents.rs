@@ -1,4 +1,4 @@
-//! What went wrong during a deployment that its request counts do not show.
+//! Records problems during a deployment that do not show up in its request counts.
 
 use serde::{Deserialize, Serialize};
 
@@ -11,10 +11,10 @@ pub struct Incidents {
     pub killed_workers: u32,
     /// Whether a new worker logged far more errors than its predecessors.
     pub had_worker_errors: bool,
-    /// Whether the counts of some node are incomplete.
+    /// Whether any node's request counts are incomplete.
     pub lacks_counts: bool,
-    /// Whether most visitors of the new release disconnected before the response, no matter how briefly they had
-    /// waited.
+    /// Whether most clients of the new release disconnected before the response. Even clients that waited
+    /// only briefly count.
     pub was_abandoned: bool,
 }
 

@@ -176,10 +176,12 @@ pub struct Instance {
     /// evenly.
     #[serde(default, skip_serializing_if = "is_default")]
     pub rebalanced: bool,
-    /// Whether the instance rehearses a release command, and so must reach nothing but copies of schemas.
+    /// Whether the instance rehearses a release command. If so, it may connect only to the scratch copies of
+    /// the databases.
     #[serde(default, skip_serializing_if = "is_default")]
     pub is_rehearsal: bool,
-    /// Whether the instance is being replaced because it uses an old password or pool of a database.
+    /// Whether the instance is being replaced because it uses an old database password or a retired
+    /// connection pool.
     #[serde(default, skip_serializing_if = "is_default")]
     pub must_reconnect: bool,
     /// Whether the instance's failure is not held against its release. Either it failed to start during the failover
@@ -189,11 +191,12 @@ pub struct Instance {
     /// When the instance was told to stop, on the cluster clock.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub stopped_at: Option<Millis>,
-    /// Where its container has data outside `[volumes]`.
+    /// The paths outside `[volumes]` where the instance's container has written data.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub unsaved: Vec<crate::model::UnsavedData>,
-    /// The `Host` header of its health checks, if it got its addresses from derived variables. It is fixed at the
-    /// start, because the application may refuse domains that are added later.
+    /// The `Host` header for health checks. Set if the instance learns its host names from derived variables.
+    /// It does not change after the instance starts, because the application may reject domains that are
+    /// added later.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub health_host: Option<Box<str>>,
 }
@@ -313,7 +316,7 @@ pub enum InstanceGroup {
     ByNode(NodeId),
     /// All instances of an environment.
     ByEnvironment(EnvironmentId),
-    /// All instances of an environment whose process names have this hash.
+    /// The instances of one process, identified by the environment and the hash of the process name.
     ByProcess(EnvironmentId, u32),
     Draining,
     /// All instances created by a deployment.

@@ -32,7 +32,7 @@ pub enum Reason {
     ReleaseCommand {
         deployment: DeploymentId,
     },
-    /// The release command outlasted its deployment, which timed out or was cancelled.
+    /// The release command was still running when its deployment timed out or was cancelled.
     CommandAbandoned,
     /// The instance is the given run of a job.
     JobRun {
@@ -83,7 +83,7 @@ pub enum Reason {
         instance: InstanceId,
         node: NodeId,
     },
-    /// Removes or replaces an instance that uses an old password or pool of a database.
+    /// Removes or replaces an instance that uses an old database password or a retired connection pool.
     Reconnect,
     /// Removes or replaces an instance on a node that runs more than its share of instances.
     Rebalanced {

@@ -11,7 +11,8 @@ pub struct SmokeTest {
     pub timeout: Millis,
 }
 
-/// A deployment's latest run of its smoke test. If the instance goes away before the result is known, another run follows.
+/// The latest run of a deployment's smoke test. The test runs again if its instance goes away before
+/// reporting a result.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SmokeTestRun {
     pub instance: InstanceId,

@@ -1,4 +1,4 @@
-//! What the cluster has learned about releases, and about the processes that fail.
+//! Verdicts on releases, probations, and the recent failures of each process.
 
 use std::collections::BTreeMap;
 
@@ -9,7 +9,7 @@ use super::deployment_traffic::DeploymentTraffic;
 use super::evidence::{Evidence, MILLION};
 use crate::model::id::{Millis, NodeId, ReleaseId};
 
-/// What is known about whether a release works. The variants are ordered from best to worst.
+/// The cluster's assessment of whether a release works. The variants are ordered from best to worst.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum ReleaseVerdict {
@@ -18,7 +18,8 @@ pub enum ReleaseVerdict {
     #[default]
     Unproven,
     Failing {
-        /// How much of the release fails, in parts per million. For errors, this is the share of requests.
+        /// How badly the release fails, in parts per million. For request errors, this is the fraction of
+        /// requests that fail.
         severity: u64,
     },
     CannotStart,
@@ -49,40 +50,46 @@ impl ReleaseVerdict {
     }
 }
 
-/// Monitoring of an environment's current release outside its deployment. It follows a rollback, or a deployment that
-/// ended before its release had passed. Times are on the cluster clock.
+/// A period in which an environment's current release is monitored although its deployment is over. A
+/// probation starts after a rollback, or when a deployment ends before its release has the verdict `Good`.
+/// Times are on the cluster clock.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Probation {
-    /// The releases that may replace the current one, the least recently tried first.
+    /// Fallback releases that may replace the current release if it fails. The least recently tried one comes
+    /// first.
     pub alternatives: Vec<ReleaseId>,
-    /// When the release became the target, or its verdict last changed.
+    /// When the release became current, or when its verdict last changed to or from a bad one.
     pub since: Millis,
-    /// When the release passes, unless it fails first.
+    /// Scheduled end of the probation. The release passes if it has not failed by then.
     pub until: Millis,
-    /// Whether the release is the target of a rollback, which is undone if it turns out to be no better.
+    /// Whether a rollback made this release current. If so, the rollback is undone if this release turns out
+    /// to be no better than the release that it replaced.
     pub may_return: bool,
-    /// How often an alternative that had already failed was tried again.
+    /// Number of times that a fallback release was tried again after it had already failed.
     pub retries: u32,
     /// Why the release has a bad verdict.
     pub cause: Option<Box<Cause>>,
-    /// The release whose earlier traffic sets the limits.
+    /// The release whose earlier traffic is the baseline for the failure thresholds.
     pub baseline_release: Option<ReleaseId>,
-    /// Whether the baseline release began to fail when a release command ran. If so, only its earlier requests count.
+    /// Whether the baseline release began to fail when a release command ran. If so, the baseline uses only
+    /// its requests from before the deployment.
     #[serde(default, skip_serializing_if = "crate::model::is_default")]
     pub is_baseline_harmed: bool,
     pub traffic: DeploymentTraffic,
     pub evidence: Evidence,
 }
 
-/// Why the planner changes an environment's target.
+/// The reason why the planner switches an environment to another release.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum TargetChange {
-    /// The new target is expected to be better.
+    /// The other release is expected to work better.
     Rollback,
-    /// The failed release is used after all, because the rollback's target is no better or does not exist.
+    /// The planner keeps or returns to a release that has failed, because the release to roll back to is no
+    /// better or does not exist.
     Return,
-    /// The target has been down for a long time, so a release that failed earlier gets another attempt.
+    /// The current release has been down for a long time, so a release that failed earlier gets another
+    /// attempt.
     Retry,
 }
 

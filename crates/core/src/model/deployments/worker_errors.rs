@@ -8,15 +8,15 @@ use crate::text;
 
 /// The period over which a node counts error lines.
 pub const ERROR_LINE_WINDOW: Millis = 5 * 60_000;
-/// Minimum number of error lines above the baseline for a jump.
+/// Minimum number of error lines above the baseline that counts as a jump in errors.
 const MIN_LINES: u64 = 10;
-/// A jump is conclusive only if the old worker, at the new worker's rate, would have logged this many lines while it
-/// was observed.
+/// Determines how long the old worker must have been observed for a jump to be conclusive. The time must be
+/// long enough to log this many lines at the new worker's error rate.
 const MIN_EXPECTED_LINES: u64 = 3;
-/// Lower bound for the duration in a rate, so that a single burst does not give an infinite rate.
+/// Minimum duration that is used to compute a rate, so that a single burst does not give an infinite rate.
 const MIN_DURATION: Millis = 1_000;
 
-/// The error lines that one instance has logged in the latest `duration`.
+/// The number of error lines that one instance logged during the last `duration` milliseconds.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ErrorLines {
     pub count: u64,
@@ -24,13 +24,13 @@ pub struct ErrorLines {
 }
 
 impl ErrorLines {
-    /// Returns the number of lines in a whole [`ERROR_LINE_WINDOW`] at this rate.
+    /// Returns the error rate, in lines per [`ERROR_LINE_WINDOW`].
     pub(crate) fn rate(self) -> u64 {
         self.count.saturating_mul(ERROR_LINE_WINDOW) / self.duration.max(MIN_DURATION)
     }
 
-    /// Whether these lines far exceed the `usual` ones. The count must be higher as well as the rate, because even a
-    /// short burst has a high rate.
+    /// Returns whether there are far more error lines than in the baseline `usual`. Both the count and the
+    /// rate must be higher, because even a short burst has a high rate.
     pub(crate) fn is_jump_from(self, usual: Self, factor: u32) -> bool {
         self.count >= MIN_LINES.saturating_add(usual.count)
             && self.rate() > usual.rate().saturating_mul(factor.into())
@@ -43,12 +43,14 @@ pub struct ErrorJump {
     pub process: String,
     pub instance: InstanceId,
     pub lines: ErrorLines,
-    /// The instance of the previous release that had the highest rate. `None` if none was running.
+    /// The error lines of the previous release's worker with the highest error rate. `None` if no such worker
+    /// was running.
     pub previous: Option<ErrorLines>,
 }
 
 impl ErrorJump {
-    /// Whether the previous release was observed for long enough to show that it did better.
+    /// Returns whether the previous release was observed for long enough to be sure that it logged fewer
+    /// errors.
     #[must_use]
     pub fn is_conclusive(&self) -> bool {
         self.previous.is_some_and(|previous| {

@@ -43,7 +43,8 @@ pub struct Outage {
     pub since: Millis,
     /// When the application started serving again, if it has.
     pub until: Option<Millis>,
-    /// The processes that have gone down, each with the time at which it began to serve again, if it has.
+    /// The processes that have gone down. Each value is the time at which the process recovered, or `None` if
+    /// it is still down.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub processes: BTreeMap<String, Option<Millis>>,
 }
@@ -111,7 +112,7 @@ pub enum Topic {
     /// A database has a problem with a copy, its backups or its disk.
     DatabaseDegraded,
     DatabaseRecovered,
-    /// A wait has become a problem.
+    /// Something that should run is blocked: a [wait](crate::waits) has become a problem.
     Blocked,
     Unblocked,
     /// A new release's worker logs far more errors than its predecessors.

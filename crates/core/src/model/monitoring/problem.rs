@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::model::id::Millis;
 
-/// An error of a node's background task that has persisted.
+/// A persistent failure of a background task on a node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FailingTask {
     /// The first failure since the last success, on the node's wall clock.
@@ -14,7 +14,7 @@ pub struct FailingTask {
     pub is_warning: bool,
 }
 
-/// When the leader first saw a problem, and whether it has sent a notification.
+/// The stored state of a problem: when the leader first saw it, and whether a notification was sent.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ProblemRecord {
     /// When the leader first saw the problem, on the wall clock.
@@ -27,7 +27,7 @@ pub struct ProblemRecord {
     pub notice: Option<ProblemNotice>,
 }
 
-/// What the notification about a problem has said.
+/// The contents of the notification that was sent about a problem.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ProblemNotice {
     pub is_warning: bool,

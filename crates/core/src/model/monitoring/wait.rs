@@ -4,11 +4,11 @@ use serde::{Deserialize, Serialize};
 
 use crate::model::id::{DeploymentId, EnvironmentId, Millis, NodeId};
 
-/// The thing that is waiting. A subject has at most one wait.
+/// Identifies what is blocked in a [wait](crate::waits). Each subject has at most one wait at a time.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum WaitSubject {
-    /// The environment's current release has not passed.
+    /// The environment's current release is still on probation.
     Release(EnvironmentId),
     Deployment(EnvironmentId, DeploymentId),
     Process(EnvironmentId, String),
@@ -16,7 +16,7 @@ pub enum WaitSubject {
     Volumes(EnvironmentId),
     /// The environment's requests keep failing.
     Requests(EnvironmentId),
-    /// A drain or a reboot.
+    /// A node's drain or reboot has not finished.
     Node(NodeId),
 }
 

@@ -91,8 +91,9 @@ pub struct BuildOptions {
     /// Requests a build with current base images and no cache. A release stores it as `last_rebuild` instead.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub rebuild: bool,
-    /// The release of the environment's last rebuild, which may be this one. The cluster sets it. It is part of the
-    /// cache keys, so that no node uses layers from before that rebuild.
+    /// The release that was created by the environment's last `--rebuild`, which may be this release. The
+    /// cluster sets this field. It is part of the build cache keys, so that no node uses layers from before
+    /// that rebuild.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub last_rebuild: Option<ReleaseId>,
 }

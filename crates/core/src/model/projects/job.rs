@@ -62,7 +62,7 @@ pub struct JobRun {
     pub requested_by: Option<String>,
     pub start: Option<RunStart>,
     pub end: Option<RunEnd>,
-    /// Whether a notification names this run as failed. Never set before log format 22.
+    /// Whether this run's failure was reported in a notification. Never set before log format 22.
     #[serde(default, skip_serializing_if = "crate::model::is_default")]
     pub is_reported: bool,
 }
@@ -87,7 +87,7 @@ pub struct RunEnd {
 #[serde(rename_all = "snake_case")]
 pub enum RunOutcome {
     Succeeded,
-    /// The command failed. The stored exit omits the log lines.
+    /// The command failed. The log lines are removed from the `Exit` before it is stored.
     Failed(Box<Exit>),
     TimedOut,
     /// The run's node was lost or removed.
@@ -125,8 +125,9 @@ pub fn job_of_process(process: &str) -> Option<&str> {
 }
 
 impl Job {
-    /// Whether a leader whose clock was far ahead has skipped the wall-clock time `now`. No run started in the
-    /// skipped span, so the schedule can continue from `now` without repeating one.
+    /// Returns whether the schedule has jumped past the wall-clock time `now`, because an earlier leader's
+    /// clock was far ahead. No run started in the skipped span, so the schedule can resume from `now` without
+    /// repeating a run.
     #[must_use]
     pub fn has_skipped(&self, now: Millis) -> bool {
         self.skipped_span

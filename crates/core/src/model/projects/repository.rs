@@ -129,7 +129,8 @@ pub struct Repository {
 }
 
 impl Repository {
-    /// Number of branches and tags with a record in `processed_commits`, above which the oldest are archived.
+    /// Maximum number of branches and tags in `processed_commits`. Above this limit, the oldest move to
+    /// `archived_refs`.
     pub const MAX_REFS: usize = 2_000;
     pub const MAX_PULL_REQUESTS: usize = 500;
     pub const MAX_PROBLEMS: usize = 100;
@@ -162,8 +163,8 @@ impl Repository {
     }
 }
 
-/// The credentials of a repository. The encoding is also a valid [`crate::model::ChannelSecret`], because the
-/// repository's notification channel stores a copy.
+/// The credentials of a repository. The serialized form must also be a valid [`crate::model::ChannelSecret`],
+/// because the repository's notification channel stores a copy.
 #[derive(Clone, Default, Serialize, Deserialize)]
 pub struct RepositorySecret {
     /// User name that belongs to the token.

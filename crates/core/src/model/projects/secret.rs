@@ -16,7 +16,7 @@ pub enum SecretForm {
     File,
 }
 
-/// What a rollback does with the secrets that have been changed since its target ran.
+/// Selects how a rollback treats secrets that have changed since its target release ran.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum RotatedSecrets {

@@ -56,7 +56,8 @@ pub struct Spec {
     /// Absolute mount paths, by volume name. All instances run on the node that has the volumes.
     #[serde(default)]
     pub volumes: BTreeMap<String, String>,
-    /// Paths in containers whose data is neither reported nor kept.
+    /// Container paths with disposable data. Temps does not warn about this data, and does not keep it when
+    /// the container is removed.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub disposable: BTreeSet<String>,
     /// Files injected into every container.
@@ -292,7 +293,8 @@ pub struct DeployRules {
     pub max_surge: u32,
     /// How many of the desired instances may be out of service at the same time.
     pub max_unavailable: u32,
-    /// Whether instances that are slow to drain are left out of `max_surge`, if memory allows.
+    /// Whether a deployment may continue while old instances are still draining, if there is enough memory.
+    /// Those instances then do not count towards `max_surge`.
     #[serde(default, skip_serializing_if = "crate::model::is_default")]
     pub overlap_drains: bool,
     /// Maximum time that in-flight requests get to finish after their instance is removed from routing.

@@ -50,11 +50,12 @@ pub struct Archive {
     /// Whether the release required a password.
     #[serde(default)]
     pub login: bool,
-    /// The status with which the release's home page responded once its assets were collected.
+    /// The HTTP status of the release's home page, which is requested after the assets are collected.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub home_status: Option<u16>,
-    /// The status of the previous release's home page. It is cleared once this release has passed or an operator has
-    /// chosen it, because a home page is weak evidence.
+    /// The HTTP status of the previous release's home page, for comparison with `home_status`. A failing home
+    /// page is only weak evidence, so this is cleared once the release has the verdict `Good` or an operator
+    /// has chosen it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub previous_home_status: Option<u16>,
 }
@@ -81,7 +82,8 @@ pub struct StoredArchive {
 }
 
 impl Archive {
-    /// Returns the status of the home page and the previous one, if it has turned into a server error.
+    /// Returns the current and the previous HTTP status of the home page, if the page used to work and now
+    /// responds with a server error.
     pub(crate) fn broken_home_page(&self) -> Option<(u16, u16)> {
         self.home_status.zip(self.previous_home_status).filter(|(now, before)| *now >= 500 && *before < 400)
     }

@@ -1,4 +1,4 @@
-//! How the edge protects the instances of an HTTP process.
+//! Request limits that the edge enforces to protect the instances of an HTTP process.
 
 use serde::{Deserialize, Serialize};
 
@@ -35,20 +35,21 @@ impl RequestLimits {
         self.queue_timeout.unwrap_or(DEFAULT_QUEUE_TIMEOUT)
     }
 
-    /// Returns how long a normal request may wait for its response, if `response_timeout` declares that.
+    /// Returns the longest time that a request may wait for its response, including time in the queue.
+    /// Returns `None` if `response_timeout` is not set.
     #[must_use]
     pub fn longest_wait(self) -> Option<Millis> {
         Some(self.response_timeout?.saturating_add(self.concurrency.map_or(0, |_| self.max_queue_time())))
     }
 
-    /// Whether the edge buffers uploads. It does by default under a concurrency limit, because a few slow uploads
-    /// could otherwise occupy an instance.
+    /// Returns whether the edge buffers uploads. Buffering is on by default if there is a concurrency limit,
+    /// because a few slow uploads could use up that limit.
     #[must_use]
     pub fn buffers_uploads(self) -> bool {
         self.buffer_uploads.unwrap_or(self.concurrency.is_some())
     }
 
-    /// Returns the first key with an invalid value, and a message that follows the key's name.
+    /// Returns the first key with an invalid value, and an error message to display after the key's name.
     #[must_use]
     pub fn problem(self) -> Option<(&'static str, &'static str)> {
         let response_timeouts = MIN_RESPONSE_TIMEOUT..=MAX_RESPONSE_TIMEOUT;

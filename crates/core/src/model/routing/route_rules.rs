@@ -49,8 +49,9 @@ pub struct RouteOptions {
 }
 
 impl RouteOptions {
-    /// Sets the defaults for a new release. Releases with [`crate::legacy_defaults`] skip this and keep `None`. That
-    /// selects the old, opposite behaviour, so that an upgrade changes no running application.
+    /// Fills in the defaults for a new release. Releases with [`crate::legacy_defaults`] skip this step and
+    /// keep `None`, which selects the old behaviour. This way, an upgrade does not change a running
+    /// application.
     pub(crate) fn fill_defaults(&mut self) {
         if self.basic_auth.is_some() {
             self.pass_authorization.get_or_insert(false);

@@ -50,7 +50,7 @@ impl Tls {
         }
     }
 
-    /// Whether a certificate is renewed automatically, and that renewal is less than a day late.
+    /// Returns whether a certificate is renewed automatically and its renewal is less than a day overdue.
     pub(crate) fn renews(&self, certificate: &Certificate, wall_now: Millis) -> bool {
         certificate.origin == CertificateOrigin::Acme
             && self.acme.is_some()
@@ -153,7 +153,8 @@ pub struct Order {
     pub attempts: u32,
     /// Time of the next attempt, in Unix milliseconds.
     pub retry_at: Millis,
-    /// The earliest time to which a deployment may move `retry_at` without exceeding the ACME server's rate limits.
+    /// A deployment may bring `retry_at` forward, but not to before this time. This keeps retries within the
+    /// ACME server's rate limits.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub earliest_retry_at: Option<Millis>,
     /// The most recent error message.

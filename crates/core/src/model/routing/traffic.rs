@@ -16,10 +16,10 @@ use crate::model::small_map::SmallMap;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Traffic {
-    /// Requests that the edge set out to forward.
+    /// Requests that the edge accepted for forwarding.
     #[serde(skip_serializing_if = "is_zero")]
     pub accepted: u64,
-    /// Requests that their client gave up or broke, with no fault of the application.
+    /// Requests that ended because the client disconnected or made an error. The application is not at fault.
     #[serde(skip_serializing_if = "is_zero")]
     pub cancelled: u64,
     /// Requests that received a response or have failed.
@@ -187,7 +187,8 @@ pub struct ReleaseCounts {
     /// Requests whose client disconnected before the response started. These are recorded in `latency`,
     /// but not in `requests`.
     pub aborted: u64,
-    /// The aborted requests whose client had waited long enough for the release to respond.
+    /// The aborted requests whose client disconnected only after a long wait, in which the release should
+    /// have responded.
     #[serde(skip_serializing_if = "is_zero")]
     pub unanswered: u64,
     /// Requests that piled up at an instance which stopped responding long ago. Their eventual outcome is counted
@@ -207,7 +208,7 @@ pub struct ReleaseCounts {
     /// WebSockets and event streams that the edge closed because their instance was draining.
     #[serde(skip_serializing_if = "is_zero")]
     pub sockets_closed: u64,
-    /// The part of these counts that the analysis leaves out.
+    /// The requests among these counts that the traffic analysis does not count against the release.
     #[serde(skip_serializing_if = "Excused::is_empty")]
     pub excused: Excused,
 }
@@ -235,13 +236,14 @@ impl ReleaseCounts {
         self.errors.saturating_add(self.refused).saturating_add(self.reset)
     }
 
-    /// Returns the share of failures that is held against the release.
+    /// Returns the fraction of requests that failed, not counting excused requests.
     #[must_use]
     pub fn failure_ratio(&self) -> Ratio {
         Ratio { count: self.failed(), total: self.requests }.without(self.excused.errors)
     }
 
-    /// Returns the share of responses above a latency bucket that is held against the release.
+    /// Returns the fraction of responses that were slower than the latency bucket `bucket`, not counting
+    /// excused requests.
     pub(crate) fn ratio_slower_than(&self, bucket: u8) -> Ratio {
         Ratio { count: self.latency.count_above(bucket), total: self.latency.count() }
             .without(self.excused.slow)

@@ -19,10 +19,12 @@ pub enum UnsavedKind {
     /// A `VOLUME` of the image. The other kinds are in the container's own layer.
     ImageVolume,
     DatabaseDirectory,
-    /// A file in a directory that cannot become a volume, because it also has the application's code.
+    /// A database file. Its directory cannot become a volume, because the directory also contains the
+    /// application's code.
     DatabaseFile,
     Uploads,
-    /// A file in a directory that cannot be copied whole, because it also has a volume or a disposable path.
+    /// A single file. Its directory cannot be copied as a whole, because the directory also contains a volume
+    /// or a disposable path.
     File,
 }
 
@@ -36,7 +38,7 @@ impl UnsavedKind {
 /// A node's record of a volume with the data of a removed container.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KeptData {
-    /// The engine's name of the volume.
+    /// The volume's name in the container engine.
     pub engine_name: String,
     pub project: String,
     pub environment: String,
@@ -55,7 +57,7 @@ pub struct KeptData {
     pub expires_at: Option<Millis>,
     /// `None` until it is measured.
     pub bytes: Option<u64>,
-    /// Whether the volume has disappeared, or could not be filled.
+    /// Whether the volume has disappeared, or the container's data could not be copied into it.
     pub is_missing: bool,
 }
 
@@ -71,13 +73,14 @@ pub struct KeptVolume {
 #[serde(rename_all = "snake_case")]
 pub enum KeptStatus {
     Kept,
-    /// It was copied into one of the application's volumes.
+    /// The data was copied into one of the application's volumes.
     Adopted,
-    /// A user has removed it, and its node must delete it.
+    /// A user has asked to remove the volume, and its node must delete it.
     Removed,
 }
 
-/// The part of a move that fills one of the new volumes from a kept volume on the target node.
+/// An extra step in a volume move. It copies the data of a kept volume on the target node into one of the new
+/// volumes.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Adoption {
     pub kept: VolumeId,

@@ -5,15 +5,17 @@ use serde::{Deserialize, Serialize};
 use super::volume::BackupPlace;
 use crate::model::id::Millis;
 
-/// Identifies a password: 0 for the first, and the wall-clock time of its rotation for later ones. It is not a
-/// counter, because that would repeat a password after the cluster is recovered from an older backup.
+/// Identifies a backup password. The first password has ID 0, and each later one has the wall-clock time of
+/// its rotation. A counter would not work, because it would repeat a password after the cluster is recovered
+/// from an older backup.
 pub type VolumeKeyId = Millis;
 
 /// The last change of the password.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct VolumeKeyRotation {
     pub key: VolumeKeyId,
-    /// The places whose repositories may still have an earlier password. Some may have been removed since.
+    /// The backup locations whose repositories may still use an earlier password. The list may include
+    /// locations that no longer exist.
     pub pending: Vec<PendingPlace>,
 }
 

@@ -116,10 +116,10 @@ impl TaskFailure {
         }
     }
 
-    /// Returns the failure without its details, so that a repeated problem is recognized.
+    /// Returns the failure without its details, so that repeats of the same problem can be recognized.
     ///
-    /// The result decides whether `apply` emits an event. Released log formats store only a node's message, and
-    /// their entries must replay with the same events, so the way in which it is split must not change.
+    /// Do not change how the message is split. The result decides whether `apply` emits an event, and
+    /// existing log entries, which store only the node's message, must replay with the same events.
     pub(crate) fn kind(&self) -> FailureKind<'_> {
         match self {
             Self::Reported(message) => {

@@ -1,4 +1,5 @@
-//! Prepares the state of a backup for the recovery of its data and its applications.
+//! Adjusts the state from a cluster backup, so that the recovery can restore the data and restart the
+//! applications.
 
 use std::sync::Arc;
 
@@ -66,7 +67,8 @@ impl ApplyContext<'_> {
         let has_volumes = !self.state.release(environment.current)?.spec.volumes.is_empty()
             && environment.volume_node.or(environment.volumes_lost).is_some();
         let (is_preview, was_active) = (environment.preview.is_some(), environment.status.is_active());
-        // Clear the flag, or the restore of the volumes would start the application before its database is back.
+        // Clear `is_stopped_by_loss`. If it stayed set, restoring the volumes would start the application
+        // before its database is restored.
         let awaited_volumes =
             self.state.volumes.get_mut(&id).is_some_and(|set| std::mem::take(&mut set.is_stopped_by_loss));
         let should_run = was_active || awaited_volumes || recovery::is_held(self.state, id);
@@ -108,13 +110,13 @@ impl ApplyContext<'_> {
         state.tls.orders.clear();
     }
 
-    /// Scales all workers to zero. They would repeat the work that they find in the restored data, such as sending
-    /// mail.
+    /// Scales all workers to zero, so that a rehearsal does not run the background jobs in the restored data,
+    /// such as sending mail.
     fn stop_workers(&mut self) {
         for id in self.state.environments.keys().copied().collect::<Vec<_>>() {
             let release = self.state.release(self.state.environments.get(&id).and_then(|e| e.current));
-            // Keep a single process that other applications may link to, even if it declares no port. A Redis image
-            // is an example.
+            // Do not stop a release with a single process that other applications may connect to, such as a
+            // Redis image. It is a server, even if it declares no port.
             let is_server = |spec: &Spec| !spec.network.allow.is_empty() && spec.processes.len() == 1;
             let processes =
                 release.filter(|r| !is_server(&r.spec)).into_iter().flat_map(|r| &r.spec.processes);

@@ -1,4 +1,4 @@
-//! Restores the volumes of a recovered cluster, and starts each application once it has what it needs.
+//! Restores the volumes of a recovered cluster, and starts each application once its data is available again.
 
 use std::sync::Arc;
 

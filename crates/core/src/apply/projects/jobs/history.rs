@@ -1,15 +1,17 @@
-//! Decides which runs a job's history keeps: the newest ones, and older failures that a notification names.
+//! Prunes a job's history. It keeps the newest runs, and older failed runs that were mentioned in a
+//! notification.
 
 use super::REPORT_INTERVAL;
 use crate::model::{DAY, JobRun, Millis};
 
 const MAX_RUNS: usize = 20;
-/// Maximum number of older failures. Covers a day of notifications about a job that keeps failing.
+/// Maximum number of failed runs that are kept besides the newest runs. This is enough for a day of
+/// notifications about a job that keeps failing.
 const MAX_OLD_FAILURES: usize = 50;
 /// How long a reported failure is kept. Nodes keep the log of a run for the same time.
 const FAILURE_RETENTION: Millis = 7 * DAY;
 
-/// Removes and returns one run, unless the history is within its limits.
+/// If the history exceeds its limits, removes one run and returns it.
 pub(super) fn remove_excess_run(runs: &mut Vec<JobRun>, wall_now: Millis) -> Option<JobRun> {
     let age = |run: &JobRun| run.end.as_ref().map_or(0, |end| wall_now.saturating_sub(end.wall_time));
     let is_old_failure = |(i, run): &(usize, &JobRun)| {
@@ -17,13 +19,14 @@ pub(super) fn remove_excess_run(runs: &mut Vec<JobRun>, wall_now: Millis) -> Opt
     };
     let (failures, others): (Vec<_>, Vec<_>) = runs.iter().enumerate().partition(is_old_failure);
     let (index, _) = if others.len() > MAX_RUNS {
-        // Remove missed runs first if they are the majority. A hanging run causes many of them, and they must not
-        // push it out of the history.
+        // Remove missed runs first if they are the majority. A hanging run causes many missed runs, which
+        // must not push the hanging run out of the history.
         let is_mostly_missed = runs.iter().filter(|run| run.start.is_none()).count() > MAX_RUNS / 2;
         others.into_iter().find(|(_, run)| run.end.is_some() && (run.start.is_none() || !is_mostly_missed))?
     } else if failures.len() > MAX_OLD_FAILURES {
-        // Thin out failures that are close together, so that the remaining ones cover a day. A job that fails and
-        // succeeds in turn reports every failure.
+        // Remove one of two failures that are close together, so that the remaining failures still cover a
+        // day. Failures can be that close because a job that alternates between failure and success reports
+        // every failure.
         let oldest = *failures.first()?;
         let mut pairs = failures.iter().zip(failures.iter().skip(1));
         let close_pair = pairs.find(|((_, a), (_, b))| age(a).abs_diff(age(b)) < REPORT_INTERVAL);

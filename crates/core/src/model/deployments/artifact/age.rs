@@ -1,4 +1,5 @@
-//! How old a release's image is, and which rebuild an environment's builds continue from.
+//! Finds the age of a release's image, and an environment's last `--rebuild`, which determines the build
+//! cache to use.
 
 use crate::model::{
     ClusterState, Deployment, EnvironmentId, EventGroup, EventKind, Millis, Phase, Release, ReleaseId, Source,
@@ -14,8 +15,8 @@ impl ClusterState {
         release.artifact.as_ref().and_then(|_| self.earliest_build(release, &[release.environment]))
     }
 
-    /// Returns the value of [`Deployment::first_built_at`] for a new deployment of the release, even if that
-    /// deployment builds a known source again.
+    /// Returns when the release's image was first built, for [`Deployment::first_built_at`]. An earlier build
+    /// of the same source counts, even if the new deployment builds that source again.
     pub(crate) fn first_built_at(&self, release: &Release) -> Option<Millis> {
         // Search the images of all databases, because they share images with each other.
         if self.databases.contains_key(&self.environments.get(&release.environment)?.project) {
@@ -39,8 +40,8 @@ impl ClusterState {
         deployments.filter(has_same_image).filter_map(|deployment| self.image_time(deployment)).min()
     }
 
-    /// Returns when a deployment's image was built. For an image that was reused before log format 22, only an upper
-    /// bound is known: the time of the deployment's first event.
+    /// Returns when a deployment's image was built. For an image that was reused before log format 22, the
+    /// build time is unknown, so this returns an upper bound: the time of the deployment's first event.
     fn image_time(&self, deployment: &Deployment) -> Option<Millis> {
         let events = || self.events.in_group(EventGroup::ByDeployment(deployment.id));
         deployment.first_built_at.or_else(|| {
@@ -49,7 +50,7 @@ impl ClusterState {
         })
     }
 
-    /// Returns the environment's newest rebuild that went live or is on its way.
+    /// Returns the release of the environment's newest `--rebuild` that went live or is still being deployed.
     pub(crate) fn last_rebuild(&self, environment: EnvironmentId) -> Option<ReleaseId> {
         let counts =
             |d: &&Deployment| d.took_effect() || !d.phase.is_terminal() && d.phase != Phase::Reverting;

@@ -9,7 +9,7 @@ pub enum MigrationEvent {
     RehearsalPassed {
         database: String,
         summary: String,
-        /// What the rehearsal could not see.
+        /// Describes what the rehearsal could not check.
         gaps: Vec<String>,
     },
     NotRehearsed {
@@ -57,7 +57,8 @@ impl MigrationEvent {
         }
     }
 
-    /// Returns the sentences for the deployment's summary, without final periods.
+    /// Returns the warnings that this event adds to the deployment's summary, as sentences without final
+    /// periods.
     pub(crate) fn caveats(&self) -> Vec<String> {
         match self {
             Self::RehearsalStarted => Vec::new(),

@@ -1,6 +1,6 @@
-//! The table of each event's log format, notification topic and subject.
+//! A table with each event's log format, notification topic and subject.
 //!
-//! The table names every variant of every group, so a new event does not compile without a row.
+//! The table lists every variant, including nested ones, so a new event does not compile without a row.
 
 #![deny(clippy::wildcard_enum_match_arm, clippy::match_wildcard_for_single_variants)]
 
@@ -18,7 +18,7 @@ use crate::version::{
 pub struct EventProperties<'a> {
     /// The log format that introduced the event. A cluster with an older format does not record it.
     pub format: u16,
-    /// The topic under which notification channels receive the event, if they do.
+    /// The event's notification topic. `None` if the event is not sent to notification channels.
     pub topic: Option<Topic>,
     pub subject: EventSubject<'a>,
 }
@@ -28,7 +28,8 @@ pub struct EventProperties<'a> {
 pub enum EventSubject<'a> {
     /// Shown in the instance's history.
     Instance(InstanceId, NodeId),
-    /// Shown in the history of each of these nodes. Copies in deployment timelines send no notification.
+    /// Shown in the history of each of these nodes. If the event is also copied to a deployment's timeline,
+    /// the copy sends no second notification.
     Nodes(&'a [NodeId]),
     /// A step of a deployment that may explain a change in traffic. Marked in the charts of metrics.
     Rollout,

@@ -1,4 +1,4 @@
-//! Events about which release should run, and about what keeps it from running.
+//! Events about the choice of the release that should run, and about problems that block that release.
 
 use serde::{Deserialize, Serialize};
 
@@ -7,7 +7,7 @@ use crate::model::{Cause, ErrorJump, NodeId, ReleaseId, TargetChange};
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case", tag = "kind")]
 pub enum TargetEvent {
-    /// The current release failed outside its own deployment.
+    /// The planner has switched releases, because the current release failed while it was not being deployed.
     TargetChanged {
         from: ReleaseId,
         to: ReleaseId,
@@ -36,7 +36,7 @@ pub enum TargetEvent {
         release: ReleaseId,
         names: Vec<String>,
     },
-    /// A manual rollback found no instance to replace.
+    /// A manual rollback had no instances to replace, because its target release was already live.
     AlreadyLive {
         release: ReleaseId,
     },
@@ -47,7 +47,7 @@ pub enum TargetEvent {
     WorkerErrors {
         jump: ErrorJump,
     },
-    /// A wait has become a problem. `lines` is the planner's description of it.
+    /// A [wait](crate::waits) has become a problem. `lines` is the planner's description of the wait.
     Blocked {
         lines: Vec<String>,
     },

@@ -6,7 +6,7 @@ use sha2::{Digest, Sha256};
 use super::Repository;
 
 impl Repository {
-    /// Maximum number of branches and tags for which new ones are still detected.
+    /// Maximum number of branches and tags in a repository. Above this limit, new ones are ignored.
     pub const MAX_LISTED_REFS: usize = 100_000;
 
     /// Returns the fingerprint of a ref's name or a commit's hash. It has 48 bits, which JSON represents exactly.
@@ -15,7 +15,8 @@ impl Repository {
         Sha256::digest(text).iter().take(6).fold(0, |number, byte| (number << 8) | u64::from(*byte))
     }
 
-    /// Returns whether `commit` is the ref's last processed commit, or `None` if it has none.
+    /// Returns whether `commit` is the ref's last processed commit. Returns `None` if no commit of the ref
+    /// has been processed.
     #[must_use]
     pub fn is_last_processed(&self, reference: &str, commit: &str) -> Option<bool> {
         match self.processed_commits.get(reference) {
@@ -26,8 +27,8 @@ impl Repository {
         }
     }
 
-    /// Whether the refs have not been listed yet. Those in the first listing existed before the repository was
-    /// connected.
+    /// Returns whether the repository's refs have never been listed. The first listing is special, because
+    /// its refs existed before the repository was connected.
     #[must_use]
     pub fn awaits_first_listing(&self) -> bool {
         !self.refs_listed && (self.previous_url.is_some() || self.processed_commits.is_empty())
