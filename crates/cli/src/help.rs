@@ -54,10 +54,12 @@ pub(crate) fn with_grouped_help(mut root: Command) -> Command {
         .after_help(format!("Run `temps help COMMAND` for a command's options and examples.\n{manual}"))
 }
 
-/// Returns the first page of the manual that was installed with this program, below the same prefix.
+/// Returns the path of the manual's index page, if the manual is installed under the same prefix as this
+/// program.
 fn installed_manual() -> Option<PathBuf> {
     let mut program = std::env::current_exe().ok()?;
-    // On macOS, the path can be a package manager's link into the prefix.
+    // Resolve a symlink first, because on macOS the path can be a package manager's link to the installed
+    // program.
     if program.is_symlink() {
         program = program.canonicalize().ok()?;
     }

@@ -1,5 +1,5 @@
-//! Definition and dispatch of the CLI commands. The commands are grouped by subject; what serves all subjects is
-//! at the top.
+//! Defines and dispatches the CLI commands. Submodules group the commands by subject, and shared code is at
+//! the top level.
 
 mod access;
 mod backups;

@@ -88,7 +88,8 @@ const REMOVE_HELP: &str = "A node that is up must be drained first. A lost node 
 
 pub(super) async fn run(console: &mut Console, command: NodesCommand) -> Result<Code, Failure> {
     let mut nodes = Vec::new();
-    // Skip the request for `add` and `upgrade`, which may be able to reach the cluster only through SSH.
+    // Do not fetch the nodes for `add` and `upgrade`, because these commands may reach the cluster only
+    // through SSH.
     if !matches!(command, NodesCommand::Add(_) | NodesCommand::Upgrade(_)) {
         nodes = fetch_nodes(&console.client()?).await?;
         known_nodes::cache_endpoints(console, &nodes);

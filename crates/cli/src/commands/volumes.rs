@@ -188,7 +188,8 @@ pub(super) async fn announce_moves(console: &mut Console, node: &str) {
     }
 }
 
-/// Warns about the kept data that leaves the cluster with a node.
+/// Warns about volumes of removed containers that are still stored on `node`. The cluster loses access to
+/// them when the node is removed.
 pub(super) async fn warn_about_kept_data(console: &mut Console, client: &Client, node: &str) {
     // Ignore errors: an older cluster lacks this operation, and keeps no such data.
     let all = fetch_with_kept(client, "", "").await.unwrap_or_default().kept;

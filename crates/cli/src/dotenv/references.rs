@@ -9,7 +9,8 @@ pub(super) const MAX_EXPANDED_BYTES: usize = 1 << 20;
 /// Maximum nesting depth of defaults, as in `${A:-${B:-c}}`.
 const MAX_DEPTH: usize = 32;
 
-/// Expands the value of the variable `key`, and subtracts the inserted text from `remaining_bytes`.
+/// Expands the references in the value of the variable `key`, and subtracts the length of the inserted text
+/// from `remaining_bytes`.
 pub(super) fn expand(
     key: &str,
     value: &str,
@@ -63,8 +64,8 @@ struct Reader<'a> {
 }
 
 impl<'a> Reader<'a> {
-    /// Reads the whole value, or a default up to its `}`. `output` is `None` for an unused default, which is
-    /// only parsed.
+    /// Parses the whole value, or the default in `${NAME:-default}` up to its `}`. `output` is `None` if the
+    /// default is unused, so that its text is discarded.
     fn text(&mut self, mut output: Option<&mut String>, depth: usize) -> Result<(), Problem<'a>> {
         if depth > MAX_DEPTH {
             return Err(Problem::TooDeep);

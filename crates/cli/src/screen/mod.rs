@@ -1,4 +1,4 @@
-//! The screen of the CLI: its output options and its tables.
+//! Terminal output of the CLI: output options and tables.
 
 mod colour;
 mod table;

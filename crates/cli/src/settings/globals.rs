@@ -43,7 +43,8 @@ pub struct ConfirmArgs {
 }
 
 impl ConfirmArgs {
-    /// Returns the flag for removing commands that never ask, so that scripts can pass it to all of them.
+    /// Returns a hidden `--yes` flag that has no effect. Removal commands that never ask for confirmation
+    /// accept it, so that scripts can pass `--yes` to every removal command.
     pub(crate) fn ignored() -> clap::Arg {
         clap::Arg::new("yes").short('y').long("yes").action(clap::ArgAction::SetTrue).hide(true)
     }

@@ -17,7 +17,7 @@ use crate::timeline;
 
 /// Number of entries fetched per request during verification.
 const PAGE_SIZE: u32 = 1_000;
-/// Longer objects are truncated, because one long entry would widen all rows of the table.
+/// Maximum length of an entry's object in the table, because one long value would widen all rows.
 const MAX_OBJECT_CHARS: usize = 200;
 
 #[derive(Clone, Debug, clap::Args)]
@@ -167,8 +167,8 @@ async fn verify_hash_chain(console: &mut Console) -> Result<Code, Failure> {
     Ok(if broken_index.is_none() { Code::Success } else { Code::Other })
 }
 
-/// Verifies the entries from before the hash chain, whose indexes have gaps. Returns their number, and the
-/// index of the first one that was changed, removed or inserted.
+/// Verifies the older entries, which predate the hash chain and have gaps in their indexes. Returns how many
+/// there are, and the index of the first entry that was changed, removed or inserted.
 async fn verify_older_entries(client: &Client) -> Result<(usize, Option<u64>), Failure> {
     let (mut count, mut after) = (0, 0);
     loop {

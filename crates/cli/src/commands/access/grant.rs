@@ -76,7 +76,8 @@ impl GrantArgs {
         Ok(Some(proto::Grant { role: String::new(), projects }))
     }
 
-    /// Warns if `--role` applies to nothing. That is no error, because released versions accept it.
+    /// Warns if `--role` has no effect because every `--project` names its own role. This is only a warning,
+    /// because released versions accept that combination.
     pub(super) fn warn_about_unused_role(&self, screen: &mut Screen) {
         let all_have_roles = !self.projects.is_empty() && self.projects.iter().all(|arg| arg.contains('='));
         if let Some(role) = self.role.filter(|_| all_have_roles) {

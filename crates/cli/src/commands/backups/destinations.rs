@@ -68,7 +68,7 @@ pub(crate) struct BucketArgs {
 }
 
 impl BucketArgs {
-    /// Returns a request with only the location and the keys.
+    /// Builds a request in which only the location and the access keys are set.
     pub(crate) fn into_request(
         self,
         console: &mut Console,
@@ -110,7 +110,7 @@ pub(super) async fn add(console: &mut Console, args: AddArgs) -> Result<Code, Fa
             .screen
             .print(&format!("A backup will be saved to {destination} now, and then every {interval}."))?;
         note_bucket_in_endpoint(console, &request);
-        // The destination is added, so a failure to list it must not fail the command.
+        // Ignore errors from this listing, because the destination has already been added successfully.
         let places = fetch(console).await.map(|view| view.places).unwrap_or_default();
         let is_default = places.iter().any(|place| place.name == request.name && place.is_default);
         if !request.is_write_only && !is_default {
@@ -123,7 +123,7 @@ pub(super) async fn add(console: &mut Console, args: AddArgs) -> Result<Code, Fa
     Ok(Code::Success)
 }
 
-/// Says where the files are if the endpoint ends in the bucket's name.
+/// If the endpoint URL ends in the bucket's name, prints a note with the actual location of the backups.
 pub(crate) fn note_bucket_in_endpoint(console: &mut Console, request: &AddBackupPlaceRequest) {
     let AddBackupPlaceRequest { to, endpoint, region, access_key, secret_key, .. } = request;
     let target = Location { to, endpoint, region, access_key, secret_key }.parse().ok();

@@ -9,7 +9,8 @@ use crate::exit::Failure;
 use crate::json;
 use crate::screen::{Table, escape};
 
-/// Prints the table of exposures. Prints nothing for an older node, which sends none.
+/// Prints a table of the data that a failure would lose. Prints nothing if the node is too old to report
+/// this.
 pub(super) fn print(console: &mut Console, exposures: &[Exposure]) -> Result<(), Failure> {
     if exposures.is_empty() {
         return Ok(());

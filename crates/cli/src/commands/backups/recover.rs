@@ -57,13 +57,14 @@ pub struct RecoverArgs {
     #[arg(long, value_name = "FILE")]
     config: Option<PathBuf>,
     /// Exit with 9 instead of 1 if the cluster runs but something is still missing
-    // `cluster create` uses the variable, because an older version on the machine would refuse the flag.
+    // `cluster create` sets the environment variable instead of passing the flag, because an older version of
+    // Temps on the machine would reject an unknown flag.
     #[arg(long, hide = true, env = "TEMPS_RECOVER_DETAILED_EXIT_CODE")]
     detailed_exit_code: bool,
 }
 
 pub struct RecoveryRequest {
-    /// The destination to recover from. Only its location and its keys are set.
+    /// The destination to recover from. Only its location and its access keys are set.
     pub source: AddBackupPlaceRequest,
     pub key: RecoverySecret,
     pub backup: Option<String>,

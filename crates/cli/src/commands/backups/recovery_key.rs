@@ -86,7 +86,7 @@ pub(in crate::commands) async fn create_if_missing(
     Ok(true)
 }
 
-/// Gives the cluster the public parts of the key.
+/// Sends the public parts of the recovery key to the cluster.
 async fn set_key(client: &Client, key: &RecoverySecret) -> Result<(), Failure> {
     let request = SetRecoveryKeyRequest { recipient: key.recipient(), verifier: key.verifying_key() };
     client.send(&request, Api::set_recovery_key).await?;

@@ -1,6 +1,10 @@
-//! Finds the backup that a recovery uses, among files that anybody with write access to the destination may have added.
+//! Finds the backup to recover from.
 //!
-//! A name only says which files are worth reading. The choice follows from the contents that the recovery key proves.
+//! Anybody with write access to the destination can add files, so file names are not trusted. They only
+//! determine which files are downloaded. The backup is chosen by its header, which is verified with the
+//! recovery key.
+//!
+//! A backup's era is the number of recoveries that the cluster had gone through when it wrote the backup.
 
 #[cfg(test)]
 pub(crate) mod tests;
@@ -11,22 +15,24 @@ use temps_identity::recovery::RecoverySecret;
 use temps_wire::backup::{BackupError, BackupHeader};
 
 const MAX_BACKUP_BYTES: usize = 2 << 30;
-/// Limits the memory that a stranger's file can take. A larger backup is read only if the user names it.
+/// Maximum size of a file that the search downloads, so that an untrusted file cannot exhaust memory. A
+/// larger backup is read only if the user names it.
 const MAX_SEARCHED_BYTES: u64 = 256 << 20;
-/// Further skipped files are only counted.
+/// Maximum number of skipped files to report by name. The rest are only counted.
 const MAX_REPORTED_FILES: usize = 10;
 
-/// Read access to a destination. Keys are relative to it, and errors are messages for users.
+/// Read access to a backup destination. Object keys are relative to the destination. Errors are messages for
+/// users.
 pub trait Destination {
-    /// Returns the location as users give it.
+    /// Returns the location in the form that users type, such as `s3://BUCKET/PREFIX`.
     fn location(&self) -> String;
-    /// Lists the files in `dir`, which is empty or ends with a slash, whose names begin with `start`.
+    /// Lists the files in `dir` whose names begin with `start`. `dir` must be empty or end with a slash.
     fn files(&self, dir: &str, start: &str) -> impl Future<Output = Result<Vec<StoredObject>, String>>;
     /// Returns `None` if there is no such file.
     fn read(&self, key: &str, max_bytes: usize) -> impl Future<Output = Result<Option<Vec<u8>>, String>>;
 }
 
-/// A backup whose origin the recovery key has proved.
+/// A backup that has been verified with the recovery key.
 pub struct FoundBackup {
     pub name: String,
     pub header: BackupHeader,
@@ -44,9 +50,9 @@ pub struct BackupSearch<'a, D> {
 #[derive(Default)]
 struct Scan {
     newest: Option<FoundBackup>,
-    /// The highest era of any backup, with the name of its newest one.
+    /// The highest era found, and the name of the newest backup from that era.
     last_era: Option<(u32, String)>,
-    /// The last name among the files that were encrypted for another key.
+    /// The name of the newest file that was encrypted for another key, judging by the time in the name.
     for_other_key: Option<String>,
     skipped: usize,
 }
@@ -119,7 +125,8 @@ impl<D: Destination> BackupSearch<'_, D> {
         Ok(self.scan(&files).await?.newest.filter(|found| found.header.created_at > chosen.created_at))
     }
 
-    /// Reads the files from the last name backwards, as long as they could be later or from a later era.
+    /// Reads the files in reverse name order. Skips a file if its name shows neither a later time nor a later
+    /// era than the backups found so far.
     async fn scan(&mut self, files: &[StoredObject]) -> Result<Scan, String> {
         let mut scan = Scan::default();
         for StoredObject { name, bytes, .. } in files.iter().rev() {
@@ -166,7 +173,8 @@ impl<D: Destination> BackupSearch<'_, D> {
         }
     }
 
-    /// Whether the cluster's notices show that it got no other recovery key after that of this backup.
+    /// Returns whether this backup uses the cluster's latest recovery key. The cluster records each of its
+    /// keys with a notice file in the destination.
     async fn is_last_key(&self, header: &BackupHeader) -> Result<bool, String> {
         let notices = self.destination.files(&header.files.dir(), "").await?;
         let times = notices.iter().filter_map(|file| header.files.verify_key_notice(&file.name));
@@ -183,7 +191,7 @@ impl<D: Destination> BackupSearch<'_, D> {
         Ok(backup_names::select(files))
     }
 
-    /// A failed download is an error and no reason to skip the file, which may be the right one.
+    /// Downloads a file. A failed download stops the search, because the file might be the backup to recover.
     async fn read(&self, name: &str) -> Result<Option<Vec<u8>>, String> {
         let result = self.destination.read(name, MAX_BACKUP_BYTES).await;
         result.map_err(|error| {
@@ -192,7 +200,7 @@ impl<D: Destination> BackupSearch<'_, D> {
     }
 }
 
-/// Returns the name that follows from a backup's own time and era.
+/// Returns the file name that a backup should have, based on the time and era in its header.
 fn true_name(header: &BackupHeader) -> String {
     backup_names::name(header.created_at, header.era)
 }

@@ -1,4 +1,4 @@
-//! Links, URLs, and the rotation of their passwords.
+//! Links databases to applications, prints connection URLs, and rotates passwords.
 
 use temps_core::databases::APP_ROLE;
 use temps_core::version::FORMAT_0_16;

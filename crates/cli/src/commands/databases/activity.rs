@@ -1,4 +1,4 @@
-//! `temps databases show`: a database, with what its primary is doing.
+//! `temps databases show`: prints a database's status and the current activity on its primary.
 
 use serde_json::json;
 use temps_core::text;

@@ -86,7 +86,8 @@ struct LoadOptions {
     jobs: Option<u8>,
 }
 
-/// The first line of an operation's input. The program reads it as `ImportOptions`.
+/// The options of an operation, sent as JSON in the first line of its input. The remote program parses them
+/// as `ImportOptions`.
 #[derive(Default, Serialize)]
 struct Options {
     #[serde(flatten)]
@@ -97,7 +98,7 @@ struct Options {
     verify_all: Option<bool>,
 }
 
-/// An operation that runs beside the primary, and waits for its options.
+/// A remote import operation that runs beside the primary. It does nothing until it receives its [`Options`].
 struct Operation {
     output: Streaming<CommandOutput>,
     input: mpsc::Sender<CommandInput>,
@@ -212,14 +213,15 @@ fn check_greeting(message: Option<CommandOutput>) -> Result<(), Failure> {
 }
 
 impl Operation {
-    /// Returns once the operation has written its first, empty line.
+    /// Starts an operation, and waits for the empty line with which it signals that it is running.
     async fn start(console: &mut Console, database: &str, name: &str) -> Result<Self, Failure> {
         let mut operation = Self::open(console, database, name).await?;
         check_greeting(operation.output.message().await.map_err(ClientError::from)?)?;
         Ok(operation)
     }
 
-    /// Sends the request. The first message of the output says whether the operation has started.
+    /// Requests an operation without waiting for it to start. The first output message reports whether it
+    /// started.
     async fn open(console: &mut Console, database: &str, name: &str) -> Result<Self, Failure> {
         let (output, input) = open(&console.client()?, database, name).await?;
         Ok(Self { output, input })

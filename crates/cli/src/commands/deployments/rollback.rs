@@ -103,8 +103,9 @@ pub(in crate::commands) async fn rollback(
         None => None,
     };
     let number = match target_number {
-        // Use the status's target only without a flag about secrets. The target depends on that flag, and the status
-        // assumes its default.
+        // Take the rollback target from the status only if neither `--keep-secrets` nor `--restore-secrets`
+        // is given. These flags can change the target, and the status reports the target for the default
+        // behaviour.
         None if keep_secrets.is_none() => default_target(&client, &project, &environment).await?,
         number => number,
     };

@@ -35,7 +35,8 @@ pub(in crate::commands) async fn run(console: &mut Console, args: StatusArgs) ->
     };
     let mut client = console.client()?;
     if args.check {
-        // Leave out the client's note about a missing quorum, which is one of the problems.
+        // Suppress the client's warning about a missing quorum, because `--check` already lists that as a
+        // problem.
         client = client.with_warning_handler(|_| {});
     }
     let response = client.send(&request, Api::status).await?;

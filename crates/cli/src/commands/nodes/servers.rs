@@ -74,7 +74,8 @@ impl Problems {
     }
 }
 
-/// Runs `work` until the user interrupts it. Dropping it closes the connections.
+/// Runs `work` until it finishes or the user interrupts it. An interrupt drops `work`, which closes its SSH
+/// connections.
 async fn until_interrupted(
     console: &mut Console,
     work: impl AsyncFnOnce(&mut Console) -> Result<Code, Failure>,
@@ -99,8 +100,8 @@ async fn run_all(
         .map_or(Ok(()), Err)
 }
 
-/// Adapts a failure that occurs after the first change. It must not exit with `Code::Conflict`, which promises that
-/// nothing was changed.
+/// Adjusts the exit code of a failure that occurs after the command has changed something. `Code::Conflict`
+/// promises that nothing was changed, so it becomes `Code::Other`.
 fn as_unfinished(failure: Failure) -> Failure {
     let code = if failure.code == Code::Conflict { Code::Other } else { failure.code };
     Failure { code, ..failure }.help("correct that, and repeat this command to continue")

@@ -143,9 +143,11 @@ pub(super) fn write_file(path: &Path, content: &[u8]) -> Result<(), Failure> {
     write().map_err(|error| Failure::other(format!("{}: {error}", escape(&path.display().to_string()))))
 }
 
-/// Returns the path of a `temps.toml` next to the imported file. If that file is in Kamal's `config/`
-/// directory, uses the parent directory. The file's name decides, not its format, because released versions also
-/// write the result for `config/compose.deploy.yml` to the parent directory.
+/// Returns the path of a `temps.toml` next to the imported file, or in the parent directory if the file is in
+/// Kamal's `config/` directory.
+///
+/// A Kamal file is recognized by `deploy` in its name, not by its format. This matches released versions,
+/// which also use the parent directory for `config/compose.deploy.yml`.
 fn default_output_path(source: &Path) -> PathBuf {
     let directory = source.parent().unwrap_or(Path::new("."));
     let is_kamal = source.file_name().is_some_and(|name| name.to_string_lossy().contains("deploy"));

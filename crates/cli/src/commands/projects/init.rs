@@ -67,10 +67,10 @@ fn builder_parser() -> impl TypedValueParser<Value = Builder> {
         .try_map(|name| Builder::from_name(&name).ok_or("unknown builder"))
 }
 
-/// The application's `temps.toml`, and its needs.
+/// The result of writing or loading `temps.toml`, including what the application still requires.
 struct Setup {
     project: String,
-    /// The needs that the file does not meet.
+    /// The requirements that `temps.toml` alone does not satisfy, such as a database or a secret key.
     unmet: Vec<Need>,
     /// The variables that are known to have a value in the cluster.
     variables: BTreeSet<String>,
@@ -143,7 +143,7 @@ impl InitArgs {
     }
 }
 
-/// Writes the file, and shows the plan.
+/// Writes a new `temps.toml`, and prints what the application still requires.
 fn write(
     console: &mut Console,
     args: &InitArgs,
@@ -194,7 +194,8 @@ fn write(
         "needs": application.to_json(&file.needs),
         "variables": Vec::from_iter(file.variables.iter().map(|named| json!({ "name": named.name, "file": named.file }))),
     });
-    // Drop the certain settings, which are in the file. Also drop `rehearse`, because migrations work without it.
+    // Drop the settings marked `Certainty::Certain`, because they are already active in the file. Also drop
+    // `rehearse`, because migrations work without it.
     retain_steps(
         &mut file.needs,
         |remedy| !matches!(remedy, Remedy::Setting(line) if line.certainty == Certainty::Certain || line.key == "rehearse"),
@@ -208,7 +209,7 @@ fn write(
     })
 }
 
-/// Shows what the application needs beyond its existing file.
+/// Loads the existing `temps.toml`, and prints what the application still requires.
 async fn load(
     console: &mut Console,
     args: &InitArgs,
@@ -235,7 +236,7 @@ async fn load(
         console.screen.warn(needs::NOT_EXAMINED);
     }
     let mut unmet = report.needs;
-    // Do not list the need to provision, which this command is about to meet.
+    // Omit the reminder to run `--provision`, because this command is about to do that work.
     unmet.retain(|need| need.name != Need::PROVISION);
     let list = if unmet.is_empty() {
         "nothing more.".to_owned()
@@ -256,7 +257,8 @@ async fn load(
     })
 }
 
-/// Creates what is missing in the cluster, and turns on the settings that have waited for it.
+/// Creates the missing databases and variables in the cluster. Then uncomments the settings in `temps.toml`
+/// that depend on those variables.
 async fn provide(
     console: &mut Console,
     args: &InitArgs,
@@ -283,7 +285,8 @@ async fn provide(
     Ok(())
 }
 
-/// Removes the steps that are done, and then the needs that have no steps left.
+/// Keeps only the remedies for which `is_open` returns true, and removes each `Need` that has no remedies
+/// left.
 fn retain_steps(needs: &mut Vec<Need>, is_open: impl Fn(&Remedy) -> bool) {
     needs.retain_mut(|need| {
         need.remedies.retain(&is_open);

@@ -186,7 +186,8 @@ async fn await_run(console: &mut Console, request: &JobRequest, number: u64) -> 
     Err(Failure::new(code, escape(&format!("run {number} of job {job} {result}"))))
 }
 
-/// `texts` are two messages about the job: one for a change, and one for a request that changed nothing.
+/// Prints the result of a request to change a job. `texts[0]` is used if the job changed, and `texts[1]` if
+/// it did not.
 fn print_change(
     console: &mut Console,
     request: &JobRequest,

@@ -52,7 +52,8 @@ pub(super) fn describe(KeptVolume { id, path, project, environment, node, .. }: 
     escape(&format!("v{id} ({path} of {project} ({environment}) on {node})"))
 }
 
-/// Returns the section that follows the table of volumes. It is empty if nothing is kept.
+/// Formats the list of volumes left by removed containers, which is printed after the volume table. Returns
+/// an empty string if there are none.
 pub(super) fn section(volumes: &[KeptVolume], zone: &TimeZone) -> String {
     if volumes.is_empty() {
         return String::new();

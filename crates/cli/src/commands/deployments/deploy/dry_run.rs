@@ -32,7 +32,7 @@ pub(super) async fn run(console: &mut Console, job: &mut DeployJob) -> Result<Co
         }
         None => describe_directory(console, job).await?,
     };
-    // Print these warnings here, because a dry run has no environment status from which to get them.
+    // Compute the route warnings locally, because a dry run has no environment status to read them from.
     if job.file.legacy_defaults {
         for warning in route_warnings(&job.file.spec) {
             console.screen.warn(&warning);
@@ -44,8 +44,8 @@ pub(super) async fn run(console: &mut Console, job: &mut DeployJob) -> Result<Co
     };
     let (plan, refusal) = match plan {
         Ok(plan) => (plan, None),
-        // Report the error after the settings, which help to understand it. A real deployment would fail the same
-        // way.
+        // A real deployment would fail with this error too. Defer it until the settings are printed, because
+        // they help to explain it.
         Err(failure) if matches!(failure.code, Code::Usage | Code::Conflict | Code::Other) => {
             (None, Some(failure))
         }

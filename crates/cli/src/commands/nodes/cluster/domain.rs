@@ -1,4 +1,4 @@
-//! `temps cluster domain`: the domain of the applications' default addresses.
+//! `temps cluster domain`: shows or changes the domain under which applications get their default host names.
 
 use serde_json::json;
 use temps_core::routing::domains::can_get_certificate;

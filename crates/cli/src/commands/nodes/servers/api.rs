@@ -18,13 +18,13 @@ use super::ssh::Ssh;
 use crate::exit::{Code, Failure};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
-/// How long a wait lasts before it is reported.
+/// How long `wait_until` waits before it prints what it is waiting for.
 const QUIET_TIME: Duration = Duration::from_secs(5);
 
 pub(super) struct NodeApi {
     pub(super) client: Client,
-    /// The SSH tunnel, followed by the machine's own port as a fallback if its SSH server does not allow
-    /// forwarding.
+    /// The API addresses to try, in order: the SSH tunnel, and then the machine's own API port in case its
+    /// SSH server does not allow forwarding.
     pub(super) endpoints: Vec<String>,
     _tunnel: JoinSet<()>,
 }
@@ -44,7 +44,8 @@ impl NodeApi {
         Ok(Self { client: Client::new(endpoints.clone(), token), endpoints, _tunnel: tunnel })
     }
 
-    /// Returns the node that runs on `machine`. Only a node of the token's cluster can respond.
+    /// Connects to `machine`, and returns the node that runs on it. Fails if that node is not in the cluster
+    /// that issued `token`.
     pub(super) async fn identify(machine: &Machine, token: &ApiToken) -> Result<(Self, Node), Failure> {
         Self::identify_with_status(machine, token).await.map(|(api, node, _)| (api, node))
     }

@@ -1,4 +1,4 @@
-//! What a machine needs to become a node.
+//! Checks that a machine meets the requirements for a node.
 
 use temps_core::text;
 use temps_core::version::major_minor;
@@ -41,8 +41,8 @@ pub(super) fn check_new_node(machine: &Machine, problems: &mut Problems) {
 
 pub(super) fn check_is_distinct(node: &NewNode, existing: &[Node], problems: &mut Problems) {
     for other in existing.iter().filter(|_| !node.machine.is_member()) {
-        // A node that matches both the name and the address is no conflict: it is this machine's interrupted
-        // join.
+        // A node with the same name and the same address is not a conflict. It is this machine, registered by
+        // an earlier join that was interrupted.
         let what = match (other.name == node.name, other.control == node.advertised()) {
             (true, false) => "name",
             (false, true) => "address",

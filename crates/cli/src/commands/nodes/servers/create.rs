@@ -26,9 +26,9 @@ use crate::settings::{Credentials, Origin};
 
 const REHEARSAL_CONTEXT: &str = "rehearsal";
 
-/// Everything that the inspection has decided.
+/// The plan for creating the cluster, based on the inspection of the machines.
 struct Setup {
-    /// The first one founds the cluster.
+    /// The nodes to set up. The first node, called the founder, creates the cluster, and the others join it.
     nodes: Vec<NewNode>,
     start: Start,
     packages: Packages,
@@ -45,7 +45,8 @@ pub(crate) async fn run(console: &mut Console, args: CreateArgs) -> Result<Code,
                 .warn("a cluster of two machines accepts no changes while either is down; use one or three");
         }
         if args.common.dry_run {
-            // Only a recovery that looks for its package has read the destination by now.
+            // A dry run reads the backup destination only if it is a recovery that searches there for
+            // packages.
             let is_read = setup.recovery.is_some() && !args.common.packages.is_named(console);
             if args.backups.backups.is_some() && !is_read {
                 console.screen.note(
@@ -92,8 +93,8 @@ async fn inspect(console: &mut Console, args: &CreateArgs) -> Result<Setup, Fail
     let founder = machines
         .first()
         .filter(|machine| machine.is_member() && machine.temps.config.founded.as_ref() == Some(&start));
-    // Report a member without a founder only if all machines were inspected. Otherwise the founder may be
-    // among the rest.
+    // If no founder was found, report a machine that is already in a cluster only if all machines were
+    // inspected. The founder could be a machine whose inspection failed.
     let is_complete = machines.len() == args.machines.len();
     for machine in &machines {
         if !machine.is_member() {
@@ -118,7 +119,7 @@ async fn inspect(console: &mut Console, args: &CreateArgs) -> Result<Setup, Fail
             let flags = &args.common.packages;
             match &recovery {
                 Some(recovery) => recovery.load_packages(console, flags, version, &new, &mut problems).await,
-                // The problem with the recovery's flags is reported already.
+                // The recovery's flags are invalid, which has already been reported.
                 None if args.backups.recover => Packages::default(),
                 None => Packages::load(console, flags, version, &new, &mut problems).await,
             }
@@ -164,8 +165,8 @@ async fn create(console: &mut Console, args: &CreateArgs, setup: &Setup) -> Resu
     }
     install::support_addresses(nodes, &api.client).await?;
     services.set_up(console, nodes).await?;
-    // Resume the recovery now that all machines have joined. They may have the memory or the labels that were
-    // missing.
+    // Resume the recovery now that all machines have joined. The new nodes may have the memory or the labels
+    // that the first node lacked.
     if let Some(recovery) = unfinished_recovery
         && !recovery.run(ssh).await?
     {
@@ -191,7 +192,8 @@ async fn read_admin_token(machine: &Machine) -> Result<ApiToken, Failure> {
     })
 }
 
-/// Saves the login without overwriting another cluster's. A rehearsal never becomes the current context.
+/// Saves the login in a context that no other cluster uses. The context of a recovery rehearsal does not
+/// become the current context.
 fn log_in(
     console: &mut Console,
     args: &CreateArgs,

@@ -21,7 +21,8 @@ use crate::screen::escape;
 const JOIN_TOKEN_TTL_MS: u64 = 10 * 60 * 1000;
 const JOIN_TIMEOUT: Duration = Duration::from_secs(180);
 
-/// Opens and tests the ports, and installs the packages. `peer` is a node of the cluster that they will join.
+/// Opens and tests the ports, and installs the packages. If `nodes` will join an existing cluster, `peer` is
+/// a node of that cluster.
 pub(super) async fn prepare(
     nodes: &[NewNode],
     peer: Option<(&Machine, IpAddr)>,
@@ -41,8 +42,8 @@ pub(super) async fn prepare(
 
 async fn open_ports(node: &NewNode) -> Result<(), Failure> {
     node.machine.ssh.report("opening ports 80, 443, 7400 and 7401 in ufw");
-    // Behind NAT, allow any destination, because packets arrive for a different address than the advertised
-    // one.
+    // Behind NAT, open the ports for any destination address, because incoming packets are not addressed to
+    // the node's advertised address.
     let is_local = node.machine.network.addresses.contains(&node.address);
     let address = if is_local { node.address.to_string() } else { "any".to_owned() };
     node.machine.ssh.run(&["open_ports", &address]).await.map(drop)
@@ -67,8 +68,8 @@ async fn install(node: &NewNode, peers: &[IpAddr], packages: &Packages) -> Resul
     Ok(())
 }
 
-/// Returns Docker's `daemon.json`. It moves Docker's bridge if a `needed` address is in the default range,
-/// 172.17.0.0/16, because the machine could no longer reach that address.
+/// Returns Docker's `daemon.json`. If a `needed` address is in Docker's default bridge range, 172.17.0.0/16,
+/// the file selects another range. The bridge would otherwise make that address unreachable.
 fn engine_config(mtu: Option<u32>, mut needed: impl Iterator<Item = IpAddr>) -> String {
     let mut config = json!({ "live-restore": true });
     if let Some(mtu) = mtu.filter(|mtu| *mtu < 1500) {
@@ -87,8 +88,8 @@ fn begins_with(ip: IpAddr, prefix: [u8; 2]) -> bool {
 pub(super) async fn configure(node: &NewNode, start: &Start, join_token: &str) -> Result<(), Failure> {
     let Machine { ssh, network, temps, .. } = &node.machine;
     let mut config = temps.config.clone();
-    // Move the containers' address range if the user or the node is in the default one, which would make them
-    // unreachable.
+    // Use another address range for containers if the SSH client or the node has an address in the default
+    // range. The overlap would make that address unreachable.
     if network.ssh_client.into_iter().chain([node.address]).any(|ip| begins_with(ip, [172, 18])) {
         config.set_default("docker.address_range", "10.213.0.0/16");
     }
@@ -130,7 +131,7 @@ pub(super) async fn wait_until_ready(
     Ok(())
 }
 
-/// Returns whether the nodes must hold an address of this kind on their own interfaces.
+/// Returns whether this kind of public address must be assigned to a node's own network interface.
 pub(super) fn needs_address_helper(method: &str, provider: &str) -> bool {
     method == "virtual" || (method, provider) == ("floating", "hetzner")
 }
@@ -142,13 +143,14 @@ pub(super) async fn start_address_helpers(nodes: &[NewNode]) -> Result<(), Failu
     .await
 }
 
-/// Lets the nodes take over the public addresses that the cluster has.
+/// Prepares the new nodes to serve the cluster's existing public addresses.
 pub(super) async fn support_addresses(nodes: &[NewNode], cluster: &Client) -> Result<(), Failure> {
     let addresses = fetch_addresses(cluster).await?;
     if addresses.iter().any(|address| needs_address_helper(&address.method, &address.provider)) {
         start_address_helpers(nodes).await?;
     }
-    // Only wait here. `temps doctor` runs next, and reports the addresses that do not work.
+    // Wait for each address to settle, but do not check that it works. `temps doctor` runs next, and reports
+    // any that do not.
     for address in addresses {
         wait_until_settled(cluster, &address.address).await?;
     }

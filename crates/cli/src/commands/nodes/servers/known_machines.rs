@@ -11,7 +11,7 @@ use super::ssh::Target;
 use crate::exit::Failure;
 use crate::settings::{Settings, write_private_file};
 
-/// Targets by the name of their node.
+/// SSH targets, keyed by node name.
 pub(super) type Targets = BTreeMap<String, Target>;
 
 /// Returns the targets of the current context.
@@ -37,7 +37,7 @@ fn change(settings: &Settings, edit: impl FnOnce(&mut Targets)) -> Result<(), Fa
     write_private_file(&path(settings), &toml::to_string(&contexts).map_err(Failure::other)?)
 }
 
-/// Reads a file that has one value for each context.
+/// Reads a TOML file that maps each CLI context name to a value.
 pub(super) fn load_contexts<T: DeserializeOwned>(path: &Path) -> Result<BTreeMap<String, T>, Failure> {
     let result = match text_file::read(path) {
         Ok(text) => toml::from_str(&text).map_err(|error| error.message().to_owned()),

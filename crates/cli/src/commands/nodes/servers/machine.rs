@@ -16,7 +16,7 @@ use crate::exit::{Code, Failure};
 
 pub(super) struct Machine {
     pub(super) ssh: Ssh,
-    /// The name or address by which the user reaches it.
+    /// The host name or IP address at which the user reaches the machine.
     pub(super) host: String,
     pub(super) host_name: String,
     pub(super) boot_id: String,
@@ -33,14 +33,14 @@ pub(super) struct System {
     pub(super) missing_programs: Vec<String>,
     pub(super) memory_bytes: u64,
     pub(super) free_bytes: u64,
-    /// The difference from this computer's clock.
+    /// The difference between the machine's clock and this computer's clock.
     pub(super) clock_error_seconds: u64,
     /// The container engine: a Docker version, or the word `snap` or `podman`.
     pub(super) docker: Option<String>,
 }
 
 pub(super) struct Network {
-    /// The addresses of its interfaces.
+    /// The IP addresses of the machine's network interfaces.
     pub(super) addresses: Vec<IpAddr>,
     /// The addresses at which visitors reach the machine: at most one per IP family. They may be NAT addresses.
     pub(super) public: Vec<IpAddr>,
@@ -51,7 +51,7 @@ pub(super) struct Network {
     /// Ports in use, with their programs.
     pub(super) listeners: Vec<(u16, String)>,
     pub(super) has_ufw: bool,
-    /// The smallest MTU of its default routes.
+    /// The smallest MTU among the machine's default routes.
     pub(super) mtu: Option<u32>,
 }
 
@@ -65,15 +65,15 @@ pub(super) struct Installation {
     pub(super) is_upgrade_pending: bool,
     /// The checksum of the last uploaded package.
     pub(super) uploaded: String,
-    /// The key that has signed its earlier packages.
+    /// The public key that signed the packages previously installed on the machine.
     pub(super) signer: Option<Signer>,
     /// Whether the firewall for containers is `enabled`, `masked` or neither.
     pub(super) firewall_state: String,
     pub(super) firewall_config: String,
 }
 
-/// Inspects the machines, and returns those for which that worked. It handles one at a time, because `ssh` and
-/// sudo may prompt the user.
+/// Inspects the machines, and returns those whose inspection succeeded. Inspects one machine at a time,
+/// because `ssh` and sudo may prompt the user.
 pub(super) async fn inspect_all(
     console: &mut Console,
     targets: Vec<Target>,
@@ -160,7 +160,7 @@ impl Machine {
 }
 
 impl Installation {
-    /// Takes what all nodes share from another node.
+    /// Copies the shared settings and the package signing key from another node.
     pub(super) fn inherit(&mut self, model: &Self) {
         self.config.inherit(&model.config);
         self.signer = model.signer.clone().or(self.signer.take());

@@ -12,11 +12,12 @@ use crate::exit::Failure;
 
 /// The port number that makes a probe send a ping.
 const PING: u16 = 0;
-/// Minimum common prefix, in bits, of two private addresses in one network. It separates ranges such as 10.0.0.0/8
-/// and 192.168.0.0/16.
+/// Two private addresses count as being in the same network if they share at least this many leading bits.
+/// This tells ranges such as 10.0.0.0/8 and 192.168.0.0/16 apart.
 const MIN_PRIVATE_PREFIX: u32 = 8;
 
-/// Returns an address for each machine. `anchor` is the address of a node in the cluster that they join.
+/// Chooses the address that each machine advertises to the other nodes. If the machines join an existing
+/// cluster, `anchor` is the address of one of its nodes.
 pub(super) async fn choose(
     machines: &[Machine],
     network: Option<IpNet>,
@@ -51,7 +52,8 @@ pub(super) async fn choose(
     let (mut unproven, mut first_blocked) = (None, None);
     for addresses in candidates {
         let nodes: Vec<_> = machines.iter().zip(addresses.iter().copied()).collect();
-        // Test machines with ufw by ping or SSH instead, because their ports are not open yet.
+        // On machines with ufw, the Temps ports are not open yet, so test those machines by ping or SSH
+        // instead.
         let (closed, open): (Vec<_>, Vec<_>) =
             nodes.iter().copied().partition(|(machine, _)| machine.network.has_ufw);
         let blocked = blocked_ports(&nodes, &open).await?;
@@ -69,7 +71,8 @@ pub(super) async fn choose(
     Ok(unproven.unwrap_or_default())
 }
 
-/// Tests the nodes' two ports from each source to each destination.
+/// Tests the API port and the edge peer port from each source to each destination, and describes the blocked
+/// connections.
 pub(super) async fn blocked_ports(
     sources: &[(&Machine, IpAddr)],
     destinations: &[(&Machine, IpAddr)],
@@ -96,8 +99,8 @@ pub(super) async fn describe_blocked(
         .then(|| source.ssh.describe(&format!("it cannot reach {}; {advice}", blocked.join(", ")))))
 }
 
-/// Returns whether each destination responds to a ping or on its SSH port. Only one source connects to it, because
-/// SSH servers ban addresses that keep connecting without logging in.
+/// Returns whether every destination responds to a ping or on its SSH port. Each destination is probed from
+/// only one source, because SSH servers ban addresses that keep connecting without logging in.
 async fn are_reachable(
     sources: &[(&Machine, IpAddr)],
     destinations: &[(&Machine, IpAddr)],
@@ -141,7 +144,8 @@ fn possible_addresses(machine: &Machine, network: Option<IpNet>) -> Vec<IpAddr> 
     addresses
 }
 
-/// Returns the sets of addresses that may form one network. Each set has one of the `options` of every machine.
+/// Returns the combinations of addresses that could be in one network. Each combination has one address per
+/// machine, taken from that machine's `options`.
 fn candidates(options: &[Vec<IpAddr>], anchor: Option<IpAddr>) -> Vec<Vec<IpAddr>> {
     let anchors = anchor.map_or_else(|| options.first().cloned().unwrap_or_default(), |anchor| vec![anchor]);
     let nearest = |anchor: IpAddr, own: &[IpAddr]| {
@@ -150,7 +154,8 @@ fn candidates(options: &[Vec<IpAddr>], anchor: Option<IpAddr>) -> Vec<Vec<IpAddr
             own.len() == 1
                 || is_same_kind && (is_public(anchor) || common_prefix(anchor, **ip) >= MIN_PRIVATE_PREFIX)
         };
-        // Among public addresses, take a machine's first, because the later ones may be floating addresses.
+        // For public addresses, choose the machine's first address, because the later ones may be floating
+        // IPs.
         let distance = |ip: &&IpAddr| if is_public(anchor) { 0 } else { 128 - common_prefix(anchor, **ip) };
         own.iter().filter(is_near).min_by_key(distance).copied()
     };

@@ -57,7 +57,7 @@ struct ReadError {
 }
 
 impl PackageArgs {
-    /// Whether the user has said which packages to use.
+    /// Returns whether the user has set the packages' location with `--from` or `TEMPS_PACKAGES`.
     pub(super) fn is_named(&self, console: &Console) -> bool {
         self.location(console).is_some()
     }
@@ -68,7 +68,8 @@ impl PackageArgs {
 }
 
 impl Packages {
-    /// Takes packages whose origin the caller has verified. Later packages will need a signature by `signer`.
+    /// Wraps packages whose origin the caller has already verified. `signer` is the key that must sign future
+    /// packages.
     pub(super) fn new(version: String, files: BTreeMap<String, Package>, signer: Option<Signer>) -> Self {
         Self { version, files, signer }
     }
@@ -128,9 +129,9 @@ impl Packages {
             .ok_or_else(|| machine.ssh.failure("there is no package for it"))
     }
 
-    /// Makes the key of these packages the one that later packages for the machine need.
+    /// Saves the signing key on the machine, so that its future packages must be signed with the same key.
     pub(super) async fn save_signer_on(&self, machine: &Machine) -> Result<(), Failure> {
-        // A new node inherits the cluster's key, also if its own package is not signed.
+        // If these packages are unsigned, save the key that the new node has inherited from the cluster.
         match self.signer.as_ref().or(machine.temps.signer.as_ref()) {
             Some(signer) => signer.save_on(machine).await,
             None => Ok(()),
@@ -155,7 +156,7 @@ impl Packages {
 }
 
 impl Source {
-    /// Returns the verified list, and the key that has signed it.
+    /// Returns the verified content of `SHA256SUMS`, and the key that signed it.
     async fn read_checksums(
         &self,
         console: &mut Console,
@@ -232,7 +233,7 @@ impl Source {
     }
 }
 
-/// Says where a package for other servers comes from.
+/// Returns the advice to print when there is no package for `architecture`.
 fn advice_for(architecture: &str) -> String {
     if ["amd64", "arm64"].contains(&architecture) {
         format!("build it with `scripts/package --arch {architecture}`, or name other packages with --from")

@@ -70,7 +70,7 @@ pub(super) fn first_free(base: &str, is_free: impl Fn(&str) -> bool) -> String {
 }
 
 impl NewNode {
-    /// Returns the address of its API for other nodes.
+    /// Returns the API address that this node advertises to other nodes.
     pub(super) fn advertised(&self) -> String {
         SocketAddr::new(self.address, API_PORT).to_string()
     }

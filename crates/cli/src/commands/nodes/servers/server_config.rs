@@ -1,4 +1,4 @@
-//! Reads and writes a machine's `server.toml`. Settings that an operator has put there stay.
+//! Reads and writes a machine's `server.toml`, preserving the settings that an operator has added.
 
 use std::net::{IpAddr, SocketAddr};
 
@@ -78,7 +78,7 @@ impl ServerConfig {
         .map(|(key, _)| key)
     }
 
-    /// Whether an address is not set, or is set with its usual port.
+    /// Returns whether the address setting `key` uses `usual_port`. An unset key counts as using it.
     pub(super) fn has_port(&self, key: &str, usual_port: u16) -> bool {
         self.get(key).is_none() || self.address(key).is_some_and(|address| address.port() == usual_port)
     }

@@ -1,7 +1,8 @@
 //! Decides which key must have signed the packages, verifies their signature, and remembers the key.
 //!
-//! The first key is taken on trust. The machines keep it, so that it binds every admin's computer. This computer keeps it too,
-//! in `signers.toml`, for new machines that have no node to ask.
+//! The first key is trusted on first use. It is stored on the machines, so that the same key is required
+//! whichever computer an admin uses. This computer also stores it in `signers.toml`, for when no existing
+//! node can provide it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::Write;
@@ -35,21 +36,23 @@ pub(super) struct SignerArgs {
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Signer(String);
 
-/// What is known before the packages are read.
+/// The rules for accepting a package signature, from the flags and the previously saved keys.
 pub(super) struct Trust {
     /// The text of `--signer`.
     given: Option<String>,
-    /// Has several keys only while the machines disagree, as after an interrupted change of the key.
+    /// The previously saved keys. There is more than one only if the machines disagree, for example after an
+    /// interrupted key change.
     known: BTreeSet<Signer>,
     allows_unsigned: bool,
 }
 
-/// What the signature proves.
+/// The result of verifying the packages' signature.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Proof {
     GivenKey(Signer),
     KnownKey(Signer),
-    /// The key came with the packages, so it says nothing about their origin.
+    /// Signed with a previously unknown key. The key came with the packages, so it does not prove their
+    /// origin.
     NewKey(Signer),
     Unsigned,
 }
@@ -85,7 +88,8 @@ impl Trust {
         machines: &[&Machine],
     ) -> Result<Self, Failure> {
         let given = args.read_key(console)?.map(|(text, _)| text);
-        // The machines come first, because another admin may have changed the key.
+        // Prefer the keys on the machines over the key saved on this computer, because another admin may have
+        // changed the key.
         let mut known: BTreeSet<_> =
             machines.iter().filter_map(|machine| machine.temps.signer.clone()).collect();
         if known.is_empty() {
@@ -138,7 +142,8 @@ impl Trust {
 }
 
 impl Proof {
-    /// Whether nobody on the way can have replaced the packages.
+    /// Returns whether the packages were signed with an already trusted key, which rules out tampering in
+    /// transit.
     pub(super) fn shows_origin(&self) -> bool {
         matches!(self, Self::GivenKey(_) | Self::KnownKey(_))
     }
@@ -199,7 +204,7 @@ impl Signer {
         write_private_file(&path(settings), &toml::to_string(&saved).map_err(Failure::other)?)
     }
 
-    /// Returns the key that a signature names. OpenSSH's `PROTOCOL.sshsig` describes the format.
+    /// Extracts the public key from a signature. OpenSSH's `PROTOCOL.sshsig` describes the format.
     fn of_signature(signature: &[u8]) -> Option<Self> {
         let lines = std::str::from_utf8(signature).ok()?.lines().map(str::trim);
         let bytes = STANDARD.decode(lines.filter(|line| !line.starts_with('-')).collect::<String>()).ok()?;

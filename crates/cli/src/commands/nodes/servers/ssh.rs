@@ -1,5 +1,6 @@
-//! Runs the steps in `remote/` on a machine. It uses the system's `ssh`, so the user's keys, jump hosts and host key
-//! checks apply.
+//! Runs steps on a machine. A step is a shell function from the scripts in `remote/`.
+//!
+//! This module uses the system's `ssh`, so the user's keys, jump hosts and host key checks apply.
 
 use std::collections::VecDeque;
 use std::io::{Read, Seek, Write};
@@ -49,11 +50,12 @@ pub(super) struct Target {
     pub(super) options: Vec<String>,
 }
 
-/// The lines that a step has sent, as keys and values.
+/// The key-value pairs that a remote step has printed.
 #[derive(Default)]
 pub(super) struct Reply {
     values: Vec<(String, String)>,
-    /// The last lines of the other output, such as that of a login script or a forced command.
+    /// The last output lines that were not key-value pairs, such as those from a login script or a forced
+    /// command.
     printed: VecDeque<String>,
 }
 
@@ -66,7 +68,7 @@ enum Privilege {
 
 pub(super) struct Ssh {
     pub(super) target: Target,
-    /// The arguments of every `ssh`, which end with the destination.
+    /// The arguments passed to every `ssh` invocation. The last one is the destination.
     arguments: Vec<String>,
     privilege: Privilege,
     /// Holds the control socket through which all steps share one connection. The user then authenticates once, and
@@ -169,7 +171,7 @@ impl Ssh {
         Ok((ssh, reply))
     }
 
-    /// Runs a step as root. The first word is its name.
+    /// Runs a step as root. `words` holds the step's name, followed by its arguments.
     pub(super) async fn run(&self, words: &[&str]) -> Result<Reply, Failure> {
         self.run_with_input(words, &[]).await
     }
@@ -178,7 +180,8 @@ impl Ssh {
         self.execute(&[&["run_step"], words].concat(), input).await
     }
 
-    /// Returns the name or address that `ssh` connects to, which differs from an alias in its configuration.
+    /// Returns the host name or address that `ssh` connects to, after resolving any alias in the SSH
+    /// configuration.
     pub(super) async fn host(&self) -> Result<String, Failure> {
         let output = Command::new("ssh").arg("-G").args(&self.arguments).output().await?;
         let settings = String::from_utf8_lossy(&output.stdout);
@@ -217,7 +220,9 @@ impl Ssh {
         }
     }
 
-    /// Returns a command that calls a function as root, beside the steps, and the text that its input must begin with.
+    /// Builds an `ssh` command that calls a remote function as root without taking the step lock, so steps
+    /// can run at the same time. Also returns the script that the caller must first write to the command's
+    /// stdin.
     pub(super) fn command(&self, words: &[&str]) -> Result<(Command, String), Failure> {
         Ok(self.shell(&script_for(words)?))
     }
@@ -312,10 +317,11 @@ pub(super) fn parse_line(line: &str) -> Option<(&str, &str)> {
     line.split_once("temps: ").and_then(|(_, rest)| rest.split_once(' '))
 }
 
-/// The words travel over the standard input, so other users of the machine do not see secrets among them.
+/// Builds the script that runs `words`. The script is sent over stdin, so that secrets in the arguments do
+/// not appear in the machine's process list.
 fn script_for(words: &[&str]) -> Result<String, Failure> {
     let call = shlex::try_join(words.iter().copied()).map_err(Failure::usage)?;
-    // If the connection breaks in the middle of the call, the missing brace keeps it from running.
+    // Wrap the call in braces, so that the shell does not run a partial command if the connection breaks.
     Ok(format!("{STEPS}{{ {call}; exit; }}\n"))
 }
 

@@ -201,7 +201,7 @@ impl Upgrade {
     }
 
     async fn check_can_revert(&self, node: &Node) -> Result<(), Failure> {
-        // Allow the revert if no node responds, because it cannot make things worse.
+        // If no node responds, allow the revert, because reverting cannot make the outage worse.
         let Ok(status) = api::status(&self.cluster).await else { return Ok(()) };
         if u32::from(supported_by(&node.version)) < status.version {
             return Err(Failure::other(

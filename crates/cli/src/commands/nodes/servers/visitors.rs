@@ -14,13 +14,13 @@ use super::plan::NewNode;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Adds a warning to the findings of `doctor` for each machine with a closed port. It is no problem, because a firewall may
-/// deliberately admit only a load balancer or a private network.
+/// Adds a warning to the findings of `doctor` for each machine with a closed port. This is only a warning,
+/// because a firewall may deliberately admit only a load balancer or a private network.
 pub(super) async fn check_ports(nodes: &[NewNode], findings: &mut Vec<Diagnosis>) {
     let check = async |NewNode { machine, .. }: &NewNode| {
         let mut hosts: Vec<_> = machine.network.public.iter().map(IpAddr::to_string).collect();
         hosts.extend(hosts.is_empty().then(|| machine.host.clone()));
-        // A machine with a listener of its own choice may not use the usual port.
+        // Skip a port if the machine's `server.toml` moves that listener to another port.
         let ports = [("edge.http", 80), ("edge.https", 443)];
         let ports: Vec<_> = ports
             .iter()
@@ -50,7 +50,8 @@ async fn describe_closed(hosts: &[String], ports: &[u16]) -> Option<String> {
 async fn is_closed(host: &str, port: u16) -> bool {
     match tokio::time::timeout(CONNECT_TIMEOUT, TcpStream::connect((host, port))).await {
         Ok(Ok(_)) => false,
-        // A computer without IPv6 cannot judge such an address.
+        // For an IPv6 address, count only a refusal or a timeout as closed. Other errors may mean that this
+        // computer has no IPv6 connectivity.
         Ok(Err(error)) if host.contains(':') => {
             matches!(error.kind(), ErrorKind::ConnectionRefused | ErrorKind::TimedOut)
         }
@@ -58,7 +59,7 @@ async fn is_closed(host: &str, port: u16) -> bool {
     }
 }
 
-/// The warnings take the place of the line that calls the ports ok.
+/// Adds the warnings to `findings`, and removes the finding that reports the ports as ok.
 fn add_warnings(findings: &mut Vec<Diagnosis>, texts: Vec<String>) {
     let Some(last) = texts.len().checked_sub(1) else { return };
     let is_ports = |finding: &Diagnosis| finding.check == Area::Ports.as_str();

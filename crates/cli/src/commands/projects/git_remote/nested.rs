@@ -17,7 +17,7 @@ use crate::exit::Failure;
 /// hidden.
 const PUSH_FAILED_PREFIX: &[u8] = b"error: failed to push some refs to 'ext::";
 
-/// More tags than this are pushed with a pattern.
+/// Maximum number of tags to push by name. Larger sets are pushed with a wildcard refspec.
 const MAX_NAMED_TAGS: usize = 500;
 
 /// Pushes `refspecs` with a nested `git push`, and returns a status line for each ref.
@@ -34,8 +34,8 @@ pub(super) fn push(
         submodule_dirs: submodule_git_dirs(Path::new(".")),
     };
     let with_pattern = use_tag_pattern(refspecs);
-    // Skip the tags if there are many and this clone has no files to add, because searching thousands of commits is
-    // slow.
+    // Do not flatten tags if there are many and this clone has no submodules or LFS files to inline, because
+    // searching thousands of commits is slow.
     let flattens_tags = with_pattern.is_none() || !stores.submodule_dirs.is_empty() || has_lfs_files();
     let mut extra_refspecs = Vec::new();
     for refspec in refspecs {
@@ -103,8 +103,9 @@ pub(super) fn push(
     }
 }
 
-/// Replaces the refspecs of many tags by a pattern and its exceptions. Git compares each named ref with every local
-/// ref, which takes minutes for 10,000 tags.
+/// Replaces the refspecs of many tags with one wildcard refspec, plus negative refspecs for the tags that are
+/// not pushed. This is faster, because Git compares each named ref with every local ref, which takes minutes
+/// for 10,000 tags.
 fn use_tag_pattern(refspecs: &[String]) -> Option<Vec<String>> {
     let (tags, mut others): (Vec<_>, Vec<_>) =
         refspecs.iter().cloned().partition(|refspec| refspec.contains(TAG_PREFIX));

@@ -1,4 +1,4 @@
-//! Meets the needs that require changes in the cluster: creates databases, generates keys, and asks for
+//! Sets up what an application requires in the cluster: creates databases, generates keys, and asks for
 //! values.
 //!
 //! Existing values are never replaced, so the command can be repeated after an interruption.
@@ -20,12 +20,13 @@ use crate::commands::{Console, databases};
 use crate::exit::{Code, Failure};
 use crate::screen::{ConfirmMode, escape};
 
-/// Returns whether the step changes the cluster.
+/// Returns whether applying the remedy changes the cluster.
 pub(super) fn is_in_cluster(remedy: &Remedy) -> bool {
     remedy.creates_value() || matches!(remedy, Remedy::Value { .. })
 }
 
-/// Performs the steps, and returns the names of the variables that have a value afterwards.
+/// Applies the remedies that change the cluster, and returns the names of the variables that have a value
+/// afterwards.
 pub(super) async fn run(
     console: &mut Console,
     application: Application<'_>,
@@ -119,8 +120,8 @@ pub(super) async fn run(
     Ok(names)
 }
 
-/// Fails if the application has been live. It then already has its data somewhere, and may have encrypted it
-/// with a default key.
+/// Fails if the application is already deployed. Such an application already stores its data somewhere, and
+/// may have encrypted it with a default key, so a new database or key could break it.
 async fn check_is_new(client: &Client, application: Application<'_>) -> Result<(), Failure> {
     let Application { project, environment } = application;
     let request = StatusRequest { project: project.to_owned(), environment: environment.to_owned() };

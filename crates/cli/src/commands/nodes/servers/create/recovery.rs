@@ -24,14 +24,15 @@ use crate::commands::nodes::servers::ssh::Ssh;
 use crate::exit::Failure;
 use crate::screen::escape;
 
-/// Earlier versions would recover a backup that another cluster has written.
+/// The first version that verifies which cluster wrote a backup. Earlier versions would accept another
+/// cluster's backup.
 const FIRST_VERIFYING_VERSION: (u64, u64) = (0, 17);
 
 pub(super) struct Recovery {
     key: RecoverySecret,
     target: BackupTarget,
     backup: Option<String>,
-    /// The arguments of the step `recover`, which contain keys.
+    /// The arguments of the remote step `recover`. They include secret keys.
     words: Vec<String>,
 }
 
@@ -64,7 +65,8 @@ impl Recovery {
         Ok(Self { key, target, backup: backups.backup, words })
     }
 
-    /// Like [`Packages::load`], but prefers the cluster's own packages in the destination to those in `dist`.
+    /// Like [`Packages::load`], but prefers the packages that the lost cluster saved in its backup
+    /// destination over those in `dist`.
     pub(super) async fn load_packages(
         &self,
         console: &mut Console,
@@ -75,7 +77,7 @@ impl Recovery {
     ) -> Packages {
         let Some(first) = machines.first() else { return Packages::default() };
         if !args.is_named(console) {
-            // Other checks refuse a system without dpkg, which reports no architecture.
+            // Skip machines without dpkg, which report no architecture. Other checks reject them.
             let architectures = machines.iter().map(|machine| machine.system.architecture.as_str());
             let needs =
                 Needs { architectures: architectures.filter(|name| !name.is_empty()).collect(), version };
@@ -119,7 +121,7 @@ impl Recovery {
         packages
     }
 
-    /// Begins or continues the recovery, and returns whether everything is back.
+    /// Starts or resumes the recovery, and returns whether it is complete.
     pub(super) async fn run(&self, ssh: &Ssh) -> Result<bool, Failure> {
         Ok(ssh
             .run(&self.words.iter().map(String::as_str).collect::<Vec<_>>())
@@ -128,7 +130,8 @@ impl Recovery {
             .is_some())
     }
 
-    /// Returns the version, and its packages by architecture.
+    /// Downloads the packages that the lost cluster saved. Returns their version, and the packages by
+    /// architecture.
     async fn download(
         &self,
         console: &mut Console,

@@ -1,4 +1,5 @@
-//! Gives a new cluster its recovery key, certificates, public address and backups. What already works is not replaced.
+//! Sets up a new cluster's recovery key, certificates, public address and backups. Keeps any of these that
+//! already work.
 
 use std::path::PathBuf;
 
@@ -76,8 +77,8 @@ impl Services {
         }
     }
 
-    /// Reports a problem if the key file exists. It may belong to a lost cluster, which a repeated `create` must not
-    /// replace with an empty one.
+    /// Reports a problem if the key file exists. The key may belong to a lost cluster, and the user may have
+    /// meant to recover that cluster rather than create an empty one.
     pub(super) fn check_key_is_new(&self, problems: &mut Problems) {
         if let Some(path) = self.key_file.as_ref().filter(|path| path.exists()) {
             problems.add(format!(

@@ -1,4 +1,4 @@
-//! What the user needs to know when the cluster is ready.
+//! Prints the summary and the next steps once the cluster is ready.
 
 use std::net::IpAddr;
 
@@ -96,7 +96,7 @@ pub(super) async fn print(
     Ok(doctor::exit_code(&findings))
 }
 
-/// Returns the type and the value of each record.
+/// Returns the DNS records that the user must create, as pairs of record type and value.
 async fn dns_records(client: &Client, nodes: &[NewNode]) -> Result<Vec<(&'static str, String)>, Failure> {
     let addresses = addresses::fetch_addresses(client).await?;
     let mut values: Vec<_> = addresses.into_iter().map(|address| address.address).collect();

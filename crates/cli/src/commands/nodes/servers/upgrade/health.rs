@@ -1,4 +1,4 @@
-//! What must work before a node is upgraded, and again after it.
+//! Health checks that run before and after each node's upgrade.
 
 use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -15,7 +15,7 @@ use temps_wire::states::{DatabaseState, NodeState, Standing};
 use crate::commands::nodes::servers::api;
 use crate::exit::Failure;
 
-/// Maximum number of applications whose page a node requests from its own edge.
+/// Maximum number of applications that are checked with an HTTP request to the node's own edge proxy.
 const MAX_PAGES: usize = 10;
 
 /// Returns the faults that block an upgrade, as one sentence per subject.
@@ -25,7 +25,8 @@ pub(crate) async fn faults(cluster: &Client) -> Result<BTreeMap<String, String>,
     if !status.quorum {
         faults.insert("the cluster".to_owned(), "the cluster has no quorum".to_owned());
     }
-    // Check each copy too. A database that is changing reports no problem, but may have no standby to take over.
+    // Check each database copy too. A database that is being changed reports no problem, even if it has no
+    // standby that could take over.
     for database in databases(cluster, &status).await? {
         let subject = format!("the database {}", database.name);
         for copy in database.copies.iter().filter(|copy| !copy.is_healthy()) {
@@ -68,8 +69,8 @@ pub(super) fn check_can_restart(status: &ClusterStatusResponse, node: &Node) -> 
     Ok(())
 }
 
-/// Returns pages to request from the edge of `node`, each as its URL and the local address to connect to. The first is the
-/// edge's own.
+/// Returns the pages to request from the edge proxy of `node`. Each entry is a URL, a space, and the local
+/// address to connect to. The first entry is the edge's own health endpoint.
 pub(super) async fn pages(cluster: &Client, node: &Node) -> Result<Vec<String>, Failure> {
     let Ok(mut http) = node.edge_http.parse::<SocketAddr>() else { return Ok(Vec::new()) };
     if http.ip().is_unspecified() {
@@ -89,7 +90,8 @@ pub(super) async fn pages(cluster: &Client, node: &Node) -> Result<Vec<String>, 
     Ok(pages)
 }
 
-/// Returns the applications to check. It omits previews, because any branch can break one, and a request would wake it.
+/// Returns the applications to check. Omits previews, because any branch can break its preview, and a request
+/// would wake a sleeping preview.
 async fn applications(cluster: &Client) -> Result<Vec<EnvironmentStatus>, Failure> {
     let mut environments = cluster.send(&StatusRequest::default(), Api::status).await?.environments;
     environments.retain(|environment| !environment.preview && environment.standing() == Some(Standing::Open));

@@ -17,7 +17,8 @@ use crate::connection;
 use crate::exit::{Code, Failure};
 use crate::screen::escape;
 
-/// Free space for the old and the new package, and for both programs while one replaces the other.
+/// Minimum free disk space. An upgrade temporarily stores both the old and the new package, and both
+/// executables.
 const MIN_FREE_BYTES: u64 = 1_000_000_000;
 const REVERT_ADVICE: &str = "its upgrade was interrupted; to undo that, run `dpkg -i /var/cache/temps/previous.deb && systemctl restart temps` there";
 
@@ -91,7 +92,8 @@ pub(super) async fn inspect(
     Ok((members, packages, lock))
 }
 
-/// Locks the nodes that the command does not name, because two upgrades of different nodes could cost the quorum.
+/// Locks the nodes that this command does not upgrade, because concurrent upgrades of different nodes could
+/// break the quorum.
 async fn lock_others(
     console: &mut Console,
     args: &UpgradeArgs,
@@ -105,7 +107,8 @@ async fn lock_others(
                 saved.get(&node.name).ok_or_else(|| Failure::other("its machine is not known here"))?;
             let (ssh, login) = Ssh::connect(console, args.common.ssh.update(target)).await?;
             lock.extend(&ssh, &login).await?;
-            // An empty step waits for the step that an interrupted upgrade has left running.
+            // Run a no-op step to wait for any step that an interrupted upgrade left running. Steps run one
+            // at a time.
             ssh.run(&["true"]).await?;
             lock.keep_open(ssh);
             Ok::<_, Failure>(())
@@ -125,7 +128,8 @@ async fn lock_others(
     Ok(())
 }
 
-/// Inspects the named machines, or else those of all nodes. The console's client then reaches the cluster through them too.
+/// Inspects the machines named on the command line, or all saved machines if none are named. Also switches
+/// the console's client to one that can reach the cluster through these machines.
 async fn find_members(
     console: &mut Console,
     args: &UpgradeArgs,
@@ -144,7 +148,7 @@ async fn find_members(
         let destination = target.destination.clone();
         let find = async {
             let (ssh, login) = Ssh::connect(console, target).await?;
-            // The lock comes first, so that no other upgrade changes what the inspection finds.
+            // Lock the machine before inspecting it, so that another upgrade cannot make the results stale.
             if !args.common.dry_run {
                 lock.extend(&ssh, &login).await?;
             }

@@ -1,7 +1,8 @@
-//! Keeps two upgrades from running at once, also from different computers.
+//! Prevents two upgrades from running at once, even from different computers.
 //!
-//! The lock is on the machines, because the cluster may run a version that has none, and its API restarts during an upgrade.
-//! A session of SSH holds it, so it ends with the command, or a minute after the computer has gone silent.
+//! The lock is a file lock on each machine. It is not stored in the cluster, because older versions have no
+//! such lock, and because the API restarts during an upgrade. An SSH session holds the lock, so it is
+//! released when the command exits, or after a minute without a heartbeat.
 
 use std::io::Write;
 use std::process::Stdio;
@@ -15,15 +16,17 @@ use crate::commands::nodes::servers::REPEAT_ADVICE;
 use crate::commands::nodes::servers::ssh::{Reply, Ssh, parse_line};
 use crate::exit::{Code, Failure};
 
-/// The step `hold_upgrade_lock` tolerates six times this interval.
+/// Interval between heartbeats. The remote function `hold_upgrade_lock` releases the lock after 60 seconds
+/// without one.
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(10);
 
-/// Dropping it releases the machines.
+/// Holds the upgrade lock on a set of machines. Dropping this value unlocks them.
 pub(super) struct UpgradeLock {
     started_at: Timestamp,
-    /// Each session with the name of its machine.
+    /// The SSH sessions that hold the locks, each with the name of its machine.
     sessions: Vec<(String, Child)>,
-    /// The connections that nothing else keeps open.
+    /// SSH connections to machines that are locked but not upgraded. They are stored here so that they stay
+    /// open.
     connections: Vec<Ssh>,
 }
 
@@ -47,7 +50,8 @@ impl UpgradeLock {
                 }
                 Some(("holder", holder)) => {
                     let (other_id, origin) = holder.split_once(' ').unwrap_or_default();
-                    // The user may have named a machine twice.
+                    // Succeed if this command already holds the lock, because the user may have named a
+                    // machine twice.
                     return if other_id == id { Ok(()) } else { Err(refusal(ssh, origin)) };
                 }
                 Some(_) | None => {}
@@ -81,7 +85,8 @@ fn start_session(ssh: &Ssh, holder: &str) -> Result<Child, Failure> {
     let (mut command, script) = ssh.command(&["hold_upgrade_lock", holder])?;
     let (reader, mut writer) = std::io::pipe()?;
     let session = command.stdin(reader).stdout(Stdio::piped()).stderr(Stdio::null()).spawn()?;
-    // A thread sends the heartbeats, because a question to the user blocks the runtime. It ends with the session.
+    // Send the heartbeats from a separate thread, because prompting the user blocks the async runtime. The
+    // thread exits when the session closes.
     std::thread::spawn(move || {
         let mut result = writer.write_all(script.as_bytes());
         while result.is_ok() {

@@ -7,7 +7,8 @@ use temps_bucket::StoredObject;
 use crate::commands::backups::Destination;
 use crate::commands::nodes::servers::ssh::Ssh;
 
-/// In Base64, a part must fit into the reply of a step.
+/// Size of the chunks in which a file is read. A Base64-encoded chunk must fit within the output limit of a
+/// remote step.
 const PART_BYTES: usize = 8 << 20;
 
 pub(super) struct MountedDirectory<'a> {

@@ -1,4 +1,4 @@
-//! Downloads the packages that a lost cluster has kept in its destination.
+//! Downloads the packages that a lost cluster saved in its backup destination.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,14 +9,16 @@ use temps_wire::backup::BackupHeader;
 use crate::commands::backups::Destination;
 use crate::commands::nodes::servers::packages::Package;
 
-/// What the new machines need.
+/// The architectures and the version for which the new machines need packages.
 pub(super) struct Needs<'a> {
     pub(super) architectures: BTreeSet<&'a str>,
-    /// The version of the first machine, if an interrupted command has recovered the cluster on it.
+    /// The required version. Set if an interrupted command has already recovered the cluster on the first
+    /// machine, whose version the other machines must match.
     pub(super) version: Option<&'a str>,
 }
 
-/// Returns the oldest version that can read the backup, with its intact packages by architecture.
+/// Downloads the packages of the oldest suitable version that can read the backup. Returns that version, and
+/// its verified packages by architecture.
 pub(super) async fn download(
     destination: &impl Destination,
     backup: &BackupHeader,
