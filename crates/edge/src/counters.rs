@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use temps_core::model::{EnvironmentId, LATENCY_BUCKETS, Traffic, latency_bucket};
 
 use crate::assets::recent::{RecentUrls, ServedRequest};
-use crate::client::hedge_limits::HedgeLimits;
+use crate::client::attempts::hedge_limits::HedgeLimits;
 use crate::outcome::{Fault, Outcome};
 use crate::process::activity::ChangeMarker;
 use crate::routing::stall::LATE_RESPONSE;

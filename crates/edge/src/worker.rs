@@ -26,14 +26,14 @@ use tracing::warn;
 pub(crate) use self::choose::RouteDecision;
 pub(crate) use self::forward::Forward;
 
-use crate::client::access_log::AccessLog;
-use crate::client::certificates::Keyring;
-use crate::client::connection_limit::ConnectionLimiter;
+use crate::client::connections::certificates::Keyring;
+use crate::client::connections::connection_limit::ConnectionLimiter;
 use crate::client::connections::{Connection, TickClock};
-use crate::client::guesses::GuessLimiter;
+use crate::client::monitoring::access_log::AccessLog;
 use crate::client::network::Network;
-use crate::client::request_id::IdGenerator;
-use crate::client::upload_buffer::UploadSpace;
+use crate::client::requests::guesses::GuessLimiter;
+use crate::client::requests::request_id::IdGenerator;
+use crate::client::requests::upload_buffer::UploadSpace;
 use crate::counters::{CounterHandle, ShardedCounter};
 use crate::process::config::Limits;
 use crate::routing::table::{

@@ -7,8 +7,8 @@ use http::header::{ACCEPT_RANGES, CONTENT_LENGTH, CONTENT_RANGE, HeaderMap, Head
 use http::{Method, Response, StatusCode};
 
 use crate::assets::body::FileBody;
-use crate::client::body::ResponseBody;
 use crate::client::connections::ActiveRequest;
+use crate::client::responses::body::ResponseBody;
 use crate::upstream::call::Call;
 
 pub(crate) fn build(

@@ -1,19 +1,23 @@
 //! Tracks the attempts to get an upstream response for one request.
 
+pub(super) mod hedge;
+pub(crate) mod hedge_limits;
+pub(super) mod pending;
+
 use std::rc::Rc;
 
 use http::Response;
 use temps_core::model::{InstanceId, NodeId, ReleaseId};
 
-use super::body_watch::Remainder;
-use super::local_reply::{LocalReply, peer_fault};
-use super::pending::PendingRequest;
-use crate::client::body::ResponseBody;
-use crate::client::connections::ActiveRequest;
-use crate::client::headers::{ANSWERED_BY, FAILED_HEADER, FAILED_ONCE};
-use crate::client::log_entry::LogRecord;
-use crate::client::request_id::RequestContext;
-use crate::client::requested_host::{Refusal, RequestedHost};
+use self::pending::PendingRequest;
+use super::connections::ActiveRequest;
+use super::headers::{ANSWERED_BY, FAILED_HEADER, FAILED_ONCE};
+use super::monitoring::log_entry::LogRecord;
+use super::requests::request_id::RequestContext;
+use super::requests::requested_host::{Refusal, RequestedHost};
+use super::responses::body::ResponseBody;
+use super::responses::body_watch::Remainder;
+use super::responses::local_reply::{LocalReply, peer_fault};
 use crate::counters::CounterHandle;
 use crate::http1::body::Incoming;
 use crate::outcome::{Ending, Fault, Outcome, classify};

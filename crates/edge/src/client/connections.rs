@@ -4,6 +4,14 @@
 //! closes those that send a request head too slowly or stay idle too long, so requests need no timers of
 //! their own.
 
+pub(crate) mod certificates;
+pub(crate) mod connection_limit;
+pub(crate) mod half_close;
+pub(crate) mod listeners;
+mod proxy_protocol;
+pub(crate) mod socket;
+pub(crate) mod tls;
+
 use std::cell::Cell;
 use std::future::poll_fn;
 use std::net::IpAddr;
@@ -23,12 +31,13 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tracing::debug;
 
-use super::connection_limit::ConnectionPermit;
-use super::half_close::HiddenEnd;
-use crate::client::certificates::ServerCert;
-use crate::client::network::Network;
-use crate::client::socket::{AsTcpStream, FlushState, Socket};
-use crate::client::{proxy_protocol, service};
+use self::certificates::ServerCert;
+use self::connection_limit::ConnectionPermit;
+use self::half_close::HiddenEnd;
+use self::proxy_protocol::read_client_address;
+use self::socket::{AsTcpStream, FlushState, Socket};
+use super::network::Network;
+use super::service;
 use crate::http1::buffered::BufferedConn;
 use crate::http1::server::{Handoff, Http1Session};
 use crate::worker::{Registration, Worker};
@@ -286,7 +295,7 @@ pub(crate) struct Client {
     /// Routing host that overrides the `Host` header, for a container that connected through an internal host
     /// name.
     pub(crate) internal_host: Option<String>,
-    pub(crate) logged_in: Cell<Option<super::guesses::ClientId>>,
+    pub(crate) logged_in: Cell<Option<super::requests::guesses::ClientId>>,
 }
 
 impl Client {
@@ -448,25 +457,6 @@ pub(crate) fn http1_builder() -> hyper::server::conn::http1::Builder {
 }
 
 const HTTP2_PREFACE: &[u8] = b"PRI ";
-
-/// Returns the client's address, from the PROXY header if one is expected, and any bytes read past that
-/// header.
-pub(crate) async fn read_client_address(
-    worker: &Worker,
-    stream: &mut TcpStream,
-    peer: IpAddr,
-) -> Option<(IpAddr, Bytes)> {
-    if !worker.expects_proxy_header(peer) {
-        return Some((peer, Bytes::new()));
-    }
-    match proxy_protocol::read(stream).await {
-        Ok((source, buffered)) => Some((source.unwrap_or(peer), buffered)),
-        Err(error) => {
-            debug!(%peer, %error, "connection has no valid PROXY protocol header");
-            None
-        }
-    }
-}
 
 /// Drives a connection to completion. Returns `None` if it was aborted. `start_shutdown` begins a graceful
 /// shutdown.

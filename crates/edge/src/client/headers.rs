@@ -7,7 +7,7 @@
 use http::header::{self, HeaderMap, HeaderName, HeaderValue};
 use temps_core::model::SESSION_COOKIE;
 
-use crate::client::connections::Client;
+use super::connections::Client;
 use crate::routing::access::LOGIN_COOKIE_PREFIX;
 use crate::upstream::forwarded_headers::is_forwarding_header;
 

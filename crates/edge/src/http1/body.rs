@@ -9,8 +9,8 @@ use bytes::Bytes;
 use http_body::{Body, Frame, SizeHint};
 
 use super::buffered::{BodyState, BufferedConn};
-use crate::client::half_close::WatchedBody;
-use crate::client::upload_buffer::BufferedBody;
+use crate::client::connections::half_close::WatchedBody;
+use crate::client::requests::upload_buffer::BufferedBody;
 use crate::http1::framing::{DecodeResult, Decoder};
 use crate::upstream::upload::BodyError;
 

@@ -22,7 +22,7 @@ use tokio::sync::watch;
 use tokio::task::{JoinHandle, JoinSet, spawn_local};
 use tracing::{debug, warn};
 
-use crate::client::listeners::set_socket_options;
+use crate::client::connections::listeners::set_socket_options;
 use crate::names::InternalName;
 use crate::process::commands::{WorkerCommand, WorkerHandle};
 use crate::process::config::EdgeConfig;

@@ -15,7 +15,7 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 use tokio::time::{Interval, MissedTickBehavior};
 
-use crate::client::socket::AsTcpStream;
+use crate::client::connections::socket::AsTcpStream;
 
 /// How long the other machine may go without acknowledging anything before the connection is closed.
 const MAX_SILENCE: Duration = Duration::from_secs(10);

@@ -21,10 +21,10 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::task::{JoinHandle, spawn_local};
 use tracing::{debug, warn};
 
-use crate::client::body::ResponseBody;
 use crate::client::connections::{self, ActiveRequest};
 use crate::client::headers::{ENVIRONMENT_HEADER, PROCESS_HEADER};
-use crate::client::local_reply::retry_elsewhere_response;
+use crate::client::responses::body::ResponseBody;
+use crate::client::responses::local_reply::retry_elsewhere_response;
 use crate::names::InternalName;
 use crate::names::peer_loss::{PROBES_HEADER, WatchedStream};
 use crate::upstream::peer_client::PeerLink;

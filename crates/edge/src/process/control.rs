@@ -20,7 +20,7 @@ use tracing::{debug, info, warn};
 
 use super::commands::{BacklogPolicy, WorkerCommand, WorkerHandle};
 use super::sessions::{Event, HELLO_TIMEOUT, accept_sessions, serve_predecessor, serve_server};
-use crate::client::certificates::{Keyring, KeyringBuilder};
+use crate::client::connections::certificates::{Keyring, KeyringBuilder};
 use crate::names::listener::NameListener;
 use crate::process::config::{EdgeError, Limits};
 use crate::process::frames::{self, Channel, MessageToEdge};

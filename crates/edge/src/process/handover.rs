@@ -20,7 +20,7 @@ use serde::{Deserialize, Serialize};
 use temps_core::routing::table::{EdgeReport, Table};
 use tokio::io::Interest;
 
-use crate::client::listeners::Sockets;
+use crate::client::connections::listeners::Sockets;
 use crate::process::config::EdgeError;
 use crate::process::frames::{Channel, MAX_FRAME_BYTES, MessageToEdge};
 

@@ -7,7 +7,7 @@ use http::Uri;
 use http::header::{HeaderMap, HeaderName, HeaderValue};
 use temps_core::model::{EnvironmentId, InstanceId, NodeId, ReleaseId};
 
-use crate::client::cookies;
+use crate::client::responses::cookies;
 use crate::routing::pick::{Exclusions, Pick, Selector, Tier, is_candidate};
 use crate::routing::reach::Liveness;
 use crate::routing::sticky::{cookie, fingerprint, is_browser, splitmix64};

@@ -11,7 +11,7 @@ use tokio::sync::Notify;
 use tracing::warn;
 
 use crate::assets::archive::Archives;
-use crate::client::admission::RouteOptions;
+use crate::client::requests::admission::RouteOptions;
 use crate::counters::{Cursors, ShardedCounter};
 use crate::process::tally::TrafficTally;
 use crate::routing::access::Access;

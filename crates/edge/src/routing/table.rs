@@ -20,7 +20,7 @@ use tokio::sync::Notify;
 use tracing::info;
 
 use crate::assets::archive::Archive;
-use crate::client::admission::RouteOptions;
+use crate::client::requests::admission::RouteOptions;
 use crate::counters::{Cursors, EnvironmentMeter, ReleaseMeter, ShardedCounter};
 use crate::routing::access::Access;
 use crate::routing::hosts::HostIndex;

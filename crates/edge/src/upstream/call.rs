@@ -18,7 +18,7 @@ use temps_core::routing::host;
 use crate::client::headers::{
     ANSWERED_BY, CLIENT_HOST, ENVIRONMENT_HEADER, RELEASE_HEADER, RELEASE_LIST_PREFIX, RequestOptions,
 };
-use crate::client::requested_host::Refusal;
+use crate::client::requests::requested_host::Refusal;
 use crate::http1::body::Incoming;
 use crate::routing::access::PASSED_RULES;
 use crate::routing::affinity;

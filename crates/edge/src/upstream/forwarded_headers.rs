@@ -12,7 +12,7 @@ use temps_core::routing::host;
 
 use crate::client::connections::Client;
 use crate::client::network::Network;
-use crate::client::request_id::REQUEST_ID;
+use crate::client::requests::request_id::REQUEST_ID;
 
 const FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
 pub(crate) const FORWARDED_PROTO: HeaderName = HeaderName::from_static("x-forwarded-proto");

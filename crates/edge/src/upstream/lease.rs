@@ -11,7 +11,7 @@ use temps_core::model::ReleaseId;
 use temps_core::routing::table::Protocol;
 use tokio::sync::OwnedSemaphorePermit;
 
-use crate::client::body_watch::{BodyWatch, Remainder};
+use crate::client::responses::body_watch::{BodyWatch, Remainder};
 use crate::counters::ReleaseMeter;
 use crate::http1::body::Incoming;
 use crate::outcome::{Ending, Fault, LONG_WAIT, Outcome, classify};

@@ -23,18 +23,18 @@ use tokio::net::TcpStream;
 use tracing::{debug, warn};
 
 use super::read_ahead::ReadAhead;
-use crate::client::body::ResponseBody;
+use crate::client::connections::socket::Socket;
 use crate::client::connections::{ActiveRequest, Connection, Origin, drive, http1_builder};
-use crate::client::deliver::{Delivery, deliver_response};
 use crate::client::headers::{
     ANSWERED_BY, CLIENT_HOST, ENVIRONMENT_HEADER, RELEASE_HEADER, RELEASE_LIST_PREFIX, sanitize_peer_request,
 };
-use crate::client::local_reply::{
+use crate::client::requests::request_id::REQUEST_ID;
+use crate::client::requests::unread_body::discard;
+use crate::client::responses::body::ResponseBody;
+use crate::client::responses::deliver::{Delivery, deliver_response};
+use crate::client::responses::local_reply::{
     LocalReply, final_failure_response, retry_elsewhere_response, retryable_failure_response, to_response,
 };
-use crate::client::request_id::REQUEST_ID;
-use crate::client::socket::Socket;
-use crate::client::unread_body::discard;
 use crate::names::relay;
 use crate::outcome::{Ending, Fault};
 use crate::routing::access::{ForwardedAccess, PASSED_RULES, Requester};

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 
-use crate::client::socket::AsTcpStream;
+use crate::client::connections::socket::AsTcpStream;
 use crate::process::buffers;
 
 /// Reads large blocks from a connection and serves small reads from them.

@@ -12,7 +12,7 @@ use tokio::io::{AsyncRead, AsyncWrite, copy_bidirectional};
 use tracing::debug;
 
 use super::observed::{IoObserver, ObservedIo};
-use crate::client::log_entry::LogRecord;
+use crate::client::monitoring::log_entry::LogRecord;
 use crate::upstream::lease::Lease;
 use crate::upstream::pool::UpstreamConnection;
 use crate::upstream::websocket::{CloseInjector, CloseProgress, CloseState};

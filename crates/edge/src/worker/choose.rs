@@ -9,7 +9,7 @@ use http::HeaderMap;
 use temps_core::model::{EnvironmentId, Maintenance};
 
 use super::{Forward, Worker};
-use crate::client::maintenance;
+use crate::client::responses::maintenance;
 use crate::counters::CounterHandle;
 use crate::routing::access::{self, Denial, ForwardedAccess, NO_RULES, Requester};
 use crate::routing::affinity;

@@ -59,7 +59,7 @@ pub(crate) struct Requester<'a> {
     /// Whether a client sent a CORS preflight request.
     pub(crate) is_preflight: bool,
     /// Whether to treat the password and the cookie as wrong, even if they are correct; see
-    /// [`crate::client::guesses`].
+    /// [`crate::client::requests::guesses`].
     pub(crate) ignores_login: Cell<bool>,
     address: OnceCell<Option<IpAddr>>,
     login_hash: OnceCell<Option<Digest>>,

@@ -10,7 +10,7 @@ use temps_core::model::EnvironmentId;
 use temps_core::routing::table::{Route, Table};
 
 use super::tests::{compiler, route};
-use crate::client::requested_host::RequestedHost;
+use crate::client::requests::requested_host::RequestedHost;
 
 const MIN_REQUESTS: u64 = 30_000;
 

@@ -5,13 +5,13 @@ use std::rc::Rc;
 use http::header::{CONNECTION, CONTENT_LENGTH, HeaderMap, HeaderValue, UPGRADE};
 use http::{Response, StatusCode, Version};
 
-use crate::client::body::ResponseBody;
-use crate::client::body_watch::{BodyWatch, Remainder};
+use super::body::ResponseBody;
+use super::body_watch::{BodyWatch, Remainder};
+use super::response_guard::ResponseGuard;
+use crate::client::attempts::pending::PendingBody;
 use crate::client::connections::ActiveRequest;
 use crate::client::headers::{contains_token, sanitize_response};
-use crate::client::log_entry::LogRecord;
-use crate::client::pending::PendingBody;
-use crate::client::response_guard::ResponseGuard;
+use crate::client::monitoring::log_entry::LogRecord;
 use crate::http1::body::Incoming;
 use crate::upstream::call::Call;
 use crate::upstream::event_stream::EventStream;

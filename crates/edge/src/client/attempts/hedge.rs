@@ -12,10 +12,10 @@ use std::time::{Duration, Instant};
 use temps_core::model::NodeId;
 use tokio::time::sleep;
 
-use super::attempts::{Attempts, UpstreamResponse};
 use super::hedge_limits::Suspect;
-use super::local_reply::peer_fault;
+use super::{Attempts, UpstreamResponse};
 use crate::assets::recent::Pace;
+use crate::client::responses::local_reply::peer_fault;
 use crate::counters::EnvironmentMeter;
 use crate::routing::access::Requester;
 use crate::routing::pick::{Exclusions, Selector};

@@ -3,9 +3,9 @@
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
-use super::body_watch::{BodyWatch, Remainder};
-use super::connections::{TICK, TickClock};
 use crate::assets::recent::Pace;
+use crate::client::connections::{TICK, TickClock};
+use crate::client::responses::body_watch::{BodyWatch, Remainder};
 use crate::counters::CounterHandle;
 use crate::outcome::{Fault, LONG_WAIT, Outcome, classify};
 use crate::slow_paths::SlowPaths;

@@ -6,7 +6,7 @@
 use http::{Request, Version};
 
 use super::local_reply::LocalReply;
-use crate::client::requested_host::{Refusal, RequestedHost};
+use crate::client::requests::requested_host::{Refusal, RequestedHost};
 use crate::routing::table::CompiledTable;
 use crate::worker::Worker;
 

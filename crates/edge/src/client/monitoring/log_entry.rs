@@ -34,7 +34,7 @@ use jiff::Timestamp;
 use serde::{Serialize, Serializer};
 use temps_core::model::{EnvironmentId, InstanceId, NodeId, ReleaseId};
 
-use crate::client::access_log::AccessLog;
+use super::access_log::AccessLog;
 use crate::client::connections::Client;
 use crate::upstream::call::Call;
 use crate::upstream::forwarded_headers::REAL_IP;

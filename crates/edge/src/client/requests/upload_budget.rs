@@ -11,7 +11,7 @@ use temps_core::routing::clients::client_key;
 const CLIENT_SHARE: u64 = 4;
 
 #[derive(Debug)]
-pub(super) struct Budget {
+pub(in crate::client) struct Budget {
     limit: u64,
     usage: Mutex<Usage>,
 }
@@ -24,20 +24,20 @@ struct Usage {
 
 /// One request's share of a budget. Dropping it releases the share.
 #[derive(Debug)]
-pub(super) struct Reservation {
+pub(in crate::client) struct Reservation {
     budget: Arc<Budget>,
     client: IpAddr,
     bytes: u64,
 }
 
 impl Budget {
-    pub(super) fn new(limit: u64) -> Self {
+    pub(in crate::client) fn new(limit: u64) -> Self {
         Self { limit, usage: Mutex::default() }
     }
 }
 
 impl Reservation {
-    pub(super) fn new(budget: &Arc<Budget>, client: IpAddr) -> Self {
+    pub(in crate::client) fn new(budget: &Arc<Budget>, client: IpAddr) -> Self {
         Self { budget: Arc::clone(budget), client: client_key(client), bytes: 0 }
     }
 

@@ -13,16 +13,16 @@ use hyper_util::rt::TokioIo;
 use tokio::net::UnixStream;
 use tracing::debug;
 
-use crate::client::body::ResponseBody;
-use crate::client::body_watch::Remainder;
+use super::body::ResponseBody;
+use super::body_watch::Remainder;
+use super::deliver::{Delivery, deliver_response};
+use super::local_reply::LocalReply;
+use crate::client::connections::tls::{CLUSTER_PROOF_PATH, MAX_NONCE_BYTES};
 use crate::client::connections::{ActiveRequest, Client};
-use crate::client::deliver::{Delivery, deliver_response};
 use crate::client::headers::sanitize_request;
-use crate::client::local_reply::LocalReply;
-use crate::client::request_id::RequestContext;
-use crate::client::requested_host::RequestedHost;
-use crate::client::tls::{CLUSTER_PROOF_PATH, MAX_NONCE_BYTES};
-use crate::client::unread_body::discard;
+use crate::client::requests::request_id::RequestContext;
+use crate::client::requests::requested_host::RequestedHost;
+use crate::client::requests::unread_body::discard;
 use crate::http1::body::Incoming;
 use crate::upstream::call::Call;
 use crate::upstream::forwarded_headers::{client_address, insert_forwarding_headers};
@@ -35,7 +35,7 @@ const TIMEOUT: Duration = Duration::from_secs(15);
 /// Keeps one slow client from occupying all of the server's connections for webhooks.
 const MAX_PER_ADDRESS: usize = 4;
 
-pub(super) fn is_webhook<B>(request: &Request<B>) -> bool {
+pub(in crate::client) fn is_webhook<B>(request: &Request<B>) -> bool {
     request.method() == Method::POST && server_uri(request.uri()).is_some()
 }
 
@@ -48,7 +48,7 @@ fn server_uri(uri: &Uri) -> Option<Uri> {
 }
 
 /// Returns the server's response to a request for which [`is_webhook`] holds.
-pub(super) async fn forward(
+pub(in crate::client) async fn forward(
     worker: &Rc<Worker>,
     client: &Client,
     host: &RequestedHost,

@@ -16,7 +16,7 @@ use http::header::{
 use http::{Method, Request, Response, StatusCode};
 use http_body::{Body, Frame, SizeHint};
 
-use crate::client::body::ResponseBody;
+use super::body::ResponseBody;
 use crate::client::headers::contains_token;
 use crate::upstream::upload::BodyError;
 use crate::worker::Worker;

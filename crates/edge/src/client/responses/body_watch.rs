@@ -48,7 +48,7 @@ pub(crate) struct BodyWatch {
 }
 
 impl BodyWatch {
-    pub(super) fn new(target: Uri, client: Option<IpAddr>) -> Box<Self> {
+    pub(in crate::client) fn new(target: Uri, client: Option<IpAddr>) -> Box<Self> {
         Box::new(Self { client, target, silent_since: None })
     }
 

@@ -10,9 +10,32 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use bytes::{Buf, Bytes, BytesMut};
 use tokio::io::{AsyncRead, AsyncReadExt};
+use tokio::net::TcpStream;
+use tracing::debug;
+
+use crate::worker::Worker;
 
 /// The client's address. `None` if the address is unknown or the connection is the load balancer's own.
 pub(crate) type SourceAddress = Option<IpAddr>;
+
+/// Returns the client's address, from the PROXY header if one is expected, and any bytes read past that
+/// header.
+pub(super) async fn read_client_address(
+    worker: &Worker,
+    stream: &mut TcpStream,
+    peer: IpAddr,
+) -> Option<(IpAddr, Bytes)> {
+    if !worker.expects_proxy_header(peer) {
+        return Some((peer, Bytes::new()));
+    }
+    match read(stream).await {
+        Ok((source, buffered)) => Some((source.unwrap_or(peer), buffered)),
+        Err(error) => {
+            debug!(%peer, %error, "connection has no valid PROXY protocol header");
+            None
+        }
+    }
+}
 
 /// Reads the header. Returns the source address and any bytes read past the header.
 pub(crate) async fn read(stream: &mut (impl AsyncRead + Unpin)) -> io::Result<(SourceAddress, Bytes)> {

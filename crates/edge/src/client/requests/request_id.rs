@@ -11,10 +11,10 @@ use bytes::BytesMut;
 use http::header::{HeaderMap, HeaderName, HeaderValue};
 use http::{Request, Response};
 
-use super::local_reply::{LocalReply, to_response};
-use crate::client::body::ResponseBody;
 use crate::client::connections::{ActiveRequest, Client};
-use crate::client::log_entry::LogRecord;
+use crate::client::monitoring::log_entry::LogRecord;
+use crate::client::responses::body::ResponseBody;
+use crate::client::responses::local_reply::{LocalReply, to_response};
 use crate::worker::Worker;
 
 pub(crate) const REQUEST_ID: HeaderName = HeaderName::from_static("x-request-id");

@@ -9,8 +9,8 @@ use bytes::Bytes;
 use http_body::{Body, Frame};
 
 use super::body_watch::BodyWatch;
-use super::connections::ActiveRequest;
-use super::pending::PendingBody;
+use crate::client::attempts::pending::PendingBody;
+use crate::client::connections::ActiveRequest;
 use crate::http1::body::Incoming;
 use crate::outcome::{Ending, Fault, LONG_WAIT, classify};
 use crate::upstream::lease::Lease;
@@ -18,18 +18,18 @@ use crate::upstream::peer_client;
 use crate::upstream::pool::UpstreamConnection;
 use crate::upstream::upload::{BodyError, Upload};
 
-pub(super) type PolledFrame = Poll<Option<Result<Frame<Bytes>, BodyError>>>;
+pub(in crate::client) type PolledFrame = Poll<Option<Result<Frame<Bytes>, BodyError>>>;
 
 #[derive(Debug)]
 pub(crate) struct ResponseGuard {
-    pub(super) connection: Option<UpstreamConnection>,
-    pub(super) upload: Option<Rc<Upload>>,
+    pub(in crate::client) connection: Option<UpstreamConnection>,
+    pub(in crate::client) upload: Option<Rc<Upload>>,
     /// Keeps the request counted as in flight until the guard is dropped.
-    pub(super) lease: Option<Lease>,
+    pub(in crate::client) lease: Option<Lease>,
     /// `None` if another edge counts the request, or if it has failed already.
-    pub(super) counters: Option<PendingBody>,
-    pub(super) active_request: Option<ActiveRequest>,
-    pub(super) watch: Option<Box<BodyWatch>>,
+    pub(in crate::client) counters: Option<PendingBody>,
+    pub(in crate::client) active_request: Option<ActiveRequest>,
+    pub(in crate::client) watch: Option<Box<BodyWatch>>,
 }
 
 impl ResponseGuard {
@@ -54,13 +54,13 @@ impl ResponseGuard {
     }
 
     /// Counts the request as answered, unless that already happened when its head arrived.
-    pub(super) fn count(&mut self) {
+    pub(in crate::client) fn count(&mut self) {
         self.lease.iter().for_each(Lease::record_body_end);
         self.counters.iter_mut().for_each(PendingBody::count);
     }
 
     /// Releases the resources after a complete response.
-    pub(super) fn complete(mut self) {
+    pub(in crate::client) fn complete(mut self) {
         self.count();
         let ResponseGuard { connection, upload, lease, mut active_request, .. } = self;
         if let Some(request) = &mut active_request {
@@ -78,7 +78,7 @@ impl ResponseGuard {
     }
 
     /// Records that a response has failed after its head.
-    pub(super) fn record_fault(&mut self, fault: Fault) {
+    pub(in crate::client) fn record_fault(&mut self, fault: Fault) {
         let client = self.watch.as_ref().and_then(|watch| watch.client);
         self.lease.iter().for_each(|lease| lease.record_late_fault(fault, client));
         self.counters.iter_mut().for_each(|counters| counters.fail(fault));
@@ -103,7 +103,7 @@ impl ResponseGuard {
     }
 
     /// Records an interrupted response and returns its cause.
-    pub(super) fn fail(mut self, error: &BodyError) -> Fault {
+    pub(in crate::client) fn fail(mut self, error: &BodyError) -> Fault {
         let has_client_failed = self.upload.as_ref().is_some_and(|upload| upload.has_failed());
         let is_instance_stopping = match &self.lease {
             Some(lease) => lease.is_withdrawn(),
@@ -117,7 +117,7 @@ impl ResponseGuard {
 
     /// Discards the exchange without reusing its connection, after a client disconnect or an interrupted
     /// response.
-    pub(super) fn abandon(self) {
+    pub(in crate::client) fn abandon(self) {
         if let Some(upload) = &self.upload {
             drop(upload.cancel());
         }

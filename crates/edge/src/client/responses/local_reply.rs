@@ -6,12 +6,12 @@ use http::header::{
 };
 use http::{Response, StatusCode};
 
-use crate::client::body::ResponseBody;
+use super::body::ResponseBody;
 use crate::client::connections::ActiveRequest;
 use crate::client::headers::{
     FAILED_HEADER, FAILED_ONCE, FAILURE_CAUSE, INSTANCE_STOPPED, NO_LOCAL_INSTANCE,
 };
-use crate::client::requested_host::Refusal;
+use crate::client::requests::requested_host::Refusal;
 use crate::outcome::Fault;
 
 /// The names by which edges report faults to each other. Any other fault, or an unknown name, counts as a

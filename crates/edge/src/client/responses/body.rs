@@ -16,7 +16,7 @@ use super::response_guard::{PolledFrame, ResponseGuard};
 use crate::assets::body::FileBody;
 use crate::client::connections::ActiveRequest;
 use crate::client::headers::sanitize_trailers;
-use crate::client::log_entry::LogRecord;
+use crate::client::monitoring::log_entry::LogRecord;
 use crate::http1::body::Incoming;
 use crate::outcome::{Ending, Fault, classify};
 use crate::upstream::event_stream::EventStream;

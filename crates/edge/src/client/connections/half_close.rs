@@ -19,7 +19,7 @@ use tokio::io::AsyncWrite;
 use tokio::net::TcpStream;
 use tokio::time::{Instant, Sleep, sleep};
 
-use super::connections::{ActiveRequest, Connection};
+use super::{ActiveRequest, Connection};
 use crate::http1::body::Incoming;
 use crate::upstream::upload::BodyError;
 
@@ -29,7 +29,7 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
 /// A connection whose client closed its sending side before the response started.
 #[derive(Debug)]
-pub(super) struct HalfClose {
+pub(in crate::client) struct HalfClose {
     /// Whether the response has yet to write the byte that was sent early.
     is_ahead: bool,
     timer: Pin<Box<Sleep>>,
@@ -62,7 +62,7 @@ impl HalfClose {
 
 /// Signals that a connection's socket is hiding the end of its stream.
 #[derive(Debug, Default)]
-pub(super) struct HiddenEnd {
+pub(in crate::client) struct HiddenEnd {
     is_reached: AtomicBool,
     waker: AtomicWaker,
 }
@@ -88,7 +88,7 @@ pub(crate) struct WatchedBody {
 }
 
 impl WatchedBody {
-    pub(super) fn wrap(body: Incoming, request: &ActiveRequest) -> Incoming {
+    pub(in crate::client) fn wrap(body: Incoming, request: &ActiveRequest) -> Incoming {
         if body.is_end_stream() || request.is_http2() {
             return body;
         }

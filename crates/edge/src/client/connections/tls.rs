@@ -14,10 +14,12 @@ use tokio::net::TcpStream;
 use tokio_rustls::LazyConfigAcceptor;
 use tracing::{debug, warn};
 
-use super::local_reply::LocalReply;
-use crate::client::body::ResponseBody;
-use crate::client::certificates::{ACME_ALPN, ServerCert, challenge_config};
-use crate::client::connections::{self, Client};
+use super::Client;
+use super::certificates::{ACME_ALPN, ServerCert, challenge_config};
+use super::proxy_protocol::read_client_address;
+use crate::client::connections;
+use crate::client::responses::body::ResponseBody;
+use crate::client::responses::local_reply::LocalReply;
 use crate::upstream::forwarded_headers::FORWARDED_PROTO;
 use crate::upstream::read_ahead::ReadAhead;
 use crate::worker::Worker;
@@ -34,7 +36,7 @@ enum CertSelection {
 pub(crate) async fn serve(worker: Rc<Worker>, mut stream: TcpStream, peer: IpAddr) {
     let Some(admitted_connection) = connections::admit(&worker, peer) else { return };
     let handshake = async {
-        let Some((ip, buffered)) = connections::read_client_address(&worker, &mut stream, peer).await else {
+        let Some((ip, buffered)) = read_client_address(&worker, &mut stream, peer).await else {
             return Ok(None);
         };
         let stream = ReadAhead::new(stream, buffered);
@@ -104,8 +106,8 @@ fn select_certificate(worker: &Worker, hello: &ClientHello<'_>) -> CertSelection
 pub(crate) const ACME_CHALLENGE_PATH: &str = "/.well-known/acme-challenge/";
 
 /// Path prefix at which the edge proves which cluster it belongs to, followed by a short nonce.
-pub(super) const CLUSTER_PROOF_PATH: &str = "/.well-known/temps-cluster/";
-pub(super) const MAX_NONCE_BYTES: usize = 64;
+pub(in crate::client) const CLUSTER_PROOF_PATH: &str = "/.well-known/temps-cluster/";
+pub(in crate::client) const MAX_NONCE_BYTES: usize = 64;
 
 /// Returns the local reply for challenges, misdirected requests and HTTPS redirects.
 pub(crate) fn challenge_or_redirect<B>(

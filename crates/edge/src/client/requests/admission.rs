@@ -6,10 +6,10 @@ use http::uri::PathAndQuery;
 use http::{Request, Uri};
 use temps_core::routing::table::Options;
 
-use super::local_reply::LocalReply;
+use super::requested_host::RequestedHost;
 use crate::client::connections::Client;
 use crate::client::headers::remove_matching;
-use crate::client::requested_host::RequestedHost;
+use crate::client::responses::local_reply::LocalReply;
 use crate::routing::access::{self, Denial, Requester};
 use crate::routing::table::Route;
 use crate::upstream::forwarded_headers::{is_forwarding_header, is_secure};

@@ -9,9 +9,9 @@ use http::header::{ACCEPT, CACHE_CONTROL, CONTENT_TYPE, HeaderMap, HeaderValue, 
 use http::{Response, StatusCode};
 use temps_core::model::Maintenance;
 
-use crate::client::body::ResponseBody;
+use super::body::ResponseBody;
 use crate::client::connections::ActiveRequest;
-use crate::client::tls::ACME_CHALLENGE_PATH;
+use crate::client::connections::tls::ACME_CHALLENGE_PATH;
 
 const TITLE: &str = "Down for maintenance";
 const DEFAULT_MESSAGE: &str = "Please try again in a few minutes.";

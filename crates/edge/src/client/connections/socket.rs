@@ -18,10 +18,10 @@ use socket2::SockRef;
 use tokio::io::{AsyncRead, AsyncWrite, Interest, ReadBuf};
 use tokio::net::TcpStream;
 
+use super::Connection;
 use super::connection_limit::ConnectionPermit;
 use super::half_close::HalfClose;
-use crate::client::connections::Connection;
-use crate::client::listeners::IDLE_USER_TIMEOUT;
+use super::listeners::IDLE_USER_TIMEOUT;
 use crate::http1::buffered::Stream;
 
 /// A stream that runs over a TCP socket.

@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use tracing::{info, warn};
 
-use crate::client::log_entry::LogEntry;
+use super::log_entry::LogEntry;
 use crate::process::config::EdgeError;
 
 /// Maximum number of lines waiting to be written.
@@ -182,7 +182,7 @@ mod tests {
 
     use super::{AccessLog, Writer};
     use crate::client::connections::Client;
-    use crate::client::log_entry::LogRecord;
+    use crate::client::monitoring::log_entry::LogRecord;
 
     #[test]
     fn drops_lines_when_queue_is_full_and_logs_the_count() {

@@ -4,10 +4,10 @@
 use http::Response;
 use http::header::{HeaderMap, HeaderName, HeaderValue, LOCATION, VARY};
 
-use crate::client::body::ResponseBody;
-use crate::client::connections::Client;
-use crate::client::requested_host::RequestedHost;
-use crate::client::{cookies, tls};
+use super::body::ResponseBody;
+use super::cookies;
+use crate::client::connections::{Client, tls};
+use crate::client::requests::requested_host::RequestedHost;
 use crate::routing::access::{Requester, Rules};
 use crate::routing::table::Route;
 use crate::upstream::forwarded_headers::is_secure;
@@ -17,7 +17,7 @@ const ROBOTS_TAG: HeaderName = HeaderName::from_static("x-robots-tag");
 
 /// The changes to the response to one request.
 #[derive(Debug)]
-pub(super) struct ResponseRules {
+pub(in crate::client) struct ResponseRules {
     is_preview: bool,
     /// Whether a cookie may have admitted the request. Shared caches know `Authorization`, but not this cookie,
     /// and would serve the response to anybody.
@@ -34,7 +34,7 @@ pub(super) struct ResponseRules {
 
 impl ResponseRules {
     /// Returns `None` if the route has no options, no login cookie and no HSTS.
-    pub(super) fn for_request(
+    pub(in crate::client) fn for_request(
         route: &Route,
         client: &Client,
         requester: &Requester<'_>,
@@ -69,7 +69,7 @@ impl ResponseRules {
         })
     }
 
-    pub(super) fn apply(self, host: &RequestedHost, response: &mut Response<ResponseBody>) {
+    pub(in crate::client) fn apply(self, host: &RequestedHost, response: &mut Response<ResponseBody>) {
         if self.is_open_preflight {
             keep_only_cors(response);
         }

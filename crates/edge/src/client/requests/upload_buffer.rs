@@ -60,12 +60,12 @@ pub(crate) struct BufferedBody {
 
 /// Whether to buffer a body. It must have a known length within the limit, because a body of unknown length
 /// may be part of a bidirectional stream.
-pub(super) fn is_suitable(body: &Incoming) -> bool {
+pub(in crate::client) fn is_suitable(body: &Incoming) -> bool {
     body.size_hint().exact().is_some_and(|length| (1..=MAX_BODY_BYTES).contains(&length))
 }
 
 /// Reads as much of a body as there is space for. `timeout` limits the wait for each part.
-pub(super) async fn read(
+pub(in crate::client) async fn read(
     body: Incoming,
     space: &Arc<UploadSpace>,
     client: IpAddr,

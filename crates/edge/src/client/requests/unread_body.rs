@@ -9,7 +9,7 @@ use std::rc::Rc;
 use http::header::{CONNECTION, EXPECT, HeaderValue};
 use http::{Request, Response, Version};
 
-use crate::client::body::ResponseBody;
+use crate::client::responses::body::ResponseBody;
 use crate::http1::body::Incoming;
 use crate::upstream::upload::Upload;
 
