@@ -5,43 +5,12 @@
 //! if it is restarted, stopped or removed externally, the instance counts as exited, but not as crashed.
 //! Images come from an [`ImageSource`].
 
-mod advice;
-mod api_version;
-mod assets;
-mod attached;
-mod build_limiter;
-mod check;
-mod command_line;
 mod container;
-mod container_log;
-mod create;
 mod defaults;
 mod engine;
-mod entrypoint;
-mod exec;
-mod exit;
-mod file_limits;
-mod holders;
-mod injected_files;
-mod limitation;
-mod listing;
-mod liveness;
+mod instances;
 mod network;
-mod network_sweep;
-mod oom;
-mod own_program;
-mod processes;
-mod raw_call;
-mod rehearsal;
-mod secrets;
-mod start;
-mod state_dir;
-mod stop;
-mod unsaved;
-mod usage;
-mod volume_user;
 mod volumes;
-mod watch;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -61,28 +30,32 @@ use temps_core::model::{
 };
 use temps_ledger::Ledger;
 
-use self::container::{Container, DIGEST_LABEL, ResourceOwner, State};
+use self::container::secrets::SecretFiles;
+use self::container::{
+    Container, DIGEST_LABEL, ResourceOwner, State, assets, container_log, file_limits, usage,
+};
+use self::engine::watch::EventWatcher;
 use self::engine::{PING_TIMEOUT, QUICK_TIMEOUT};
-use self::secrets::SecretFiles;
-use self::volumes::Volumes;
-use self::watch::EventWatcher;
+use self::instances::liveness::LivenessTracker;
+use self::instances::oom::OomKills;
+use self::instances::state_dir::{InstanceRecord, StateDir};
+use self::instances::{check, exec, exit, start, stop};
+use self::network::network_sweep;
+use self::volumes::{Volumes, unsaved};
 use super::exec::{Exec, ExecTarget};
 use super::{Asset, InstanceJob, ListedInstance, RunInfo, Runtime, StartError};
 use crate::files;
 use crate::host::sockets;
 use crate::host::usage::machine_oom_kills;
 use crate::logs::{self, LogLine, RetainedLogs, Until};
-use liveness::LivenessTracker;
-use oom::OomKills;
-use state_dir::{InstanceRecord, StateDir};
 
-pub use self::advice::Advice;
-pub(crate) use self::build_limiter::BuildLimiter;
+pub(crate) use self::container::build_limiter::BuildLimiter;
+pub use self::engine::advice::Advice;
+pub use self::engine::limitation::Limitation;
 pub use self::engine::{Engine, EngineError};
-pub use self::holders::HostNameConfig;
-pub use self::limitation::Limitation;
+pub use self::network::holders::HostNameConfig;
 pub use self::network::{AddressRange, NetworkOptions};
-pub use self::unsaved::KeptRecords;
+pub use self::volumes::unsaved::KeptRecords;
 pub use self::volumes::{Pause, Tool, ToolOptions, ToolOutput, VolumeList, VolumeUsers};
 
 /// Keeps debug logging compiled out: below info level, bollard logs entire requests, including the values of

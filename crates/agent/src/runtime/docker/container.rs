@@ -1,5 +1,19 @@
 //! A container's ownership and state, as reported by the engine.
 
+pub(super) mod assets;
+mod attached;
+pub(super) mod build_limiter;
+pub(super) mod command_line;
+pub(super) mod container_log;
+pub(super) mod create;
+pub(super) mod entrypoint;
+pub(super) mod file_limits;
+pub(super) mod injected_files;
+pub(super) mod own_program;
+pub(super) mod processes;
+pub(super) mod secrets;
+pub(super) mod usage;
+
 use std::collections::{BTreeMap, HashMap};
 use std::net::IpAddr;
 use std::time::Duration;
@@ -8,8 +22,8 @@ use bollard::models::{ContainerInspectResponse, ContainerStateStatusEnum};
 use jiff::Timestamp;
 use temps_core::model::{Endpoint, EnvironmentId, InstanceId, Millis, NodeId};
 
-use super::command_line::has_background_job;
-use super::create::SIGNAL_GROUP_VARIABLE;
+use self::command_line::has_background_job;
+use self::create::SIGNAL_GROUP_VARIABLE;
 use super::engine::{Engine, EngineError};
 
 pub(super) const CLUSTER_LABEL: &str = "dev.temps.cluster";

@@ -4,6 +4,12 @@
 //! from a rejected request. The API version is renegotiated after each outage, because the engine may have
 //! been replaced.
 
+pub(super) mod advice;
+mod api_version;
+pub(super) mod limitation;
+mod raw_call;
+pub(super) mod watch;
+
 use std::collections::{HashMap, VecDeque};
 use std::future::Future;
 use std::io;
@@ -21,7 +27,6 @@ use futures_util::StreamExt;
 use parking_lot::Mutex;
 use temps_core::text::docker::DockerMessage;
 
-use super::api_version;
 use super::container::CLUSTER_LABEL;
 
 /// Timeout for calls that the engine serves from memory.

@@ -4,8 +4,11 @@
 
 mod create;
 pub(super) mod daemon_settings;
+pub(super) mod holders;
 pub(super) mod ipv6;
 pub(super) mod mtu;
+pub(super) mod network_sweep;
+pub(super) mod rehearsal;
 mod subnet;
 
 use std::collections::HashMap;
@@ -18,12 +21,12 @@ use temps_core::model::{InjectedFiles, Redacted};
 use temps_core::nodes::assignment::InstanceTask;
 
 pub use self::subnet::AddressRange;
+use super::DockerRuntime;
 use super::container::{
     CLUSTER_LABEL, ENVIRONMENT_LABEL, HOST_NAME_LABEL, NODE_LABEL, PROJECT_LABEL, ResourceOwner,
 };
 use super::defaults::{project_labels, read_only_mount};
 use super::engine::{Engine, EngineError, QUICK_TIMEOUT, SLOW_TIMEOUT};
-use super::{DockerRuntime, holders};
 use crate::host::open_files::FileLimits;
 use crate::runtime::{InstanceJob, StartError};
 
@@ -89,7 +92,7 @@ pub(super) async fn ensure_resources(
 ) -> Result<SharedResources, StartError> {
     let task = &job.task;
     let network = if task.instance.is_rehearsal {
-        SharedNetwork { mode: super::rehearsal::create_network(runtime, task).await?, has_ipv6: false }
+        SharedNetwork { mode: rehearsal::create_network(runtime, task).await?, has_ipv6: false }
     } else {
         // Serialize creation, because the engine allows two networks with the same name.
         let _guard = runtime.network_create_lock.lock().await;

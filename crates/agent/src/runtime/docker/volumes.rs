@@ -10,6 +10,8 @@ mod legacy;
 mod pause;
 mod stored;
 mod tool;
+pub(super) mod unsaved;
+pub(super) mod volume_user;
 
 use std::collections::{BTreeMap, HashMap};
 use std::io;

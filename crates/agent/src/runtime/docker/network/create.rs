@@ -13,11 +13,11 @@ use temps_core::model::ClusterState;
 use temps_core::nodes::assignment::InstanceTask;
 use temps_core::text::docker::DockerMessage;
 
-use super::super::DockerRuntime;
-use super::super::engine::{EngineError, SLOW_TIMEOUT};
-use super::subnet::{self, Size};
-use super::{daemon_settings, ipv6, list_all, mtu, network_labels, subnets_of};
+use super::subnet::Size;
+use super::{daemon_settings, ipv6, list_all, mtu, network_labels, subnet, subnets_of};
 use crate::host::routes;
+use crate::runtime::docker::DockerRuntime;
+use crate::runtime::docker::engine::{EngineError, SLOW_TIMEOUT};
 
 /// Maximum number of subnets to try. Another program, such as a second node on the same engine, can take the
 /// chosen subnet first.

@@ -5,12 +5,12 @@ use std::{fs, io};
 use serde_json::Value;
 use tokio::net::UnixStream;
 
-use super::super::engine::Engine;
 use crate::host::proc;
+use crate::runtime::docker::engine::Engine;
 
 /// Returns the settings, keyed as in `daemon.json`. A command-line flag is included only if it turns a
 /// setting off.
-pub(in super::super) async fn read(engine: &Engine) -> io::Result<Value> {
+pub(in crate::runtime::docker) async fn read(engine: &Engine) -> io::Result<Value> {
     let pid = find_process(engine).await?;
     let command_line = fs::read_to_string(format!("/proc/{pid}/cmdline"))?;
     let words: Vec<_> = command_line.split('\0').flat_map(|argument| argument.splitn(2, '=')).collect();

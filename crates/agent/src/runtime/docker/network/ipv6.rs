@@ -7,9 +7,9 @@ use std::net::Ipv6Addr;
 use bollard::models::IpamConfig;
 use serde_json::Value;
 
-use super::super::advice::Advice;
-use super::super::engine::Engine;
 use crate::host::routes;
+use crate::runtime::docker::engine::Engine;
+use crate::runtime::docker::engine::advice::Advice;
 
 /// A file that makes glibc prefer IPv4, as other resolvers do when the IPv6 address is private. Without it, a
 /// server that binds its own host name, such as Next.js, would listen only on IPv6. The edge connects over
@@ -21,12 +21,12 @@ const MIN_ENGINE_VERSION: u32 = 28;
 /// networks of other environments.
 const REQUIRED_SETTINGS: [&str; 4] = ["iptables", "ip6tables", "ip-forward", "ip-masq"];
 
-pub(in super::super) fn has_route() -> bool {
+pub(in crate::runtime::docker) fn has_route() -> bool {
     routes::mtu_to(routes::INTERNET_V6).is_some()
 }
 
 /// Returns the reason why IPv6 cannot safely be enabled on a network, if there is one.
-pub(in super::super) async fn obstacle(
+pub(in crate::runtime::docker) async fn obstacle(
     engine: &Engine,
     daemon_settings: &io::Result<Value>,
 ) -> Option<Advice> {

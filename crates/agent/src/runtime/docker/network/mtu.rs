@@ -10,15 +10,15 @@ use super::default_bridge;
 use crate::host::routes;
 
 pub(super) const OPTION: &str = "com.docker.network.driver.mtu";
-pub(in super::super) const ENGINE_DEFAULT: u32 = 1_500;
+pub(in crate::runtime::docker) const ENGINE_DEFAULT: u32 = 1_500;
 
-pub(in super::super) fn of_network(network: &Network) -> u32 {
+pub(in crate::runtime::docker) fn of_network(network: &Network) -> u32 {
     network.options.as_ref().and_then(|options| options.get(OPTION)?.parse().ok()).unwrap_or(ENGINE_DEFAULT)
 }
 
 /// Returns the smallest MTU among the routes to `destinations` and the engine's default bridge. `networks`
 /// lists all of the engine's networks.
-pub(in super::super) fn of_paths(networks: &[Network], destinations: &[IpAddr]) -> u32 {
+pub(in crate::runtime::docker) fn of_paths(networks: &[Network], destinations: &[IpAddr]) -> u32 {
     let of_routes = destinations.iter().copied().filter_map(routes::mtu_to);
     of_routes.chain(default_bridge(networks).map(of_network)).fold(ENGINE_DEFAULT, u32::min)
 }

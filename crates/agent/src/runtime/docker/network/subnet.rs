@@ -22,7 +22,7 @@ const SPARE_RANGES: [Ipv4Net; 3] = [
 
 /// A range that an operator has set aside for the networks of containers.
 #[derive(Clone, Copy, Debug)]
-pub struct AddressRange(pub(in super::super) Ipv4Net);
+pub struct AddressRange(pub(in crate::runtime::docker) Ipv4Net);
 
 /// The prefix lengths that suit a network.
 #[derive(Clone, Copy)]

@@ -14,9 +14,9 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use temps_core::model::{ClusterState, Environment, EnvironmentId};
 
-use super::super::container::{ENVIRONMENT_LABEL, PROJECT_LABEL, ResourceOwner};
 use super::{Tenant, is_labelled, label, name_prefix};
 use crate::files;
+use crate::runtime::docker::container::{ENVIRONMENT_LABEL, PROJECT_LABEL, ResourceOwner};
 
 /// The owners of legacy volumes, by volume name.
 pub(super) struct VolumeClaims {

@@ -15,17 +15,17 @@ use parking_lot::Mutex;
 use temps_core::model::EnvironmentId;
 use tokio::sync::{OwnedRwLockReadGuard, OwnedRwLockWriteGuard, RwLock};
 
-use super::super::DockerRuntime;
-use super::super::container::COMMAND_LABEL;
-use super::super::engine::{EngineError, QUICK_TIMEOUT};
 use crate::files;
+use crate::runtime::docker::DockerRuntime;
+use crate::runtime::docker::container::COMMAND_LABEL;
+use crate::runtime::docker::engine::{EngineError, QUICK_TIMEOUT};
 
 /// Time for an application to work off the requests that have waited.
 const CATCH_UP_TIME: Duration = Duration::from_secs(10);
 /// How long the list is kept after a pause, because a slow engine may carry out a request that has timed out.
 const LATE_PAUSE_TIME: Duration = Duration::from_secs(120);
 
-pub(in super::super) struct Pauses {
+pub(in crate::runtime::docker) struct Pauses {
     dir: PathBuf,
     environments: Mutex<BTreeMap<EnvironmentId, Gate>>,
 }
@@ -67,16 +67,23 @@ impl Pauses {
     }
 
     /// Keeps instances with volumes from starting while the guard lives.
-    pub(in super::super) async fn borrow(&self, environment: EnvironmentId) -> OwnedRwLockReadGuard<()> {
+    pub(in crate::runtime::docker) async fn borrow(
+        &self,
+        environment: EnvironmentId,
+    ) -> OwnedRwLockReadGuard<()> {
         self.update(environment, |gate| Arc::clone(&gate.loan)).read_owned().await
     }
 
     /// Waits until the commands that have borrowed the volumes have stopped.
-    pub(in super::super) async fn await_return(&self, environment: EnvironmentId) {
+    pub(in crate::runtime::docker) async fn await_return(&self, environment: EnvironmentId) {
         drop(self.update(environment, |gate| Arc::clone(&gate.loan)).write_owned().await);
     }
 
-    pub(in super::super) fn was_paused_since(&self, environment: EnvironmentId, since: Instant) -> bool {
+    pub(in crate::runtime::docker) fn was_paused_since(
+        &self,
+        environment: EnvironmentId,
+        since: Instant,
+    ) -> bool {
         let is_recent =
             |gate: &Gate| gate.is_paused || gate.resumed_at.is_some_and(|at| since < at + CATCH_UP_TIME);
         self.environments.lock().get(&environment).is_some_and(is_recent)

@@ -7,10 +7,10 @@ use std::time::Duration;
 use serde_json::Value;
 use temps_core::model::{EnvironmentId, Index, VolumeSet};
 
-use super::super::DockerRuntime;
-use super::super::container::ResourceOwner;
-use super::super::engine::EngineError;
 use super::{Tenant, legacy};
+use crate::runtime::docker::DockerRuntime;
+use crate::runtime::docker::container::ResourceOwner;
+use crate::runtime::docker::engine::EngineError;
 
 /// The engine walks through every volume.
 const MEASURE_TIMEOUT: Duration = Duration::from_secs(600);

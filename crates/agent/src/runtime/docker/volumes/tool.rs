@@ -15,10 +15,12 @@ use temps_core::container_data::layer::split;
 use temps_core::model::EnvironmentId;
 use temps_core::volumes::prepare::DISK_RESERVE;
 
-use super::super::container::{CLUSTER_LABEL, COMMAND_LABEL, NODE_LABEL};
-use super::super::defaults::base_host_config;
-use super::super::engine::{Engine, EngineError, QUICK_TIMEOUT, SLOW_TIMEOUT};
-use super::super::{DockerRuntime, check, unsaved};
+use super::unsaved;
+use crate::runtime::docker::DockerRuntime;
+use crate::runtime::docker::container::{CLUSTER_LABEL, COMMAND_LABEL, NODE_LABEL};
+use crate::runtime::docker::defaults::base_host_config;
+use crate::runtime::docker::engine::{Engine, EngineError, QUICK_TIMEOUT, SLOW_TIMEOUT};
+use crate::runtime::docker::instances::check;
 
 /// The capabilities that root needs to chroot, to read any file, and to restore a file's owner, mode and
 /// attributes.
@@ -61,7 +63,7 @@ impl DockerRuntime {
         format!("temps-{}-{}-{environment}.tool", self.owner.cluster, self.owner.node)
     }
 
-    pub(in super::super) fn tool_labels(&self) -> HashMap<String, String> {
+    pub(in crate::runtime::docker) fn tool_labels(&self) -> HashMap<String, String> {
         // Label the container as a command, so that a restarted server removes it if it is left over.
         let labels = [
             (CLUSTER_LABEL, self.owner.cluster.clone()),

@@ -1,0 +1,115 @@
+//! Finds the data that a container has outside `[volumes]`, and keeps it when the container is removed.
+//!
+//! The server may not read the engine's directories, and the image may have no shell, so this uses only the engine's API.
+
+mod archive;
+mod keep;
+mod progress;
+mod records;
+
+use std::collections::BTreeSet;
+use std::io;
+use std::time::Duration;
+
+use bollard::query_parameters::InspectContainerOptionsBuilder;
+use temps_core::container_data::layer::{self, Changes, Finding};
+use temps_core::container_data::{is_disposable, printable_path};
+use temps_core::model::{InstanceId, UnsavedData, UnsavedKind};
+
+use self::progress::Scan;
+use crate::runtime::docker::DockerRuntime;
+use crate::runtime::docker::container::{Container, DISPOSABLE_LABEL};
+
+pub(in crate::runtime::docker) use self::archive::copy;
+pub(in crate::runtime::docker) use self::progress::Progress;
+pub use self::records::KeptRecords;
+
+const SCAN_TIMEOUT: Duration = Duration::from_secs(60);
+/// Enough for about 200,000 changed files.
+const MAX_CHANGES_BYTES: usize = 16 << 20;
+/// The engine's codes for the kinds of change.
+const ADDED: u64 = 1;
+const DELETED: u64 = 2;
+
+impl DockerRuntime {
+    /// Returns each `VOLUME` of an instance's image that is neither in `[volumes]` nor disposable.
+    ///
+    /// # Errors
+    /// Fails if the engine is unavailable, or the instance has no container.
+    pub async fn image_volumes(&self, instance: InstanceId) -> io::Result<Vec<UnsavedData>> {
+        let container = self.inspect(instance).await?.ok_or(io::ErrorKind::NotFound)?;
+        let disposable = disposable_paths(&container);
+        let paths = anonymous_volumes(&container).filter(|(path, _)| !is_disposable(&disposable, path));
+        Ok(paths.map(|(path, _)| place(path, UnsavedKind::ImageVolume)).collect())
+    }
+
+    /// Returns the databases and uploads in an instance's own layer.
+    ///
+    /// # Errors
+    /// Fails if the engine is unavailable, or the instance has no container.
+    pub async fn layer_data(&self, instance: InstanceId) -> io::Result<Vec<UnsavedData>> {
+        let container = self.inspect(instance).await?.ok_or(io::ErrorKind::NotFound)?;
+        let size = self.layer_size(&container, SCAN_TIMEOUT).await;
+        let known = self.unsaved.last_scan(instance).filter(|scan| size.is_some() && scan.size == size);
+        let findings = match known {
+            Some(scan) => scan.findings,
+            None if size == Some(0) => Vec::new(),
+            None => self.scan_changes(&container).await?,
+        };
+        let places = findings.iter().map(|finding| place(&finding.path, finding.kind)).collect();
+        self.unsaved.record_scan(instance, Scan { size, findings });
+        Ok(places)
+    }
+
+    /// Returns the size of the container's writable layer, or 0 if all of it is disposable. This is much
+    /// cheaper than listing the changes, for which the engine visits every file of the image.
+    async fn layer_size(&self, container: &Container, timeout: Duration) -> Option<i64> {
+        if is_disposable(&disposable_paths(container), "/") {
+            return Some(0);
+        }
+        let options = InspectContainerOptionsBuilder::new().size(true).build();
+        let request = self.engine.call(SCAN_TIMEOUT, |docker| async move {
+            docker.inspect_container(&container.id, Some(options)).await
+        });
+        tokio::time::timeout(timeout, request).await.ok()?.ok()?.size_rw.filter(|size| *size >= 0)
+    }
+
+    async fn scan_changes(&self, container: &Container) -> io::Result<Vec<Finding>> {
+        // Bypass bollard, which does not limit the size of a response.
+        let path = format!("/containers/{}/changes", container.id);
+        let response = self.engine.get_json(&path, MAX_CHANGES_BYTES, SCAN_TIMEOUT).await?;
+        let mut changes = Changes::default();
+        for change in response.as_array().into_iter().flatten() {
+            changes.written.extend(change["Path"].as_str().filter(|_| change["Kind"] != DELETED));
+            changes.added.extend(change["Path"].as_str().filter(|_| change["Kind"] == ADDED));
+        }
+        let mut ignored = disposable_paths(container);
+        ignored.extend(container.mounts.keys().cloned());
+        let mut findings = Vec::new();
+        for finding in layer::find_data(&changes, &ignored) {
+            // Check that an upload directory has data, because the list of changes does not distinguish files
+            // from empty directories.
+            if finding.kind != UnsavedKind::Uploads
+                || archive::may_have_data(&self.engine, &container.id, &finding.path).await
+            {
+                findings.push(finding);
+            }
+        }
+        Ok(findings)
+    }
+}
+
+fn place(path: &str, kind: UnsavedKind) -> UnsavedData {
+    UnsavedData { path: printable_path(path), kind }
+}
+
+/// Returns the disposable paths from the container's label. Containers from before version 0.16 lack that label.
+fn disposable_paths(container: &Container) -> BTreeSet<String> {
+    container.label(DISPOSABLE_LABEL).lines().map(str::to_owned).collect()
+}
+
+/// Returns the path and the name of each volume that the engine has created for a `VOLUME`.
+fn anonymous_volumes(container: &Container) -> impl Iterator<Item = (&String, &String)> {
+    let volumes = container.mounts.iter().filter_map(|(path, name)| Some((path, name.as_ref()?)));
+    volumes.filter(|(_, name)| name.len() == 64 && name.bytes().all(|byte| byte.is_ascii_hexdigit()))
+}
