@@ -1,40 +1,11 @@
-//! The implementation of each operation, in one module per resource. `operations.rs` authorizes every call first.
+//! The implementation of each operation, grouped by subject. `operations.rs` authorizes every call first.
 
-pub(crate) mod addresses;
-pub(crate) mod assets;
-pub(crate) mod audit;
-pub(crate) mod backup_destinations;
+pub(crate) mod access;
 pub(crate) mod backups;
-pub(crate) mod build_log;
-pub(crate) mod bundles;
-pub(crate) mod cluster;
-pub(crate) mod commands;
 pub(crate) mod databases;
 pub(crate) mod deployments;
-pub(crate) mod doctor;
-pub(crate) mod domains;
-pub(crate) mod environments;
-pub(crate) mod explain;
-pub(crate) mod history;
-pub(crate) mod images;
-pub(crate) mod jobs;
-pub(crate) mod kept_volumes;
-pub(crate) mod lifecycle;
-pub(crate) mod logs;
-pub(crate) mod metrics;
+pub(crate) mod monitoring;
 pub(crate) mod nodes;
-pub(crate) mod notifications;
-pub(crate) mod previews;
-pub(crate) mod providers;
-pub(crate) mod pushes;
-mod recovery;
-mod remaining_volumes;
-pub(crate) mod repositories;
-pub(crate) mod secrets;
-pub(crate) mod settings;
-pub(crate) mod traffic;
-pub(crate) mod usage;
-pub(crate) mod users;
-pub(crate) mod volume_key;
+pub(crate) mod projects;
+pub(crate) mod routing;
 pub(crate) mod volumes;
-pub(crate) mod watch;

@@ -13,12 +13,17 @@ use crate::auth::scope::Scope;
 use crate::auth::scope::Scope::{Anywhere, Cluster, Deployment, Domain, Instance, Listing, Project};
 use crate::context::{ApiContext, with_stale_header};
 use crate::deltas;
-use crate::handlers::{
-    addresses, assets, audit, backup_destinations, backups, build_log, bundles, cluster, commands, databases,
-    deployments, doctor, domains, environments, explain, history, images, jobs, kept_volumes, lifecycle,
-    logs, metrics, nodes, notifications, previews, pushes, repositories, secrets, settings, traffic, usage,
-    users, volume_key, volumes, watch,
+use crate::handlers::access::{audit, users};
+use crate::handlers::backups::backup_destinations;
+use crate::handlers::deployments::{build_log, bundles, commands, explain, images, watch};
+use crate::handlers::monitoring::{doctor, history, logs, metrics, notifications, usage};
+use crate::handlers::nodes::{addresses, cluster};
+use crate::handlers::projects::{
+    environments, jobs, lifecycle, previews, pushes, repositories, secrets, settings,
 };
+use crate::handlers::routing::{assets, domains, traffic};
+use crate::handlers::volumes::{kept_volumes, volume_key};
+use crate::handlers::{backups, databases, deployments, nodes, volumes};
 use crate::result::{ApiResult, ApiStream};
 
 macro_rules! request_type {

@@ -24,7 +24,9 @@ use tonic::{Request, Response, Status, Streaming};
 
 use crate::backends::FindImageError;
 use crate::context::ApiContext;
-use crate::handlers::{commands, history, traffic, usage};
+use crate::handlers::deployments::commands;
+use crate::handlers::monitoring::{history, usage};
+use crate::handlers::routing::traffic;
 use crate::refusal::{store_status, truncate_message};
 use crate::result::{ApiResult, ApiStream};
 use crate::{deltas, limits, transfer, validate};

@@ -14,7 +14,7 @@ use tonic::Status;
 use super::caller::{Caller, Principal};
 use super::second_factor::Challenge;
 use crate::context::ApiContext;
-use crate::handlers::users::normalise_login;
+use crate::handlers::access::users::normalise_login;
 use crate::refusal::{ledger_status, rejection_status};
 use crate::result::ApiResult;
 

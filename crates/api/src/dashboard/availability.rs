@@ -14,7 +14,7 @@ use super::layout::Layout;
 use super::session::{PostedForm, Session};
 use super::{PageResult, render};
 use crate::context::ApiContext;
-use crate::handlers::providers::{DNS_PROVIDERS, FLOATING_PROVIDERS};
+use crate::handlers::nodes::providers::{DNS_PROVIDERS, FLOATING_PROVIDERS};
 use crate::operations::Operations;
 
 #[derive(Template)]

@@ -12,7 +12,7 @@ use super::form::FormFields;
 use super::layout::Layout;
 use super::session::Session;
 use super::{PageResult, render};
-use crate::handlers::commands;
+use crate::handlers::deployments::commands;
 
 /// Time limit for a command started from the dashboard. `temps run` has no time limit.
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(30);

@@ -24,7 +24,7 @@ use super::plot::{Span, VALUE_SCALE};
 use super::session::Session;
 use super::tabs::Tabs;
 use super::{PageResult, format, render, traffic_lanes, usage_lanes};
-use crate::handlers::settings;
+use crate::handlers::projects::settings;
 use crate::limits;
 use crate::operations::Operations;
 

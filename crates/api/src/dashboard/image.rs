@@ -13,7 +13,7 @@ use super::session::{PostedForm, Session};
 use super::{PageResult, render};
 use crate::auth::scope::Scope;
 use crate::context::ApiContext;
-use crate::handlers::images;
+use crate::handlers::deployments::images;
 use crate::http::deploy::current_release;
 use crate::operations::Operations;
 use crate::result::ApiResult;

@@ -17,7 +17,7 @@ use tracing::info;
 use super::{Delta, index, possible_bases, unusable};
 use crate::auth::caller::Caller;
 use crate::context::ApiContext;
-use crate::handlers::bundles;
+use crate::handlers::deployments::bundles;
 use crate::limits;
 use crate::refusal::store_status;
 use crate::result::{ApiResult, ApiStream};

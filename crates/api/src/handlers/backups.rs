@@ -1,5 +1,8 @@
 //! Handlers for setting the recovery key and for downloading backups, which are encrypted with that key.
 
+pub(crate) mod backup_destinations;
+mod recovery;
+
 use bytes::Bytes;
 use futures_util::{StreamExt, stream};
 use temps_core::command::Command;

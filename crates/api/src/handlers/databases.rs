@@ -24,7 +24,7 @@ use temps_wire::proto::{
 };
 use tonic::Status;
 
-use super::bundles;
+use super::deployments::bundles;
 use crate::auth::caller::Caller;
 use crate::auth::scope::Scope;
 use crate::context::ApiContext;

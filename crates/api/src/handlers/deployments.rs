@@ -1,5 +1,12 @@
 //! Handlers that list, inspect, start and control deployments.
 
+pub(crate) mod build_log;
+pub(crate) mod bundles;
+pub(crate) mod commands;
+pub(crate) mod explain;
+pub(crate) mod images;
+pub(crate) mod watch;
+
 use std::cmp::Reverse;
 
 use temps_core::command::{Command, Outcome};
@@ -13,8 +20,8 @@ use temps_wire::proto::{
 };
 use tonic::Status;
 
-use super::environments::select_environments;
-use super::{bundles, images, repositories, settings};
+use super::projects::environments::select_environments;
+use super::projects::{repositories, settings};
 use crate::auth::caller::Caller;
 use crate::context::ApiContext;
 use crate::result::ApiResult;

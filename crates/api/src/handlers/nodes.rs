@@ -1,5 +1,9 @@
 //! Handlers that list, inspect, cordon, drain, reboot and remove nodes.
 
+pub(crate) mod addresses;
+pub(crate) mod cluster;
+pub(crate) mod providers;
+
 use std::time::Duration;
 
 use temps_core::command::{Command, Reboot};

@@ -1,5 +1,9 @@
 //! Handlers that list, back up, restore, move and remove volumes.
 
+pub(crate) mod kept_volumes;
+pub(super) mod remaining_volumes;
+pub(crate) mod volume_key;
+
 use temps_core::command::{Command, Rejection, Resource, TaskRequest, VolumeCommand};
 use temps_core::model::{
     Adoption, ClusterState, FinishedTask, NodeId, Snapshot, TaskFailure, TaskKind, Volume, VolumeBackup,
@@ -51,7 +55,7 @@ pub(crate) async fn list(
     environments.sort_by(|a, b| {
         (&a.project, &a.environment, a.removed).cmp(&(&b.project, &b.environment, b.removed))
     });
-    Ok(ListVolumesResponse { environments, kept: super::kept_volumes::list(&state, is_selected) })
+    Ok(ListVolumesResponse { environments, kept: kept_volumes::list(&state, is_selected) })
 }
 
 pub(crate) async fn back_up(

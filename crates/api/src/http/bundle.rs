@@ -18,7 +18,7 @@ use super::{extract, json_response};
 use crate::auth::authenticate::Credentials;
 use crate::auth::scope::Scope;
 use crate::context::ApiContext;
-use crate::handlers::bundles;
+use crate::handlers::deployments::bundles;
 use crate::{limits, transfer};
 
 const BUNDLE_PATH: &str = "/bundles/{digest}";

@@ -21,7 +21,7 @@ use super::{extract, json_response, read_request};
 use crate::auth::authenticate::Credentials;
 use crate::auth::scope::Scope;
 use crate::context::ApiContext;
-use crate::handlers::images;
+use crate::handlers::deployments::images;
 use crate::operations::Operations;
 use crate::result::ApiResult;
 

@@ -23,7 +23,7 @@ use super::problem::{HttpError, http_status};
 use crate::auth::authenticate::Credentials;
 use crate::backends::PushStage;
 use crate::context::ApiContext;
-use crate::handlers::pushes;
+use crate::handlers::projects::pushes;
 use crate::result::{ApiResult, ApiStream};
 
 /// The git service that receives pushes.

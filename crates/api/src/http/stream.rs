@@ -25,7 +25,7 @@ use super::problem::HttpError;
 use super::{extract, read_request};
 use crate::auth::authenticate::Credentials;
 use crate::context::ApiContext;
-use crate::handlers::commands;
+use crate::handlers::deployments::commands;
 use crate::result::{ApiResult, ApiStream};
 
 /// Interval between keep-alive messages on an idle stream.

@@ -22,7 +22,7 @@ use crate::dashboard::form::FormFields;
 use crate::dashboard::format;
 use crate::dashboard::layout::Layout;
 use crate::dashboard::session::{PostedForm, Session};
-use crate::handlers::users::tokens_left_by;
+use crate::handlers::access::users::tokens_left_by;
 use crate::operations::Operations;
 
 const ACCESS_PATH: &str = "/access";

@@ -18,7 +18,7 @@ use crate::context::ApiContext;
 use crate::dashboard::form::FormFields;
 use crate::dashboard::layout::Layout;
 use crate::dashboard::session::{PostedForm, Session};
-use crate::handlers::providers;
+use crate::handlers::nodes::providers;
 use crate::operations::Operations;
 
 const DOMAINS_PATH: &str = "/domains";

@@ -10,7 +10,7 @@ use tonic::Status;
 
 use crate::auth::caller::Caller;
 use crate::context::ApiContext;
-use crate::handlers::commands;
+use crate::handlers::deployments::commands;
 use crate::result::ApiResult;
 
 pub(super) const OPERATION: &str = "activity";

@@ -15,9 +15,9 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Code, Status};
 
-use super::deployments;
 use crate::auth::caller::Caller;
 use crate::context::ApiContext;
+use crate::handlers::deployments;
 use crate::refusal::ledger_status;
 use crate::result::{ApiResult, ApiStream};
 

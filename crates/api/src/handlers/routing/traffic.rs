@@ -10,9 +10,9 @@ use temps_wire::proto::{
     TrafficMinute, TrafficOfEnvironment, TrafficOfNode,
 };
 
-use super::history::{self, NodeResults, await_peer_response};
 use crate::auth::caller::Caller;
 use crate::context::ApiContext;
+use crate::handlers::monitoring::history::{self, NodeResults, await_peer_response};
 use crate::result::ApiResult;
 use crate::views;
 

@@ -7,9 +7,9 @@ use temps_wire::proto::{
     StartEnvironmentRequest, StopEnvironmentRequest,
 };
 
-use super::remaining_volumes;
 use crate::auth::caller::Caller;
 use crate::context::ApiContext;
+use crate::handlers::volumes::remaining_volumes;
 use crate::limits;
 use crate::result::ApiResult;
 

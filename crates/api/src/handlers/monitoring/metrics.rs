@@ -6,9 +6,9 @@ use temps_core::rollout::metrics::{CountsByRelease, Metrics, metrics};
 use temps_wire::proto;
 use temps_wire::proto::{DeployRequest, DeploymentMetrics, DeploymentPreview, GetMetricsRequest};
 
-use super::deployments;
 use crate::auth::caller::Caller;
 use crate::context::ApiContext;
+use crate::handlers::deployments;
 use crate::refusal::rejection_status;
 use crate::result::ApiResult;
 use crate::views::ViewBuilder;

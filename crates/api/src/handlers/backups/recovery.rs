@@ -7,7 +7,7 @@ use temps_wire::states::RecoveryState;
 
 use crate::views;
 
-pub(super) fn report(state: &ClusterState, now: Millis) -> Option<RecoveryReport> {
+pub(in crate::handlers) fn report(state: &ClusterState, now: Millis) -> Option<RecoveryReport> {
     let record = state.last_recovery.as_ref()?;
     let settings = RecoveryItem {
         kind: "settings".to_owned(),

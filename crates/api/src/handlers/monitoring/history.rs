@@ -23,9 +23,10 @@ use temps_wire::proto::{
 };
 use tonic::{Code, Response, Status};
 
-use super::{environments, metrics};
+use super::metrics;
 use crate::auth::caller::Caller;
 use crate::context::ApiContext;
+use crate::handlers::projects::environments;
 use crate::refusal::truncate_message;
 use crate::result::ApiResult;
 use crate::{limits, views};

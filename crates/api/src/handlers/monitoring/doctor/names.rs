@@ -12,7 +12,7 @@ use tonic::Status;
 
 use super::CheckFindings;
 use crate::context::ApiContext;
-use crate::handlers::domains::resolve_and_probe;
+use crate::handlers::routing::domains::resolve_and_probe;
 use crate::result::ApiResult;
 
 /// Limits on DNS lookups: the total number of names, and the number of concurrent lookups.

@@ -21,12 +21,8 @@ pub(crate) async fn adopt(
     limits::check_text_length("the project's name", &project)?;
     limits::check_text_length("the volume's name", &name)?;
     let name = Some(name).filter(|name| !name.is_empty());
-    super::volumes::propose_task(
-        context,
-        &caller,
-        VolumeCommand::Adopt { project, volume: VolumeId(volume), name },
-    )
-    .await
+    super::propose_task(context, &caller, VolumeCommand::Adopt { project, volume: VolumeId(volume), name })
+        .await
 }
 
 /// Lists the kept volumes, newest first. `is_selected` filters them by project and environment name.

@@ -24,10 +24,10 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
 use tracing::debug;
 
-use super::environments::find;
 use crate::auth::caller::Caller;
 use crate::auth::scope::Scope;
 use crate::context::ApiContext;
+use crate::handlers::projects::environments::find;
 use crate::limits;
 use crate::refusal::ledger_status;
 use crate::result::{ApiResult, ApiStream};

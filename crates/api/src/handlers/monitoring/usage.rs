@@ -11,11 +11,11 @@ use temps_wire::proto::{
 };
 use tonic::Status;
 
-use super::environments;
 use super::history::{self, NodeResults, await_peer_response};
 use crate::auth::caller::Caller;
 use crate::backends::UsageByInstance;
 use crate::context::ApiContext;
+use crate::handlers::projects::environments;
 use crate::limits;
 use crate::result::ApiResult;
 

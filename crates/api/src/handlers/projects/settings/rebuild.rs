@@ -7,7 +7,7 @@ use tonic::Status;
 
 use crate::auth::caller::Caller;
 use crate::context::ApiContext;
-use crate::handlers::{bundles, deployments, images};
+use crate::handlers::deployments::{self, bundles, images};
 use crate::refusal::truncate_message;
 use crate::result::ApiResult;
 

@@ -6,8 +6,8 @@ use temps_core::history::Resolution;
 use temps_core::model::{Environment, EnvironmentId, Node};
 use temps_wire::proto::{NodeUsageRequest, RemainingVolume};
 
-use super::history::await_peer_response;
 use crate::context::ApiContext;
+use crate::handlers::monitoring::history::await_peer_response;
 
 /// Returns the volumes of one or all environments of a project. Preview volumes are omitted, because they are
 /// deleted with the preview.

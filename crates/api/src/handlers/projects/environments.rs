@@ -17,10 +17,10 @@ use temps_wire::proto::{
 };
 use tonic::Status;
 
-use super::nodes;
 use crate::auth::caller::{Caller, Principal};
 use crate::auth::scope::Scope;
 use crate::context::ApiContext;
+use crate::handlers::nodes;
 use crate::limits;
 use crate::problems::{self, Observed};
 use crate::result::ApiResult;

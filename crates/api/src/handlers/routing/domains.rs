@@ -25,9 +25,9 @@ use temps_wire::proto::{
 use temps_wire::states::{CertificateSource, DomainSource};
 use tonic::Status;
 
-use super::providers;
 use crate::auth::caller::Caller;
 use crate::context::ApiContext;
+use crate::handlers::nodes::providers;
 use crate::refusal::{ledger_status, rejection_status};
 use crate::result::ApiResult;
 use crate::{limits, views};

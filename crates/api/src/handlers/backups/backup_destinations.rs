@@ -137,7 +137,7 @@ pub(crate) async fn list(
     Ok(ListBackupPlacesResponse { places: destinations.collect(), exposures: exposures.collect(), recovery })
 }
 
-pub(super) fn loss_view(loss: exposure::Loss) -> Loss {
+pub(in crate::handlers) fn loss_view(loss: exposure::Loss) -> Loss {
     let (extent, age_ms) = match loss {
         exposure::Loss::Nothing => ("nothing", None),
         exposure::Loss::Last(millis) => ("recent", Some(millis)),

@@ -161,7 +161,7 @@ fn parse_api_url(forge: Forge, input: &str) -> ApiResult<String> {
 }
 
 /// Refuses a connected repository's deployment to a stopped environment, because only a person may start it.
-pub(super) fn check_not_stopped(
+pub(in crate::handlers) fn check_not_stopped(
     context: &ApiContext,
     caller: &Caller,
     project: &str,

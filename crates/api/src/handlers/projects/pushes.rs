@@ -14,12 +14,12 @@ use temps_identity::token::ApiToken;
 use temps_wire::proto::{CommandInput, CommandOutput};
 use tonic::{Status, Streaming};
 
-use super::commands::read_start_message;
 use crate::auth::caller::Caller;
 use crate::auth::push_tokens::PushTokenGuard;
 use crate::auth::scope::Scope;
 use crate::backends::{Push, PushStage};
 use crate::context::ApiContext;
+use crate::handlers::deployments::commands::read_start_message;
 use crate::result::{ApiResult, ApiStream};
 
 /// Maximum length of a directory path within a repository.

@@ -13,9 +13,9 @@ use temps_wire::proto::{DiagnoseRequest, DiagnoseResponse, Diagnosis};
 use temps_wire::states::Severity;
 use temps_wire::wording::backups::describe_loss;
 
-use super::backup_destinations::loss_view;
 use crate::auth::caller::Caller;
 use crate::context::ApiContext;
+use crate::handlers::backups::backup_destinations::loss_view;
 use crate::problems::Observed;
 use crate::result::ApiResult;
 

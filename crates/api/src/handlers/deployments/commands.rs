@@ -17,11 +17,11 @@ use temps_core::version::LogFormat;
 use temps_wire::proto::{CommandInput, CommandOutput, StartCommand};
 use tonic::{Status, Streaming};
 
-use super::databases::relay;
-use super::environments::find;
 use crate::auth::caller::Caller;
 use crate::auth::scope::Scope;
 use crate::context::ApiContext;
+use crate::handlers::databases::relay;
+use crate::handlers::projects::environments::find;
 use crate::limits;
 use crate::result::{ApiResult, ApiStream};
 
@@ -87,7 +87,7 @@ pub(crate) async fn run(
             Scope::Project(&start.project),
             "connecting to a database",
         )?;
-        start = super::databases::operation_command(&*context.read_fresh().await?, &start)?;
+        start = crate::handlers::databases::operation_command(&*context.read_fresh().await?, &start)?;
     }
     let scope = match start.instance {
         Some(number) => Scope::Instance(number),
@@ -136,7 +136,7 @@ pub(crate) async fn run(
 }
 
 /// Starts a command that has been authorized.
-pub(super) async fn start_on(
+pub(in crate::handlers) async fn start_on(
     context: &ApiContext,
     node: &Node,
     start: StartCommand,

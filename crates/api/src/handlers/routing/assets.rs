@@ -10,9 +10,9 @@ use temps_wire::proto::{
 use temps_wire::states::ArchiveState;
 use tonic::Status;
 
-use super::environments;
 use crate::auth::caller::Caller;
 use crate::context::ApiContext;
+use crate::handlers::projects::environments;
 use crate::limits;
 use crate::result::ApiResult;
 use crate::views::count_u32;
