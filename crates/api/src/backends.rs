@@ -56,7 +56,7 @@ pub trait Artifacts: Send + Sync + 'static {
     /// `NotFound` if the artifact is not stored; `InvalidInput` if `offset` is past its end.
     async fn open(&self, digest: &str, offset: u64) -> io::Result<StoredArtifact>;
 
-    /// Opens a bundle's file. Blocks.
+    /// Opens a bundle's file with blocking I/O.
     ///
     /// # Errors
     /// `NotFound` if the bundle is not stored.
@@ -183,7 +183,7 @@ pub enum FindImageError {
 
 #[async_trait]
 pub trait EngineCheck: Send + Sync + 'static {
-    /// Returns what an operator should change about this node's container engine, or `None` if it does not respond.
+    /// Returns warnings about this node's container engine, or `None` if the engine does not respond.
     async fn warnings(&self) -> Option<Vec<EngineWarning>>;
 }
 

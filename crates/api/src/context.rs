@@ -157,7 +157,8 @@ impl ApiContext {
         StateSnapshot { state: self.ledger.state(), is_fresh }
     }
 
-    /// Gives a starting node a moment to report its instances, if there is a leader to report to.
+    /// Waits briefly for this node's first report on its instances after startup. Does not wait if there is
+    /// no leader.
     pub(crate) async fn await_first_report(&self) {
         let mut has_reported = self.has_reported.clone();
         if self.ledger.leadership().borrow().leader.is_some() {

@@ -29,8 +29,8 @@ use crate::{limits, transfer};
 
 /// Limits concurrent delta tasks, because each uses a core and may unpack a bundle to disk.
 static TASK_PERMITS: Semaphore = Semaphore::const_new(2);
-/// How long to wait for a permit before asking for the whole bundle. It is short, so that no project waits for
-/// another's deltas.
+/// How long to wait for a permit before falling back to the whole bundle. The timeout is short, so that one
+/// project's deltas do not delay another project.
 const PERMIT_TIMEOUT: Duration = Duration::from_secs(2);
 const PART_BYTES: usize = 64 << 10;
 
@@ -69,7 +69,8 @@ impl Delta {
         Ok(Self { bundle, base, file: Arc::new(file.into_std().await) })
     }
 
-    /// Returns the verified content of the bundle. The base must be on this node.
+    /// Rebuilds the bundle from the delta and its base, and returns the verified content. The base must be on
+    /// this node.
     async fn apply(
         &self,
         artifacts: &Arc<dyn Artifacts>,
@@ -81,8 +82,8 @@ impl Delta {
         Ok(read_parts(Arc::new(rebuilt.await?)))
     }
 
-    /// Sends the delta to `node`, which stores the bundle. With `relayed_for`, that node treats it as an upload by
-    /// that API caller.
+    /// Sends the delta to `node`, which rebuilds and stores the bundle. If `relayed_for` is set, `node`
+    /// treats the delta as an upload by that API caller.
     pub(crate) async fn send(
         &self,
         context: &ApiContext,
@@ -144,7 +145,8 @@ async fn run_task<T: Send + 'static>(
     task.await.map_err(unusable)?.map_err(unusable)
 }
 
-/// Streams a file from its start. It does not use the file's cursor, so a cancelled stream cannot disturb the next.
+/// Streams a file from its start. Reads at explicit offsets instead of using the file's cursor, so that a
+/// cancelled stream cannot affect a later stream of the same file.
 fn read_parts(file: Arc<File>) -> BoxStream<'static, io::Result<Bytes>> {
     stream::try_unfold((file, 0), |(file, offset)| async move {
         let mut part = vec![0; PART_BYTES];

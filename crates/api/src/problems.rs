@@ -9,7 +9,8 @@ use temps_wire::proto::Condition;
 use crate::auth::caller::{Caller, Principal};
 use crate::context::{ApiContext, StateSnapshot};
 
-/// A snapshot of the state, with the clocks and the freshness that the list of problems also needs.
+/// The inputs for listing problems: a snapshot of the cluster state, the current time, and how fresh the
+/// snapshot is.
 pub(crate) struct Observed {
     pub(crate) snapshot: StateSnapshot,
     pub(crate) clocks: Clocks,
@@ -17,9 +18,10 @@ pub(crate) struct Observed {
 }
 
 impl Observed {
-    /// Works without a quorum.
+    /// Reads the latest available state. Works without a quorum.
     pub(crate) async fn read(context: &ApiContext) -> Self {
-        // Read this flag before the state, so that the state is at least as new as the report.
+        // Read `has_reported` first. If it is true, the state read below then includes this node's first
+        // report.
         let has_reported = *context.has_reported.borrow();
         let snapshot = context.read_best_effort().await;
         let freshness = match (snapshot.is_fresh, has_reported) {
@@ -35,13 +37,13 @@ impl Observed {
         self.problems(caller, &|owner| !matches!(owner, Owner::DatabasePart(_)))
     }
 
-    /// Returns the problems of the selected owners that `caller` may see.
+    /// Returns the problems that `caller` may see and whose [`Owner`] satisfies `is_selected`.
     pub(crate) fn problems(&self, caller: &Caller, is_selected: &dyn Fn(Owner) -> bool) -> Vec<Problem> {
         let state = &*self.snapshot.state;
         let is_wanted = |owner| is_selected(owner) && is_visible(state, caller, owner);
         let mut problems = problems::list(state, &self.clocks, self.freshness, &is_wanted);
-        // Hide this warning from viewers. It describes a password, and they may not read the values of
-        // variables.
+        // Hide `UnusableLogin` from viewers, because it reveals details of a password, and viewers may not
+        // read the values of variables.
         problems.retain(|problem| {
             problem.kind != ProblemKind::UnusableLogin
                 || caller.grant.project_role(problem.owner.names(state).0) >= Some(Role::Deployer)

@@ -72,7 +72,7 @@ pub(crate) fn verify_incoming_artifact(
     IncomingArtifact { digest: digest.to_owned(), bytes, content: verify_stream(digest, bytes, content) }
 }
 
-/// Limits the time of a call to another node that handles a bundle of `bytes` bytes.
+/// Runs a call to another node with a timeout that grows with the bundle's size, `bytes`.
 pub(crate) async fn with_timeout<T>(bytes: u64, call: impl Future<Output = ApiResult<T>>) -> ApiResult<T> {
     let timeout = COPY_TIMEOUT + COPY_TIMEOUT_PER_MB * u32::try_from(bytes >> 20).unwrap_or(u32::MAX);
     tokio::time::timeout(timeout, call)

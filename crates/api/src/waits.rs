@@ -1,4 +1,4 @@
-//! Converts the planner's waits to API messages.
+//! Builds the API messages that explain what an environment or a node is waiting for.
 
 use temps_core::model::{ClusterState, Environment, Millis, NodeId, WaitSubject};
 use temps_core::waits::{self, Wait, WayOut};

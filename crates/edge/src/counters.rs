@@ -194,7 +194,7 @@ impl CounterHandle {
         self.meter.activity.mark_changed();
     }
 
-    /// Records a request that failed before or with its response's head.
+    /// Records a request that got no response, or whose response head reported a failure.
     pub(crate) fn record_failure(&self, fault: Fault) {
         // Record the fault first, so that a concurrent report cannot count the request as a success.
         self.record_fault(fault);
@@ -286,8 +286,9 @@ impl ReleaseMeter {
         }
     }
 
-    /// Records the fault of a request that was already counted. A fault that a client can provoke is excused
-    /// if only that client keeps getting it.
+    /// Records the fault of a request that was already counted. Server errors and unanswered requests are
+    /// also counted as excused if a single client keeps causing them, so that this client cannot fail the
+    /// release.
     #[cold]
     fn record_fault(&self, worker: usize, fault: Fault, client: Option<IpAddr>) {
         let shard = &self.shards[worker];
@@ -305,8 +306,8 @@ impl ReleaseMeter {
         self.activity.increment(counter);
     }
 
-    /// Records which client got a successful response, as evidence that the release works for clients other
-    /// than a suspect.
+    /// Records which client got a successful response. This is evidence that the release works for clients
+    /// other than the one that is suspected of causing failures or slow responses.
     pub(crate) fn record_witness(&self, waited: Duration, client: impl Fn() -> Option<IpAddr>) {
         if self.failing_client.is_watched() {
             self.failing_client.record_success(client(), Instant::now());

@@ -1,19 +1,21 @@
 //! Classifies how a request ended.
 //!
-//! Each request is counted twice: for its visitor at the edge that accepted it, and for its release at the
-//! instance's edge. These can be on different nodes, but both use [`classify`].
+//! Each request is counted twice. The edge that accepted it counts it in the environment's traffic, and the
+//! edge on the instance's node counts it for the release. These may be different edges, so both use
+//! [`classify`].
 
 use std::time::Duration;
 
 use http::header::{HeaderMap, HeaderName};
 use http::{Response, StatusCode, Version};
 
-/// If a client disconnects before this time, its request counts as cancelled and not as unanswered.
+/// A request counts as cancelled, not as unanswered, if its client disconnects after waiting less than this
+/// long.
 pub(crate) const LONG_WAIT: Duration = Duration::from_secs(4);
 
 const GRPC_STATUS: HeaderName = HeaderName::from_static("grpc-status");
 
-/// What an edge has seen at the end of a request.
+/// The event that ended a request, as observed by the edge.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Ending {
     /// The head of a response, or the trailers of a gRPC call.

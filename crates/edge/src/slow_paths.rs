@@ -15,11 +15,12 @@ use temps_core::model::Millis;
 
 use crate::outcome::Ending;
 
-/// How far a response on a slow path may exceed the longest successful wait on that path.
+/// A wait is still normal for a slow path if it exceeds the path's slowest successful response by at most
+/// this much.
 const SLOW_PATH_MARGIN: Duration = Duration::from_secs(5);
 /// How long an instance must go without any response before its waiting requests count against it.
 const MIN_SILENCE: Duration = Duration::from_secs(15);
-/// A longer silence counts against the instance even if the application has slow paths.
+/// An instance that sends no response for longer than this counts as unresponsive, even if it has slow paths.
 const MAX_SILENCE: Duration = Duration::from_secs(65);
 /// How long slow paths are remembered. `MAX_PATHS` limits their number.
 const RETENTION: Duration = Duration::from_secs(15 * 60);
@@ -28,17 +29,17 @@ const MAX_PATHS: usize = 256;
 /// The record of slow responses for an environment, or for one of its releases.
 #[derive(Debug, Default)]
 pub(crate) struct SlowPaths {
-    /// An environment shares this with its releases.
+    /// Normal response times, shared between an environment and its releases.
     waits: Arc<UsualWaits>,
     slow_successes: AtomicU64,
-    /// The number of prompt successes, and when it last rose.
+    /// The number of fast successful responses, and the time when that number last increased.
     prompt_successes: Mutex<(u64, Option<Instant>)>,
 }
 
 #[derive(Debug, Default)]
 struct UsualWaits {
-    /// The longest wait that `response_timeout` declares normal for any path, in milliseconds. 0 if there is
-    /// none.
+    /// The configured `response_timeout` plus any allowed queue time, in milliseconds. A shorter wait is
+    /// normal on any path. 0 if there is no `response_timeout`.
     declared: AtomicU64,
     /// The longest successful wait on each slow path, and when that path last responded slowly.
     observed: Mutex<HashMap<u64, (Duration, Instant)>>,
@@ -72,8 +73,8 @@ impl SlowPaths {
         }
     }
 
-    /// Updates the count of prompt successes from the running total of all successes. It is called for each report
-    /// to the server.
+    /// Updates the count of fast successful responses, given the `total` of all successful responses. Called
+    /// for each report to the server.
     pub(crate) fn observe_successes(&self, total: u64, now: Instant) {
         let count = total.saturating_sub(self.slow_successes.load(Ordering::SeqCst));
         let mut known = self.prompt_successes.lock();
@@ -82,9 +83,9 @@ impl SlowPaths {
         }
     }
 
-    /// Returns the `Ending` for a client that disconnected after waiting. The wait is expected if it is
-    /// shorter than the declared one. It is also expected if it is usual for the path, unless all requests
-    /// have become slow.
+    /// Returns the `Ending` for a client that disconnected while waiting for a response. The wait counts as
+    /// expected if it is within the configured timeouts. It also counts as expected if this path usually
+    /// takes that long, unless all requests have become slow.
     #[cold]
     pub(crate) fn departure(&self, path: &str, waited: Duration, now: Instant) -> Ending {
         let (prompt_count, served_at) = *self.prompt_successes.lock();
@@ -98,7 +99,8 @@ impl SlowPaths {
         Ending::ClientLeft { waited, is_wait_expected }
     }
 
-    /// Whether an instance's silence is too long to be explained by the declared wait or by any slow path.
+    /// Whether an instance has been unresponsive for too long: longer than the configured timeouts allow, and
+    /// longer than any known slow path would explain.
     pub(crate) fn is_silence_excessive(&self, silence: Duration, now: Instant) -> bool {
         silence >= MIN_SILENCE.max(self.declared())
             && (silence > MAX_SILENCE

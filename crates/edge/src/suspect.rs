@@ -1,7 +1,7 @@
 //! Detects when one client causes nearly all failures of a release that works for other clients.
 //!
-//! A proxy is not mistaken for such a client. It also sends many requests from one address, but it gets most
-//! of the successes too.
+//! A proxy in front of the edge is not mistaken for such a client. Its address has most of the failures, but
+//! also most of the successful responses.
 
 use std::net::IpAddr;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -10,14 +10,15 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 use temps_core::routing::clients::client_key;
 
-/// A client's failures always count while its [`Record::lead`] is at most this value.
+/// A client's failures always count against the release while its [`Record::lead`] is at most this value.
 const TOLERATED_LEAD: u8 = 2;
-/// How many other clients must get successful responses before a client's failures are ignored. One or two are not
-/// enough, because they may be monitors that bypass a proxy.
+/// How many other clients must get successful responses before a client's failures are ignored. One or two
+/// are not enough, because they may be uptime monitors, while all real visitors share a proxy's address.
 const MIN_WITNESSES: usize = 3;
 /// Caps `lead` and `others_served`, so that about this many new requests outweigh any history.
 const MAX_WEIGHT: u8 = 20;
-/// A client is forgotten this long after its last failure or success.
+/// A client is forgotten this long after its last failure. Another client's success is remembered just as
+/// long.
 const RETENTION: Duration = Duration::from_secs(30);
 
 /// Tracks the client that has recently caused the most failures of one kind at one release.
@@ -30,12 +31,15 @@ pub(crate) struct Suspect {
 #[derive(Debug)]
 struct Record {
     client: Option<IpAddr>,
-    /// The client's failures, minus two for each failure of another client.
+    /// A score for how much this client dominates the failures: +1 for each of its failures, and -2 for each
+    /// failure of another client.
     lead: u8,
-    /// The other clients' successes, minus their failures, minus this client's successes.
+    /// A score for how well the release works for other clients: +1 for each of their successes, and -1 for
+    /// each of their failures and for each success of this client.
     others_served: i16,
     failed_at: Instant,
-    /// The other clients that most recently got a successful response, with its time. Oldest first.
+    /// The other clients that most recently got a successful response, each with the time of that response.
+    /// Oldest first.
     witnesses: Vec<(Option<IpAddr>, Instant)>,
 }
 
@@ -95,7 +99,7 @@ impl Suspect {
         }
     }
 
-    /// Whether a client keeps failing. Successes need to be recorded only then.
+    /// Whether some client keeps failing. Callers need to record successes only while this is true.
     pub(crate) fn is_watched(&self) -> bool {
         self.is_watched.load(Ordering::Relaxed)
     }

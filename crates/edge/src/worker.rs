@@ -182,7 +182,8 @@ impl Worker {
     }
 
     /// Returns the current certificates. Checks for updates on every call, so that all workers switch at the
-    /// same moment. Otherwise one could redirect a visitor to HTTPS, and another refuse the handshake.
+    /// same moment. Without that, one worker could redirect a visitor to HTTPS while another still refuses
+    /// the handshake.
     pub(crate) fn keyring(&self) -> Ref<'_, Arc<Keyring>> {
         let mut updates = self.keyring_updates.borrow_mut();
         if updates.has_changed().unwrap_or(false)

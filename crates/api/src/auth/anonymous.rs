@@ -1,4 +1,5 @@
-//! Limits the requests whose credentials are in their body: webhooks, sign-ins and joins.
+//! Limits the requests that cannot be authenticated until their body has been read: webhooks, sign-ins and
+//! joins.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,8 +12,8 @@ use http::StatusCode;
 use http_body_util::Limited;
 use temps_wire::serve::{PeerAddress, Slots};
 
-/// Limits for concurrent requests of one kind. A new request is rejected if its address is at the per-address
-/// limit. At the total limit, it displaces an older request.
+/// Concurrency limits, applied separately to webhooks, sign-ins and joins. At the per-address limit, a new
+/// request is rejected. At the total limit, an older request is cancelled to admit the new one.
 const MAX_REQUESTS_PER_ADDRESS: usize = 16;
 const MAX_REQUESTS: usize = 64;
 const TIMEOUT: Duration = Duration::from_secs(15);
@@ -31,9 +32,9 @@ impl AnonymousLimits {
         Self { max_body_bytes, slots: request_slots() }
     }
 
-    /// Runs the handler within the limits. The request carries an `Arc<Slot>` extension, which the handler may
-    /// release once it has verified the credentials or another limit applies. That lifts the time and
-    /// concurrency limits.
+    /// Runs the handler with limits on body size, duration and concurrency. The handler can lift the last two
+    /// by releasing the request's `Arc<Slot>` extension. It may do so once it has verified the credentials,
+    /// or once another limit covers the request.
     pub(super) async fn run(
         &self,
         address: PeerAddress,

@@ -50,7 +50,7 @@ impl Scope<'_> {
         }
     }
 
-    /// Returns a suffix that describes this scope after a role's name in the server's log.
+    /// Describes this scope for the server's log. The text is appended to a role's name.
     fn describe(self) -> String {
         match self {
             Self::Cluster => " of the whole cluster".to_owned(),

@@ -29,10 +29,11 @@ use crate::result::ApiResult;
 /// Body limit for sign-ins and joins. A sign-in form has a few hundred bytes plus its return URL, and a join
 /// request about a thousand.
 const MAX_SMALL_BODY_BYTES: usize = 32 << 10;
-/// Limits the size of responses to anonymous clients, because pages and redirects repeat the URL.
+/// Limits the URL length for anonymous clients. This also bounds the response size, because pages and
+/// redirects repeat the URL.
 const MAX_ANONYMOUS_URL_BYTES: usize = 8 << 10;
 
-/// Puts the check in front of all of a node's routes, for [`temps_wire::serve::serve`].
+/// Wraps all of a node's routes in the credential check. Pass the result to [`temps_wire::serve::serve`].
 #[must_use]
 pub fn guard(routes: Routes, context: &ApiContext) -> Endpoint {
     let gate = Arc::new(Gate {
@@ -55,8 +56,8 @@ struct Gate {
     webhooks: AnonymousLimits,
     sign_ins: AnonymousLimits,
     joins: AnonymousLimits,
-    /// Limits the requests that wait for this node to catch up, because their credentials may have just been
-    /// created.
+    /// Limits how many requests with unknown credentials may wait for this node to catch up with the leader.
+    /// They wait because the credentials may have just been created on another node.
     lookups: Slots,
 }
 
@@ -157,8 +158,8 @@ impl Gate {
         } else if head.method.is_safe() {
             self.look_up(head, self.context.read_best_effort()).await.map(drop)
         } else {
-            // Require fresh state for a form. A stale read could redirect to the sign-in page, which would
-            // lose the form's data.
+            // Require fresh state for a form submission. With stale state, a valid session could be
+            // redirected to the sign-in page, and the form's data would be lost.
             self.look_up(head, self.context.read_fresh()).await?.map(drop)
         }
     }

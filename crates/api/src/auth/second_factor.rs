@@ -1,7 +1,7 @@
 //! Time-based one-time passwords (TOTP, RFC 6238) as the second step of a sign-in.
 //!
-//! Between the two steps, the browser holds a sealed [`Challenge`]. Any node can finish it, and nothing is stored
-//! until a code is correct.
+//! Between the two steps, the browser holds an encrypted [`Challenge`]. Any node can therefore complete the
+//! sign-in, and the cluster stores nothing until the user enters a correct code.
 
 use std::net::IpAddr;
 
@@ -17,12 +17,13 @@ use super::sessions::propose_access_change;
 use crate::context::ApiContext;
 use crate::result::ApiResult;
 
-/// Purpose labels for the seal. They must never change.
+/// Labels that bind each encrypted value to its purpose. Never change them, or existing values cannot be
+/// decrypted.
 const KEY_PURPOSE: &str = "the key of a second factor";
 const CHALLENGE_PURPOSE: &str = "an unfinished sign-in";
 /// How long a challenge is valid. It leaves enough time to install an authenticator app.
 const CHALLENGE_TTL: Millis = 15 * 60 * 1_000;
-/// Together with SHA-1, this code length and time step are the only ones that all authenticator apps support.
+/// Use 6 digits, 30-second steps and SHA-1, because no other combination works in all authenticator apps.
 const DIGITS: usize = 6;
 const STEP_SECONDS: u64 = 30;
 
@@ -50,7 +51,8 @@ impl Challenge {
         }
     }
 
-    /// Creates a challenge with a new key. Whoever holds it can replace the user's second factor.
+    /// Creates a challenge with a new TOTP key. Anyone who has this challenge can replace the user's second
+    /// factor.
     pub(crate) fn for_enrolment(context: &ApiContext, user: &User) -> Self {
         let key = Secret::Raw(rand::random::<[u8; 20]>().to_vec()).to_encoded().to_string();
         Self { new_key: Some(Redacted(key)), ..Self::for_sign_in(context, user) }
@@ -61,7 +63,7 @@ impl Challenge {
         Ok(Seal::from_identity(&context.identity).seal(CHALLENGE_PURPOSE, &json).map_err(internal_error)?.0)
     }
 
-    /// Returns `None` if this cluster has not sealed `text`, or the challenge has expired.
+    /// Decrypts a challenge. Returns `None` if this cluster did not issue it, or if it has expired.
     pub(crate) fn open(context: &ApiContext, text: &str) -> Option<Self> {
         let json = Seal::from_identity(&context.identity)
             .open(CHALLENGE_PURPOSE, &Redacted(text.to_owned()))
@@ -71,7 +73,8 @@ impl Challenge {
             .filter(|challenge: &Self| context.ledger.now() < challenge.expires_at)
     }
 
-    /// Returns the new key to show, or `None` once it is in use, so that resubmitting the form cannot reveal it.
+    /// Returns the new TOTP key to show to the user. Returns `None` once the key is in use, so that
+    /// resubmitting the form cannot reveal it.
     pub(crate) fn pending_key(&self, state: &ClusterState) -> Option<&str> {
         self.unchanged_user(state).and(self.new_key.as_ref()).map(|key| key.0.as_str())
     }
@@ -133,8 +136,8 @@ pub(crate) fn enrolment_url(key: &str, name: &str, cluster_domain: &str) -> ApiR
     Ok(totp.get_url())
 }
 
-/// Returns the time step of `code` at the Unix time `seconds`. One step before and after is accepted, for slow
-/// typing and clocks that differ.
+/// Returns the time step for which `code` is valid. Accepts the step at the Unix time `seconds` and its two
+/// neighbours, to allow for slow typing and clock skew.
 fn matching_step(key: &str, code: &str, seconds: u64) -> ApiResult<Option<u64>> {
     let totp = generator(key)?;
     let code = code.replace(' ', "");

@@ -1,6 +1,6 @@
 //! Writes audit entries and refused requests to the server's log.
 //!
-//! Refusals stay out of the replicated log, and their lines are rate-limited, because anybody can cause them.
+//! Anybody can cause a refusal, so refusals are logged at a limited rate and never enter the replicated log.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -14,7 +14,8 @@ use temps_ledger::Ledger;
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
-/// Maximum number of log lines per window for each kind of refusal: from one name or address, and in total.
+/// Maximum number of log lines per time window for each kind of refusal. The first limit applies to each name
+/// or client address, and the second to all of them together.
 const MAX_LINES_PER_SOURCE: u32 = 10;
 const MAX_LINES: u32 = 100;
 const WINDOW: Duration = Duration::from_secs(60);
@@ -56,8 +57,8 @@ struct Tally {
 }
 
 impl RefusalLog {
-    /// Counts and logs a refusal. `name` must belong to an existing token or user, because arbitrary client
-    /// input may be a password.
+    /// Counts and logs a refusal. Pass a `name` only if it belongs to an existing token or user, because any
+    /// other text from the client could be a password and must not be logged.
     pub(crate) fn record(
         &self,
         kind: Refusal,
@@ -103,7 +104,7 @@ impl Tally {
     }
 }
 
-/// Logs each audit entry that this node applies from this call until `shutdown`.
+/// Logs the audit entries that this node applies, starting now and ending at `shutdown`.
 pub fn log_audit_entries(ledger: Arc<dyn Ledger>, shutdown: CancellationToken) -> impl Future<Output = ()> {
     let mut changes = ledger.changes();
     let mut logged_index = ledger.state().index;

@@ -63,8 +63,10 @@ pub(crate) async fn sign_in(
     create_session(context, &user, client_ip).await
 }
 
-/// Returns the user with this name and password. Releases the anonymous request's `slot` once the attempt has
-/// been counted. Otherwise the request could be displaced, and would count as a wrong password.
+/// Returns the user with this name and password.
+///
+/// Releases `slot` as soon as the rate limiter has counted the attempt. A request that kept its slot could be
+/// cancelled in favour of a newer request, and its attempt would then count as a wrong password.
 pub(crate) async fn verify_password(
     context: &ApiContext,
     name: &str,

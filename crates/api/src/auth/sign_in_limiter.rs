@@ -36,7 +36,7 @@ const FAILURE_TTL: Duration = Duration::from_secs(60 * 60);
 const MAX_TRACKED_KEYS: usize = 10_000;
 /// Kept low because each password hash takes 19 MiB of memory and tens of milliseconds of CPU time.
 const MAX_CONCURRENT_HASHES: usize = 2;
-/// Bounds the memory of the requests that wait for a hash.
+/// Maximum number of requests waiting to hash a password. This bounds their memory use.
 const MAX_QUEUED_HASHES: usize = 64;
 /// How long a request waits for a free password hashing slot.
 const PERMIT_TIMEOUT: Duration = Duration::from_secs(5);

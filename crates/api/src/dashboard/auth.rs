@@ -107,7 +107,7 @@ fn continue_sign_in(context: &ApiContext, step: SignInStep, next: &str) -> PageR
     }
 }
 
-/// See [`crate::auth::anonymous`].
+/// Returns the request's slot under the concurrency limit for [anonymous requests](crate::auth::anonymous).
 pub(super) fn anonymous_slot(parts: &Parts) -> Option<&Slot> {
     parts.extensions.get::<Arc<Slot>>().map(Arc::as_ref)
 }

@@ -26,7 +26,8 @@ struct CommandPage {
     project: String,
     environment: String,
     command: String,
-    /// Notes that say which release the command used, and what it lacked.
+    /// Notes for the user about the command's setup, such as which release it ran in and whether it had the
+    /// volumes.
     notes: Vec<String>,
     output: String,
     /// Whether earlier output was dropped.

@@ -98,8 +98,8 @@ impl EnvironmentRow {
         let has = |kind| problems.iter().any(|problem| problem.kind() == Some(kind));
         let first_problem =
             problems.iter().find(|problem| problem.kind() != Some(ProblemKind::InstancesMissing));
-        // Check the instance counts too. Previews never have problems, but one that serves nothing must show
-        // as down.
+        // Check the instance counts as well as `problems`. No problems are reported for previews, but a
+        // preview with no serving instance must still show as down.
         let serves_nothing = should_be_serving && desired > 0 && serving == 0;
         let condition = match latest_deployment {
             _ if has(ProblemKind::AppDown) || serves_nothing => EnvironmentCondition::Down,

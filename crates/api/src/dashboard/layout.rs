@@ -163,8 +163,8 @@ impl Layout {
         self.nodes.iter().filter(|node| !node.flags.is_empty())
     }
 
-    /// Returns the tone and the text of the banner's link to the problems. Warnings that send no notification do not
-    /// cause a banner, because they may be deliberate and permanent.
+    /// Returns the style and text of the banner that links to the problems page. Ignores warnings that send
+    /// no notification, because they may describe a deliberate, permanent setup.
     pub(super) fn problem_summary(&self) -> Option<(&'static str, String)> {
         let is_announced =
             |p: &Problem| matches!(p.kind.announcement(), Announcement::Notice | Announcement::Event(_));

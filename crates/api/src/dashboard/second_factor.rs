@@ -51,7 +51,8 @@ pub(super) async fn begin_enrolment(State(context): State<ApiContext>, form: Pos
     let verify = async {
         let user = verify_password(&context, name, fields.raw("password"), address, None).await?;
         if user.second_factor.is_some() {
-            // This creates a session, which is harmless: nobody receives it, and the enrolment ends it.
+            // Checking the code also creates a session. That is harmless, because the session is never sent
+            // to a client, and completing the enrolment ends it.
             Challenge::for_sign_in(&context, &user).answer(&context, fields.get("code"), address).await?;
         }
         ApiResult::Ok(user)

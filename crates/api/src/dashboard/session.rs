@@ -81,7 +81,7 @@ impl FromRequest<ApiContext> for PostedForm {
     async fn from_request(request: Request, context: &ApiContext) -> Result<Self, Response> {
         let (mut parts, body) = request.into_parts();
         // Read fresh state, so that a sign-out, disabled account or reduced role on any node takes effect
-        // here. A request without a session must not wait for that.
+        // here. Skip this read if the request has no session, because it would only add a delay.
         if session_secret(&parts.headers).is_some() {
             context.read_fresh().await.map_err(|status| PageError(status).into_response())?;
         }

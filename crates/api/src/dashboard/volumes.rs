@@ -29,7 +29,7 @@ struct VolumesPage {
     /// The volumes of the environment, and of removed environments with the same name.
     sets: Vec<EnvironmentVolumes>,
     kept: Vec<KeptVolume>,
-    /// The names of the volumes into which kept data can be adopted.
+    /// The names of the mounted volumes, which can take over the data of a volume in `kept`.
     mounted_names: Vec<String>,
     path: String,
 }

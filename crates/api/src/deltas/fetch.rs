@@ -1,4 +1,5 @@
-//! Fetches a bundle as a delta. This node sends the index of its own base to a node that has the bundle.
+//! Fetches a bundle as a delta. This node sends the chunk index of an earlier bundle (the base) to a node
+//! that has the wanted bundle, and that node responds with the delta.
 
 use std::io;
 use std::sync::Arc;
@@ -19,10 +20,11 @@ use crate::backends::Artifacts;
 use crate::result::{ApiResult, ApiStream};
 use crate::{limits, transfer};
 
-/// Interval between the empty messages that the source sends while it encodes. They distinguish a slow node from a
-/// hung one.
+/// Interval between the empty keepalive messages that the source node sends while it encodes the delta. They
+/// let the receiver distinguish a slow node from a hung one.
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(500);
-/// How long to wait for the next message. It must exceed the source's wait for a permit.
+/// How long to wait for the next message. Must exceed `PERMIT_TIMEOUT`, which the source node may spend
+/// waiting before it starts to encode.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(5);
 const STALLED: &str = "the node made no progress with the delta";
 

@@ -96,7 +96,8 @@ async fn receive(
 /// Stores the bundle on this node. With an `uploader`, also stores it on a second node.
 async fn store(context: &ApiContext, delta: &Delta, uploader: Option<&str>) -> ApiResult<PutBundleResponse> {
     let Artifact { digest, bytes, .. } = &delta.bundle;
-    // Rebuild the bundle even if it is already stored, because only that proves that the caller has its content.
+    // Rebuild the bundle even if it is already stored. Only a successful rebuild proves that the caller has
+    // the content, and does not just know the digest.
     let content = delta.apply(&context.artifacts).await?;
     context.artifacts.store(digest, *bytes, content).await.map_err(|e| store_status(&e))?;
     let Some(uploader) = uploader else { return Ok(PutBundleResponse::default()) };
@@ -108,8 +109,8 @@ async fn store(context: &ApiContext, delta: &Delta, uploader: Option<&str>) -> A
     Ok(PutBundleResponse { nodes })
 }
 
-/// Chooses a node that has a base. The choice is deterministic, so that a delta goes to the node that has just read the
-/// base for its index.
+/// Chooses a node that stores the base bundle `digest`. The choice is deterministic, so that the delta goes
+/// to the same node that has just read the base to build its index.
 fn holder<'a>(context: &ApiContext, state: &'a ClusterState, digest: &str) -> Option<&'a Node> {
     let nodes = context.live_peers(state).filter(|node| node.artifacts.contains(digest));
     nodes.min_by_key(|node| (node.unreachable, node.cordoned))

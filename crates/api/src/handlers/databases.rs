@@ -157,8 +157,9 @@ pub(crate) async fn unlink(
     propose(context, &caller, database, DatabaseRequest::Unlink { project, environment }).await
 }
 
-/// Whether instances still use the database although their URL secret now points elsewhere. If the secret was not
-/// replaced, this is false: the user then unlinks in order to cut the application off.
+/// Whether a move to another database is unfinished: the secret with the URL now points elsewhere, but
+/// running instances still use this database's URL. Returns false if the secret is unchanged, because
+/// unlinking then means that the user wants to disconnect the application.
 fn has_unfinished_move(state: &ClusterState, database: &str, project: &str, environment: &str) -> bool {
     let Some((view, environment)) =
         databases::find(state, database).zip(state.environment(project, environment))
@@ -247,7 +248,8 @@ fn find<'a>(state: &'a ClusterState, name: &str) -> ApiResult<DatabaseView<'a>> 
     databases::find(state, name).ok_or_else(|| Status::not_found(format!("there is no database {name:?}")))
 }
 
-/// Returns the database's engine. An unknown name gets the default engine, because `apply` reports that error.
+/// Returns the database's engine. For an unknown database, returns the default engine and leaves it to
+/// `apply` to report the error.
 async fn engine_of(context: &ApiContext, name: &str) -> ApiResult<DatabaseEngine> {
     let state = context.read_fresh().await?;
     Ok(databases::find(&state, name).map(|view| view.database.settings.engine).unwrap_or_default())

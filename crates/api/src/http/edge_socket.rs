@@ -14,8 +14,8 @@ use tracing::warn;
 use super::hooks;
 use crate::context::ApiContext;
 
-/// Limits the requests whose signature is not verified yet. Further connections wait in the backlog,
-/// and the edge closes each one after a few seconds.
+/// Limits concurrent webhook requests, since their signatures have not been verified yet. Further connections
+/// wait in the listen backlog. The edge closes every connection after a few seconds.
 const MAX_CONNECTIONS: usize = 32;
 const BIND_RETRY_DELAY: Duration = Duration::from_secs(10);
 const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(50);

@@ -93,7 +93,7 @@ pub(crate) fn json_fields(head: &Parts, body: &Bytes) -> ApiResult<Map<String, V
     }
 }
 
-/// Counts the values inside JSON text without parsing it: each follows an opening bracket or a comma.
+/// Estimates the number of values in JSON text without parsing it, by counting opening brackets and commas.
 fn count_values(json: &[u8]) -> usize {
     let mut bytes = json.iter();
     let mut is_in_string = false;

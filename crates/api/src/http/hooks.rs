@@ -143,7 +143,7 @@ fn schedule_poll(project: &str) -> Option<Duration> {
     Some(poll_at - now)
 }
 
-/// Computes the signature while the body arrives, so that none of it is kept. Returns `None` if the body is too
+/// Computes the body's HMAC as the data arrives, without buffering it. Returns `None` if the body is too
 /// large or incomplete.
 async fn sign_body(body: Body, secret: &str) -> Option<hmac::Tag> {
     let mut signer = hmac::Context::with_key(&hmac::Key::new(hmac::HMAC_SHA256, secret.as_bytes()));

@@ -8,7 +8,7 @@ pub(crate) const OFF: &str = "off";
 /// The operator has masked the service.
 const DECLINED: &str = "declined";
 
-/// Exists while the service runs.
+/// This directory exists only while the firewall service runs.
 const RUNTIME_DIR: &str = "/run/temps-firewall";
 const UNIT_OVERRIDE: &str = "/etc/systemd/system/temps-firewall.service";
 

@@ -37,8 +37,8 @@ impl Join for ApiContext {
         check_field_lengths(&request)?;
         let fingerprint =
             csr_fingerprint(&request.csr).map_err(|e| Status::invalid_argument(e.to_string()))?;
-        // Lift the limits for anonymous requests. The rest of the join may exceed their timeout, and must not be
-        // displaced by other clients.
+        // Exempt this request from the limits for anonymous requests. The rest of the join may take longer
+        // than their timeout, and must not be cancelled to admit another client's request.
         if let Some(slot) = extensions.get::<Arc<Slot>>() {
             slot.release();
         }

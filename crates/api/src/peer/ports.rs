@@ -13,7 +13,8 @@ use crate::context::ApiContext;
 
 /// Long enough for TCP to retransmit one lost packet.
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(1_500);
-/// Must be shorter than the calling node's timeout.
+/// Timeout for checking the container engine. Must be shorter than the calling node's timeout for the whole
+/// request.
 const ENGINE_TIMEOUT: Duration = Duration::from_millis(2_500);
 
 async fn try_connect(address: &str) -> io::Result<()> {
@@ -23,7 +24,8 @@ async fn try_connect(address: &str) -> io::Result<()> {
         .map(drop)
 }
 
-/// Tries to connect to the control port and the edge peer port of every other node, and describes this one.
+/// Tries to connect to the control port and the edge peer port of every other node. The response also reports
+/// this node's clock, firewall state, trusted proxies and container engine warnings.
 pub(crate) async fn check_peers(context: &ApiContext) -> CheckNodeResponse {
     let wall_ms = wall_clock();
     let start = Instant::now();

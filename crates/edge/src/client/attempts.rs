@@ -174,8 +174,8 @@ impl Attempts {
                 };
                 let remainder = Remainder::of(&response);
                 let outcome = match classify(Ending::of_head(&response)) {
-                    // Prefer the fault that the peer reports. Its error response may stand for a request that
-                    // the application never answered.
+                    // Prefer the fault that the peer edge reports over the status code. The peer may have
+                    // generated the error response itself, because the application never responded.
                     Outcome::Failed(fault) => {
                         Outcome::Failed(peer_fault(response.headers()).unwrap_or(fault))
                     }

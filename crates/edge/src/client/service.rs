@@ -92,8 +92,8 @@ pub(crate) async fn serve(
     Ok(compression::compress(negotiation, context.attach_to_response(response)))
 }
 
-/// Returns the changes to make to the response, or the edge's own reply and its delay if the request is not
-/// forwarded.
+/// Decides whether to forward a request. If so, returns the rules for modifying its response. If not, returns
+/// the edge's own reply and how long to delay that reply.
 fn admit(
     worker: &Worker,
     client: &Client,
@@ -280,7 +280,8 @@ async fn respond(
                 };
             }
             Some(counters) => {
-                // After a retry, keep the URL's known pace, because the wait includes the failed attempt.
+                // Do not reclassify a URL as slow after a retry, because the measured time includes the
+                // failed attempt.
                 let pace = match pending.pace() {
                     Pace::Slow if call.retries() > 0 => {
                         counters.recent_urls().pace(hostname, call.path()).unwrap_or(Pace::Slow)

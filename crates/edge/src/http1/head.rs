@@ -62,7 +62,8 @@ pub(super) enum BadResponse {
     Framing,
 }
 
-/// The headers that concern framing or the connection. One pass over the names is cheaper than a lookup for each.
+/// Records which framing and connection headers a message has. One pass over the header names is cheaper than
+/// a separate lookup for each header.
 #[derive(Default)]
 struct Present {
     connection: bool,
@@ -132,8 +133,8 @@ pub(super) fn parse_response(
     let parsed =
         match config.parse_response_with_uninit_headers(&mut raw_response, buffer, &mut typical_headers) {
             Ok(Status::Complete(length)) => {
-                // Drop `Connection: keep-alive`, which many servers send although it is the default in
-                // HTTP/1.1. That is cheaper now than later.
+                // Skip `Connection: keep-alive`, which many servers send although it is the default in
+                // HTTP/1.1. Skipping it here is cheaper than removing it from the header map later.
                 let is_default = |header: &Header<'_>| {
                     raw_response.version == Some(1)
                         && header.value == b"keep-alive"

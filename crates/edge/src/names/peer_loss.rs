@@ -25,9 +25,9 @@ const KEEPALIVE_PROBES: u32 = 8;
 /// the pings must not close the connection of a client that has only paused.
 const MAX_FAILED_CHECKS: u32 = 5;
 
-/// Announces that the requesting edge sends keepalive probes too. Without its own probes, it would not notice
-/// that the other edge dropped the connection during a partition, and a client waiting for a response would
-/// hang.
+/// Announces that the requesting edge also sends TCP keepalive probes. The requesting edge needs them to
+/// notice that the other edge dropped the connection during a network partition. Without them, a client
+/// waiting for a response would hang.
 pub(crate) const PROBES_HEADER: HeaderName = HeaderName::from_static("temps-probes");
 
 /// Enables TCP keepalive, so that an idle connection to a dead machine fails after [`MAX_SILENCE`], or sooner

@@ -71,7 +71,7 @@ fn copy_to_shared_block(bytes: &[u8]) -> Bytes {
     })
 }
 
-/// Takes the worker's spare write buffer, which is empty, or a new one if that is in use.
+/// Returns an empty write buffer. Reuses the worker's spare buffer if it is available.
 pub(crate) fn take_write_buffer() -> Vec<u8> {
     let mut buffer = WRITE_BUFFER.take();
     buffer.reserve(MIN_WRITE_BUFFER_BYTES);

@@ -174,8 +174,8 @@ fn raise_fd_limit() -> usize {
     effective_limit.map_or(usize::MAX, |n| usize::try_from(n).unwrap_or(usize::MAX))
 }
 
-/// The most worker threads that an edge runs. It keeps the number of sockets small enough for one handover message,
-/// assuming a few addresses per worker.
+/// Maximum number of worker threads. With a few listening addresses per worker, all sockets still fit into
+/// one handover message.
 pub const MAX_WORKERS: usize = 64;
 
 /// Builds a single-threaded runtime, so that tasks stay on the thread that spawned them.

@@ -82,8 +82,9 @@ impl TrafficTally {
         counters
     }
 
-    /// Forgets environments that have had no route for a day or two, such as removed previews. The node keeps the
-    /// time series of an environment for as long as the edge reports it, and can hold only a limited number.
+    /// Drops the counters of environments that have had no route for a day or two, such as removed previews.
+    /// This lets the node drop their time series too, which matters because it can store only a limited
+    /// number.
     pub(crate) fn sweep(&mut self, now: Instant, has_routes: impl Fn(EnvironmentId) -> bool) {
         if self.next_sweep_at.is_some_and(|at| now < at) {
             return;
@@ -123,8 +124,8 @@ impl TrafficTally {
                 total.releases.or_default(release).regressed = count;
             }
             if let Some(inherited_stats) = self.inherited_totals.get_mut(&environment) {
-                // Apply the limit to inherited releases too. Otherwise their number would grow with each
-                // handover.
+                // Apply `MAX_IDLE_RELEASES` to the counters inherited from the previous edge process too, so
+                // that their number does not grow with each handover.
                 let idle_releases =
                     inherited_stats.releases.keys().rev().filter(|id| !release_meters.contains_key(id));
                 let free_places = MAX_IDLE_RELEASES.saturating_sub(release_meters.len());

@@ -284,7 +284,7 @@ fn pick_by_weight<'t>(
     Some(Pick::Remote(peer, Selector::Release(backend.release), Some(&backend.pending_forwards)))
 }
 
-/// Returns how many requests from this edge are waiting at each instance of a remote backend.
+/// Returns the average number of this edge's pending requests per instance of a remote backend.
 fn forwarded_load(backend: &Backend) -> u64 {
     backend.pending_forwards.0.sum() / backend.instance_count
 }

@@ -12,7 +12,8 @@ use crate::counters::{ReleaseMeter, ShardedCounter};
 const STALL_THRESHOLD_MS: u64 = 600;
 /// A response that took this long was probably queued behind others.
 pub(crate) const LATE_RESPONSE: Duration = Duration::from_millis(500);
-/// An instance counts as busy for this many milliseconds after a series of late successes.
+/// An instance counts as busy for this many milliseconds after several successful responses that each took at
+/// least `LATE_RESPONSE`.
 const BUSY_PERIOD_MS: u64 = 5_000;
 const MIN_LATE_SERIES: u64 = 2;
 
@@ -25,12 +26,12 @@ pub(crate) struct StallDetector {
     /// new response. Only `sample` writes these two fields.
     last_response_count: AtomicU64,
     pending_since: AtomicU64,
-    /// The highest number of pending requests since the silence became excessive. Only requests beyond it are
-    /// newly counted as stalled.
+    /// The peak number of pending requests since the instance has been unresponsive for too long. Only an
+    /// increase of this peak is counted as stalled requests, so that no request is counted twice.
     peak_backlog: AtomicU64,
     excused_until: AtomicU64,
-    /// Late successes since the last sample. `late_series` sums them up, and resets when a sample has mostly
-    /// other responses.
+    /// Number of successful responses since the last sample that took at least `LATE_RESPONSE`. `late_series`
+    /// is their running total, which is reset when they make up less than half of a sample's responses.
     new_late_successes: AtomicU64,
     late_series: AtomicU64,
     busy_until: AtomicU64,
@@ -65,8 +66,8 @@ impl StallDetector {
         self.new_late_successes.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// Whether the instance is working through a backlog, as of the last sample. This is inferred from a
-    /// series of late successes.
+    /// Whether the instance is working through a backlog, as of the last sample. A series of slow but
+    /// successful responses indicates a backlog.
     pub(crate) fn is_busy(&self, now: u64) -> bool {
         now < self.busy_until.load(Ordering::Relaxed)
             && self.late_series.load(Ordering::Relaxed) >= MIN_LATE_SERIES
@@ -102,8 +103,8 @@ impl StallDetector {
         self.excused_until.store(now, Ordering::Relaxed);
     }
 
-    /// Counts the requests that pile up during an excessive silence as stalled. They would otherwise fail
-    /// only minutes later, when the browsers give up.
+    /// Counts newly queued requests as stalled once the instance has been unresponsive for too long. Without
+    /// this, the failure would show only minutes later, when the browsers give up.
     pub(crate) fn count_backlog(&self, now: u64, meter: &ReleaseMeter) {
         let pending = self.pending_requests();
         if !meter.slow_paths.is_silence_excessive(self.silence(now), Instant::now()) {

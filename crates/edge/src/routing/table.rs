@@ -172,7 +172,8 @@ pub(crate) struct Peer {
     pub(crate) key: String,
     pub(crate) down_marker: DownMarker,
     pub(crate) reachability: Reachability,
-    /// The index of the peer's table if that table lists this node as lost, and otherwise 0.
+    /// The index of the peer's routing table, if that table lists this edge's own node as lost. 0 if it does
+    /// not.
     pub(crate) lost_us_at: AtomicU64,
 }
 

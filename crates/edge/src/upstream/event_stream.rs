@@ -28,7 +28,8 @@ pub(super) fn is_event_stream(media_type: &HeaderValue) -> bool {
 pub(crate) struct EventStream {
     /// Completes when the stream should end. `None` from then on.
     timer: Option<Pin<Box<dyn Future<Output = ()>>>>,
-    /// The number of line endings in a row at the end of the data so far. Two end an event.
+    /// The number of consecutive line endings at the end of the data so far. Two line endings complete an
+    /// event.
     line_endings: u8,
     last_byte: u8,
 }
@@ -46,8 +47,8 @@ impl EventStream {
         })
     }
 
-    /// Whether the stream must end now. Otherwise registers the task to be woken when the stream is due to
-    /// end.
+    /// Returns true if the stream must end now. If it is not due yet, arranges for the task to be woken when
+    /// it is.
     pub(crate) fn should_end(&mut self, cx: &mut Context<'_>) -> bool {
         self.timer.take_if(|timer| timer.as_mut().poll(cx).is_ready());
         self.is_over()

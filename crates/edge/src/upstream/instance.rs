@@ -33,7 +33,7 @@ pub(crate) enum SendResult {
     OverLimit(Fault),
 }
 
-/// Records a request that is dropped while it waits for its response.
+/// Records the outcome of a request whose client disconnects before the response arrives.
 struct AbandonGuard<'a>(&'a Lease, &'a Call);
 
 impl Drop for AbandonGuard<'_> {
@@ -82,8 +82,8 @@ async fn send_within_limits(
     }
 }
 
-/// Excuses the instance's silence while this request's upload is still arriving. If slow uploads fill all
-/// slots, the instance responds to nothing, but that is not the release's fault.
+/// Keeps resetting the instance's stall timer while this request's upload is still arriving. If slow uploads
+/// use up the concurrency limit, the instance sends no responses, but that is not the release's fault.
 async fn excuse_slow_upload(lease: &Lease, call: &Call) -> Infallible {
     let instance = &lease.pool.instance;
     loop {
@@ -94,8 +94,9 @@ async fn excuse_slow_upload(lease: &Lease, call: &Call) -> Infallible {
     }
 }
 
-/// Whether the response keeps its slot after the head, because the instance is still producing the body.
-/// WebSockets and event streams do not, because they never end and would use up all slots.
+/// Whether the response still counts against the concurrency limit after its head, because the instance is
+/// still producing the body. WebSockets and event streams do not count, because they stay open and would use
+/// up the limit.
 fn keeps_slot(response: &Response<Incoming>) -> bool {
     response.status() != StatusCode::SWITCHING_PROTOCOLS
         && !response.body().has_arrived()

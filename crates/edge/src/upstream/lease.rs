@@ -33,7 +33,7 @@ pub(crate) struct Lease {
     /// Number of other serving instances, across all nodes, when this one was picked.
     other_instances: u64,
     started_at: Instant,
-    /// Whether the request waits for the instance: for the head, or for more of an unfinished body.
+    /// Whether the request is waiting for the instance to send the response head or more of the body.
     is_waiting: Cell<bool>,
     /// The head's latency and the client's address, saved until the [required body](Remainder::Required) has
     /// ended.
@@ -41,7 +41,7 @@ pub(crate) struct Lease {
     is_recorded: Cell<bool>,
     /// The request's stream, if it uses a multiplexed connection.
     stream: Cell<Option<Stream>>,
-    /// The slot under the concurrency limit, while the instance is still sending the body.
+    /// The request's permit under the concurrency limit. Held while the instance is still sending the body.
     slot: OnceCell<Rc<HeldSlot>>,
 }
 
@@ -163,7 +163,7 @@ impl Lease {
         }
     }
 
-    /// Counts an unfinished response now that its body has ended.
+    /// Counts the response as answered, if counting was deferred until the end of its body.
     pub(crate) fn record_body_end(&self) {
         if let Some((head_latency, client)) = self.unfinished_head.take() {
             self.count_response(Outcome::Answered, head_latency, || client);

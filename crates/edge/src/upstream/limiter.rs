@@ -16,9 +16,10 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::call::Call;
 
-/// The most requests that wait for one instance.
+/// Maximum number of queued requests per instance.
 const MAX_QUEUED: u64 = 1_024;
-/// A response loses its slot once this many samples have found it waiting for its client.
+/// A response stops counting against the concurrency limit once this many samples have found it blocked by a
+/// slow client.
 const MAX_CLIENT_WAITS: u32 = 4;
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(250);
 
@@ -67,8 +68,8 @@ impl Limiter {
     }
 }
 
-/// The slot of a response whose body is being sent. It is released early if the client reads slowly, so that
-/// such clients cannot use up the slots.
+/// The concurrency permit of a response whose body is being sent. The permit is released early if the client
+/// reads slowly, so that slow clients cannot use up the concurrency limit.
 #[derive(Debug)]
 pub(super) struct HeldSlot {
     permit: RefCell<Option<OwnedSemaphorePermit>>,
@@ -76,7 +77,8 @@ pub(super) struct HeldSlot {
 }
 
 impl HeldSlot {
-    /// Holds the slot until the result is dropped, or until the client has held up the response for about a second.
+    /// Keeps `permit` until the returned value is dropped, or until the client has blocked the response for
+    /// about a second in total.
     pub(super) fn spawn(permit: OwnedSemaphorePermit) -> Rc<Self> {
         let slot = Rc::new(Self { permit: RefCell::new(Some(permit)), awaits_instance: Cell::new(false) });
         let weak_slot = Rc::downgrade(&slot);

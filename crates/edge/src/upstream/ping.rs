@@ -23,7 +23,8 @@ use crate::routing::table::Peer;
 use crate::upstream::peer_client::PeerLink;
 use crate::upstream::peer_tls::PeerTls;
 
-/// A header in the response to a ping. Holds the index of a table that lists the pinging node as lost.
+/// A header in the response to a ping. It is set if the responder's routing table lists the pinging node as
+/// lost, and contains that table's index.
 pub(super) const LOST_AT: HeaderName = HeaderName::from_static("temps-lost-at");
 
 /// Ping interval while a peer is receiving requests.

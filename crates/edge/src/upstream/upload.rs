@@ -163,7 +163,8 @@ impl Upload {
         self.is_complete.get()
     }
 
-    /// Returns the part of a request's `age` since the edge last had to wait for its client.
+    /// Returns the time since the edge last had to wait for body data from the client, but at most the
+    /// request's `age`.
     pub(crate) fn time_since_sent(&self, age: Duration) -> Duration {
         if self.awaits_client.get() || self.has_failed() {
             return Duration::ZERO;

@@ -52,14 +52,15 @@ impl CloseScheduler {
     }
 
     /// Waits until an event stream is due to end. A recently opened stream may be an ordinary response that
-    /// ends by itself, so it gets nearly the whole drain timeout, counted from its start.
+    /// ends by itself, so it may stay open for nearly the whole drain timeout, counted from when it was
+    /// opened.
     pub(crate) async fn wait_until_stream_due(&self) {
         let opened_at = Instant::now();
         let (start, CloseSchedule { close_period, deadline }) = *self.drain_schedule.wait().await;
         let [period, latest] = [close_period, deadline].map(Duration::from_millis);
         let age = start.saturating_duration_since(opened_at);
-        // Spread young streams over a shorter period, because they may already have delayed an earlier round
-        // of the rollout.
+        // Close recently opened streams within a shorter period, because their clients may be reconnecting
+        // after they already delayed an earlier round of the rollout.
         let spread = if age < latest * 2 { period.min(YOUNG_STREAM_SPREAD) } else { period };
         tokio::time::sleep_until(start + latest.saturating_sub(age).max(spread) - self.next_offset(spread))
             .await;

@@ -32,8 +32,8 @@ pub(crate) async fn list_audit(
             && entry.wall_time >= since_ms
             && before.is_none_or(|before| entry.index < before)
     };
-    // With `after`, omit the older entries unless they were requested. Clients verify those pages as one
-    // chain without gaps.
+    // When paging with `after`, omit `audit.older` unless the client asked for it. Clients verify these pages
+    // as one hash chain, which must have no gaps.
     let older_entries = (older || after.is_none()).then(|| audit.older.values()).into_iter().flatten();
     let newest_entries = (!older).then(|| audit.entries.values()).into_iter().flatten();
     let matching_entries = older_entries

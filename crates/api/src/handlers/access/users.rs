@@ -198,7 +198,8 @@ pub(crate) async fn remove_user(
     let state = context.read_fresh().await?;
     let name = if let Some(result) = replayed_result(&state, &caller) {
         result?;
-        // The user is already removed, so resolve an ID through the creators that the tokens record.
+        // This is a retry, so the user is already removed. If the request gave an ID, look up the name in the
+        // tokens that the user created.
         let name_or_id = normalise_login(&request.person)?;
         let mut creators = state.tokens.values().filter_map(|token| token.creator.as_ref());
         let creator = creators.find(|creator| creator.id.to_string() == name_or_id);

@@ -22,7 +22,8 @@ use crate::context::ApiContext;
 use crate::limits;
 use crate::result::ApiResult;
 
-/// Limits each request that tests a key, so that an unreachable bucket does not hold up the command.
+/// Timeout for each request that tests an access key, so that an unreachable bucket does not block the
+/// command.
 const KEY_TEST_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(crate) async fn add(
@@ -41,17 +42,18 @@ pub(crate) async fn add(
         .await
 }
 
-/// Fails if the bucket refuses `target`, and `target` would replace settings that work. Anything less certain passes,
-/// because a bucket may not exist or be reachable yet.
+/// Prevents working settings from being replaced by a `target` whose bucket refuses uploads. Accepts `target`
+/// if the test is inconclusive, because the bucket may not exist or be reachable yet.
 async fn check_replacement(context: &ApiContext, name: &str, target: &BackupTarget) -> ApiResult<()> {
     let state = context.read_best_effort().await.state;
     let Some(current) = state.backup_destinations.get(name) else { return Ok(()) };
-    // A rehearsal must never write to the real cluster's bucket.
+    // Skip the test upload during a recovery rehearsal, which must never write to the real cluster's bucket.
     if current.target == *target || recovery::is_rehearsal(&state) {
         return Ok(());
     }
     let Some(Err(refusal)) = test_upload(target).await else { return Ok(()) };
-    // A recorded failure may be over. If it is not, as with a full bucket, any key may replace the current one.
+    // Allow the replacement if the current settings fail too, for example because the bucket is full. Test
+    // them again, because the recorded failure may have been temporary.
     if current.failure.is_some() && test_upload(&current.target).await != Some(Ok(())) {
         return Ok(());
     }
@@ -61,13 +63,14 @@ async fn check_replacement(context: &ApiContext, name: &str, target: &BackupTarg
     )))
 }
 
-/// Returns whether a bucket accepts or refuses an upload, which is all that a write-only key may do. Returns `None` if
-/// that is not known.
+/// Tests `target` by uploading a small file, because a write-only key permits no other request. Returns `Ok`
+/// if the bucket accepts the upload, `Err` if it refuses, and `None` if the test is inconclusive.
 async fn test_upload(target: &BackupTarget) -> Option<Result<(), String>> {
     if matches!(target, BackupTarget::Directory { .. }) {
         return None;
     }
-    // The prefix lets the lifecycle rule for backups remove the file, if the key may not delete it.
+    // Use the same prefix as backups, so that the bucket's lifecycle rule removes the file if the access key
+    // lacks permission to delete it.
     let file = format!("{}key-test-{}", backup_names::PREFIX, wall_clock());
     let store = ObjectStore::new(target.clone());
     match timeout(KEY_TEST_TIMEOUT, store.put(&file, Bytes::from_static(b"temps"))).await.ok()? {

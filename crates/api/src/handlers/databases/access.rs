@@ -42,7 +42,8 @@ pub(crate) async fn show_url(
     };
     let state = context.ledger.state();
     let DatabaseView { database, store, .. } = find(&state, name)?;
-    // Use an operator's login only if a copy reports logins. Older images have none for operators.
+    // Use the separate login for operators only if some copy of the database reports its logins. Older
+    // database images report no logins, and do not create the login for operators.
     let mut reports = database.copies.keys().filter_map(|copy| store.reports.get(&copy.to_string()));
     let is_operator = request.operator && reports.any(|report| report.logins.is_some());
     let generation = database.access.generation;

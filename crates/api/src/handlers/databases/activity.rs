@@ -33,8 +33,8 @@ pub(crate) async fn get(
         Ok(result) => result.unwrap_or_else(|status| unavailable(status.message())),
         Err(_) => unavailable("the primary did not respond within 2s"),
     };
-    // Hide statements from viewers, because PostgreSQL leaves the values in some statements, and in all
-    // comments.
+    // Hide SQL statements from viewers, because they may contain sensitive data. PostgreSQL does not remove
+    // literal values from all statements, and never removes comments.
     if caller.grant.project_role(&request.database) < Some(Role::Deployer) {
         activity.slowest_statements.iter_mut().for_each(|entry| entry.statement.clear());
         if let Some(transaction) = &mut activity.oldest_transaction {

@@ -23,8 +23,8 @@ const RETRY_DELAY: Duration = Duration::from_millis(200);
 const MAX_RETRIES: usize = 5;
 const BUFFER_BYTES: usize = 32 << 10;
 
-/// Returns the address to relay to, if the command is a database operation on a running copy on this node. It matches
-/// the command's words, because nodes of earlier versions send and expect operations in that form.
+/// Returns the address to relay to, if the command is a database operation on a copy that runs on this node.
+/// Recognizes the operation by its command line, because nodes of earlier versions send and expect that form.
 pub(crate) fn find_target(context: &ApiContext, start: &StartCommand) -> Option<SocketAddr> {
     let state = context.ledger.state();
     let instance = state.instances.get(&InstanceId(start.instance?)).filter(|i| {
@@ -54,8 +54,8 @@ pub(crate) fn open(
                 }
             }
         }));
-        // Treat a read error as the end of the output. PostgreSQL resets a connection that it closes with unread input,
-        // but has sent the reason by then.
+        // Treat a read error as the end of the output. PostgreSQL resets the connection if it closes it with
+        // input still unread, but it has already sent its error message by then.
         let chunks = ReaderStream::with_capacity(reader, BUFFER_BYTES)
             .filter_map(|chunk| std::future::ready(chunk.ok()));
         let messages =

@@ -191,8 +191,8 @@ fn select_node<'a>(
     limits::check_environment(&start.project, &start.environment)?;
     let environment = find(state, &start.project, &start.environment)?;
     let target = format!("{} ({})", start.project, start.environment);
-    // Fall back to a release that is not live only if the client shows notes. They tell the user which
-    // release runs, and whether it has the volumes.
+    // Without a live release, fall back to another deployment's release, but only if the client can display
+    // notes. The notes tell the user which release the command runs in, and whether the volumes are mounted.
     if start.notes && start.deployment.is_none() && !start.beside && state.live_release(environment).is_none()
     {
         let deployments = || state.deployments_of(environment.id);
@@ -201,7 +201,8 @@ fn select_node<'a>(
     }
     let release = match start.deployment.map(DeploymentId) {
         Some(id) => {
-            // The error is the same whether or not another environment has this deployment.
+            // Treat another environment's deployment as missing, so that the error does not reveal that it
+            // exists.
             let deployment = state.deployments.get(&id).filter(|d| d.environment == environment.id);
             let deployment = deployment.ok_or_else(|| {
                 Status::not_found(format!("{target} has no deployment {id}; see `temps deployments list`"))
@@ -269,7 +270,7 @@ fn select_node<'a>(
     Ok(node)
 }
 
-/// Returns a deployment's release, unless no node has its image or bundle.
+/// Returns a deployment's release. Fails if no node has the release's image or bundle.
 fn stored_release<'a>(state: &'a ClusterState, deployment: &Deployment) -> ApiResult<&'a Release> {
     let (id, release) = (deployment.id, state.releases.get(&deployment.to));
     let problem = match release.and_then(|release| Some((release, release.artifact.as_ref()?))) {

@@ -103,7 +103,8 @@ fn to_finding(problem: &Problem) -> Diagnosis {
     }
 }
 
-/// Returns the text for a check without findings, or `None` if the check stays silent or its probe reports the success.
+/// Returns the success message for a check without findings. Returns `None` if the check has no such message,
+/// or if its probe produces the message itself.
 fn describe_success(state: &ClusterState, area: Area) -> Option<String> {
     let text = match area {
         Area::Quorum => return Some(format!("all {} nodes are up", state.nodes.len())),

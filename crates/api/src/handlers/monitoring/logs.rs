@@ -89,8 +89,8 @@ pub(crate) async fn logs(
     }
 }
 
-/// Returns up to `limit` of the last lines of a job's run from the cluster state. This is a fallback for when
-/// later runs have displaced the run's log from its node.
+/// Returns up to `limit` of a job run's last output lines, as saved in the cluster state. This is the
+/// fallback once the node has deleted the run's log to make space for later runs.
 fn stored_run_output(state: &ClusterState, id: InstanceId, limit: u32) -> Option<Vec<LogLine>> {
     let instance = state.instances.get(&id)?;
     let job = state.environments.get(&instance.environment)?.jobs.get(instance.job()?)?;

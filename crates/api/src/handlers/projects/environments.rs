@@ -72,7 +72,7 @@ pub(crate) async fn status(
         }
     }
     let views = ViewBuilder::new(state, now).for_caller(&caller);
-    // List the parts of a database only if the request names its project.
+    // Hide the internal environments of managed databases, unless the request names the database's project.
     let listed =
         selected.into_iter().filter(|e| !request.project.is_empty() || !Workload::of(state, e).is_database());
     status.environments =
@@ -106,8 +106,8 @@ fn selected_problems(
     };
     observed.problems(caller, &|owner| match owner {
         Owner::Everyone | Owner::Cluster => true,
-        // If the request names a project, include only the caller's own token. Otherwise every deployment's output
-        // would name other people's tokens.
+        // If the request names a project, report token problems only for the caller's own token. This keeps
+        // other people's tokens out of the output of every deployment.
         Owner::Token(id) => request.project.is_empty() || caller.principal == Principal::Token(id),
         Owner::Project(id) | Owner::Database(id) => projects.contains(&id) || is_asked_for(owner),
         Owner::Environment(id) => environments.contains(&id),

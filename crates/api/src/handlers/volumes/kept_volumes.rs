@@ -1,4 +1,4 @@
-//! Lists and adopts the volumes that nodes keep for removed containers.
+//! Lists the volumes that nodes keep after their containers were removed, and reuses their data (adoption).
 
 use temps_core::command::VolumeCommand;
 use temps_core::container_data::budget::KEEP_TIME;

@@ -1,8 +1,9 @@
 //! Request hedging: a retryable request that is stuck at an unresponsive peer or a hung instance is also sent
 //! elsewhere. The first response wins.
 //!
-//! The first attempt stays open, because the peer or instance may only be slow. A request that may itself have blocked
-//! its instance is never hedged, and the others have a [budget](super::hedge_limits).
+//! The first attempt stays open, because the peer or instance may only be slow. A request that may have
+//! caused its instance to hang is never hedged. Hedging of all other requests is limited by a
+//! [budget](super::hedge_limits).
 
 use std::future::pending;
 use std::rc::Rc;
@@ -102,8 +103,8 @@ impl Hedge<'_> {
         attempts.tried_targets = self.wait_until_stalled(first_target, call, &meter).await;
         let mut is_paid = false;
         while attempts.failure.is_none() {
-            // A hedge is free if the first peer seems dead, because the first attempt then puts no load on
-            // the application.
+            // Do not charge the hedging budget if the first peer seems dead, because the first attempt then
+            // puts no load on the application.
             let is_free =
                 first_target.is_some_and(|(peer, _)| peer.reachability.is_at_least(Liveness::Silent));
             is_paid = is_paid || is_free || meter.hedge_limits.try_spend(Instant::now());

@@ -14,7 +14,7 @@ const MIN_HEDGES: u64 = 50;
 const REQUESTS_PER_HEDGE: u64 = 5;
 const PERIOD: Duration = Duration::from_secs(30);
 
-/// The limits of one environment at this edge.
+/// The hedging limits of one environment at this edge.
 #[derive(Debug, Default)]
 pub(crate) struct HedgeLimits {
     budget: Mutex<Budget>,
@@ -46,7 +46,7 @@ impl HedgeLimits {
         budget.total_requests = total;
     }
 
-    /// Counts a hedged request, unless the budget is used up.
+    /// Takes one hedged request from the budget. Returns false if the budget is used up.
     pub(crate) fn try_spend(&self, now: Instant) -> bool {
         let mut budget = self.budget.lock();
         budget.advance(now);
@@ -79,7 +79,8 @@ impl Budget {
 }
 
 impl Suspect<'_> {
-    /// Whether this request has the same URL as the one that has waited longest at its node.
+    /// Whether this request probably caused the hang, because it has the same URL as the node's
+    /// longest-waiting suspect.
     pub(crate) fn is_likely_cause(&self) -> bool {
         let waiting_urls = self.limits.waiting_urls.lock();
         waiting_urls.range((self.key.0, 0)..).next().map(|(_, url)| url) == waiting_urls.get(&self.key)

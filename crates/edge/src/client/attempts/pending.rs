@@ -13,7 +13,7 @@ use crate::upstream::call::Call;
 use crate::upstream::event_stream::is_subscription;
 use crate::upstream::upload::Upload;
 
-/// A request that has no outcome yet. Dropping it counts it as unanswered or cancelled.
+/// A request that has no outcome yet. If it is dropped, the request counts as unanswered or cancelled.
 pub(crate) struct PendingRequest<'a> {
     counters: Option<Rc<CounterHandle>>,
     path: &'a str,
@@ -87,8 +87,8 @@ impl Drop for PendingRequest<'_> {
     }
 }
 
-/// A response whose head was a success. If its [body is required](Remainder::Required), dropping it without
-/// an outcome counts it as cancelled.
+/// Tracks a response body after a successful head. If the [body is required](Remainder::Required) and this
+/// guard is dropped before an outcome is recorded, the request counts as cancelled.
 #[derive(Debug)]
 pub(crate) struct PendingBody {
     counters: Rc<CounterHandle>,
@@ -129,7 +129,7 @@ impl Drop for PendingBody {
     }
 }
 
-/// A request whose body is being buffered. Unless it is completed, it counts as cancelled.
+/// A request whose body is being buffered. The request counts as cancelled if buffering does not complete.
 pub(crate) struct PendingUpload(Option<Rc<CounterHandle>>);
 
 impl PendingUpload {

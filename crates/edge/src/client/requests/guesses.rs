@@ -1,13 +1,13 @@
 //! Rate-limits password guesses, per client address and environment.
 //!
-//! Each wrong login adds one second to a debt, which decays in real time. Once the debt exceeds a free
-//! allowance, the response to a wrong login is delayed until the debt has decayed. Correct logins still pass
-//! at once. A client that does not wait for the responses reaches the maximum debt. All logins from its
-//! address are then ignored, because accepting the correct one would reveal it.
+//! Each wrong login adds one second to the address's debt, which decays in real time. Once the debt exceeds
+//! `FREE_DEBT`, the response to a wrong login is delayed until the debt has decayed. Correct logins are still
+//! accepted at once. A client that keeps guessing without waiting for the responses reaches `MAX_DEBT`. All
+//! logins from its address are then rejected, even correct ones, because a success would reveal the password.
 //!
-//! Two rules protect other users at the same address. Repeating a wrong login, such as an old password, adds
-//! no debt. And a client that has logged in before has a higher maximum. An attacker can imitate that
-//! client's headers, but loses the higher maximum with the first wrong guess.
+//! Two rules protect other users at the same address. First, repeating the same wrong login, such as an old
+//! password, adds no debt. Second, a client that has logged in before has a higher maximum debt. An attacker
+//! can imitate that client's headers, but loses the higher maximum with the first wrong guess.
 
 use std::collections::{HashMap, HashSet};
 use std::hash::{BuildHasher, Hash, Hasher, RandomState};
@@ -32,8 +32,8 @@ const HASHES_PER_GENERATION: usize = 50_000;
 
 /// The key under which guesses are counted. Previews share one password, so their environment is `None`.
 type Visitor = (IpAddr, Option<EnvironmentId>);
-/// Distinguishes the clients at one address. A connection remembers the last client that logged in, so that
-/// client's further requests take no lock.
+/// A hash that distinguishes clients with the same IP address. Each connection caches the ID of the last
+/// client that logged in, so that further requests from this client need no lock.
 pub(crate) type ClientId = u64;
 
 #[derive(Debug, Default)]
@@ -68,8 +68,8 @@ impl GuessLimiter {
         headers: &HeaderMap,
     ) -> Option<Duration> {
         let verdicts = || route.access.rules().filter_map(|rules| rules.judge_login(requester, headers));
-        // Require the login to be correct for all releases. If their passwords differ, a valid login for one
-        // could otherwise carry a free guess at another.
+        // Count the login as a guess unless it is correct for all releases. If two releases have different
+        // passwords, an attacker who knows one password could otherwise guess the other without limit.
         let passes_all = verdicts().min()?;
         let address = client_key(requester.address(headers)?);
         let proxied_for = headers.get_all("x-forwarded-for").iter().next_back();
@@ -88,8 +88,8 @@ impl GuessLimiter {
         let mut debts = self.debts.lock();
         let debt = debts.paid_at.get(&visitor).map_or(Duration::ZERO, |at| at.saturating_duration_since(now));
         let is_known = client.logged_in.take() == Some(id) || debts.known_clients.contains(id);
-        // At the maximum, ignore even repeated logins. Otherwise an attacker could discover a neighbour's old
-        // or mistyped password, because it would get a different response.
+        // At the maximum debt, reject repeated wrong logins in the same way as new ones. A different response
+        // would let an attacker discover the old or mistyped password of another user at the same address.
         if debt >= if is_known { MAX_KNOWN_CLIENT_DEBT } else { MAX_DEBT } {
             requester.ignores_login.set(true);
             return Some(DEBT_PER_GUESS);

@@ -30,7 +30,8 @@ const MAX_DISK_BYTES: u64 = 1 << 30;
 /// Disk space that uploads must leave free for the log and the images.
 const MIN_FREE_BYTES: u64 = 2 << 30;
 
-/// The memory and disk space for the uploads of all workers. Their files have no names, so a crash leaves none behind.
+/// The memory and disk space that all workers share for buffering uploads. Uploads use unnamed temporary
+/// files, so a crash leaves no files behind.
 #[derive(Debug)]
 pub(crate) struct UploadSpace {
     directory: PathBuf,

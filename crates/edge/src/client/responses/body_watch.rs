@@ -12,11 +12,12 @@ use crate::http1::body::Incoming;
 use crate::outcome::Ending;
 use crate::slow_paths::SlowPaths;
 
-/// What remains to be received when a response's head arrives.
+/// Classifies the part of a response body that is still outstanding when the head arrives.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Remainder {
     Nothing,
-    /// The rest of a page, or of a body with a length. The response is a success only once that arrives.
+    /// The rest of an HTML page, or of a body of known length. The response counts as a success only once the
+    /// whole body has arrived.
     Required,
     /// Any other body. It may be a stream or a long poll, which is meant to pause.
     Open,
@@ -41,7 +42,8 @@ impl Remainder {
 /// Tracks the pauses of a body that did not arrive together with its head.
 #[derive(Debug)]
 pub(crate) struct BodyWatch {
-    /// The client's address. Set only at the instance's edge, which attributes failures to clients.
+    /// The client's address. Set only by the edge on the instance's node, because only that edge attributes
+    /// failures to clients.
     pub(crate) client: Option<IpAddr>,
     target: Uri,
     silent_since: Option<Instant>,

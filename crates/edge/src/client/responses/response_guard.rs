@@ -1,4 +1,4 @@
-//! Holds the resources of a response while its body is sent, and records how that ends.
+//! Holds a response's resources while its body is sent, and records whether the body completed or failed.
 
 use std::pin::Pin;
 use std::rc::Rc;
@@ -53,7 +53,7 @@ impl ResponseGuard {
         polled
     }
 
-    /// Counts the request as answered, unless that already happened when its head arrived.
+    /// Counts the request as answered, unless it was already counted when the response head arrived.
     pub(in crate::client) fn count(&mut self) {
         self.lease.iter().for_each(Lease::record_body_end);
         self.counters.iter_mut().for_each(PendingBody::count);

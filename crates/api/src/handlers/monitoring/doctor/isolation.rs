@@ -27,7 +27,8 @@ pub(super) fn check_firewalls(reports: &[NodeReport<'_>]) -> Vec<Diagnosis> {
     firewall_findings(states)
 }
 
-/// Takes each node's name, whether it runs containers, and the state of its firewall.
+/// Returns the findings about container firewalls. Each item of `nodes` is (name, runs containers, firewall
+/// state).
 fn firewall_findings<'a>(nodes: impl IntoIterator<Item = (&'a str, bool, &'a str)>) -> Vec<Diagnosis> {
     let mut check = CheckFindings::new(Area::Firewall);
     let mut protected = Vec::new();
@@ -39,7 +40,8 @@ fn firewall_findings<'a>(nodes: impl IntoIterator<Item = (&'a str, bool, &'a str
             protected.push(name);
             protects_containers |= runs_containers;
         } else if runs_containers {
-            // This includes nodes that have declined, and those older than version 0.16.
+            // This includes nodes whose operator has masked the firewall service, and nodes older than
+            // version 0.16.
             unprotected.push(name);
             exposed.extend((state == firewall::OFF).then_some(name));
         }
@@ -73,7 +75,7 @@ pub(super) async fn node_addresses(state: &ClusterState) -> Vec<NodeAddress<'_>>
 async fn addresses_of(node: &Node) -> Vec<NodeAddress<'_>> {
     let mut addresses = node.facts.public_ips.clone();
     for host in [&node.control_addr, &node.edge_peer] {
-        // Skip a name that does not resolve. The check of the ports reports that.
+        // Skip a host name that does not resolve, because the port check already reports it.
         if let Ok(Ok(resolved)) = tokio::time::timeout(LOOKUP_TIMEOUT, tokio::net::lookup_host(host)).await {
             addresses.extend(resolved.map(|address| address.ip()));
         }

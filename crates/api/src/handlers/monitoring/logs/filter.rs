@@ -46,7 +46,8 @@ impl LogFilter {
             self.search.is_empty()
                 || String::from_utf8_lossy(&line.text).to_lowercase().contains(&self.search)
         };
-        // Always keep notices. Otherwise an unreadable log would look like one without matches.
+        // Never filter out notices from Temps, so that an unreadable log is not mistaken for a log without
+        // matches.
         let is_notice = line.stream == LogStream::Notice.as_str();
         (is_notice || level >= self.min_level && matches_search()).then_some(line)
     }
